@@ -51,11 +51,7 @@ impl IndexFile {
             let (bytes, max) = (u64::from(max_bytes), MAX_FILE_BYTES);
             return Err(IndexError::refused(path, Refusal::Length { bytes, min, max }));
         }
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .open(path)
+        let file = crate::ownership::create_new(path)
             .map_err(|source| IndexError::io("create", path, 0, source))?;
         file.set_len(len).map_err(|source| IndexError::io("resize", path, 0, source))?;
         Self::over(path, &file, len, entry_len, len, permit)

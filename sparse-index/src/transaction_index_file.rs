@@ -72,8 +72,12 @@ impl TransactionIndexFile {
         }
         let at = byte_of(self.len());
         let io = |source| IndexError::io("write", &path, at, source);
-        let file =
-            OpenOptions::new().write(true).create(true).truncate(false).open(&*path).map_err(io)?;
+        let file = crate::ownership::open_or_create(&path).map_err(io)?;
+        if file.metadata().map_err(io)?.len() < at {
+            // The file was deleted or truncated externally. Restore the entries from memory.
+            let stored: Vec<_> = self.read().iter().copied().map(StoredTxn::from).collect();
+            file.write_all_at(stored.as_bytes(), 0).map_err(io)?;
+        }
         file.write_all_at(StoredTxn::from(txn).as_bytes(), at).map_err(io)?;
         self.write().push(txn);
         Ok(())
