@@ -66,6 +66,8 @@ pub struct ActiveSegment {
     indexes_have_room: bool,
     /// An index did not take an entry: both are built again when the segment is sealed.
     indexes_lag: bool,
+    /// The size of the segment when this writer opened it.
+    reopened_at: u32,
     /// Appends go around the page cache.
     uncached: bool,
     ahead: BlocksAhead,
@@ -119,6 +121,10 @@ impl ActiveSegment {
         birth: Birth,
     ) -> Result<Self, SegmentError> {
         dir.lock()?;
+        if base.get() < 0 {
+            // The file name would not be recognized as a segment at the next startup.
+            return Err(SegmentError::OffsetOverflow { base: Offset::new(0), offset: base });
+        }
         let name = SegmentFileName::new(base, FileKind::Log).with_suffix(suffix);
         let path = dir.file_path(name);
         let io = dir.io();
@@ -181,7 +187,9 @@ impl ActiveSegment {
         let last_offset = Offset::new(tail.next_offset.get().saturating_sub(1));
         let not_empty = segment.size_bytes() > 0;
         let largest = if not_empty { segment.max_timestamp()? } else { None };
+        segment.take_index_created();
         let mut active = Self::over(segment, config, birth)?;
+        active.reopened_at = active.segment.size_bytes();
         active.ahead = BlocksAhead::of_reopened(&config);
         active.last_offset = not_empty.then_some(last_offset);
         active.rule = IndexRule::resume(config.index_interval_bytes, largest);
@@ -209,6 +217,7 @@ impl ActiveSegment {
             indexes: None,
             indexes_have_room: false,
             indexes_lag: false,
+            reopened_at: 0,
             uncached: false,
             ahead: BlocksAhead::of(&config),
             due: Vec::new(),
@@ -224,20 +233,7 @@ impl ActiveSegment {
     ///
     /// `Io`, `Index`. The segment is then as a crash would leave it.
     pub fn seal(mut self) -> Result<Arc<Segment>, SegmentError> {
-        let indexes = self.indexes()?.clone();
-        if let (Some(time), Some(entry)) = (indexes.time.mapped(), self.rule.max_timestamp()) {
-            match time.append_final(entry) {
-                Err(error) if error.refusal().is_some() => self.indexes_lag = true,
-                other => drop(other.map_err(SegmentError::index)?),
-            }
-        }
-        if let Some(offset) = indexes.offset.mapped() {
-            offset.trim_to_valid_size().map_err(SegmentError::index)?;
-        }
-        if let Some(time) = indexes.time.mapped() {
-            time.trim_to_valid_size().map_err(SegmentError::index)?;
-        }
-        drop(indexes);
+        self.with_index_repair(Self::seal_indexes)?;
         self.segment.mark_indexes_unsynced();
         self.cut_to_size()?;
         let segment = Arc::clone(&self.segment);
@@ -268,10 +264,47 @@ impl ActiveSegment {
         self.config
     }
 
+    /// Appends the final time index entry and trims both indexes.
+    fn seal_indexes(&mut self) -> Result<(), SegmentError> {
+        let indexes = self.indexes()?.clone();
+        if let (Some(time), Some(entry)) = (indexes.time.mapped(), self.rule.max_timestamp()) {
+            match time.append_final(entry) {
+                Err(error) if error.refusal().is_some() => self.indexes_lag = true,
+                other => drop(other.map_err(SegmentError::index)?),
+            }
+        }
+        if let Some(offset) = indexes.offset.mapped() {
+            offset.trim_to_valid_size().map_err(SegmentError::index)?;
+        }
+        if let Some(time) = indexes.time.mapped() {
+            time.trim_to_valid_size().map_err(SegmentError::index)?;
+        }
+        Ok(())
+    }
+
+    /// Runs `operation`. If it finds an index file lost, rebuilds both indexes and runs it again.
+    fn with_index_repair<T>(
+        &mut self,
+        operation: impl Fn(&mut Self) -> Result<T, SegmentError>,
+    ) -> Result<T, SegmentError> {
+        match operation(self) {
+            // If the `.log` file is missing too, the directory has failed and the error stands.
+            Err(error) if error.is_lost_index() && self.segment.path(FileKind::Log).exists() => {
+                self.indexes = None;
+                self.indexes_have_room = false;
+                self.segment.rebuild_active_indexes()?;
+                operation(self)
+            }
+            result => result,
+        }
+    }
+
     /// Opens the indexes, or makes them, with room for appends.
     fn indexes(&mut self) -> Result<&Indexes, SegmentError> {
         if self.indexes.is_none() {
-            self.indexes = Some(self.open_indexes()?);
+            self.indexes = Some(self.with_index_repair(|this| this.open_indexes())?);
+            // An empty index in place of a lost one is correct but slow, so sealing rebuilds it.
+            self.indexes_lag |= self.segment.take_index_created() && self.reopened_at > 0;
         }
         self.indexes
             .as_ref()

@@ -184,6 +184,18 @@ impl SegmentError {
         matches!(self, Self::Corrupt { .. } | Self::Index { source: IndexError::Corrupt { .. } })
     }
 
+    /// Returns whether an index file is missing, corrupt, or was changed externally.
+    pub(crate) fn is_lost_index(&self) -> bool {
+        let Self::Index { source } = self else { return false };
+        match source {
+            IndexError::Io { source, .. } => source.kind() == io::ErrorKind::NotFound,
+            IndexError::Corrupt { .. }
+            | IndexError::Replaced { .. }
+            | IndexError::Changed { .. } => true,
+            _ => false,
+        }
+    }
+
     pub(crate) fn io(op: IoOp, path: impl Into<PathBuf>, at: u32, source: io::Error) -> Self {
         Self::Io { op, path: path.into(), position: Position::new(at), source }
     }

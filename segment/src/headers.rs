@@ -45,6 +45,13 @@ impl BatchAt {
         Offset::new(self.last_offset.get().saturating_add(1))
     }
 
+    /// Reports a last offset that wrapped around. The CRC does not cover the base offset.
+    pub(crate) fn offset_overflow(&self) -> Option<Corruption> {
+        let base = self.base_offset.get();
+        let last = base.checked_add(self.header?.last_offset_delta().into());
+        last.is_none().then(|| CorruptKind::out_of_range(base).at(self.position))
+    }
+
     /// The entry at `at` whose first bytes are `head`.
     pub(crate) fn of(head: &[u8], at: Position) -> Result<Self, Corruption> {
         let prefix = Prefix::parse(head, at)?;

@@ -80,9 +80,14 @@ impl<T: Send + Sync + 'static> IndexSlot<T> {
     pub(crate) fn drop_if(&self, stale: impl Fn(&T) -> bool) {
         let mut gate = self.gate.lock();
         if gate.upgrade().is_some_and(|value| stale(&value)) {
-            self.value.store(None);
-            *gate = Weak::new();
+            self.clear_held(&mut gate);
         }
+    }
+
+    /// Forgets the open index while the caller holds the slot.
+    pub(crate) fn clear_held(&self, gate: &mut Weak<T>) {
+        self.value.store(None);
+        *gate = Weak::new();
     }
 
     /// Puts in an object that was opened while the slot was held.

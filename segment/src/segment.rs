@@ -64,6 +64,8 @@ pub struct Segment {
     time_index: Arc<IndexSlot<TimeHints>>,
     transaction_index: Arc<IndexSlot<TransactionIndexFile>>,
     index_style: AtomicU8,
+    /// Set when a missing index of the active segment is created empty.
+    index_created: AtomicBool,
     /// Held by who rebuilds the indexes or changes the transaction index.
     maintenance: Mutex<()>,
     largest: Mutex<Largest>,
@@ -148,6 +150,7 @@ impl Segment {
             time_index: Arc::default(),
             transaction_index: Arc::default(),
             index_style: AtomicU8::new(0),
+            index_created: AtomicBool::new(false),
             maintenance: Mutex::new(()),
             largest: Mutex::new(Largest::Unknown),
             first_record: ArcSwapOption::empty(),

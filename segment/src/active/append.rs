@@ -42,7 +42,8 @@ impl ActiveSegment {
         if bytes.is_empty() {
             return Ok(Position::new(size));
         }
-        let indexes = if self.due.is_empty() { None } else { Some(self.reserve()?) };
+        let indexes =
+            if self.due.is_empty() { None } else { Some(self.with_index_repair(Self::reserve)?) };
         let end = size + plan.bytes;
         self.write(bytes, size, end)?;
         self.segment.publish_size(end);
@@ -114,7 +115,8 @@ impl ActiveSegment {
     ) -> Result<(), SegmentError> {
         let base = self.segment.base_offset();
         for offset in [header.base_offset(), header.last_offset()] {
-            if offset.relative_to(base).is_none() {
+            // The log end offset, one past the last record, must be representable too.
+            if offset.relative_to(base).is_none() || offset.checked_add(1).is_none() {
                 return Err(SegmentError::OffsetOverflow { base, offset });
             }
         }

@@ -25,7 +25,7 @@ impl ActiveSegment {
         // Before the indexes lose the entries that lead there.
         let cut = self.segment.batch_of(offset)?.map(|batch| batch.position);
         let before = self.segment.size_bytes();
-        self.cut_indexes(offset, cut)?;
+        self.with_index_repair(|this| this.cut_indexes(offset, cut))?;
         if cut.is_some() {
             // Blocks behind the end went with what was cut.
             self.ahead = BlocksAhead::of(&self.config);

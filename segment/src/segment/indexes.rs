@@ -330,7 +330,7 @@ impl Segment {
     pub(crate) fn offset_hints(&self) -> Result<Guard<Option<Arc<OffsetHints>>>, SegmentError> {
         let open = || self.open_offset_index();
         match self.offset_index.get(self.dir.pool(), open) {
-            Err(error) if is_lost(&error) => {
+            Err(error) if error.is_lost_index() => {
                 self.make_lost_indexes()?;
                 self.offset_index.get(self.dir.pool(), open)
             }
@@ -342,7 +342,7 @@ impl Segment {
     pub(crate) fn time_hints(&self) -> Result<Guard<Option<Arc<TimeHints>>>, SegmentError> {
         let open = || self.open_time_index();
         match self.time_index.get(self.dir.pool(), open) {
-            Err(error) if is_lost(&error) => {
+            Err(error) if error.is_lost_index() => {
                 self.make_lost_indexes()?;
                 self.time_index.get(self.dir.pool(), open)
             }
@@ -418,6 +418,7 @@ impl Segment {
                 if self.is_active() && source.kind() == io::ErrorKind::NotFound =>
             {
                 let created = create();
+                self.index_created.store(true, Ordering::Release);
                 self.dir.names_changed();
                 created
             }
@@ -467,17 +468,6 @@ impl Segment {
 /// Whether an index is small enough to be read into memory instead of being mapped.
 fn is_small(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|metadata| metadata.len() <= SMALL_INDEX_BYTES)
-}
-
-/// Whether the index must be made again: it is not there, or no index at all.
-fn is_lost(error: &SegmentError) -> bool {
-    match error {
-        SegmentError::Index { source: IndexError::Corrupt { .. } } => true,
-        SegmentError::Index { source: IndexError::Io { source, .. } } => {
-            source.kind() == io::ErrorKind::NotFound
-        }
-        _ => false,
-    }
 }
 
 /// A page: what sparse-index reads into memory.

@@ -14,6 +14,7 @@ use arc_swap::Guard;
 use super::{Largest, OffsetHints, Segment};
 use crate::error::{IoOp, SegmentError};
 use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
+use crate::index_slot::IndexSlot;
 use crate::names::FileKind;
 
 impl Segment {
@@ -35,7 +36,8 @@ impl Segment {
         if self.is_active() {
             return Ok(false);
         }
-        let built = Rebuild::new(self).run()?;
+        let old = self.offset_index.get(self.dir.pool(), || self.open_offset_index());
+        let built = Rebuild::new(self, old.ok().and_then(Guard::into_inner)).run()?;
         // What readers learned of the entries counts no more, nor what they learn meanwhile.
         let truncation = self.begin_truncation();
         self.replace_indexes(&built)?;
@@ -55,9 +57,55 @@ impl Segment {
     pub(crate) fn replace_indexes(&self, built: &BuiltIndexes) -> Result<(), SegmentError> {
         self.mark_indexes_unsynced();
         self.index_style.store(0, Ordering::Release);
-        self.replace_offset_index(&built.offset_index)?;
-        self.replace_time_index(&built.time_index)?;
+        let replaced = self.replace_offset_index(&built.offset_index);
+        match replaced.and_then(|()| self.replace_time_index(&built.time_index)) {
+            Err(error) if error.is_lost_index() => self.recreate_indexes(built)?,
+            other => other?,
+        }
         *self.largest.lock() = Largest::Unknown;
+        Ok(())
+    }
+
+    /// Rebuilds both indexes of the active segment. Only its writer may call this.
+    pub(crate) fn rebuild_active_indexes(&self) -> Result<(), SegmentError> {
+        let _alone = self.maintenance.lock();
+        // The old index is not consulted: reading a mapping whose file shrank raises `SIGBUS`.
+        let built = Rebuild::new(self, None).run()?;
+        let _truncation = self.begin_truncation();
+        self.index_style.store(0, Ordering::Release);
+        self.recreate_indexes(&built)
+    }
+
+    /// Returns whether a missing index was created empty since the last call.
+    pub(crate) fn take_index_created(&self) -> bool {
+        self.index_created.swap(false, Ordering::AcqRel)
+    }
+
+    fn recreate_indexes(&self, built: &BuiltIndexes) -> Result<(), SegmentError> {
+        self.check_alive()?;
+        self.recreate_index(&self.offset_index, FileKind::OffsetIndex, &built.offset_index)?;
+        self.recreate_index(&self.time_index, FileKind::TimeIndex, &built.time_index)
+    }
+
+    /// Writes an index to a new inode, so that lookups still using the old mapping are unaffected.
+    fn recreate_index<T: Send + Sync + 'static>(
+        &self,
+        slot: &IndexSlot<T>,
+        kind: FileKind,
+        bytes: &[u8],
+    ) -> Result<(), SegmentError> {
+        let mut gate = slot.hold();
+        let dir = self.dir.pin();
+        let path = dir.join(self.name(kind).to_string());
+        if let Err(error) = self.dir.io().remove(&path)
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
+            return Err(SegmentError::file(IoOp::Remove, &path, error));
+        }
+        drop(dir);
+        slot.clear_held(&mut gate);
+        self.write_index(kind, bytes)?;
+        slot.mark_unsynced();
         Ok(())
     }
 
@@ -181,13 +229,12 @@ struct Rebuild<'s> {
 }
 
 impl<'s> Rebuild<'s> {
-    fn new(segment: &'s Segment) -> Self {
-        let old = segment.offset_index.get(segment.dir.pool(), || segment.open_offset_index());
+    fn new(segment: &'s Segment, old: Option<Arc<OffsetHints>>) -> Self {
         Self {
             segment,
             builder: IndexBuilder::new(segment.base, segment.config().index_interval_bytes),
             next_offset: segment.base,
-            old: old.ok().and_then(Guard::into_inner),
+            old,
             slot: 0,
         }
     }

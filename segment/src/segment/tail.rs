@@ -98,8 +98,11 @@ impl Segment {
         loop {
             match scan.step()? {
                 Step::Batch(batch) => {
-                    tail.next_offset = batch.next_offset();
-                    tail.end = batch.end();
+                    tail.damage = batch.offset_overflow();
+                    if tail.damage.is_none() {
+                        tail.next_offset = batch.next_offset();
+                        tail.end = batch.end();
+                    }
                     if !go_on(&batch)? {
                         return Ok(tail);
                     }
