@@ -44,6 +44,10 @@ pub(crate) fn replace_unsynced(
     sync: bool,
 ) -> Result<(), FileError> {
     let temporary = temporary_name(path);
+    // A leftover may be a symlink or have the wrong owner or mode, so it is never reused.
+    if temporary.symlink_metadata().is_ok_and(|leftover| !leftover.is_dir()) {
+        remove(io, &temporary)?;
+    }
     write_file(io, &temporary, bytes, sync)?;
     rename(io, &temporary, path)
 }

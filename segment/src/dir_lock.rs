@@ -1,134 +1,238 @@
-//! The lock of a log directory: proof that no other process, and nobody else in this one,
-//! writes to the partitions in it. `docs/format/segment.md#lock`.
+//! The `.lock` file that gives one process the right to write to a log directory.
+//!
+//! See `docs/format/segment.md#lock`.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::fs::{self, File};
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
+use std::{fmt, io};
 
 use alluvium_sparse_index::MapPermit;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
 use crate::io::Io;
+use crate::sys;
 
 /// The name of the lock file in a log directory.
 pub const LOCK_FILE: &str = ".lock";
 
-/// Proof that this process holds the lock of a log directory. Cheap to clone; the lock falls
-/// with the last clone.
+/// An exclusive lock on a log directory, released when the last clone is dropped.
 ///
-/// It is the record lock that Kafka takes, so a broker and this crate exclude each other. The
-/// operating system ties such a lock to the process and drops it as soon as the process closes
-/// **any** descriptor of the file: while the lock is held, nothing in this process may open
-/// `.lock`. A second [`DirLock::acquire`] in one process is refused without opening it.
+/// This is the POSIX record lock that Kafka takes, so a broker and this crate exclude each other.
+/// The kernel releases such a lock when the process closes **any** descriptor of the file. Do not
+/// open `.lock` while holding it; use [`DirLock::holder`] to query it.
 ///
 /// Source: `FileLock` in Kafka; `docs/format/segment.md#lock`.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_segment::{DirLock, LockHolder};
+///
+/// let log_dir = tempfile::tempdir()?;
+/// let lock = DirLock::acquire(log_dir.path())?;
+/// assert_eq!(DirLock::holder(log_dir.path())?, Some(LockHolder::ThisProcess));
+/// drop(lock);
+/// assert_eq!(DirLock::holder(log_dir.path())?, None);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
+#[doc(alias = "FileLock")]
 pub struct DirLock {
     held: Arc<Held>,
     permit: MapPermit,
 }
 
 impl DirLock {
-    /// Takes the lock of `dir` and makes the lock file if it is not there. Does not wait.
+    /// Locks `dir` without blocking, creating the lock file if it is missing.
     ///
     /// # Errors
     ///
-    /// [`LockError::Held`] if anybody has it, this process included; [`LockError::Io`].
+    /// Returns [`LockError::Held`] if any process, including this one, holds the lock, and
+    /// [`LockError::Io`] if the lock file cannot be opened.
     pub fn acquire(dir: &Path) -> Result<Self, LockError> {
         Self::acquire_with(dir, &Io::new())
     }
 
-    /// As [`DirLock::acquire`], through a given [`Io`].
+    /// Locks `dir` like [`DirLock::acquire`], using the given [`Io`].
     ///
     /// # Errors
     ///
-    /// As [`DirLock::acquire`].
+    /// See [`DirLock::acquire`].
     pub fn acquire_with(dir: &Path, io: &Io) -> Result<Self, LockError> {
-        let path = dir.join(LOCK_FILE);
-        let fail = |source| LockError::Io { path: path.clone(), source };
-        let dir = fs::canonicalize(dir).map_err(fail)?;
-
-        // One look-up and one insertion: no other thread may open the file in between.
-        let mut taken = TAKEN.lock();
-        if let Some(id) = existing_id(&path).map_err(fail)?
-            && taken.contains(&id)
-        {
-            return Err(LockError::Held { path });
-        }
-        let file = io.open_or_create(&path).map_err(fail)?;
-        let id = FileId::of(&file.metadata().map_err(fail)?);
-        if taken.contains(&id) {
-            // The name was put on a locked file just now. Closing this descriptor would drop
-            // that lock, so it stays open until the process ends.
-            std::mem::forget(file);
-            return Err(LockError::Held { path });
-        }
-        match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(Errno::AGAIN | Errno::ACCESS) => return Err(LockError::Held { path }),
-            Err(error) => return Err(fail(error.into())),
-        }
-        taken.insert(id);
-        drop(taken);
-        let open_dirs = Mutex::default();
-        let held = Arc::new(Held { dir, id, file: Some(file), open_dirs });
-        let permit = map_permit(&held);
-        Ok(Self { held, permit })
+        Self::acquire_as(dir, io, Sharing::Exclusive)
     }
 
-    /// The directory, in canonical form.
+    /// Locks `dir`, or joins the lock if this process already took it with this function.
+    ///
+    /// This lets independent logs in one directory be open at the same time.
+    /// [`PartitionDir::open`](crate::PartitionDir::open) still admits one writer per partition.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`LockError::Held`] if another process holds the lock or this process took it with
+    /// [`DirLock::acquire`], and [`LockError::Io`] if the lock file cannot be opened.
+    pub fn acquire_shared(dir: &Path, io: &Io) -> Result<Self, LockError> {
+        Self::acquire_as(dir, io, Sharing::Shared)
+    }
+
+    fn acquire_as(dir: &Path, io: &Io, sharing: Sharing) -> Result<Self, LockError> {
+        let path = dir.join(LOCK_FILE);
+        let fail = |source| LockError::Io { path: path.clone(), source };
+        let canonical = fs::canonicalize(dir).map_err(fail)?;
+
+        // Held from the lookup to the insertion, so that no other thread opens the file between.
+        let mut registry = REGISTRY.lock();
+        while let Some(id) = existing_id(&path).map_err(fail)?
+            && let Some((held, held_as)) = registry.get(&id)
+        {
+            if (sharing, *held_as) == (Sharing::Shared, Sharing::Shared) {
+                if let Some(held) = held.upgrade() {
+                    return Ok(Self { permit: map_permit(&held), held });
+                }
+            } else if held.strong_count() > 0 {
+                return Err(LockError::held(dir, LockHolder::ThisProcess));
+            }
+            // Another thread is dropping the last clone.
+            RELEASED.wait(&mut registry);
+        }
+        let file = io.open_or_create(&path).map_err(fail)?;
+        let Some((file, id)) = unless_registered(file, &registry).map_err(fail)? else {
+            return Err(LockError::held(dir, LockHolder::ThisProcess));
+        };
+        match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => {}
+            Err(Errno::AGAIN | Errno::ACCESS) => {
+                let holder = other_holder(&file).ok().flatten();
+                return Err(LockError::held(dir, holder.unwrap_or(LockHolder::Unknown)));
+            }
+            Err(error) => return Err(fail(error.into())),
+        }
+        let held = Arc::new(Held { dir: canonical, id, file: Some(file), updates: Mutex::new(()) });
+        registry.insert(id, (Arc::downgrade(&held), sharing));
+        Ok(Self { permit: map_permit(&held), held })
+    }
+
+    /// Returns the current holder of the lock on `dir`, or `None` if it is unlocked.
+    ///
+    /// Needs only read access, creates no file, and never releases this process's own lock.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`LockError::Io`] if the lock file cannot be examined.
+    pub fn holder(dir: &Path) -> Result<Option<LockHolder>, LockError> {
+        let path = dir.join(LOCK_FILE);
+        // Held until the probe's descriptor is closed, so that no thread locks the file meanwhile.
+        let registry = REGISTRY.lock();
+        match probe(&path, &registry) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            probed => probed.map_err(|source| LockError::Io { path, source }),
+        }
+    }
+
+    /// Returns the canonical path of the locked directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.held.dir
     }
 
-    /// The right to map index files in the directories that are claimed.
+    /// Locks a mutex common to all holders of this lock and returns its guard.
+    ///
+    /// Hold it while updating a file that the partitions share, such as a checkpoint. The mutex is
+    /// not reentrant.
+    #[must_use]
+    pub fn serialize(&self) -> impl Sized + '_ {
+        self.held.updates.lock()
+    }
+
+    /// Returns the permit to map index files in claimed partition directories.
     pub(crate) const fn permit(&self) -> &MapPermit {
         &self.permit
     }
 
-    /// Takes a partition directory for one owner. False if it has one already.
-    pub(crate) fn claim(&self, dir: &Path) -> bool {
-        self.held.open_dirs.lock().insert(dir.into())
-    }
-
-    /// Gives a partition directory back.
-    pub(crate) fn unclaim(&self, dir: &Path) {
-        self.held.open_dirs.lock().remove(dir);
-    }
-
-    /// Whether both stand for the same held lock.
+    /// Returns whether both values refer to the same held lock.
     #[must_use]
     pub fn same_as(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.held, &other.held)
     }
 }
 
-/// Why a directory could not be locked.
+/// The process that holds the lock on a log directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LockHolder {
+    /// The calling process.
+    ThisProcess,
+    /// Another process, with its pid.
+    Process(u32),
+    /// A process whose pid is not visible, for example in another container or on an NFS client.
+    Unknown,
+}
+
+impl LockHolder {
+    const fn remedy(self) -> &'static str {
+        match self {
+            Self::ThisProcess => "close the log or log manager that uses it first",
+            Self::Process(_) | Self::Unknown => "stop the broker first",
+        }
+    }
+}
+
+impl fmt::Display for LockHolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ThisProcess => f.write_str("this process"),
+            Self::Process(pid) => write!(f, "process {pid}"),
+            Self::Unknown => f.write_str("another process"),
+        }
+    }
+}
+
+/// The reason a log directory could not be locked.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// Another process, or another part of this one, has the lock.
-    #[error("{} is held by somebody else", path.display())]
+    /// Another process, or another part of this one, holds the lock.
+    #[error(
+        "log directory `{}` is locked by {holder}; {}",
+        path.parent().unwrap_or(path).display(),
+        holder.remedy()
+    )]
     #[non_exhaustive]
     Held {
         /// The lock file.
         path: PathBuf,
+        /// The process that holds the lock.
+        holder: LockHolder,
     },
-    /// The operating system failed.
+    /// A system call failed.
     #[error("cannot lock {}", path.display())]
     #[non_exhaustive]
     Io {
         /// The lock file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
+}
+
+impl LockError {
+    /// Returns the error for a log directory that [`DirLock::holder`] found locked.
+    #[must_use]
+    pub fn held(dir: &Path, holder: LockHolder) -> Self {
+        Self::Held { path: dir.join(LOCK_FILE), holder }
+    }
+}
+
+/// Whether other callers in this process may join a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sharing {
+    Exclusive,
+    Shared,
 }
 
 #[derive(Debug)]
@@ -137,32 +241,31 @@ struct Held {
     id: FileId,
     /// `None` only while dropping.
     file: Option<File>,
-    /// Partition directories that are open for writing.
-    open_dirs: Mutex<HashSet<PathBuf>>,
+    updates: Mutex<()>,
 }
 
-/// The one place where this crate promises something that the compiler cannot check.
-#[expect(unsafe_code, reason = "mapping an index is sound only while its directory is ours")]
+/// Creates the permit that sparse-index requires before it maps a file.
+#[expect(unsafe_code, reason = "mapping an index is sound only while its directory is locked")]
 fn map_permit(held: &Arc<Held>) -> MapPermit {
-    // SAFETY: asked for is that nobody else writes to or shortens the index files that are mapped
-    // with the permit. Other processes are kept out by the record lock on the log directory's
-    // `.lock`, which a broker takes too and which `held` keeps until the last map is gone. In this
-    // process, `open_dirs` gives a partition directory to one `PartitionDir`, which gives a
-    // segment to one `Segment`, which opens an index at most once at a time (`IndexSlot`) and
-    // changes the file by other means only while it is closed.
+    // SAFETY: the permit requires that no other writer changes or shortens a mapped index file.
+    // The record lock on `.lock` excludes other processes, including a Kafka broker, and `held`
+    // keeps it until the last mapping is dropped. Within this process, a `Claim` gives each
+    // partition to one `PartitionDir`, which gives each segment to one `Segment`. That maps a file
+    // at most once at a time (`IndexSlot`) and otherwise changes it only while it is unmapped.
     unsafe { MapPermit::new(Arc::clone(held)) }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let mut taken = TAKEN.lock();
-        // Closing drops the lock; only then may the next one open the file.
+        let mut registry = REGISTRY.lock();
+        // Closing releases the lock. Only then may another thread open the file.
         drop(self.file.take());
-        taken.remove(&self.id);
+        registry.remove(&self.id);
+        RELEASED.notify_all();
     }
 }
 
-/// A file, whatever its name.
+/// The identity of a file, independent of its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct FileId {
     device: u64,
@@ -183,6 +286,41 @@ fn existing_id(path: &Path) -> io::Result<Option<FileId>> {
     }
 }
 
-/// The lock files that this process holds. Record locks do not exclude threads of one process
-/// from each other; this does.
-static TAKEN: LazyLock<Mutex<HashSet<FileId>>> = LazyLock::new(Mutex::default);
+fn probe(path: &Path, registry: &Registry) -> io::Result<Option<LockHolder>> {
+    if !registry.contains_key(&FileId::of(&fs::metadata(path)?))
+        && let Some((file, _)) = unless_registered(Io::new().open(path, false)?, registry)?
+    {
+        return other_holder(&file);
+    }
+    Ok(Some(LockHolder::ThisProcess))
+}
+
+/// Returns the file and its identity, unless this process has locked it.
+fn unless_registered(file: File, registry: &Registry) -> io::Result<Option<(File, FileId)>> {
+    let id = FileId::of(&file.metadata()?);
+    if registry.contains_key(&id) {
+        // A locked file was moved to this path after the lookup. Closing the descriptor would
+        // release that lock, so it is leaked.
+        std::mem::forget(file);
+        return Ok(None);
+    }
+    Ok(Some((file, id)))
+}
+
+/// Asks the kernel which other process has locked the file.
+fn other_holder(file: &File) -> io::Result<Option<LockHolder>> {
+    let holder = |pid| match u32::try_from(pid) {
+        Ok(pid @ 1..) => LockHolder::Process(pid),
+        _ => LockHolder::Unknown,
+    };
+    Ok(sys::lock_owner(file)?.map(holder))
+}
+
+type Registry = HashMap<FileId, (Weak<Held>, Sharing)>;
+
+/// The lock files that this process holds. Record locks do not exclude threads of one process from
+/// each other, so this registry does.
+static REGISTRY: LazyLock<Mutex<Registry>> = LazyLock::new(Mutex::default);
+
+/// Signalled when an entry leaves [`REGISTRY`].
+static RELEASED: Condvar = Condvar::new();

@@ -147,7 +147,7 @@ impl Io {
     /// As the system call.
     pub fn open_or_create(&self, path: &Path) -> io::Result<File> {
         self.ask(|| IoCall::Open { path, create: true })?;
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)
+        crate::ownership::open_or_create(path)
     }
 
     /// Makes a new file to read and write.
@@ -157,7 +157,7 @@ impl Io {
     /// As the system call; `AlreadyExists` if the name is taken.
     pub fn create_new(&self, path: &Path) -> io::Result<File> {
         self.ask(|| IoCall::Open { path, create: true })?;
-        OpenOptions::new().read(true).write(true).create_new(true).open(path)
+        crate::ownership::create_new(path)
     }
 
     /// Fills `buffer` from byte `position` on. Returns how many bytes were there: fewer than

@@ -25,11 +25,13 @@ mod slice;
 pub mod socket_options;
 #[expect(unsafe_code, reason = "system calls that rustix lacks, all in one place")]
 mod sys;
+mod topic_name;
 mod walk;
 
 pub use active::{ActiveSegment, Birth, RollInput, RollReason};
+pub use alluvium_sparse_index::ownership;
 pub use config::SegmentConfig;
-pub use dir_lock::{DirLock, LOCK_FILE, LockError};
+pub use dir_lock::{DirLock, LOCK_FILE, LockError, LockHolder};
 pub use error::{IoOp, SegmentError};
 pub use headers::BatchAt;
 pub use io::{Io, IoCall, IoHook, IoVerdict};
@@ -39,4 +41,5 @@ pub use pool::FilePool;
 pub use recover::{Scan, ScanStop};
 pub use segment::{FoundRecord, OffsetIndexView, Segment, Tail, TimeIndexView};
 pub use slice::SegmentSlice;
+pub use topic_name::{NameError, validate_topic};
 pub use walk::BatchWalker;

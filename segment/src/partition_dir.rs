@@ -1,7 +1,8 @@
 //! The directory of one partition: where its segments' files are found, now and after a rename.
 
+mod location;
+
 use std::collections::HashMap;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +19,8 @@ use crate::names::{SegmentFileName, Suffix};
 use crate::pool::FilePool;
 use crate::segment::Segment;
 
+use location::Claim;
+
 /// The directory of one partition, shared by its segments.
 ///
 /// With the log directory's [`DirLock`] the segments can be written to and their indexes mapped;
@@ -25,7 +28,8 @@ use crate::segment::Segment;
 #[derive(Debug)]
 pub struct PartitionDir {
     path: RwLock<PathBuf>,
-    lock: Option<DirLock>,
+    /// `None` if read-only. The claim is released before the lock.
+    writable: Option<(Claim, DirLock)>,
     pool: Arc<FilePool>,
     /// The segments that are open, by base offset: usually one, more while one replaces another.
     segments: Mutex<HashMap<Offset, Vec<Weak<Segment>>>>,
@@ -48,16 +52,8 @@ impl PartitionDir {
         lock: &DirLock,
         pool: &Arc<FilePool>,
     ) -> Result<Arc<Self>, SegmentError> {
-        let canonical = canonical(path, lock.dir())
-            .map_err(|source| SegmentError::file(IoOp::Open, path, source))?;
-        if canonical.parent() != Some(lock.dir()) {
-            let lock_dir = lock.dir().to_path_buf();
-            return Err(SegmentError::OutsideLock { path: path.into(), lock_dir });
-        }
-        if !lock.claim(&canonical) {
-            return Err(SegmentError::Busy { path: path.into() });
-        }
-        Ok(Arc::new(Self::new(canonical, Some(lock.clone()), pool)))
+        let (claim, listed) = Claim::acquire(path, lock)?;
+        Ok(Arc::new(Self::new(listed, Some((claim, lock.clone())), pool)))
     }
 
     /// A directory to look into. Needs no lock, as tools do that must not disturb a broker.
@@ -66,10 +62,10 @@ impl PartitionDir {
         Arc::new(Self::new(path.into(), None, pool))
     }
 
-    fn new(path: PathBuf, lock: Option<DirLock>, pool: &Arc<FilePool>) -> Self {
+    fn new(path: PathBuf, writable: Option<(Claim, DirLock)>, pool: &Arc<FilePool>) -> Self {
         Self {
             path: RwLock::new(path),
-            lock,
+            writable,
             pool: Arc::clone(pool),
             segments: Mutex::default(),
             names_unsynced: AtomicBool::new(false),
@@ -92,7 +88,7 @@ impl PartitionDir {
     /// Whether it was opened without the lock.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
-        self.lock.is_none()
+        self.writable.is_none()
     }
 
     /// The pool that keeps its files open.
@@ -123,9 +119,8 @@ impl PartitionDir {
         self.io()
             .rename(&path, &to)
             .map_err(|source| SegmentError::file(IoOp::Rename, &path, source))?;
-        if let Some(lock) = &self.lock {
-            lock.unclaim(&path);
-            lock.claim(&to);
+        if let Some((claim, _)) = &self.writable {
+            claim.renamed(&path, &to);
         }
         *path = to;
         drop(path);
@@ -172,7 +167,8 @@ impl PartitionDir {
 
     /// The lock, needed for every change.
     pub(crate) fn lock(&self) -> Result<&DirLock, SegmentError> {
-        self.lock.as_ref().ok_or_else(|| SegmentError::ReadOnly { path: self.path() })
+        let lock = self.writable.as_ref().map(|(_, lock)| lock);
+        lock.ok_or_else(|| SegmentError::ReadOnly { path: self.path() })
     }
 
     /// Keeps the directory from being renamed.
@@ -182,7 +178,7 @@ impl PartitionDir {
 
     /// The right to map the directory's indexes.
     pub(crate) fn permit(&self) -> Option<&MapPermit> {
-        self.lock.as_ref().map(DirLock::permit)
+        self.writable.as_ref().map(|(_, lock)| lock.permit())
     }
 
     /// The one object for the files with this base and suffix: that which is open, or the one
@@ -218,21 +214,4 @@ impl PartitionDir {
             }
         }
     }
-}
-
-impl Drop for PartitionDir {
-    fn drop(&mut self) {
-        if let Some(lock) = &self.lock {
-            lock.unclaim(&self.path.read());
-        }
-    }
-}
-
-/// The path without links. That of a plain directory in the canonical `log_dir` is it already.
-fn canonical(path: &Path, log_dir: &Path) -> io::Result<PathBuf> {
-    let is_plain = path.parent() == Some(log_dir) && path.file_name().is_some();
-    if is_plain && fs::symlink_metadata(path)?.is_dir() {
-        return Ok(path.into());
-    }
-    fs::canonicalize(path)
 }

@@ -91,3 +91,18 @@ pub(crate) fn set_socket_option(
         unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, value.as_ptr().cast(), len) };
     if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
+
+/// Returns the pid that `F_GETLK` reports for a conflicting lock, or `None` if there is none.
+///
+/// The pid is negative for a remote or open-file-description lock, which rustix's `Pid` cannot
+/// represent, and 0 for a process outside this pid namespace.
+pub(crate) fn lock_owner(file: &File) -> io::Result<Option<libc::pid_t>> {
+    // SAFETY: `flock` holds only integers. All zeros selects the whole file.
+    let mut lock: libc::flock = unsafe { std::mem::zeroed() };
+    lock.l_type = libc::F_WRLCK.try_into().map_err(io::Error::other)?;
+    // SAFETY: the descriptor is open while `file` is borrowed, and `lock` outlives the call.
+    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETLK, &raw mut lock) } < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok((libc::c_int::from(lock.l_type) != libc::F_UNLCK).then_some(lock.l_pid))
+}

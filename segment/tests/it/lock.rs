@@ -2,12 +2,15 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
 use alluvium_record_format::Offset;
 use alluvium_segment::{
-    ActiveSegment, DirLock, FilePool, LOCK_FILE, LockError, PartitionDir, SegmentError,
+    ActiveSegment, DirLock, FilePool, Io, LOCK_FILE, LockError, LockHolder, PartitionDir,
+    SegmentError,
 };
 
 use crate::support::{Fixture, base_at, birth, every_batch, moved, one, three};
@@ -31,7 +34,7 @@ fn another_path_to_the_same_directory_is_the_same_lock() {
     let real = dir.path().join("real");
     fs::create_dir(&real).unwrap();
     let link = dir.path().join("link");
-    std::os::unix::fs::symlink(&real, &link).unwrap();
+    symlink(&real, &link).unwrap();
     let held = DirLock::acquire(&real).unwrap();
     assert!(matches!(DirLock::acquire(&link), Err(LockError::Held { .. })));
     assert!(lock_is_recorded(&real), "the refused attempt must not drop the lock");
@@ -105,6 +108,70 @@ fn a_directory_can_be_renamed_under_its_segments() {
     PartitionDir::open(&before, &fixture.lock, &FilePool::new(1)).unwrap();
 }
 
+fn open(path: &Path, lock: &DirLock) -> Result<Arc<PartitionDir>, SegmentError> {
+    PartitionDir::open(path, lock, &FilePool::new(1))
+}
+
+#[test]
+fn probing_neither_creates_nor_releases_the_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(DirLock::holder(dir.path()).unwrap(), None);
+    assert!(!dir.path().join(LOCK_FILE).exists());
+    let _lock = DirLock::acquire(dir.path()).unwrap();
+    assert_eq!(DirLock::holder(dir.path()).unwrap(), Some(LockHolder::ThisProcess));
+    assert!(lock_is_recorded(dir.path()));
+}
+
+#[test]
+fn shared_holders_exclude_an_exclusive_one_and_each_others_partitions() {
+    let dir = tempfile::tempdir().unwrap();
+    let shared = || DirLock::acquire_shared(dir.path(), &Io::new());
+    let [first, second] = ["t-0", "t-1"].map(|name| {
+        fs::create_dir(dir.path().join(name)).unwrap();
+        open(&dir.path().join(name), &shared().unwrap()).unwrap()
+    });
+    assert!(matches!(open(&first.path(), &shared().unwrap()), Err(SegmentError::Busy { .. })));
+    drop(first);
+    assert!(matches!(DirLock::acquire(dir.path()), Err(LockError::Held { .. })));
+    drop(second);
+    let _exclusive = DirLock::acquire(dir.path()).unwrap();
+    assert!(matches!(shared(), Err(LockError::Held { holder: LockHolder::ThisProcess, .. })));
+}
+
+#[test]
+fn joining_a_shared_lock_succeeds_while_another_thread_releases_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let join = || DirLock::acquire_shared(dir.path(), &Io::new()).is_ok();
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| assert!((0..500).all(|_| join())));
+        }
+    });
+    assert_eq!(DirLock::holder(dir.path()).unwrap(), None);
+}
+
+#[test]
+fn a_symlinked_partition_belongs_to_the_directory_that_lists_it() {
+    let fixture = Fixture::new();
+    let disk = tempfile::tempdir().unwrap();
+    let (link, target) = (fixture.lock.dir().join("u-0"), disk.path().join("u-0"));
+    let shortcut = disk.path().join("shortcut-1");
+    fs::create_dir(&target).unwrap();
+    symlink(&target, &link).unwrap();
+    symlink(&link, &shortcut).unwrap();
+    for path in [link.clone(), link.join(""), link.join("."), shortcut] {
+        assert_eq!(PartitionDir::listed_path(&path).unwrap(), link);
+        assert_eq!(open(&path, &fixture.lock).unwrap().path(), link);
+    }
+    let partition = open(&link, &fixture.lock).unwrap();
+    partition.rename("u-1").unwrap();
+    assert!(partition.path().is_symlink());
+    let disk_lock = DirLock::acquire(disk.path()).unwrap();
+    assert!(matches!(open(&target, &disk_lock), Err(SegmentError::Busy { .. })));
+    drop(partition);
+    open(&target, &disk_lock).unwrap();
+}
+
 /// Tries for the lock as Kafka does, says what came of it, and holds it until its input ends.
 const HOLDER: &str = r#"
 import java.nio.channels.*;
@@ -163,7 +230,18 @@ fn a_java_machine_and_we_exclude_each_other() {
 
     let java = Java::try_lock(&dir);
     assert_eq!(java.answer, "held");
-    assert!(matches!(DirLock::acquire(&dir), Err(LockError::Held { .. })));
+    let pid = java.process.id();
+    assert_eq!(DirLock::holder(&dir).unwrap(), Some(LockHolder::Process(pid)));
+    for refused in [DirLock::acquire(&dir), DirLock::acquire_shared(&dir, &Io::new())] {
+        let message = refused.unwrap_err().to_string();
+        assert!(message.contains(&format!("logs` is locked by process {pid};")), "{message}");
+    }
+    // A symlink from another log directory does not bypass the lock.
+    let other = Fixture::new();
+    let link = other.lock.dir().join("u-0");
+    fs::create_dir(dir.join("u-0")).unwrap();
+    symlink(dir.join("u-0"), &link).unwrap();
+    assert!(matches!(open(&link, &other.lock), Err(SegmentError::Busy { .. })));
     java.end();
 
     let ours = DirLock::acquire(&dir).unwrap();

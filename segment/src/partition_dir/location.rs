@@ -1,0 +1,125 @@
+//! Resolves which log directory a partition belongs to, and admits one writer per partition.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::{env, fs, io};
+
+use parking_lot::Mutex;
+
+use super::PartitionDir;
+use crate::dir_lock::{DirLock, LOCK_FILE, LockHolder};
+use crate::error::{IoOp, SegmentError};
+use crate::names::PartitionDirName;
+
+impl PartitionDir {
+    /// Returns the absolute path under which a partition is listed in its log directory.
+    ///
+    /// The parent of the result is canonical and is the directory to lock. Unlike
+    /// [`fs::canonicalize`], this keeps a partition that is a symlink to another disk in the log
+    /// directory that lists it. A symlink from elsewhere into a log directory is followed. `.` is
+    /// resolved through `$PWD`, which remembers the symlink that the shell entered.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`fs::canonicalize`].
+    pub fn listed_path(path: &Path) -> io::Result<PathBuf> {
+        let target = fs::canonicalize(path)?;
+        let shell_dir = (path == Path::new(".")).then(|| env::var_os("PWD")).flatten();
+        let shell_dir =
+            shell_dir.filter(|dir| fs::canonicalize(dir).is_ok_and(|dir| dir == target));
+        let mut hop = resolve_parent(shell_dir.as_ref().map_or(path, Path::new))?;
+        let mut named_like_partition = None;
+        for _ in 0..MAX_SYMLINKS {
+            if LOG_DIR_FILES.iter().any(|name| hop.with_file_name(name).exists()) {
+                return Ok(hop);
+            }
+            let Ok(link) = fs::read_link(&hop) else { break };
+            let next = resolve_parent(&hop.with_file_name(link))?;
+            if hop.file_name().and_then(|name| PartitionDirName::parse(name.to_str()?)).is_some() {
+                named_like_partition.get_or_insert(hop);
+            }
+            hop = next;
+        }
+        Ok(named_like_partition.unwrap_or(target))
+    }
+}
+
+/// The exclusive right, within this process, to write to a partition directory.
+#[derive(Debug)]
+pub(super) struct Claim {
+    /// The canonical path, so that two symlinks to one directory conflict.
+    target: Mutex<PathBuf>,
+}
+
+impl Claim {
+    /// Claims the partition at `path` and returns its path within the locked log directory.
+    pub(super) fn acquire(path: &Path, lock: &DirLock) -> Result<(Self, PathBuf), SegmentError> {
+        let (listed, target) = locate(path, lock.dir())
+            .map_err(|source| SegmentError::file(IoOp::Open, path, source))?;
+        if listed.parent() != Some(lock.dir()) {
+            return Err(SegmentError::OutsideLock {
+                path: path.into(),
+                lock_dir: lock.dir().into(),
+            });
+        }
+        // A symlink must not lead into the log directory of another running broker.
+        if let Some(other) = target.parent().filter(|parent| *parent != lock.dir())
+            && let Ok(Some(LockHolder::Process(_) | LockHolder::Unknown)) = DirLock::holder(other)
+        {
+            return Err(SegmentError::Busy { path: target });
+        }
+        if !CLAIMED.lock().insert(target.clone()) {
+            return Err(SegmentError::Busy { path: path.into() });
+        }
+        Ok((Self { target: Mutex::new(target) }, listed))
+    }
+
+    /// Follows a rename of the directory. Renaming a symlink leaves its target claimed.
+    pub(super) fn renamed(&self, from: &Path, to: &Path) {
+        let mut target = self.target.lock();
+        if *target == from {
+            let mut claimed = CLAIMED.lock();
+            claimed.remove(from);
+            claimed.insert(to.into());
+            *target = to.into();
+        }
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        CLAIMED.lock().remove(self.target.get_mut());
+    }
+}
+
+/// Returns the partition's listed path, in `log_dir` if it has one there, and its canonical path.
+fn locate(path: &Path, log_dir: &Path) -> io::Result<(PathBuf, PathBuf)> {
+    let is_direct = path.parent() == Some(log_dir) && path.file_name().is_some();
+    let entry = if is_direct { path.components().collect() } else { resolve_parent(path)? };
+    if entry.parent() == Some(log_dir) {
+        let is_link = fs::symlink_metadata(&entry)?.is_symlink();
+        let target = if is_link { fs::canonicalize(&entry)? } else { entry.clone() };
+        return Ok((entry, target));
+    }
+    let target = fs::canonicalize(path)?;
+    let is_inside = target.parent() == Some(log_dir);
+    Ok((if is_inside { target.clone() } else { PartitionDir::listed_path(path)? }, target))
+}
+
+/// Canonicalizes every component except the last.
+fn resolve_parent(path: &Path) -> io::Result<PathBuf> {
+    match (path.parent(), path.file_name()) {
+        (Some(parent), Some(name)) => Ok(fs::canonicalize(Path::new(".").join(parent))?.join(name)),
+        _ => fs::canonicalize(path),
+    }
+}
+
+/// Files that identify a log directory.
+const LOG_DIR_FILES: [&str; 3] = [LOCK_FILE, "meta.properties", "recovery-point-offset-checkpoint"];
+
+/// Linux's limit on the length of a symlink chain.
+const MAX_SYMLINKS: usize = 40;
+
+/// The canonical paths of the partitions that this process has open for writing.
+static CLAIMED: LazyLock<Mutex<HashSet<PathBuf>>> = LazyLock::new(Mutex::default);
