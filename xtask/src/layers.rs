@@ -6,20 +6,22 @@ use crate::workspace::{self, Package};
 
 /// Each of our crates, low to high, with the crates of ours that it may use: all of the stack
 /// below it. `zerocopy-net` stands beside `recovery`, so that nothing of the stack may use it.
-const MAY_USE: [(&str, &[&str]); 10] = [
+const MAY_USE: [(&str, &[&str]); 11] = [
     (RECORD_FORMAT, &[]),
+    (METADATA, &[RECORD_FORMAT]),
     (SPARSE_INDEX, &[RECORD_FORMAT]),
     (SEGMENT, &[RECORD_FORMAT, SPARSE_INDEX]),
     (ZEROCOPY_NET, &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT]),
-    (RECOVERY, &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT]),
-    (LOG_MANAGER, &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT, RECOVERY]),
-    (CLEANER, &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT, RECOVERY, LOG_MANAGER]),
+    (RECOVERY, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT]),
+    (LOG_MANAGER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY]),
+    (CLEANER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY, LOG_MANAGER]),
     (PROGRAM, LIBRARIES),
     ("alluvium-broker", LIBRARIES),
     ("xtask", ALL),
 ];
 
 const RECORD_FORMAT: &str = "alluvium-record-format";
+const METADATA: &str = "alluvium-metadata";
 const SPARSE_INDEX: &str = "alluvium-sparse-index";
 const SEGMENT: &str = "alluvium-segment";
 const ZEROCOPY_NET: &str = "alluvium-zerocopy-net";
@@ -32,11 +34,20 @@ const PROGRAM: &str = "alluvium";
 
 /// What the program may use.
 const LIBRARIES: &[&str] =
-    &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT, ZEROCOPY_NET, RECOVERY, LOG_MANAGER, CLEANER];
+    &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, ZEROCOPY_NET, RECOVERY, LOG_MANAGER, CLEANER];
 
 /// What the tasks may use.
-const ALL: &[&str] =
-    &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT, ZEROCOPY_NET, RECOVERY, LOG_MANAGER, CLEANER, PROGRAM];
+const ALL: &[&str] = &[
+    RECORD_FORMAT,
+    METADATA,
+    SPARSE_INDEX,
+    SEGMENT,
+    ZEROCOPY_NET,
+    RECOVERY,
+    LOG_MANAGER,
+    CLEANER,
+    PROGRAM,
+];
 
 /// The most external, non-optional dependencies of a library crate.
 const MAX_EXTERNAL: usize = 10;

@@ -1,0 +1,128 @@
+//! The cluster state that results from replaying the KRaft metadata log.
+
+mod broker;
+mod builder;
+mod replay;
+mod topic;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use alluvium_record_format::Uuid;
+
+pub use self::broker::{BrokerEndpoint, BrokerImage};
+pub use self::builder::ImageBuilder;
+pub use self::topic::{PartitionImage, TopicImage};
+
+/// Dynamic config overrides, by key.
+pub type Configs = BTreeMap<String, String>;
+
+static NO_CONFIGS: Configs = Configs::new();
+
+/// A cluster's topics, partitions, configs, brokers and features. See [`ImageBuilder`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MetadataImage {
+    topics: BTreeMap<Uuid, TopicImage>,
+    topic_ids: BTreeMap<String, Uuid>,
+    topic_configs: BTreeMap<String, Configs>,
+    /// Keyed by node id in decimal. The empty key holds the cluster-wide defaults.
+    broker_configs: BTreeMap<String, Configs>,
+    brokers: BTreeMap<i32, BrokerImage>,
+    features: BTreeMap<String, i16>,
+    acls: BTreeSet<Uuid>,
+    /// User name and mechanism.
+    scram_credentials: BTreeSet<(String, i8)>,
+    /// Entity and quota key.
+    client_quotas: BTreeSet<(QuotaEntity, String)>,
+    skipped_records: u64,
+}
+
+/// Entity names by entity type. `None` names the default entity.
+type QuotaEntity = BTreeMap<String, Option<String>>;
+
+impl MetadataImage {
+    /// Returns the topic with this name.
+    #[must_use]
+    pub fn topic(&self, name: &str) -> Option<&TopicImage> {
+        self.topics.get(self.topic_ids.get(name)?)
+    }
+
+    /// Returns the topic with this id.
+    #[must_use]
+    pub fn topic_by_id(&self, id: Uuid) -> Option<&TopicImage> {
+        self.topics.get(&id)
+    }
+
+    /// Returns all topics, ordered by name.
+    pub fn topics(&self) -> impl Iterator<Item = &TopicImage> {
+        self.topic_ids.values().filter_map(|id| self.topics.get(id))
+    }
+
+    /// Returns a topic's overrides. Use [`topic`](Self::topic) to check that the topic exists.
+    #[must_use]
+    pub fn topic_configs(&self, name: &str) -> &Configs {
+        self.topic_configs.get(name).unwrap_or(&NO_CONFIGS)
+    }
+
+    /// Returns one broker's overrides, which take precedence over the cluster-wide ones.
+    #[must_use]
+    pub fn broker_configs(&self, node_id: i32) -> &Configs {
+        self.broker_configs.get(&node_id.to_string()).unwrap_or(&NO_CONFIGS)
+    }
+
+    /// Returns the cluster-wide broker defaults, which take precedence over `server.properties`.
+    #[must_use]
+    pub fn cluster_configs(&self) -> &Configs {
+        self.broker_configs.get("").unwrap_or(&NO_CONFIGS)
+    }
+
+    /// Returns the registration of a broker.
+    #[must_use]
+    pub fn broker(&self, node_id: i32) -> Option<&BrokerImage> {
+        self.brokers.get(&node_id)
+    }
+
+    /// Returns all registered brokers, including fenced ones, ordered by id.
+    pub fn brokers(&self) -> impl Iterator<Item = &BrokerImage> {
+        self.brokers.values()
+    }
+
+    /// Returns the finalized level of a feature, or `None` if it is disabled.
+    ///
+    /// `kraft.version` is stored in control records and does not appear here.
+    #[must_use]
+    pub fn feature(&self, name: &str) -> Option<i16> {
+        self.features.get(name).copied()
+    }
+
+    /// Returns all enabled features and their levels, ordered by name.
+    pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
+        self.features.iter().map(|(name, level)| (name.as_str(), *level))
+    }
+
+    /// Returns whether the cluster has at least one ACL.
+    #[must_use]
+    pub fn has_acls(&self) -> bool {
+        !self.acls.is_empty()
+    }
+
+    /// Returns whether at least one user has a SCRAM credential.
+    #[must_use]
+    pub fn has_scram_credentials(&self) -> bool {
+        !self.scram_credentials.is_empty()
+    }
+
+    /// Returns whether at least one client quota is set.
+    #[must_use]
+    pub fn has_client_quotas(&self) -> bool {
+        !self.client_quotas.is_empty()
+    }
+
+    /// Returns the number of records that could not be applied, so the image may be incomplete.
+    ///
+    /// These are records from a newer Kafka, and changes to a topic, partition or broker
+    /// registration that the image lacks. The count is 0 for a complete Kafka 4.4 log.
+    #[must_use]
+    pub const fn skipped_records(&self) -> u64 {
+        self.skipped_records
+    }
+}

@@ -1,0 +1,148 @@
+//! The effect of each record type on the image: `docs/format/internal-records.md#replay`.
+
+use std::collections::BTreeMap;
+
+use alluvium_record_format::Uuid;
+
+use super::{BrokerImage, MetadataImage, PartitionImage, TopicImage};
+use crate::kraft::{BROKER_RESOURCE, TOPIC_RESOURCE};
+use crate::{Message, MetadataError, Struct};
+
+type Result<T = ()> = std::result::Result<T, MetadataError>;
+
+impl MetadataImage {
+    /// Applies a committed record.
+    pub(super) fn replay(&mut self, record: &Message) -> Result {
+        match record.schema().name() {
+            "TopicRecord" => self.add_topic(record.get("Name")?, record.get("TopicId")?),
+            "RemoveTopicRecord" => self.remove_topic(record.get("TopicId")?),
+            "PartitionRecord" => self.add_partition(record)?,
+            "PartitionChangeRecord" => self.change_partition(record)?,
+            "ConfigRecord" => self.set_config(record)?,
+            "FeatureLevelRecord" => {
+                self.set_feature(record.get("Name")?, record.get("FeatureLevel")?)
+            }
+            "RegisterBrokerRecord" => {
+                self.brokers.insert(record.get("BrokerId")?, BrokerImage::new(record)?);
+            }
+            "UnregisterBrokerRecord" => {
+                self.brokers.remove(&record.get::<i32>("BrokerId")?);
+            }
+            "BrokerRegistrationChangeRecord" => self.change_broker(record)?,
+            "FenceBrokerRecord" => self.set_fenced(record, true)?,
+            "UnfenceBrokerRecord" => self.set_fenced(record, false)?,
+            "AccessControlEntryRecord" => {
+                self.acls.insert(record.get("Id")?);
+            }
+            "RemoveAccessControlEntryRecord" => {
+                self.acls.remove(&record.get::<Uuid>("Id")?);
+            }
+            "UserScramCredentialRecord" => {
+                self.scram_credentials.insert((record.get("Name")?, record.get("Mechanism")?));
+            }
+            "RemoveUserScramCredentialRecord" => {
+                self.scram_credentials.remove(&(record.get("Name")?, record.get("Mechanism")?));
+            }
+            "ClientQuotaRecord" => self.set_quota(record)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn skip(&mut self) {
+        self.skipped_records = self.skipped_records.saturating_add(1);
+    }
+
+    fn add_topic(&mut self, name: &str, id: Uuid) {
+        // A valid log never reuses a live name or id. Keep the two maps consistent regardless.
+        if let Some(old) = self.topics.remove(&id) {
+            self.topic_ids.remove(&old.name);
+        }
+        if let Some(old_id) = self.topic_ids.insert(name.to_owned(), id) {
+            self.topics.remove(&old_id);
+        }
+        let topic = TopicImage { name: name.to_owned(), id, partitions: BTreeMap::new() };
+        self.topics.insert(id, topic);
+    }
+
+    fn remove_topic(&mut self, id: Uuid) {
+        let Some(topic) = self.topics.remove(&id) else { return self.skip() };
+        self.topic_ids.remove(&topic.name);
+        self.topic_configs.remove(&topic.name);
+    }
+
+    fn add_partition(&mut self, record: &Message) -> Result {
+        if let Some(topic) = self.topics.get_mut(&record.get::<Uuid>("TopicId")?) {
+            topic.partitions.insert(record.get("PartitionId")?, PartitionImage::new(record)?);
+        } else {
+            self.skip();
+        }
+        Ok(())
+    }
+
+    fn change_partition(&mut self, record: &Message) -> Result {
+        let (id, index): (Uuid, i32) = (record.get("TopicId")?, record.get("PartitionId")?);
+        match self.topics.get_mut(&id).and_then(|topic| topic.partitions.get_mut(&index)) {
+            Some(partition) => partition.merge(record)?,
+            None => self.skip(),
+        }
+        Ok(())
+    }
+
+    fn set_config(&mut self, record: &Message) -> Result {
+        let resources = match record.get("ResourceType")? {
+            TOPIC_RESOURCE => &mut self.topic_configs,
+            BROKER_RESOURCE => &mut self.broker_configs,
+            _ => return Ok(()),
+        };
+        let (resource, key): (&str, &str) = (record.get("ResourceName")?, record.get("Name")?);
+        let configs = resources.entry(resource.to_owned()).or_default();
+        match record.get("Value")? {
+            Some(value) => configs.insert(key.to_owned(), value),
+            None => configs.remove(key),
+        };
+        if configs.is_empty() {
+            resources.remove(resource);
+        }
+        Ok(())
+    }
+
+    fn set_quota(&mut self, record: &Message) -> Result {
+        let parts = record.get::<Vec<&Struct>>("Entity")?.into_iter();
+        let entity = parts.map(|part| Ok((part.get("EntityType")?, part.get("EntityName")?)));
+        let quota = (entity.collect::<Result<_>>()?, record.get("Key")?);
+        if record.get("Remove")? {
+            self.client_quotas.remove(&quota);
+        } else {
+            self.client_quotas.insert(quota);
+        }
+        Ok(())
+    }
+
+    fn set_feature(&mut self, name: &str, level: i16) {
+        match level {
+            0 => self.features.remove(name),
+            level => self.features.insert(name.to_owned(), level),
+        };
+    }
+
+    fn change_broker(&mut self, record: &Message) -> Result {
+        match self.registration(record.get("BrokerId")?, record.get("BrokerEpoch")?) {
+            Some(broker) => broker.merge(record)?,
+            None => self.skip(),
+        }
+        Ok(())
+    }
+
+    fn set_fenced(&mut self, record: &Message, fenced: bool) -> Result {
+        match self.registration(record.get("Id")?, record.get("Epoch")?) {
+            Some(broker) => broker.fenced = fenced,
+            None => self.skip(),
+        }
+        Ok(())
+    }
+
+    fn registration(&mut self, id: i32, epoch: i64) -> Option<&mut BrokerImage> {
+        self.brokers.get_mut(&id).filter(|broker| broker.epoch == epoch)
+    }
+}
