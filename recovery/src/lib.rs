@@ -20,6 +20,7 @@ mod meta_properties;
 mod partition_metadata;
 mod producers;
 mod properties;
+mod quarantine;
 mod replay;
 mod scan;
 mod snapshot;
@@ -35,7 +36,7 @@ pub use epochs::{
 pub use error::{FileAction, FileError};
 pub use loader::{
     Change, LoadConfig, LoadError, LoadPlan, LoadReport, LoadedLog, Progress, Reason,
-    RecoveredSegment, Step, Warning, load, plan,
+    RecoveredSegment, Step, SwapFault, Warning, load, plan,
 };
 pub use meta_properties::{MetaConflict, MetaProperties, MetaVersion};
 pub use partition_metadata::PartitionMetadata;
@@ -46,6 +47,7 @@ pub use producers::{
     VerificationGuard, VerificationRequest,
 };
 pub use properties::Properties;
+pub use quarantine::{QuarantineName, QuarantinedFile, list_quarantine};
 pub use replay::{Replay, rebuild_producer_state};
 pub use scan::{FoundBatch, FoundEntry, ScanConfig};
 pub use snapshot::{ProducerSnapshot, SnapshotEntry, encode_snapshot, read_snapshot};

@@ -7,13 +7,18 @@ mod engine;
 mod error;
 mod leftovers;
 mod make;
+mod neighbours;
 mod overlap;
 mod plan;
 mod progress;
+mod quarantine;
 mod recover;
 mod report;
+mod segment_scan;
 mod snapshots;
 mod split;
+mod state_files;
+mod swap;
 mod tail;
 
 pub use change::{Change, Reason, Step};
@@ -21,6 +26,6 @@ pub use config::LoadConfig;
 pub use error::LoadError;
 pub use plan::{LoadPlan, LoadedLog, load, plan};
 pub use progress::Progress;
-pub use report::{LoadReport, RecoveredSegment, Warning};
+pub use report::{LoadReport, RecoveredSegment, SwapFault, Warning};
 
 use engine::Loader;

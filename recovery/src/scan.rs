@@ -5,12 +5,14 @@ mod chunks;
 mod found;
 mod source;
 mod stitch;
+mod survivors;
 mod walk;
 mod window;
 
 pub use found::{FoundBatch, FoundEntry};
 pub(crate) use source::LogFile;
 pub(crate) use stitch::{ScanEnd, scan};
+pub(crate) use survivors::has_valid_batch;
 pub(crate) use walk::{Step, Walk};
 
 /// How a log file is scanned: many threads pay off in a large one.

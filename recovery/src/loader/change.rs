@@ -5,6 +5,8 @@ use std::fmt;
 use alluvium_record_format::{Corruption, Offset};
 use alluvium_segment::SegmentFileName;
 
+use crate::QuarantinedFile;
+
 /// One change of a partition directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -45,6 +47,16 @@ pub enum Change {
     ClearEpochs,
     /// The changes of names so far are made durable.
     SyncNames,
+    /// Saves bytes that contain valid batches in a quarantine file.
+    #[non_exhaustive]
+    Quarantine {
+        /// The log file that holds the bytes.
+        file: SegmentFileName,
+        /// The quarantine file.
+        into: QuarantinedFile,
+        /// Whether the end of the file is copied before a truncation. Otherwise it is renamed.
+        is_copy: bool,
+    },
 }
 
 impl fmt::Display for Change {
@@ -60,6 +72,10 @@ impl fmt::Display for Change {
             Self::Split { base, into } => {
                 write!(f, "split segment {base} into {} segments", into.len())
             }
+            Self::Quarantine { file, into, is_copy: true } => {
+                write!(f, "copy the last {} bytes of {file} to {}", into.bytes, into.name)
+            }
+            Self::Quarantine { file, into, .. } => write!(f, "rename {file} to {}", into.name),
             Self::ClearEpochs => f.write_str("empty the leader epochs"),
             Self::SyncNames => f.write_str("sync the directory"),
         }
@@ -109,6 +125,10 @@ pub enum Reason {
     ProducerState,
     /// Names changed that later changes build on.
     Order,
+    /// A `.swap` file failed validation.
+    InvalidSwap,
+    /// The caller asked for all indexes to be rebuilt.
+    Requested,
 }
 
 impl fmt::Display for Reason {
@@ -133,6 +153,8 @@ impl fmt::Display for Reason {
             Self::NoSegment => f.write_str("the log has no segment"),
             Self::Snapshot(why) => f.write_str(why),
             Self::ProducerState => f.write_str("the state of producers there"),
+            Self::InvalidSwap => f.write_str("a .swap file failed validation"),
+            Self::Requested => f.write_str("an index rebuild was requested"),
             Self::Order => f.write_str("later changes build on it"),
         }
     }

@@ -26,6 +26,12 @@ pub struct LoadConfig {
     pub log_start_offset: Offset,
     /// The present time, by which producers expire.
     pub now: Timestamp,
+    /// Whether older segments may be in remote storage (`remote.storage.enable`). If set, the log
+    /// start offset is not raised to the first local segment. Defaults to `false`.
+    pub tiered: bool,
+    /// Whether to scan every segment and rewrite each wrong or missing index, including the
+    /// transaction index. This causes no additional truncation. Defaults to `false`.
+    pub rebuild_indexes: bool,
 }
 
 impl LoadConfig {
@@ -40,6 +46,8 @@ impl LoadConfig {
             recovery_point: Offset::new(0),
             log_start_offset: Offset::new(0),
             now,
+            tiered: false,
+            rebuild_indexes: false,
         }
     }
 
@@ -65,6 +73,18 @@ impl LoadConfig {
     #[must_use]
     pub const fn clean_shutdown(self, clean: bool) -> Self {
         Self { clean_shutdown: clean, ..self }
+    }
+
+    /// Sets whether older segments may be in remote storage.
+    #[must_use]
+    pub const fn tiered(self, tiered: bool) -> Self {
+        Self { tiered, ..self }
+    }
+
+    /// Sets whether the indexes of all segments are checked against the log and rebuilt.
+    #[must_use]
+    pub const fn rebuild_indexes(self, rebuild_indexes: bool) -> Self {
+        Self { rebuild_indexes, ..self }
     }
 
     /// Sets the recovery point.

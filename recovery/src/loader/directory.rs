@@ -16,7 +16,10 @@ use crate::durable::{TEMPORARY, read_file, read_range};
 use crate::producers::is_snapshot;
 use crate::scan::LogFile;
 use crate::snapshot::read_snapshot_bytes;
-use crate::{Damage, DamageKind, FileAction, FileError};
+use crate::{Damage, DamageKind, FileAction, FileError, QuarantineName};
+
+/// The names and sizes of the segment files and of the quarantine files.
+pub(super) type Listing = (Vec<(SegmentFileName, u64)>, BTreeMap<QuarantineName, Option<u64>>);
 
 /// The files of a log, as the load sees them.
 ///
@@ -31,6 +34,8 @@ pub(super) struct Directory {
     /// The bases of the segments, once somebody has asked and until one comes or goes.
     bases: Option<Arc<[Offset]>>,
     pub(super) snapshots: Snapshots,
+    /// The quarantine names in use, with the sizes of the regular files that predate this load.
+    pub(super) quarantined: BTreeMap<QuarantineName, Option<u64>>,
     foreign: Vec<String>,
     steps: Vec<PlannedStep>,
 }
@@ -74,6 +79,7 @@ impl Directory {
             files: BTreeMap::new(),
             bases: None,
             snapshots: Snapshots::default(),
+            quarantined: BTreeMap::new(),
             foreign: Vec::new(),
             steps: Vec::new(),
         };
@@ -116,7 +122,21 @@ impl Directory {
             move |e| FileError::io(path, action, e)
         };
         let kind = entry.file_type().map_err(failed(FileAction::Read))?;
+        if let Some(name) = QuarantineName::parse(&name) {
+            let len = entry.metadata().map_err(failed(FileAction::Read))?.len();
+            self.quarantined.insert(name, kind.is_file().then_some(len));
+            return Ok(());
+        }
         let parsed = SegmentFileName::parse(&name);
+        // A dangling symlink is deleted if the loader notices and repairs the file's absence.
+        if kind.is_symlink()
+            && parsed
+                .is_some_and(|it| !matches!(it.kind, FileKind::Log | FileKind::TransactionIndex))
+            && matches!(path.try_exists(), Ok(false))
+        {
+            odd.temporary.push(path);
+            return Ok(());
+        }
         let is_file = match parsed {
             // A link to nothing is a file that cannot be read, not one that is not there: its
             // indexes and snapshots are no orphans.
@@ -173,8 +193,17 @@ impl Directory {
     }
 
     /// All names and lengths.
-    pub(super) fn listing(&mut self) -> Result<Vec<(SegmentFileName, u64)>, FileError> {
-        self.names().into_iter().map(|name| Ok((name, self.len(name)?))).collect()
+    pub(super) fn listing(&mut self) -> Result<Listing, FileError> {
+        let files = self.names().into_iter().map(|name| Ok((name, self.len(name)?)));
+        Ok((files.collect::<Result<_, _>>()?, self.quarantined.clone()))
+    }
+
+    /// Returns the combined size of the files.
+    pub(super) fn total_len(
+        &mut self,
+        mut names: impl Iterator<Item = SegmentFileName>,
+    ) -> Result<u64, FileError> {
+        names.try_fold(0, |sum, name| Ok(self.len(name)?.saturating_add(sum)))
     }
 
     /// All names, by offset, kind and suffix.
@@ -210,6 +239,12 @@ impl Directory {
     /// The last of [`Self::bases`], without a look at the others.
     pub(super) fn last_base(&self) -> Option<Offset> {
         self.logs().next_back()
+    }
+
+    /// Returns the lowest base offset above `offset`.
+    pub(super) fn next_base(&mut self, offset: Offset) -> Option<Offset> {
+        let bases = self.shared_bases();
+        bases.get(bases.partition_point(|base| *base <= offset)).copied()
     }
 
     fn logs(&self) -> impl DoubleEndedIterator<Item = Offset> {
@@ -292,6 +327,16 @@ impl Directory {
         self.make(PlannedStep { step, content: Arc::default(), sync: false })
     }
 
+    /// Like [`Self::change`], but also syncs a truncated file.
+    pub(super) fn change_synced(
+        &mut self,
+        change: Change,
+        reason: Reason,
+    ) -> Result<(), FileError> {
+        let step = Step::new(change, reason);
+        self.make(PlannedStep { step, content: Arc::default(), sync: true })
+    }
+
     /// Gives a file this content. `sync` makes its bytes durable: where no later start would look
     /// at the file again.
     pub(super) fn write(
@@ -345,7 +390,9 @@ impl Directory {
     /// Shows a change to the later parts of the load.
     fn follow(&mut self, planned: &mut PlannedStep) {
         match &planned.step.change {
-            Change::Remove(file) => drop(self.take(*file)),
+            Change::Remove(file) | Change::Quarantine { file, is_copy: false, .. } => {
+                self.take(*file);
+            }
             Change::Restore(file) => self.rename(*file, file.with_suffix(Suffix::None)),
             Change::MarkDeleted(file) => self.rename(*file, file.with_suffix(Suffix::Deleted)),
             Change::Cut { file, to_bytes, .. } => {
@@ -363,7 +410,10 @@ impl Directory {
                 }
                 self.insert(*file, state);
             }
-            Change::Split { .. } | Change::ClearEpochs | Change::SyncNames => {}
+            Change::Quarantine { .. }
+            | Change::Split { .. }
+            | Change::ClearEpochs
+            | Change::SyncNames => {}
         }
     }
 
@@ -409,13 +459,20 @@ const MAX_LOG_BYTES: u32 = i32::MAX.unsigned_abs();
 
 /// What a crash leaves of a segment's file while it is replaced.
 fn is_temporary(name: &str) -> bool {
-    name.strip_suffix(TEMPORARY).and_then(SegmentFileName::parse).is_some()
+    name.strip_suffix(TEMPORARY).is_some_and(|name| {
+        SegmentFileName::parse(name).is_some() || QuarantineName::parse(name).is_some()
+    })
 }
 
 /// Files of a partition directory that are no segment's.
 fn is_known(name: &str) -> bool {
     let name = name.strip_suffix(TEMPORARY).unwrap_or(name);
-    let known = [crate::LeaderEpochCache::FILE_NAME, crate::PartitionMetadata::FILE_NAME];
+    let known = [
+        crate::LeaderEpochCache::FILE_NAME,
+        crate::PartitionMetadata::FILE_NAME,
+        "alluvium-log-state",
+        "alluvium-config.properties",
+    ];
     // The last two are those of the metadata log.
     known.contains(&name) || name == "quorum-state" || name.contains(".checkpoint")
 }

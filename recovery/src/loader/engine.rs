@@ -11,8 +11,7 @@ use super::directory::Directory;
 use super::recover::{Damage, Recovered, Recovery};
 use super::{Change, LoadConfig, LoadError, LoadReport, Progress, Reason, Warning};
 use crate::replay::bases_between;
-use crate::scan::{Step, Walk};
-use crate::{FileError, LeaderEpochCache, ProducerState, SnapshotStore, read_epochs};
+use crate::{FileError, FoundBatch, LeaderEpochCache, ProducerState, SnapshotStore};
 
 /// A load under way.
 pub(super) struct Loader<'p> {
@@ -30,6 +29,10 @@ pub(super) struct Loader<'p> {
     /// The segment that was recovered last while its snapshots were trusted, if all of it is sound,
     /// and the producers behind it.
     pub(super) aside: Option<(Offset, ProducerState)>,
+    /// The last batch of each segment whose tail was read, to check the leader epochs against.
+    pub(super) last_batches: Vec<FoundBatch>,
+    /// Whether the leader epoch checkpoint is out of order or contradicts a scanned batch.
+    pub(super) are_epochs_suspect: bool,
 }
 
 /// The log after a load.
@@ -65,6 +68,8 @@ impl<'p> Loader<'p> {
             progress,
             end: None,
             aside: None,
+            last_batches: Vec::new(),
+            are_epochs_suspect: false,
             unsplit: BTreeSet::new(),
         }
     }
@@ -75,10 +80,12 @@ impl<'p> Loader<'p> {
             tracing::warn!(name, "left alone: not a name that a log writes");
         }
         self.report.warnings.extend(foreign.into_iter().map(Warning::ForeignName));
+        self.check_partition_metadata();
+        self.directory.validate_swaps(&mut self.report).map_err(|e| self.failed(e))?;
         self.directory.clear_leftovers().map_err(|e| self.failed(e))?;
         self.directory.remove_orphans().map_err(|e| self.failed(e))?;
         self.directory.make_time_indexes().map_err(|e| self.failed(e))?;
-        let epochs_are_damaged = self.read_epochs()?;
+        let epoch_file = self.read_epochs().map_err(|e| self.failed(e))?;
         while let Some((base, offset, damage)) = self.recover_pass()? {
             // Split, then look at everything again.
             self.report.recovered.clear();
@@ -86,10 +93,8 @@ impl<'p> Loader<'p> {
                 self.unsplit.insert(base);
             }
         }
-        if epochs_are_damaged {
-            self.rebuild_epochs().map_err(|e| self.failed(e))?;
-        }
         self.pass_overlap().map_err(|e| self.failed(e))?;
+        self.check_epochs(epoch_file).map_err(|e| self.failed(e))?;
         let is_empty = self.clear_if_start_is_beyond_end()?;
         self.finish(is_empty)
     }
@@ -101,7 +106,8 @@ impl<'p> Loader<'p> {
         let needs = self.needs().map_err(|e| self.failed(e))?;
         let mut remaining = needs.len();
         if remaining > 0 {
-            let bytes = self.bytes_of(&needs).map_err(|e| self.failed(e))?;
+            let logs = needs.iter().map(|(base, _)| SegmentFileName::new(*base, FileKind::Log));
+            let bytes = self.directory.total_len(logs).map_err(|e| self.failed(e))?;
             self.tell(Progress::Started { segments: remaining, bytes })?;
         }
         for (base, need) in needs {
@@ -154,6 +160,8 @@ impl<'p> Loader<'p> {
                 Some(next) => self.need_of_sealed(base, next)?,
                 None => self.need_of_active(base)?,
             };
+            let requested = Need::Recover(Reason::Requested, Damage::Keep);
+            let need = need.or(self.config.rebuild_indexes.then_some(requested));
             needs.extend(need.map(|need| (base, need)));
         }
         Ok(needs)
@@ -177,12 +185,17 @@ impl<'p> Loader<'p> {
     fn need_of_active(&mut self, base: Offset) -> Result<Option<Need>, FileError> {
         let tail = self.directory.tail(SegmentFileName::new(base, FileKind::Log))?;
         self.end = Some((base, tail.next_offset));
+        self.last_batches.extend(tail.last);
         if let Some(offset) = overflow(base, tail.next_offset) {
             return Ok(Some(Need::Split(offset, Damage::Cut)));
         }
         let reason = match self.missing(base)? {
             Some(reason) => Some(reason),
             None if !tail.index_fits || self.directory.is_time_index_cut(base)? => {
+                Some(Reason::IndexDamaged)
+            }
+            // The scan confirms that the last batch's base offset is corrupt.
+            None if tail.gapless_end.is_some_and(|end| Some(end) == self.end_at_shutdown()) => {
                 Some(Reason::IndexDamaged)
             }
             None => tail.damage.map(Reason::Damage),
@@ -212,6 +225,11 @@ impl<'p> Loader<'p> {
         tracing::warn!(behind = base.get(), %reason, "Deleting segments as part of log recovery");
         // Of one segment, indexes go before the log: without it they would be orphans.
         for name in names.into_iter().rev() {
+            if name.kind == FileKind::Log
+                && self.directory.quarantine_file(name, reason).map_err(|e| self.failed(e))?
+            {
+                continue;
+            }
             let change = Change::MarkDeleted(name);
             self.directory.change(change, reason).map_err(|e| self.failed(e))?;
         }
@@ -225,15 +243,6 @@ impl<'p> Loader<'p> {
         }
     }
 
-    fn bytes_of(&mut self, needs: &[(Offset, Need)]) -> Result<u64, FileError> {
-        let mut bytes = 0_u64;
-        for (base, _) in needs {
-            let len = self.directory.len(SegmentFileName::new(*base, FileKind::Log))?;
-            bytes = bytes.saturating_add(len);
-        }
-        Ok(bytes)
-    }
-
     fn tell(&mut self, progress: Progress) -> Result<(), LoadError> {
         if (self.progress)(progress).is_break() {
             return Err(LoadError::Interrupted { dir: self.directory.path().clone() });
@@ -245,36 +254,6 @@ impl<'p> Loader<'p> {
         LoadError::file(self.directory.path(), source)
     }
 
-    fn read_epochs(&mut self) -> Result<bool, LoadError> {
-        match read_epochs(self.directory.dir().io(), self.directory.path()) {
-            Ok(entries) => self.epochs = LeaderEpochCache::new(&entries),
-            Err(FileError::Corrupt { path, source }) => {
-                tracing::warn!(path = %path.display(), error = %source, "leader epochs are damaged");
-                self.report.warnings.push(Warning::EpochsRebuilt(source));
-                return Ok(true);
-            }
-            Err(error) => return Err(self.failed(error)),
-        }
-        Ok(false)
-    }
-
-    /// Reads the epochs of all batches: the file is of no use.
-    fn rebuild_epochs(&mut self) -> Result<(), FileError> {
-        self.epochs.clear();
-        for base in self.directory.bases() {
-            let file = self.directory.open_log(SegmentFileName::new(base, FileKind::Log))?;
-            let mut walk = Walk::headers(&file, 0);
-            while let Step::Batch(batch) | Step::Bad(batch, _) = walk.step()? {
-                if let Some(epoch) = batch.leader_epoch()
-                    && self.epochs.latest().is_none_or(|latest| epoch > latest.epoch)
-                {
-                    self.epochs.assign(epoch, batch.base_offset());
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// A log that ends before it starts has lost its segments, or its start ran ahead: what is
     /// left of it goes. Returns whether no segment is left.
     fn clear_if_start_is_beyond_end(&mut self) -> Result<bool, LoadError> {
@@ -284,11 +263,7 @@ impl<'p> Loader<'p> {
         if end >= self.log_start_offset {
             return Ok(false);
         }
-        tracing::warn!(
-            log_end_offset = end.get(),
-            log_start_offset = self.log_start_offset.get(),
-            "Deleting all segments because the log end offset is smaller than its start"
-        );
+        self.report.warn(Warning::LogStartPastEnd { log_start_offset: self.log_start_offset, end });
         let before_all = Offset::new(-1);
         self.remove_behind(before_all, Reason::LogStartBeyondEnd)?;
         self.directory
@@ -319,12 +294,17 @@ impl<'p> Loader<'p> {
         let bases = self.directory.bases();
         let first = bases.first().copied().unwrap_or(checkpoint);
         let log_end_offset = self.end.map_or(checkpoint, |(_, end)| end);
-        let log_start_offset = checkpoint.max(first);
+        let local_start = checkpoint.max(first);
+        let log_start_offset = if self.config.tiered { checkpoint } else { local_start };
+        if self.config.recovery_point > log_end_offset {
+            let recovery_point = self.config.recovery_point;
+            self.report.warn(Warning::RecoveryPointPastEnd { recovery_point, end: log_end_offset });
+        }
         self.epochs.truncate_from_end(log_end_offset);
         self.epochs.truncate_from_start(checkpoint);
         let is_trusted = self.config.clean_shutdown && !is_empty;
         let flushed = if is_trusted { Offset::MAX } else { self.config.recovery_point };
-        let recovery_point = flushed.min(log_end_offset).max(log_start_offset);
+        let recovery_point = flushed.min(log_end_offset).max(local_start);
 
         let mut producers = ProducerState::new(self.config.producers);
         if is_empty {
@@ -334,7 +314,9 @@ impl<'p> Loader<'p> {
         ProducerState::remove_stray_snapshots(&mut self.directory, &bases)
             .map_err(|e| self.failed(e))?;
         self.log_start_offset = log_start_offset;
-        self.replay(&mut producers, log_end_offset, self.config.clean_shutdown)?;
+        // A clean shutdown leaves a snapshot. If it is lost, only a replay finds open transactions.
+        let skips_replay = self.config.clean_shutdown && log_end_offset <= local_start;
+        self.replay(&mut producers, log_end_offset, skips_replay)?;
         self.directory.settle_snapshots().map_err(|e| self.failed(e))?;
         Ok(Outcome {
             directory: self.directory,

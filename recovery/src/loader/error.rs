@@ -1,5 +1,7 @@
 //! Why a load failed.
 
+use std::error::Error as _;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use alluvium_segment::SegmentError;
@@ -46,6 +48,14 @@ pub enum LoadError {
 }
 
 impl LoadError {
+    /// Returns whether the disk or quota is full. No valid batch is lost: free space and retry.
+    #[must_use]
+    pub fn is_storage_full(&self) -> bool {
+        std::iter::successors(self.source(), |error| (*error).source())
+            .filter_map(|error| error.downcast_ref::<io::Error>())
+            .any(|error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+    }
+
     pub(super) fn file(dir: &Path, source: FileError) -> Self {
         Self::File { dir: dir.to_path_buf(), source }
     }

@@ -6,9 +6,10 @@ use alluvium_record_format::Offset;
 use alluvium_segment::replace::{Replacement, split_overflowed};
 use alluvium_segment::{PartitionDir, Segment, SegmentConfig, SegmentError, Suffix};
 
+use super::quarantine::copy_tail;
 use super::{Change, Step};
 use crate::durable::{remove, rename, replace_unsynced, set_len, sync_directory};
-use crate::{FileError, LeaderEpochCache, encode_epochs, replace_file};
+use crate::{FileAction, FileError, LeaderEpochCache, encode_epochs, replace_file};
 
 /// A step, with what is needed to make it.
 #[derive(Clone, Debug)]
@@ -35,7 +36,24 @@ impl PlannedStep {
             Change::MarkDeleted(file) => {
                 rename(io, &path(*file), &path(file.with_suffix(Suffix::Deleted)))
             }
-            Change::Cut { file, to_bytes, .. } => set_len(io, &path(*file), *to_bytes),
+            Change::Cut { file, to_bytes, .. } => {
+                let path = path(*file);
+                set_len(io, &path, *to_bytes)?;
+                if self.sync {
+                    io.open(&path, true)
+                        .and_then(|file| io.sync(&file, &|| path.clone()))
+                        .map_err(|e| FileError::io(&path, FileAction::Sync, e))?;
+                }
+                Ok(())
+            }
+            Change::Quarantine { file, into, is_copy } => {
+                let (from, to) = (path(*file), dir.path().join(into.name.to_string()));
+                if *is_copy {
+                    copy_tail(io, &from, into.name.position, &to)
+                } else {
+                    rename(io, &from, &to)
+                }
+            }
             Change::Write { file, .. } => {
                 replace_unsynced(io, &path(*file), &self.content, self.sync)
             }

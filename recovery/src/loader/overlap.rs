@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use alluvium_record_format::Offset;
+use alluvium_record_format::{CorruptKind, Offset};
 use alluvium_segment::{FileKind, SegmentFileName};
 
 use super::engine::overflow;
@@ -32,7 +32,23 @@ impl Loader<'_> {
                 reaches
             } else {
                 let log = SegmentFileName::new(base_offset, FileKind::Log);
-                self.directory.tail(log)?.next_offset
+                let tail = self.directory.tail(log)?;
+                if let Some(batch) = tail.last.filter(|_| tail.gapless_end == Some(next)) {
+                    // The last batch's base offset is corrupt. It must not move the log end.
+                    let damage =
+                        CorruptKind::out_of_range(batch.base_offset().get()).at(batch.position);
+                    self.report.warn(Warning::DamageKept { base_offset, damage });
+                    break;
+                }
+                self.last_batches.extend(tail.last);
+                match (tail.damage, tail.last) {
+                    // The same holds for an earlier batch, if the last one ends where it should.
+                    (Some(damage), Some(last)) if last.next_offset() == next => {
+                        self.report.warn(Warning::DamageKept { base_offset, damage });
+                        next
+                    }
+                    _ => tail.next_offset,
+                }
             };
             // One without a record says nothing about those before it; an offset that does not fit
             // is damage, which is seen to elsewhere.
@@ -60,19 +76,12 @@ impl Loader<'_> {
     }
 
     fn warn_of_overlap(&mut self, base_offset: Offset, reaches: Offset, next: Offset, end: Offset) {
-        tracing::warn!(
-            base_offset = base_offset.get(),
-            reaches = reaches.get(),
-            next = next.get(),
-            end = end.get(),
-            "a segment reaches into the next one"
-        );
         let warning = if reaches > end {
             Warning::Overlap { base_offset, reaches, end }
         } else {
             Warning::Covered { base_offset, reaches, next }
         };
-        self.report.warnings.push(warning);
+        self.report.warn(warning);
     }
 }
 

@@ -8,7 +8,7 @@ use alluvium_record_format::Offset;
 use alluvium_segment::{FileKind, PartitionDir, Segment, SegmentFileName, Suffix};
 use tracing::field::Empty;
 
-use super::directory::Directory;
+use super::directory::{Directory, Listing};
 use super::engine::Outcome;
 use super::make::{self, PlannedStep};
 use super::{Change, LoadConfig, LoadError, LoadReport, Loader, Progress, Step};
@@ -48,7 +48,7 @@ pub struct LoadedLog {
 pub struct LoadPlan {
     config: LoadConfig,
     steps: Vec<PlannedStep>,
-    listed: Vec<(SegmentFileName, u64)>,
+    listed: Listing,
     log_start_offset: Offset,
     recovery_point: Offset,
     log_end_offset: Offset,
@@ -143,6 +143,8 @@ impl LoadPlan {
         if listing(&mut open(dir, true)?)? != self.listed {
             return Err(LoadError::Changed { dir: dir.path() });
         }
+        // Deletes the temporary files of an interrupted load.
+        open(dir, false)?;
         for step in &self.steps {
             if let Change::Split { base, .. } = &step.step.change {
                 make::split(dir, *base, self.config.segment)
@@ -215,7 +217,7 @@ fn open(dir: &Arc<PartitionDir>, is_plan: bool) -> Result<Directory, LoadError> 
     Directory::open(dir, is_plan).map_err(|e| LoadError::file(&dir.path(), e))
 }
 
-fn listing(directory: &mut Directory) -> Result<Vec<(SegmentFileName, u64)>, LoadError> {
+fn listing(directory: &mut Directory) -> Result<Listing, LoadError> {
     directory.listing().map_err(|e| LoadError::file(directory.path(), e))
 }
 
@@ -262,7 +264,10 @@ fn unsynced(
             Change::Write { file, .. } | Change::Cut { file, .. } => {
                 files.insert(in_order(file));
             }
-            Change::Remove(file) | Change::MarkDeleted(file) => {
+            Change::Remove(file)
+            | Change::MarkDeleted(file)
+            | Change::Restore(file)
+            | Change::Quarantine { file, is_copy: false, .. } => {
                 files.remove(&in_order(file));
             }
             _ => {}

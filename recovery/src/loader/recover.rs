@@ -1,16 +1,15 @@
 //! Recovery of one segment: every batch is looked at, what is unsound goes, indexes are made new.
 
-use std::ops::{Bound, ControlFlow};
+use std::ops::Bound;
 
-use alluvium_record_format::{CorruptKind, Corruption, Offset};
+use alluvium_record_format::Offset;
 use alluvium_segment::{FileKind, SegmentFileName};
-use alluvium_sparse_index::{AbortedTxn, BuiltIndexes, IndexBuilder};
 
+use super::segment_scan::{Found, Stop};
 use super::snapshots::Scratch;
-use super::{Change, LoadError, Loader, Progress, Reason, RecoveredSegment, Warning};
-use crate::replay::{Replay, rebuild, take_replayed};
-use crate::scan::{ScanEnd, scan};
-use crate::{FileError, FoundBatch, LeaderEpochCache, ProducerState, SnapshotStore};
+use super::{Change, LoadError, Loader, Reason, RecoveredSegment};
+use crate::replay::{Replay, rebuild};
+use crate::{FileError, ProducerState, SnapshotStore};
 
 /// What becomes of damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,15 +39,6 @@ pub(super) enum Recovered {
     Overflow(Offset),
 }
 
-/// Why a walk over a segment ended before its file did.
-#[derive(Clone, Copy, Debug)]
-enum Stop {
-    Damage(Corruption),
-    Overflow(Offset),
-    OutOfOrder { last: Offset, found: Offset },
-    Interrupted,
-}
-
 impl Loader<'_> {
     /// Recovers a segment, and removes those behind it if it is cut.
     pub(super) fn recover(&mut self, recovery: Recovery) -> Result<Recovered, LoadError> {
@@ -61,12 +51,7 @@ impl Loader<'_> {
             state
         };
         let file = self.directory.open_log(log).map_err(|e| self.failed(e))?;
-        let mut walk = SegmentWalk::new(self, recovery, &mut state, file.len());
-        let end = scan(&file, recovery.base, walk.config.scan, &mut |batch, damage| {
-            walk.take(batch, damage)
-        });
-        let outcome = end.map(|end| walk.finish(end));
-        let found = outcome.map_err(|e| self.failed(e))?;
+        let found = self.scan_segment(recovery, &file, &mut state).map_err(|e| self.failed(e))?;
         match found.stop {
             Some(Stop::Interrupted) => {
                 return Err(LoadError::Interrupted { dir: self.directory.path().clone() });
@@ -97,6 +82,11 @@ impl Loader<'_> {
                 next_offset = found.next_offset.get(),
                 "Corruption found in segment, Truncating segment"
             );
+            // First, so that a full disk fails the load before anything is removed.
+            let log = SegmentFileName::new(base, FileKind::Log);
+            self.directory
+                .quarantine_tail(log, found.kept_bytes, found.truncation_reason())
+                .map_err(|e| self.failed(e))?;
             // Before the cut: a crash between must not leave a hole that looks sound.
             self.remove_behind(base, Reason::AfterCut(found.next_offset))?;
         }
@@ -112,7 +102,10 @@ impl Loader<'_> {
         } else if found.is_whole() && base >= self.log_start_offset {
             self.aside = Some((base, state));
         }
-        self.note_end(base, found.next_offset);
+        // A scan that stopped at kept corruption has not seen the end of the segment.
+        if recovery.damage == Damage::Cut {
+            self.note_end(base, found.next_offset);
+        }
         let kept_bytes = if is_cut { found.kept_bytes } else { file_bytes };
         self.report.recovered.push(RecoveredSegment {
             base_offset: base,
@@ -127,7 +120,7 @@ impl Loader<'_> {
 
     /// Whether the segment was synced once. Then the epochs of its batches are known, and the
     /// snapshots behind it are as good as before; a cut is seen to at the end of the load.
-    fn is_trusted(&self, recovery: Recovery) -> bool {
+    pub(super) fn is_trusted(&self, recovery: Recovery) -> bool {
         self.config.clean_shutdown || recovery.damage == Damage::Keep
     }
 
@@ -148,7 +141,11 @@ impl Loader<'_> {
         for (kind, bytes) in files {
             let name = SegmentFileName::new(recovery.base, kind);
             let is_there = self.directory.has(recovery.base, kind);
-            if !is_walked && is_there && self.is_readable(name)? {
+            // A corrupt batch may be an abort marker, which only the existing index records.
+            let may_lack_aborts = kind == FileKind::TransactionIndex
+                && recovery.damage == Damage::Keep
+                && found.damage.is_some();
+            if (!is_walked || may_lack_aborts) && is_there && self.is_readable(name)? {
                 continue;
             }
             // A segment without aborted transactions has no such file.
@@ -180,12 +177,7 @@ impl Loader<'_> {
             from_bytes: file_bytes.into(),
             to_bytes: found.kept_bytes.into(),
         };
-        let reason = match (found.stop, found.damage) {
-            (Some(Stop::OutOfOrder { last, found }), _) => Reason::OutOfOrder { last, found },
-            (_, Some(damage)) => Reason::Damage(damage),
-            (_, None) => Reason::LeftOver,
-        };
-        self.directory.change(change, reason)
+        self.directory.change(change, found.truncation_reason())
     }
 
     /// Rebuilds producer state up to an offset, with what is loaded so far.
@@ -201,7 +193,7 @@ impl Loader<'_> {
         let mut open = |directory: &mut super::directory::Directory, base: Offset| {
             directory.open_log(SegmentFileName::new(base, FileKind::Log)).map(Some)
         };
-        let mut warn = warn_once(&mut self.report.warnings);
+        let mut warn = |warning| self.report.warn(warning);
         rebuild(state, &mut self.directory, &bases, &replay, &mut open, &mut warn)
             .map_err(|e| LoadError::file(self.directory.path(), e))
     }
@@ -215,7 +207,8 @@ impl Loader<'_> {
         let walked = self.aside.take().filter(|(walked, _)| Some(*walked) == before);
         if let Some((walked, mut state)) = walked {
             let newer = (Bound::Excluded(walked), Bound::Included(base));
-            if self.directory.offsets().range(newer).next().is_none() {
+            if self.config.rebuild_indexes || self.directory.offsets().range(newer).next().is_none()
+            {
                 state.set_map_end_offset(base);
                 return Ok(state);
             }
@@ -233,205 +226,8 @@ impl Loader<'_> {
             scratch.directory.open_log(SegmentFileName::new(base, FileKind::Log)).map(Some)
         };
         let mut scratch = Scratch::new(&mut self.directory);
-        let mut warn = warn_once(&mut self.report.warnings);
+        let mut warn = |warning| self.report.warn(warning);
         rebuild(state, &mut scratch, &bases, &replay, &mut open, &mut warn)
             .map_err(|e| LoadError::file(self.directory.path(), e))
     }
 }
-
-/// Takes a warning, unless it is there: many replays may meet the same damage.
-fn warn_once(warnings: &mut Vec<Warning>) -> impl FnMut(Warning) {
-    |warning| {
-        if !warnings.contains(&warning) {
-            warnings.push(warning);
-        }
-    }
-}
-
-/// What the walk over a segment has found.
-struct Found {
-    indexes: BuiltIndexes,
-    aborted: Vec<u8>,
-    kept_bytes: u32,
-    batch_count: u64,
-    next_offset: Offset,
-    damage: Option<Corruption>,
-    stop: Option<Stop>,
-}
-
-impl Found {
-    const fn is_whole(&self) -> bool {
-        self.damage.is_none() && self.stop.is_none()
-    }
-}
-
-/// The walk over a segment, with all that its batches change.
-struct SegmentWalk<'w, 'p> {
-    config: super::LoadConfig,
-    recovery: Recovery,
-    /// The segment was synced once, and with it the epochs of its batches.
-    is_trusted: bool,
-    /// It should be split, and is too damaged for that.
-    is_unsplit: bool,
-    builder: IndexBuilder,
-    epochs: &'w mut LeaderEpochCache,
-    state: &'w mut ProducerState,
-    aborted: Vec<u8>,
-    batch_count: u64,
-    next_offset: Offset,
-    damage: Option<Corruption>,
-    stop: Option<Stop>,
-    warnings: &'w mut Vec<Warning>,
-    /// Of the batches that cannot be in producer state, the first of a segment is told.
-    is_told: bool,
-    progress: &'w mut (dyn FnMut(Progress) -> ControlFlow<()> + 'p),
-    total_bytes: u32,
-    /// The byte at which the callback is next told.
-    tell_at: u32,
-}
-
-impl<'w, 'p> SegmentWalk<'w, 'p> {
-    fn new(
-        loader: &'w mut Loader<'p>,
-        recovery: Recovery,
-        state: &'w mut ProducerState,
-        total_bytes: u32,
-    ) -> Self {
-        let interval = loader.config.segment.index_interval_bytes;
-        Self {
-            config: loader.config,
-            recovery,
-            is_trusted: loader.is_trusted(recovery),
-            is_unsplit: loader.unsplit.contains(&recovery.base),
-            builder: IndexBuilder::new(recovery.base, interval),
-            epochs: &mut loader.epochs,
-            state,
-            aborted: Vec::new(),
-            batch_count: 0,
-            next_offset: recovery.base,
-            damage: None,
-            stop: None,
-            warnings: &mut loader.report.warnings,
-            is_told: false,
-            progress: loader.progress,
-            total_bytes,
-            tell_at: 0,
-        }
-    }
-
-    fn take(&mut self, batch: &FoundBatch, damage: Option<Corruption>) -> ControlFlow<()> {
-        let result = self.tell(batch).and_then(|()| self.check(batch, damage));
-        match result {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(stop) => {
-                self.stop = Some(stop);
-                ControlFlow::Break(())
-            }
-        }
-    }
-
-    fn check(&mut self, batch: &FoundBatch, damage: Option<Corruption>) -> Result<(), Stop> {
-        if let Some(damage) = damage {
-            if self.recovery.damage == Damage::Cut {
-                return Err(Stop::Damage(damage));
-            }
-            self.damage.get_or_insert(damage);
-        }
-        let info = batch.index_info();
-        if let Some(damage) = batch.misplaced(self.recovery.base) {
-            return Err(Stop::Damage(damage));
-        }
-        if info.last_offset.relative_to(self.recovery.base).is_none() {
-            return Err(self.overflow(info.last_offset, batch));
-        }
-        if let Some(fall) = batch.falls_back(self.next_offset) {
-            if self.recovery.damage == Damage::Cut {
-                let last = Offset::new(self.next_offset.get().saturating_sub(1));
-                return Err(Stop::OutOfOrder { last, found: info.last_offset });
-            }
-            // Not in the indexes, whose offsets rise.
-            self.damage.get_or_insert(fall);
-            return Ok(());
-        }
-        if self.builder.push(info).is_err() {
-            return Err(Stop::Overflow(info.last_offset));
-        }
-        self.batch_count = self.batch_count.saturating_add(1);
-        self.next_offset = batch.next_offset();
-        if damage.is_none() {
-            self.note(batch);
-        }
-        Ok(())
-    }
-
-    fn overflow(&self, offset: Offset, batch: &FoundBatch) -> Stop {
-        if self.is_unsplit {
-            return Stop::Damage(CorruptKind::out_of_range(offset.get()).at(batch.position));
-        }
-        Stop::Overflow(offset)
-    }
-
-    /// Takes a sound batch into leader epochs, producer state and the transaction index.
-    fn note(&mut self, batch: &FoundBatch) {
-        if !self.is_trusted
-            && let Some(epoch) = batch.leader_epoch()
-            && self.epochs.latest().is_none_or(|latest| epoch > latest.epoch)
-        {
-            self.epochs.assign(epoch, batch.base_offset());
-        }
-        let aborted = &mut self.aborted;
-        let taken = take_replayed(self.state, batch, &mut |state, txn| {
-            if txn.is_aborted {
-                let stable = state.last_stable_offset(txn);
-                let txn =
-                    AbortedTxn::new(txn.producer_id, txn.first_offset, txn.last_offset, stable);
-                aborted.extend_from_slice(&txn.to_bytes());
-            }
-        });
-        if let Err(error) = taken
-            && !std::mem::replace(&mut self.is_told, true)
-        {
-            let offset = batch.base_offset();
-            self.warnings.push(Warning::ProducerBatch { offset, error });
-        }
-        self.state.set_map_end_offset(batch.next_offset());
-    }
-
-    fn tell(&mut self, batch: &FoundBatch) -> Result<(), Stop> {
-        if batch.position.get() < self.tell_at {
-            return Ok(());
-        }
-        self.tell_at = batch.position.get().saturating_add(TELL_BYTES);
-        let told = (self.progress)(Progress::Scanning {
-            base_offset: self.recovery.base,
-            done_bytes: batch.position.get().into(),
-            total_bytes: self.total_bytes.into(),
-        });
-        if told.is_break() { Err(Stop::Interrupted) } else { Ok(()) }
-    }
-
-    fn finish(self, end: ScanEnd) -> Found {
-        let stop = self.stop.or(end.damage.map(Stop::Damage));
-        let damage = match stop {
-            Some(Stop::Damage(damage)) => self.damage.or(Some(damage)),
-            _ => self.damage,
-        };
-        if let Some(damage) = damage.filter(|_| self.recovery.damage == Damage::Keep) {
-            let base_offset = self.recovery.base;
-            self.warnings.push(Warning::DamageKept { base_offset, damage });
-        }
-        Found {
-            // Offsets rise, so the final entry is never below the last one.
-            indexes: self.builder.finish().unwrap_or_default(),
-            aborted: self.aborted,
-            kept_bytes: end.valid_bytes,
-            batch_count: self.batch_count,
-            next_offset: self.next_offset,
-            damage,
-            stop,
-        }
-    }
-}
-
-/// Bytes between two calls of the progress callback.
-const TELL_BYTES: u32 = 16 << 20;

@@ -1,9 +1,11 @@
 //! What a load found and did.
 
-use alluvium_record_format::{Corruption, Offset};
+use std::fmt;
 
-use super::Step;
-use crate::Damage;
+use alluvium_record_format::{Corruption, LeaderEpoch, Offset};
+
+use super::{Change, Step};
+use crate::{Damage, QuarantinedFile};
 
 /// What a load found and did, or would do.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +20,22 @@ pub struct LoadReport {
 }
 
 impl LoadReport {
+    /// Returns the quarantine files that hold the valid batches that this load removes.
+    pub fn quarantined(&self) -> impl Iterator<Item = QuarantinedFile> {
+        self.steps.iter().filter_map(|step| match step.change {
+            Change::Quarantine { into, .. } => Some(into),
+            _ => None,
+        })
+    }
+
+    /// Logs and records a warning once. Several passes may find the same problem.
+    pub(super) fn warn(&mut self, warning: Warning) {
+        if !self.warnings.contains(&warning) {
+            tracing::warn!("{warning}");
+            self.warnings.push(warning);
+        }
+    }
+
     /// Bytes that were cut from log files.
     #[must_use]
     pub fn cut_bytes(&self) -> u64 {
@@ -99,4 +117,121 @@ pub enum Warning {
         /// Why it is refused.
         error: crate::ProducerError,
     },
+    /// A `.log.swap` file failed validation and replaced nothing.
+    #[non_exhaustive]
+    InvalidSwap {
+        /// The base offset in the file name.
+        base_offset: Offset,
+        /// The check that failed.
+        fault: SwapFault,
+    },
+    /// A batch's leader epoch contradicts its neighbours. The batch is kept and its epoch is
+    /// ignored. Only the first such batch of a segment is reported.
+    #[non_exhaustive]
+    LeaderEpochMismatch {
+        /// The base offset of the batch.
+        offset: Offset,
+        /// The epoch in its header.
+        epoch: LeaderEpoch,
+    },
+    /// The leader epoch checkpoint was missing or contradicted the log, and was rebuilt.
+    EpochCheckpointRebuilt,
+    /// The log's last batch follows the only gap in its segment. Its base offset is corrupt, unless
+    /// a follower copied it from a compacted log. The batch is kept.
+    #[non_exhaustive]
+    OffsetGap {
+        /// The offset after the previous batch.
+        expected: Offset,
+        /// The base offset of the batch.
+        found: Offset,
+    },
+    /// The checkpointed recovery point is past the log end: it is wrong, or flushed data is gone.
+    #[non_exhaustive]
+    RecoveryPointPastEnd {
+        /// The checkpointed recovery point.
+        recovery_point: Offset,
+        /// The log end offset.
+        end: Offset,
+    },
+    /// The checkpointed log start offset is past the log end. The segments are quarantined.
+    #[non_exhaustive]
+    LogStartPastEnd {
+        /// The checkpointed log start offset.
+        log_start_offset: Offset,
+        /// The end offset of the segments on disk.
+        end: Offset,
+    },
+    /// `partition.metadata` is corrupt. It is left unchanged.
+    PartitionMetadataCorrupt(Damage),
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ForeignName(name) => write!(f, "ignored unrecognized file {name}"),
+            Self::DamageKept { base_offset, damage } => {
+                write!(f, "segment {base_offset} is corrupt and was left unchanged: {damage}")
+            }
+            Self::Overlap { base_offset, reaches, end } => write!(
+                f,
+                "segment {base_offset} ends at offset {reaches}, past the end of the last segment \
+                 ({end}); the log end offset is {reaches}"
+            ),
+            Self::Covered { base_offset, reaches, next } => write!(
+                f,
+                "segment {base_offset} ends at offset {reaches} and overlaps segment {next}"
+            ),
+            Self::EpochsRebuilt(damage) => {
+                write!(f, "leader-epoch-checkpoint is corrupt ({damage}); rebuilt from the log")
+            }
+            Self::ProducerBatch { offset, error } => {
+                write!(f, "producer state skips the batch at offset {offset}: {error}")
+            }
+            Self::InvalidSwap { base_offset, fault } => {
+                write!(f, "rejected {:020}.log.swap: {fault}", base_offset.get())
+            }
+            Self::LeaderEpochMismatch { offset, epoch } => write!(
+                f,
+                "leader epoch {epoch} of the batch at offset {offset} contradicts its neighbours"
+            ),
+            Self::EpochCheckpointRebuilt => f.write_str(
+                "leader-epoch-checkpoint is missing or contradicts the log; rebuilt from the log",
+            ),
+            Self::OffsetGap { expected, found } => write!(
+                f,
+                "the last batch starts at offset {found} instead of {expected}; unless the topic \
+                 is compacted, its base offset is corrupt"
+            ),
+            Self::RecoveryPointPastEnd { recovery_point, end } => write!(
+                f,
+                "recovery point {recovery_point} is past the log end offset {end}; flushed \
+                 records are missing or the checkpoint is wrong"
+            ),
+            Self::LogStartPastEnd { log_start_offset, end } => write!(
+                f,
+                "log start offset {log_start_offset} is past the log end offset {end}; the log \
+                 restarts empty and its records are quarantined"
+            ),
+            Self::PartitionMetadataCorrupt(damage) => write!(
+                f,
+                "partition.metadata is corrupt ({damage}); copy it from another partition or \
+                 replica of the topic"
+            ),
+        }
+    }
+}
+
+/// The reason that a `.log.swap` file was rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SwapFault {
+    /// A batch is torn, fails its CRC or is out of order.
+    #[error("{0}")]
+    Corrupt(Corruption),
+    /// The file is empty or ends early, and cannot be the output of a compaction.
+    #[error("the file is empty or incomplete")]
+    Incomplete,
+    /// The batches do not come from the segments that the file would replace.
+    #[error("its batches do not match the segments that it would replace")]
+    Mismatch,
 }

@@ -7,13 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Offset, Position};
 
 use super::directory::Directory;
 use super::{Change, Reason};
 use crate::producers::snapshot_name;
 use crate::snapshot::decode;
-use crate::{FileError, ProducerEntry, SnapshotStore};
+use crate::{DamageKind, FileError, ProducerEntry, SnapshotStore};
 
 /// The snapshots of a directory, to be read alone: what is written or removed is forgotten with it.
 ///
@@ -104,7 +104,16 @@ impl SnapshotStore for Directory {
         if let Some(bytes) = self.snapshots.written.get(&offset) {
             return decode(bytes).map_err(corrupt);
         }
-        decode(&self.read_snapshot(name)?).map_err(corrupt)
+        let entries = decode(&self.read_snapshot(name)?).map_err(corrupt)?;
+        // The CRC does not cover the file name. A snapshot only describes offsets below its own.
+        let is_ahead = |entry: &ProducerEntry| {
+            let last = entry.last_batch().map(|batch| batch.last_offset);
+            last.max(entry.current_txn_first_offset) >= Some(offset)
+        };
+        if entries.iter().any(is_ahead) {
+            return Err(corrupt(DamageKind::Number { field: "offset" }.at(Position::new(0))));
+        }
+        Ok(entries)
     }
 
     fn write(&mut self, offset: Offset, bytes: &[u8], _sync: bool) -> Result<(), FileError> {

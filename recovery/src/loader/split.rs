@@ -3,6 +3,7 @@
 use alluvium_record_format::{CorruptKind, Corruption, Offset};
 use alluvium_segment::{FileKind, SegmentFileName};
 
+use super::neighbours::Neighbours;
 use super::recover::Damage;
 use super::{Change, LoadError, Loader, Reason, Warning, make};
 use crate::FileError;
@@ -25,13 +26,17 @@ impl Loader<'_> {
         let file = self.directory.open_log(log).map_err(|e| self.failed(e))?;
         let bases = self.directory.bases();
         let range = (base, bases.into_iter().find(|next| *next > base));
-        let parts = Parts::of(&file, range, damage).map_err(|e| self.failed(e))?;
+        let neighbours = self.neighbours(base, &file).map_err(|e| self.failed(e))?;
+        let parts = Parts::of(&file, neighbours, range, damage).map_err(|e| self.failed(e))?;
         if let Some(found) = parts.damage {
             if damage == Damage::Keep {
                 let warning = Warning::DamageKept { base_offset: base, damage: found };
-                self.report.warnings.push(warning);
+                self.report.warn(warning);
                 return Ok(false);
             }
+            self.directory
+                .quarantine_tail(log, parts.end, Reason::Damage(found))
+                .map_err(|e| self.failed(e))?;
             self.remove_behind(base, Reason::AfterCut(overflow))?;
             let fits = parts.fit(base);
             let index = SegmentFileName::new(base, FileKind::OffsetIndex);
@@ -77,6 +82,7 @@ impl Parts {
     /// batch in it. `range` is the base offset of the segment and that of the next one.
     fn of(
         file: &LogFile,
+        mut neighbours: Neighbours<'_>,
         range: (Offset, Option<Offset>),
         damage: Damage,
     ) -> Result<Self, FileError> {
@@ -85,6 +91,7 @@ impl Parts {
             Damage::Cut => Walk::content(file, 0),
             Damage::Keep => Walk::headers(file, 0),
         };
+        let mut next_offset = range.0;
         loop {
             // Of a batch that is damaged elsewhere, the offset fits into the part: it stays.
             let part = this.list.last().map_or(range.0, |part| part.0);
@@ -110,6 +117,11 @@ impl Parts {
                 this.damage = Some(kind.at(batch.position));
                 return Ok(this);
             }
+            this.damage = neighbours.check_offset(&batch, next_offset)?;
+            if this.damage.is_some() {
+                return Ok(this);
+            }
+            next_offset = batch.next_offset();
             this.last_offset = Some(last);
             let fits = |part: &&mut (Offset, u32, u32)| last.relative_to(part.0).is_some();
             match this.list.last_mut().filter(fits) {

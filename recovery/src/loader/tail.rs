@@ -5,8 +5,8 @@ use alluvium_segment::{FileKind, SegmentFileName};
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TransactionIndex};
 
 use super::directory::Directory;
-use crate::FileError;
 use crate::scan::{LogFile, Step, Walk};
+use crate::{FileError, FoundBatch, FoundEntry};
 
 /// How a segment ends.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +18,10 @@ pub(super) struct Tail {
     pub(super) damage: Option<Corruption>,
     /// Whether the end of the offset index fits the log.
     pub(super) index_fits: bool,
+    /// The last complete batch.
+    pub(super) last: Option<FoundBatch>,
+    /// If a gap precedes the last batch, the offset at which the segment would end without it.
+    pub(super) gapless_end: Option<Offset>,
 }
 
 impl Directory {
@@ -47,6 +51,16 @@ impl Directory {
         let is_whole = len.checked_rem(ENTRY_LEN) == Some(0);
         let is_padding = entry.position.get() == 0;
         Ok(if is_whole && !is_padding { IndexEnd::Entry(entry) } else { IndexEnd::Damaged })
+    }
+
+    /// Returns whether the last offset index entry points past the end of the log file.
+    pub(super) fn index_points_past_end(
+        &mut self,
+        log: SegmentFileName,
+    ) -> Result<bool, FileError> {
+        let len = self.len(log)?;
+        let last = self.last_entry(SegmentFileName { kind: FileKind::OffsetIndex, ..log })?;
+        Ok(matches!(last, IndexEnd::Entry(entry) if u64::from(entry.position.get()) >= len))
     }
 
     /// Whether an offset index ends with an entry.
@@ -103,13 +117,19 @@ fn is_batch_of(file: &LogFile, entry: OffsetEntry, base: Offset) -> Result<bool,
 
 fn walk(file: &LogFile, from: u32, base: Offset, index_fits: bool) -> Result<Tail, FileError> {
     let mut walk = Walk::headers(file, from);
-    let mut tail = Tail { next_offset: base, damage: None, index_fits };
+    let mut tail =
+        Tail { next_offset: base, damage: None, index_fits, last: None, gapless_end: None };
     loop {
         let damage = match walk.step()? {
             Step::Batch(batch) | Step::Bad(batch, _) => match batch.misplaced(base) {
                 None => {
                     let fall = batch.falls_back(tail.next_offset);
                     tail.damage = tail.damage.or(fall);
+                    let has_gap = batch.base_offset() > tail.next_offset
+                        && (from == 0 || tail.last.is_some())
+                        && matches!(batch.entry, FoundEntry::Batch { .. });
+                    tail.gapless_end = has_gap.then(|| batch.next_offset_from(tail.next_offset));
+                    tail.last = Some(batch);
                     tail.next_offset = tail.next_offset.max(batch.next_offset());
                     continue;
                 }

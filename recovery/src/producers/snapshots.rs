@@ -210,6 +210,7 @@ impl ProducerState {
                     tracing::warn!(%error, "Failed to load producer snapshot");
                     snapshots.remove(offset, "corrupt")?;
                 }
+                Err(error) if error.is_not_found() => snapshots.remove(offset, "missing")?,
                 Err(error) => return Err(error),
             }
         }

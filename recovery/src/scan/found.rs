@@ -85,7 +85,18 @@ impl FoundBatch {
     /// behind it would give out offsets twice.
     pub(crate) fn falls_back(&self, next_offset: Offset) -> Option<Corruption> {
         let last = self.last_offset();
-        (last < next_offset).then(|| CorruptKind::out_of_range(last.get()).at(self.position))
+        // A segment's first batch may start below the base offset, after a follower's truncation.
+        let lowest = if self.position.get() == 0 { last } else { last.min(self.base_offset()) };
+        (lowest < next_offset).then(|| CorruptKind::out_of_range(last.get()).at(self.position))
+    }
+
+    /// Returns the offset that would follow this batch if it started at `base_offset`.
+    pub(crate) fn next_offset_from(&self, base_offset: Offset) -> Offset {
+        let delta = match &self.entry {
+            FoundEntry::Batch { header, .. } => header.last_offset_delta(),
+            FoundEntry::Legacy { .. } => 0,
+        };
+        Offset::new(base_offset.get().saturating_add(delta.into()).saturating_add(1))
     }
 
     /// The leader epoch under which it was written, if it says.

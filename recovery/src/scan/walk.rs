@@ -82,7 +82,7 @@ impl<'f> Walk<'f> {
     }
 
     /// Goes on at `start`, wherever that is, and forgets what it has seen.
-    pub(super) fn jump(&mut self, start: u32) {
+    pub(crate) fn jump(&mut self, start: u32) {
         let end = Position::new(self.window.file().len());
         self.walker = Walker::new(Position::new(start), end);
     }

@@ -11,6 +11,7 @@ use alluvium_recovery::{LoadConfig, LoadError, Progress, load};
 use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
 
 use crate::directory::Disk;
+use crate::load_swaps::{swap, three_segments};
 use crate::logs::{HEX_A, all_l3, at_offset, bytes, clean, epochs, l3, segments, unclean};
 
 /// Lets so many changes through, then fails every call, as a process that is gone.
@@ -169,6 +170,22 @@ fn an_interrupted_replacement() {
     };
     crash_everywhere(&unfinished, &unclean());
     crash_everywhere(&unfinished, &clean(9));
+}
+
+#[test]
+fn an_invalid_swap() {
+    let among_valid_ones = |disk: &Disk| {
+        three_segments(disk);
+        swap(disk, 0, &l3(0), Some(b""));
+        swap(disk, 3, &l3(1)[..100], Some(b""));
+        swap(disk, 6, &l3(2), Some(b""));
+    };
+    crash_everywhere(&among_valid_ones, &unclean());
+    let without_source = |disk: &Disk| {
+        disk.segment_with_indexes(6, &l3(2));
+        swap(disk, 0, &[all_l3(), vec![1; 9]].concat(), Some(b""));
+    };
+    crash_everywhere(&without_source, &unclean());
 }
 
 /// FR-075.

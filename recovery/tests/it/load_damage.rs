@@ -97,7 +97,7 @@ fn damage_in_the_middle_leaves_no_hole_with_the_index_or_without() {
         }
         let log = disk.load(&unclean());
         assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 118)], 3));
-        assert!(disk.has("00000000000000000009.log.deleted"));
+        assert_eq!(disk.quarantined(), [damaged[118..].to_vec(), at_offset(l3(0), 9)]);
         assert_eq!(snapshots(&log), [3]);
         let cut = Reason::AfterCut(Offset::new(3));
         assert!(log.report.steps.iter().any(|step| step.reason == cut));

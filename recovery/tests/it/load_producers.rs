@@ -88,12 +88,12 @@ fn a_damaged_or_misplaced_snapshot_costs_a_replay_and_nothing_else() {
 }
 
 #[test]
-fn a_clean_log_without_snapshots_is_not_read() {
+fn a_clean_log_without_snapshots_is_replayed() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &numbered(1000));
     disk.segment_with_indexes(6, &TestBatch::new(6, 1).producer(9, 0, 6).bytes());
     let log = disk.load(&clean(7));
-    assert_eq!(log.producers.producers().len(), 0);
+    assert_eq!(log.producers.producers().len(), 1);
     assert_eq!(snapshots(&log), [6, 7]);
 }
 
@@ -169,9 +169,7 @@ fn damage_that_ends_a_replay_of_producers_is_reported() {
             let loaded = disk.load(&config);
             let found = |it: &&Warning| matches!(it, Warning::DamageKept { base_offset, damage, .. } if base_offset.get() == 6 && damage.position() == Position::saturating_from_len(length_at));
             let told = loaded.report.warnings.iter().filter(found).count();
-            // After a clean stop a log without snapshots has no producers, and is not read.
-            let is_read = has_snapshot || !config.clean_shutdown;
-            assert_eq!(told, usize::from(is_read), "{:?}", loaded.report.warnings);
+            assert_eq!(told, 1, "{:?}", loaded.report.warnings);
         }
     }
 }

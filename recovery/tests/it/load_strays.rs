@@ -13,6 +13,7 @@ fn an_empty_last_segment_that_begins_where_the_one_before_it_ends_is_no_overlap(
     let disk = Disk::new();
     disk.segment_with_indexes(0, &TestBatch::new(0, 1).bytes());
     disk.segment_with_indexes(1, b"");
+    disk.write("leader-epoch-checkpoint", b"0\n1\n0 0\n");
     for config in [unclean(), clean(1)] {
         let log = disk.load(&config);
         assert_eq!((log.log_end_offset.get(), log.report.warnings.len()), (1, 0));
@@ -119,6 +120,7 @@ fn gaps_between_segments_are_no_overlap() {
     for base in (0..200).step_by(10) {
         disk.segment_with_indexes(base, &TestBatch::new(base, 1).bytes());
     }
+    disk.write("leader-epoch-checkpoint", b"0\n1\n0 0\n");
     let log = disk.load(&clean(191));
     assert_eq!((log.log_end_offset.get(), log.report.warnings.len()), (191, 0));
     assert_eq!(disk.load(&unclean()).report.warnings.len(), 0);

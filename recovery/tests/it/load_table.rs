@@ -212,11 +212,8 @@ fn a_log_start_beyond_the_end_leaves_one_empty_segment_there() {
         assert_eq!(snapshots(&log), if clean_stop { vec![50] } else { vec![] });
         assert_eq!(epochs(&log), []);
         assert_eq!(log.producers.producers().len(), 0);
-        // The data stays until the delay for files has passed.
-        for base in [0, 3, 6, 9] {
-            assert!(disk.has(&format!("{base:020}.log.deleted")), "{base}");
-        }
-        assert_eq!(log.deleted.len(), 12);
+        assert_eq!(disk.quarantined().concat(), range(0..12));
+        assert_eq!(log.deleted.len(), 8);
     }
 }
 
@@ -229,9 +226,7 @@ fn damage_in_the_middle_takes_all_later_segments_with_it() {
     let log = disk.load(&unclean());
     assert_eq!(segments(&log), [(0, 516), (3, 172)]);
     assert_eq!((log.log_end_offset.get(), snapshots(&log)), (4, vec![3, 4]));
-    for base in [6, 9] {
-        assert!(disk.has(&format!("{base:020}.log.deleted")), "{base}");
-    }
+    assert_eq!(disk.quarantined(), [bytes[172..].to_vec(), range(6..9), range(9..12)]);
 }
 
 /// FR-079: below the recovery point nothing is read.

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::{LoadConfig, LoadedLog, load, plan};
+use alluvium_recovery::{LoadConfig, LoadedLog, list_quarantine, load, plan};
 use alluvium_segment::{ActiveSegment, Birth, SegmentConfig};
 
 use crate::directory::Disk;
@@ -40,6 +40,12 @@ pub(crate) fn at_offset(mut batch: Vec<u8>, base_offset: i64) -> Vec<u8> {
     batch
 }
 
+/// Flips the bits of `mask` in one byte.
+pub(crate) fn flip(mut bytes: Vec<u8>, at: usize, mask: u8) -> Vec<u8> {
+    bytes[at] ^= mask;
+    bytes
+}
+
 /// The present, shortly after the records were made.
 pub(crate) const NOW: Timestamp = Timestamp::new(5000);
 
@@ -68,7 +74,14 @@ impl Disk {
         assert_eq!(planned.log_end_offset(), log.log_end_offset);
         assert_eq!(planned.log_start_offset(), log.log_start_offset);
         assert_eq!(planned.epochs().entries(), log.epochs.entries());
+        assert_eq!(planned.report().warnings, log.report.warnings);
         log
+    }
+
+    /// Returns the contents of the quarantine files, in offset order.
+    pub(crate) fn quarantined(&self) -> Vec<Vec<u8>> {
+        let (listed, files) = (list_quarantine(&self.path()).unwrap(), self.files());
+        listed.iter().map(|file| files[&file.name.to_string()].clone()).collect()
     }
 
     /// Writes the log of a segment.

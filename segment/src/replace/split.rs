@@ -93,7 +93,11 @@ impl Split<'_> {
         remove_cleaned(dir, base)?;
         let name = SegmentFileName::new(base, FileKind::Log).with_suffix(Suffix::Cleaned);
         let path = dir.file_path(name);
-        let made = dir.io().create_new(&path);
+        let source = self.source.log_file()?;
+        let made = dir.io().create_new(&path).and_then(|file| {
+            crate::ownership::copy(&source.metadata()?, &file)?;
+            Ok(file)
+        });
         let file = made.map_err(|e| SegmentError::file(IoOp::Create, &path, e))?;
         dir.names_changed();
         self.part = Some(Part { base, path, file, written: 0, pending: Vec::new() });

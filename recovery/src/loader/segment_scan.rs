@@ -1,0 +1,245 @@
+//! Scans one segment, deriving its indexes, leader epochs and producer state.
+
+use std::mem::replace;
+use std::ops::ControlFlow;
+
+use alluvium_record_format::{CorruptKind, Corruption, LeaderEpoch, Offset};
+use alluvium_sparse_index::{AbortedTxn, BuiltIndexes, IndexBuilder};
+
+use super::neighbours::Neighbours;
+use super::recover::{Damage, Recovery};
+use super::state_files::contradicts;
+use super::{Loader, Progress, Reason, Warning};
+use crate::replay::take_replayed;
+use crate::scan::{LogFile, ScanEnd, scan};
+use crate::{FileError, FoundBatch, FoundEntry, ProducerState};
+
+/// The number of bytes scanned between two calls of the progress callback.
+const PROGRESS_BYTES: u32 = 16 << 20;
+
+/// The reason that a scan stopped before the end of the file.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stop {
+    Damage(Corruption),
+    Overflow(Offset),
+    OutOfOrder { last: Offset, found: Offset },
+    Interrupted,
+}
+
+/// The result of scanning a segment.
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) indexes: BuiltIndexes,
+    /// The content of the transaction index.
+    pub(super) aborted: Vec<u8>,
+    pub(super) kept_bytes: u32,
+    pub(super) batch_count: u64,
+    pub(super) next_offset: Offset,
+    pub(super) damage: Option<Corruption>,
+    pub(super) stop: Option<Stop>,
+}
+
+impl Found {
+    pub(super) const fn is_whole(&self) -> bool {
+        self.damage.is_none() && self.stop.is_none()
+    }
+
+    pub(super) const fn truncation_reason(&self) -> Reason {
+        match (self.stop, self.damage) {
+            (Some(Stop::OutOfOrder { last, found }), _) => Reason::OutOfOrder { last, found },
+            (_, Some(damage)) => Reason::Damage(damage),
+            (_, None) => Reason::LeftOver,
+        }
+    }
+}
+
+impl Loader<'_> {
+    /// Scans a segment and advances `state` over its batches. Changes no file.
+    pub(super) fn scan_segment(
+        &mut self,
+        recovery: Recovery,
+        file: &LogFile,
+        state: &mut ProducerState,
+    ) -> Result<Found, FileError> {
+        let (base, config) = (recovery.base, self.config);
+        let mut scanner = Scanner {
+            neighbours: self.neighbours(base, file)?,
+            loader: self,
+            recovery,
+            state,
+            builder: IndexBuilder::new(base, config.segment.index_interval_bytes),
+            found: Found { next_offset: base, ..Found::default() },
+            epoch: None,
+            has_gap: false,
+            has_epoch_warning: false,
+            has_producer_warning: false,
+            total_bytes: file.len(),
+            progress_at: 0,
+        };
+        let mut outcome = Ok(None);
+        let end = scan(file, base, config.scan, &mut |batch, damage| {
+            outcome = scanner.visit(batch, damage);
+            if matches!(outcome, Ok(None)) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        Ok(scanner.finish(end, outcome?))
+    }
+}
+
+struct Scanner<'s, 'p> {
+    loader: &'s mut Loader<'p>,
+    recovery: Recovery,
+    state: &'s mut ProducerState,
+    neighbours: Neighbours<'s>,
+    builder: IndexBuilder,
+    found: Found,
+    /// The leader epoch of the last batch that agreed with its neighbours.
+    epoch: Option<LeaderEpoch>,
+    has_gap: bool,
+    has_epoch_warning: bool,
+    has_producer_warning: bool,
+    total_bytes: u32,
+    /// The position at which progress is next reported.
+    progress_at: u32,
+}
+
+impl Scanner<'_, '_> {
+    /// Accepts or skips a batch, or returns the reason to stop before it.
+    fn visit(
+        &mut self,
+        batch: &FoundBatch,
+        damage: Option<Corruption>,
+    ) -> Result<Option<Stop>, FileError> {
+        let (base, expected) = (self.recovery.base, self.found.next_offset);
+        if self.report_progress(batch).is_break() {
+            return Ok(Some(Stop::Interrupted));
+        }
+        if let Some(stop) = damage.and_then(|it| self.on_corruption(it, Stop::Damage(it))) {
+            return Ok(Some(stop));
+        }
+        if let Some(damage) = batch.misplaced(base) {
+            return Ok(Some(Stop::Damage(damage)));
+        }
+        if let Some(damage) = self.neighbours.check_offset(batch, expected)? {
+            return Ok(self.on_corruption(damage, Stop::Damage(damage)));
+        }
+        self.check_gap(batch, expected);
+        let info = batch.index_info();
+        if info.last_offset.relative_to(base).is_none() {
+            return Ok(Some(self.overflow(batch)));
+        }
+        if let Some(damage) = batch.falls_back(expected) {
+            let last = Offset::new(expected.get().saturating_sub(1));
+            let stop = Stop::OutOfOrder { last, found: info.last_offset };
+            return Ok(self.on_corruption(damage, stop));
+        }
+        if self.builder.push(info).is_err() {
+            return Ok(Some(Stop::Overflow(info.last_offset)));
+        }
+        self.found.batch_count = self.found.batch_count.saturating_add(1);
+        self.found.next_offset = batch.next_offset();
+        if damage.is_none() {
+            self.update_epochs(batch)?;
+            self.update_producers(batch);
+        }
+        Ok(None)
+    }
+
+    /// Returns `stop` if the segment may be truncated. Otherwise records the corruption.
+    fn on_corruption(&mut self, damage: Corruption, stop: Stop) -> Option<Stop> {
+        if self.recovery.damage == Damage::Cut {
+            return Some(stop);
+        }
+        self.found.damage.get_or_insert(damage);
+        None
+    }
+
+    fn overflow(&self, batch: &FoundBatch) -> Stop {
+        let offset = batch.last_offset();
+        if self.loader.unsplit.contains(&self.recovery.base) {
+            return Stop::Damage(CorruptKind::out_of_range(offset.get()).at(batch.position));
+        }
+        Stop::Overflow(offset)
+    }
+
+    /// Reports a lone gap before the log's last batch, which has no successor to check it against.
+    fn check_gap(&mut self, batch: &FoundBatch, expected: Offset) {
+        let found = batch.base_offset();
+        if found > expected
+            && !replace(&mut self.has_gap, true)
+            && matches!(batch.entry, FoundEntry::Batch { .. })
+            && self.loader.directory.last_base() == Some(self.recovery.base)
+            && self.neighbours.ends_log(batch)
+            && !self.neighbours.confirms_end(batch)
+        {
+            self.loader.report.warn(Warning::OffsetGap { expected, found });
+        }
+    }
+
+    fn update_epochs(&mut self, batch: &FoundBatch) -> Result<(), FileError> {
+        let Some(epoch) = batch.leader_epoch() else { return Ok(()) };
+        let (loader, offset) = (&mut *self.loader, batch.base_offset());
+        if self.neighbours.is_epoch_outlier(batch, self.epoch, &loader.epochs)? {
+            if !replace(&mut self.has_epoch_warning, true) {
+                loader.report.warn(Warning::LeaderEpochMismatch { offset, epoch });
+            }
+            return Ok(());
+        }
+        self.epoch = Some(epoch);
+        if !loader.is_trusted(self.recovery)
+            && loader.epochs.latest().is_none_or(|latest| epoch > latest.epoch)
+        {
+            loader.epochs.assign(epoch, offset);
+        }
+        loader.are_epochs_suspect |= contradicts(&loader.epochs, batch);
+        Ok(())
+    }
+
+    fn update_producers(&mut self, batch: &FoundBatch) {
+        let aborted = &mut self.found.aborted;
+        let replayed = take_replayed(self.state, batch, &mut |state, txn| {
+            if txn.is_aborted {
+                let stable = state.last_stable_offset(txn);
+                let txn =
+                    AbortedTxn::new(txn.producer_id, txn.first_offset, txn.last_offset, stable);
+                aborted.extend_from_slice(&txn.to_bytes());
+            }
+        });
+        if let Err(error) = replayed
+            && !replace(&mut self.has_producer_warning, true)
+        {
+            self.loader.report.warn(Warning::ProducerBatch { offset: batch.base_offset(), error });
+        }
+        self.state.set_map_end_offset(batch.next_offset());
+    }
+
+    fn report_progress(&mut self, batch: &FoundBatch) -> ControlFlow<()> {
+        if batch.position.get() < self.progress_at {
+            return ControlFlow::Continue(());
+        }
+        self.progress_at = batch.position.get().saturating_add(PROGRESS_BYTES);
+        (self.loader.progress)(Progress::Scanning {
+            base_offset: self.recovery.base,
+            done_bytes: batch.position.get().into(),
+            total_bytes: self.total_bytes.into(),
+        })
+    }
+
+    fn finish(self, end: ScanEnd, stop: Option<Stop>) -> Found {
+        let stop = stop.or(end.damage.map(Stop::Damage));
+        let damage = match stop {
+            Some(Stop::Damage(damage)) => self.found.damage.or(Some(damage)),
+            _ => self.found.damage,
+        };
+        if let Some(damage) = damage.filter(|_| self.recovery.damage == Damage::Keep) {
+            let base_offset = self.recovery.base;
+            self.loader.report.warn(Warning::DamageKept { base_offset, damage });
+        }
+        // Offsets ascend, so the builder cannot refuse the final entry.
+        let indexes = self.builder.finish().unwrap_or_default();
+        Found { indexes, kept_bytes: end.valid_bytes, damage, stop, ..self.found }
+    }
+}
