@@ -1,172 +1,133 @@
-//! `semver`: what the libraries show to their users, beside what an older commit showed.
+//! `semver`: compares the public API of the libraries with an older commit.
 //!
-//! Both sides come from rustdoc's own description of the public items (JSON, which the compiler of
-//! the workspace writes if told that it may). Names, signatures, bounds, implemented traits and
-//! `#[non_exhaustive]` are compared; what a function does is not.
+//! Both sides come from rustdoc's JSON output. Names, signatures, bounds, trait implementations and
+//! `#[non_exhaustive]` are compared; behaviour is not. Version numbers do not excuse a break.
 
+mod rustdoc;
 mod surface;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
+use self::rustdoc::Crates;
 use self::surface::Surface;
 use crate::{flags, workspace};
 
-/// Compares and prints each difference.
-///
-/// # Errors
-///
-/// When a crate breaks its users under a version that promises not to.
+/// Prints each breaking change, and fails if there is one.
 pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
-    let packages: Vec<String> = workspace::packages()?
-        .into_iter()
-        .filter(|package| package.is_published() && package.name != "alluvium")
-        .map(|package| package.name)
-        .filter(|name| flags.package.as_ref().is_none_or(|only| only == name))
-        .collect();
     let home = workspace::scratch().join("semver");
+    // Both commits share one target directory, so third-party crates are compiled once.
     let (tree, target) = (home.join("tree"), home.join("target"));
-    // In one place, one after the other: what others wrote is compiled once.
-    unpack(&flags.baseline, &home, &tree)?;
-    let old = describe(&tree, &target, &packages)?;
-    copy_here(&tree)?;
-    let new = describe(&tree, &target, &packages)?;
-    let mut broken = 0;
-    for (name, new) in &new {
-        match old.get(name) {
-            Some(old) => broken += usize::from(!compare(name, old, new)),
-            None => println!("{name}: not there in {}", flags.baseline),
-        }
-    }
-    if broken > 0 {
-        bail!("{broken} crates break their users: raise the version, and say so in the CHANGELOG");
-    }
+    check_out(&flags.baseline, &home, &tree).with_context(|| {
+        format!("cannot read {}; in a shallow clone, run `git fetch --unshallow`", flags.baseline)
+    })?;
+    let old = rustdoc::generate(&tree, &target)?;
+    copy_working_tree(&tree)?;
+    let new = rustdoc::generate(&tree, &target)?;
+    let only = flags.package.as_ref().map(|name| name.replace('-', "_"));
+    let is_wanted = |name: &&String| only.as_ref().is_none_or(|only| only == *name);
+    let names: Vec<&String> = old.keys().filter(is_wanted).collect();
+    ensure!(!names.is_empty(), "{} has no such library", flags.baseline);
+    let count: usize = names.into_iter().map(|name| compare(name, &old, &new)).sum();
+    ensure!(count == 0, "{count} breaking changes; keep the old items and deprecate them instead");
     Ok(())
 }
 
-/// Puts the sources of a commit into a folder.
-fn unpack(commit: &str, home: &Path, tree: &Path) -> Result<()> {
+/// Extracts the sources of `commit` into `tree`.
+fn check_out(commit: &str, home: &Path, tree: &Path) -> Result<()> {
     workspace::empty_dir(tree)?;
     let archive = home.join("tree.tar");
     let mut git = workspace::command("git");
     git.args(["archive", "--format", "tar", "--output"]).arg(&archive).arg(commit);
     workspace::run(&mut git)?;
     let mut tar = workspace::command("tar");
-    // As new as they look: cargo would take what it has built of other sources for theirs.
+    // Without fresh modification times, cargo would reuse the other commit's output.
     tar.args(["--extract", "--touch", "--file"]).arg(&archive).arg("--directory").arg(tree);
     workspace::run(&mut tar)
 }
 
-/// Puts the sources as they are now into a folder.
-fn copy_here(tree: &Path) -> Result<()> {
+fn copy_working_tree(tree: &Path) -> Result<()> {
     workspace::empty_dir(tree)?;
     for path in workspace::files()? {
         let (from, to) = (workspace::root().join(&path), tree.join(&path));
         if let Some(dir) = to.parent() {
-            fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         }
         fs::copy(&from, &to).with_context(|| format!("cannot copy {}", from.display()))?;
     }
     Ok(())
 }
 
-/// What the libraries of the workspace at `root` show.
-fn describe(root: &Path, target: &Path, packages: &[String]) -> Result<BTreeMap<String, Surface>> {
-    let mut doc = workspace::cargo();
-    doc.current_dir(root).env("CARGO_TARGET_DIR", target);
-    doc.env("RUSTC_BOOTSTRAP", "1").env("RUSTDOCFLAGS", "-Zunstable-options --output-format json");
-    doc.args(["doc", "--quiet", "--no-deps", "--all-features", "--lib"]);
-    workspace::run(doc.args(packages.iter().flat_map(|name| ["--package", name])))?;
-    let mut found = BTreeMap::new();
-    for name in packages {
-        let path = target.join("doc").join(format!("{}.json", name.replace('-', "_")));
-        let json = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let surface = Surface::read(&json).with_context(|| path.display().to_string())?;
-        found.insert(name.clone(), surface);
-    }
-    Ok(found)
-}
-
-/// What users of the old must change for the new.
-fn breaks(old: &Surface, new: &Surface) -> Vec<String> {
-    let mut breaks = Vec::new();
-    for (item, shape) in &old.items {
-        match new.items.get(item) {
-            None => breaks.push(format!("gone: {item}")),
-            Some(now) if now != shape => breaks.push(format!("changed: {item}")),
-            Some(_) => {}
-        }
-    }
-    for (item, shape) in &new.items {
-        if shape.breaks_when_added && !old.items.contains_key(item) && old.holds(owner(item)) {
-            breaks.push(format!("added, and users must follow: {item}"));
-        }
-    }
-    breaks
-}
-
-/// The path of the enum or trait that this is a member of.
-fn owner(item: &str) -> &str {
-    item.rsplit_once("::").map_or(item, |(owner, _)| owner)
-}
-
-/// Prints how a crate differs; returns whether its version allows that.
-fn compare(name: &str, old: &Surface, new: &Surface) -> bool {
-    let breaks = breaks(old, new);
-    let added = new.items.keys().filter(|item| !old.items.contains_key(*item)).count();
-    let allowed = breaks.is_empty() || may_break(&old.version, &new.version);
-    println!(
-        "{name} {} -> {}: {} items, {} added, {} breaking{}",
-        old.version,
-        new.version,
-        new.items.len(),
-        added,
-        breaks.len(),
-        if allowed { "" } else { ", which this version does not allow" },
-    );
-    for line in breaks {
+/// Prints how one crate differs, and returns the number of breaking changes.
+fn compare(name: &str, old: &Crates, new: &Crates) -> usize {
+    let (old, new) = (Surface::of(old, name), Surface::of(new, name));
+    let breaks = new.breaking_changes_since(&old);
+    println!("{name}: {} items before, {} now, {} breaking", old.len(), new.len(), breaks.len());
+    for line in &breaks {
         println!("  {line}");
     }
-    allowed
-}
-
-/// Whether the step from one version to the next allows a break: the first number that is not 0
-/// rises.
-fn may_break(old: &str, new: &str) -> bool {
-    let significant = |version: &str| -> Vec<u64> {
-        let numbers: Vec<u64> =
-            version.split('.').map_while(|number| number.parse().ok()).collect();
-        let leading = numbers.iter().take_while(|number| **number == 0).count();
-        numbers.into_iter().take(leading + 1).collect()
-    };
-    significant(old) != significant(new)
+    breaks.len()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_new_variant_breaks_users_of_an_enum_that_was_there_alone() {
-        let old = Surface::of([("a::Old (enum)", false), ("a::Old::One (variant)", true)]);
-        let mut now = vec![("a::Old (enum)", false), ("a::Old::One (variant)", true)];
-        now.extend([("a::New (enum)", false), ("a::New::One (variant)", true)]);
-        assert_eq!(breaks(&old, &Surface::of(now.clone())), [""; 0]);
-        now.push(("a::Old::Two (variant)", true));
-        let text = "added, and users must follow: a::Old::Two (variant)";
-        assert_eq!(breaks(&old, &Surface::of(now.clone())), [text]);
-        now.remove(1);
-        assert_eq!(breaks(&old, &Surface::of(now))[0], "gone: a::Old::One (variant)");
+    /// Returns the API of crate `upper`, which depends on crate `lower`.
+    fn surface(lower: &str, upper: &str) -> Surface {
+        let dir = tempfile::tempdir().unwrap();
+        let members = "[workspace]\nresolver = '3'\nmembers = ['lower', 'upper']";
+        fs::write(dir.path().join("Cargo.toml"), members).unwrap();
+        let dependency = "[dependencies]\nlower.path = '../lower'";
+        for (name, code, tail) in [("lower", lower, ""), ("upper", upper, dependency)] {
+            let home = dir.path().join(name);
+            fs::create_dir_all(home.join("src")).unwrap();
+            let manifest =
+                format!("[package]\nname = '{name}'\nversion = '1.0.0'\nedition = '2024'\n{tail}");
+            fs::write(home.join("Cargo.toml"), manifest).unwrap();
+            fs::write(home.join("src/lib.rs"), code).unwrap();
+        }
+        Surface::of(&rustdoc::generate(dir.path(), &dir.path().join("target")).unwrap(), "upper")
     }
 
     #[test]
-    fn only_the_first_number_that_is_not_0_allows_a_break() {
-        assert!(may_break("0.1.4", "0.2.0"));
-        assert!(may_break("1.9.0", "2.0.0"));
-        assert!(!may_break("0.1.4", "0.1.5"));
-        assert!(!may_break("1.1.0", "1.2.0"));
+    fn moves_additions_and_renamed_parameters_are_compatible() {
+        let old = surface(
+            "",
+            "pub struct A; impl A { pub fn f(_x: std::io::Error) -> A { A } }
+             pub fn g(_: A) {} #[non_exhaustive] pub enum E { X }",
+        );
+        let new = surface(
+            "mod a { use std::io::Error; pub struct A; impl A { pub fn f(_y: Error) -> A { A } } }
+             pub use a::A;",
+            "pub use lower::A; #[deprecated] pub const fn g(_: lower::A) {}
+             #[non_exhaustive] pub enum E { X, Y } pub enum New { X }",
+        );
+        assert_eq!(new.breaking_changes_since(&old), [""; 0]);
+    }
+
+    #[test]
+    fn removals_changes_and_required_additions_are_breaking() {
+        let old = surface(
+            "",
+            "pub struct A; impl A { pub fn f() {} } pub fn g(_: u8) {} pub const fn h() {}
+             pub enum E { X } pub struct S { pub a: u8 } pub trait T {}",
+        );
+        let new = surface(
+            "pub struct A;",
+            "pub use lower::A; pub fn g(_: u16) {} pub fn h() {} pub enum E { X, Y }
+             pub struct S { pub a: u8, pub b: u8 } pub trait T { fn m(&self); }",
+        );
+        let expected = [
+            "removed: upper::A::f (function)",
+            "changed: upper::g (function)",
+            "removed: upper::h (const)",
+            "added to an exhaustive item: upper::E::Y (variant)",
+            "added to an exhaustive item: upper::S::b (struct_field)",
+            "added to an exhaustive item: upper::T::m (function)",
+        ];
+        assert_eq!(new.breaking_changes_since(&old), expected);
     }
 }

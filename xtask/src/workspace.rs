@@ -113,6 +113,13 @@ pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// Returns the `.log` files of a partition directory in offset order.
+pub(crate) fn segments(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut paths = entries(dir)?;
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    Ok(paths)
+}
+
 /// Makes a folder, or empties the one that is there.
 ///
 /// # Errors
@@ -136,12 +143,17 @@ pub(crate) fn name(path: &Path) -> String {
 ///
 /// When cargo fails or prints what we cannot read.
 pub(crate) fn packages() -> Result<Vec<Package>> {
+    packages_in(root())
+}
+
+/// Returns the members of the workspace in `dir`.
+pub(crate) fn packages_in(dir: &Path) -> Result<Vec<Package>> {
     #[derive(Deserialize)]
     struct Metadata {
         packages: Vec<Package>,
     }
     let mut cargo = cargo();
-    cargo.args(["metadata", "--format-version", "1", "--no-deps"]);
+    cargo.current_dir(dir).args(["metadata", "--format-version", "1", "--no-deps"]);
     let out = output(&mut cargo)?;
     let metadata: Metadata =
         serde_json::from_slice(&out).context("cannot read the output of cargo metadata")?;

@@ -1,173 +1,210 @@
-//! The public items of a crate, from rustdoc's JSON.
+//! The public items of a crate, in a form that can be compared between commits.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
-use anyhow::{Context, Result};
-use serde::Deserialize;
 use serde_json::Value;
 
-/// The public items by path and kind.
+use super::rustdoc::{Crate, Crates, Item};
+
+/// JSON keys left out of a signature: unstable IDs, and parts that get an entry of their own.
+const OMITTED_KEYS: [&str; 9] = [
+    "id",
+    "items",
+    "impls",
+    "variants",
+    "implementations",
+    "fields",
+    "has_stripped_fields",
+    "has_body",
+    "is_const",
+];
+
+/// Auto traits that stable Rust cannot name.
+const UNSTABLE_TRAITS: [&str; 2] = ["Freeze", "UnsafeUnpin"];
+
+/// The public items of a crate, keyed by `path (kind)`.
 #[derive(Debug, Default)]
-pub(crate) struct Surface {
-    pub(crate) version: String,
-    pub(crate) items: BTreeMap<String, Shape>,
+pub(super) struct Surface {
+    items: BTreeMap<String, Entry>,
 }
 
-/// What users can rely on of an item, its members left out.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Shape {
-    text: String,
-    /// Users that match on an enum or implement a trait must follow an addition.
-    pub(crate) breaks_when_added: bool,
+#[derive(Debug, Default)]
+struct Entry {
+    signature: String,
+    /// Whether callers must name this member in a match, a struct literal or an `impl`.
+    is_required: bool,
 }
 
-#[derive(Debug, Deserialize)]
-struct Crate {
-    root: u32,
-    #[serde(rename = "crate_version")]
-    version: Option<String>,
-    index: HashMap<u32, Item>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Item {
-    name: Option<String>,
-    visibility: Value,
-    attrs: Value,
-    inner: Value,
+/// The crate whose IDs are being read, and the crates that it may re-export from.
+#[derive(Clone, Copy)]
+struct Scope<'a> {
+    all: &'a Crates,
+    current: &'a Crate,
 }
 
 impl Surface {
-    /// Reads the description of one crate.
-    pub(crate) fn read(json: &[u8]) -> Result<Self> {
-        let described: Crate = serde_json::from_slice(json).context("not rustdoc's JSON")?;
-        let mut surface =
-            Self { version: described.version.clone().unwrap_or_default(), ..Self::default() };
-        let root = described.index.get(&described.root).context("no root module")?;
-        let name = root.name.clone().unwrap_or_default();
-        surface.visit(&described, root, &name, false);
-        Ok(surface)
+    /// Collects the items of the crate `name`. A crate that does not exist has none.
+    pub(super) fn of(all: &Crates, name: &str) -> Self {
+        let mut surface = Self::default();
+        if let Some(current) = all.get(name)
+            && let Some(root) = current.item(&current.root)
+        {
+            surface.visit(Scope { all, current }, root, name, false);
+        }
+        surface
     }
 
-    /// One that holds these items, without a description.
-    #[cfg(test)]
-    pub(crate) fn of<'a>(items: impl IntoIterator<Item = (&'a str, bool)>) -> Self {
-        let shape = |breaks_when_added| Shape { text: String::new(), breaks_when_added };
-        let items = items.into_iter().map(|(item, must)| (item.to_owned(), shape(must))).collect();
-        Self { version: String::new(), items }
+    pub(super) fn len(&self) -> usize {
+        self.items.len()
     }
 
-    /// Whether users reach anything as `path`.
-    pub(crate) fn holds(&self, path: &str) -> bool {
-        let after = self.items.range(format!("{path} (")..).next();
-        after.is_some_and(|(item, _)| item.starts_with(&format!("{path} (")))
+    /// Returns the differences that can break code written against `old`.
+    pub(super) fn breaking_changes_since(&self, old: &Self) -> Vec<String> {
+        let mut breaks = Vec::new();
+        for (item, before) in &old.items {
+            match self.items.get(item) {
+                None => breaks.push(format!("removed: {item}")),
+                Some(now) if now.signature != before.signature => {
+                    breaks.push(format!("changed: {item}"));
+                }
+                Some(_) => {}
+            }
+        }
+        for (item, now) in &self.items {
+            let parent = item.rsplit_once("::").map_or("", |(parent, _)| parent);
+            let was_required = old.items.get(item).is_some_and(|before| before.is_required);
+            let was_exhaustive = old.items.contains_key(&format!("{parent} (exhaustive)"));
+            if now.is_required && !was_required && was_exhaustive {
+                breaks.push(format!("added to an exhaustive item: {item}"));
+            }
+        }
+        breaks
     }
 
-    /// Notes an item that users reach as `path`, and what it holds.
-    fn visit(&mut self, all: &Crate, item: &Item, path: &str, must_follow: bool) {
+    /// Records the item that callers reach as `path`, and its members.
+    fn visit(&mut self, scope: Scope<'_>, item: &Item, path: &str, is_required: bool) {
         let Some((kind, inner)) = item.inner.as_object().and_then(|inner| inner.iter().next())
         else {
             return;
         };
         match kind.as_str() {
-            "module" => self.visit_all(all, &inner["items"], path, false),
-            "use" => self.visit_use(all, inner, path),
-            "impl" => self.visit_impl(all, inner, path),
-            _ => {
-                let open = item.attrs.to_string().contains("non_exhaustive");
-                let text = format!("{}{}", if open { "open " } else { "" }, bare(inner));
-                let breaks_when_added = must_follow && inner["has_body"] != Value::Bool(true);
-                let shape = Shape { text, breaks_when_added };
-                self.items.insert(format!("{path} ({kind})"), shape);
-                self.visit_all(all, &inner["items"], path, kind == "trait");
-                self.visit_all(all, &inner["variants"], path, !open);
-                self.visit_all(all, &inner["impls"], path, false);
-                for fields in [&inner["fields"], &inner["kind"]["plain"]["fields"]] {
-                    self.visit_all(all, fields, path, false);
-                }
-                for fields in [&inner["kind"]["struct"]["fields"], &inner["kind"]["tuple"]] {
-                    self.visit_all(all, fields, path, false);
-                }
+            "module" => return self.visit_all(scope, &inner["items"], path, false),
+            "use" => return self.visit_use(scope, inner, path),
+            "impl" => return self.visit_impl(scope, inner, path),
+            _ => {}
+        }
+        let is_required = is_required && inner["has_body"] != true;
+        let entry = Entry { signature: scope.signature(inner), is_required };
+        self.items.insert(format!("{path} ({kind})"), entry);
+        let layout = &inner["kind"];
+        let (plain, tuple) = (&layout["plain"], &layout["tuple"]);
+        let is_exhaustive = matches!(kind.as_str(), "struct" | "enum" | "variant" | "trait")
+            && !item.attrs.to_string().contains("non_exhaustive")
+            && plain["has_stripped_fields"] != true
+            && !tuple.as_array().is_some_and(|ids| ids.contains(&Value::Null));
+        // An item may gain these properties but not lose them.
+        let is_const = inner["header"]["is_const"] == true;
+        for (property, holds) in [("exhaustive", is_exhaustive), ("const", is_const)] {
+            if holds {
+                self.items.insert(format!("{path} ({property})"), Entry::default());
             }
         }
+        let fields = [&inner["fields"], &plain["fields"], &layout["struct"]["fields"], tuple];
+        for members in fields.into_iter().chain([&inner["items"], &inner["variants"]]) {
+            self.visit_all(scope, members, path, is_exhaustive);
+        }
+        self.visit_all(scope, &inner["impls"], path, false);
     }
 
-    /// Notes the public ones among the members of an item.
-    fn visit_all(&mut self, all: &Crate, ids: &Value, path: &str, must_follow: bool) {
-        for id in ids.as_array().into_iter().flatten() {
-            let Some(item) = find(all, id) else { continue };
-            // What is neither `pub` nor private stands in a trait, an enum or an impl.
+    /// Records the public members among `ids`.
+    fn visit_all(&mut self, scope: Scope<'_>, ids: &Value, path: &str, is_required: bool) {
+        for item in ids.as_array().into_iter().flatten().filter_map(|id| scope.current.item(id)) {
+            // Impl blocks and the members of traits and enums have the visibility `default`.
             if !matches!(item.visibility.as_str(), Some("public" | "default")) {
                 continue;
             }
             match &item.name {
                 Some(name) if item.inner.get("use").is_none() => {
-                    self.visit(all, item, &format!("{path}::{name}"), must_follow);
+                    self.visit(scope, item, &format!("{path}::{name}"), is_required);
                 }
-                _ => self.visit(all, item, path, must_follow),
+                _ => self.visit(scope, item, path, is_required),
             }
         }
     }
 
-    /// Follows a `pub use` to what it names, under the name that it gives.
-    fn visit_use(&mut self, all: &Crate, inner: &Value, path: &str) {
-        let target = find(all, &inner["id"]);
-        let name = inner["name"].as_str().unwrap_or_default();
-        match target {
-            Some(target) if inner["is_glob"] == Value::Bool(true) => {
-                self.visit(all, target, path, false);
-            }
-            Some(target) => self.visit(all, target, &format!("{path}::{name}"), false),
-            None => {
-                let shape = Shape { text: inner["source"].to_string(), breaks_when_added: false };
-                self.items.insert(format!("{path}::{name} (use)"), shape);
-            }
+    /// Follows a `pub use`, also into other crates of the workspace.
+    fn visit_use(&mut self, scope: Scope<'_>, inner: &Value, path: &str) {
+        let named = format!("{path}::{}", inner["name"].as_str().unwrap_or_default());
+        if let Some((scope, target)) = scope.resolve(&inner["id"]) {
+            self.visit(scope, target, if inner["is_glob"] == true { path } else { &named }, false);
+        } else {
+            let entry = Entry { signature: inner["source"].to_string(), is_required: false };
+            self.items.insert(format!("{named} (use)"), entry);
         }
     }
 
-    /// Notes an implemented trait, or the members of a bare `impl`.
-    fn visit_impl(&mut self, all: &Crate, inner: &Value, path: &str) {
-        if !inner["blanket_impl"].is_null() {
+    /// Records a trait implementation, or the members of an inherent `impl`.
+    fn visit_impl(&mut self, scope: Scope<'_>, inner: &Value, path: &str) {
+        let implemented = &inner["trait"];
+        if implemented.is_null() {
+            return self.visit_all(scope, &inner["items"], path, false);
+        }
+        let is_unstable = UNSTABLE_TRAITS.iter().any(|name| implemented["path"] == *name);
+        if is_unstable || inner["is_negative"] == true || !inner["blanket_impl"].is_null() {
             return;
         }
-        if inner["trait"].is_null() {
-            self.visit_all(all, &inner["items"], path, false);
-            return;
-        }
-        let not = if inner["is_negative"] == Value::Bool(true) { "not " } else { "" };
-        let item = format!("{path}: {not}{} (impl)", bare(&inner["trait"]));
-        let shape = Shape { text: bare(&inner["generics"]), breaks_when_added: false };
-        self.items.insert(item, shape);
+        let entry = Entry { signature: scope.signature(&inner["generics"]), is_required: false };
+        self.items.insert(format!("{path}: {} (impl)", scope.signature(implemented)), entry);
     }
 }
 
-fn find<'a>(all: &'a Crate, id: &Value) -> Option<&'a Item> {
-    all.index.get(&u32::try_from(id.as_u64()?).ok()?)
-}
+impl<'a> Scope<'a> {
+    fn resolve(self, id: &Value) -> Option<(Self, &'a Item)> {
+        if let Some(item) = self.current.item(id) {
+            return Some((self, item));
+        }
+        let definition = self.current.definition(id)?;
+        let current = self.all.get(definition.path.first()?)?;
+        Some((Self { current, ..self }, current.item_at(definition)?))
+    }
 
-/// A description without what differs from one run to the next, or is a member with a line of its
-/// own.
-fn bare(value: &Value) -> String {
-    const LEFT_OUT: [&str; 7] =
-        ["id", "items", "impls", "variants", "implementations", "fields", "tuple"];
-    match value {
-        Value::Object(members) => {
-            let kept = members.iter().filter(|(name, value)| {
-                !LEFT_OUT.contains(&name.as_str()) || (*name == "tuple" && !is_ids(value))
-            });
-            let texts: Vec<_> =
-                kept.map(|(name, value)| format!("{name}:{}", bare(value))).collect();
-            format!("{{{}}}", texts.join(","))
+    /// Renders `value` without parameter names and independently of how types were imported.
+    fn signature(self, value: &Value) -> String {
+        match value {
+            Value::Object(members) => {
+                let render = |(key, member): (&String, &Value)| match key.as_str() {
+                    key if OMITTED_KEYS.contains(&key) => None,
+                    "tuple" if is_id_list(member) => None,
+                    "path" => self.type_name(&value["id"]).or_else(|| Some(member.to_string())),
+                    "inputs" => Some(self.parameters(member)),
+                    _ => Some(format!("{key}:{}", self.signature(member))),
+                };
+                format!("{{{}}}", members.iter().filter_map(render).collect::<Vec<_>>().join(","))
+            }
+            Value::Array(values) => {
+                let texts: Vec<_> = values.iter().map(|value| self.signature(value)).collect();
+                format!("[{}]", texts.join(","))
+            }
+            plain => plain.to_string(),
         }
-        Value::Array(values) => {
-            let texts: Vec<_> = values.iter().map(bare).collect();
-            format!("[{}]", texts.join(","))
-        }
-        plain => plain.to_string(),
+    }
+
+    /// Renders `[name, type]` pairs, or the bare types of an `Fn` bound. Only `self` keeps its name.
+    fn parameters(self, inputs: &Value) -> String {
+        let inputs = inputs.as_array().into_iter().flatten();
+        let types = inputs.map(|it| it.get(1).filter(|_| it[0] != "self").unwrap_or(it));
+        types.map(|it| self.signature(it)).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the full path of a third-party type, or the bare name of ours, which may move.
+    fn type_name(self, id: &Value) -> Option<String> {
+        let path = &self.current.definition(id)?.path;
+        let is_ours = self.all.contains_key(path.first()?);
+        if is_ours { path.last().cloned() } else { Some(path.join("::")) }
     }
 }
 
-/// Whether these are the fields of a tuple struct, not the types of a tuple.
-fn is_ids(value: &Value) -> bool {
+/// Returns whether `value` lists the fields of a tuple struct, not the types of a tuple.
+fn is_id_list(value: &Value) -> bool {
     value.as_array().is_some_and(|ids| ids.iter().all(|id| id.is_u64() || id.is_null()))
 }
