@@ -5,8 +5,9 @@ use anyhow::Result;
 use crate::stage::Stages;
 use crate::tools::Tool;
 use crate::{
-    clients, conformance, crash, deny, docs, features, flags, fmt, fuzz, house, inject, kill,
-    layers, lint, oracle, replay, replay_compaction, schedules, spec, strace, workspace,
+    clients, compat, conformance, crash, deny, docs, features, flags, fmt, fuzz, house, inject,
+    kill, layers, lint, oracle, replay, replay_compaction, schedules, semver, spec, strace,
+    workspace,
 };
 
 /// Runs the stages that the flags ask for, all of them, and prints a table.
@@ -21,12 +22,15 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         build_and_test(&mut stages, flags.full);
     }
     if flags.full {
+        let api = flags::Semver { baseline: compat::RELEASE.to_owned(), package: None };
+        stages.run("semver", &format!("cargo xtask semver {}", api.baseline), || semver::run(&api));
         stages.run("oracle", "cargo xtask oracle", oracle::run_whole);
         stages.run("strace", "cargo xtask strace", || strace::run(None));
         stages.run("clients", "cargo xtask clients", clients::run_cases);
         stages.run("soak", "cargo xtask clients --soak 20", || clients::soak(20));
         break_things(&mut stages);
     } else {
+        stages.skip("semver", "builds two commits: cargo xtask ci --full");
         stages.skip("oracle", "needs a real Kafka: cargo xtask ci --full");
         stages.skip("strace", "takes a while: cargo xtask ci --full");
         stages.skip("clients", "needs real clients: cargo xtask clients");
@@ -116,6 +120,9 @@ fn build_and_test(stages: &mut Stages, full: bool) {
     stages.run("schedules", "cargo xtask schedules", || schedules::run(&few));
     with_tool(stages, Tool::Hack, full, "features", "cargo xtask features", features::run);
     stages.run("conformance", "cargo xtask conformance", || conformance::run(&[]));
+    let released = flags::Compat { no_broker: !full, write: None };
+    let repeat = if full { "cargo xtask compat" } else { "cargo xtask compat --no-broker" };
+    stages.run("compat", repeat, || compat::run(&released));
     stages.run("replay", "cargo xtask replay", || replay::run(&[]));
     let compaction = || replay_compaction::run(&[]);
     stages.run("compaction", "cargo xtask replay-compaction", compaction);

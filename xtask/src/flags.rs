@@ -40,8 +40,14 @@ xflags::xflags! {
             /// Also known vulnerabilities; their database is on the network.
             optional --advisories
         }
-        /// Compares what each library shows to its users with an older commit: what went or changed
-        /// breaks them, unless the version says so.
+        /// Checks that the data, flags, metric names and finding codes of release 0.1.0 still work.
+        cmd compat {
+            /// Skips the broker's directory and flags. The other checks need no Java.
+            optional --no-broker
+            /// Writes a fixture with the current code into this new directory instead.
+            optional --write dir: PathBuf
+        }
+        /// Compares each library's public API with an older commit. Any removal or change fails.
         cmd semver {
             /// A tag or commit.
             required baseline: String

@@ -50,6 +50,7 @@ impl Kafka {
             .with_context(|| format!("cannot make {}", classes.display()))?;
         let jars = format!("{}/*", jars.display());
         let mut javac = workspace::command("javac");
+        javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "-proc:none"]);
         javac.arg("-d").arg(&classes).args(["-cp", &jars, "-nowarn"]).args(sources()?);
         workspace::run(&mut javac)?;
         Ok(Self { class_path: format!("{}:{jars}", classes.display()) })

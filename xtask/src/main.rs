@@ -8,11 +8,13 @@ mod allocations;
 mod bench;
 mod ci;
 mod clients;
+mod compat;
 mod conformance;
 mod crash;
 mod demo;
 mod deny;
 mod docs;
+mod example_broker;
 mod features;
 mod flags;
 mod fmt;
@@ -64,6 +66,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Spec(_) => spec::run(),
         Cmd::Features(_) => features::run(),
         Cmd::Deny(deny) => deny::run(deny.advisories),
+        Cmd::Compat(compat) => compat::run(&compat),
         Cmd::Semver(semver) => semver::run(&semver),
         Cmd::Schedules(schedules) => schedules::run(&schedules),
         Cmd::Mutants(mutants) => mutants::run(&mutants),

@@ -71,7 +71,7 @@ pub(crate) fn same_text(ours: &[u8], theirs: &[u8]) -> Result<()> {
     for number in 1.. {
         let (our, their) = (ours.next(), theirs.next());
         if our != their {
-            bail!("line {number}: ours {}, Kafka's {}", shown(our, their), shown(their, our));
+            bail!("line {number}: got {}, expected {}", shown(our, their), shown(their, our));
         }
         if our.is_none() {
             break;

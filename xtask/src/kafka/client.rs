@@ -20,6 +20,21 @@ pub(crate) struct Seen {
     pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
+impl Seen {
+    /// Returns a record for `offset` with one of 17 keys and a unique 100-byte value.
+    /// Its timestamp is `base_time + offset`.
+    pub(crate) fn sample(offset: i64, base_time: i64) -> Self {
+        Self {
+            offset,
+            append_time: false,
+            timestamp: base_time + offset,
+            key: Some(format!("key-{:02}", offset % 17).into_bytes()),
+            value: Some(format!("{offset:0100}").into_bytes()),
+            headers: Vec::new(),
+        }
+    }
+}
+
 /// A JVM with clients of one broker: `xtask/java/src/harness/Client.java`.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -35,7 +50,12 @@ impl Client {
     ///
     /// When it does not start.
     pub(crate) fn start(kafka: &Kafka, bootstrap: &str) -> Result<Self> {
-        let options = ["-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off"];
+        let options = [
+            "-Xmx512m",
+            "-XX:+UseSerialGC",
+            "-XX:TieredStopAtLevel=1",
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
+        ];
         let mut java = kafka.java_with(&options, "harness.Client");
         java.arg(bootstrap).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = java.spawn().context("cannot start the clients")?;

@@ -1,19 +1,15 @@
 //! One directory under two brokers in turns, Kafka's and ours (`examples/broker`): each serves what
 //! the other took, and takes more. Two of the turns end by SIGKILL.
 
-use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Child, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use alluvium_record_format::Codec;
-use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use anyhow::{Result, ensure};
 
 use super::plan::PlannedRecord;
 use super::scenarios;
-use crate::kafka::{Broker, Client, Kafka, Seen, free_port};
+use crate::example_broker::ExampleBroker;
+use crate::kafka::{Broker, Client, Kafka, Seen};
 use crate::tally::{Tally, same_text};
 use crate::workspace;
 
@@ -21,9 +17,6 @@ const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4,
 
 /// Records that each topic gets in a turn.
 const RECORDS: usize = 40;
-
-/// How long our broker may take to start or to stop.
-const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Runs five turns, the first and the last Kafka's.
 ///
@@ -33,8 +26,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()> {
     workspace::empty_dir(work)?;
     let data = work.join("data");
-    let mut build = workspace::cargo();
-    workspace::run(build.args(["build", "--quiet", "-p", "alluvium-broker"]))?;
+    let binary = ExampleBroker::build()?;
     let mut topics = CODECS.map(|codec| Topic { codec, records: Vec::new() });
     for turn in 1..=5 {
         let log = work.join(format!("broker-{turn}.log"));
@@ -44,7 +36,7 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
             serve(kafka, &broker.bootstrap(), turn, &mut topics, tally)?;
             if is_killed { broker.kill()? } else { broker.stop()? }
         } else {
-            let broker = Ours::start(&data, &log)?;
+            let broker = ExampleBroker::start(&binary, &data, &log)?;
             serve(kafka, &broker.address, turn, &mut topics, tally)?;
             if is_killed { broker.kill()? } else { broker.stop()? }
         }
@@ -116,59 +108,5 @@ impl Topic {
             });
             tally.check(&format!("{when}: {} {isolation}", self.name()), same);
         }
-    }
-}
-
-/// Our example broker; killed when dropped.
-struct Ours {
-    child: Child,
-    address: String,
-}
-
-impl Ours {
-    fn start(data: &Path, log: &Path) -> Result<Self> {
-        let address = format!("127.0.0.1:{}", free_port()?);
-        let mut command = workspace::command(workspace::target().join("debug/alluvium-broker"));
-        command.arg("--data").arg(data).args(["--listen", &address]);
-        let file = File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
-        let errors = file.try_clone().context("cannot share the broker's log")?;
-        let child = command.stdout(Stdio::from(file)).stderr(Stdio::from(errors)).spawn();
-        let mut broker = Self { child: child.context("cannot start our broker")?, address };
-        let start = Instant::now();
-        while !fs::read_to_string(log).unwrap_or_default().contains("ready") {
-            let ended = broker.child.try_wait().context("cannot wait for our broker")?;
-            if let Some(status) = ended {
-                bail!("our broker ended ({status}): {}", log.display());
-            }
-            ensure!(start.elapsed() < PATIENCE, "our broker does not start: {}", log.display());
-            thread::sleep(Duration::from_millis(20));
-        }
-        Ok(broker)
-    }
-
-    fn stop(mut self) -> Result<()> {
-        let id = i32::try_from(self.child.id()).context("a process id is an i32")?;
-        let pid = Pid::from_raw(id).context("a process id is not 0")?;
-        kill_process(pid, Signal::TERM).context("cannot stop our broker")?;
-        let start = Instant::now();
-        while self.child.try_wait().context("cannot wait for our broker")?.is_none() {
-            ensure!(start.elapsed() < PATIENCE, "our broker does not stop");
-            thread::sleep(Duration::from_millis(20));
-        }
-        Ok(())
-    }
-
-    fn kill(mut self) -> Result<()> {
-        self.child.kill().context("cannot kill our broker")?;
-        self.child.wait().context("cannot wait for our broker")?;
-        Ok(())
-    }
-}
-
-impl Drop for Ours {
-    fn drop(&mut self) {
-        // It may have ended already: then there is nothing to do.
-        let _ended = self.child.kill();
-        let _reaped = self.child.wait();
     }
 }

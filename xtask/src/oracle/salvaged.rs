@@ -94,8 +94,7 @@ impl Topic {
 
     /// Flips a bit of a record in the middle of the first segment and in that of a later one.
     fn damage(&mut self, data: &Path) -> Result<()> {
-        let mut logs = workspace::entries(&self.dir(data))?;
-        logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+        let logs = workspace::segments(&self.dir(data))?;
         ensure!(logs.len() > 2, "{} has {} segments", self.name, logs.len());
         for path in [&logs[0], &logs[logs.len() / 2]] {
             let mut bytes = fs::read(path).context("cannot read a log")?;

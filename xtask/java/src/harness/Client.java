@@ -14,7 +14,9 @@ import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.ConfigEntry.ConfigSource;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -22,6 +24,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.header.internals.RecordHeader;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
@@ -39,6 +42,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * <pre>
  * create TOPIC [KEY=VALUE...]       a topic of one partition
  * delete TOPIC OFFSET               moves the log start; answers with it
+ * describe TOPIC                    returns the cluster ID, the topic ID and each config override
+ * await TOPIC end|local-start N     waits until that offset is at least N
  * open NAME [KEY=VALUE...]          a producer; one with a transactional.id is initialised
  * close NAME
  * begin NAME
@@ -93,6 +98,10 @@ public final class Client {
       case "delete" -> {
         return List.of(delete(words[1], Long.parseLong(words[2])));
       }
+      case "describe" -> {
+        return describe(words[1]);
+      }
+      case "await" -> await(words[1], words[2], Long.parseLong(words[3]));
       case "open" -> producers.put(words[1], producer(pairs(words, 2)));
       case "close" -> producers.remove(words[1]).close(Duration.ofMillis(PATIENCE_MS));
       case "begin" -> producers.get(words[1]).beginTransaction();
@@ -128,6 +137,31 @@ public final class Client {
     var deleted = admin.deleteRecords(Map.of(partition, RecordsToDelete.beforeOffset(offset)));
     return "" + deleted.lowWatermarks().get(partition)
         .get(PATIENCE_MS, TimeUnit.MILLISECONDS).lowWatermark();
+  }
+
+  private List<String> describe(String topic) throws Exception {
+    List<String> lines = new ArrayList<>();
+    lines.add(admin.describeCluster().clusterId().get());
+    lines.add("" + admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).topicId());
+    ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
+    admin.describeConfigs(List.of(resource)).all().get().get(resource).entries().stream()
+        .filter(entry -> entry.source() == ConfigSource.DYNAMIC_TOPIC_CONFIG)
+        .map(entry -> entry.name() + "=" + entry.value())
+        .sorted()
+        .forEach(lines::add);
+    return lines;
+  }
+
+  private void await(String topic, String which, long least) throws Exception {
+    TopicPartition partition = new TopicPartition(topic, 0);
+    OffsetSpec spec = which.equals("end") ? OffsetSpec.latest() : OffsetSpec.earliestLocal();
+    long deadline = System.currentTimeMillis() + 3 * PATIENCE_MS;
+    while (admin.listOffsets(Map.of(partition, spec)).all().get().get(partition).offset() < least) {
+      if (System.currentTimeMillis() > deadline) {
+        throw new TimeoutException("the offset did not reach " + least);
+      }
+      Thread.sleep(50);
+    }
   }
 
   private KafkaProducer<byte[], byte[]> producer(Map<String, String> config) {
@@ -198,6 +232,7 @@ public final class Client {
         "bootstrap.servers", bootstrap,
         "isolation.level", isolation,
         "enable.auto.commit", "false",
+        "fetch.max.wait.ms", "20",
         "auto.offset.reset", "none",
         "key.deserializer", ByteArrayDeserializer.class,
         "value.deserializer", ByteArrayDeserializer.class));
