@@ -1,4 +1,4 @@
-//! The settings of one log: Kafka's topic keys, typed and checked.
+//! The config of one log: Kafka's topic keys, typed and validated.
 
 mod broker;
 mod broker_keys;
@@ -23,7 +23,7 @@ use macros::settings;
 use value::{Bounds, Setting};
 
 settings! {
-    /// The settings of one log, checked. Cheap to clone.
+    /// The validated config of one log. Cheap to clone.
     ///
     /// # Examples
     ///
@@ -35,7 +35,7 @@ settings! {
     /// let refused = LogConfig::from_properties([("segment.byte", "1")]).unwrap_err();
     /// assert_eq!(
     ///     refused.to_string(),
-    ///     "`segment.byte` is no setting of a log, did you mean `segment.bytes`?"
+    ///     "unknown topic config `segment.byte`, did you mean `segment.bytes`?"
     /// );
     /// # Ok::<(), ConfigError>(())
     /// ```
@@ -43,108 +43,113 @@ settings! {
 
     also {}
 
-    /// Bytes at which a segment is full: 1 MiB to 2 GiB - 1. A roll comes before the append that
-    /// would pass it.
+    /// The maximum size of a segment in bytes, from 1 MiB to 2 GiB - 1. The log rolls before an
+    /// append that would exceed it.
     segment_bytes: u32 = 1 << 30, "segment.bytes", Bounds::Int(1 << 20, I32_MAX);
 
-    /// Replaces [`segment_bytes`](Self::segment_bytes), without its minimum: for tests.
+    /// Overrides [`segment_bytes`](Self::segment_bytes) without its minimum. Intended for tests.
     internal_segment_bytes: Option<u32> = None, "internal.segment.bytes", Bounds::Int(1, I32_MAX);
 
-    /// Age of a segment in milliseconds of message time, at least 1, at which the next append
-    /// rolls.
+    /// The segment age at which the next append rolls the log, in milliseconds of record time. At
+    /// least 1.
     segment_ms: u64 = 7 * DAY_MS, "segment.ms", Bounds::Int(1, i64::MAX);
 
-    /// Upper bound of the random time in milliseconds that is taken off
-    /// [`segment_ms`](Self::segment_ms) for each segment, so that logs do not roll together.
+    /// The maximum random jitter in milliseconds subtracted from [`segment_ms`](Self::segment_ms),
+    /// so that logs do not all roll at once.
     segment_jitter_ms: u64 = 0, "segment.jitter.ms", Bounds::Int(0, i64::MAX);
 
-    /// Bytes of the offset and of the time index of a segment, at least 4; a full index rolls.
+    /// The maximum size in bytes of a segment's offset index and time index. At least 4. The log
+    /// rolls when an index is full.
     segment_index_bytes: u32 = 10 << 20, "segment.index.bytes", Bounds::Int(4, I32_MAX);
 
-    /// Bytes of the log between two index entries.
+    /// The number of log bytes between two index entries.
     index_interval_bytes: u32 = 4096, "index.interval.bytes", Bounds::Int(0, I32_MAX);
 
-    /// Records that may be unsynced before an append flushes, at least 1; `i64::MAX` for never.
+    /// The number of unflushed records at which an append flushes the log. At least 1; `i64::MAX`
+    /// disables it.
     flush_messages: u64 = NEVER, "flush.messages", Bounds::Int(1, i64::MAX);
 
-    /// Milliseconds after which unsynced records are flushed; `i64::MAX` for never.
+    /// The time in milliseconds after which unflushed records are flushed; `i64::MAX` disables it.
     flush_ms: u64 = NEVER, "flush.ms", Bounds::Int(0, i64::MAX);
 
-    /// Bytes that the log keeps at least when old segments go; `None` keeps all. Any negative
-    /// number in Kafka's text is `None`.
+    /// The size in bytes down to which retention deletes old segments. `None`, or any negative
+    /// value in text form, means no limit.
     retention_bytes: Option<u64> = None, "retention.bytes", Bounds::Int(i64::MIN, i64::MAX);
 
-    /// Milliseconds that records are kept; `None` keeps them for ever, -1 in Kafka's text.
+    /// The time in milliseconds for which records are retained. `None`, or -1 in text form, means
+    /// no limit.
     retention_ms: Option<u64> = Some(7 * DAY_MS), "retention.ms", Bounds::Int(-1, i64::MAX);
 
-    /// Bytes of the largest batch that a leader accepts.
+    /// The size in bytes of the largest batch that a leader accepts.
     max_message_bytes: u32 = (1 << 20) + 12, "max.message.bytes", Bounds::Int(0, I32_MAX);
 
-    /// Bytes of the largest record that is taken out of a compressed batch, at least 1.
+    /// The maximum size in bytes of one decompressed record. At least 1.
     max_decompressed_message_bytes: u32 = 2_147_483_639, "max.decompressed.message.bytes",
         Bounds::Int(1, 2_147_483_639);
 
-    /// Milliseconds that tombstones and transaction markers stay after they were first cleaned.
+    /// The time in milliseconds for which tombstones and transaction markers are retained after
+    /// they are first compacted.
     delete_retention_ms: u64 = DAY_MS, "delete.retention.ms", Bounds::Int(0, i64::MAX);
 
-    /// Milliseconds that a record stays out of the cleaner's reach.
+    /// The minimum age in milliseconds of a record before it can be compacted.
     min_compaction_lag_ms: u64 = 0, "min.compaction.lag.ms", Bounds::Int(0, i64::MAX);
 
-    /// Milliseconds after which a record must be within the cleaner's reach, at least 1.
+    /// The maximum age in milliseconds of a record before its log is due for compaction. At least
+    /// 1.
     max_compaction_lag_ms: u64 = NEVER, "max.compaction.lag.ms", Bounds::Int(1, i64::MAX);
 
-    /// The part of a log, 0 to 1, that must be dirty before the cleaner takes it.
+    /// The fraction of the log, from 0 to 1, that must be dirty before the cleaner selects it.
     min_cleanable_dirty_ratio: f64 = 0.5, "min.cleanable.dirty.ratio", Bounds::Ratio;
 
-    /// Milliseconds between the removal of a segment from the log and that of its files.
+    /// The delay in milliseconds between removing a segment from the log and deleting its files.
     file_delete_delay_ms: u64 = 60_000, "file.delete.delay.ms", Bounds::Int(0, i64::MAX);
 
-    /// What happens to old records.
+    /// Whether old records are deleted, compacted or both.
     cleanup_policy: CleanupPolicy = CleanupPolicy::DELETE, "cleanup.policy", Bounds::Any;
 
     /// The codec that batches are stored in.
     compression_type: CompressionType = CompressionType::Producer, "compression.type", Bounds::Any;
 
-    /// Level of gzip where a leader compresses: 1 to 9, or -1 for its default.
+    /// The gzip level when the leader compresses: 1 to 9, or -1 for the codec's default.
     compression_gzip_level: i32 = -1, "compression.gzip.level", Bounds::IntNotZero(-1, 9);
 
-    /// Level of lz4 where a leader compresses: 1 to 17.
+    /// The lz4 level when the leader compresses: 1 to 17.
     compression_lz4_level: i32 = 9, "compression.lz4.level", Bounds::Int(1, 17);
 
-    /// Level of zstd where a leader compresses: -131072 to 22.
+    /// The zstd level when the leader compresses: -131072 to 22.
     compression_zstd_level: i32 = 3, "compression.zstd.level", Bounds::Int(-131_072, 22);
 
-    /// Whether a new segment's file gets its full length at once.
+    /// Whether a new segment file is preallocated to its full size.
     preallocate: bool = false, "preallocate", Bounds::Any;
 
-    /// Whether records keep the producer's time or get the leader's.
+    /// Whether records keep the producer's timestamp or get the log append time.
     message_timestamp_type: TimestampType = TimestampType::CreateTime, "message.timestamp.type",
         Bounds::Any;
 
-    /// Milliseconds by which a record's time may lie before the leader's clock.
+    /// How far in milliseconds a record's timestamp may be behind the leader's clock.
     message_timestamp_before_max_ms: u64 = NEVER, "message.timestamp.before.max.ms",
         Bounds::Int(0, i64::MAX);
 
-    /// Milliseconds by which a record's time may lie after the leader's clock.
+    /// How far in milliseconds a record's timestamp may be ahead of the leader's clock.
     message_timestamp_after_max_ms: u64 = 3_600_000, "message.timestamp.after.max.ms",
         Bounds::Int(0, i64::MAX);
 }
 
-/// Sets the settings of a log; [`build`](Self::build) checks them.
+/// A builder for [`LogConfig`]. [`build`](Self::build) validates the values.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct LogConfigBuilder(Settings);
 
 impl LogConfigBuilder {
-    /// Sets settings from Kafka's keys and texts; surrounding spaces do not count.
+    /// Sets values from Kafka's topic keys. Whitespace around a value is ignored.
     ///
-    /// Keys of Kafka's that concern other parts of a broker ([`LogConfig::OTHER_KEYS`]) are
-    /// passed over.
+    /// The keys in [`LogConfig::OTHER_KEYS`] are accepted. Of these, only `remote.storage.enable`
+    /// has an effect.
     ///
     /// # Errors
     ///
-    /// `Unknown` with the nearest known key, `Value` for a text that is not of its kind or
-    /// outside its bounds.
+    /// Returns [`ConfigError::Unknown`] for an unknown key, and [`ConfigError::Value`] for a
+    /// malformed or out-of-range value.
     pub fn properties<'a>(
         mut self,
         properties: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -158,11 +163,12 @@ impl LogConfigBuilder {
         Ok(self)
     }
 
-    /// Checks every bound.
+    /// Validates the values and builds the config.
     ///
     /// # Errors
     ///
-    /// `Value` with the key outside its bounds, `Conflict` where the compaction lags cross.
+    /// Returns [`ConfigError::Value`] for an out-of-range value, and [`ConfigError::Conflict`] if
+    /// the minimum compaction lag exceeds the maximum.
     pub fn build(self) -> Result<LogConfig, ConfigError> {
         self.check()?;
         if self.0.min_compaction_lag_ms > self.0.max_compaction_lag_ms {
@@ -174,27 +180,27 @@ impl LogConfigBuilder {
 }
 
 impl LogConfig {
-    /// Topic keys of Kafka's that a log does not read: accepted and passed over.
+    /// Kafka's topic keys for groups, replication and tiered storage, which are accepted too.
     pub const OTHER_KEYS: &'static [&'static str] = keys::OTHER;
 
-    /// Kafka's defaults with these keys of Kafka's set.
+    /// Builds a config from Kafka's defaults and the given topic keys.
     ///
     /// # Errors
     ///
-    /// As [`LogConfigBuilder::properties`] and [`LogConfigBuilder::build`].
+    /// Fails like [`LogConfigBuilder::properties`] and [`LogConfigBuilder::build`].
     pub fn from_properties<'a>(
         properties: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, ConfigError> {
         Self::builder().properties(properties)?.build()
     }
 
-    /// Bytes at which a segment is full, with the override of tests.
+    /// Returns the effective maximum segment size, honouring `internal.segment.bytes`.
     #[must_use]
     pub fn roll_bytes(&self) -> u32 {
         self.internal_segment_bytes().unwrap_or_else(|| self.segment_bytes())
     }
 
-    /// What a segment needs of the settings.
+    /// Returns the part of the config that applies to a segment.
     #[must_use]
     pub fn segment(&self) -> SegmentConfig {
         SegmentConfig::new()
@@ -203,8 +209,8 @@ impl LogConfig {
             .preallocate_bytes(self.preallocate().then(|| self.roll_bytes()))
     }
 
-    /// Milliseconds of message time after which a segment rolls: for a compacted log at most its
-    /// compaction lag.
+    /// Returns the effective maximum segment age in milliseconds. For a compacted log it is capped
+    /// by `max.compaction.lag.ms`.
     #[must_use]
     pub fn roll_ms(&self) -> u64 {
         if self.cleanup_policy().compacts() {
@@ -214,7 +220,7 @@ impl LogConfig {
         }
     }
 
-    /// The jitter of a new segment, from a random number.
+    /// Derives the roll jitter of a new segment from a random number.
     ///
     /// Source: `LogConfig.randomSegmentJitter` in Kafka.
     #[must_use]
@@ -225,7 +231,7 @@ impl LogConfig {
         }
     }
 
-    /// The level for a codec where a leader compresses; `None` for codecs without levels.
+    /// Returns the configured compression level, or `None` for a codec without levels.
     #[must_use]
     pub fn compression_level(&self, codec: Codec) -> Option<i32> {
         match codec {
@@ -285,7 +291,7 @@ mod tests {
         ));
     }
 
-    /// FR-051, second input.
+    /// A zero `segment.ms` would be a zero divisor in the jitter calculation.
     #[test]
     fn a_segment_time_of_zero_is_refused_with_its_key() {
         let refused = LogConfig::builder().segment_ms(0).build().unwrap_err();

@@ -1,4 +1,4 @@
-//! Whose data directory this is, `meta.properties`: `docs/format/meta-properties.md`.
+//! The identity of a log directory, `meta.properties`: `docs/format/meta-properties.md`.
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -9,13 +9,13 @@ use alluvium_segment::Io;
 use crate::durable::{read_file, replace_file};
 use crate::{Damage, DamageKind, FileError, Properties};
 
-/// Which form of the file.
+/// The version of `meta.properties`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MetaVersion {
-    /// A broker with `ZooKeeper`: the node id is called `broker.id`.
+    /// `ZooKeeper` mode. The node id is stored as `broker.id`.
     V0,
-    /// `KRaft`: cluster and node id are always there.
+    /// `KRaft` mode. The cluster id and node id are required.
     V1,
 }
 
@@ -28,23 +28,23 @@ impl MetaVersion {
     }
 }
 
-/// The cluster, node and id of a data directory.
+/// The cluster id, node id and directory id of a log directory.
 ///
-/// Keys that are not known are kept and written back.
+/// Unknown keys are preserved when the file is rewritten.
 ///
 /// Source: `MetaProperties` in Kafka; `docs/format/meta-properties.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MetaProperties {
-    /// The form of the file.
+    /// The file version.
     pub version: MetaVersion,
-    /// The id of the cluster: any text, mostly 22 characters of base64.
+    /// The cluster id: any string, usually 22 characters of base64.
     pub cluster_id: Option<String>,
-    /// The id of the node in the cluster.
+    /// The node id.
     pub node_id: Option<i32>,
-    /// The id of the directory, from Kafka 3.7 on.
+    /// The directory id, written since Kafka 3.7.
     pub directory_id: Option<Uuid>,
-    /// Further keys of the file.
+    /// All other keys.
     pub other: Properties,
 }
 
@@ -52,7 +52,7 @@ impl MetaProperties {
     /// The name of the file in a data directory.
     pub const FILE_NAME: &'static str = "meta.properties";
 
-    /// The properties of a directory of a `KRaft` node.
+    /// Creates the properties of a `KRaft` node's directory.
     #[must_use]
     pub fn new(cluster_id: impl Into<String>, node_id: i32, directory_id: Uuid) -> Self {
         Self {
@@ -64,12 +64,12 @@ impl MetaProperties {
         }
     }
 
-    /// Reads the content of the file. No version is version 0.
+    /// Parses the contents of the file. A missing version means version 0.
     ///
     /// # Errors
     ///
-    /// A version that is neither 0 nor 1, a node id that is no number, a directory id that is
-    /// none or reserved, and in version 1 a missing cluster or node id.
+    /// Fails on an unknown version, a malformed node id, a malformed or reserved directory id, and
+    /// a version 1 file without a cluster id or node id.
     pub fn parse(bytes: &[u8]) -> Result<Self, Damage> {
         let properties = Properties::parse(bytes)?;
         let version = match number::<i64>(&properties, "version")? {
@@ -93,7 +93,7 @@ impl MetaProperties {
         Ok(Self { version, cluster_id, node_id, directory_id, other })
     }
 
-    /// Reads the file of a data directory; `None` where there is none.
+    /// Reads the file in a log directory, or returns `None` if it does not exist.
     ///
     /// # Errors
     ///
@@ -107,7 +107,7 @@ impl MetaProperties {
         }
     }
 
-    /// Replaces the file of a data directory, durably: see [`replace_file`].
+    /// Replaces the file in a log directory atomically and durably. See [`replace_file`].
     ///
     /// # Errors
     ///
@@ -116,7 +116,7 @@ impl MetaProperties {
         replace_file(io, &Self::path(data_dir), self.to_text().as_bytes())
     }
 
-    /// The content of the file. Kafka adds a comment with the date, which means nothing.
+    /// Formats the contents of the file, without the date comment that Kafka adds.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut properties = self.other.clone();
@@ -137,12 +137,11 @@ impl MetaProperties {
         properties.to_text()
     }
 
-    /// Compares with the directory of the same node beside this one. What one of them does not
-    /// say, as version 0 need not, differs from nothing.
+    /// Checks that both directories can belong to one node. An absent id matches any id.
     ///
     /// # Errors
     ///
-    /// What keeps the two from being directories of one broker.
+    /// Returns the first conflict.
     pub fn check_beside(&self, other: &Self) -> Result<(), MetaConflict> {
         if differ(self.cluster_id.as_ref(), other.cluster_id.as_ref()) {
             return Err(MetaConflict::Cluster);
@@ -161,7 +160,7 @@ impl MetaProperties {
     }
 }
 
-/// Why two data directories cannot belong to one broker.
+/// The reason that two log directories cannot belong to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MetaConflict {
@@ -175,7 +174,7 @@ pub enum MetaConflict {
     #[error("both directories have the id {id}")]
     #[non_exhaustive]
     Directory {
-        /// The id of both.
+        /// The shared directory id.
         id: Uuid,
     },
 }
@@ -184,7 +183,7 @@ fn differ<T: PartialEq>(one: Option<&T>, other: Option<&T>) -> bool {
     one.zip(other).is_some_and(|(one, other)| one != other)
 }
 
-/// More than any such file has.
+/// The size limit, far above any real file.
 const MAX_BYTES: u64 = 1 << 20;
 
 fn number<T: FromStr>(properties: &Properties, key: &'static str) -> Result<Option<T>, Damage> {
@@ -197,12 +196,12 @@ fn directory_id(text: &str) -> Result<Uuid, Damage> {
     Uuid::parse(text).filter(|id| !is_reserved(*id)).ok_or(bad)
 }
 
-/// Kafka keeps the first hundred ids for its own use.
+/// Kafka reserves the first hundred ids.
 fn is_reserved(id: Uuid) -> bool {
     u128::from_be_bytes(id.into_bytes()) < 100
 }
 
-/// Keys have no fixed place, so the damage is the file's as a whole.
+/// Reports corruption at byte 0, because keys have no fixed position.
 const fn damage(kind: DamageKind) -> Damage {
     Damage::at_byte(Position::new(0), kind)
 }

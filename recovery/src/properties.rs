@@ -5,9 +5,10 @@ use std::fmt::Write;
 use crate::text::{ByteLine, ByteLines};
 use crate::{Damage, DamageKind};
 
-/// Keys and values in the order of their file.
+/// The keys and values of a Java properties file, in file order.
 ///
-/// Reads all that `java.util.Properties` reads: comments, continued lines, escapes, Latin-1.
+/// Supports the full syntax of `java.util.Properties`: comments, continuation lines, escapes and
+/// Latin-1.
 ///
 /// # Examples
 ///
@@ -23,17 +24,17 @@ pub struct Properties {
 }
 
 impl Properties {
-    /// No keys.
+    /// Creates an empty set of properties.
     #[must_use]
     pub const fn new() -> Self {
         Self { entries: Vec::new() }
     }
 
-    /// Reads a properties file.
+    /// Parses the contents of a properties file.
     ///
     /// # Errors
     ///
-    /// [`DamageKind::Escape`] alone: any other text is some key with some value.
+    /// Returns [`DamageKind::Escape`] for a malformed `\u` escape. Any other input is valid.
     pub fn parse(bytes: &[u8]) -> Result<Self, Damage> {
         let mut entries = Vec::new();
         let mut lines = ByteLines::new(bytes);
@@ -49,7 +50,7 @@ impl Properties {
         Ok(Self { entries })
     }
 
-    /// The content of a file of these keys, escaped so that any reader agrees: ASCII alone.
+    /// Formats the properties as ASCII, escaping all other characters.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = String::new();
@@ -62,7 +63,7 @@ impl Properties {
         text
     }
 
-    /// Sets a key: in its place where it is there, else at the end.
+    /// Replaces the value of `key` in place, or appends the key if it is new.
     pub fn set(&mut self, key: &str, value: impl Into<String>) {
         let value = value.into();
         match self.entries.iter_mut().rfind(|(k, _)| k == key) {
@@ -71,20 +72,20 @@ impl Properties {
         }
     }
 
-    /// The value of a key; of several, the last.
+    /// Returns the last value of `key`.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<&str> {
         self.iter().rfind(|(k, _)| *k == key).map(|(_, value)| value)
     }
 
-    /// All keys and values in file order; a key may stand more than once.
+    /// Iterates over the keys and values in file order, including repeated keys.
     #[must_use]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> {
         self.entries.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 }
 
-/// The line with those that it is continued on: each but the last ends in an odd number of
+/// Joins a line with its continuation lines. A line continues if it ends in an odd number of
 /// backslashes.
 fn join_continued(first: &[u8], lines: &mut ByteLines<'_>) -> Vec<u8> {
     let mut text = first.to_vec();
@@ -109,7 +110,7 @@ fn split_key(text: &[u8]) -> (&[u8], &[u8]) {
     (key, trim_start(rest.strip_prefix(b"=").or(rest.strip_prefix(b":")).unwrap_or(rest)))
 }
 
-/// Latin-1 with escapes to text; the escapes are UTF-16 units.
+/// Decodes Latin-1 and escapes. Each `\u` escape is one UTF-16 code unit.
 fn unescape(bytes: &[u8], line: &ByteLine<'_>) -> Result<String, Damage> {
     let bad = || Damage::at_line(line.number, line.position, DamageKind::Escape);
     let mut units: Vec<u16> = Vec::with_capacity(bytes.len());

@@ -1,4 +1,4 @@
-//! The settings of all logs of a broker: Kafka's broker keys, with their synonyms.
+//! The broker-level log config: Kafka's broker keys and their synonyms.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use super::value::{Bounds, Setting};
 use super::{ConfigError, DAY_MS, I32_MAX, LogConfig, LogConfigBuilder, NEVER};
 
 settings! {
-    /// The settings of all logs of a broker, checked. Cheap to clone.
+    /// The validated config shared by all logs of a broker. Cheap to clone.
     ///
     /// # Examples
     ///
@@ -26,7 +26,7 @@ settings! {
     BrokerConfig(BrokerSettings), BrokerConfigBuilder;
 
     also {
-        /// The settings of a log where its topic does not say otherwise.
+        /// The config of a log whose topic has none of its own.
         log_defaults: LogConfig;
     }
 
@@ -34,39 +34,41 @@ settings! {
     log_dirs: Vec<PathBuf> = vec![PathBuf::from("/tmp/kafka-logs")], "log.dirs",
         Bounds::Any;
 
-    /// Threads that load and close logs, for each directory; at least 1.
+    /// The number of threads per log directory that load and close logs. At least 1.
     recovery_threads: u32 = 2, "num.recovery.threads.per.data.dir", Bounds::Int(1, I32_MAX);
 
-    /// Milliseconds between two looks for old segments, at least 1.
+    /// The interval in milliseconds between retention checks. At least 1.
     retention_check_interval_ms: u64 = 300_000, "log.retention.check.interval.ms",
         Bounds::Int(1, i64::MAX);
 
-    /// Milliseconds between two looks for logs to flush; `i64::MAX` for never, 0 for one look.
+    /// The interval in milliseconds between checks for logs to flush. `i64::MAX` disables the
+    /// check, and 0 runs it once.
     flush_check_interval_ms: u64 = NEVER, "log.flush.scheduler.interval.ms", Bounds::Period;
 
-    /// Milliseconds between two writes of the recovery points, 0 for one write.
+    /// The interval in milliseconds between recovery point checkpoints; 0 writes one.
     recovery_point_interval_ms: u64 = 60_000, "log.flush.offset.checkpoint.interval.ms",
         Bounds::Int(0, I32_MAX);
 
-    /// Milliseconds between two writes of the log start offsets, 0 for one write.
+    /// The interval in milliseconds between log start offset checkpoints; 0 writes one.
     log_start_interval_ms: u64 = 60_000, "log.flush.start.offset.checkpoint.interval.ms",
         Bounds::Int(0, I32_MAX);
 
-    /// Milliseconds between two writes of the high watermarks, 0 for one write.
+    /// The interval in milliseconds between high watermark checkpoints; 0 writes one.
     high_watermark_interval_ms: u64 = 5_000, "replica.high.watermark.checkpoint.interval.ms",
         Bounds::Period;
 
-    /// Milliseconds from the start to the first run of each of these.
+    /// The delay in milliseconds between startup and the first run of the periodic tasks.
     initial_delay_ms: u64 = 30_000, "log.initial.task.delay.ms", Bounds::Int(0, i64::MAX);
 
-    /// Milliseconds after which an idle producer's sequence is forgotten, at least 1.
+    /// The time in milliseconds after which an idle producer id expires. At least 1.
     producer_id_expiration_ms: u64 = DAY_MS, "producer.id.expiration.ms", Bounds::Int(1, I32_MAX);
 
-    /// Milliseconds between two looks for idle producers, at least 1.
+    /// The interval in milliseconds between checks for expired producer ids. At least 1.
     producer_id_check_interval_ms: u64 = 600_000, "producer.id.expiration.check.interval.ms",
         Bounds::Int(1, I32_MAX);
 
-    /// Milliseconds that a transaction may take, at least 1: a later one counts as hanging.
+    /// The maximum transaction timeout in milliseconds. At least 1. An older open transaction
+    /// counts as hanging.
     transaction_max_timeout_ms: u64 = 900_000, "transaction.max.timeout.ms",
         Bounds::Int(1, I32_MAX);
 
@@ -77,54 +79,53 @@ settings! {
     /// Whether compacted logs are cleaned.
     cleaner_enable: bool = true, "log.cleaner.enable", Bounds::Any;
 
-    /// Threads that clean, at least 1.
+    /// The number of cleaner threads. At least 1.
     cleaner_threads: u32 = 1, "log.cleaner.threads", Bounds::Int(1, I32_MAX);
 
-    /// Bytes for the keys that the cleaner knows at a time, of all its threads: more than 1 MiB for
-    /// each.
+    /// The total size in bytes of the cleaner's offset maps. Each thread needs more than 1 MiB.
     cleaner_dedupe_buffer_bytes: u64 = 128 << 20, "log.cleaner.dedupe.buffer.size",
         Bounds::Int(0, i64::MAX);
 
-    /// Bytes that the cleaner reads and writes at a time, of all its threads. Read and checked
-    /// for whoever asks; our own cleaner has buffers of its own and does not go by it.
+    /// The total size in bytes of Kafka's cleaner I/O buffers. The value is validated, but
+    /// Alluvium's cleaner sizes its own buffers.
     cleaner_io_buffer_bytes: u32 = 512 << 10, "log.cleaner.io.buffer.size", Bounds::Int(0, I32_MAX);
 
-    /// How full the cleaner's table of keys gets, 0 to 1.
+    /// The maximum load factor of the cleaner's offset map, from 0 to 1.
     cleaner_load_factor: f64 = 0.9, "log.cleaner.io.buffer.load.factor", Bounds::Ratio;
 
-    /// Bytes a second that the cleaner reads and writes, of all its threads; `None` for no limit.
-    /// Kafka's text may have a fraction, which counts as one more.
+    /// The limit on the cleaner's total I/O in bytes per second, or `None`. A fractional value is
+    /// rounded up.
     cleaner_max_bytes_per_second: Option<u64> = None, "log.cleaner.io.max.bytes.per.second",
         Bounds::Rate;
 
-    /// Milliseconds that the cleaner sleeps when nothing is dirty.
+    /// The time in milliseconds that the cleaner sleeps when no log needs cleaning.
     cleaner_backoff_ms: u64 = 15_000, "log.cleaner.backoff.ms", Bounds::Int(0, i64::MAX);
 }
 
-/// Sets the settings of a broker's logs; [`build`](Self::build) checks them.
+/// A builder for [`BrokerConfig`]. [`build`](Self::build) validates the values.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct BrokerConfigBuilder(BrokerSettings);
 
-/// A key that no setting has, but that is spelled much like one that does.
+/// An unknown key that looks like a misspelling of a known one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnknownKey {
     /// The key as given.
     pub key: String,
-    /// The known key that is spelled most like it.
+    /// The key that was probably meant.
     pub nearest: &'static str,
 }
 
 impl BrokerConfigBuilder {
-    /// Checks every bound.
+    /// Validates the values and builds the config.
     ///
     /// # Errors
     ///
-    /// `Value` with the key outside its bounds.
+    /// Returns [`ConfigError::Value`] for an out-of-range value.
     pub fn build(self) -> Result<BrokerConfig, ConfigError> {
         self.check()?;
-        // Kafka checks this with the cleaner off too.
+        // Kafka checks this even when the cleaner is disabled.
         let least = u64::from(self.0.cleaner_threads) * LEAST_DEDUPE_BYTES;
         let bounds = Bounds::Int(i64::try_from(least).unwrap_or(i64::MAX), i64::MAX);
         self.0.cleaner_dedupe_buffer_bytes.check("log.cleaner.dedupe.buffer.size", &bounds)?;
@@ -133,21 +134,21 @@ impl BrokerConfigBuilder {
 }
 
 impl BrokerConfig {
-    /// Kafka 4.4.0's broker keys that logs do not read: accepted and passed over.
+    /// Kafka 4.4.0's broker keys that the log layer accepts and ignores.
     pub const OTHER_KEYS: &'static [&'static str] = broker_keys::OTHER;
 
-    /// Reads Kafka's broker keys and texts, as in `server.properties`.
+    /// Builds a config from the keys of a `server.properties`, and returns misspelled keys.
     ///
-    /// Of synonyms the finest wins: `log.roll.ms` over `log.roll.hours`, `log.retention.ms` over
-    /// `.minutes` over `.hours`, `log.dirs` over `log.dir`. Any negative retention time keeps
-    /// records for ever, and 0 is refused, as in Kafka. Keys of other parts of a broker
-    /// ([`OTHER_KEYS`](Self::OTHER_KEYS)) are passed over; of those that Kafka has not, the ones
-    /// that look like a misspelled one of ours come back with it.
+    /// Among synonyms the finest unit takes precedence: `log.roll.ms` over `log.roll.hours`, and
+    /// `log.retention.ms` over `.minutes` over `.hours`. `log.dirs` takes precedence over
+    /// `log.dir`. As in Kafka, a negative retention time means no limit and 0 is rejected.
+    /// [`OTHER_KEYS`](Self::OTHER_KEYS) and unknown keys are ignored.
     ///
     /// # Errors
     ///
-    /// `Value` for a text that is not of its kind or outside its bounds, `Conflict` where the
-    /// compaction lags cross; both with the broker's keys as given.
+    /// Returns [`ConfigError::Value`] for a malformed or out-of-range value, and
+    /// [`ConfigError::Conflict`] if the minimum compaction lag exceeds the maximum. Both name the
+    /// keys as given.
     pub fn from_properties<'a>(
         properties: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<(Self, Vec<UnknownKey>), ConfigError> {
@@ -157,7 +158,7 @@ impl BrokerConfig {
         for (key, text) in properties {
             let text = text.trim();
             if let Some(synonym) = Synonym::of(key) {
-                // Kafka checks those too that a finer one hides.
+                // Kafka also validates a synonym that another one overrides.
                 let (mut broker, mut log) = (Self::builder(), LogConfig::builder());
                 synonym
                     .apply(text, false, |target, text| set(&mut broker, &mut log, target, text))?;
@@ -194,7 +195,7 @@ fn set(
     }
 }
 
-/// Names the broker's keys in the place of the topic's.
+/// Replaces the topic keys in an error with the broker keys that the caller gave.
 fn as_given(refused: ConfigError, found: &[Option<(Synonym, &str)>]) -> ConfigError {
     let given = |key: &'static str| {
         let row = SYNONYMS.iter().position(|(_, target)| target.key() == key);
@@ -213,7 +214,7 @@ fn all_keys() -> Vec<&'static str> {
     BrokerConfig::KEYS.iter().copied().chain(synonyms).collect()
 }
 
-/// Bytes for the keys of one thread of the cleaner.
+/// The minimum offset map size of one cleaner thread.
 ///
 /// Source: `KafkaConfig.validateValues` in Kafka.
 const LEAST_DEDUPE_BYTES: u64 = (1 << 20) + 1;
@@ -336,7 +337,7 @@ mod tests {
         let (config, unknown) = BrokerConfig::from_properties(properties).unwrap();
         assert_eq!((config, unknown), (BrokerConfig::default(), Vec::new()));
         assert!(BrokerConfig::OTHER_KEYS.is_sorted());
-        // Without the list these three would be taken for ours.
+        // Without the list, these three would be reported as misspelled.
         for key in
             ["offsets.retention.minutes", "log.local.retention.ms", "log.local.retention.bytes"]
         {
@@ -349,7 +350,7 @@ mod tests {
         let ours: BTreeSet<&str> = all_keys().into_iter().collect();
         let others: BTreeSet<&str> = BrokerConfig::OTHER_KEYS.iter().copied().collect();
         assert!(ours.is_disjoint(&others));
-        // What `KafkaConfig.configDef` of Kafka 4.4.0 counts.
+        // The number of keys in Kafka 4.4.0's `KafkaConfig.configDef`.
         assert_eq!(ours.len() + others.len(), 379);
     }
 

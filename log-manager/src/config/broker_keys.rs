@@ -1,6 +1,6 @@
-//! Keys of other parts of a broker, so that none of them counts as a misspelled one of ours.
+//! Broker keys unrelated to logs, listed so that they are not reported as misspelled.
 
-/// Kafka 4.4.0's broker keys that no setting of logs has, sorted.
+/// Kafka 4.4.0's broker keys that the log layer does not read, sorted.
 ///
 /// Source: `KafkaConfig.configDef` in Kafka.
 pub(super) const OTHER: &[&str] = &[

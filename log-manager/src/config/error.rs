@@ -1,21 +1,21 @@
-//! Why settings were refused.
+//! Config errors.
 
 use std::fmt;
 
-/// Why a setting was refused; names Kafka's key.
+/// The reason that a config was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// No setting has this key.
-    #[error("`{key}` is no setting of a log{}", hint(*nearest))]
+    /// The key is unknown.
+    #[error("unknown topic config `{key}`{}", hint(*nearest))]
     #[non_exhaustive]
     Unknown {
         /// The key as given.
         key: String,
-        /// The known key that is spelled most like it, if one is near.
+        /// The closest known key, if one is similar.
         nearest: Option<&'static str>,
     },
-    /// The value is not of its kind, or outside its bounds.
+    /// The value is malformed or out of range.
     #[error("`{key}` is {}, expected {expected}", shown(value))]
     #[non_exhaustive]
     Value {
@@ -23,7 +23,7 @@ pub enum ConfigError {
         key: &'static str,
         /// The value as given.
         value: String,
-        /// What is accepted.
+        /// The accepted values.
         expected: Expected,
     },
     /// Two settings contradict each other.
@@ -37,11 +37,11 @@ pub enum ConfigError {
     },
 }
 
-/// What a setting accepts.
+/// The values that a setting accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Expected {
-    /// A whole number within bounds, both included.
+    /// An integer in an inclusive range.
     #[non_exhaustive]
     Integer {
         /// The smallest value.
@@ -49,7 +49,7 @@ pub enum Expected {
         /// The largest value.
         max: i64,
     },
-    /// As `Integer`, but not zero.
+    /// A non-zero integer in an inclusive range.
     #[non_exhaustive]
     NonZeroInteger {
         /// The smallest value.
@@ -65,9 +65,9 @@ pub enum Expected {
     Boolean,
     /// One of these words.
     OneOf(&'static [&'static str]),
-    /// Paths of directories, with commas between.
+    /// A comma-separated list of directories.
     Paths,
-    /// Any of these words, with commas between.
+    /// A comma-separated list of these words.
     ListOf(&'static [&'static str]),
 }
 
@@ -81,7 +81,7 @@ impl fmt::Display for Expected {
             Self::Ratio => f.write_str("a number from 0 to 1"),
             Self::Positive => f.write_str("a number above 0"),
             Self::Boolean => f.write_str("true or false"),
-            Self::Paths => f.write_str("paths of directories, with commas between"),
+            Self::Paths => f.write_str("a comma-separated list of directories"),
             Self::OneOf(words) => write!(f, "one of {}", words.join(", ")),
             Self::ListOf(words) => write!(f, "a list of {}", words.join(", ")),
         }

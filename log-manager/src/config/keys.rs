@@ -1,6 +1,6 @@
-//! Keys: those of other parts of a broker, and the nearest known one to a misspelled one.
+//! Topic keys that the log does not read, and suggestions for misspelled keys.
 
-/// Topic keys of Kafka's that concern groups, replication and tiered storage.
+/// Kafka's topic keys for groups, replication and tiered storage.
 pub(super) const OTHER: &[&str] = &[
     "errors.deadletterqueue.group.enable",
     "follower.replication.throttled.replicas",
@@ -16,13 +16,13 @@ pub(super) const OTHER: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// The key spelled most like `key`, if few letters differ.
+/// Returns the known key closest to `key`, if at most a third of its letters differ.
 pub(super) fn nearest(key: &str, known: &[&'static str]) -> Option<&'static str> {
     let near = known.iter().map(|&other| (distance(key, other), other)).min()?;
     (near.0 <= key.len() / 3).then_some(near.1)
 }
 
-/// Insertions, removals and changes of bytes that turn one text into the other (Levenshtein).
+/// Returns the Levenshtein distance.
 fn distance(one: &str, other: &str) -> usize {
     let mut costs: Vec<usize> = (0..=other.len()).collect();
     for (row, a) in one.bytes().enumerate() {

@@ -1,6 +1,6 @@
-//! One place for each setting.
+//! The macro that declares each setting once.
 
-/// Defines settings once: the struct, its getters, the builder's setters, the table of keys.
+/// Generates a config struct, its getters, the builder's setters and the key table.
 macro_rules! settings {
     (
         $(#[$struct_doc:meta])*
@@ -25,15 +25,15 @@ macro_rules! settings {
         }
 
         impl $config {
-            /// Kafka's keys of the settings.
+            /// The Kafka keys that this config reads.
             pub const KEYS: &'static [&'static str] = &[$($key,)*];
 
-            /// Starts from Kafka's defaults.
+            /// Returns a builder with Kafka's defaults.
             pub fn builder() -> $builder {
                 $builder::default()
             }
 
-            /// Starts from these settings, to change some.
+            /// Returns a builder with this config's values.
             pub fn to_builder(&self) -> $builder {
                 $builder((*self.0).clone())
             }
@@ -74,7 +74,7 @@ macro_rules! settings {
                 }
             )*
 
-            /// Sets one setting from Kafka's text; `false` where the key is not one of ours.
+            /// Parses and sets one value. Returns `false` for an unknown key.
             fn set(&mut self, key: &str, text: &str) -> Result<bool, ConfigError> {
                 match key {
                     $($key => self.0.$name = Setting::parse($key, text, &$bounds)?,)*

@@ -1,9 +1,9 @@
-//! Broker keys that set what a topic key or another broker key sets.
+//! Broker keys that are synonyms of a topic key or of another broker key.
 
 use super::value::{Bounds, Setting};
 use super::{ConfigError, I32_MAX};
 
-/// What a synonym sets.
+/// The key that a synonym sets.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Target {
     /// A topic key.
@@ -20,23 +20,23 @@ impl Target {
     }
 }
 
-/// How a synonym's text becomes that of the setting.
+/// How a synonym's value converts to the target's unit.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Unit {
-    /// As it is.
+    /// No conversion.
     Same,
-    /// As it is, and only a whole number where a finer synonym wins.
+    /// No conversion. If another synonym takes precedence, any integer is valid.
     Period,
-    /// Whole hours, at least so many, as milliseconds.
+    /// Hours, with the given minimum, converted to milliseconds.
     Hours(i64),
-    /// How long records are kept, in units of so many milliseconds. Any negative number is for
-    /// ever.
-    Kept(i64),
+    /// A retention time in units of the given number of milliseconds. A negative value means no
+    /// limit.
+    Retention(i64),
 }
 
 impl Unit {
-    /// The text of the setting. Kafka refuses to keep records for no time at all, unless a finer
-    /// synonym `wins`.
+    /// Converts a value. Kafka rejects a retention time of zero, but only for the synonym that
+    /// takes precedence (`wins`).
     ///
     /// Source: `KafkaConfig.getLogRetentionTimeMillis` in Kafka.
     fn convert(self, key: &'static str, text: &str, wins: bool) -> Result<String, ConfigError> {
@@ -45,7 +45,7 @@ impl Unit {
             Self::Period if wins => return Ok(text.to_owned()),
             Self::Period => (Bounds::Period, 1),
             Self::Hours(min) => (Bounds::Int(min, I32_MAX), 3_600_000),
-            Self::Kept(factor) => {
+            Self::Retention(factor) => {
                 let (min, max) =
                     if factor == 1 { (i64::MIN, i64::MAX) } else { (!I32_MAX, I32_MAX) };
                 (if wins { Bounds::IntNotZero(min, max) } else { Bounds::Int(min, max) }, factor)
@@ -56,7 +56,7 @@ impl Unit {
     }
 }
 
-/// A synonym: the row of [`SYNONYMS`] and the place in it, the finest first.
+/// A position in [`SYNONYMS`]. Rank 0 has the highest precedence.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Synonym {
     pub(super) row: usize,
@@ -71,12 +71,12 @@ impl Synonym {
         })
     }
 
-    /// The key itself.
+    /// Returns the broker key.
     pub(super) const fn key(self) -> &'static str {
         SYNONYMS[self.row].0[self.rank].0
     }
 
-    /// Sets through `set` what this text says. An error names the synonym and its text.
+    /// Converts `text` and passes it to `set`. An error names the key and value as given.
     pub(super) fn apply(
         self,
         text: &str,
@@ -99,7 +99,7 @@ const fn same(name: &'static str) -> (&'static str, Unit) {
     (name, Unit::Same)
 }
 
-/// Broker keys in order of precedence, beside what they set.
+/// Broker keys in order of precedence, with their target.
 pub(super) const SYNONYMS: &[(&[(&str, Unit)], Target)] = &[
     (&[same("log.dirs"), same("log.dir")], Target::Broker("log.dirs")),
     (&[same("log.segment.bytes")], Target::Log("segment.bytes")),
@@ -118,9 +118,9 @@ pub(super) const SYNONYMS: &[(&[(&str, Unit)], Target)] = &[
     (&[same("log.retention.bytes")], Target::Log("retention.bytes")),
     (
         &[
-            ("log.retention.ms", Unit::Kept(1)),
-            ("log.retention.minutes", Unit::Kept(60_000)),
-            ("log.retention.hours", Unit::Kept(3_600_000)),
+            ("log.retention.ms", Unit::Retention(1)),
+            ("log.retention.minutes", Unit::Retention(60_000)),
+            ("log.retention.hours", Unit::Retention(3_600_000)),
         ],
         Target::Log("retention.ms"),
     ),

@@ -1,4 +1,4 @@
-//! Settings through serde: maps of Kafka's keys, values as text, numbers or booleans.
+//! Deserializes configs from maps of Kafka keys to strings, numbers or booleans.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::{BrokerConfig, LogConfig};
 
-/// A value as any format writes it.
+/// A value in any self-describing format.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Scalar {
@@ -43,14 +43,14 @@ impl<'de> Deserialize<'de> for LogConfig {
     }
 }
 
-/// Keys that look misspelled are named in a warning.
+/// Logs a warning for each key that looks misspelled.
 impl<'de> Deserialize<'de> for BrokerConfig {
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
         let texts = texts(source)?;
         let (config, unknown) =
             Self::from_properties(borrowed(&texts)).map_err(D::Error::custom)?;
         for key in unknown {
-            tracing::warn!(key = key.key, nearest = key.nearest, "an unknown setting");
+            tracing::warn!(key = key.key, nearest = key.nearest, "ignoring unknown config key");
         }
         Ok(config)
     }

@@ -1,4 +1,4 @@
-//! Kinds of values, and how Kafka writes them.
+//! Config value types and their text form in Kafka.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use alluvium_record_format::{Codec, TimestampType};
 
 use super::{ConfigError, Expected};
 
-/// What happens to old records: `cleanup.policy`.
+/// Whether old records are deleted, compacted or both: `cleanup.policy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct CleanupPolicy {
     compacts: bool,
@@ -14,22 +14,22 @@ pub struct CleanupPolicy {
 }
 
 impl CleanupPolicy {
-    /// Old segments go by age and size.
+    /// Deletes old segments by age and size.
     pub const DELETE: Self = Self { compacts: false, deletes: true };
-    /// The last record of each key stays.
+    /// Keeps the latest record of each key.
     pub const COMPACT: Self = Self { compacts: true, deletes: false };
-    /// Both.
+    /// Compacts the log and also deletes old segments.
     pub const COMPACT_AND_DELETE: Self = Self { compacts: true, deletes: true };
-    /// Neither: only deleting records by offset removes anything.
+    /// Keeps every record until the log start offset passes it.
     pub const NONE: Self = Self { compacts: false, deletes: false };
 
-    /// Whether the cleaner keeps the last record of each key alone.
+    /// Returns whether the log is compacted.
     #[must_use]
     pub const fn compacts(self) -> bool {
         self.compacts
     }
 
-    /// Whether segments go by age and size.
+    /// Returns whether segments are deleted by age and size.
     #[must_use]
     pub const fn deletes(self) -> bool {
         self.deletes
@@ -40,10 +40,10 @@ impl CleanupPolicy {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum CompressionType {
-    /// As the producer sent it.
+    /// Keeps the producer's codec.
     #[default]
     Producer,
-    /// This codec, whatever the producer sent; [`Codec::None`] is Kafka's `uncompressed`.
+    /// Recompresses with this codec. [`Codec::None`] is Kafka's `uncompressed`.
     Codec(Codec),
 }
 
@@ -52,10 +52,10 @@ pub enum CompressionType {
 pub(super) enum Bounds {
     Int(i64, i64),
     IntNotZero(i64, i64),
-    /// Milliseconds from one run to the next; 0 is only one run, and so is any number below it.
+    /// A task period in milliseconds. Zero or less runs the task once.
     Period,
     Ratio,
-    /// Above 0, or no limit at all.
+    /// A positive rate, or no limit.
     Rate,
     Any,
 }
@@ -81,9 +81,9 @@ impl Bounds {
     }
 }
 
-/// A kind of value.
+/// A config value type.
 pub(super) trait Setting: Sized {
-    /// Reads Kafka's text.
+    /// Parses Kafka's text form.
     fn parse(key: &'static str, text: &str, bounds: &Bounds) -> Result<Self, ConfigError>;
 
     /// Checks a value that was set in code.
@@ -94,7 +94,7 @@ fn refuse(key: &'static str, value: &impl ToString, expected: Expected) -> Confi
     ConfigError::Value { key, value: value.to_string(), expected }
 }
 
-/// Reads a whole number within bounds, -1 for a rate without limit.
+/// Parses an integer within `bounds`. An unlimited rate becomes -1.
 fn integer(key: &'static str, text: &str, bounds: Bounds) -> Result<i64, ConfigError> {
     if let Bounds::Rate = bounds {
         let rate = double(text).filter(|rate| *rate > 0.0);
@@ -107,8 +107,8 @@ fn integer(key: &'static str, text: &str, bounds: Bounds) -> Result<i64, ConfigE
     }
 }
 
-/// A decimal number as Java writes it: there may be the letter of its type behind, and what is no
-/// number has one spelling. Hexadecimal ones are not read.
+/// Parses a Java `double`, with its optional type suffix, `Infinity` and `NaN`. Hexadecimal
+/// notation is not supported.
 fn double(text: &str) -> Option<f64> {
     let digits = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
     let is_decimal = digits.ends_with(|last: char| last.is_ascii_digit() || last == '.');
@@ -116,7 +116,7 @@ fn double(text: &str) -> Option<f64> {
     if is_decimal { digits.parse().ok() } else { text.parse().ok().filter(|_| is_named) }
 }
 
-/// A rate as a whole number, at least 1; -1 for one that no disk comes to.
+/// Rounds a rate up. A rate too high to be a real limit becomes -1.
 #[expect(clippy::cast_possible_truncation, reason = "above 0 and below 2^63 where it is cast")]
 fn whole(rate: f64) -> i64 {
     if rate < NO_LIMIT { rate.ceil() as i64 } else { -1 }
@@ -240,7 +240,7 @@ impl Setting for TimestampType {
 }
 
 impl Setting for Vec<PathBuf> {
-    /// Of a path that is there twice the first counts.
+    /// Ignores repeated paths.
     fn parse(key: &'static str, text: &str, _bounds: &Bounds) -> Result<Self, ConfigError> {
         let mut paths = Self::new();
         for path in text.split(',').map(str::trim).map(PathBuf::from) {

@@ -132,7 +132,7 @@ fn a_log_directory_without_a_name_is_refused_and_one_given_twice_counts_once() {
     };
     assert_eq!(read(&[("log.dirs", "/b,/a, /b ")]), Ok(vec!["/b".into(), "/a".into()]));
     let hidden = read(&[("log.dirs", "/a"), ("log.dir", "")]);
-    let expected = "`log.dir` is empty, expected paths of directories, with commas between";
+    let expected = "`log.dir` is empty, expected a comma-separated list of directories";
     assert_eq!(hidden, Err(expected.to_owned()));
     assert!(read(&[("log.dirs", "/a,,/b")]).is_err());
 }
