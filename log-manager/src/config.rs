@@ -5,6 +5,7 @@ mod broker_keys;
 mod error;
 mod keys;
 mod macros;
+mod properties;
 mod synonyms;
 mod text;
 mod value;
@@ -16,6 +17,7 @@ use alluvium_segment::SegmentConfig;
 
 pub use broker::{BrokerConfig, BrokerConfigBuilder, UnknownKey};
 pub use error::{ConfigError, Expected};
+pub(crate) use properties::{is_log_synonym, topic_values};
 pub use value::{CleanupPolicy, CompressionType};
 
 use keys::nearest;
@@ -41,7 +43,10 @@ settings! {
     /// ```
     LogConfig(Settings), LogConfigBuilder;
 
-    also {}
+    also {
+        /// Whether older segments are in tiered storage: Kafka's `remote.storage.enable`.
+        remote_storage: bool;
+    }
 
     /// The maximum size of a segment in bytes, from 1 MiB to 2 GiB - 1. The log rolls before an
     /// append that would exceed it.
@@ -155,7 +160,9 @@ impl LogConfigBuilder {
         properties: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, ConfigError> {
         for (key, text) in properties {
-            if !self.set(key, text.trim())? && !LogConfig::OTHER_KEYS.contains(&key) {
+            if key == REMOTE_STORAGE {
+                self.0.remote_storage = Setting::parse(REMOTE_STORAGE, text.trim(), &Bounds::Any)?;
+            } else if !self.set(key, text.trim())? && !LogConfig::OTHER_KEYS.contains(&key) {
                 let nearest = nearest(key, LogConfig::KEYS);
                 return Err(ConfigError::Unknown { key: key.to_owned(), nearest });
             }
@@ -241,8 +248,19 @@ impl LogConfig {
             _ => None,
         }
     }
+
+    /// Returns a copy with another cleanup policy and retention limits, which must be in range.
+    pub(crate) fn with_deletion(
+        &self,
+        cleanup_policy: CleanupPolicy,
+        retention_ms: Option<u64>,
+        retention_bytes: Option<u64>,
+    ) -> Self {
+        Self(Arc::new(Settings { retention_bytes, retention_ms, cleanup_policy, ..*self.0 }))
+    }
 }
 
+const REMOTE_STORAGE: &str = "remote.storage.enable";
 const I32_MAX: i64 = 0x7fff_ffff;
 const DAY_MS: u64 = 86_400_000;
 const NEVER: u64 = 0x7fff_ffff_ffff_ffff;
@@ -276,7 +294,11 @@ mod tests {
             };
             let set = if key.ends_with("zstd.level") { "-7" } else { text };
             assert!(builder.set(key, set).unwrap(), "{key}");
-            assert_ne!(builder.build().unwrap(), LogConfig::default(), "{key}");
+            let config = builder.build().unwrap();
+            assert_ne!(config, LogConfig::default(), "{key}");
+            let text = config.to_properties();
+            let parsed = LogConfig::from_properties(text.iter().map(|(key, it)| (*key, &**it)));
+            assert_eq!(parsed.unwrap(), config, "{key}");
         }
     }
 

@@ -12,6 +12,7 @@ mod keeper;
 mod log;
 mod manager;
 pub mod metrics;
+mod node;
 mod notify;
 mod retention;
 #[cfg(all(test, shuttle))]
@@ -39,6 +40,11 @@ pub use log::{
 pub use manager::{
     BrokerIdentity, DirReport, DirStop, LogManager, ManagerError, ManagerOptions, NewLog,
     ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber, StartProgress, StartReport, StopReport,
+};
+pub use node::{
+    Checkpoints, ConfigSource, ConfigValue, DirKind, LogDir, MetadataLog, MetadataProblem, Node,
+    NodeError, NodeKind, NodeOptions, PartitionPath, ServerProperties, StoredConfig, TopicConfig,
+    UnknownConfig,
 };
 pub use notify::{Changed, LogVersion};
 pub use retention::{

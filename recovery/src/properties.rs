@@ -1,5 +1,7 @@
 //! Java's properties format: `meta.properties`, `server.properties`.
 
+mod file;
+
 use std::fmt::Write;
 
 use crate::text::{ByteLine, ByteLines};
@@ -158,14 +160,16 @@ fn escape(text: &str, is_key: bool, out: &mut String) {
             '\x0c' => out.push_str("\\f"),
             '=' | ':' | '#' | '!' | '\\' => out.extend(['\\', c]),
             ' '..='~' => out.push(c),
-            _ => {
-                for unit in c.encode_utf16(&mut [0; 2]) {
-                    // Writing to a string cannot fail.
-                    let _ = write!(out, "\\u{unit:04X}");
-                }
-            }
+            _ => escape_unicode(c, out),
         }
         leading = false;
+    }
+}
+
+fn escape_unicode(c: char, out: &mut String) {
+    for unit in c.encode_utf16(&mut [0; 2]) {
+        // Writing to a string cannot fail.
+        let _ = write!(out, "\\u{unit:04X}");
     }
 }
 

@@ -23,6 +23,7 @@ settings! {
     /// assert!(unknown.is_empty());
     /// # Ok::<(), ConfigError>(())
     /// ```
+    #[doc(alias = "KafkaConfig")]
     BrokerConfig(BrokerSettings), BrokerConfigBuilder;
 
     also {
@@ -170,7 +171,7 @@ impl BrokerConfig {
             if !broker.set(key, text)?
                 && Synonym::of(key).is_none()
                 && !Self::OTHER_KEYS.contains(&key)
-                && let Some(nearest) = nearest(key, &all_keys())
+                && let Some(nearest) = intended(key)
             {
                 unknown.push(UnknownKey { key: key.to_owned(), nearest });
             }
@@ -206,6 +207,22 @@ fn as_given(refused: ConfigError, found: &[Option<(Synonym, &str)>]) -> ConfigEr
             ConfigError::Conflict { key: given(key), other: given(other) }
         }
         other => other,
+    }
+}
+
+/// Suggests a broker key. A topic key with a `log.` prefix means its synonym, however that is
+/// spelled: `log.segment.ms` is `log.roll.ms`, not `log.segment.bytes`.
+fn intended(key: &str) -> Option<&'static str> {
+    let topic_key = key.strip_prefix("log.").unwrap_or(key);
+    let (stem, unit) = topic_key.rsplit_once('.').unwrap_or((topic_key, ""));
+    let in_ms = matches!(unit, "hours" | "minutes").then(|| format!("{stem}.ms"));
+    let topic_key = in_ms.as_deref().unwrap_or(topic_key);
+    match SYNONYMS.iter().find(|(_, target)| target.key() == topic_key) {
+        Some((names, _)) => {
+            let same_unit = names.iter().find(|(name, _)| name.ends_with(unit));
+            same_unit.or(names.first()).map(|(name, _)| *name)
+        }
+        None => nearest(key, &all_keys()),
     }
 }
 
@@ -329,6 +346,19 @@ mod tests {
         let (_, unknown) = BrokerConfig::from_properties(properties).unwrap();
         let expected = UnknownKey { key: "log.segment.byte".into(), nearest: "log.segment.bytes" };
         assert_eq!(unknown, [expected]);
+    }
+
+    #[test]
+    fn a_topic_key_with_the_log_prefix_suggests_its_broker_synonym() {
+        for (given, meant) in [
+            ("log.segment.ms", "log.roll.ms"),
+            ("log.segment.hours", "log.roll.hours"),
+            ("log.segment.index.bytes", "log.index.size.max.bytes"),
+            ("log.delete.retention.ms", "log.cleaner.delete.retention.ms"),
+        ] {
+            let (_, unknown) = BrokerConfig::from_properties([(given, "1")]).unwrap();
+            assert_eq!(unknown[0].nearest, meant);
+        }
     }
 
     #[test]

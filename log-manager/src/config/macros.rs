@@ -38,6 +38,15 @@ macro_rules! settings {
                 $builder((*self.0).clone())
             }
 
+            /// Returns a value in Kafka's text form, or `None` for an unknown or unset key.
+            #[must_use]
+            pub fn value(&self, key: &str) -> Option<String> {
+                match key {
+                    $($key => self.0.$name.text(&$bounds),)*
+                    _ => None,
+                }
+            }
+
             $(
                 $(#[$also_doc])*
                 #[must_use]

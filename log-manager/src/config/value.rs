@@ -86,8 +86,17 @@ pub(super) trait Setting: Sized {
     /// Parses Kafka's text form.
     fn parse(key: &'static str, text: &str, bounds: &Bounds) -> Result<Self, ConfigError>;
 
+    /// Returns the text that `parse` reads back, or `None` for an unset value.
+    fn text(&self, bounds: &Bounds) -> Option<String>;
+
     /// Checks a value that was set in code.
     fn check(&self, key: &'static str, bounds: &Bounds) -> Result<(), ConfigError>;
+}
+
+/// Returns the word that parses to `value`.
+fn spelling<T: Setting + PartialEq>(value: &T, words: &[&str]) -> Option<String> {
+    let word = words.iter().find(|word| T::parse("", word, &Bounds::Any).as_ref() == Ok(value))?;
+    Some((*word).to_owned())
 }
 
 fn refuse(key: &'static str, value: &impl ToString, expected: Expected) -> ConfigError {
@@ -125,6 +134,10 @@ fn whole(rate: f64) -> i64 {
 macro_rules! integer_setting {
     ($type:ty) => {
         impl Setting for $type {
+            fn text(&self, _bounds: &Bounds) -> Option<String> {
+                Some(self.to_string())
+            }
+
             fn parse(key: &'static str, text: &str, bounds: &Bounds) -> Result<Self, ConfigError> {
                 let raw = integer(key, text, *bounds)?;
                 Self::try_from(raw).map_err(|_range| refuse(key, &text, bounds.expected()))
@@ -139,6 +152,10 @@ macro_rules! integer_setting {
         }
 
         impl Setting for Option<$type> {
+            fn text(&self, bounds: &Bounds) -> Option<String> {
+                self.map(|value| value.to_string()).or(bounds.allow(-1).then(|| "-1".to_owned()))
+            }
+
             fn parse(key: &'static str, text: &str, bounds: &Bounds) -> Result<Self, ConfigError> {
                 let raw = integer(key, text, *bounds)?;
                 Ok(<$type>::try_from(raw).ok())
@@ -157,6 +174,10 @@ integer_setting!(u64);
 integer_setting!(i32);
 
 impl Setting for f64 {
+    fn text(&self, _bounds: &Bounds) -> Option<String> {
+        Some(self.to_string())
+    }
+
     fn parse(key: &'static str, text: &str, _bounds: &Bounds) -> Result<Self, ConfigError> {
         match double(text) {
             Some(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
@@ -173,6 +194,10 @@ impl Setting for f64 {
 }
 
 impl Setting for bool {
+    fn text(&self, _bounds: &Bounds) -> Option<String> {
+        Some(self.to_string())
+    }
+
     fn parse(key: &'static str, text: &str, _bounds: &Bounds) -> Result<Self, ConfigError> {
         match text.to_ascii_lowercase().as_str() {
             "true" => Ok(true),
@@ -187,6 +212,11 @@ impl Setting for bool {
 }
 
 impl Setting for CleanupPolicy {
+    fn text(&self, _bounds: &Bounds) -> Option<String> {
+        let words = [self.compacts.then_some("compact"), self.deletes.then_some("delete")];
+        Some(words.into_iter().flatten().collect::<Vec<_>>().join(","))
+    }
+
     fn parse(key: &'static str, text: &str, _bounds: &Bounds) -> Result<Self, ConfigError> {
         let mut policy = Self::NONE;
         if text.is_empty() {
@@ -208,6 +238,10 @@ impl Setting for CleanupPolicy {
 }
 
 impl Setting for CompressionType {
+    fn text(&self, _bounds: &Bounds) -> Option<String> {
+        spelling(self, COMPRESSION_TYPES)
+    }
+
     fn parse(key: &'static str, text: &str, _bounds: &Bounds) -> Result<Self, ConfigError> {
         match text {
             "producer" => Ok(Self::Producer),
@@ -226,11 +260,15 @@ impl Setting for CompressionType {
 }
 
 impl Setting for TimestampType {
+    fn text(&self, _bounds: &Bounds) -> Option<String> {
+        spelling(self, TIMESTAMP_TYPES)
+    }
+
     fn parse(key: &'static str, text: &str, _bounds: &Bounds) -> Result<Self, ConfigError> {
         match text {
             "CreateTime" => Ok(Self::CreateTime),
             "LogAppendTime" => Ok(Self::LogAppendTime),
-            _ => Err(refuse(key, &text, Expected::OneOf(&["CreateTime", "LogAppendTime"]))),
+            _ => Err(refuse(key, &text, Expected::OneOf(TIMESTAMP_TYPES))),
         }
     }
 
@@ -240,6 +278,10 @@ impl Setting for TimestampType {
 }
 
 impl Setting for Vec<PathBuf> {
+    fn text(&self, _bounds: &Bounds) -> Option<String> {
+        Some(self.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>().join(","))
+    }
+
     /// Ignores repeated paths.
     fn parse(key: &'static str, text: &str, _bounds: &Bounds) -> Result<Self, ConfigError> {
         let mut paths = Self::new();
@@ -265,3 +307,4 @@ impl Setting for Vec<PathBuf> {
 /// 2^62 bytes a second.
 const NO_LIMIT: f64 = 4_611_686_018_427_387_904.0;
 const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
+const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];

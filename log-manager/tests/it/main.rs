@@ -17,6 +17,8 @@ mod indexing;
 mod locking;
 mod managing;
 mod moving;
+mod node_config;
+mod node_layout;
 mod not_loaded;
 mod old_formats;
 mod one_bad_disk;

@@ -1,0 +1,206 @@
+//! Discovers a node from a path and an optional `server.properties`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use alluvium_recovery::{MetaConflict, MetaProperties};
+
+use super::evidence::{Evidence, formatted_by, identity};
+use super::partition_path::is_same_dir;
+use super::values::Values;
+use super::{ConfigSource, LogDir, MetadataLog, Node, NodeError, NodeKind, ServerProperties};
+use crate::config::is_log_synonym;
+use crate::{BrokerConfig, LogConfig, UnknownKey};
+
+/// The inputs of a [`Node`] other than its path. See [`Node::options`].
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct NodeOptions {
+    server: Option<ServerProperties>,
+    metadata_log_dir: Option<PathBuf>,
+    defaults: Option<LogConfig>,
+    overrides: Vec<(String, String)>,
+}
+
+impl NodeOptions {
+    /// Sets the broker's static config, which supplies `log.dirs`, `metadata.log.dir` and the
+    /// topic defaults.
+    pub fn server_properties(mut self, properties: ServerProperties) -> Self {
+        self.server = Some(properties);
+        self
+    }
+
+    /// Sets the location of the metadata log: `__cluster_metadata-0` or its parent directory.
+    pub fn metadata_log_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.metadata_log_dir = Some(dir.into());
+        self
+    }
+
+    /// Replaces Kafka's topic defaults.
+    pub fn defaults(mut self, defaults: LogConfig) -> Self {
+        self.defaults = Some(defaults);
+        self
+    }
+
+    /// Overrides a value for every topic. Takes a topic key or its broker synonym.
+    pub fn set(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.overrides.push((key.into(), value.into()));
+        self
+    }
+
+    /// Reads the node that a partition, a log directory or a volume belongs to.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`LogDir::find`] and [`open_dirs`](Self::open_dirs), and with
+    /// [`NodeError::OtherCluster`] if a volume mixes the directories of several clusters.
+    pub fn open(self, path: impl AsRef<Path>) -> Result<Node, NodeError> {
+        let dirs = LogDir::find(path.as_ref())?;
+        dirs.iter().try_for_each(|dir| check_cluster(&dirs, dir.path()))?;
+        self.read(dirs)
+    }
+
+    /// Reads the node with these log directories. They may be missing or offline.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an override is invalid, or if [`metadata_log_dir`](Self::metadata_log_dir) names a
+    /// directory that has no metadata log or belongs to another cluster. Other invalid values are
+    /// reported by [`Node::errors`].
+    pub fn open_dirs(self, dirs: &[PathBuf]) -> Result<Node, NodeError> {
+        self.read(dirs.iter().map(LogDir::new).collect())
+    }
+
+    fn read(self, mut log_dirs: Vec<LogDir>) -> Result<Node, NodeError> {
+        let overrides = self.overrides()?;
+        let server = self.server.clone().unwrap_or_default();
+        for dir in server.log_dirs() {
+            let is_new = |known: &LogDir| {
+                !is_same_dir(known.path(), &dir) && conflict(known.path(), &dir).is_none()
+            };
+            if log_dirs.iter().all(is_new) {
+                log_dirs.push(LogDir::new(dir));
+            }
+        }
+        let metadata = self.find_metadata(&server, &log_dirs)?.map(|dir| MetadataLog::read(&dir));
+        let node_id = log_dirs.iter().find_map(|dir| identity(dir.path())?.node_id);
+        let node_id = node_id.or_else(|| server.get("node.id")?.parse().ok());
+
+        let (mut defaults, mut errors) = (Values::default(), Vec::new());
+        defaults.apply_config(ConfigSource::Default, &self.defaults.clone().unwrap_or_default());
+        let misspelled = apply_server(&server, &mut defaults, &mut errors);
+        if let Some(image) = metadata.as_ref().map(MetadataLog::image) {
+            errors.extend(defaults.apply(ConfigSource::DynamicCluster, image.cluster_configs()));
+            let own = node_id.into_iter().flat_map(|id| image.broker_configs(id));
+            errors.extend(defaults.apply(ConfigSource::DynamicBroker, own));
+        }
+        let remote = server.get("remote.log.storage.system.enable");
+        let has_remote_storage = remote.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let mut evidence = Evidence { has_remote_storage, ..Evidence::default() };
+        errors.extend(log_dirs.iter().filter_map(|dir| evidence.add(dir).err()));
+        Ok(Node {
+            kind: if metadata.is_some() { NodeKind::Kraft } else { kind(&server, &log_dirs) },
+            has_static_config: self.server.is_some() || self.defaults.is_some(),
+            id: node_id,
+            log_dirs,
+            metadata,
+            defaults,
+            overrides,
+            evidence,
+            misspelled,
+            errors,
+        })
+    }
+
+    fn overrides(&self) -> Result<Values, NodeError> {
+        let origin = ConfigSource::Override;
+        let given: ServerProperties = self.overrides.iter().cloned().collect();
+        let topic_keys = given.iter().filter(|(key, _)| !is_log_synonym(key));
+        let checked = LogConfig::builder().properties(topic_keys);
+        checked.map(drop).map_err(|source| NodeError::Config { origin, source })?;
+        let mut values = Values::default();
+        let mut errors = values.apply(origin, given.iter());
+        values.build(&mut errors);
+        errors.into_iter().next().map_or(Ok(values), Err)
+    }
+
+    fn find_metadata(
+        &self,
+        server: &ServerProperties,
+        log_dirs: &[LogDir],
+    ) -> Result<Option<PathBuf>, NodeError> {
+        let log_in = |dir: &Path| Some(dir.join(MetadataLog::DIR_NAME)).filter(|log| log.is_dir());
+        if let Some(given) = &self.metadata_log_dir {
+            let parent = given.parent().filter(|_| given.ends_with(MetadataLog::DIR_NAME));
+            let dir = parent.unwrap_or(given);
+            check_cluster(log_dirs, dir)?;
+            return log_in(dir).map(Some).ok_or(NodeError::NoMetadataLog { path: given.clone() });
+        }
+        let configured = server.metadata_log_dir();
+        let configured = configured.filter(|dir| check_cluster(log_dirs, dir).is_ok());
+        // Kafka's default is the first of `log.dirs`; a copy on another disk would be stale.
+        let is_ours = |dir: &PathBuf| log_dirs.iter().any(|ours| is_same_dir(ours.path(), dir));
+        let configured = configured.into_iter().chain(server.log_dirs().filter(is_ours));
+        let given = log_dirs.iter().map(|dir| dir.path().to_path_buf());
+        Ok(configured.chain(given).find_map(|dir| log_in(&dir)))
+    }
+}
+
+/// Validates `server` as a broker does, applies its valid values, and returns misspelled keys.
+fn apply_server(
+    server: &ServerProperties,
+    values: &mut Values,
+    errors: &mut Vec<NodeError>,
+) -> Vec<UnknownKey> {
+    let origin = ConfigSource::ServerProperties;
+    let (topic, mut broker): (BTreeMap<_, _>, _) =
+        server.iter().partition(|(key, _)| LogConfig::is_topic_key(key));
+    let misspelled = loop {
+        match BrokerConfig::from_properties(broker.clone()) {
+            Ok((_, misspelled)) => break misspelled,
+            Err(source) => {
+                let count = broker.len();
+                broker.retain(|key, _| !source.is_about(key));
+                errors.push(NodeError::Config { origin, source });
+                if broker.len() == count {
+                    break Vec::new();
+                }
+            }
+        }
+    };
+    errors.extend(values.apply(origin, broker.into_iter().chain(topic)));
+    misspelled
+}
+
+/// Classifies a node whose metadata log was not found.
+fn kind(server: &ServerProperties, dirs: &[LogDir]) -> NodeKind {
+    let has_file = |name| dirs.iter().any(|dir| dir.path().join(name).symlink_metadata().is_ok());
+    let formatted: Vec<_> = dirs.iter().filter_map(|dir| formatted_by(dir.path())).collect();
+    if formatted.contains(&NodeKind::Kraft)
+        || has_file("bootstrap.checkpoint")
+        || has_file(MetadataLog::DIR_NAME)
+        || server.get("metadata.log.dir").is_some()
+    {
+        NodeKind::Kraft
+    } else if let Some(kind) = formatted.first() {
+        *kind
+    } else if server.get("zookeeper.connect").is_some() {
+        NodeKind::ZooKeeper
+    } else if has_file(MetaProperties::FILE_NAME) || server.get("process.roles").is_some() {
+        // An empty or corrupt `meta.properties` gets the kind that assumes the least.
+        NodeKind::Kraft
+    } else {
+        NodeKind::Standalone
+    }
+}
+
+fn conflict(one: &Path, other: &Path) -> Option<MetaConflict> {
+    identity(one)?.check_beside(&identity(other)?).err()
+}
+
+fn check_cluster(dirs: &[LogDir], other: &Path) -> Result<(), NodeError> {
+    match dirs.iter().find(|dir| conflict(dir.path(), other) == Some(MetaConflict::Cluster)) {
+        Some(dir) => Err(NodeError::OtherCluster { path: dir.path().into(), other: other.into() }),
+        None => Ok(()),
+    }
+}

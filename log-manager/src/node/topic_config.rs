@@ -1,0 +1,140 @@
+//! The effective config of a topic, and whether it is certain enough to delete by.
+
+use std::path::PathBuf;
+
+use super::values::{DELETION_KEYS, Values};
+use super::{ConfigSource, ConfigValue, NodeError};
+use crate::{CleanupPolicy, LogConfig};
+
+/// The effective config of a topic, with the source of each value. See [`Node`](crate::Node).
+#[derive(Debug)]
+pub struct TopicConfig {
+    pub(super) config: LogConfig,
+    pub(super) values: Values,
+    pub(super) unknown: Option<UnknownConfig>,
+    pub(super) looks_compacted: bool,
+    /// Values from this source and from those of lower precedence are assumptions.
+    pub(super) assumed_from: Option<ConfigSource>,
+    pub(super) errors: Vec<NodeError>,
+}
+
+impl TopicConfig {
+    /// Returns the best available config, for reading, appending and indexing.
+    ///
+    /// Retention and compaction must use [`deletion_config`](Self::deletion_config).
+    #[must_use]
+    pub const fn config(&self) -> &LogConfig {
+        &self.config
+    }
+
+    /// Returns a config under which retention and compaction delete nothing on a guess.
+    ///
+    /// Equals [`config`](Self::config) unless the config is [unknown](Self::unknown). In that case
+    /// only overrides delete: overriding `retention.bytes` does not enable the default
+    /// `retention.ms`. Internal topics keep the cleanup policy that Kafka gives them.
+    #[must_use]
+    pub fn deletion_config(&self) -> LogConfig {
+        let config = &self.config;
+        if self.unknown.is_none() {
+            return config.clone();
+        }
+        let is_set = |key| self.values.source(key) == ConfigSource::Override;
+        let has_limit = is_set("retention.ms") || is_set("retention.bytes");
+        let policy = match self.values.source("cleanup.policy") {
+            ConfigSource::Override | ConfigSource::InternalTopic => config.cleanup_policy(),
+            _ if self.looks_compacted => CleanupPolicy::NONE,
+            _ if has_limit && config.cleanup_policy().deletes() => CleanupPolicy::DELETE,
+            _ => CleanupPolicy::NONE,
+        };
+        config.with_deletion(
+            policy,
+            config.retention_ms().filter(|_| is_set("retention.ms")),
+            config.retention_bytes().filter(|_| is_set("retention.bytes")),
+        )
+    }
+
+    /// Returns the reason that the topic's real config could not be determined.
+    #[must_use]
+    pub const fn unknown(&self) -> Option<&UnknownConfig> {
+        self.unknown.as_ref()
+    }
+
+    /// Returns whether the cleaner has compacted this topic although the assumed policy deletes.
+    #[must_use]
+    pub const fn looks_compacted(&self) -> bool {
+        self.looks_compacted
+    }
+
+    /// Returns the values that control deletion and that an unseen source could override.
+    ///
+    /// On a `ZooKeeper`-era disk these are all broker-level values, because the topic configs are
+    /// not on the disk. Without `server.properties` they include Kafka's defaults.
+    #[must_use]
+    pub fn assumed(&self) -> Vec<(&str, &ConfigValue)> {
+        let values = DELETION_KEYS.iter().filter_map(|key| Some((*key, self.value(key)?)));
+        values.filter(|(_, it)| self.assumed_from.is_some_and(|from| it.source >= from)).collect()
+    }
+
+    /// Returns whether older segments are in remote storage, so that the log start offset can be
+    /// below the first local segment.
+    #[must_use]
+    pub fn is_tiered(&self) -> bool {
+        self.config.remote_storage()
+    }
+
+    /// Returns the value of a topic key.
+    #[must_use]
+    pub fn value(&self, key: &str) -> Option<&ConfigValue> {
+        self.values.0.get(key)
+    }
+
+    /// Iterates over all values, sorted by key.
+    pub fn values(&self) -> impl Iterator<Item = (&str, &ConfigValue)> {
+        self.values.0.iter().map(|(key, value)| (*key, value))
+    }
+
+    /// Returns the topic-level values and files that were skipped as invalid.
+    #[must_use]
+    pub fn errors(&self) -> &[NodeError] {
+        &self.errors
+    }
+}
+
+/// The reason that a topic's real config could not be determined.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UnknownConfig {
+    /// The node uses `KRaft`, but none of the known directories has its metadata log.
+    #[error("the metadata log of this KRaft node was not found")]
+    NoMetadataLog,
+    /// Part of the metadata log is corrupt or missing, and could have held any config.
+    #[error("the metadata log {} is corrupt or incomplete", path.display())]
+    #[non_exhaustive]
+    UnreadableMetadataLog {
+        /// The directory of the metadata log.
+        path: PathBuf,
+    },
+    /// The metadata log has no topic with this name and topic id.
+    #[error("the metadata log has no topic with this name and topic id")]
+    NotInMetadataLog,
+    /// A value or a config file is invalid.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    Invalid {
+        /// The first error, with its causes.
+        reason: String,
+    },
+    /// Alluvium's stored config and Kafka's metadata log disagree, and either could be newer.
+    #[error(
+        "the stored topic config and the metadata log disagree on `{key}`; \
+         delete alluvium-config.properties to use the metadata log"
+    )]
+    #[non_exhaustive]
+    StoredConflict {
+        /// The first key that differs.
+        key: &'static str,
+    },
+    /// No topic config is available, and the cleaner has compacted this topic before.
+    #[error("no topic config is available, and cleaner-offset-checkpoint shows a compacted topic")]
+    LooksCompacted,
+}
