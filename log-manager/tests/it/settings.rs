@@ -84,10 +84,11 @@ fn each_setting_of_a_log_and_of_a_broker_is_in_the_table() {
 
 /// A topic may have any of Kafka's keys.
 #[test]
-fn topic_keys_of_other_parts_of_a_broker_are_passed_over() {
+fn topic_keys_of_other_parts_of_a_broker_are_accepted() {
     for key in LogConfig::OTHER_KEYS {
         let read = LogConfig::from_properties([(*key, "true")]);
-        assert_eq!(read, Ok(LogConfig::default()), "{key}");
+        let expected = LogConfig::builder().remote_storage(*key == "remote.storage.enable");
+        assert_eq!(read, Ok(expected.build().unwrap()), "{key}");
     }
     // What `LogConfig.configDef` of Kafka 4.4.0 counts.
     assert_eq!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len(), 38);
