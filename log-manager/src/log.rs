@@ -1,26 +1,26 @@
-//! One log: the segments of one partition, written by one at a time and read by all.
+//! The log of one partition: a list of segments with one writer and lock-free readers.
 
 mod append;
 mod close;
 mod commit;
-mod doomed;
 mod effects;
 mod epochs;
 mod error;
 mod flush;
+mod group_commit;
 mod health;
 mod in_flight;
 mod layout;
 mod lookup;
 mod open;
 mod options;
+mod pending_deletions;
 mod position;
 mod producers;
 mod read;
 mod replace;
 mod retention;
 mod roll;
-mod rounds;
 mod segments;
 mod truncate;
 mod watermark;
@@ -48,21 +48,21 @@ pub use options::LogOptions;
 pub use position::{LogPosition, Place};
 pub use read::{AbortedTransaction, Fetched, Isolation};
 pub use replace::CleaningView;
-pub(crate) use truncate::check_cut;
+pub(crate) use truncate::check_truncation;
 
 use commit::Commits;
-use doomed::Doomed;
 use effects::Effects;
 use in_flight::InFlight;
 use layout::Layout;
+use pending_deletions::PendingDeletions;
 use segments::SegmentList;
 
-/// One log of Kafka: the segments of one partition.
+/// The log of one Kafka partition.
 ///
-/// Cheap to clone; all clones are the same log. One thread writes at a time, under a lock.
-/// Readers never wait for the writer or each other: they hold an immutable list of segments, and
-/// the files of what they read, even when those are deleted meanwhile. Flushes, deletions and
-/// checkpoints run outside the lock, by the [`Background`] that the log was given.
+/// Clones are cheap and share the same log. Writers are serialized by a lock. Readers never block:
+/// they hold an immutable segment list and keep the files they read open, even if those are deleted
+/// concurrently. Flushes after a roll and file deletions run outside the writer lock, on the log's
+/// [`Background`] executor.
 ///
 /// Source: `UnifiedLog` in Kafka.
 #[derive(Clone, Debug)]
@@ -70,12 +70,12 @@ pub struct Log {
     shared: Arc<Shared>,
 }
 
-/// What readers and the writer share.
+/// State shared by readers and the writer.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// The name of its directory when it was opened.
+    /// The directory name at the time the log was opened.
     opened_as: String,
-    /// The name of a log that has come to its new disk.
+    /// The new directory name of a promoted future replica.
     renamed_to: OnceLock<String>,
     dir: Arc<PartitionDir>,
     config: ArcSwap<LogConfig>,
@@ -83,19 +83,19 @@ pub(crate) struct Shared {
     background: Arc<dyn Background>,
     health: DirHealth,
     lifecycle: AtomicU8,
-    /// Set when something went wrong that only recovery mends: the next open is unclean.
+    /// Set after a failure that only recovery can repair. Makes the shutdown unclean.
     needs_recovery: AtomicBool,
     segments: ArcSwap<SegmentList>,
     log_start: AtomicI64,
-    /// No log start above is to be kept for the next open: a truncation is about to cut there.
+    /// Upper bound for the checkpointed log start offset while a truncation is in progress.
     log_start_limit: AtomicI64,
     log_end: AtomicI64,
     high_watermark: ArcSwap<LogPosition>,
     first_unstable: ArcSwapOption<LogPosition>,
     durability: Durability,
     commits: Commits,
-    /// Everything below is synced: the recovery point, or above it where a transaction without its
-    /// entry in an index holds that back. What `flush.messages` counts from.
+    /// The offset below which everything is synced; `flush.messages` counts from here. Exceeds the
+    /// recovery point only while a transaction index entry is missing.
     flushed: AtomicI64,
     recovery_point: AtomicI64,
     keeper: Option<Arc<dyn OffsetKeeper>>,
@@ -103,90 +103,92 @@ pub(crate) struct Shared {
     epochs: ArcSwap<LeaderEpochCache>,
     layout: Mutex<Layout>,
     writer: Mutex<Writer>,
-    /// Held while a flush is under way: one at a time. Whole files that recovery or a roll has
-    /// written and nobody has synced.
+    /// The flush lock. Holds the paths of unsynced files written by recovery or a roll.
     flushing: Mutex<Vec<PathBuf>>,
-    doomed: Doomed,
+    pending_deletions: PendingDeletions,
     in_flight: Arc<InFlight>,
     notifier: Arc<Notifier>,
 }
 
-/// What the one writer holds.
+/// State protected by the writer lock.
 #[derive(Debug)]
 pub(crate) struct Writer {
-    /// `None` after the close alone.
+    /// `None` once the log is closed.
     active: Option<ActiveSegment>,
-    /// What readers are shown: see [`publish_segments`](Self::publish_segments).
+    /// The list visible to readers; see [`publish_segments`](Self::publish_segments).
     segments: Arc<SegmentList>,
     producers: ProducerState,
     snapshots: SnapshotDir,
-    /// Snapshots that nobody has synced.
+    /// Offsets of producer snapshots that are not yet synced.
     unsynced_snapshots: Vec<Offset>,
     epochs: LeaderEpochCache,
-    /// Transactions with a marker and without their entry in an index: they hold back readers until
-    /// recovery has made it, also where the state of the producers comes from a snapshot again.
+    /// Completed transactions whose index entry could not be written. They hold back the last
+    /// stable offset until recovery, even if producer state is reloaded from a snapshot.
     unindexed: Vec<CompletedTxn>,
-    /// Whether readers are shown a first unstable offset.
+    /// Whether a first unstable offset is currently published.
     is_unstable_shown: bool,
-    /// The first unstable offset as asked for, and where it was found.
+    /// Cached position lookup for the first unstable offset.
     located_unstable: Option<(Offset, LogPosition)>,
     jitter: Jitter,
 }
 
 impl Log {
-    /// The name of the partition's directory, `topic-partition`; of a copy on its way to another
-    /// disk the one with `-future`, until it takes the place of the log.
+    /// Returns the partition directory's name, usually `topic-partition`.
+    ///
+    /// A future replica's name ends in `-future` until it is promoted.
     #[must_use]
     pub fn name(&self) -> &str {
         self.shared.name()
     }
 
-    /// The partition's directory.
+    /// Returns the partition directory.
     #[must_use]
     pub fn dir(&self) -> &Arc<PartitionDir> {
         &self.shared.dir
     }
 
-    /// The settings in force.
+    /// Returns the current config.
     #[must_use]
     pub fn config(&self) -> LogConfig {
         LogConfig::clone(&self.shared.config.load())
     }
 
-    /// Changes the settings. Roll, retention and checks follow at once; index intervals and
-    /// sizes with the next segment.
+    /// Replaces the config.
+    ///
+    /// Rolling, retention and validation use it immediately. Index settings apply from the next
+    /// segment.
     pub fn set_config(&self, config: LogConfig) {
         self.shared.config.store(Arc::new(config));
     }
 
-    /// The first offset that a reader may ask for.
+    /// Returns the log start offset: the first offset that has not been deleted.
     #[must_use]
     pub fn log_start_offset(&self) -> Offset {
         self.shared.log_start()
     }
 
-    /// The log start that the next open may be told of: that of now, or the one that a truncation
-    /// under way leaves.
-    pub(crate) fn log_start_to_keep(&self) -> Offset {
-        // In this order: a cut that is over has moved the log start before it lifted the limit.
+    /// Returns the log start offset to checkpoint, allowing for a truncation in progress.
+    pub(crate) fn log_start_to_checkpoint(&self) -> Offset {
+        // Load the limit first: a truncation moves the log start offset before it lifts the limit.
         let limit = self.shared.log_start_limit.load(Ordering::Acquire);
         self.shared.log_start().min(Offset::new(limit))
     }
 
-    /// The offset of the next record.
+    /// Returns the offset that the next appended record will get.
     #[must_use]
     pub fn log_end_offset(&self) -> Offset {
         self.shared.log_end()
     }
 
-    /// The offset below which everything is durable; after an unclean stop, recovery starts
-    /// there.
+    /// Returns the offset below which records and indexes are durable.
+    ///
+    /// Recovery after an unclean shutdown starts here.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         Offset::new(self.shared.recovery_point.load(Ordering::Acquire))
     }
 
-    /// Base offset and bytes of each segment, the active one last.
+    /// Returns the base offset and size in bytes of each segment, oldest first.
     #[must_use]
     pub fn segments(&self) -> Vec<(Offset, u32)> {
         let segments = self.shared.segments.load();
@@ -197,46 +199,46 @@ impl Log {
         segments.all().map(of).collect()
     }
 
-    /// How many segments there are.
+    /// Returns the number of segments, including the active one.
     #[must_use]
     pub fn segment_count(&self) -> usize {
         self.shared.segments.load().len()
     }
 
-    /// Bytes of all segments, without their indexes.
+    /// Returns the total size of all segments, excluding indexes.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.shared.segments.load().size_bytes()
     }
 
-    /// The latest leader epoch that wrote a batch.
+    /// Returns the latest leader epoch, if any.
     #[must_use]
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.shared.epochs.load().latest().map(|entry| entry.epoch)
     }
 
-    /// Counts the changes so far: appends, moves of the high watermark and of the log start,
-    /// truncations, the close.
+    /// Returns a counter that advances on append, truncation and close, and when the high watermark
+    /// or log start offset moves.
     ///
-    /// Take it before a read that may find nothing, and wait for the next change after it.
+    /// To long-poll, take the version before reading and wait on it if the read is empty.
     #[must_use]
     pub fn version(&self) -> LogVersion {
         self.shared.notifier.version()
     }
 
-    /// Waits until the log has changed since `seen` or the deadline has passed; returns whether
-    /// it has.
+    /// Blocks until the log changes after `seen` or the deadline passes. Returns whether it
+    /// changed.
     #[must_use]
     pub fn wait_for_change(&self, seen: LogVersion, deadline: Option<Instant>) -> bool {
         self.shared.notifier.wait(seen, deadline)
     }
 
-    /// A future of no particular runtime that is ready once the log has changed since `seen`.
+    /// Returns a runtime-independent future that resolves once the log changes after `seen`.
     pub fn changed(&self, seen: LogVersion) -> Changed {
         Changed::new(Arc::clone(&self.shared.notifier), seen)
     }
 
-    /// Gives a copy that has come to its new disk the name of the log, once and for all.
+    /// Renames a future replica on promotion. Must succeed at most once.
     pub(crate) fn take_name(&self, name: String) -> Result<(), SegmentError> {
         self.shared.dir.rename(&name)?;
         self.shared.renamed_to.get_or_init(|| name);
@@ -257,7 +259,7 @@ impl Shared {
         Offset::new(self.log_end.load(Ordering::Acquire))
     }
 
-    /// Refuses where the log is closed or its directory offline.
+    /// Fails if the log is closed or its log directory is offline.
     fn check_open(&self) -> Result<(), LogError> {
         self.health.check()?;
         if self.lifecycle.load(Ordering::Acquire) == OPEN {
@@ -266,8 +268,8 @@ impl Shared {
         Err(LogError::Closed { path: self.dir.path() })
     }
 
-    /// Takes the directory offline where the disk has failed, or where a change stopped half way
-    /// that recovery alone can mend, and hands the error on.
+    /// Takes the log directory offline after a disk failure or a partially applied change, and
+    /// returns the resulting `Offline` error.
     fn disk_failed(&self, error: LogError) -> LogError {
         let reason = Arc::new(error);
         self.needs_recovery.store(true, Ordering::Release);
@@ -277,7 +279,7 @@ impl Shared {
     }
 }
 
-/// A source of random numbers that is good enough to spread rolls.
+/// Non-cryptographic random number generator for roll jitter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Jitter(u64);
 
@@ -286,7 +288,7 @@ impl Jitter {
         Self(seed | 1)
     }
 
-    /// The next number (xorshift64*).
+    /// Returns the next number (xorshift64*).
     fn next(&mut self) -> u32 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;

@@ -1,4 +1,4 @@
-//! Many logs on many disks.
+//! Manages a broker's logs across its log directories.
 
 mod checkpoints;
 mod cleaned;
@@ -29,7 +29,7 @@ use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
 use crate::gate::{Kept, KeptOff};
-use crate::log::check_cut;
+use crate::log::check_truncation;
 use crate::{Background, BrokerConfig, CleaningGate, Clock, Log, LogConfig, LogError};
 
 pub use create::NewLog;
@@ -46,11 +46,10 @@ use options::{AllOffline, IsStray};
 use tasks::Schedule;
 use unloaded::Unloaded;
 
-/// All logs of a broker, on one or more disks (`log.dirs`).
+/// All logs of a broker, in one or more log directories (`log.dirs`).
 ///
-/// Cheap to clone. A disk that fails takes its own logs offline and no others; it stays offline
-/// until the next start. Once all have failed there is nothing to do but to end: see
-/// [`ManagerOptions::when_all_offline`].
+/// Clones are cheap and share the same manager. A failed disk takes only its own logs offline,
+/// until the next startup. Use [`ManagerOptions::when_all_offline`] to exit when no disk is left.
 ///
 /// Source: `LogManager` in Kafka.
 #[derive(Clone, Debug)]
@@ -65,62 +64,62 @@ struct Shared {
     background: Arc<dyn Background>,
     pool: Arc<FilePool>,
     producers: ProducerStateConfig,
-    /// In the order of the settings, failed ones included.
+    /// In `log.dirs` order, including offline directories.
     dirs: Vec<Arc<DataDir>>,
     logs: DashMap<TopicPartition, Hosted>,
-    /// Copies that are on their way to another disk.
+    /// Future replicas, which are being moved between log directories.
     futures: DashMap<TopicPartition, Hosted>,
-    /// Logs whose disk has failed: they must not be made again elsewhere.
+    /// Partitions on offline disks. They must not be recreated elsewhere.
     offline: DashMap<TopicPartition, Arc<DataDir>>,
-    /// Logs that could not be loaded, on disks that are in service, by the path of their directory.
+    /// Logs on online disks that failed to load, by directory path.
     unloaded: DashMap<PathBuf, Unloaded>,
-    /// Settings of topics beside the defaults.
+    /// Topic configs passed by the caller.
     topics: RwLock<HashMap<String, LogConfig>>,
     deletions: Mutex<Vec<Deletion>>,
-    /// Held while a log is made, moved or deleted: one at a time.
+    /// Serializes log creation, moves and deletion.
     changing: Mutex<()>,
     gate: Arc<dyn CleaningGate>,
     is_stray: Option<IsStray>,
-    /// Whom to tell, once, that no disk is left; nobody while the logs are loaded.
+    /// Called once when the last disk fails. Unset during startup.
     all_offline: Mutex<Option<AllOffline>>,
     schedule: Mutex<Schedule>,
     stopped: AtomicBool,
 }
 
-/// A log and the disk that it lies on.
+/// A log and its log directory.
 #[derive(Clone, Debug)]
 struct Hosted {
     log: Log,
     dir: Arc<DataDir>,
-    /// Of a copy on its way: as long as it is there, the log that it is made of is not cleaned.
+    /// Pauses cleaning of the current log for as long as this future replica exists.
     _kept_off: Option<Arc<KeptOff>>,
 }
 
 impl LogManager {
-    /// The log of a partition.
+    /// Returns the log of a partition.
     ///
     /// # Errors
     ///
-    /// `Unknown`; `Offline` where its disk has failed; `NotLoaded` where the start could not load
-    /// it.
+    /// Returns `Unknown` if there is no such log, `Offline` if its disk failed, or `NotLoaded` if
+    /// it failed to load.
     pub fn log(&self, partition: &TopicPartition) -> Result<Log, ManagerError> {
         self.shared.hosted(partition).map(|hosted| hosted.log)
     }
 
-    /// All partitions that have a log in service, in no order.
+    /// Returns all online partitions in arbitrary order.
     #[must_use]
     pub fn partitions(&self) -> Vec<TopicPartition> {
         self.shared.logs.iter().map(|entry| entry.key().clone()).collect()
     }
 
-    /// The disks in service, in the order of the settings.
+    /// Returns the online log directories in `log.dirs` order.
     #[must_use]
     pub fn live_dirs(&self) -> Vec<PathBuf> {
         let live = self.shared.dirs.iter().filter(|dir| dir.is_live());
         live.map(|dir| dir.path().to_path_buf()).collect()
     }
 
-    /// The disks that have failed, with the reason.
+    /// Returns the offline log directories and why each failed.
     #[must_use]
     pub fn offline_dirs(&self) -> Vec<(PathBuf, String)> {
         let reason =
@@ -128,44 +127,44 @@ impl LogManager {
         self.shared.dirs.iter().filter_map(reason).collect()
     }
 
-    /// The disk that a partition lies on.
+    /// Returns the log directory that holds a partition.
     ///
     /// # Errors
     ///
-    /// As [`log`](Self::log).
+    /// See [`log`](Self::log).
     pub fn dir_of(&self, partition: &TopicPartition) -> Result<PathBuf, ManagerError> {
         self.shared.hosted(partition).map(|hosted| hosted.dir.path().to_path_buf())
     }
 
-    /// The settings of all logs.
+    /// Returns the broker config.
     #[must_use]
     pub fn config(&self) -> &BrokerConfig {
         &self.shared.config
     }
 
-    /// Truncates the log of a partition, the cleaner kept off it, and writes down the new recovery
-    /// point: see [`Log::truncate_to`].
+    /// Truncates a partition with its cleaning paused, and checkpoints the new recovery point. See
+    /// [`Log::truncate_to`].
     ///
     /// Source: `LogManager.truncateTo` in Kafka.
     ///
     /// # Errors
     ///
-    /// As [`log`](Self::log); `Log` where the truncation fails; `Offline`, with nothing cut, where
-    /// the cleaner's checkpoint cannot be lowered before it.
+    /// See [`log`](Self::log). Returns `Log` if the truncation fails. Returns `Offline` without
+    /// truncating if the cleaner checkpoint cannot be lowered.
     pub fn truncate_to(
         &self,
         partition: &TopicPartition,
         offset: Offset,
     ) -> Result<bool, ManagerError> {
-        self.cut(partition, (offset, offset), |log| log.truncate_to(offset))
+        self.truncate(partition, (offset, offset), |log| log.truncate_to(offset))
     }
 
-    /// As [`truncate_to`](Self::truncate_to), for all records: see
+    /// Deletes all records of a partition with its cleaning paused. See
     /// [`Log::truncate_fully_and_start_at`].
     ///
     /// # Errors
     ///
-    /// As [`truncate_to`](Self::truncate_to).
+    /// See [`truncate_to`](Self::truncate_to).
     pub fn truncate_fully_and_start_at(
         &self,
         partition: &TopicPartition,
@@ -173,25 +172,27 @@ impl LogManager {
         log_start_offset: Option<Offset>,
     ) -> Result<(), ManagerError> {
         let to = (offset, log_start_offset.unwrap_or(offset));
-        self.cut(partition, to, |log| log.truncate_fully_and_start_at(offset, log_start_offset))
+        self.truncate(partition, to, |log| {
+            log.truncate_fully_and_start_at(offset, log_start_offset)
+        })
     }
 
-    fn cut<T>(
+    fn truncate<T>(
         &self,
         partition: &TopicPartition,
         (to, start): (Offset, Offset),
         work: impl FnOnce(&Log) -> Result<T, LogError>,
     ) -> Result<T, ManagerError> {
         self.shared.hosted(partition)?;
-        // A cut that is refused changes no checkpoint.
-        check_cut(to, start)
+        // Validate before changing any checkpoint.
+        check_truncation(to, start)
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         let kept = Kept::off(&*self.shared.gate, partition);
-        // It may have moved while a cleaning ended.
+        // The log may have moved while this thread waited for the cleaner.
         let hosted = self.shared.hosted(partition)?;
         self.shared.lower_cleaned(partition, &hosted.dir, to)?;
         let done = work(&hosted.log);
-        // New records go into the active segment: all of it is dirty from now on.
+        // The active segment receives new records, so all of it counts as dirty.
         let active = hosted.log.segments().last().map(|(active, _)| *active);
         let lowered =
             active.map_or(Ok(()), |to| self.shared.lower_cleaned(partition, &hosted.dir, to));
@@ -199,7 +200,7 @@ impl LogManager {
         let done =
             done.map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         lowered?;
-        // The log has it written before a cut.
+        // The log usually checkpointed this before truncating.
         if !hosted.dir.recovery_points.keeps(partition, hosted.log.recovery_point()) {
             self.shared.write_checkpoint(&hosted.dir, CheckpointKind::RecoveryPoint)?;
         }
@@ -256,7 +257,7 @@ impl Shared {
         }
     }
 
-    /// Takes the logs of failed disks out of service, and gives up their locks.
+    /// Takes the logs of failed directories offline and releases the directory locks.
     ///
     /// Source: `LogManager.handleLogDirFailure` in Kafka.
     fn retire_failed_dirs(&self) {
@@ -264,7 +265,7 @@ impl Shared {
         for dir in self.dirs.iter().filter(|dir| !dir.is_live() && dir.retire()) {
             let shown = dir.path().display();
             let _span = tracing::error_span!("dir_offline", dir = %shown).entered();
-            tracing::error!(dir = %shown, "its logs go offline");
+            tracing::error!(dir = %shown, "taking the directory's logs offline");
             self.logs.retain(|partition, hosted| {
                 let stays = !abandon_in(hosted, dir);
                 if !stays {
@@ -272,8 +273,8 @@ impl Shared {
                 }
                 stays
             });
-            // The log that a copy was made of lies on another disk. The cleaner is let in again
-            // with no map locked.
+            // A future replica's current log is on another disk. Drop the replicas outside the map
+            // lock, because that resumes cleaning.
             let mut copies = Vec::new();
             self.futures.retain(|_, hosted| {
                 let stays = !abandon_in(hosted, dir);
@@ -289,7 +290,7 @@ impl Shared {
         if is_any_new && !self.dirs.iter().any(|dir| dir.is_live()) {
             let when = self.all_offline.lock().take();
             if let Some(when) = when {
-                when.tell();
+                when.notify();
             }
         }
     }
@@ -299,11 +300,11 @@ impl Shared {
     }
 }
 
-/// Ends the use of a log if it lies in this directory; returns whether it does.
+/// Abandons the log if it is in `dir`, and returns whether it is.
 fn abandon_in(hosted: &Hosted, dir: &Arc<DataDir>) -> bool {
-    let lies_there = Arc::ptr_eq(&hosted.dir, dir);
-    if lies_there {
+    let is_in_dir = Arc::ptr_eq(&hosted.dir, dir);
+    if is_in_dir {
         hosted.log.abandon_at_once();
     }
-    lies_there
+    is_in_dir
 }

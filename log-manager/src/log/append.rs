@@ -1,4 +1,4 @@
-//! Appends: as the leader, as a follower.
+//! Leader and follower appends.
 
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering;
@@ -16,7 +16,7 @@ use super::{AppendError, Durability, Effects, Log, LogError, Shared, Writer};
 use crate::append::analyze_given;
 use crate::{AppendOrigin, LeaderAppend, LogConfig, Prepared, ValidationError};
 
-/// Who appends to a leader, and as whom.
+/// The leader epoch and origin of a leader append.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct LeaderRequest {
@@ -27,7 +27,7 @@ pub struct LeaderRequest {
 }
 
 impl LeaderRequest {
-    /// A client's append to the leader of this epoch.
+    /// Creates a request for a client append in `leader_epoch`.
     pub const fn new(leader_epoch: LeaderEpoch) -> Self {
         Self {
             leader_epoch,
@@ -37,41 +37,40 @@ impl LeaderRequest {
         }
     }
 
-    /// The end of a transaction, from its coordinator, by this version of the protocol.
+    /// Marks the append as a coordinator's, using the given transaction protocol version.
     pub const fn coordinator(mut self, transaction_version: i16) -> Self {
         self.origin = AppendOrigin::Coordinator;
         self.transaction_version = Some(transaction_version);
         self
     }
 
-    /// The guard of a verified transaction.
+    /// Sets the guard returned by [`Log::start_verification`].
     pub const fn verification_guard(mut self, guard: VerificationGuard) -> Self {
         self.verification_guard = Some(guard);
         self
     }
 }
 
-/// What an append did.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Appended {
-    /// The offset of the first record; `None` where nothing was appended.
+    /// The offset of the first record, or `None` if nothing was appended.
     pub first_offset: Option<Offset>,
-    /// The offset of the last record; `None` where nothing was appended.
+    /// The offset of the last record, or `None` if nothing was appended.
     pub last_offset: Option<Offset>,
-    /// The largest time of the records.
+    /// The largest record timestamp.
     pub max_timestamp: Option<Timestamp>,
-    /// The time that the leader gave all records, on a topic with `LogAppendTime`; the time of
-    /// the first append, where this is a repetition.
+    /// The timestamp assigned under `LogAppendTime`. For a duplicate, the original's timestamp.
     pub log_append_time: Option<Timestamp>,
-    /// Whether this repeats an earlier append: nothing was written.
+    /// Whether this was a retry of an earlier append, in which case nothing was written.
     pub is_duplicate: bool,
     /// The offset below which everything was durable when the append returned.
     pub durable_offset: Offset,
 }
 
 impl Appended {
-    /// No batch at all was in the bytes.
+    /// Returns the result for input without a complete batch.
     fn nothing(shared: &Shared) -> Self {
         Self {
             first_offset: None,
@@ -85,23 +84,22 @@ impl Appended {
 }
 
 impl Log {
-    /// Appends what a client or coordinator sends to the leader, and gives it offsets.
+    /// Validates a batch from a client or coordinator, assigns offsets and appends it.
     ///
-    /// `batches` is changed in place: see [`Prepared::check`]. All checks but those of producers
-    /// come before the log's lock is taken. An append that repeats one of the last five of its
-    /// producer is answered with the first one's offsets, and nothing is written.
+    /// `batches` is modified in place; see [`Prepared::check`]. Only producer checks run under the
+    /// writer lock. A retry of one of the producer's last five batches returns the original offsets
+    /// and writes nothing.
     ///
-    /// Readers see all of it or nothing. Where the write fails, no record has changed; as where
-    /// Kafka refuses a producer, the epoch stays noted and a segment that was due begun. A batch
-    /// that is cut off at the end of `batches` is left out without an error; where there is no
-    /// other, `first_offset` is `None`.
+    /// The append is atomic for readers. A failed append changes no records, but as in Kafka it may
+    /// record the epoch and roll a segment. A trailing partial batch is ignored; without a complete
+    /// batch, `first_offset` is `None`.
     ///
     /// Source: `UnifiedLog.appendAsLeader` in Kafka.
     ///
     /// # Errors
     ///
-    /// The first check that fails; [`AppendError::Log`] where the disk fails, and for an epoch
-    /// below 0.
+    /// Returns the first failed check, or [`AppendError::Log`] for an I/O failure or negative
+    /// epoch.
     pub fn append_as_leader(
         &self,
         batches: &mut [u8],
@@ -147,18 +145,17 @@ impl Log {
         )
     }
 
-    /// Appends what a follower fetched from the leader of `leader_epoch`: offsets, times and
-    /// checksums stay as they are. A gap to the log end is fine.
+    /// Appends batches fetched from the leader, preserving offsets, timestamps and checksums.
     ///
-    /// Stops before the first batch of a later epoch. A batch that is cut off at the end of
-    /// `batches`, as fetches end, is left out without an error. A batch without an epoch is taken:
-    /// the one before goes on. Old formats are refused.
+    /// Offset gaps are allowed. Stops before the first batch with an epoch above `leader_epoch`,
+    /// and ignores a trailing partial batch. A batch without an epoch continues the previous epoch.
+    /// Legacy message formats are rejected.
     ///
     /// Source: `UnifiedLog.appendAsFollower` in Kafka.
     ///
     /// # Errors
     ///
-    /// The first check that fails; [`AppendError::Log`] where the disk fails.
+    /// Returns the first failed check, or [`AppendError::Log`] for an I/O failure.
     pub fn append_as_follower(
         &self,
         batches: &[u8],
@@ -167,15 +164,16 @@ impl Log {
         self.append_given(batches, leader_epoch, AppendOrigin::Replication)
     }
 
-    /// Appends what the leader of a Raft quorum has made for its metadata log: as it is, offsets
-    /// and epoch included. `max.message.bytes` holds here, and not for a follower.
+    /// Appends a Raft leader's batches, preserving their offsets and epoch.
+    ///
+    /// Unlike a follower append, this enforces `max.message.bytes`.
     ///
     /// Source: `UnifiedLog.appendAsLeader` with `AppendOrigin.RAFT_LEADER` in Kafka.
     ///
     /// # Errors
     ///
-    /// As [`append_as_follower`](Self::append_as_follower); `InvalidBatch::LeaderEpoch` where a
-    /// batch is not of `leader_epoch`, `BatchTooLarge`, [`AppendError::Log`] for an epoch below 0.
+    /// See [`append_as_follower`](Self::append_as_follower). Also rejects a negative epoch, a batch
+    /// from another epoch (`InvalidBatch::LeaderEpoch`) and an oversized batch (`BatchTooLarge`).
     pub fn append_as_raft_leader(
         &self,
         batches: &[u8],
@@ -185,7 +183,7 @@ impl Log {
         self.append_given(batches, leader_epoch, AppendOrigin::RaftLeader)
     }
 
-    /// Appends batches that bring their offsets.
+    /// Appends batches with preassigned offsets.
     fn append_given(
         &self,
         batches: &[u8],
@@ -214,7 +212,7 @@ impl Log {
         let mut writer = shared.writer.lock();
         shared.check_open()?;
         let log_end_offset = shared.log_end();
-        // A damaged batch may end before it begins.
+        // A corrupt batch's last offset can be below its base offset.
         if first_offset.min(analysis.last_offset_of_first) < log_end_offset {
             let last_offset = analysis.last_offset;
             return Err(AppendError::BelowLogEnd { first_offset, last_offset, log_end_offset });
@@ -245,10 +243,10 @@ impl Log {
         let shared = &self.shared;
         effects.run(shared);
         let (bytes, flush_due) = match written {
-            Ok(Written::Duplicate(first)) => return self.answer_again(&first, appended),
+            Ok(Written::Duplicate(first)) => return self.acknowledge_duplicate(&first, appended),
             Ok(Written::Bytes { bytes, flush_due }) => (bytes, flush_due),
             Err(error) => {
-                // The bytes may be there although something behind them failed.
+                // The batches may have been written before a later step failed.
                 shared.notifier.notify();
                 return Err(error);
             }
@@ -265,8 +263,8 @@ impl Log {
         Ok(Appended { durable_offset, ..appended })
     }
 
-    /// Answers a repeated append with the first one's offsets.
-    fn answer_again(
+    /// Returns the original offsets for a duplicate append.
+    fn acknowledge_duplicate(
         &self,
         first: &recovery::BatchMetadata,
         appended: Appended,
@@ -296,10 +294,10 @@ impl LeaderRequest {
     }
 }
 
-/// Batches on their way into the log, with their offsets.
+/// Validated batches with assigned offsets, ready to write.
 pub(super) struct Incoming<'a> {
     pub(super) bytes: &'a [u8],
-    /// The batch, where it is known that these are the bytes of one.
+    /// The parsed batch, if `bytes` is known to hold exactly one.
     pub(super) only: Option<Batch<'a>>,
     pub(super) first_offset: Offset,
     pub(super) last_offset: Offset,
@@ -308,14 +306,16 @@ pub(super) struct Incoming<'a> {
     producers: AppendRequest,
 }
 
-/// How an append ended.
+/// The outcome of the locked part of an append.
 enum Written {
     Bytes { bytes: usize, flush_due: bool },
     Duplicate(recovery::BatchMetadata),
 }
 
 impl Writer {
-    /// Source: `UnifiedLog.append` in Kafka, from the epochs on.
+    /// Runs the part of an append that needs the writer lock.
+    ///
+    /// Source: `UnifiedLog.append` in Kafka.
     fn append(
         &mut self,
         shared: &Shared,
@@ -340,7 +340,7 @@ impl Writer {
         let old_end = shared.log_end();
         shared.log_end.store(next_offset.get(), Ordering::Release);
         self.segments.publish_end();
-        // The high watermark lies at the old end at most.
+        // The high watermark cannot exceed the previous log end offset.
         if next_offset <= old_end {
             self.cap_high_watermark(shared);
         }
@@ -350,7 +350,7 @@ impl Writer {
         Ok(Written::Bytes { bytes: incoming.bytes.len(), flush_due })
     }
 
-    /// Checks sequences, epochs and transactions. Nothing changes.
+    /// Checks sequences, epochs and transactions without changing state.
     fn check_producers(
         &mut self,
         incoming: &Incoming<'_>,
@@ -376,7 +376,7 @@ impl Writer {
         prepared.map_err(|source| AppendError::Producer { source })
     }
 
-    /// Writes the bytes and their index entries; on failure nothing has changed.
+    /// Writes the batches and their index entries. A failed write is rolled back.
     fn write(&mut self, shared: &Shared, incoming: &Incoming<'_>) -> Result<(), AppendError> {
         let Err(source) = self.active_mut().append(incoming.bytes) else { return Ok(()) };
         let is_disk = match &source {
@@ -388,7 +388,7 @@ impl Writer {
         Err(if is_disk { shared.disk_failed(error) } else { error }.into())
     }
 
-    /// Takes over what the batches mean for producers and transactions.
+    /// Applies the written batches to producer and transaction state.
     fn finish_producers(
         &mut self,
         shared: &Shared,
@@ -431,7 +431,7 @@ impl Writer {
     }
 }
 
-/// The batches of magic 2 in bytes that were checked.
+/// Iterates over the v2 batches in validated bytes.
 pub(super) fn batches_of(bytes: &[u8]) -> impl Iterator<Item = Batch<'_>> {
     Entries::new(bytes, Position::new(0)).filter_map(|entry| match entry {
         Ok(Entry::Batch(batch)) => Some(batch),
@@ -439,14 +439,14 @@ pub(super) fn batches_of(bytes: &[u8]) -> impl Iterator<Item = Batch<'_>> {
     })
 }
 
-/// The last of `count` offsets from `first_offset` on, after which there must be another one.
+/// Returns the last of `count` offsets from `first_offset`. Fails if the next offset overflows.
 fn last_of(first_offset: Offset, count: i64) -> Result<Offset, AppendError> {
     let next = first_offset.get().checked_add(count);
     let last = next.map(|next| Offset::new(next.saturating_sub(1)));
     last.ok_or(AppendError::OffsetsExhausted { first_offset })
 }
 
-/// The offset `count` after this one, or the largest.
+/// Returns `offset + count`, saturating.
 pub(super) fn offset_after(offset: Offset, count: i64) -> Offset {
     Offset::new(offset.get().saturating_add(count))
 }

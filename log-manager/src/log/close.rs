@@ -1,4 +1,4 @@
-//! The end of a log's use.
+//! Closing and abandoning a log.
 
 use std::sync::atomic::Ordering;
 
@@ -7,35 +7,34 @@ use alluvium_record_format::Offset;
 use super::append::offset_after;
 use super::{CLOSED, Log, LogError, Shared};
 
-/// What a closed log left: what the checkpoints of its directory are to hold.
+/// The final offsets of a closed log, for callers that keep their own checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Closed {
-    /// Everything below is durable.
+    /// The offset below which everything is durable.
     pub recovery_point: Offset,
-    /// The first offset that readers could ask for.
+    /// The log start offset.
     pub log_start_offset: Offset,
     /// The high watermark.
     pub high_watermark: Offset,
-    /// Whether the next open may do without recovery.
+    /// Whether the next open can skip recovery.
     pub clean: bool,
 }
 
 impl Log {
-    /// Closes the log as a controlled shutdown does: the active segment's files are cut to what
-    /// is in them, everything is made durable, and a snapshot of the producers is written.
+    /// Shuts the log down cleanly: trims the active segment, flushes, and writes a producer
+    /// snapshot.
     ///
-    /// Readers that hold bytes go on; every other call fails from now on. Old files that still wait
-    /// for their deletion stay, and go when the log is opened again. Work in the background that
-    /// runs is waited for, so that the directory's lock is free once this and its clones are
-    /// dropped.
+    /// Slices already returned by reads stay valid; later operations fail. Files awaiting deletion
+    /// are deleted after the next open. Waits for running background tasks, so the directory lock
+    /// is released as soon as all clones and slices are dropped.
     ///
     /// Source: `UnifiedLog.close` after `prepareForClose` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Closed`, `Offline`; a failure to write or sync. The log is closed all the same, and must
-    /// be recovered when it is opened again.
+    /// Returns `Closed` or `Offline` if the log is out of service. If a write or sync fails, the
+    /// log is still closed and the next open recovers it.
     pub fn close(&self) -> Result<Closed, LogError> {
         let shared = &*self.shared;
         let sealed = {
@@ -45,17 +44,17 @@ impl Log {
             writer.active.take().map_or(Ok(()), |active| active.seal().map(drop))
         };
         shared.settle_layout();
-        shared.doomed.let_go();
+        shared.pending_deletions.release();
         shared.in_flight.refuse_and_wait();
         shared.notifier.notify();
-        // Also of a log that is closed badly nothing runs any more.
+        // Checked only now, so that background tasks stop even if sealing failed.
         sealed?;
         let end = shared.log_end();
         shared.flush(offset_after(end, 1), end)?;
         let mut writer = shared.writer.lock();
         let writer = &mut *writer;
         writer.producers.take_snapshot(&mut writer.snapshots, true)?;
-        // A log that was stopped cleanly and has no snapshot counts as one without producers.
+        // Kafka assumes that a cleanly closed log without a snapshot has no producers.
         shared.sync_names()?;
         Ok(Closed {
             recovery_point: Offset::new(shared.recovery_point.load(Ordering::Acquire)),
@@ -67,29 +66,29 @@ impl Log {
 }
 
 impl Log {
-    /// Closes the log as it is: nothing is written, cut or synced, and blocks that it has on the
-    /// disk ahead of its end stay. For a log that is to be deleted: who is about to rename its
-    /// files has done so when this returns.
+    /// Closes the log without writing, trimming or syncing, in preparation for deleting it.
+    ///
+    /// Preallocated space stays allocated. Waits for segment renames in progress.
     pub fn abandon(&self) {
         self.abandon_at_once();
         self.shared.settle_layout();
     }
 
-    /// As [`abandon`](Self::abandon), for a log whose disk has failed. Whoever changes its segments
-    /// is not waited for: it may wait for the checkpoints, which wait for locks of the caller.
+    /// Abandons a log on a failed disk without taking the layout lock. Its holder may be waiting
+    /// for a checkpoint, which in turn waits for locks that the caller holds.
     pub(crate) fn abandon_at_once(&self) {
         let shared = &*self.shared;
         shared.lifecycle.store(CLOSED, Ordering::Release);
         shared.needs_recovery.store(true, Ordering::Release);
         drop(shared.writer.lock().active.take());
-        shared.doomed.let_go();
+        shared.pending_deletions.release();
         shared.in_flight.refuse();
         shared.notifier.notify();
     }
 }
 
 impl Shared {
-    /// Waits until nobody changes sealed segments; in a closed log nobody begins to.
+    /// Waits for any change to sealed segments. A closed log starts no new one.
     fn settle_layout(&self) {
         drop(self.layout.lock());
     }

@@ -1,4 +1,4 @@
-//! What a change leaves to later: collected under the log's lock, handed over after it.
+//! Deferred work, collected under the writer lock and scheduled after it is released.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,11 +6,11 @@ use std::sync::Arc;
 use alluvium_record_format::Offset;
 use alluvium_segment::Segment;
 
-use super::doomed::DoomedFiles;
+use super::pending_deletions::DeletedFiles;
 use super::{LogError, Shared};
 use crate::Task;
 
-/// Work that must not run under the log's lock.
+/// Work that must not run under the writer lock.
 #[derive(Debug, Default)]
 pub(super) struct Effects(Vec<Effect>);
 
@@ -18,26 +18,26 @@ pub(super) struct Effects(Vec<Effect>);
 enum Effect {
     /// Make everything below the offset durable.
     FlushTo(Offset),
-    /// Write the epochs of the leaders.
+    /// Write the leader epoch checkpoint.
     WriteEpochs,
     /// Remove files that have been renamed.
     Delete { delay_ms: u64, segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf> },
 }
 
 impl Effects {
-    /// A roll is over: everything below the new segment is to be made durable.
+    /// Requests a flush of everything below a newly rolled segment.
     pub(super) fn flush_to(&mut self, offset: Offset) {
         self.0.push(Effect::FlushTo(offset));
     }
 
-    /// Epochs have changed.
+    /// Requests a write of the leader epoch checkpoint.
     pub(super) fn write_epochs(&mut self) {
         if !self.0.iter().any(|effect| matches!(effect, Effect::WriteEpochs)) {
             self.0.push(Effect::WriteEpochs);
         }
     }
 
-    /// Files with the suffix `.deleted` are to go, with the others that this change leaves.
+    /// Requests the removal of `.deleted` files. Requests with the same delay are merged.
     pub(super) fn delete(
         &mut self,
         delay_ms: u64,
@@ -63,7 +63,7 @@ impl Effects {
         }
     }
 
-    /// Hands the work over. The log's lock must be free: the work may run at once.
+    /// Schedules the work. The caller must not hold the log's locks, because it may run inline.
     pub(super) fn run(self, shared: &Arc<Shared>) {
         for effect in self.0 {
             effect.run(shared);
@@ -83,13 +83,13 @@ impl Effect {
                 (0, task_of(shared, "write leader epochs", work))
             }
             Self::Delete { delay_ms, segments, snapshots } => {
-                let files = Arc::new(DoomedFiles::new(segments, snapshots));
-                shared.doomed.keep(&files);
+                let files = Arc::new(DeletedFiles::new(segments, snapshots));
+                shared.pending_deletions.keep(&files);
                 let files = Arc::downgrade(&files);
                 let work = move |shared: &Shared| {
                     if let Some(files) = files.upgrade() {
                         files.delete(shared.name(), &shared.health, shared.dir.io());
-                        shared.doomed.forget(&files);
+                        shared.pending_deletions.forget(&files);
                     }
                 };
                 (delay_ms, task_of(shared, "delete old files", work))
@@ -99,7 +99,7 @@ impl Effect {
     }
 }
 
-/// Work for a log that is still there and open when its turn comes.
+/// Creates a task that runs only if the log is still open.
 fn task_of(
     shared: &Arc<Shared>,
     name: &'static str,
@@ -107,7 +107,7 @@ fn task_of(
 ) -> Task {
     let (log, in_flight) = (Arc::downgrade(shared), Arc::clone(&shared.in_flight));
     Task::new(name, move || {
-        // Ends after the log is let go of: a close waits for it.
+        // Dropped after `shared`, so that a close waits until the task has released the log.
         let Some(_running) = in_flight.begin() else { return };
         if let Some(shared) = log.upgrade() {
             work(&shared);
@@ -115,7 +115,7 @@ fn task_of(
     })
 }
 
-/// A failure in the background: its cause has been dealt with where it arose.
+/// Logs a background failure, which has already been handled at its source.
 fn report(shared: &Shared, result: Result<(), LogError>) {
     if let Err(error) = result {
         let error: &dyn std::error::Error = &error;

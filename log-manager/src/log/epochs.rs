@@ -1,4 +1,4 @@
-//! The epochs of the leaders that wrote the log.
+//! The leader epoch cache and its checkpoint.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use super::truncate::check_offset;
 use super::{Effects, Log, LogError, Shared, Writer};
 
 impl Log {
-    /// Notes that the leader of `epoch` begins at `start_offset`; what a new leader does before
-    /// its first append.
+    /// Records that `epoch` starts at `start_offset`. A new leader calls this before appending.
     ///
     /// Source: `UnifiedLog.assignEpochStartOffset` in Kafka.
     ///
     /// # Errors
     ///
-    /// `NegativeEpoch`, `IllegalOffset` below 0, `Closed`, `Offline`.
+    /// Returns `NegativeEpoch` or `IllegalOffset` for a negative argument. Returns `Closed` or
+    /// `Offline` if the log is out of service.
     pub fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: Offset) -> Result<(), LogError> {
         self.shared.check_open()?;
         check_epoch(epoch)?;
@@ -34,8 +34,9 @@ impl Log {
         Ok(())
     }
 
-    /// Where the last epoch that is not above `epoch` ends: a follower whose last epoch is
-    /// `epoch` parts from this log there. `None` where that is not known.
+    /// Returns the largest epoch at or below `epoch` and its end offset, if known.
+    ///
+    /// A follower whose latest epoch is `epoch` diverges from this log at that offset.
     ///
     /// Source: `UnifiedLog.endOffsetForEpoch` in Kafka.
     #[must_use]
@@ -43,20 +44,20 @@ impl Log {
         self.shared.epochs.load().end_offset_for(epoch, self.log_end_offset())
     }
 
-    /// The epoch under which the record at `offset` was written.
+    /// Returns the leader epoch in which `offset` was written.
     #[must_use]
     pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.shared.epochs.load().epoch_for_offset(offset)
     }
 }
 
-/// Refuses a number that is no epoch.
+/// Rejects a negative epoch.
 pub(super) fn check_epoch(epoch: LeaderEpoch) -> Result<(), LogError> {
     if epoch.get() < 0 { Err(LogError::NegativeEpoch { epoch }) } else { Ok(()) }
 }
 
 impl Writer {
-    /// Takes over the epochs of batches that are about to be appended.
+    /// Records the epochs of batches that are about to be appended.
     pub(super) fn note_epochs(
         &mut self,
         shared: &Shared,
@@ -80,7 +81,7 @@ impl Writer {
         epoch.is_some_and(|epoch| self.epochs.assign(epoch, header.base_offset()))
     }
 
-    /// As [`Shared::write_epochs`], for who holds the flush lock and this one, as a cut does.
+    /// Like [`Shared::write_epochs`], for a caller that holds the flush and writer locks.
     pub(super) fn write_epochs(&mut self, shared: &Shared) -> Result<(), LogError> {
         let Some(pending) = self.epochs.pending_write() else { return Ok(()) };
         if shared.write_pending(&pending)? {
@@ -89,20 +90,20 @@ impl Writer {
         Ok(())
     }
 
-    /// Shows the epochs to readers.
+    /// Publishes the epoch cache to readers.
     pub(super) fn publish_epochs(&self, shared: &Shared) {
         shared.epochs.store(Arc::new(self.epochs.clone()));
     }
 }
 
 impl Shared {
-    /// Writes the epochs to their file, if it may hold others. Takes the flush lock.
+    /// Writes the leader epoch checkpoint if it is out of date. Takes the flush lock.
     pub(super) fn write_epochs(&self) -> Result<(), LogError> {
-        let _one_at_a_time = self.flushing.lock();
+        let _guard = self.flushing.lock();
         self.write_epochs_locked()
     }
 
-    /// As [`write_epochs`](Self::write_epochs), for a holder of the flush lock.
+    /// Like [`write_epochs`](Self::write_epochs), for a caller that holds the flush lock.
     pub(super) fn write_epochs_locked(&self) -> Result<(), LogError> {
         let Some(pending) = self.writer.lock().epochs.pending_write() else { return Ok(()) };
         if self.write_pending(&pending)? {
@@ -111,12 +112,12 @@ impl Shared {
         Ok(())
     }
 
-    /// Returns whether there is a directory to write to.
+    /// Writes the checkpoint. Returns `false` if the directory no longer exists.
     fn write_pending(&self, pending: &PendingEpochs) -> Result<bool, LogError> {
         let io = self.dir.io();
         match self.by_path(FileError::is_not_found, |dir| pending.write(io, dir)) {
             Ok(()) => Ok(true),
-            // The directory was deleted meanwhile: the file went with it.
+            // The partition was deleted concurrently.
             Err(error) if error.is_not_found() => Ok(false),
             Err(source) => Err(self.disk_failed(LogError::File { source })),
         }

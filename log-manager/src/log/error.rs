@@ -1,4 +1,4 @@
-//! Why an operation on a log failed.
+//! Errors returned by a log.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use alluvium_segment::{LockError, SegmentError};
 
 use crate::{ErrorCode, ValidationError};
 
-/// Why an operation on a log failed.
+/// An error from a log operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogError {
@@ -18,96 +18,96 @@ pub enum LogError {
     #[error("the log in {} is closed", path.display())]
     #[non_exhaustive]
     Closed {
-        /// The partition's directory.
+        /// The partition directory.
         path: PathBuf,
     },
-    /// The log's disk has failed before: nothing was tried.
+    /// The log directory is offline after a failure.
     #[error("{} is offline", path.display())]
     #[non_exhaustive]
     Offline {
         /// The log directory.
         path: PathBuf,
-        /// What had failed.
+        /// The original failure.
         source: Arc<LogError>,
     },
-    /// A file of a segment failed or is damaged.
+    /// A segment file is corrupt or inaccessible.
     #[error(transparent)]
     #[non_exhaustive]
     Segment {
-        /// Why.
+        /// The underlying error.
         source: SegmentError,
     },
-    /// Another file of the log failed.
+    /// A checkpoint, snapshot or metadata file is corrupt or inaccessible.
     #[error(transparent)]
     #[non_exhaustive]
     File {
-        /// Why.
+        /// The underlying error.
         source: FileError,
     },
-    /// The log could not be brought into order.
+    /// Loading or recovery failed.
     #[error(transparent)]
     #[non_exhaustive]
     Load {
-        /// Why.
+        /// The underlying error.
         source: LoadError,
     },
-    /// The directory of the log cannot be used.
-    #[error("cannot use {} as the directory of a log", path.display())]
+    /// The partition directory cannot be used.
+    #[error("cannot use {} as a partition or log directory", path.display())]
     #[non_exhaustive]
     Directory {
         /// The directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The log directory is in use by somebody else.
+    /// The log directory could not be locked.
     #[error(transparent)]
     #[non_exhaustive]
     Lock {
-        /// Why.
+        /// The underlying error.
         source: LockError,
     },
-    /// An offset outside what the operation allows.
-    #[error("offset {offset} is outside {min} to {max}")]
+    /// The offset is outside the log's current range.
+    #[error("offset {offset} is out of range ({min}..={max})")]
     #[non_exhaustive]
     OffsetOutOfRange {
-        /// The offset as given.
+        /// The requested offset.
         offset: Offset,
-        /// The smallest that is allowed.
+        /// The smallest valid offset.
         min: Offset,
-        /// The largest that is allowed.
+        /// The largest valid offset.
         max: Offset,
     },
-    /// An offset that no caller may give, as opposed to one that the log has not or no longer.
-    #[error("offset {offset} cannot be used here: {min} to {max} can")]
+    /// The offset is an invalid argument, which indicates a bug in the caller.
+    #[error("offset {offset} is invalid; expected {min}..={max}")]
     #[non_exhaustive]
     IllegalOffset {
-        /// The offset as given.
+        /// The requested offset.
         offset: Offset,
-        /// The smallest that is allowed.
+        /// The smallest valid offset.
         min: Offset,
-        /// The largest that is allowed.
+        /// The largest valid offset.
         max: Offset,
     },
-    /// A number below 0 was given as the epoch of a leader.
-    #[error("{epoch} is not the epoch of a leader")]
+    /// The leader epoch is negative.
+    #[error("leader epoch {epoch} is negative")]
     #[non_exhaustive]
     NegativeEpoch {
-        /// The number.
+        /// The rejected epoch.
         epoch: LeaderEpoch,
     },
-    /// Records of a log that is only compacted cannot be deleted by offset.
+    /// A compact-only log does not support deleting records by offset.
     #[error("records of a compacted log cannot be deleted by offset")]
     NotDeletable,
-    /// Segments that were to be replaced are not, or no longer, neighbours in the log.
-    #[error("the segments to replace are no longer those of the log in {}", path.display())]
+    /// The segments to replace are not consecutive sealed segments of the log.
+    #[error("the segments to replace in {} were changed concurrently", path.display())]
     #[non_exhaustive]
     SegmentsChanged {
-        /// The partition's directory.
+        /// The partition directory.
         path: PathBuf,
     },
-    /// A segment of that base offset exists and holds records.
-    #[error("a segment with base offset {base} exists already")]
+    /// A non-empty segment with this base offset already exists.
+    #[error("a segment with base offset {base} already exists")]
     #[non_exhaustive]
     SegmentExists {
         /// The base offset.
@@ -115,62 +115,62 @@ pub enum LogError {
     },
 }
 
-/// Why batches were not appended.
+/// An error from an append.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppendError {
-    /// The batches break a rule.
-    #[error("the batches are refused")]
+    /// The batches failed validation.
+    #[error("batch validation failed")]
     #[non_exhaustive]
     Refused {
-        /// Which rule.
+        /// The failed check.
         source: ValidationError,
     },
     /// The batches are larger than a segment.
-    #[error("an append of {size_bytes} bytes is larger than a segment of {max_bytes}")]
+    #[error("an append of {size_bytes} bytes exceeds the segment size of {max_bytes} bytes")]
     #[non_exhaustive]
     LargerThanSegment {
-        /// Bytes of the append.
+        /// The size of the append.
         size_bytes: u64,
-        /// Bytes of a segment.
+        /// The configured segment size.
         max_bytes: u32,
     },
-    /// An append that brings its own offsets begins, or its first batch ends, below the log end.
-    #[error("an append from offset {first_offset} on, the log ends at {log_end_offset}")]
+    /// The first batch has preassigned offsets below the log end offset.
+    #[error("append at offset {first_offset} is below the log end offset {log_end_offset}")]
     #[non_exhaustive]
     BelowLogEnd {
         /// The first offset.
         first_offset: Offset,
         /// The last offset.
         last_offset: Offset,
-        /// The next offset of the log.
+        /// The log end offset.
         log_end_offset: Offset,
     },
-    /// There is no offset after the last one of the append.
-    #[error("an append from offset {first_offset} on reaches the end of all offsets")]
+    /// The append would overflow the 64-bit offset range.
+    #[error("append at offset {first_offset} overflows the offset range")]
     #[non_exhaustive]
     OffsetsExhausted {
         /// The first offset.
         first_offset: Offset,
     },
-    /// A producer's sequence, epoch or transaction does not fit.
-    #[error("the producer is refused")]
+    /// The producer's sequence, epoch or transaction state is invalid.
+    #[error("producer state validation failed")]
     #[non_exhaustive]
     Producer {
-        /// Why.
+        /// The underlying error.
         source: ProducerError,
     },
     /// The log itself failed.
     #[error(transparent)]
     #[non_exhaustive]
     Log {
-        /// Why.
+        /// The underlying error.
         source: LogError,
     },
 }
 
 impl LogError {
-    /// Kafka's number for this error.
+    /// Returns the Kafka protocol error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -199,7 +199,7 @@ impl LogError {
 }
 
 impl AppendError {
-    /// Kafka's number for this error.
+    /// Returns the Kafka protocol error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {

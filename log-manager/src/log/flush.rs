@@ -1,4 +1,4 @@
-//! Durability: everything below the recovery point is on the disk.
+//! Flushing segments and advancing the recovery point.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -16,18 +16,18 @@ use super::segments::bytes_of;
 use super::{Log, LogError, Shared, Writer};
 
 impl Log {
-    /// Makes everything that was appended before the call durable, and moves the recovery point
-    /// there. With `inclusive`, also the files of an active segment without records.
+    /// Flushes all records appended before the call and advances the recovery point.
     ///
-    /// Runs beside appends and reads; a second flush waits for the first. The recovery point stays
-    /// where it is once the transaction index did not take an entry: recovery makes it.
+    /// With `inclusive`, also syncs an empty active segment. Appends and reads continue
+    /// concurrently; flushes are serialized. After a failed transaction index write, the recovery
+    /// point stops advancing so that recovery rebuilds the entry.
     ///
     /// Source: `UnifiedLog.flush` in Kafka.
     ///
     /// # Errors
     ///
-    /// A failed sync takes the log directory offline: the bytes may be lost although a later
-    /// sync succeeds.
+    /// Returns `Closed` or `Offline` if the log is out of service. A failed sync takes the log
+    /// directory offline, because the data may be lost even if a later sync succeeds.
     pub fn flush(&self, inclusive: bool) -> Result<(), LogError> {
         self.shared.check_open()?;
         let end = self.log_end_offset();
@@ -36,19 +36,20 @@ impl Log {
 }
 
 impl Log {
-    /// Flushes if records have been waiting for `flush.ms`; returns whether it did. To be called
-    /// now and then.
+    /// Flushes if `flush.ms` has elapsed since the last flush, and returns whether it had.
+    ///
+    /// Call this periodically.
     ///
     /// Source: `LogManager.flushDirtyLogs` in Kafka.
     ///
     /// # Errors
     ///
-    /// As [`flush`](Self::flush).
+    /// See [`flush`](Self::flush).
     pub fn flush_if_due(&self) -> Result<bool, LogError> {
         let shared = &self.shared;
         let now = shared.clock.now().get();
         let waited = now.saturating_sub(shared.last_flush_ms.load(Ordering::Acquire));
-        // Also where the clock was set back by as much: it may take as long to be there again.
+        // Use the absolute value, so that a clock set backwards does not postpone flushes.
         let due = waited.unsigned_abs() >= shared.config.load().flush_ms();
         if due {
             self.flush(false)?;
@@ -63,7 +64,7 @@ impl Shared {
         self.flush(offset, offset)
     }
 
-    /// Makes everything durable that was appended before the call.
+    /// Flushes everything appended before the call.
     pub(super) fn flush_all(&self) -> Result<(), LogError> {
         let end = self.log_end();
         self.flush(end, end)
@@ -74,16 +75,16 @@ impl Shared {
     pub(super) fn flush(&self, offset: Offset, new_recovery_point: Offset) -> Result<(), LogError> {
         let mut unsynced = self.flushing.lock();
         self.health.check()?;
-        // Also where no record waits: what the snapshot knows may lie in no segment any more.
+        // Needed even without unflushed records: a snapshot may cover deleted segments.
         self.sync_snapshots(&mut unsynced)?;
         let before = Offset::new(self.flushed.load(Ordering::Acquire));
         if offset <= before {
-            // What held it back may be gone by now.
+            // The transaction that held back the recovery point may have been deleted.
             self.raise_recovery_point(&self.writer.lock(), new_recovery_point.min(before));
             return Ok(());
         }
-        // The end of now: what is appended from here on may come behind the syncs. What is there
-        // stays, as a truncation waits for the flush lock.
+        // Later appends may miss the syncs below. Earlier ones cannot be truncated, because
+        // truncation takes the flush lock.
         let target = new_recovery_point.min(self.log_end());
         let started = Instant::now();
         let span = self.flush_span(before, target).entered();
@@ -93,7 +94,7 @@ impl Shared {
         span.record("segments", dirty.clone().count()).record("bytes", bytes_of(dirty.clone()));
         for segment in dirty {
             match segment.flush() {
-                // Deleted meanwhile: nothing of it is to be kept.
+                // A concurrently deleted segment needs no sync.
                 Ok(()) | Err(SegmentError::Gone { .. }) => {}
                 Err(source) => return Err(self.disk_failed(LogError::Segment { source })),
             }
@@ -112,9 +113,9 @@ impl Shared {
 
     /// Moves the recovery point up to `target`, below which everything is synced.
     fn raise_recovery_point(&self, writer: &Writer, target: Offset) {
-        // What only recovery mends lies above the recovery point, and no recovery looks below.
-        // Noted under the lock that is held here, before any flush moves past it. One that was
-        // cut away since, or lies below the log start, holds nothing back.
+        // Recovery must see unindexed transactions, so the recovery point stays below them. They
+        // are recorded under the writer lock, which is held here. Those below the log start offset
+        // no longer matter.
         let start = self.log_start();
         if writer.unindexed.iter().all(|txn| txn.last_offset < start) {
             self.recovery_point.fetch_max(target.get(), Ordering::AcqRel);
@@ -126,8 +127,8 @@ impl Shared {
         tracing::info_span!("flush", log = self.name(), from, to, segments = Empty, bytes = Empty)
     }
 
-    /// Makes everything durable that is known of the producers, so that records of theirs may go.
-    pub(super) fn keep_producers(&self) -> Result<(), LogError> {
+    /// Syncs producer snapshots, so that the records they cover can be deleted.
+    pub(super) fn sync_producer_state(&self) -> Result<(), LogError> {
         let mut unsynced = self.flushing.lock();
         self.health.check()?;
         if self.sync_snapshots(&mut unsynced)? || !unsynced.is_empty() {
@@ -137,15 +138,15 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes the name of a new segment durable, so that all before it may go: without any, a log
-    /// begins anew at offset 0.
-    pub(super) fn keep_last_name(&self) -> Result<(), LogError> {
-        let _one_at_a_time = self.flushing.lock();
+    /// Fsyncs the directory before all older segments are deleted. If a crash left no segment, the
+    /// log would restart at offset 0.
+    pub(super) fn sync_new_segment_entry(&self) -> Result<(), LogError> {
+        let _guard = self.flushing.lock();
         self.health.check()?;
         self.sync_names()
     }
 
-    /// Makes the snapshots durable that rolls have written; returns whether there were any.
+    /// Syncs the snapshots written by rolls. Returns whether there were any.
     fn sync_snapshots(&self, unsynced: &mut Vec<PathBuf>) -> Result<bool, LogError> {
         #[cfg(alluvium_mutant)]
         if alluvium_segment::mutant::is("unsynced-snapshots") {
@@ -162,13 +163,13 @@ impl Shared {
         unsynced.append(&mut snapshots);
         synced?;
         if are_some {
-            // A later call finds none to sync, and relies on the names.
+            // Later calls find no pending snapshots and assume durable directory entries.
             self.sync_names()?;
         }
         Ok(are_some)
     }
 
-    /// Makes files durable that were written as a whole.
+    /// Syncs and drains `files`, skipping any that were deleted.
     pub(super) fn sync_files(&self, files: &mut Vec<PathBuf>) -> Result<(), LogError> {
         let io = self.dir.io();
         while let Some(path) = files.pop() {
@@ -189,8 +190,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Works by the path of the directory, again where it got another one meanwhile: a copy that
-    /// takes the name of its log is written to and flushed on. Only what is deleted stays gone.
+    /// Runs `work` on the directory's path, and retries if the directory was renamed concurrently.
+    /// A future replica keeps being written while it is promoted.
     pub(super) fn by_path<E>(
         &self,
         is_gone: impl Fn(&E) -> bool,
@@ -205,7 +206,7 @@ impl Shared {
         }
     }
 
-    /// Makes the names of new files durable.
+    /// Fsyncs the partition directory if its entries changed.
     pub(super) fn sync_names(&self) -> Result<(), LogError> {
         match self.dir.sync_names() {
             Ok(()) | Err(SegmentError::Gone { .. }) => Ok(()),

@@ -1,14 +1,14 @@
-//! Whether the disk of a log can be trusted.
+//! Failure state of a log directory.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use super::LogError;
 
-/// The state of a log directory, shared by the logs in it: in service, or offline for a reason.
+/// Tracks whether a log directory is online. Shared by the logs in it.
 ///
-/// A directory that went offline stays so. Its logs refuse everything until they are opened
-/// again, by a new process or with a new `DirHealth`.
+/// Going offline is permanent. The logs reject all operations until they are reopened with a new
+/// `DirHealth`.
 ///
 /// Source: `LogDirFailureChannel` in Kafka.
 #[derive(Clone, Debug)]
@@ -21,25 +21,25 @@ struct Inner {
 }
 
 impl DirHealth {
-    /// A log directory in service.
+    /// Creates the state of an online log directory.
     #[must_use]
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self(Arc::new(Inner { dir: dir.into(), failure: OnceLock::new() }))
     }
 
-    /// The log directory.
+    /// Returns the log directory's path.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.0.dir
     }
 
-    /// Why the directory is offline; `None` in service.
+    /// Returns the failure that took the directory offline, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&Arc<LogError>> {
         self.0.failure.get()
     }
 
-    /// Takes the directory offline; the first reason stays.
+    /// Takes the directory offline. Only the first reason is recorded.
     pub(crate) fn fail(&self, reason: &Arc<LogError>) {
         if self.0.failure.set(Arc::clone(reason)).is_ok() {
             let dir = self.0.dir.display();
@@ -47,12 +47,12 @@ impl DirHealth {
             tracing::error!(
                 %dir,
                 error = &**reason as &dyn std::error::Error,
-                "log directory goes offline"
+                "taking log directory offline"
             );
         }
     }
 
-    /// Refuses where the directory is offline.
+    /// Fails if the directory is offline.
     pub(crate) fn check(&self) -> Result<(), LogError> {
         match self.0.failure.get() {
             None => Ok(()),

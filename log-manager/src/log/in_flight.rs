@@ -1,5 +1,7 @@
-//! Which of a log's work in the background runs now. A task holds the log and with it the lock of
-//! its directory: a close waits for those that run and lets no other begin.
+//! Tracks a log's running background tasks.
+//!
+//! A running task holds the log and therefore the directory lock. Closing waits for running tasks
+//! and rejects new ones.
 
 use std::sync::Arc;
 
@@ -18,12 +20,12 @@ struct State {
     is_closed: bool,
 }
 
-/// A task that runs; it ends with this.
+/// Guard held by a running task.
 #[derive(Debug)]
 pub(super) struct Running(Arc<InFlight>);
 
 impl InFlight {
-    /// A task begins, unless the log is closed.
+    /// Registers a task. Returns `None` if the log is closed.
     pub(super) fn begin(self: &Arc<Self>) -> Option<Running> {
         let mut state = self.state.lock();
         if state.is_closed {
@@ -33,12 +35,12 @@ impl InFlight {
         Some(Running(Arc::clone(self)))
     }
 
-    /// No task begins any more.
+    /// Rejects new tasks.
     pub(super) fn refuse(&self) {
         self.state.lock().is_closed = true;
     }
 
-    /// No task begins any more, and those that ran are over. Not for a task of the log itself.
+    /// Rejects new tasks and waits for running ones. Deadlocks if called from one of them.
     pub(super) fn refuse_and_wait(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
@@ -72,7 +74,7 @@ mod tests {
             let is_over = Arc::clone(&is_over);
             let in_flight = Arc::clone(&in_flight);
             move || {
-                // Until the close has begun to wait, nothing is over.
+                // Keep running until the close is waiting.
                 while in_flight.begin().is_some() {
                     thread::yield_now();
                 }

@@ -1,9 +1,8 @@
-//! Who may take sealed segments out of a log, or put others in their place.
+//! Lock that serializes retention, compaction swaps and truncation.
 
-/// Held while sealed segments change: by retention, by a replacement, by a truncation, one at a
-/// time. Appends and rolls go on beside the first two, as they add to the end of the list alone,
-/// so that no append waits for the renames and syncs of either.
+/// Held while sealed segments change. Appends and rolls only extend the list, so they run
+/// concurrently with the renames and syncs of retention and compaction.
 ///
-/// Taken before the flush lock and the writer's lock, never after.
+/// Lock order: layout, flush, writer.
 #[derive(Debug, Default)]
 pub(super) struct Layout;

@@ -1,4 +1,4 @@
-//! From a time to an offset.
+//! Offset lookup by timestamp.
 
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 
@@ -6,24 +6,24 @@ use alluvium_segment::FoundRecord;
 
 use super::{Log, LogError, SegmentList};
 
-/// What to look up.
+/// A `ListOffsets` query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OffsetQuery {
-    /// -2: the log start.
+    /// The log start offset (-2).
     Earliest,
-    /// -1: the log end.
+    /// The log end offset (-1).
     Latest,
-    /// -3: the record with the largest time, the first of several.
+    /// The first record with the largest timestamp (-3).
     MaxTimestamp,
-    /// -4: the log start on this disk.
+    /// The local log start offset (-4).
     EarliestLocal,
-    /// The first record with this time or a later one.
+    /// The first record with a timestamp at or after this one.
     AtOrAfter(Timestamp),
 }
 
 impl OffsetQuery {
-    /// Reads Kafka's number: a time, or one of the special numbers below 0.
+    /// Converts a `ListOffsets` timestamp. Returns `None` for an unsupported negative value.
     #[must_use]
     pub const fn from_kafka(timestamp: i64) -> Option<Self> {
         match timestamp {
@@ -37,26 +37,27 @@ impl OffsetQuery {
     }
 }
 
-/// What a look-up found.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FoundOffset {
     /// The offset.
     pub offset: Offset,
-    /// The record's time, where a record was looked for.
+    /// The record's timestamp, for timestamp queries.
     pub timestamp: Option<Timestamp>,
-    /// The epoch of the leader that wrote there.
+    /// The leader epoch at the offset.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
 impl Log {
-    /// Looks up an offset by time; `None` where no record is that late. Never waits.
+    /// Looks up an offset without taking a log lock. Returns `None` if no record matches.
     ///
     /// Source: `UnifiedLog.fetchOffsetByTimestamp` in Kafka.
     ///
     /// # Errors
     ///
-    /// What reading a segment yields.
+    /// Returns `Segment` if reading fails. Returns `Closed` or `Offline` if the log is out of
+    /// service.
     pub fn offset_for(&self, query: OffsetQuery) -> Result<Option<FoundOffset>, LogError> {
         self.shared.check_open()?;
         match query {
@@ -74,11 +75,11 @@ impl Log {
             }
             OffsetQuery::MaxTimestamp => {
                 let find = |segments: &SegmentList| self.offset_of_max_timestamp(segments);
-                self.shared.while_segments_last(find)
+                self.shared.with_segments(find)
             }
             OffsetQuery::AtOrAfter(timestamp) => {
                 let find = |segments: &SegmentList| self.offset_at_or_after(segments, timestamp);
-                self.shared.while_segments_last(find)
+                self.shared.with_segments(find)
             }
         }
     }
@@ -92,7 +93,7 @@ impl Log {
         let mut best = None;
         for segment in segments.all() {
             let largest = segment.max_timestamp()?.map(|entry| entry.timestamp);
-            // Of equal ones the first counts.
+            // The earliest segment wins a tie.
             if largest > best.map(|(timestamp, _)| timestamp) {
                 best = largest.map(|timestamp| (timestamp, segment));
             }

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use alluvium_recovery::{LoadConfig, LoadReport, LoadedLog, Progress, load, sync_directory};
 use alluvium_segment::{ActiveSegment, Birth, DirLock, FilePool, PartitionDir};
 
-use super::doomed::Doomed;
+use super::pending_deletions::PendingDeletions;
 use super::{
     Commits, DirHealth, Effects, Jitter, Log, LogError, LogOptions, LogPosition, OPEN, SegmentList,
     Shared, Writer,
@@ -142,7 +142,9 @@ impl LogOptions {
             log_start: AtomicI64::new(loaded.log_start_offset.get()),
             log_start_limit: AtomicI64::new(i64::MAX),
             log_end: AtomicI64::new(loaded.log_end_offset.get()),
-            high_watermark: ArcSwap::from_pointee(LogPosition::somewhere(loaded.log_start_offset)),
+            high_watermark: ArcSwap::from_pointee(LogPosition::offset_only(
+                loaded.log_start_offset,
+            )),
             first_unstable: ArcSwapOption::empty(),
             durability: self.durability,
             commits: Commits::new(loaded.recovery_point),
@@ -165,7 +167,7 @@ impl LogOptions {
                 jitter,
             }),
             flushing: Mutex::new(unsynced),
-            doomed: Doomed::default(),
+            pending_deletions: PendingDeletions::default(),
             in_flight: Arc::default(),
             notifier: Arc::default(),
         });

@@ -1,4 +1,4 @@
-//! How a log is opened.
+//! Options for opening a log.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use alluvium_segment::{DirLock, FilePool};
 use super::{DirHealth, Durability};
 use crate::{Background, Clock, Closed, LogConfig, OffsetKeeper, SystemClock};
 
-/// How a log is opened: see [`Log::options`](crate::Log::options).
+/// Options for opening a log, created by [`Log::options`](crate::Log::options).
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct LogOptions {
@@ -49,13 +49,13 @@ impl LogOptions {
         }
     }
 
-    /// The settings of the log; Kafka's defaults where they are not given.
+    /// Sets the log's config.
     pub fn config(mut self, config: LogConfig) -> Self {
         self.config = config;
         self
     }
 
-    /// What the last close left: the log is opened without recovery.
+    /// Sets the offsets and the clean flag from the result of the previous close.
     pub fn after_close(mut self, closed: &Closed) -> Self {
         self.recovery_point = closed.recovery_point;
         self.log_start_offset = closed.log_start_offset;
@@ -64,88 +64,86 @@ impl LogOptions {
         self
     }
 
-    /// Whether the log was closed properly: then nothing is recovered. `false` where it is not
-    /// known.
+    /// Sets whether the log was closed cleanly, in which case recovery is skipped.
     pub fn clean(mut self, clean: bool) -> Self {
         self.clean = clean;
         self
     }
 
-    /// The offset below which everything was durable, as the checkpoint says; recovery starts
-    /// there. 0 where it is not known.
+    /// Sets the checkpointed recovery point, where recovery starts.
     ///
-    /// Whoever keeps it for the next open gives a [`keeper`](Self::offset_keeper) too, or
-    /// lowers what is kept before each truncation.
+    /// A caller that stores the recovery point must also set an
+    /// [`offset_keeper`](Self::offset_keeper), or lower the stored value before each truncation.
     pub fn recovery_point(mut self, offset: Offset) -> Self {
         self.recovery_point = offset;
         self
     }
 
-    /// Where recovery point and log start are kept: told before anything is cut off. Without one a
-    /// truncation is safe from a power failure only if the next open starts at 0, or no higher than
-    /// the cut.
+    /// Sets the caller's store for the recovery point and log start offset.
+    ///
+    /// The log notifies it before truncating. A truncation survives a power failure only if the
+    /// next recovery starts at or below the truncation offset.
     pub fn offset_keeper(mut self, keeper: Arc<dyn OffsetKeeper>) -> Self {
         self.keeper = Some(keeper);
         self
     }
 
-    /// The log start, as the checkpoint says; the first segment's base offset where that is
-    /// larger.
+    /// Sets the checkpointed log start offset. The first segment's base offset is used if it is
+    /// larger, unless the log is tiered.
     pub fn log_start_offset(mut self, offset: Offset) -> Self {
         self.log_start_offset = offset;
         self
     }
 
-    /// The high watermark, as the checkpoint says; the log start where it is not known.
+    /// Sets the checkpointed high watermark. It is clamped to the log's offset range.
     pub fn high_watermark(mut self, offset: Offset) -> Self {
         self.high_watermark = Some(offset);
         self
     }
 
-    /// The clock; that of the machine where none is given.
+    /// Sets the clock. Defaults to the system clock.
     pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = clock;
         self
     }
 
-    /// Who runs the work that can wait; one thread for all logs of the process where nobody is
-    /// given.
+    /// Sets the executor for background tasks. Defaults to one thread shared by the process.
     pub fn background(mut self, background: Arc<dyn Background>) -> Self {
         self.background = Some(background);
         self
     }
 
-    /// How producers are remembered.
+    /// Sets the producer state config.
     pub fn producers(mut self, config: ProducerStateConfig) -> Self {
         self.producers = config;
         self
     }
 
-    /// How segments are scanned when they are recovered: by how many threads.
+    /// Sets how recovery scans segments, including the number of threads.
     pub fn scan(mut self, scan: ScanConfig) -> Self {
         self.scan = scan;
         self
     }
 
-    /// When an append is durable.
+    /// Sets when appends become durable.
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
         self
     }
 
-    /// The lock of the log directory, where the caller holds it for several logs.
+    /// Uses a log directory lock that the caller already holds.
     pub fn lock(mut self, lock: DirLock) -> Self {
         self.lock = Some(lock);
         self
     }
 
-    /// The health of the log directory, shared by the logs in it.
+    /// Shares failure state with the other logs in the log directory.
     pub fn health(mut self, health: DirHealth) -> Self {
         self.health = Some(health);
         self
     }
 
-    /// The pool of open files, shared by all logs of a process.
+    /// Sets the pool of open files, which should be shared by all logs in the process.
     pub fn pool(mut self, pool: Arc<FilePool>) -> Self {
         self.pool = Some(pool);
         self

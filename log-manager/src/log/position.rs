@@ -1,36 +1,36 @@
-//! Where an offset lies.
+//! Offsets with their physical positions.
 
 use alluvium_record_format::{Offset, Position};
 
-/// An offset, and where it lies if that is known.
+/// An offset and, if known, its physical position.
 ///
 /// Source: `LogOffsetMetadata` in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogPosition {
-    /// The offset: where the place is known, the base offset of the batch there.
+    /// The offset. If `place` is known, this is the base offset of the batch there.
     pub offset: Offset,
-    /// The segment and the byte in it.
+    /// The segment and byte position.
     pub place: Option<Place>,
 }
 
-/// A byte of a log.
+/// A byte position in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Place {
     /// The base offset of the segment.
     pub segment_base: Offset,
-    /// The byte in the segment's log file.
+    /// The position in the segment's `.log` file.
     pub position: Position,
 }
 
 impl LogPosition {
-    /// An offset somewhere.
-    pub(crate) const fn somewhere(offset: Offset) -> Self {
+    /// Creates an offset with an unknown position.
+    pub(crate) const fn offset_only(offset: Offset) -> Self {
         Self { offset, place: None }
     }
 
-    /// An offset at a byte.
+    /// Creates an offset with a known position.
     pub(crate) const fn at(offset: Offset, segment_base: Offset, position: Position) -> Self {
         Self { offset, place: Some(Place { segment_base, position }) }
     }

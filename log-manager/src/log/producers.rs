@@ -1,4 +1,4 @@
-//! The producer state under the log's lock, and transactions that wait for verification.
+//! Producer state and transaction verification.
 
 use std::sync::Arc;
 
@@ -12,14 +12,15 @@ use alluvium_segment::ActiveSegment;
 use super::{AppendError, Log, LogError, LogPosition, Shared, Writer};
 
 impl Log {
-    /// Starts the verification of a transaction that is about to write here. `None` where it has
-    /// written here before and needs none. The guard goes into the append.
+    /// Starts verifying a transaction, and returns the guard to pass to the append.
+    ///
+    /// Returns `None` if the transaction is already open in this partition.
     ///
     /// Source: `UnifiedLog.maybeStartTransactionVerification` in Kafka.
     ///
     /// # Errors
     ///
-    /// [`AppendError::Producer`] where the producer has a newer epoch.
+    /// Returns [`AppendError::Producer`] if the producer has a newer epoch.
     pub fn start_verification(
         &self,
         request: &VerificationRequest,
@@ -32,14 +33,15 @@ impl Log {
         started.map_err(|source: ProducerError| AppendError::Producer { source })
     }
 
-    /// Forgets producers that have been silent for `producer.id.expiration.ms`. To be called now
-    /// and then.
+    /// Removes producers that have been idle for `producer.id.expiration.ms`.
+    ///
+    /// Call this periodically.
     ///
     /// Source: `ProducerStateManager.removeExpiredProducers` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Closed`, `Offline`.
+    /// Returns `Closed` or `Offline` if the log is out of service.
     pub fn remove_expired_producers(&self) -> Result<(), LogError> {
         let shared = &*self.shared;
         let now = shared.clock.now();
@@ -49,14 +51,14 @@ impl Log {
         Ok(())
     }
 
-    /// Whether the first open transaction should have ended long ago.
+    /// Returns whether the oldest open transaction is well past the maximum transaction timeout.
     #[must_use]
     pub fn has_late_transaction(&self) -> bool {
         let now = self.shared.clock.now();
         self.shared.writer.lock().producers.has_late_transaction(now)
     }
 
-    /// How many producers the log remembers.
+    /// Returns the number of tracked producers.
     #[must_use]
     pub fn producer_count(&self) -> usize {
         self.shared.writer.lock().producers.producers().len()
@@ -64,16 +66,16 @@ impl Log {
 }
 
 impl Writer {
-    /// The active segment of an open log.
+    /// Returns the active segment.
     ///
     /// # Panics
     ///
-    /// In a closed log, where no operation comes this far.
+    /// Panics if the log is closed. Callers check that first.
     pub(super) fn active(&self) -> &ActiveSegment {
         self.active.as_ref().expect("an open log has an active segment")
     }
 
-    /// As [`active`](Self::active).
+    /// Mutable version of [`active`](Self::active).
     pub(super) fn active_mut(&mut self) -> &mut ActiveSegment {
         self.active.as_mut().expect("an open log has an active segment")
     }
@@ -82,11 +84,11 @@ impl Writer {
         self.snapshots.newest()
     }
 
-    /// Takes over the first unstable offset from the producer state.
+    /// Publishes the first unstable offset from the producer state.
     ///
     /// Source: `UnifiedLog.maybeIncrementFirstUnstableOffset` in Kafka.
     pub(super) fn publish_first_unstable(&mut self, shared: &Shared) {
-        // Readers only ever set another place of the one that is there.
+        // Readers may resolve the published position, but never set or clear it.
         let first = self.first_unstable(shared);
         if !self.is_unstable_shown && first.is_none() {
             return;
@@ -102,7 +104,7 @@ impl Writer {
         }
     }
 
-    /// Where the first transaction begins that holds back readers.
+    /// Returns the start of the earliest transaction that holds back the last stable offset.
     fn first_unstable(&self, shared: &Shared) -> Option<(Offset, Option<BatchPlace>)> {
         let known = self.producers.first_unstable().map(|txn| (txn.first_offset, txn.place));
         if self.unindexed.is_empty() {
@@ -113,13 +115,13 @@ impl Writer {
         known.into_iter().chain(held).min_by_key(|(offset, _)| *offset)
     }
 
-    /// Finds where a transaction begins that is known by its offset alone, after a restart.
+    /// Resolves the position of a transaction that was restored from a snapshot.
     fn locate_unstable(&mut self, shared: &Shared, offset: Offset) -> LogPosition {
         match self.located_unstable {
             Some((asked, found)) if asked == offset => found,
             _ => {
-                let found = shared.locate(offset).unwrap_or(LogPosition::somewhere(offset));
-                // At the log end there is nothing yet: the next batch may leave a gap.
+                let found = shared.locate(offset).unwrap_or(LogPosition::offset_only(offset));
+                // Do not cache the log end: the next batch may start after a gap.
                 let is_batch = found.offset < shared.log_end();
                 self.located_unstable = is_batch.then_some((offset, found));
                 found
@@ -127,11 +129,11 @@ impl Writer {
         }
     }
 
-    /// Forgets all producers and their snapshots; the state then covers what is below `offset`.
+    /// Deletes all producer state and snapshots, and restarts the state at `offset`.
     pub(super) fn forget_producers(&mut self, offset: Offset) -> Result<(), LogError> {
         let all: Vec<Offset> = self.snapshots.offsets().iter().copied().collect();
         for snapshot in all {
-            self.snapshots.remove(snapshot, "the log starts anew")?;
+            self.snapshots.remove(snapshot, "the log was fully truncated")?;
         }
         self.producers.reset(offset);
         self.unindexed.clear();
@@ -140,7 +142,7 @@ impl Writer {
 }
 
 impl Writer {
-    /// Brings the producer state to what it was at `end`, from snapshots and the log.
+    /// Rebuilds the producer state as of `end` from snapshots and the log.
     pub(super) fn rebuild_producers(
         &mut self,
         shared: &Shared,
@@ -148,7 +150,7 @@ impl Writer {
     ) -> Result<(), LogError> {
         let segments = self.segments.to_vec();
         let replay = Replay::new(shared.log_start(), end, shared.clock.now());
-        // Without its marker a transaction is open again.
+        // A transaction whose marker was truncated is open again.
         self.unindexed.retain(|txn| txn.last_offset < end);
         let (producers, snapshots) = (&mut self.producers, &mut self.snapshots);
         Ok(rebuild_producer_state(producers, snapshots, &segments, &replay)?)

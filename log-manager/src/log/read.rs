@@ -1,4 +1,4 @@
-//! From an offset to bytes of the log, without a lock.
+//! Lock-free reads by offset.
 
 use std::sync::Arc;
 
@@ -9,31 +9,32 @@ use alluvium_sparse_index::AbortedTxn;
 use super::segments::Segments;
 use super::{Log, LogError, LogPosition, SegmentList, Shared};
 
-/// How far a read sees.
+/// The upper bound of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Isolation {
-    /// To the log end: what a follower reads.
+    /// Reads up to the log end offset, as followers do.
     #[default]
     LogEnd,
-    /// To the high watermark: `read_uncommitted`.
+    /// Reads up to the high watermark (`read_uncommitted`).
     HighWatermark,
-    /// To the last stable offset: `read_committed`. Names the aborted transactions.
+    /// Reads up to the last stable offset (`read_committed`) and lists aborted transactions.
     TxnCommitted,
 }
 
-/// What a read found: nothing is copied.
+/// The result of a read: a zero-copy reference to part of a segment.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Fetched {
-    /// The batch at which the bytes begin, or where they would.
+    /// The position of the first batch, or of the next batch if the result is empty.
     pub position: LogPosition,
-    /// The bytes; `None` where there are none to see.
+    /// The data, or `None` if no records are visible.
     pub slice: Option<SegmentSlice>,
-    /// Whether the limit on bytes cut the first batch.
+    /// Whether `max_bytes` truncated the first batch.
     pub first_entry_incomplete: bool,
-    /// With [`Isolation::TxnCommitted`]: a reader drops the records of each producer from the
-    /// first offset on until its abort marker. May name more than the bytes hold.
+    /// Aborted transactions, set for [`Isolation::TxnCommitted`]. The consumer skips each
+    /// producer's records from `first_offset` to its abort marker. May include transactions outside
+    /// the slice.
     pub aborted: Option<Vec<AbortedTransaction>>,
 }
 
@@ -48,13 +49,13 @@ pub struct AbortedTransaction {
 }
 
 impl Fetched {
-    /// How many bytes there are.
+    /// Returns the size in bytes.
     #[must_use]
     pub fn len(&self) -> u32 {
         self.slice.as_ref().map_or(0, SegmentSlice::len)
     }
 
-    /// Whether there are no bytes.
+    /// Returns whether the read found no data.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -67,26 +68,22 @@ impl Fetched {
 }
 
 impl Log {
-    /// Finds the bytes to send to somebody who asks for `start` and what follows, at most
-    /// `max_bytes` of one segment.
+    /// Returns up to `max_bytes` from one segment, beginning with the batch that contains `start`.
     ///
-    /// They begin with the batch that holds `start`, so perhaps before it, and may end inside a
-    /// batch. With `min_one_message` the first batch is whole, however large. A batch that lies
-    /// across the bound of `isolation` is left out.
+    /// The slice may begin before `start` and end in a partial batch. With `min_one_message`, the
+    /// first batch is complete regardless of its size. A batch that straddles the `isolation` bound
+    /// is excluded. As in Kafka, a bounded read aligns a high watermark inside a batch to the start
+    /// of that batch.
     ///
-    /// As in Kafka, a read up to the high watermark moves a watermark that lies inside a batch
-    /// to where that batch begins.
-    ///
-    /// Never waits, neither for a writer nor for other readers. Cost: a look-up in an index and
-    /// one `pread` of a batch header, or none of a batch that was read before: see
-    /// [`Segment::read`](alluvium_segment::Segment::read).
+    /// Takes no log lock. Costs an index lookup and a `pread` of a batch header, which is skipped
+    /// for a previously read batch; see [`Segment::read`](alluvium_segment::Segment::read).
     ///
     /// Source: `UnifiedLog.read` in Kafka.
     ///
     /// # Errors
     ///
-    /// `OffsetOutOfRange` below the log start and above the log end; what reading a segment
-    /// yields.
+    /// Returns `OffsetOutOfRange` if `start` is outside the local log, or `Segment` if reading
+    /// fails.
     pub fn read(
         &self,
         start: Offset,
@@ -97,7 +94,7 @@ impl Log {
         let shared = &*self.shared;
         shared.check_open()?;
         let limits = Limits { max_bytes, min_one_message, isolation };
-        shared.while_segments_last(|segments| {
+        shared.with_segments(|segments| {
             shared.check_log_start(start)?;
             let bound = match isolation {
                 Isolation::LogEnd => shared.log_end_position(segments),
@@ -117,9 +114,9 @@ struct Limits {
 }
 
 impl Shared {
-    /// Looks into the present segments; into the next ones, where the files of these were removed
-    /// before they could be opened.
-    pub(super) fn while_segments_last<T>(
+    /// Runs `look` on the segment list, and retries with a newer list if a file was deleted before
+    /// it could be opened.
+    pub(super) fn with_segments<T>(
         &self,
         look: impl Fn(&SegmentList) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
@@ -134,7 +131,7 @@ impl Shared {
         }
     }
 
-    /// Refuses an offset below the log start.
+    /// Fails if `offset` is below the log start offset.
     pub(super) fn check_log_start(&self, offset: Offset) -> Result<(), LogError> {
         let (min, max) = (self.log_start(), self.log_end());
         if offset < min {
@@ -143,13 +140,13 @@ impl Shared {
         Ok(())
     }
 
-    /// The log end and its place.
+    /// Returns the log end offset with its file position.
     pub(super) fn log_end_position(&self, segments: &SegmentList) -> LogPosition {
         let position = segments.end();
         LogPosition::at(self.log_end(), segments.active().base_offset(), position)
     }
 
-    /// The batch that holds `offset`, or the next one, or the log end.
+    /// Returns the position of the first batch that ends at or after `offset`, or the log end.
     ///
     /// Source: `LocalLog.convertToOffsetMetadataOrThrow` in Kafka.
     pub(super) fn locate(&self, offset: Offset) -> Result<LogPosition, LogError> {
@@ -172,7 +169,7 @@ impl Shared {
         Ok(end)
     }
 
-    /// The segments from the one that may hold `offset` on.
+    /// Returns the segments starting with the one that may contain `offset`.
     fn reachable<'s>(
         &self,
         segments: &'s SegmentList,
@@ -237,7 +234,7 @@ impl Shared {
         Ok(Fetched { position, slice: Some(slice), first_entry_incomplete, aborted })
     }
 
-    /// The aborted transactions that a reader of the slice must know.
+    /// Returns the aborted transactions that may overlap `slice`.
     fn aborted_in(
         &self,
         start: Offset,

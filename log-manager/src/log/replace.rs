@@ -1,4 +1,4 @@
-//! Segments of a log that others take the place of: what a cleaner does, and what it must know.
+//! The cleaner's interface: a snapshot of the log, and segment replacement.
 
 use std::sync::Arc;
 
@@ -10,29 +10,29 @@ use alluvium_segment::replace::Replacement;
 use super::{Effects, Log, LogError, LogPosition, SegmentList, Shared, Writer};
 use crate::LogConfig;
 
-/// What a cleaner must know of a log, at one moment.
+/// A point-in-time view of a log for the cleaner.
 ///
-/// Nothing keeps the log from going on: a cleaner keeps truncation off by its
-/// [`CleaningGate`](crate::CleaningGate), and appends only add to the active segment.
+/// The view does not lock the log. The cleaner excludes truncation through its
+/// [`CleaningGate`](crate::CleaningGate), and appends only change the active segment.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CleaningView {
     /// All segments, in order; the last one is active.
     pub segments: Vec<Arc<Segment>>,
-    /// The first offset that a reader may ask for.
+    /// The log start offset.
     pub log_start_offset: Offset,
     /// The offset of the next record.
     pub log_end_offset: Offset,
     /// The offset below which records are replicated.
     pub high_watermark: Offset,
-    /// The offset below which every transaction has ended: no cleaning goes further.
+    /// The last stable offset, which bounds compaction.
     pub last_stable_offset: Offset,
-    /// The settings in force.
+    /// The log's config.
     pub config: Arc<LogConfig>,
 }
 
 impl CleaningView {
-    /// The active segment, which no cleaning touches.
+    /// Returns the active segment, which is never compacted.
     #[must_use]
     pub fn active(&self) -> Option<&Arc<Segment>> {
         self.segments.last()
@@ -40,15 +40,15 @@ impl CleaningView {
 }
 
 impl Log {
-    /// What a cleaner must know to choose what to clean. Never waits.
+    /// Returns the current segments, offsets and config without blocking.
     ///
     /// # Errors
     ///
-    /// `Closed`, `Offline`.
+    /// Returns `Closed` or `Offline` if the log is out of service.
     pub fn cleaning_view(&self) -> Result<CleaningView, LogError> {
         let shared = &*self.shared;
         shared.check_open()?;
-        // The bounds first: what they bound is then in the list.
+        // Load the bounds first, so that the segment list covers them.
         let (high_watermark, last_stable_offset) =
             (self.high_watermark(), shared.last_stable_offset());
         let segments = shared.segments.load();
@@ -62,36 +62,38 @@ impl Log {
         })
     }
 
-    /// The producers that the log remembers, in no order: their last batches must survive a
-    /// cleaning, empty if need be, or the next start forgets their sequences.
+    /// Returns the active producers in arbitrary order.
+    ///
+    /// Compaction must retain each one's last batch, even if empty, so that recovery can restore
+    /// its sequence number.
     ///
     /// Source: `UnifiedLog.lastRecordsOfActiveProducers` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Closed`, `Offline`.
+    /// Returns `Closed` or `Offline` if the log is out of service.
     pub fn active_producers(&self) -> Result<Vec<ProducerEntry>, LogError> {
         let writer = self.shared.writer.lock();
         self.shared.check_open()?;
         Ok(writer.producers.producers().cloned().collect())
     }
 
-    /// Puts new segments in the place of old ones. When it returns, new reads see the new ones;
-    /// who reads an old one goes on. The files of the old ones, and producer snapshots whose
-    /// segment does not stay, go after `file.delete.delay.ms`.
+    /// Flushes the log, then replaces old segments with cleaned ones.
     ///
-    /// The old ones must be neighbours in this log and sealed; the new ones durable, with the
-    /// suffix `.cleaned`, and within the offsets of the old ones. Appends go on beside all renames
-    /// and syncs, and wait for the change of the list alone. Retention and truncations wait for all
-    /// of it. The log is flushed first.
+    /// The old segments must be sealed and consecutive. The new ones must be durable, have the
+    /// `.cleaned` suffix and stay within the old offset range.
+    ///
+    /// Reads in progress continue on the old files, which are unlinked with their obsolete
+    /// snapshots after `file.delete.delay.ms`. Appends block only while the list is swapped.
+    /// Retention and truncation wait for the whole call.
     ///
     /// Source: `UnifiedLog.replaceSegments` in Kafka; `docs/format/segment.md#swap`.
     ///
     /// # Errors
     ///
-    /// `SegmentsChanged` where retention or a truncation was quicker: then the new segments are
-    /// removed and nothing has changed. `Closed`, likewise. `Offline`: a rename or sync has
-    /// failed, now or before; the next start goes on from there.
+    /// Returns `SegmentsChanged` if retention or truncation removed an old segment, or `Closed`. In
+    /// both cases the new segments are deleted and the log is unchanged. Returns `Offline` if a
+    /// rename or sync fails; the next startup resolves the swap.
     pub fn replace_segments(&self, mut replacement: Replacement) -> Result<(), LogError> {
         let shared = &self.shared;
         let layout = shared.layout.lock();
@@ -101,9 +103,9 @@ impl Log {
             discard(&error, replacement.new_segments());
             return Err(error);
         }
-        // What a cleaning drops lives on in what came later: in newer records, in the marker of a
-        // transaction, in a snapshot of the producers.
-        shared.keep_producers()?;
+        // The newer records, transaction markers and snapshots that supersede the removed records
+        // must be durable first.
+        shared.sync_producer_state()?;
         shared.flush_all()?;
         let mut effects = Effects::default();
         shared.swap(&mut replacement, &mut effects).map_err(|error| shared.disk_failed(error))?;
@@ -118,8 +120,8 @@ impl Log {
         Ok(())
     }
 
-    /// Takes the log directory offline, because a file in it has failed under somebody else's
-    /// hands, and returns the error that all its logs give from now on.
+    /// Takes the log directory offline after an I/O failure outside the log, such as in the
+    /// cleaner. Returns the error that its logs report from now on.
     ///
     /// Source: `LogDirFailureChannel.maybeAddOfflineLogDir` in Kafka.
     #[must_use]
@@ -129,64 +131,63 @@ impl Log {
 }
 
 impl Shared {
-    /// All steps. Only the new list is made under the writer's lock.
+    /// Performs the swap, holding the writer lock only to publish the new list.
     fn swap(&self, replacement: &mut Replacement, effects: &mut Effects) -> Result<(), LogError> {
         replacement.to_swap()?;
-        let mut snapshots = self.writer.lock().show_new(self, replacement)?;
+        let mut snapshots = self.writer.lock().publish_replacement(self, replacement)?;
         replacement.retire_unsynced()?;
-        let mut doomed = Vec::new();
+        let mut pending_deletions = Vec::new();
         for base in snapshots.offsets().clone() {
             let snapshot = snapshots.mark_deleted(base)?;
-            doomed.extend(snapshot.map(|name| self.dir.file_path(name)));
+            pending_deletions.extend(snapshot.map(|name| self.dir.file_path(name)));
         }
         // Old files are not removed before the new names are durable.
         replacement.retire()?;
         let delay_ms = self.config.load().file_delete_delay_ms();
-        effects.delete(delay_ms, replacement.old_segments().to_vec(), doomed);
+        effects.delete(delay_ms, replacement.old_segments().to_vec(), pending_deletions);
         Ok(())
     }
 }
 
 impl Writer {
-    /// Puts the new segments into the list, which may have grown meanwhile, and returns the
-    /// snapshots that go.
-    fn show_new(
+    /// Publishes the new segments in the current list, and returns the obsolete snapshots.
+    fn publish_replacement(
         &mut self,
         shared: &Shared,
         replacement: &Replacement,
     ) -> Result<SnapshotDir, LogError> {
         let list = replaced(shared, replacement)?;
         self.publish_segments(shared, list);
-        self.forget_places(shared, replacement.old_segments());
+        self.invalidate_positions(shared, replacement.old_segments());
         let new = replacement.new_segments();
         let stays = |base: &Offset| new.iter().any(|segment| segment.base_offset() == *base);
         let old = replacement.old_segments().iter().map(|segment| segment.base_offset());
         Ok(self.snapshots.take(old.filter(|base| !stays(base))))
     }
 
-    /// Bytes lie elsewhere in the new segments: places in old ones say nothing any more.
-    fn forget_places(&mut self, shared: &Shared, old: &[Arc<Segment>]) {
-        let lies_in_old = |position: &LogPosition| {
+    /// Invalidates cached file positions in the replaced segments.
+    fn invalidate_positions(&mut self, shared: &Shared, old: &[Arc<Segment>]) {
+        let is_replaced = |position: &LogPosition| {
             let base = position.place.map(|place| place.segment_base);
             old.iter().any(|segment| Some(segment.base_offset()) == base)
         };
         let high_watermark = shared.high_watermark.load();
-        if lies_in_old(&high_watermark) {
-            let somewhere = Arc::new(LogPosition::somewhere(high_watermark.offset));
-            shared.high_watermark.compare_and_swap(&*high_watermark, somewhere);
+        if is_replaced(&high_watermark) {
+            let offset_only = Arc::new(LogPosition::offset_only(high_watermark.offset));
+            shared.high_watermark.compare_and_swap(&*high_watermark, offset_only);
         }
         let unstable = shared.first_unstable.load();
         if let Some(position) = unstable.as_deref()
-            && lies_in_old(position)
+            && is_replaced(position)
         {
-            let somewhere = Arc::new(LogPosition::somewhere(position.offset));
-            shared.first_unstable.compare_and_swap(&*unstable, Some(somewhere));
+            let offset_only = Arc::new(LogPosition::offset_only(position.offset));
+            shared.first_unstable.compare_and_swap(&*unstable, Some(offset_only));
         }
-        self.located_unstable = self.located_unstable.filter(|(_, found)| !lies_in_old(found));
+        self.located_unstable = self.located_unstable.filter(|(_, found)| !is_replaced(found));
     }
 }
 
-/// The list of segments after the replacement.
+/// Returns the segment list with the replacement applied.
 fn replaced(shared: &Shared, replacement: &Replacement) -> Result<SegmentList, LogError> {
     let segments = shared.segments.load();
     let (all, old, new) =
@@ -208,8 +209,7 @@ fn replaced(shared: &Shared, replacement: &Replacement) -> Result<SegmentList, L
     Ok(SegmentList::new(&[before, new, after].concat()))
 }
 
-/// Removes new segments that did not come into use. What cannot be removed now goes at the next
-/// start.
+/// Deletes unused cleaned segments. The next startup removes any that remain.
 fn discard(error: &LogError, new: &[Arc<Segment>]) {
     if !matches!(error, LogError::Offline { .. }) {
         for segment in new {

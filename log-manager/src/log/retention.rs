@@ -1,4 +1,4 @@
-//! Which old segments go, and how.
+//! Applying retention and advancing the log start offset.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,25 +15,26 @@ use crate::RetentionPlan;
 use crate::retention::{Judge, RetentionFinding, RetentionRule, RetentionState};
 
 impl Log {
-    /// Drops the oldest segments that the settings no longer keep, and returns how many.
+    /// Deletes the oldest segments that retention no longer keeps, and returns their number.
     ///
-    /// Segments go whole, from the oldest on, as far as the high watermark. The files follow
-    /// after `file.delete.delay.ms`; who reads them goes on. A log that is only compacted loses
-    /// what lies below the log start.
+    /// Only whole segments below the high watermark are deleted. Their files are unlinked after
+    /// `file.delete.delay.ms`, and reads in progress continue. A compact-only log loses only
+    /// segments below the log start offset.
     ///
-    /// A crash leaves no hole that anybody reads: each loss is durable before the next, by one sync
-    /// of the directory a segment. Where more than three go and a
-    /// [`OffsetKeeper`](crate::OffsetKeeper) keeps the log start, that is durable
-    /// before the first, and one sync does for all. When it returns, all losses are durable.
-    /// Appends go on meanwhile; a truncation and a replacement wait until the next 500 segments at
-    /// most are gone, a close for the next one.
+    /// The deletions are durable on return, and a crash never leaves a readable gap. This costs one
+    /// directory fsync per segment. If more than three segments are deleted and an
+    /// [`OffsetKeeper`](crate::OffsetKeeper) stores the log start offset first, one fsync covers
+    /// all.
+    ///
+    /// Appends continue concurrently. Truncation and compaction swaps wait for at most 500
+    /// segments, and a close waits for one.
     ///
     /// Source: `UnifiedLog.deleteOldSegments` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Closed`; what reading a segment's times yields. Where a file cannot be renamed, its
-    /// directory goes `Offline`. What went before stays gone.
+    /// Returns `Closed`, or `Segment` if timestamps cannot be read. A failed rename takes the log
+    /// directory `Offline`. Segments already deleted stay deleted.
     pub fn delete_old_segments(&self) -> Result<usize, LogError> {
         let shared = &self.shared;
         let mut effects = Effects::default();
@@ -45,12 +46,12 @@ impl Log {
         deleted
     }
 
-    /// What [`delete_old_segments`](Self::delete_old_segments) would do now, and why it leaves the
-    /// rest. Changes nothing.
+    /// Returns what [`delete_old_segments`](Self::delete_old_segments) would do with each segment
+    /// and why, without changing anything.
     ///
     /// # Errors
     ///
-    /// What reading a segment's times yields.
+    /// Returns `Segment` if timestamps cannot be read.
     pub fn retention_plan(&self) -> Result<RetentionPlan, LogError> {
         let shared = &self.shared;
         let segments = shared.segments.load_full();
@@ -58,15 +59,17 @@ impl Log {
         Ok(RetentionPlan::new(&segments.to_vec(), &shared.config.load(), state)?)
     }
 
-    /// Moves the log start up to `offset`, the high watermark at most; returns whether it moved.
-    /// Segments that lie below it as a whole go with the next
-    /// [`delete_old_segments`](Self::delete_old_segments).
+    /// Advances the log start offset to `offset`, and returns whether it moved.
+    ///
+    /// The next [`delete_old_segments`](Self::delete_old_segments) deletes segments entirely below
+    /// it.
     ///
     /// Source: `UnifiedLog.maybeIncrementLogStartOffset` in Kafka.
     ///
     /// # Errors
     ///
-    /// `OffsetOutOfRange` above the high watermark, `Closed`, `Offline`.
+    /// Returns `OffsetOutOfRange` if `offset` exceeds the high watermark. Returns `Closed` or
+    /// `Offline` if the log is out of service.
     pub fn increment_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
         let shared = &self.shared;
         let mut effects = Effects::default();
@@ -81,14 +84,16 @@ impl Log {
         moved
     }
 
-    /// Deletes the records below `offset`, or below the high watermark; returns the log start.
+    /// Deletes the records below `offset`, or below the high watermark if it is `None`. Returns the
+    /// new log start offset.
     ///
     /// Source: `DeleteRecords` in Kafka's protocol, `ReplicaManager.deleteRecordsOnLocalLog`.
     ///
     /// # Errors
     ///
-    /// `NotDeletable` on a log that is only compacted, `OffsetOutOfRange` below 0 and above the
-    /// high watermark, `Closed`, `Offline`.
+    /// Returns `NotDeletable` for a compact-only log, and `OffsetOutOfRange` if `offset` is
+    /// negative or exceeds the high watermark. Returns `Closed` or `Offline` if the log is out of
+    /// service.
     pub fn delete_records(&self, offset: Option<Offset>) -> Result<Offset, LogError> {
         let policy = self.shared.config.load().cleanup_policy();
         if policy.compacts() && !policy.deletes() {
@@ -119,7 +124,12 @@ impl Writer {
         if offset <= min {
             return Ok(false);
         }
-        tracing::info!(log = shared.name(), from = min.get(), to = offset.get(), "log start moves");
+        tracing::info!(
+            log = shared.name(),
+            from = min.get(),
+            to = offset.get(),
+            "incremented log start offset"
+        );
         self.raise_log_start(shared, offset);
         if self.epochs.truncate_from_start(offset) {
             self.publish_epochs(shared);
@@ -130,14 +140,14 @@ impl Writer {
         Ok(true)
     }
 
-    /// Moves the log start to the first segment that stays, and lets go of what belongs to those
-    /// before it: from now on no reader asks for them.
-    fn leave_first(
+    /// Advances the log start offset past the first `count` segments, and returns them with their
+    /// snapshots.
+    fn expire_first(
         &mut self,
         count: usize,
         shared: &Shared,
         effects: &mut Effects,
-    ) -> Result<Leaving, LogError> {
+    ) -> Result<Expired, LogError> {
         let segments = Arc::clone(&self.segments);
         let mut all = segments.all();
         let going: Vec<_> = all.by_ref().take(count).cloned().collect();
@@ -147,20 +157,19 @@ impl Writer {
         }
         let snapshots = self.snapshots.take(going.iter().map(|segment| segment.base_offset()));
         self.unsynced_snapshots.retain(|offset| *offset >= new_start);
-        Ok(Leaving { segments: going, snapshots })
+        Ok(Expired { segments: going, snapshots })
     }
 }
 
-/// Segments that are below the log start, and their snapshots.
-struct Leaving {
+/// Segments below the log start offset, and their producer snapshots.
+struct Expired {
     segments: Vec<Arc<Segment>>,
     snapshots: SnapshotDir,
 }
 
 impl Shared {
-    /// Drops what the rules no longer keep, some segments at a time. Appends go on beside all of it
-    /// but the move of the log start and the change of the list. Where the active segment may go
-    /// too, it and those before it are judged once more while appends wait.
+    /// Applies each retention rule in chunks. The writer lock is held only to move the log start
+    /// offset, to publish the list, and to re-evaluate a deletion that includes the active segment.
     fn delete_old_segments(&self, effects: &mut Effects) -> Result<usize, LogError> {
         let config = self.config.load();
         let (name, segments, bytes) = (self.name(), Empty, Empty);
@@ -168,13 +177,13 @@ impl Shared {
         let (mut deleted, mut deleted_bytes) = (0, 0);
         for &rule in RetentionRule::of(&config) {
             loop {
-                // Let go of each time: a truncation that waits comes in between.
+                // Released after each chunk, so that a waiting truncation can proceed.
                 let layout = self.layout.lock();
                 let gone = self.delete_for(rule, &config, effects)?;
                 drop(layout);
                 deleted += gone.len();
                 deleted_bytes += bytes_of(&gone);
-                if gone.len() < MOST_AT_ONCE {
+                if gone.len() < DELETE_CHUNK {
                     break;
                 }
             }
@@ -185,8 +194,7 @@ impl Shared {
         Ok(deleted)
     }
 
-    /// Drops the oldest segments that one rule no longer keeps, [`MOST_AT_ONCE`] at most, and
-    /// returns them.
+    /// Deletes and returns up to [`DELETE_CHUNK`] segments that have expired under `rule`.
     fn delete_for(
         &self,
         rule: RetentionRule,
@@ -199,13 +207,12 @@ impl Shared {
         if count == 0 {
             return Ok(Vec::new());
         }
-        let mut goes_whole = false;
+        let mut deletes_all = false;
         let mut writer = self.writer.lock();
         self.check_open()?;
         let watermark = self.high_watermark.load().offset;
         if count == segments.len() || watermark < judged_at.high_watermark {
-            // What was appended meanwhile may keep the active segment, and a watermark that was
-            // moved back keeps more.
+            // Re-evaluate: a concurrent append or a lowered high watermark may retain more.
             let segments = Arc::clone(&writer.segments);
             count = self.count_for(rule, config, &segments, self.retention_state())?;
             if count == 0 {
@@ -213,22 +220,22 @@ impl Shared {
             }
             if count == segments.len() {
                 writer.roll(self, config, None, effects)?;
-                goes_whole = true;
+                deletes_all = true;
             }
         }
         tracing::info!(log = self.name(), count, ?rule, "deleting old segments");
-        let mut leaving = writer.leave_first(count, self, effects)?;
+        let mut leaving = writer.expire_first(count, self, effects)?;
         drop(writer);
-        // Those alone know the producers of what goes.
-        self.keep_producers()?;
-        if goes_whole {
-            self.keep_last_name()?;
+        // From here on, only the snapshots record the producers of these segments.
+        self.sync_producer_state()?;
+        if deletes_all {
+            self.sync_new_segment_entry()?;
         }
         let is_start_kept = self.keep_log_start(count)?;
         let (snapshots, removed) = self.rename_all(&mut leaving, is_start_kept);
-        let Leaving { segments: gone, .. } = leaving;
+        let Expired { segments: gone, .. } = leaving;
         let mut writer = self.writer.lock();
-        // Also where one could not go: the list says what is on the disk.
+        // Publish even after a failed rename, so that the list matches the disk.
         let list = writer.segments.without_first(gone.len());
         writer.publish_segments(self, list);
         drop(writer);
@@ -237,7 +244,7 @@ impl Shared {
         removed.map(|()| gone)
     }
 
-    /// How many of the oldest segments one rule no longer keeps, as far as they go at once.
+    /// Counts the oldest segments that have expired under `rule`, up to one chunk.
     fn count_for(
         &self,
         rule: RetentionRule,
@@ -246,7 +253,7 @@ impl Shared {
         state: RetentionState,
     ) -> Result<usize, LogError> {
         let mut count = 0;
-        for found in Judge::new(rule, config, state, segments.all()).take(MOST_AT_ONCE) {
+        for found in Judge::new(rule, config, state, segments.all()).take(DELETE_CHUNK) {
             let found = found?;
             warn_of_future(self, found);
             if !found.lets_go() {
@@ -257,37 +264,38 @@ impl Shared {
         Ok(count)
     }
 
-    /// Renames the files of segments from the oldest on; leaves those in `leaving` that it came to,
-    /// and returns the snapshots of these.
+    /// Marks segments as deleted, oldest first. Keeps the renamed ones in `leaving`, and returns
+    /// the paths of their snapshots.
     fn rename_all(
         &self,
-        leaving: &mut Leaving,
+        leaving: &mut Expired,
         is_start_kept: bool,
     ) -> (Vec<PathBuf>, Result<(), LogError>) {
         let mut snapshots = Vec::new();
         let mut gone = 0;
         let removed = leaving.segments.iter().try_for_each(|oldest| {
-            // A close waits.
+            // Stop early if a close is waiting.
             self.check_open()?;
             if gone > 0 && !is_start_kept {
-                // A crash must not keep the loss of this one and forget that of the one before.
+                // Order the renames on disk, so that a crash cannot leave a gap.
                 self.sync_names()?;
             }
-            let renamed = self.rename_leaving(oldest, &mut leaving.snapshots, &mut snapshots);
+            let renamed = self.mark_deleted(oldest, &mut leaving.snapshots, &mut snapshots);
             renamed.map_err(|error| self.disk_failed(error))?;
             gone += 1;
             Ok(())
         });
         leaving.segments.truncate(gone);
-        // Before the list begins at the log start, which need not be kept any more then: no
-        // checkpoint holds it, and what came back would be read.
+        // Sync before publishing the list. Checkpoints then omit the log start offset, so a segment
+        // that reappeared after a crash would be readable.
         let synced = self.sync_names();
         (snapshots, removed.and(synced))
     }
 
-    /// Has the log start made durable where many segments are about to go.
+    /// Checkpoints the log start offset if that saves syncs. Returns whether it did.
     fn keep_log_start(&self, count: usize) -> Result<bool, LogError> {
-        let Some(keeper) = self.keeper.as_ref().filter(|_| count > MOST_BY_SYNCS) else {
+        let Some(keeper) = self.keeper.as_ref().filter(|_| count > MAX_UNCHECKPOINTED_DELETES)
+        else {
             return Ok(false);
         };
         #[cfg(alluvium_mutant)]
@@ -298,8 +306,8 @@ impl Shared {
         kept.map_err(|source| self.disk_failed(LogError::File { source }))
     }
 
-    /// Renames the files of a segment that is in no list any more, and its snapshot.
-    pub(super) fn rename_leaving(
+    /// Adds the `.deleted` suffix to a segment's files and its producer snapshot.
+    pub(super) fn mark_deleted(
         &self,
         segment: &Segment,
         from: &mut SnapshotDir,
@@ -317,19 +325,19 @@ impl Shared {
     }
 }
 
-/// One record from the future keeps its segment and all later ones for as long.
+/// Warns about a future timestamp, which blocks retention of its segment and all later ones.
 fn warn_of_future(shared: &Shared, found: RetentionFinding) {
     if let RetentionFinding::Ages { largest, .. } = found
         && found.is_from_the_future()
     {
         let timestamp = largest.get();
-        tracing::warn!(log = shared.name(), timestamp, "a record from the future keeps segments");
+        tracing::warn!(log = shared.name(), timestamp, "a future timestamp blocks retention");
     }
 }
 
-/// With more, to keep the log start first takes fewer syncs: two for its file, one of the names.
-const MOST_BY_SYNCS: usize = 3;
+/// Above this many segments, checkpointing the log start offset (three syncs in total) is cheaper.
+const MAX_UNCHECKPOINTED_DELETES: usize = 3;
 
-/// After as many, who waits to change the log comes in between. Without a keeper each takes a sync
-/// of the directory, a few milliseconds on a hard disk.
-const MOST_AT_ONCE: usize = 500;
+/// Segments deleted per acquisition of the layout lock. Without a keeper, each costs a directory
+/// fsync: a few milliseconds on a hard disk.
+const DELETE_CHUNK: usize = 500;

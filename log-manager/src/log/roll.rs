@@ -1,4 +1,4 @@
-//! A new active segment.
+//! Rolling a new active segment.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -13,14 +13,16 @@ use super::{Effects, Log, LogError, SegmentList, Shared, Writer};
 use crate::LogConfig;
 
 impl Log {
-    /// Begins a new segment at the log end, and returns its base offset. An empty active segment
-    /// is begun anew.
+    /// Rolls a new segment at the log end offset and returns its base offset.
+    ///
+    /// An empty active segment is recreated.
     ///
     /// Source: `UnifiedLog.roll` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Closed`, `Offline`; what making the files yields.
+    /// Returns `Segment` or `File` if a file cannot be created. Returns `Closed` or `Offline` if
+    /// the log is out of service.
     pub fn roll(&self) -> Result<Offset, LogError> {
         self.change(|writer, shared, config, effects| writer.roll(shared, config, None, effects))
     }
@@ -51,10 +53,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes a new active segment at `expected` or the log end, whichever is larger.
+    /// Creates an active segment at `expected` or the log end offset, whichever is larger.
     ///
-    /// Nothing is synced here: that is left to a flush in the background, after which the
-    /// recovery point follows. Where the files cannot be made, the log goes on as it was.
+    /// Syncs nothing: a background flush follows and advances the recovery point. If the files
+    /// cannot be created, the log is unchanged.
     ///
     /// Source: `LocalLog.roll`, `UnifiedLog.roll` in Kafka.
     pub(super) fn roll(
@@ -69,7 +71,7 @@ impl Writer {
         let segments = Arc::clone(&self.segments);
         let active = segments.active();
         if active.base_offset() == base && active.size_bytes() == 0 {
-            let begun = self.begin_anew(shared, config, base, effects);
+            let begun = self.recreate_active(shared, config, base, effects);
             begun.map_err(|error| shared.disk_failed(error))?;
         } else if base <= active.base_offset() {
             return Err(LogError::SegmentExists { base });
@@ -80,7 +82,7 @@ impl Writer {
             self.active = Some(next);
             self.publish_segments(shared, list);
         }
-        // The segment is there, whatever becomes of the snapshot.
+        // The roll has taken effect even if the snapshot fails.
         self.cap_high_watermark(shared);
         effects.flush_to(base);
         crate::metrics::rolled();
@@ -90,14 +92,14 @@ impl Writer {
         Ok(base)
     }
 
-    /// Shows readers the segments that there are from now on.
+    /// Publishes a new segment list to readers.
     pub(super) fn publish_segments(&mut self, shared: &Shared, list: SegmentList) {
         self.segments = Arc::new(list);
         shared.segments.store(Arc::clone(&self.segments));
     }
 
     /// Replaces an empty active segment by a new one of the same base offset.
-    fn begin_anew(
+    fn recreate_active(
         &mut self,
         shared: &Shared,
         config: &LogConfig,
@@ -117,7 +119,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes the files of a new segment; left-over ones of the same name go.
+    /// Creates a segment, replacing leftover files with the same name.
     pub(super) fn new_segment(
         &mut self,
         shared: &Shared,
@@ -136,8 +138,8 @@ impl Writer {
                 let name = SegmentFileName::new(base, FileKind::Log);
                 let path = shared.dir.file_path(name);
                 let shown = path.display();
-                tracing::warn!(path = %shown, "a new segment's file is there already: deleted");
-                // A failure shows when the file is made.
+                tracing::warn!(path = %shown, "deleting a leftover segment file before rolling");
+                // If this fails, creating the file reports the error.
                 drop(shared.dir.io().remove(&path));
                 Ok(ActiveSegment::create(&shared.dir, base, settings, birth)?)
             }
@@ -145,14 +147,14 @@ impl Writer {
         }
     }
 
-    /// Ends the active segment. Readers go on with it.
+    /// Seals the active segment. Concurrent reads continue.
     fn seal_active(&mut self, shared: &Shared) -> Result<(), LogError> {
         let Some(active) = self.active.take() else { return Ok(()) };
-        // What is half sealed is mended by recovery alone.
+        // Only recovery can repair a partially sealed segment.
         active.seal().map(drop).map_err(|source| shared.disk_failed(LogError::Segment { source }))
     }
 
-    /// Goes on writing to a segment that was sealed.
+    /// Makes a sealed segment active again.
     pub(super) fn reopen_active(
         &mut self,
         shared: &Shared,
@@ -160,7 +162,7 @@ impl Writer {
         segment: Arc<Segment>,
     ) -> Result<(), LogError> {
         self.active = None;
-        // Its age goes on.
+        // Preserve the segment's age for time-based rolling.
         let birth = segment.birth().unwrap_or_else(|| self.birth(shared, config));
         self.active = Some(ActiveSegment::reopen(segment, config.segment(), birth)?);
         Ok(())

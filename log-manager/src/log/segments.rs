@@ -1,4 +1,4 @@
-//! The segments of a log at one moment.
+//! The immutable segment list.
 
 use std::slice;
 use std::sync::Arc;
@@ -9,30 +9,28 @@ use alluvium_segment::Segment;
 
 use crate::sync::AtomicU32;
 
-/// The segments of a log by base offset, at least one. Never changed: a new list takes its
-/// place, and readers go on with the one that they hold.
+/// A non-empty list of segments, ordered by base offset. Writers publish a new list while readers
+/// continue with the old one.
 ///
-/// Lists share their chunks: the next one after a roll costs a copy of the last chunk and a pointer
-/// to each of the others.
+/// Lists share chunks, so a roll copies only the last chunk and one pointer per other chunk.
 #[derive(Debug)]
 pub(crate) struct SegmentList {
     /// At least one, and none is empty.
     chunks: Vec<Chunk>,
     len: usize,
-    /// Bytes of the active segment that lie below the log end. Its size moves before the log end
-    /// does: between the two, what is behind must not be read.
+    /// Bytes of the active segment below the log end offset. The segment grows before the log end
+    /// offset advances, and readers must not see the difference.
     readable: AtomicU32,
 }
 
-/// Some neighbours, [`CHUNK`] at most.
+/// Up to [`CHUNK`] consecutive segments.
 type Chunk = Arc<[Arc<Segment>]>;
 
-/// Few enough to copy in a roll, and enough for a log of 100,000 to have few chunks.
+/// Small enough to copy on each roll, large enough for 100,000 segments to need few chunks.
 const CHUNK: usize = 256;
 
 impl SegmentList {
-    /// A list of segments that are in order; the last one is active, and all of it below the log
-    /// end, or about to be cut.
+    /// Creates a list from sorted segments. The last is the active segment and is fully readable.
     pub(crate) fn new(segments: &[Arc<Segment>]) -> Self {
         debug_assert!(segments.is_sorted_by_key(|segment| segment.base_offset()));
         Self::of(segments.chunks(CHUNK).map(Chunk::from).collect())
@@ -45,7 +43,7 @@ impl SegmentList {
         Self { chunks, len, readable: AtomicU32::new(size) }
     }
 
-    /// The list with one more segment, which is active from now on.
+    /// Returns a list with `next` appended as the active segment.
     pub(crate) fn with(&self, next: &Arc<Segment>) -> Self {
         let mut chunks = Vec::with_capacity(self.chunks.len() + 1);
         chunks.extend_from_slice(&self.chunks);
@@ -54,7 +52,7 @@ impl SegmentList {
         Self::of(chunks)
     }
 
-    /// The list without its first `count` segments: not all.
+    /// Returns a list without the first `count` segments. At least one must remain.
     pub(crate) fn without_first(&self, count: usize) -> Self {
         let mut chunks = Vec::new();
         let mut before = count;
@@ -69,45 +67,47 @@ impl SegmentList {
         Self::of(chunks)
     }
 
-    /// The log end has come to the end of the active segment.
+    /// Makes the whole active segment readable.
     pub(crate) fn publish_end(&self) {
         self.readable.store(self.active().size_bytes(), Ordering::Release);
     }
 
-    /// Where the active segment's bytes below the log end end. Ask before the log end: what lies
-    /// below this then lies below that, except beside a cut. The log end falls before the bytes go:
-    /// who asks in between has the new end and the old place, and reads what was there before.
+    /// Returns the end of the readable part of the active segment.
+    ///
+    /// Load this before the log end offset, so that the offset covers the position. During a
+    /// truncation a reader may see the new offset with the old position, and reads the old data.
     pub(crate) fn end(&self) -> Position {
         Position::new(self.readable.load(Ordering::Acquire))
     }
 
-    /// How many there are.
+    /// Returns the number of segments.
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
 
-    /// The active segment.
+    /// Returns the active segment.
     pub(crate) fn active(&self) -> &Arc<Segment> {
         let last = &self.chunks[self.chunks.len() - 1];
         &last[last.len() - 1]
     }
 
-    /// The oldest segment.
+    /// Returns the oldest segment.
     pub(crate) fn first(&self) -> &Arc<Segment> {
         &self.chunks[0][0]
     }
 
-    /// All segments.
+    /// Iterates over all segments.
     pub(crate) fn all(&self) -> Segments<'_> {
         Segments { here: [].iter(), later: self.chunks.iter() }
     }
 
-    /// All segments, in a list of the caller's own.
+    /// Copies the list into a vector.
     pub(crate) fn to_vec(&self) -> Vec<Arc<Segment>> {
         self.chunks.concat()
     }
 
-    /// The segments from the one that may hold `offset` on; none where all begin after it.
+    /// Iterates from the segment that may contain `offset`. Empty if `offset` precedes all
+    /// segments.
     pub(crate) fn reaching(&self, offset: Offset) -> Segments<'_> {
         let is_below = |segment: &Arc<Segment>| segment.base_offset() <= offset;
         let Some(at) = self.chunks.partition_point(|chunk| is_below(&chunk[0])).checked_sub(1)
@@ -119,7 +119,7 @@ impl SegmentList {
         Segments { here: chunk[after - 1..].iter(), later: self.chunks[at + 1..].iter() }
     }
 
-    /// The segments that may hold offsets of `from..to`.
+    /// Iterates over the segments that may contain offsets in `from..to`.
     ///
     /// Source: `LogSegments.values` in Kafka.
     pub(crate) fn values(
@@ -132,13 +132,13 @@ impl SegmentList {
         first.take_while(move |segment| from < to && segment.base_offset() < to)
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of all segments.
     pub(crate) fn size_bytes(&self) -> u64 {
         bytes_of(self.all())
     }
 }
 
-/// Segments of a list, from one on.
+/// An iterator over a suffix of a segment list.
 #[derive(Clone, Debug)]
 pub(crate) struct Segments<'a> {
     here: slice::Iter<'a, Arc<Segment>>,
@@ -158,7 +158,7 @@ impl<'a> Iterator for Segments<'a> {
     }
 }
 
-/// Bytes of these segments, without their indexes.
+/// Returns the total size of `segments`, excluding indexes.
 pub(super) fn bytes_of<'a>(segments: impl IntoIterator<Item = &'a Arc<Segment>>) -> u64 {
     segments.into_iter().map(|segment| u64::from(segment.size_bytes())).sum()
 }
@@ -195,7 +195,7 @@ mod tests {
         segments.map(|segment| segment.base_offset().get()).collect()
     }
 
-    /// FR-097, fourth input: bounds that are no segment's base.
+    /// Range bounds need not be segment base offsets.
     #[test]
     fn a_range_of_segments_follows_the_floor_of_its_start() {
         let fixture = Fixture::new();
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(values(20, 20), [0; 0]);
     }
 
-    /// Segments at 0, 10, 20 and so on, in three chunks, against what a flat list would say.
+    /// Compares a list of three chunks with a flat vector.
     #[test]
     fn a_list_in_chunks_is_as_one_list() {
         let fixture = Fixture::new();
@@ -222,7 +222,7 @@ mod tests {
             before.push(std::mem::replace(&mut list, next));
         }
         for (list, len) in before.iter().zip(1..) {
-            assert_eq!((list.len(), list.all().count()), (len, len), "who holds a list keeps it");
+            assert_eq!((list.len(), list.all().count()), (len, len), "older lists are unchanged");
         }
         let all: Vec<i64> = (0..count).map(|at| at * 10).collect();
         for gone in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 2 * CHUNK, all.len() - 1] {

@@ -1,4 +1,4 @@
-//! Cuts the end of a log off, or all of it.
+//! Truncating the tail of a log, or the whole log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,62 +11,61 @@ use crate::LogConfig;
 use crate::sync::MutexGuard;
 
 impl Log {
-    /// Drops the records from `offset` on; returns whether there were any. Whole batches go: a
-    /// batch that holds `offset` goes as a whole, and the log ends at `offset` all the same.
+    /// Deletes all records at or after `offset`, and returns whether there were any.
     ///
-    /// The cut is durable when the call returns: a sync of each file of the segment, one of the
-    /// directory, and another of it for each segment that goes, the newest first, so that a crash
-    /// leaves no hole; two where leader epochs go.
-    /// The recovery point is lowered before, and what is kept of it by a
-    /// [`OffsetKeeper`](crate::OffsetKeeper): two syncs more, and as many again for a
-    /// log start that goes back.
+    /// A batch that contains `offset` is deleted whole, but the log end offset still becomes
+    /// `offset`. At or past the log end, only leader epochs that start there are removed; elections
+    /// without appends leave such epochs.
     ///
-    /// At or above the log end nothing is removed, but leader epochs that begin there are
-    /// forgotten: two elections without records in between leave such.
+    /// The truncation is durable on return. Segments are deleted newest first with one directory
+    /// fsync each, so a crash leaves no gap. The stored recovery point and log start offset are
+    /// lowered first; see [`OffsetKeeper`](crate::OffsetKeeper). Each changed checkpoint costs two
+    /// more syncs.
     ///
     /// Source: `UnifiedLog.truncateTo` in Kafka.
     ///
     /// # Errors
     ///
-    /// `IllegalOffset` below 0, `Closed`. Where a file cannot be changed, the log stands half
-    /// cut: its directory goes `Offline`, and recovery mends it.
+    /// Returns `IllegalOffset` if `offset` is negative, or `Closed`. An I/O failure takes the log
+    /// directory `Offline`, and recovery repairs the partial truncation.
     pub fn truncate_to(&self, offset: Offset) -> Result<bool, LogError> {
-        self.cut_at(offset, offset, |writer, shared, config, effects| {
+        self.with_truncation_locks(offset, offset, |writer, shared, config, effects| {
             let end = shared.log_end();
             if offset >= end {
-                return writer.cut_epochs(shared, end).map(|()| false);
+                return writer.truncate_epochs(shared, end).map(|()| false);
             }
-            let cut = if offset < writer.segments.first().base_offset() {
+            let truncate = if offset < writer.segments.first().base_offset() {
                 writer.restart_at(shared, config, offset, offset, effects)
             } else {
-                writer.cut(shared, config, offset, effects)
+                writer.truncate(shared, config, offset, effects)
             };
-            cut.map(|()| true).map_err(|error| shared.disk_failed(error))
+            truncate.map(|()| true).map_err(|error| shared.disk_failed(error))
         })
     }
 
-    /// Drops all records; the log then begins and ends at `offset`. `log_start_offset` may lie
-    /// below.
+    /// Deletes all records and restarts the log at `offset`.
+    ///
+    /// `log_start_offset` defaults to `offset` and may be lower.
     ///
     /// Source: `UnifiedLog.truncateFullyAndStartAt` in Kafka.
     ///
     /// # Errors
     ///
-    /// As [`truncate_to`](Self::truncate_to); `IllegalOffset` too where the log would start above
-    /// its end.
+    /// See [`truncate_to`](Self::truncate_to). Also returns `IllegalOffset` if `log_start_offset`
+    /// exceeds `offset`.
     pub fn truncate_fully_and_start_at(
         &self,
         offset: Offset,
         log_start_offset: Option<Offset>,
     ) -> Result<(), LogError> {
         let start = log_start_offset.unwrap_or(offset);
-        self.cut_at(offset, start, |writer, shared, config, effects| {
+        self.with_truncation_locks(offset, start, |writer, shared, config, effects| {
             let restarted = writer.restart_at(shared, config, offset, start, effects);
             restarted.map_err(|error| shared.disk_failed(error))
         })
     }
 
-    /// Changes the log under its lock, then does what may wait and wakes who waits.
+    /// Runs `work` under the writer lock, then schedules its deferred effects and wakes waiters.
     pub(super) fn change<T>(
         &self,
         work: impl FnOnce(&mut Writer, &Arc<Shared>, &LogConfig, &mut Effects) -> Result<T, LogError>,
@@ -74,10 +73,9 @@ impl Log {
         self.change_holding(self.shared.writer.lock(), (), work)
     }
 
-    /// As [`change`](Self::change), for a cut at `offset` after which the log starts no higher than
-    /// at `start`: no flush, no retention and no replacement runs beside it, and neither the
-    /// recovery point nor a log start that is kept lies above.
-    fn cut_at<T>(
+    /// Like [`change`](Self::change), but excludes flushes, retention and compaction swaps. First
+    /// lowers the stored recovery point to `offset` and the stored log start offset to `start`.
+    fn with_truncation_locks<T>(
         &self,
         offset: Offset,
         start: Offset,
@@ -85,16 +83,17 @@ impl Log {
     ) -> Result<T, LogError> {
         let shared = &self.shared;
         shared.check_open()?;
-        // Before any lock: no log start ever comes down to an offset below 0.
-        check_cut(offset, start)?;
+        // Validate first, so that a negative offset is never checkpointed.
+        check_truncation(offset, start)?;
         let layout = shared.layout.lock();
         let flushing = shared.flushing.lock();
         loop {
             let limit = shared.lower_log_start(start)?;
             shared.lower_recovery_point(offset)?;
             let writer = shared.writer.lock();
-            // A log start that has passed the cut meanwhile took the recovery point along.
-            if !shared.is_recovered_above(offset) && (limit.is_some() || !shared.lies_below(start))
+            // Retry if the log start offset advanced concurrently and raised the recovery point.
+            if !shared.is_recovered_above(offset)
+                && (limit.is_some() || !shared.is_below_log_start(start))
             {
                 return self.change_holding(writer, (limit, flushing, layout), work);
             }
@@ -120,7 +119,7 @@ impl Log {
     }
 }
 
-/// Refuses an offset that no log can be cut at.
+/// Checks that `offset` is in `0..=max`.
 pub(super) fn check_offset(offset: Offset, max: Offset) -> Result<(), LogError> {
     let min = Offset::new(0);
     if offset < min || offset > max {
@@ -129,13 +128,13 @@ pub(super) fn check_offset(offset: Offset, max: Offset) -> Result<(), LogError> 
     Ok(())
 }
 
-/// Whether a log may end at `offset` and start at `start`.
-pub(crate) fn check_cut(offset: Offset, start: Offset) -> Result<(), LogError> {
+/// Checks that a log can start at `start` and end at `offset`.
+pub(crate) fn check_truncation(offset: Offset, start: Offset) -> Result<(), LogError> {
     check_offset(offset, Offset::MAX)?;
     check_offset(start, offset)
 }
 
-/// Keeps a log start above that of a cut from being kept anew until the cut is over.
+/// Guard that caps the checkpointed log start offset during a truncation.
 struct LogStartLimit<'a>(&'a Shared);
 
 impl Drop for LogStartLimit<'_> {
@@ -145,13 +144,13 @@ impl Drop for LogStartLimit<'_> {
 }
 
 impl Shared {
-    /// Lowers the log start where it is kept, for a cut that is about to move it down to `start`.
+    /// Lowers the stored log start offset to `start` ahead of a truncation.
     fn lower_log_start(&self, start: Offset) -> Result<Option<LogStartLimit<'_>>, LogError> {
         self.check_open()?;
-        if !self.lies_below(start) {
+        if !self.is_below_log_start(start) {
             return Ok(None);
         }
-        // First, so that no checkpoint is written with the log start that there is still.
+        // Set the cap first, so that a concurrent checkpoint cannot restore the old value.
         self.log_start_limit.store(start.get(), Ordering::Release);
         let limit = LogStartLimit(self);
         if let Some(keeper) = &self.keeper {
@@ -161,12 +160,12 @@ impl Shared {
         Ok(Some(limit))
     }
 
-    /// Whether this is below the log start.
-    fn lies_below(&self, start: Offset) -> bool {
+    /// Returns whether `start` is below the log start offset.
+    fn is_below_log_start(&self, start: Offset) -> bool {
         start < self.log_start()
     }
 
-    /// Lowers the recovery point to a cut that is about to be made, where it is kept too.
+    /// Lowers the recovery point, in memory and in the keeper, ahead of a truncation.
     fn lower_recovery_point(&self, offset: Offset) -> Result<(), LogError> {
         self.check_open()?;
         if !self.is_recovered_above(offset) {
@@ -181,23 +180,23 @@ impl Shared {
         keeper.lower(offset).map_err(|source| self.disk_failed(LogError::File { source }))
     }
 
-    /// The log ends at `offset` now: what comes there next was never synced.
+    /// Marks everything at or after `offset` as unsynced.
     fn lower_flushed(&self, offset: Offset) {
         self.recovery_point.fetch_min(offset.get(), Ordering::AcqRel);
         self.flushed.fetch_min(offset.get(), Ordering::AcqRel);
         self.commits.lower(offset);
     }
 
-    /// Whether a cut at `offset` removes something below the recovery point.
+    /// Returns whether truncating at `offset` removes records below the recovery point.
     fn is_recovered_above(&self, offset: Offset) -> bool {
         offset < self.log_end() && offset.get() < self.recovery_point.load(Ordering::Acquire)
     }
 }
 
 impl Writer {
-    /// Drops the epochs that begin at `offset` or above. Durably: were one to come back in a crash,
-    /// it would lie over what is appended next in an older one, as a follower does.
-    fn cut_epochs(&mut self, shared: &Shared, offset: Offset) -> Result<(), LogError> {
+    /// Durably removes epochs that start at or after `offset`. An epoch that reappeared after a
+    /// crash would cover records that a follower has since appended in an older epoch.
+    fn truncate_epochs(&mut self, shared: &Shared, offset: Offset) -> Result<(), LogError> {
         if !self.epochs.truncate_from_end(offset) {
             return Ok(());
         }
@@ -205,7 +204,7 @@ impl Writer {
         self.write_epochs(shared)
     }
 
-    fn cut(
+    fn truncate(
         &mut self,
         shared: &Shared,
         config: &LogConfig,
@@ -219,7 +218,7 @@ impl Writer {
         let mut kept = self.segments.to_vec();
         let keep = kept.partition_point(|segment| segment.base_offset() <= offset);
         let gone = kept.split_off(keep);
-        // Readers must not look for records that are about to go.
+        // Hide the records from readers before deleting them.
         shared.log_end.store(offset.get(), Ordering::Release);
         if !gone.is_empty() {
             self.publish_segments(shared, SegmentList::new(&kept));
@@ -230,18 +229,17 @@ impl Writer {
         let now = shared.clock.now();
         self.active_mut().truncate_to(offset, now)?;
         self.segments.publish_end();
-        self.sync_cut(shared)?;
+        self.sync_truncation(shared)?;
         shared.lower_flushed(offset);
-        self.cut_epochs(shared, offset)?;
+        self.truncate_epochs(shared, offset)?;
         shared.log_start.fetch_min(offset.get(), Ordering::AcqRel);
         self.rebuild_producers(shared, offset)?;
         self.cap_high_watermark(shared);
         Ok(())
     }
 
-    /// Renames the files of segments that end the log, the newest first, and leaves their deletion
-    /// to later; their snapshots go with them. Each loss is durable before the next one, and before
-    /// anything below is cut: of what a crash leaves, no part lies above a hole.
+    /// Marks trailing segments and their snapshots as deleted, newest first, and schedules the
+    /// unlinks. Each rename is durable before the next step, so a crash leaves no gap.
     fn remove_last(
         &mut self,
         shared: &Shared,
@@ -251,21 +249,21 @@ impl Writer {
     ) -> Result<(), LogError> {
         let mut snapshots = Vec::new();
         for segment in segments.iter().rev() {
-            shared.rename_leaving(segment, &mut self.snapshots, &mut snapshots)?;
+            shared.mark_deleted(segment, &mut self.snapshots, &mut snapshots)?;
             shared.dir.sync_names()?;
         }
         effects.delete(config.file_delete_delay_ms(), segments, snapshots);
         Ok(())
     }
 
-    /// Were the cut lost in a crash, what is appended next would lie behind what was cut off.
-    fn sync_cut(&mut self, shared: &Shared) -> Result<(), LogError> {
+    /// Syncs the truncation, so that a crash cannot mix truncated records with new appends.
+    fn sync_truncation(&mut self, shared: &Shared) -> Result<(), LogError> {
         #[cfg(alluvium_mutant)]
         if alluvium_segment::mutant::is("unsynced-cut") {
             return Ok(());
         }
-        // With its indexes: no flush looks below the cut again, and an aborted transaction that
-        // came back would hide what another one commits.
+        // Include the indexes: no later flush covers this range, and a stale aborted transaction
+        // entry would hide committed records.
         self.active_mut().segment().flush()?;
         Ok(shared.dir.sync_names()?)
     }
@@ -283,7 +281,7 @@ impl Writer {
         tracing::info!(log = shared.name(), at, "Truncating and starting log");
         self.located_unstable = None;
         self.active = None;
-        // Were an old segment to come back in a crash, it would lie over the new one.
+        // Delete durably first: an old segment that reappeared would overlap the new one.
         self.remove_last(shared, config, self.segments.to_vec(), effects)?;
         let next = self.new_segment(shared, config, offset)?;
         let list = SegmentList::new(&[Arc::clone(next.segment())]);

@@ -1,4 +1,4 @@
-//! High watermark, last stable offset, log start.
+//! The high watermark, last stable offset and log start offset.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,27 +8,27 @@ use alluvium_record_format::Offset;
 use super::{Log, LogError, LogPosition, Shared, Writer};
 
 impl Log {
-    /// The offset below which records are on all replicas that count; readers see no further.
+    /// Returns the high watermark: the offset below which records are visible to consumers.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.shared.high_watermark.load().offset
     }
 
-    /// The offset below which every transaction has ended and is replicated.
+    /// Returns the offset below which every transaction is complete and replicated.
     #[must_use]
     pub fn last_stable_offset(&self) -> Offset {
         self.shared.last_stable_offset()
     }
 
-    /// Sets the high watermark, within log start and log end, and returns what it is then.
+    /// Sets the high watermark, clamped to the log's offset range, and returns the new value.
     ///
-    /// May move it back, as a follower must.
+    /// It may move backwards, as followers require.
     ///
     /// Source: `UnifiedLog.updateHighWatermark` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Closed`, `Offline`.
+    /// Returns `Closed` or `Offline` if the log is out of service.
     pub fn update_high_watermark(&self, offset: Offset) -> Result<Offset, LogError> {
         let shared = &*self.shared;
         let mut writer = shared.writer.lock();
@@ -39,13 +39,15 @@ impl Log {
         Ok(set)
     }
 
-    /// Moves the high watermark forward; `None` where it is there already. What a leader does.
+    /// Advances the high watermark, as a leader does. Returns the previous value, or `None` if it
+    /// did not move.
     ///
     /// Source: `UnifiedLog.maybeIncrementHighWatermark` in Kafka.
     ///
     /// # Errors
     ///
-    /// `IllegalOffset` above the log end, `Closed`, `Offline`.
+    /// Returns `IllegalOffset` if `offset` exceeds the log end offset. Returns `Closed` or
+    /// `Offline` if the log is out of service.
     pub fn increment_high_watermark(&self, offset: Offset) -> Result<Option<Offset>, LogError> {
         let shared = &*self.shared;
         shared.check_open()?;
@@ -54,7 +56,7 @@ impl Log {
             if offset > max { Err(LogError::IllegalOffset { offset, min, max }) } else { Ok(()) }
         };
         check()?;
-        // What readers see is compared: the base offset of the batch that the old one lies in.
+        // Align the current value to its batch first, to compare with what readers see.
         shared.high_watermark_position()?;
         let mut writer = shared.writer.lock();
         shared.check_open()?;
@@ -71,7 +73,7 @@ impl Log {
 }
 
 impl Shared {
-    /// The last stable offset.
+    /// Returns the last stable offset.
     pub(super) fn last_stable_offset(&self) -> Offset {
         let high_watermark = self.high_watermark.load().offset;
         match &*self.first_unstable.load() {
@@ -80,10 +82,10 @@ impl Shared {
         }
     }
 
-    /// The high watermark with its place.
+    /// Returns the high watermark with its file position.
     ///
-    /// Where the place was not known, the watermark becomes that of the batch found there: a
-    /// reader must not see part of it.
+    /// Resolving the position aligns the high watermark to the start of its batch, so that readers
+    /// never see a partial batch.
     ///
     /// Source: `UnifiedLog.fetchHighWatermarkMetadata` in Kafka.
     pub(super) fn high_watermark_position(&self) -> Result<LogPosition, LogError> {
@@ -92,10 +94,10 @@ impl Shared {
             return Ok(**current);
         }
         let Some(found) = self.locate_bound(&current)? else { return Ok(**current) };
-        // A watermark that was set meanwhile stays.
+        // A concurrent update wins.
         self.high_watermark.compare_and_swap(&*current, Arc::new(found));
-        // Kafka sets it as an update does. Never waits: a writer at work publishes the first
-        // unstable offset itself. The watermark of now: a truncation may have come between.
+        // Kafka treats this as an update. Do not block: an active writer publishes the first
+        // unstable offset itself. Reload the value, because a truncation may have intervened.
         if let Some(mut writer) = self.writer.try_lock() {
             writer.producers.on_high_watermark(self.high_watermark.load().offset);
             writer.publish_first_unstable(self);
@@ -103,9 +105,8 @@ impl Shared {
         Ok(found)
     }
 
-    /// The place of a bound of what readers see; `None` where it lies outside of the log: a writer
-    /// who has moved an end of the log is about to move it, and until then it lets nobody see
-    /// anything.
+    /// Resolves the position of a read bound. Returns `None` if it is out of range, which happens
+    /// briefly while a writer moves either end of the log. Reads are empty until then.
     fn locate_bound(&self, bound: &LogPosition) -> Result<Option<LogPosition>, LogError> {
         match self.locate(bound.offset) {
             Err(LogError::OffsetOutOfRange { .. }) => Ok(None),
@@ -113,7 +114,7 @@ impl Shared {
         }
     }
 
-    /// The last stable offset with its place.
+    /// Returns the last stable offset with its file position.
     ///
     /// Source: `UnifiedLog.fetchLastStableOffsetMetadata` in Kafka.
     pub(super) fn last_stable_position(&self) -> Result<LogPosition, LogError> {
@@ -138,18 +139,18 @@ impl Writer {
     pub(super) fn set_high_watermark(&mut self, shared: &Shared, offset: Offset) -> Offset {
         let end = shared.log_end_position(&self.segments);
         let position = if offset < shared.log_start() {
-            LogPosition::somewhere(shared.log_start())
+            LogPosition::offset_only(shared.log_start())
         } else if offset >= end.offset {
             end
         } else {
-            LogPosition::somewhere(offset)
+            LogPosition::offset_only(offset)
         };
         self.publish_high_watermark(shared, position);
         position.offset
     }
 
-    /// Keeps a high watermark that the log end has come down to, or gone past in another
-    /// segment, at the log end.
+    /// Resets the high watermark to the log end position if it is at or past the log end offset,
+    /// after a truncation or roll.
     ///
     /// Source: `UnifiedLog.updateHighWatermarkWithLogEndOffset` in Kafka.
     pub(super) fn cap_high_watermark(&mut self, shared: &Shared) {
@@ -165,7 +166,7 @@ impl Writer {
         self.publish_first_unstable(shared);
     }
 
-    /// Moves the log start up and everything that must not lie below it.
+    /// Raises the log start offset, and with it the high watermark and recovery point.
     ///
     /// Source: `UnifiedLog.updateLogStartOffset` in Kafka.
     pub(super) fn raise_log_start(&mut self, shared: &Shared, offset: Offset) {

@@ -1,4 +1,4 @@
-//! What each directory writes down about its logs.
+//! Writes the offset checkpoints of each log directory.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use super::{LogManager, ManagerError, Shared};
 use crate::{Log, LogError};
 
 impl LogManager {
-    /// Writes the checkpoints of every directory in service: recovery points, log starts, high
-    /// watermarks. A directory that cannot be written to goes offline. After a stop nothing is
-    /// written: the directories may be somebody else's.
+    /// Checkpoints the recovery points, log start offsets and high watermarks of all online logs.
+    ///
+    /// A directory that cannot be written goes offline. Does nothing after shutdown.
     pub fn write_checkpoints(&self) {
         for dir in self.shared.dirs.iter().filter(|dir| dir.is_live()) {
-            // The reason is kept with the directory.
+            // A failure is recorded in the directory's health.
             drop(self.shared.write_checkpoints(dir));
         }
         self.shared.retire_failed_dirs();
@@ -35,7 +35,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes one checkpoint of one directory. Where it fails, the directory goes offline.
+    /// Writes one checkpoint. A failure takes the directory offline.
     pub(super) fn write_checkpoint(
         &self,
         dir: &Arc<DataDir>,
@@ -45,7 +45,7 @@ impl Shared {
             CheckpointKind::RecoveryPoint => &dir.recovery_points,
             CheckpointKind::LogStart => &dir.log_starts,
             CheckpointKind::HighWatermark => &dir.high_watermarks,
-            // The cleaner's own.
+            // The cleaner checkpoint is written separately.
             _ => return Ok(()),
         };
         let path: PathBuf = dir.path().to_path_buf();
@@ -60,8 +60,7 @@ impl Shared {
     }
 
     fn offsets_of(&self, dir: &Arc<DataDir>, kind: CheckpointKind) -> OffsetCheckpoint {
-        // A copy on its way shares the key of its partition, so only one of the two can stand
-        // there; the log itself is on another disk.
+        // A future replica has the same key as its current log, but is in another directory.
         let maps = [&self.futures, &self.logs];
         let entries = maps.into_iter().flat_map(DashMap::iter);
         let in_service = entries.filter(|entry| Arc::ptr_eq(&entry.dir, dir)).filter_map(|entry| {
@@ -72,7 +71,7 @@ impl Shared {
     }
 }
 
-/// What a checkpoint says of a log; nothing where the default says the same.
+/// Returns a log's checkpoint entry, or `None` if it needs none.
 fn offset_of(log: &Log, kind: CheckpointKind) -> Option<Offset> {
     match kind {
         #[cfg(alluvium_mutant)]
@@ -82,7 +81,7 @@ fn offset_of(log: &Log, kind: CheckpointKind) -> Option<Offset> {
         CheckpointKind::RecoveryPoint => Some(log.recovery_point()),
         CheckpointKind::HighWatermark => Some(log.high_watermark()),
         CheckpointKind::LogStart => {
-            let start = log.log_start_to_keep();
+            let start = log.log_start_to_checkpoint();
             let first = log.segments().first().map(|(base, _)| *base);
             Some(start).filter(|start| Some(*start) > first)
         }

@@ -1,4 +1,4 @@
-//! How far each log is clean: `cleaner-offset-checkpoint` of every log directory.
+//! Maintains each log directory's `cleaner-offset-checkpoint`.
 
 use std::sync::Arc;
 
@@ -10,16 +10,15 @@ use super::{LogManager, ManagerError, Shared};
 use crate::{Log, LogError};
 
 impl LogManager {
-    /// The first offset of a log that a cleaner has not reached, as its directory's
-    /// `cleaner-offset-checkpoint` says; `None` where that says nothing.
+    /// Returns a log's first dirty offset from the cleaner checkpoint, if it has an entry.
     ///
-    /// What other directories say does not count: it is of a log that lay there once.
+    /// Unlike Kafka, ignores stale entries in other log directories.
     ///
-    /// Source: `LogCleanerManager.allCleanerCheckpoints` in Kafka, where it counts.
+    /// Source: `LogCleanerManager.allCleanerCheckpoints` in Kafka.
     ///
     /// # Errors
     ///
-    /// As [`log`](Self::log).
+    /// See [`log`](Self::log).
     pub fn cleaner_checkpoint(
         &self,
         partition: &TopicPartition,
@@ -27,17 +26,19 @@ impl LogManager {
         self.shared.hosted(partition).map(|hosted| hosted.dir.cleaned.offset(partition))
     }
 
-    /// Writes down how far a log is clean, and forgets the logs that are not in its directory any
-    /// more. For a cleaner, while its [`CleaningGate`](crate::CleaningGate) lets the log be
-    /// cleaned: what cuts, moves and deletions do to it is done already. Costs a file that is
-    /// replaced and synced, unless it says so already.
+    /// Durably records a log's first dirty offset, and prunes entries of logs that left the
+    /// directory.
+    ///
+    /// Call this only while the [`CleaningGate`](crate::CleaningGate) allows cleaning the log. The
+    /// manager adjusts the entry itself on truncation, move and deletion. An unchanged offset
+    /// causes no write.
     ///
     /// Source: `LogCleanerManager.updateCheckpoints` in Kafka.
     ///
     /// # Errors
     ///
-    /// As [`log`](Self::log); `Stopped`; `Log` where it cannot be written: then the directory of
-    /// the log is offline.
+    /// See [`log`](Self::log). Returns `Stopped` after shutdown, or `Log` if the write fails, which
+    /// takes the directory offline.
     pub fn set_cleaner_checkpoint(
         &self,
         partition: &TopicPartition,
@@ -45,7 +46,7 @@ impl LogManager {
     ) -> Result<(), ManagerError> {
         let shared = &*self.shared;
         let hosted = shared.hosted(partition)?;
-        let is_there = |name: &TopicPartition| shared.lies_in(name, &hosted.dir);
+        let is_there = |name: &TopicPartition| shared.is_in_dir(name, &hosted.dir);
         let io = shared.pool.io();
         hosted.dir.cleaned.note(io, &hosted.dir, (partition, offset), is_there).map_err(|source| {
             match shared.check_running() {
@@ -53,7 +54,7 @@ impl LogManager {
                     partition: partition.to_string(),
                     source: hosted.log.dir_failed(LogError::File { source }),
                 },
-                // Closed beside it: nothing is wrong with the disk.
+                // A concurrent shutdown is not a disk failure.
                 Err(stopped) => stopped,
             }
         })
@@ -61,10 +62,9 @@ impl LogManager {
 }
 
 impl Shared {
-    /// Makes durable that nothing of a log from here on is clean, before it is cut: after a crash,
-    /// new records there would count as clean. What another directory says of a log that lay there
-    /// goes, unless the log has moved there meanwhile. Only what the log's own directory cannot
-    /// write keeps the log from being cut.
+    /// Lowers the cleaner checkpoint before a truncation, so that new records cannot count as clean
+    /// after a crash. Also removes stale entries from other directories. Only a failure in `home`
+    /// is returned.
     ///
     /// Source: `LogCleanerManager.maybeTruncateCheckpoint` in Kafka.
     pub(super) fn lower_cleaned(
@@ -75,14 +75,16 @@ impl Shared {
     ) -> Result<(), ManagerError> {
         let lowered = home.cleaned.lower(self.pool.io(), home.path(), partition, to);
         let elsewhere = |dir: &&Arc<DataDir>| !Arc::ptr_eq(dir, home);
-        let others = self.dirs.iter().filter(|dir| elsewhere(dir) && !self.lies_in(partition, dir));
+        let others =
+            self.dirs.iter().filter(|dir| elsewhere(dir) && !self.is_in_dir(partition, dir));
         others.for_each(|dir| self.forget_cleaned_in(partition, dir));
         self.written(home, lowered)
     }
 
-    /// Takes along how far a log is clean to the directory that it moves to; `None` where it is
-    /// not known. Out of the old file first: Kafka's cleaner ends where two files speak of one
-    /// partition. After a crash in between the log is cleaned from its start.
+    /// Moves a cleaner checkpoint entry between directories.
+    ///
+    /// The old entry is removed first, because a duplicate kills Kafka's cleaner threads. After a
+    /// crash in between, the log is cleaned from its start.
     ///
     /// Source: `LogCleanerManager.alterCheckpointDir` in Kafka.
     pub(super) fn carry_cleaned(
@@ -90,34 +92,33 @@ impl Shared {
         partition: &TopicPartition,
         from: Option<&Arc<DataDir>>,
         to: &Arc<DataDir>,
-        said: Option<Offset>,
+        stored: Option<Offset>,
     ) -> Result<(), ManagerError> {
         if let Some(from) = from {
             self.forget_cleaned_in(partition, from);
         }
         let io = self.pool.io();
-        let carried = match said {
+        let carried = match stored {
             Some(offset) => to.cleaned.note(io, to, (partition, offset), |_| true),
             None => to.cleaned.forget(io, to.path(), partition),
         };
         self.written(to, carried)
     }
 
-    /// A start may have cut the log below where it was clean: its cleaning begins anew, before new
-    /// records there count as clean. In Kafka they do until the cleaner comes.
+    /// Removes an entry past the recovered log end, so that new records do not count as clean.
+    /// Kafka leaves it until the cleaner runs.
     pub(super) fn check_cleaned(&self, partition: &TopicPartition, dir: &Arc<DataDir>, log: &Log) {
-        if dir.cleaned.offset(partition).is_some_and(|said| said > log.log_end_offset()) {
+        if dir.cleaned.offset(partition).is_some_and(|stored| stored > log.log_end_offset()) {
             self.forget_cleaned_in(partition, dir);
         }
     }
 
-    /// A log is gone: no directory speaks of it. One that cannot write that goes offline.
+    /// Removes a partition's entry everywhere. A directory that cannot be written goes offline.
     pub(super) fn forget_cleaned(&self, partition: &TopicPartition) {
         self.dirs.iter().for_each(|dir| self.forget_cleaned_in(partition, dir));
     }
 
-    /// As [`forget_cleaned`](Self::forget_cleaned), in one directory. One that is offline says what
-    /// it said when it comes back.
+    /// Removes a partition's entry from `dir`, unless that is offline.
     pub(super) fn forget_cleaned_in(&self, partition: &TopicPartition, dir: &Arc<DataDir>) {
         if dir.is_live() {
             let forgotten = dir.cleaned.forget(self.pool.io(), dir.path(), partition);
@@ -125,9 +126,8 @@ impl Shared {
         }
     }
 
-    /// What directories say of logs that a start has found in another one goes: a crash may have
-    /// left it in the middle of a move, or a disk that comes back. Threads of Kafka's cleaner end
-    /// where two files speak of one partition.
+    /// Removes entries of logs that were loaded from another directory. An interrupted move or a
+    /// returning disk leaves such duplicates, which kill Kafka's cleaner threads.
     pub(super) fn forget_cleaned_elsewhere(&self) {
         for dir in self.dirs.iter().filter(|dir| dir.is_live()) {
             let is_elsewhere = |name: &TopicPartition| {
@@ -138,19 +138,18 @@ impl Shared {
         }
     }
 
-    /// Takes the directory offline whose file could not be written.
+    /// Takes the directory offline if the write failed.
     fn written(&self, dir: &DataDir, result: Result<(), FileError>) -> Result<(), ManagerError> {
         let Err(source) = result else { return Ok(()) };
-        // Closed beside it: nothing is wrong with the disk.
+        // A concurrent shutdown is not a disk failure.
         self.check_running()?;
         dir.fail(LogError::File { source });
         Err(ManagerError::Offline { path: dir.path().to_path_buf() })
     }
 
-    /// Whether a directory holds the log of a partition, a copy of it, or one that could not be
-    /// loaded.
-    fn lies_in(&self, partition: &TopicPartition, dir: &Arc<DataDir>) -> bool {
-        // In this order: a copy that takes the place of its log goes from the one to the other.
+    /// Returns whether `dir` holds the partition as a current, future or unloaded log.
+    fn is_in_dir(&self, partition: &TopicPartition, dir: &Arc<DataDir>) -> bool {
+        // Check `futures` first: a concurrent promotion moves the entry to `logs`.
         [&self.futures, &self.logs]
             .iter()
             .any(|map| map.get(partition).is_some_and(|hosted| Arc::ptr_eq(&hosted.dir, dir)))

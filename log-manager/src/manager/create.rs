@@ -1,4 +1,4 @@
-//! New logs.
+//! Creating logs.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -9,11 +9,11 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
 use alluvium_segment::PartitionDirName;
 
-use super::data_dir::{DataDir, KeptInCheckpoint};
+use super::data_dir::{DataDir, ManagedKeeper};
 use super::{LogManager, ManagerError, Shared};
 use crate::{Log, LogError, LogOptions};
 
-/// What is known of a log that may have to be made.
+/// Options for [`LogManager::get_or_create`].
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct NewLog {
@@ -23,26 +23,26 @@ pub struct NewLog {
 }
 
 impl NewLog {
-    /// A log that may exist already, perhaps on a disk that is offline now.
+    /// Creates options for a log that may already exist, possibly on an offline disk.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The id of the topic: stored with a new log, compared with that of an old one.
+    /// Sets the topic id, which is stored in a new log and checked against an existing one.
     pub const fn topic_id(mut self, topic_id: Uuid) -> Self {
         self.topic_id = Some(topic_id);
         self
     }
 
-    /// The partition was made just now, so it lies on no disk yet: disks that are offline do not
-    /// keep it from being made. Where one of them holds a directory of its name, it is `Offline`
-    /// nevertheless.
+    /// Declares the partition newly created, so that offline disks do not block its creation.
+    ///
+    /// Creation still fails with `Offline` if an offline disk is known to hold the partition.
     pub const fn is_new(mut self) -> Self {
         self.is_new = true;
         self
     }
 
-    /// The disk to make it on; the one with the fewest logs where none is named.
+    /// Sets the log directory. Defaults to the one with the fewest logs.
     pub fn dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.dir = Some(dir.into());
         self
@@ -50,23 +50,24 @@ impl NewLog {
 }
 
 impl LogManager {
-    /// The log of a partition, made if it is not there: on the disk that is asked for, or on that
-    /// with the fewest logs, the first of several. A disk that cannot take it goes offline, and the
-    /// next one is tried.
+    /// Returns the log of a partition, creating it if necessary.
+    ///
+    /// A new log is placed in the requested directory, or in the first one with the fewest logs. If
+    /// that directory fails, it goes offline and the next is tried.
     ///
     /// Source: `LogManager.getOrCreateLog` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Offline` where the log lies, or may lie, on a disk that has failed; `NotLoaded`;
-    /// `InconsistentTopicId`; `UnknownDir`; `AllOffline`; `Log` where it cannot be made.
+    /// Returns `Offline` if the log is or may be on a failed disk, and `Log` if it cannot be
+    /// opened. Also returns `NotLoaded`, `InconsistentTopicId`, `UnknownDir` or `AllOffline`.
     pub fn get_or_create(
         &self,
         partition: &TopicPartition,
         new: &NewLog,
     ) -> Result<Log, ManagerError> {
         let shared = &*self.shared;
-        let _one_at_a_time = shared.changing.lock();
+        let _guard = shared.changing.lock();
         shared.check_running()?;
         match shared.hosted(partition) {
             Ok(hosted) => {
@@ -79,7 +80,7 @@ impl LogManager {
         if !new.is_new
             && let Some(dir) = shared.dirs.iter().find(|dir| !dir.is_live())
         {
-            // It may be there.
+            // The offline directory may hold the log.
             return Err(ManagerError::Offline { path: dir.path().to_path_buf() });
         }
         let name = PartitionDirName::new(partition.topic(), partition.partition());
@@ -103,7 +104,7 @@ impl Shared {
         if self.stopped.load(Ordering::Acquire) { Err(ManagerError::Stopped) } else { Ok(()) }
     }
 
-    /// Compares the id of the topic in a directory, and puts it there where none is.
+    /// Checks the topic id in `partition.metadata`, and writes the file if it is missing.
     pub(super) fn check_topic_id(
         &self,
         partition: &TopicPartition,
@@ -135,7 +136,7 @@ impl Shared {
         }
     }
 
-    /// The disks in service, the one with the fewest logs first.
+    /// Returns the online directories, sorted by number of logs.
     fn emptiest_dirs(&self) -> Vec<Arc<DataDir>> {
         let mut dirs: Vec<_> = self.dirs.iter().filter(|dir| dir.is_live()).cloned().collect();
         dirs.sort_by_key(|dir| dir.log_count());
@@ -153,7 +154,7 @@ impl Shared {
         let path = dir.path().join(name.to_string());
         let failed =
             |source: LogError| ManagerError::Log { partition: partition.to_string(), source };
-        // What fails here puts the disk in doubt.
+        // These failures indicate a bad disk.
         let offline = |error: LogError| {
             dir.fail(error);
             ManagerError::Offline { path: path.clone() }
@@ -162,7 +163,7 @@ impl Shared {
             .map_err(|source| offline(LogError::File { source }))?;
         let is_made = match std::fs::create_dir(&path) {
             Ok(()) => true,
-            // Put there by hand, or left by a creation that failed: what it holds is recovered.
+            // Copied in by an operator, or left by a failed creation: recover its content.
             Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => false,
             Err(source) => return Err(offline(LogError::Directory { path: path.clone(), source })),
         };
@@ -186,9 +187,8 @@ impl Shared {
         Ok(log)
     }
 
-    /// What the checkpoints of the disk say is of another log of this name that is gone, and that
-    /// was perhaps longer: the next start would take it for the new one's, and drop what lies below
-    /// its log start.
+    /// Removes checkpoint entries left by an earlier log with this name. The next startup would
+    /// apply them to the new log and delete records below the stale log start offset.
     fn forget(
         &self,
         dir: &Arc<DataDir>,
@@ -198,14 +198,14 @@ impl Shared {
         self.forget_checkpointed(partition, dir);
         dir.forget(self.pool.io(), partition)?;
         if !is_future {
-            // Of a copy's partition, the file of another disk rightly speaks.
+            // Skipped for a future replica, whose current log still needs its entry.
             self.forget_cleaned(partition);
             self.gate.checkpoint_moved(partition, None);
         }
         Ok(())
     }
 
-    /// No flush of a log makes the name of its own directory durable.
+    /// Fsyncs the log directory. Flushing a log does not sync its own directory entry.
     fn sync_name(&self, dir: &DataDir) -> Result<(), FileError> {
         #[cfg(alluvium_mutant)]
         if alluvium_segment::mutant::is("unsynced-name") {
@@ -214,9 +214,9 @@ impl Shared {
         sync_directory(self.pool.io(), dir.path())
     }
 
-    /// How a log of this broker is opened.
+    /// Returns the options for opening a managed log.
     pub(super) fn log_options(&self, dir: &Arc<DataDir>, partition: &TopicPartition) -> LogOptions {
-        let keeper = KeptInCheckpoint {
+        let keeper = ManagedKeeper {
             dir: Arc::clone(dir),
             partition: partition.clone(),
             io: self.pool.io().clone(),

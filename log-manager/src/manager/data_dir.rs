@@ -1,4 +1,4 @@
-//! One log directory: its lock, its health, its marker.
+//! A log directory's lock, failure state and checkpoints.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,41 +15,43 @@ use crate::{DirHealth, LogError, OffsetKeeper};
 #[derive(Debug)]
 pub(super) struct DataDir {
     health: DirHealth,
-    /// `None` once it has been given up.
+    /// `None` once released.
     lock: Mutex<Option<DirLock>>,
-    /// Whether it held the marker of a clean stop when it was opened.
+    /// Whether it had a clean-shutdown marker at startup.
     was_clean: OnceLock<bool>,
     /// Its id in `meta.properties`.
     id: OnceLock<Uuid>,
-    /// Logs in it, copies on their way included.
+    /// The number of logs, including future replicas.
     pub(super) log_count: AtomicUsize,
     retired: AtomicBool,
-    /// The names of the partitions that the start has set aside.
+    /// Directories renamed to `-stray` during startup.
     strays: Mutex<Vec<String>>,
-    /// What a truncation lowers before it cuts.
-    pub(super) recovery_points: KeptOffsets,
-    /// What a long retention raises before it drops anything, and a truncation lowers.
-    pub(super) log_starts: KeptOffsets,
-    pub(super) high_watermarks: KeptOffsets,
-    /// What cleaners raise, and a truncation lowers before it cuts.
-    pub(super) cleaned: KeptOffsets,
+    /// Lowered before a truncation.
+    pub(super) recovery_points: CachedCheckpoint,
+    /// Raised before retention deletes many segments, and lowered before a truncation.
+    pub(super) log_starts: CachedCheckpoint,
+    pub(super) high_watermarks: CachedCheckpoint,
+    /// Raised by the cleaner, and lowered before a truncation.
+    pub(super) cleaned: CachedCheckpoint,
 }
 
-/// What one checkpoint says, as it was read or written last. Held while it is put together and
-/// written: all writes pass through one temporary name, the last one must be the newest, and no
-/// older offset is written over one that a log has asked to keep.
+/// The cached content of one checkpoint file.
+///
+/// The lock is held from collecting offsets until they are written. Writers share one temporary
+/// file, and a stale offset must never overwrite a newer one.
 #[derive(Debug)]
-pub(super) struct KeptOffsets {
+pub(super) struct CachedCheckpoint {
     kind: CheckpointKind,
-    /// `None` once the logs are closed: from then on nothing is written.
+    /// `None` after shutdown, when writes are rejected.
     written: Mutex<Option<Written>>,
 }
 
-/// What a checkpoint says.
+/// The content last read or written.
 #[derive(Debug, Default)]
 struct Written {
     offsets: OffsetCheckpoint,
-    /// The file could not be read: it may say anything, and does so after the next start.
+    /// The file was unreadable. It must be rewritten, because a later startup may read stale
+    /// entries.
     is_in_doubt: bool,
 }
 
@@ -63,10 +65,10 @@ impl DataDir {
             log_count: AtomicUsize::new(0),
             retired: AtomicBool::new(false),
             strays: Mutex::default(),
-            recovery_points: KeptOffsets::new(CheckpointKind::RecoveryPoint),
-            log_starts: KeptOffsets::new(CheckpointKind::LogStart),
-            high_watermarks: KeptOffsets::new(CheckpointKind::HighWatermark),
-            cleaned: KeptOffsets::new(CheckpointKind::Cleaner),
+            recovery_points: CachedCheckpoint::new(CheckpointKind::RecoveryPoint),
+            log_starts: CachedCheckpoint::new(CheckpointKind::LogStart),
+            high_watermarks: CachedCheckpoint::new(CheckpointKind::HighWatermark),
+            cleaned: CachedCheckpoint::new(CheckpointKind::Cleaner),
         }
     }
 
@@ -98,7 +100,7 @@ impl DataDir {
         self.health.failure().is_none()
     }
 
-    /// What had failed, with all causes.
+    /// Returns the failure message with its chain of causes.
     pub(super) fn failure(&self) -> Option<String> {
         let reason = self.health.failure()?;
         let mut text = reason.to_string();
@@ -115,34 +117,33 @@ impl DataDir {
         self.health.fail(&Arc::new(reason));
     }
 
-    /// The lock, for a log to be opened under it.
+    /// Returns a clone of the directory lock, unless it was released.
     pub(super) fn lock(&self) -> Option<DirLock> {
         self.lock.lock().clone()
     }
 
-    /// Gives the lock up: it falls with the last log that holds it.
+    /// Drops the manager's clone of the lock. Logs may still hold theirs.
     pub(super) fn unlock(&self) {
         drop(self.lock.lock().take());
     }
 
-    /// No checkpoint is written from now on, as the directory may soon be somebody else's. Waits
-    /// for one that is being written.
+    /// Waits for checkpoint writes and rejects new ones, ahead of releasing the lock.
     pub(super) fn seal(&self) {
         for kept in self.checkpoints() {
             *kept.written.lock() = None;
         }
     }
 
-    /// Makes durable that the checkpoints say nothing of a partition. Writes those alone that do.
+    /// Durably removes a partition from the checkpoints that list it.
     pub(super) fn forget(&self, io: &Io, partition: &TopicPartition) -> Result<(), FileError> {
         self.checkpoints().into_iter().try_for_each(|kept| kept.forget(io, self.path(), partition))
     }
 
-    const fn checkpoints(&self) -> [&KeptOffsets; 4] {
+    const fn checkpoints(&self) -> [&CachedCheckpoint; 4] {
         [&self.recovery_points, &self.log_starts, &self.high_watermarks, &self.cleaned]
     }
 
-    /// Whether the caller is the first to clear up after the failure.
+    /// Returns `true` for the first caller, which must clean up after the failure.
     pub(super) fn retire(&self) -> bool {
         !self.retired.swap(true, Ordering::AcqRel)
     }
@@ -160,13 +161,12 @@ impl DataDir {
     }
 }
 
-impl KeptOffsets {
+impl CachedCheckpoint {
     fn new(kind: CheckpointKind) -> Self {
         Self { kind, written: Mutex::new(Some(Written::default())) }
     }
 
-    /// Reads what the checkpoint says when the directory is opened. One that cannot be read says
-    /// nothing.
+    /// Reads and caches the checkpoint. An unreadable file is cached as empty.
     pub(super) fn read(&self, io: &Io, dir: &Path) -> Result<OffsetCheckpoint, FileError> {
         let read = OffsetCheckpoint::read(io, self.kind, dir);
         let offsets = read.as_ref().map_or_else(|_| OffsetCheckpoint::new(), Clone::clone);
@@ -174,8 +174,8 @@ impl KeptOffsets {
         read
     }
 
-    /// Writes the offsets that `collect` finds, no log's wish beside it. Returns whether it did:
-    /// not once the logs are closed, nor where the disk has failed.
+    /// Collects and writes the offsets under the checkpoint's lock. Returns `false` without writing
+    /// after shutdown or a disk failure.
     pub(super) fn write(
         &self,
         io: &Io,
@@ -184,30 +184,30 @@ impl KeptOffsets {
     ) -> Result<bool, FileError> {
         let mut kept = self.written.lock();
         let Some(written) = &mut *kept else { return Ok(false) };
-        // Nobody else gets the directory meanwhile.
+        // Keep the directory locked during the write.
         let _lock = dir.lock();
         let offsets = collect();
         if !dir.is_live() {
-            // Its logs go out of service: some may be missing.
+            // Its logs are being removed from the maps, so `offsets` may be incomplete.
             return Ok(false);
         }
         written.write(io, self.kind, dir.path(), offsets)?;
         Ok(true)
     }
 
-    /// What the checkpoint says of a partition; nothing once the logs are closed.
+    /// Returns a partition's checkpointed offset, or `None` after shutdown.
     pub(super) fn offset(&self, partition: &TopicPartition) -> Option<Offset> {
         let kept = self.written.lock();
         kept.as_ref().and_then(|written| written.offsets.offset(partition))
     }
 
-    /// Whether the checkpoint says this of a partition.
+    /// Returns whether the partition is checkpointed at `offset`.
     pub(super) fn keeps(&self, partition: &TopicPartition, offset: Offset) -> bool {
         self.offset(partition) == Some(offset)
     }
 
-    /// Writes another offset for one partition, and drops the others that are not `there`. Nothing
-    /// where the checkpoint says so already.
+    /// Sets a partition's offset and prunes entries that fail `is_there`. Does nothing if the
+    /// offset is unchanged.
     pub(super) fn note(
         &self,
         io: &Io,
@@ -231,7 +231,7 @@ impl KeptOffsets {
         written.write(io, self.kind, dir.path(), offsets)
     }
 
-    /// Writes the checkpoint without the partitions that do not `stay`, if it has any.
+    /// Removes the entries for which `stays` returns `false`.
     pub(super) fn retain(
         &self,
         io: &Io,
@@ -248,7 +248,7 @@ impl KeptOffsets {
         written.write(io, self.kind, dir, offsets)
     }
 
-    /// Lowers the offset of a partition, unless it is lower or there is none.
+    /// Lowers a partition's entry to at most `to`, if it has one.
     pub(super) fn lower(
         &self,
         io: &Io,
@@ -256,10 +256,10 @@ impl KeptOffsets {
         partition: &TopicPartition,
         to: Offset,
     ) -> Result<(), FileError> {
-        self.change(io, dir, partition, |said| said.map(|said| said.min(to)))
+        self.change(io, dir, partition, |stored| stored.map(|stored| stored.min(to)))
     }
 
-    /// Writes the checkpoint without this partition, unless it says nothing of it.
+    /// Removes a partition's entry, if it has one.
     pub(super) fn forget(
         &self,
         io: &Io,
@@ -269,7 +269,7 @@ impl KeptOffsets {
         self.change(io, dir, partition, |_| None)
     }
 
-    /// Writes what one partition's offset is to be, unless it is that.
+    /// Updates a partition's entry, and writes the file if it changed.
     fn change(
         &self,
         io: &Io,
@@ -279,9 +279,9 @@ impl KeptOffsets {
     ) -> Result<(), FileError> {
         let mut kept = self.written.lock();
         let Some(written) = &mut *kept else { return Err(self.closed(dir)) };
-        let said = written.offsets.offset(partition);
-        let wanted = wanted(said);
-        if said == wanted && !written.is_in_doubt {
+        let stored = written.offsets.offset(partition);
+        let wanted = wanted(stored);
+        if stored == wanted && !written.is_in_doubt {
             return Ok(());
         }
         let mut changed = written.offsets.clone();
@@ -313,37 +313,37 @@ impl Written {
 
 /// The logs of the directory are closed.
 #[derive(Debug, thiserror::Error)]
-#[error("the logs are closed")]
+#[error("the log manager is stopped")]
 struct Closed;
 
-/// The recovery point and the start of one log, in the checkpoints of its directory.
+/// Stores a managed log's recovery point and log start offset in the directory's checkpoints.
 #[derive(Debug)]
-pub(super) struct KeptInCheckpoint {
+pub(super) struct ManagedKeeper {
     pub(super) dir: Arc<DataDir>,
     pub(super) partition: TopicPartition,
     pub(super) io: Io,
 }
 
-impl KeptInCheckpoint {
+impl ManagedKeeper {
     fn change(
         &self,
-        kept: &KeptOffsets,
+        kept: &CachedCheckpoint,
         wanted: impl FnOnce(Option<Offset>) -> Option<Offset>,
     ) -> Result<(), FileError> {
         kept.change(&self.io, self.dir.path(), &self.partition, wanted)
     }
 }
 
-impl OffsetKeeper for KeptInCheckpoint {
+impl OffsetKeeper for ManagedKeeper {
     fn lower(&self, offset: Offset) -> Result<(), FileError> {
         self.change(&self.dir.recovery_points, |kept| kept.map(|kept| kept.min(offset)))
     }
 
     fn keep_log_start(&self, offset: Offset) -> Result<bool, FileError> {
-        // A higher one is that of the log now: one that goes back is lowered here first.
+        // A higher entry is more recent, because a truncation lowers the entry first.
         let higher = |kept: Option<Offset>| kept.map_or(offset, |kept| kept.max(offset));
         match self.change(&self.dir.log_starts, |kept| Some(higher(kept))) {
-            // What is to make room must not need any.
+            // Retention must be able to free space on a full disk.
             Err(error) if error.is_storage_full() => Ok(false),
             other => other.map(|()| true),
         }

@@ -1,4 +1,4 @@
-//! Logs that go.
+//! Deleting logs.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use super::{Hosted, LogManager, ManagerError, Shared};
 use crate::LogError;
 use crate::gate::Kept;
 
-/// A directory that waits for its removal.
+/// A partition directory scheduled for removal.
 #[derive(Debug)]
 pub(super) struct Deletion {
     dir: Arc<DataDir>,
@@ -23,22 +23,23 @@ pub(super) struct Deletion {
 }
 
 impl LogManager {
-    /// Takes a log out of service and renames its directory; its files go after
-    /// `log.segment.delete.delay.ms`. Who reads it goes on.
+    /// Closes a log and renames its directory to `-delete`.
+    ///
+    /// The files are removed after `log.segment.delete.delay.ms`. Reads in progress continue.
     ///
     /// Source: `LogManager.asyncDelete` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Unknown`, `Offline`; `NotLoaded`: a log that could not be loaded cannot be deleted while
-    /// the broker runs. Where the rename fails, its disk goes offline.
+    /// See [`log`](Self::log); a log that failed to load cannot be deleted. A failed rename takes
+    /// the disk offline.
     pub fn delete(&self, partition: &TopicPartition) -> Result<(), ManagerError> {
         let shared = &*self.shared;
-        let _one_at_a_time = shared.changing.lock();
+        let _guard = shared.changing.lock();
         shared.check_running()?;
         let hosted = shared.hosted(partition)?;
         let kept = Kept::off(&*shared.gate, partition);
-        // A copy that cannot be renamed takes its own disk offline; the log goes all the same.
+        // A failure takes the future replica's disk offline and does not block this log.
         drop(shared.drop_future(partition));
         shared.retire(partition, &hosted)?;
         shared.logs.remove(partition);
@@ -49,8 +50,8 @@ impl LogManager {
 }
 
 impl Shared {
-    /// Ends the use of a log, renames its directory and queues it. To be taken out of its map
-    /// after that: where the rename fails, its disk goes offline with all that lies there.
+    /// Abandons a log, renames its directory and schedules its removal. The caller unregisters it
+    /// afterwards, so that a failed rename marks it offline with the rest of its disk.
     pub(super) fn retire(
         &self,
         partition: &TopicPartition,
@@ -69,7 +70,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Queues a directory that was renamed before, now or before the start.
+    /// Schedules the removal of a `-delete` directory.
     pub(super) fn queue_deletion(&self, dir: &Arc<DataDir>, path: PathBuf) {
         let delay = self.config.log_defaults().file_delete_delay_ms();
         let delay = i64::try_from(delay).unwrap_or(i64::MAX);
@@ -77,7 +78,7 @@ impl Shared {
         self.deletions.lock().push(Deletion { dir: Arc::clone(dir), path, due });
     }
 
-    /// Removes the directories whose time has come; returns how many.
+    /// Removes the directories that are due, and returns their number.
     pub(super) fn delete_due(&self, now: Timestamp) -> usize {
         let due: Vec<Deletion> = {
             let mut waiting = self.deletions.lock();
@@ -87,7 +88,7 @@ impl Shared {
         };
         let mut count = 0;
         for Deletion { dir, path, .. } in due.into_iter().filter(|it| it.dir.is_live()) {
-            // Held until it is gone. One that has been given up is no longer ours to change.
+            // Hold the lock during removal, and skip directories that were already unlocked.
             let Some(_lock) = dir.lock() else { continue };
             let _span = tracing::info_span!("delete_log", dir = %path.display()).entered();
             match fs::remove_dir_all(&path) {
@@ -99,7 +100,7 @@ impl Shared {
         count
     }
 
-    /// A number that no other directory of this broker has in its name.
+    /// Returns a unique id for a directory name suffix.
     pub(super) fn unique(&self) -> u128 {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);

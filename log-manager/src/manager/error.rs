@@ -1,4 +1,4 @@
-//! Why an operation on the logs of a broker failed.
+//! Errors returned by the log manager.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,36 +8,36 @@ use alluvium_segment::{LockError, SegmentError};
 
 use crate::{ErrorCode, LogError};
 
-/// Why an operation on the logs of a broker failed.
+/// An error from a log manager operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ManagerError {
-    /// Somebody else uses a log directory.
+    /// A log directory is already locked.
     #[error(transparent)]
     #[non_exhaustive]
     Locked {
-        /// Why.
+        /// The underlying error.
         source: LockError,
     },
     /// Two of the log directories are the same.
-    #[error("{} stands twice among the log directories", path.display())]
+    #[error("duplicate log directory {}", path.display())]
     #[non_exhaustive]
     SameDir {
         /// The directory.
         path: PathBuf,
     },
     /// A partition has logs in two directories.
-    #[error("{partition} lies in {} and in {}", first.display(), second.display())]
+    #[error("{partition} exists in both {} and {}", first.display(), second.display())]
     #[non_exhaustive]
     SamePartition {
         /// The partition.
         partition: String,
-        /// A directory that holds it.
+        /// The first log directory.
         first: PathBuf,
-        /// Another one.
+        /// The second log directory.
         second: PathBuf,
     },
-    /// A log directory belongs to somebody else.
+    /// A log directory belongs to another node or cluster.
     #[error(
         "{} is not a directory of node {node_id} of cluster {cluster_id}: it may hold another \
          broker's data, or the wrong disk may be mounted there",
@@ -51,28 +51,28 @@ pub enum ManagerError {
         cluster_id: String,
         /// Its node id.
         node_id: i32,
-        /// What differs.
+        /// The mismatch.
         source: MetaConflict,
     },
-    /// Two log directories do not belong to one broker.
-    #[error("{} and {} are not directories of one broker", first.display(), second.display())]
+    /// Two log directories have conflicting `meta.properties`.
+    #[error("{} and {} have conflicting meta.properties", first.display(), second.display())]
     #[non_exhaustive]
     DirsDiffer {
-        /// One.
+        /// The first directory.
         first: PathBuf,
-        /// The other.
+        /// The second directory.
         second: PathBuf,
-        /// What does not fit.
+        /// The mismatch.
         source: MetaConflict,
     },
-    /// A log directory does not say whose it is.
-    #[error("no meta.properties in {}: is its disk mounted, was it formatted?", path.display())]
+    /// A log directory has no `meta.properties`.
+    #[error("no meta.properties in {}: check that it is mounted and formatted", path.display())]
     #[non_exhaustive]
     Unformatted {
         /// The directory.
         path: PathBuf,
     },
-    /// No log directory is in service.
+    /// All log directories are offline.
     #[error("every log directory is offline")]
     AllOffline,
     /// The directory of the log, or one that may hold it, is offline.
@@ -82,24 +82,24 @@ pub enum ManagerError {
         /// The log directory.
         path: PathBuf,
     },
-    /// The start could not load the log: something is wrong with its own files.
+    /// The log failed to load at startup because of a problem with its own files.
     #[error("{partition} could not be loaded")]
     #[non_exhaustive]
     NotLoaded {
         /// The partition.
         partition: String,
-        /// Why.
+        /// The underlying error.
         source: Arc<LogError>,
     },
     /// There is no such log.
-    #[error("{partition} has no log here")]
+    #[error("no log exists for partition {partition}")]
     #[non_exhaustive]
     Unknown {
         /// The partition.
         partition: String,
     },
     /// There is no such log directory.
-    #[error("{} is none of the log directories", path.display())]
+    #[error("{} is not a configured log directory", path.display())]
     #[non_exhaustive]
     UnknownDir {
         /// The directory.
@@ -111,41 +111,41 @@ pub enum ManagerError {
     InconsistentTopicId {
         /// The partition.
         partition: String,
-        /// The id in its directory.
+        /// The stored topic id.
         found: String,
-        /// The id that was asked for.
+        /// The requested topic id.
         expected: String,
     },
-    /// The logs are closed.
-    #[error("the logs are closed")]
+    /// The manager has been stopped.
+    #[error("the log manager is stopped")]
     Stopped,
-    /// One log failed.
-    #[error("the log of {partition} failed")]
+    /// An operation on a log failed.
+    #[error("log operation on {partition} failed")]
     #[non_exhaustive]
     Log {
         /// The partition.
         partition: String,
-        /// Why.
+        /// The underlying error.
         source: LogError,
     },
-    /// A file of a log directory failed.
+    /// A checkpoint or metadata file is corrupt or inaccessible.
     #[error(transparent)]
     #[non_exhaustive]
     File {
-        /// Why.
+        /// The underlying error.
         source: FileError,
     },
     /// A partition's directory could not be changed.
     #[error(transparent)]
     #[non_exhaustive]
     Directory {
-        /// Why.
+        /// The underlying error.
         source: SegmentError,
     },
 }
 
 impl ManagerError {
-    /// Kafka's number for this error.
+    /// Returns the Kafka protocol error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {

@@ -1,4 +1,4 @@
-//! Whose directories these are: `meta.properties` is compared before anything is changed.
+//! Verifies `meta.properties` before startup changes any data.
 
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use super::data_dir::DataDir;
 use super::{LogManager, ManagerError};
 use crate::LogError;
 
-/// Who a broker is: its log directories must belong to it.
+/// The cluster and node that the log directories must belong to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct BrokerIdentity {
@@ -22,14 +22,16 @@ pub struct BrokerIdentity {
 }
 
 impl BrokerIdentity {
-    /// This node of this cluster. A log directory without `meta.properties` is refused, as Kafka
-    /// does: it may be the mount point of a disk that is not there.
+    /// Creates an identity.
+    ///
+    /// As in Kafka, a directory without `meta.properties` is rejected, because it may be the mount
+    /// point of a missing disk.
     pub fn new(cluster_id: impl Into<String>, node_id: i32) -> Self {
         Self { cluster_id: cluster_id.into(), node_id, formats_new_dirs: false }
     }
 
-    /// Gives a log directory without `meta.properties` and without partitions one, instead of
-    /// refusing it: what `kafka-storage.sh format` does.
+    /// Formats directories that have neither `meta.properties` nor partitions, like
+    /// `kafka-storage.sh format`.
     pub const fn format_new_dirs(mut self) -> Self {
         self.formats_new_dirs = true;
         self
@@ -52,20 +54,18 @@ impl BrokerIdentity {
 }
 
 impl LogManager {
-    /// The id of a log directory, by which a cluster's controller names it; `None` where the
-    /// directory has none or is none of these.
+    /// Returns the id by which the controller refers to a log directory, if it has one.
     #[must_use]
     pub fn directory_id(&self, dir: &Path) -> Option<Uuid> {
         self.shared.dir(dir)?.id()
     }
 }
 
-/// What is to be written to a directory, once all are found to fit together.
+/// A directory index and the properties to write once all checks pass.
 type Rewrite = (usize, MetaProperties);
 
-/// Compares `meta.properties` of all directories with each other and with the broker, and gives
-/// an id to those that have none. A directory whose file cannot be read goes offline. Where
-/// something does not fit, nothing is changed anywhere.
+/// Checks each `meta.properties` against the others and `identity`, and assigns missing directory
+/// ids. An unreadable file takes its directory offline. On a mismatch, nothing is written.
 ///
 /// Source: `MetaPropertiesEnsemble.verify` in Kafka.
 pub(super) fn check(
@@ -91,11 +91,13 @@ pub(super) fn check(
         if let Some(identity) = identity {
             identity.check(path, &properties)?;
         }
-        for (other, beside) in &known {
-            properties.check_beside(beside).map_err(|source| ManagerError::DirsDiffer {
-                first: other.clone(),
-                second: path.to_path_buf(),
-                source,
+        for (other, other_properties) in &known {
+            properties.check_beside(other_properties).map_err(|source| {
+                ManagerError::DirsDiffer {
+                    first: other.clone(),
+                    second: path.to_path_buf(),
+                    source,
+                }
             })?;
         }
         if properties.directory_id.is_none() && properties.version == MetaVersion::V1 {
@@ -116,7 +118,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The properties of a directory that has none: its id is still to come.
+/// Returns the properties for an unformatted directory, without a directory id.
 fn new_properties(identity: &BrokerIdentity, path: &Path) -> Result<MetaProperties, ManagerError> {
     if !identity.formats_new_dirs || holds_partitions(path) {
         return Err(ManagerError::Unformatted { path: path.to_path_buf() });
@@ -127,7 +129,7 @@ fn new_properties(identity: &BrokerIdentity, path: &Path) -> Result<MetaProperti
     Ok(new)
 }
 
-/// Whether there is a directory in it, or it cannot be listed.
+/// Returns whether `path` has subdirectories or cannot be listed.
 fn holds_partitions(path: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(path) else { return true };
     let is_dir = |entry: std::fs::DirEntry| {
@@ -148,7 +150,7 @@ fn write(dir: &DataDir, io: &Io, properties: &MetaProperties) {
     }
 }
 
-/// An id as Kafka makes them: random, of version 4, and no dash at the start of its text.
+/// Generates an id as Kafka does: a version 4 UUID whose base64 form does not start with a dash.
 fn random_id() -> Uuid {
     loop {
         let half = || RandomState::new().hash_one(std::process::id());

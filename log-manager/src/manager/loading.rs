@@ -1,4 +1,4 @@
-//! Loads the logs of all directories, several at a time.
+//! Loads the logs of all log directories in parallel.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -28,42 +28,43 @@ pub(super) struct Job {
     pub(super) is_future: bool,
 }
 
-/// What has become of a log.
+/// The outcome of loading a log.
 enum Outcome {
     Loaded(LoadReport),
     Failed(Arc<LogError>),
-    /// All of its disk is offline.
+    /// The whole log directory went offline.
     DirFailed,
 }
 
 impl Shared {
-    /// Loads the logs of every directory: `num.recovery.threads.per.data.dir` threads for each,
-    /// all directories at a time.
+    /// Loads all directories concurrently, each with `num.recovery.threads.per.data.dir` threads.
     pub(super) fn load_all(
         &self,
         report: &mut StartReport,
         on_progress: Option<&OnProgress>,
     ) -> Result<(), ManagerError> {
         let outcomes = thread::scope(|scope| {
-            let start = |(dir, told)| scope.spawn(move || self.load_dir(dir, told, on_progress));
+            let start = |(dir, dir_report)| {
+                scope.spawn(move || self.load_dir(dir, dir_report, on_progress))
+            };
             let live = self.dirs.iter().zip(&mut report.dirs).filter(|(dir, _)| dir.is_live());
             let threads: Vec<_> = live.map(start).collect();
             threads.into_iter().map(thread::ScopedJoinHandle::join).collect::<Vec<_>>()
         });
         for outcome in outcomes {
-            // A panic is a fault of ours; it is not swallowed.
+            // A panic is a bug, so propagate it.
             outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
         }
         Ok(())
     }
 
-    /// The logs of directories that have failed: by name, as far as the names can be read.
+    /// Marks the partitions in failed directories as offline, as far as they can be listed.
     pub(super) fn name_offline(&self) {
         for dir in self.dirs.iter().filter(|dir| !dir.is_live()) {
             let entries = fs::read_dir(dir.path()).into_iter().flatten().flatten();
             for entry in entries {
                 let name = entry.file_name().to_string_lossy().into_owned();
-                let parsed = PartitionDirName::parse(&name).filter(|_| !is_of_no_topic(&name));
+                let parsed = PartitionDirName::parse(&name).filter(|_| !is_reserved_dir(&name));
                 let parsed = parsed.filter(|name| name.state == PartitionDirState::Current);
                 if let Some(name) = parsed {
                     let partition = TopicPartition::new(name.topic, name.partition);
@@ -88,18 +89,18 @@ impl Shared {
                 return Ok(());
             }
         };
-        let tell = |progress: StartProgress| {
-            if let Some(tell) = on_progress {
-                tell(progress);
+        let notify = |progress: StartProgress| {
+            if let Some(notify) = on_progress {
+                notify(progress);
             }
         };
-        tell(StartProgress::Found { dir: dir.path().to_path_buf(), logs: jobs.len() });
+        notify(StartProgress::Found { dir: dir.path().to_path_buf(), logs: jobs.len() });
         crate::metrics::to_load(jobs.len());
         let queue = Mutex::new(jobs);
         let outcomes = Mutex::new(Vec::new());
         let refused = Mutex::new(None);
         let work = || {
-            // A job that is not begun stays in the queue.
+            // If the directory fails, the remaining jobs stay queued.
             while dir.is_live()
                 && let Some(job) = take(&queue)
             {
@@ -109,7 +110,7 @@ impl Shared {
                     Err(error) => drop(refused.lock().get_or_insert(error)),
                 }
                 crate::metrics::loaded();
-                tell(StartProgress::Loaded { dir: dir.path().to_path_buf(), name });
+                notify(StartProgress::Loaded { dir: dir.path().to_path_buf(), name });
             }
         };
         thread::scope(|scope| {
@@ -132,18 +133,18 @@ impl Shared {
         refused.into_inner().map_or(Ok(()), Err)
     }
 
-    /// The partitions of a directory. Those that wait for their deletion are queued again.
+    /// Lists the partitions to load, and reschedules pending partition deletions.
     fn list(&self, dir: &Arc<DataDir>, report: &mut DirReport) -> io::Result<VecDeque<Job>> {
         let mut jobs = VecDeque::new();
         for entry in fs::read_dir(dir.path())? {
             let entry = entry?;
             let kind = entry.file_type()?;
-            // A link to a file is as little a log as the file.
+            // Skip files and symlinks to files.
             if !kind.is_dir() && (!kind.is_symlink() || entry.path().is_file()) {
                 continue;
             }
             let name = entry.file_name().to_string_lossy().into_owned();
-            if is_of_no_topic(&name) {
+            if is_reserved_dir(&name) {
                 continue;
             }
             let Some(parsed) = PartitionDirName::parse(&name) else {
@@ -209,7 +210,7 @@ impl Shared {
         } else {
             if *is_future {
                 let path = job.path.display();
-                tracing::warn!(%partition, %path, "a copy is here: its log is not cleaned");
+                tracing::warn!(%partition, %path, "found a future replica; cleaning is paused");
             } else {
                 self.check_cleaned(partition, dir, &log);
             }
@@ -218,15 +219,14 @@ impl Shared {
         Ok((job.partition, Outcome::Loaded(report)))
     }
 
-    /// The log cannot be used as its disk has failed. Of a copy on its way, the log itself lies on
-    /// another disk.
+    /// Marks a partition as offline, unless only its future replica is on the failed disk.
     pub(super) fn set_offline(&self, job: &Job, dir: &Arc<DataDir>) {
         if !job.is_future {
             self.offline.insert(job.partition.clone(), Arc::clone(dir));
         }
     }
 
-    /// Takes a log into service. Where it is a copy, the cleaner is kept off what it is made of.
+    /// Registers a log. A future replica pauses cleaning of its partition.
     pub(super) fn host(
         &self,
         partition: &TopicPartition,
@@ -251,13 +251,12 @@ impl Shared {
     }
 }
 
-/// Takes the next one out, and lets the others go on.
+/// Pops a job, releasing the lock before the caller runs it.
 fn take(queue: &Mutex<VecDeque<Job>>) -> Option<Job> {
     queue.lock().pop_front()
 }
 
-/// Refuses a link in the place of a log's directory: what it leads to may lie on a disk whose lock
-/// is not ours, or be the directory of another log.
+/// Rejects a symlinked partition. Its target may be under another lock, or be another log.
 fn refuse_link(path: &Path) -> Result<(), LogError> {
     if !path.is_symlink() {
         return Ok(());
@@ -266,8 +265,8 @@ fn refuse_link(path: &Path) -> Result<(), LogError> {
     Err(LogError::Directory { path: path.to_path_buf(), source })
 }
 
-/// Whether a directory holds no log of a topic.
-fn is_of_no_topic(name: &str) -> bool {
+/// Returns whether this is the metadata log or the remote index cache.
+fn is_reserved_dir(name: &str) -> bool {
     name == REMOTE_CACHE || name.starts_with(METADATA_LOG)
 }
 

@@ -1,4 +1,4 @@
-//! Logs that move to another disk of the broker.
+//! Moving logs between log directories through future replicas.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,27 +12,26 @@ use crate::gate::Kept;
 use crate::{Log, LogError};
 
 impl LogManager {
-    /// Makes an empty copy of a partition's log on another disk, or returns the one that is there.
-    /// Append to it what the log holds, as a follower does, then let it take the place with
-    /// [`promote_future`](Self::promote_future).
+    /// Creates an empty future replica in another log directory, or returns the existing one.
     ///
-    /// The log is not cleaned while there is a copy of it, also not after a start that finds one:
-    /// one that is not wanted any more is to go by [`delete_future`](Self::delete_future).
+    /// Copy the records with follower appends, then call [`promote_future`](Self::promote_future).
+    /// Cleaning of the partition is paused while the future replica exists, even across restarts.
+    /// Cancel a move with [`delete_future`](Self::delete_future).
     ///
     /// Source: `ReplicaManager.alterReplicaLogDirs` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Unknown`, `Offline`, `NotLoaded`, `UnknownDir`; `SameDir` where the log lies there already;
-    /// `InconsistentTopicId` where the copy that is there belongs to another topic of the same
-    /// name; `File` where the topic's id cannot be read; `Log` where it cannot be made.
+    /// See [`log`](Self::log). Returns `UnknownDir` or `SameDir` for an invalid destination,
+    /// `InconsistentTopicId` if an existing future replica has another topic id, `File` if the id
+    /// is unreadable, and `Log` if the replica cannot be opened.
     pub fn create_future(
         &self,
         partition: &TopicPartition,
         dir: impl AsRef<Path>,
     ) -> Result<Log, ManagerError> {
         let shared = &*self.shared;
-        let _one_at_a_time = shared.changing.lock();
+        let _guard = shared.changing.lock();
         shared.check_running()?;
         let hosted = shared.hosted(partition)?;
         let topic_id = shared.topic_id(&hosted)?;
@@ -49,25 +48,24 @@ impl LogManager {
         shared.make(&dir, partition, &future, topic_id, true)
     }
 
-    /// Lets the copy on another disk take the place of a partition's log, which is deleted. The
-    /// copy must hold all that the log holds. Where there is no log, as its directory was lost
-    /// while the broker was down, the copy becomes the log.
+    /// Replaces a partition's log with its future replica, and deletes the old log.
     ///
-    /// Where this fails the log stays as it was, and the copy too unless its disk has failed: it
-    /// can be tried again. Where it is the old directory that cannot be renamed, its disk goes
-    /// offline and the log has moved all the same.
+    /// The future replica must have caught up. It is also promoted if the old log no longer exists.
+    ///
+    /// A failed promotion leaves the old log unchanged, and can be retried unless the destination
+    /// disk failed. If only renaming the old directory fails, its disk goes offline and the move
+    /// succeeds.
     ///
     /// Source: `LogManager.replaceCurrentWithFutureLog` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Unknown` where there is no copy; `Offline`, also where the log may lie on a disk that is;
-    /// `NotLoaded`; `InconsistentTopicId` where the
-    /// copy belongs to another topic of the same name; `Log` where the copy cannot be made durable;
-    /// `Directory` where it cannot be renamed.
+    /// Returns `Unknown` without a future replica, `Offline` if the log may be on a failed disk,
+    /// `NotLoaded`, or `InconsistentTopicId`. Returns `Log` if flushing the future replica fails,
+    /// and `Directory` if renaming it fails.
     pub fn promote_future(&self, partition: &TopicPartition) -> Result<Log, ManagerError> {
         let shared = &*self.shared;
-        let _one_at_a_time = shared.changing.lock();
+        let _guard = shared.changing.lock();
         shared.check_running()?;
         let old = match shared.hosted(partition) {
             Ok(old) => Some(old),
@@ -95,50 +93,50 @@ impl LogManager {
         shared.futures.remove(partition);
         // The old disk may have failed meanwhile.
         shared.offline.remove_if(partition, |_, dir| !Arc::ptr_eq(dir, &future.dir));
-        // How far a log was clean that is not there any more says nothing of the copy.
+        // Without the old log, its cleaner checkpoint does not apply.
         kept.moved(old.as_ref().map(|_| log.log_end_offset()));
         if let Some(old) = old
             && shared.retire(partition, &old).is_ok()
         {
-            // Where that fails its disk goes offline, with the reason.
+            // A failure takes the old disk offline.
             drop(shared.write_checkpoints(&old.dir));
         }
         Ok(log)
     }
 
-    /// Gives up the copy of a log on another disk: its files go after
-    /// `log.segment.delete.delay.ms`, and the log may be cleaned again. Returns whether there was
-    /// one.
+    /// Deletes a future replica and resumes cleaning. Returns whether one existed.
+    ///
+    /// The files are removed after `log.segment.delete.delay.ms`.
     ///
     /// Source: `LogManager.asyncDelete` with `isFuture` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Offline` where its directory cannot be renamed: then its disk goes offline.
+    /// Returns `Offline` if renaming its directory fails, which takes that disk offline.
     pub fn delete_future(&self, partition: &TopicPartition) -> Result<bool, ManagerError> {
         let shared = &*self.shared;
-        let _one_at_a_time = shared.changing.lock();
+        let _guard = shared.changing.lock();
         shared.check_running()?;
         shared.drop_future(partition)
     }
 }
 
 impl Shared {
-    /// The copy of a log on another disk, if it is in service.
+    /// Returns the partition's future replica, if it is online.
     fn future(&self, partition: &TopicPartition) -> Option<Hosted> {
         self.retire_failed_dirs();
         self.futures.get(partition).map(|future| future.clone())
     }
 
-    /// The id of its topic, in the directory of a log.
+    /// Reads a log's topic id.
     fn topic_id(&self, hosted: &Hosted) -> Result<Option<Uuid>, ManagerError> {
         let metadata = PartitionMetadata::read(self.pool.io(), &hosted.log.dir().path());
         let metadata = metadata.map_err(|source| ManagerError::File { source })?;
         Ok(metadata.map(|metadata| metadata.topic_id))
     }
 
-    /// Makes a copy durable under the name of the log, with its checkpoints. It stays a copy as
-    /// long as that is not done: a log that goes before could be lost in a crash.
+    /// Flushes, checkpoints and durably renames a future replica. Deleting the old log before this
+    /// completes could lose the partition in a crash.
     fn settle(
         &self,
         partition: &TopicPartition,
@@ -146,18 +144,17 @@ impl Shared {
         old: Option<&Hosted>,
     ) -> Result<(), ManagerError> {
         let failed = |source| ManagerError::Log { partition: partition.to_string(), source };
-        // What was durable in the old place must be so in the new one.
+        // Records that were durable on the old disk must be durable on the new one.
         future.log.flush(true).map_err(failed)?;
         if let Some(old) = old {
             future.log.update_high_watermark(old.log.high_watermark()).map_err(failed)?;
         }
-        // The rename is the last step that may fail alone: two directories of one name would keep
-        // the next start from the log.
+        // Rename last: failing afterwards would leave a duplicate partition, which blocks startup.
         self.write_checkpoints(&future.dir)?;
         let old_dir = old.map(|old| &old.dir);
-        // How far a log was clean that is not there any more says nothing of the copy.
-        let said = old_dir.and_then(|dir| dir.cleaned.offset(partition));
-        let bounded = said.map(|offset| offset.min(future.log.log_end_offset()));
+        // Without the old log, its cleaner checkpoint does not apply.
+        let stored = old_dir.and_then(|dir| dir.cleaned.offset(partition));
+        let bounded = stored.map(|offset| offset.min(future.log.log_end_offset()));
         let carried = self.carry_cleaned(partition, old_dir, &future.dir, bounded);
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let renamed = carried.and_then(|()| {
@@ -166,7 +163,7 @@ impl Shared {
         });
         if let Err(error) = renamed {
             if let Some(dir) = old_dir {
-                drop(self.carry_cleaned(partition, Some(&future.dir), dir, said));
+                drop(self.carry_cleaned(partition, Some(&future.dir), dir, stored));
             }
             return Err(error);
         }
@@ -177,8 +174,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Takes the copy of a log out of service, durably: what came back after a crash would be
-    /// taken for the copy of a later log. Returns whether there was one.
+    /// Deletes a future replica durably, so that a crash cannot attach it to a later log with the
+    /// same name. Returns whether one existed.
     pub(super) fn drop_future(&self, partition: &TopicPartition) -> Result<bool, ManagerError> {
         let Some(future) = self.future(partition) else { return Ok(false) };
         self.retire(partition, &future)?;

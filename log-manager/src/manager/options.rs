@@ -1,4 +1,4 @@
-//! How the logs of a broker are started.
+//! Options for starting a log manager.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -11,10 +11,10 @@ use alluvium_segment::FilePool;
 use super::{BrokerIdentity, StartProgress};
 use crate::{Background, BrokerConfig, CleaningGate, Clock, LogConfig, NoCleaner, SystemClock};
 
-/// Is told how far a start is.
+/// Startup progress callback.
 pub(super) type OnProgress = Arc<dyn Fn(StartProgress) + Send + Sync>;
 
-/// Says which partitions on the disks are not this broker's.
+/// Predicate that identifies stray partitions.
 #[derive(Clone)]
 pub(super) struct IsStray(Arc<AskStray>);
 
@@ -32,12 +32,12 @@ impl fmt::Debug for IsStray {
     }
 }
 
-/// Is told that no disk is left.
+/// Callback for the failure of the last log directory.
 #[derive(Clone)]
 pub(super) struct AllOffline(Arc<dyn Fn() + Send + Sync>);
 
 impl AllOffline {
-    pub(super) fn tell(&self) {
+    pub(super) fn notify(&self) {
         (self.0)();
     }
 }
@@ -48,8 +48,7 @@ impl fmt::Debug for AllOffline {
     }
 }
 
-/// How the logs of a broker are started: see
-/// [`LogManager::options`](crate::LogManager::options).
+/// Options for starting a manager, created by [`LogManager::options`](crate::LogManager::options).
 #[derive(Clone)]
 #[must_use]
 pub struct ManagerOptions {
@@ -87,47 +86,46 @@ impl ManagerOptions {
         }
     }
 
-    /// The settings of a topic, where they are not the defaults of the broker.
+    /// Sets a topic's config, like [`set_topic_config`](crate::LogManager::set_topic_config).
     pub fn topic(mut self, topic: impl Into<String>, config: LogConfig) -> Self {
         self.topics.insert(topic.into(), config);
         self
     }
 
-    /// The clock; that of the machine where none is given.
+    /// Sets the clock. Defaults to the system clock.
     pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
         self.clock = clock;
         self
     }
 
-    /// Who runs the work that can wait; one thread for all logs of the process where nobody is
-    /// given.
+    /// Sets the executor for background tasks. Defaults to one thread shared by the process.
     pub fn background(mut self, background: Arc<dyn Background>) -> Self {
         self.background = Some(background);
         self
     }
 
-    /// The pool of open files; half of the process's descriptors where none is given.
+    /// Sets the pool of open files. Defaults to half of the process's file descriptor limit.
     pub fn pool(mut self, pool: Arc<FilePool>) -> Self {
         self.pool = Some(pool);
         self
     }
 
-    /// Whom to keep off a log that is cut, deleted or moved.
+    /// Sets the gate that pauses the cleaner while a log is truncated, deleted or moved.
     pub fn cleaning_gate(mut self, gate: Arc<dyn CleaningGate>) -> Self {
         self.gate = gate;
         self
     }
 
-    /// Who the broker is. Where nobody says, the log directories must only fit together.
+    /// Sets the expected cluster and node. By default the directories need only match each other.
     pub fn identity(mut self, identity: BrokerIdentity) -> Self {
         self.identity = Some(identity);
         self
     }
 
-    /// Says of a partition on a disk, with the topic's id where its directory holds one, whether
-    /// it is not this broker's: the cluster has moved or deleted it meanwhile. Such a log is
-    /// loaded, closed and renamed (`-stray`), and stays until somebody removes it. Called from
-    /// several threads.
+    /// Sets a predicate for partitions that are no longer assigned to this broker.
+    ///
+    /// It receives the partition and its stored topic id, and is called from several threads. A
+    /// stray log is loaded, closed and renamed to `-stray`. It is never deleted automatically.
     ///
     /// Source: `LogManager.loadLog` in Kafka.
     pub fn stray_when(
@@ -138,22 +136,21 @@ impl ManagerOptions {
         self
     }
 
-    /// Is told, once, that the last log directory in service has failed: nothing is served any
-    /// more until the next start, and a broker should end. Kafka halts at once.
+    /// Sets a callback that runs once when the last log directory fails. Kafka halts in this case.
     ///
-    /// Called by whoever notices first, a tick at the latest, and not by a start that fails with
-    /// [`ManagerError::AllOffline`](crate::ManagerError::AllOffline). What it calls must return
-    /// soon, and not wait for the manager.
+    /// It runs on the thread that detects the failure, by the next tick at the latest. It must
+    /// return quickly and must not wait for the manager. It is not called if startup fails with
+    /// [`ManagerError::AllOffline`](crate::ManagerError::AllOffline).
     ///
     /// Source: `LogManager.handleLogDirFailure` in Kafka.
-    pub fn when_all_offline(mut self, tell: impl Fn() + Send + Sync + 'static) -> Self {
-        self.when_all_offline = Some(AllOffline(Arc::new(tell)));
+    pub fn when_all_offline(mut self, notify: impl Fn() + Send + Sync + 'static) -> Self {
+        self.when_all_offline = Some(AllOffline(Arc::new(notify)));
         self
     }
 
-    /// Is told how far the start is, from several threads.
-    pub fn on_progress(mut self, tell: impl Fn(StartProgress) + Send + Sync + 'static) -> Self {
-        self.on_progress = Some(Arc::new(tell));
+    /// Sets a startup progress callback, which is called from several threads.
+    pub fn on_progress(mut self, notify: impl Fn(StartProgress) + Send + Sync + 'static) -> Self {
+        self.on_progress = Some(Arc::new(notify));
         self
     }
 }

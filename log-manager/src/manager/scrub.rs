@@ -1,4 +1,4 @@
-//! Sealed segments are read again, slowly, to find what a disk has lost while nobody looked.
+//! Background scrubbing of sealed segments to detect silent corruption.
 
 mod segment;
 
@@ -17,12 +17,12 @@ use crate::Task;
 
 use segment::SegmentScrub;
 
-/// Reads sealed segments again, at a rate: checks every batch's checksum and every entry of the
-/// offset and time indexes.
+/// Rereads sealed segments at a limited rate, verifying batch checksums and index entries.
 ///
-/// Reports damage and repairs nothing. Off until somebody makes one and ticks it. What it reads
-/// does not push other pages out of the page cache; what is in the cache already is read from
-/// there and not from the disk.
+/// Reports corruption without repairing it, and runs only when ticked. Pages that it loads are
+/// evicted from the page cache again. Pages that were already cached are not reread from disk.
+///
+/// # Examples
 ///
 /// ```no_run
 /// # use std::num::NonZeroU64;
@@ -41,12 +41,12 @@ pub struct Scrubber {
 
 type OnDamage = Box<dyn Fn(&ScrubDamage) + Send + Sync>;
 
-/// Where the pass is.
+/// Progress of the current pass.
 #[derive(Debug, Default)]
 struct State {
-    /// The partitions of this pass that are still to come, the next one last.
+    /// The remaining partitions, in reverse order.
     partitions: Vec<TopicPartition>,
-    /// The partition under way, and the base of its last segment that was begun.
+    /// The current partition, and the base offset of the segment last started.
     current: Option<(TopicPartition, Option<Offset>)>,
     segment: Option<SegmentScrub>,
     last_tick: Option<Timestamp>,
@@ -55,54 +55,54 @@ struct State {
     is_under_way: bool,
 }
 
-/// What a tick did.
+/// The result of a scrubber tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScrubTick {
     /// Bytes of log files that were read.
     pub bytes: u64,
-    /// Damages that were found.
+    /// The number of problems found.
     pub damages: u64,
-    /// Whether the last segment of all logs is done; the next tick begins again.
+    /// Whether the pass finished. The next tick starts a new one.
     pub ended_pass: bool,
 }
 
-/// Damage in a sealed segment.
+/// Corruption in a sealed segment.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ScrubDamage {
     /// The partition.
     pub partition: TopicPartition,
-    /// The file that is damaged.
+    /// The corrupt file.
     pub path: PathBuf,
-    /// What is wrong.
+    /// The kind of corruption.
     pub kind: ScrubDamageKind,
 }
 
-/// What is wrong with a sealed segment.
+/// A kind of corruption found by the scrubber.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ScrubDamageKind {
-    /// A batch is damaged.
+    /// A batch is corrupt.
     Batch(Corruption),
-    /// An entry of the offset index leads to no batch, or behind the records that it stands for.
+    /// An offset index entry points between batches, or past its offset.
     #[non_exhaustive]
     OffsetEntry {
         /// The entry, counted from 0.
         entry: usize,
         /// Its offset.
         offset: Offset,
-        /// Its byte in the log.
+        /// Its position in the `.log` file.
         position: Position,
     },
-    /// An entry of the time index does not give the largest time up to its offset.
+    /// A time index entry is not the largest timestamp up to its offset.
     #[non_exhaustive]
     TimeEntry {
         /// The entry, counted from 0.
         entry: usize,
         /// Its offset.
         offset: Offset,
-        /// Its time.
+        /// Its timestamp.
         timestamp: Timestamp,
     },
     /// The file cannot be read.
@@ -115,11 +115,11 @@ impl fmt::Display for ScrubDamage {
         match &self.kind {
             ScrubDamageKind::Batch(damage) => write!(f, "{damage}"),
             ScrubDamageKind::OffsetEntry { entry, offset, position } => {
-                write!(f, "entry {entry} (offset {offset}, byte {position}) fits no batch")
+                write!(f, "entry {entry} (offset {offset}, byte {position}) matches no batch")
             }
             ScrubDamageKind::TimeEntry { entry, offset, timestamp } => {
                 let ms = timestamp.get();
-                write!(f, "entry {entry} (time {ms}, offset {offset}) is not the largest time")
+                write!(f, "entry {entry} (time {ms}, offset {offset}) is not the maximum so far")
             }
             ScrubDamageKind::Unreadable(error) => write!(f, "{error}"),
         }
@@ -133,7 +133,7 @@ impl fmt::Debug for Scrubber {
 }
 
 impl LogManager {
-    /// A scrubber of these logs, of so many bytes a second. It reads nothing until it is ticked.
+    /// Creates a rate-limited scrubber. It reads nothing until it is ticked.
     #[must_use]
     pub fn scrubber(&self, bytes_per_second: NonZeroU64) -> Scrubber {
         let logs = self.clone();
@@ -142,14 +142,14 @@ impl LogManager {
 }
 
 impl Scrubber {
-    /// Is told of every damage, in each pass again.
+    /// Sets a callback for corruption. Each pass reports a problem again.
     #[must_use]
-    pub fn on_damage(self, tell: impl Fn(&ScrubDamage) + Send + Sync + 'static) -> Self {
-        Self { on_damage: Some(Box::new(tell)), ..self }
+    pub fn on_damage(self, notify: impl Fn(&ScrubDamage) + Send + Sync + 'static) -> Self {
+        Self { on_damage: Some(Box::new(notify)), ..self }
     }
 
-    /// Reads as much as the time since the last tick allows, a second's worth at most, and goes on
-    /// where that one ended. The first tick reads nothing.
+    /// Continues the pass with the budget accrued since the last tick, capped at one second's
+    /// worth. The first tick reads nothing.
     pub fn tick(&self) -> ScrubTick {
         let now = self.logs.shared.clock.now();
         let mut state = self.state.lock();
@@ -159,19 +159,19 @@ impl Scrubber {
         let earned = self.bytes_per_second.get().saturating_mul(ms) / 1000;
         state.budget = state.budget.saturating_add(i64::try_from(earned).unwrap_or(i64::MAX));
         let tick = self.read_on(&mut state);
-        // What was not used is not saved up.
+        // Unused budget does not carry over.
         state.budget = state.budget.min(0);
         tick
     }
 
-    /// Reads everything once, at full speed, from the first log on.
+    /// Runs one full pass without a rate limit.
     pub fn scrub_all(&self) -> ScrubTick {
         let mut state = State { budget: i64::MAX, ..State::default() };
         self.read_on(&mut state)
     }
 
-    /// Ticks every `every_ms` milliseconds, by the manager's background, until the manager stops
-    /// or the last handle of the scrubber is dropped.
+    /// Ticks every `every_ms` milliseconds on the manager's background executor, until the manager
+    /// stops or the scrubber is dropped.
     pub fn tick_in_background(self: &Arc<Self>, every_ms: u64) {
         let weak = Arc::downgrade(self);
         let work = move || {
@@ -207,7 +207,7 @@ impl Scrubber {
         tick
     }
 
-    /// Goes on to the next sealed segment; false at the end of the pass.
+    /// Advances to the next sealed segment. Returns `false` at the end of the pass.
     fn next_segment(&self, state: &mut State) -> bool {
         if !state.is_under_way {
             state.partitions = self.logs.partitions();
@@ -238,10 +238,10 @@ impl Scrubber {
             partition = %damage.partition,
             path = %damage.path.display(),
             %damage,
-            "damage in a sealed segment"
+            "corruption in a sealed segment"
         );
-        if let Some(tell) = &self.on_damage {
-            tell(damage);
+        if let Some(notify) = &self.on_damage {
+            notify(damage);
         }
     }
 }

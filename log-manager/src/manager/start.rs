@@ -1,4 +1,4 @@
-//! The start: directories are checked, locked and read, logs are loaded.
+//! Startup: locks and checks the log directories, then loads their logs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,56 +14,55 @@ use alluvium_segment::{DirLock, FilePool, Io, LockError};
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
-use super::data_dir::{DataDir, KeptOffsets};
+use super::data_dir::{CachedCheckpoint, DataDir};
 use super::tasks::Schedule;
 use super::{LogManager, ManagerError, ManagerOptions, Shared, identity};
 use crate::{BrokerConfig, LogError, background};
 
-/// What a start found.
+/// The result of startup.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct StartReport {
-    /// Each log directory, in the order of the settings.
+    /// One report per log directory, in `log.dirs` order.
     pub dirs: Vec<DirReport>,
 }
 
-/// What a start found in one log directory.
+/// The result of loading one log directory.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct DirReport {
     /// The directory.
     pub path: PathBuf,
-    /// Its id in `meta.properties`, where it has one.
+    /// The directory id from `meta.properties`, if any.
     pub id: Option<Uuid>,
-    /// Whether it had been stopped properly: nothing was recovered.
+    /// Whether the directory had a clean-shutdown marker.
     pub was_clean: bool,
-    /// Why it is offline, if it is.
+    /// The failure that took the directory offline, if any.
     pub failure: Option<String>,
-    /// The logs that were loaded, with what was mended in each.
+    /// The loaded logs and the repairs made to each.
     pub loaded: Vec<(TopicPartition, LoadReport)>,
-    /// The logs that could not be loaded although their disk is in service, with the reason. The
-    /// other logs of the directory are in service. The directory is not marked clean at the next
-    /// stop.
+    /// Logs that failed to load, with the reason. The other logs stay online, but the next shutdown
+    /// writes no clean-shutdown marker.
     pub not_loaded: Vec<(TopicPartition, Arc<LogError>)>,
-    /// Names that are no partition's: left alone. Kafka refuses to start there.
+    /// Ignored subdirectories that are not partitions. Kafka refuses to start if any exist.
     pub foreign: Vec<String>,
-    /// The names of partitions that are not this broker's (`-stray`), those included that became
-    /// so by this start: they stay until somebody removes them.
+    /// Stray partition directories, including those renamed by this startup. They are never deleted
+    /// automatically.
     pub stray: Vec<String>,
-    /// Checkpoints that could not be read: the safe values were taken.
+    /// Unreadable checkpoints, which were treated as empty.
     pub bad_checkpoints: Vec<FileError>,
 }
 
-/// How far a start is.
+/// A startup progress event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StartProgress {
-    /// So many logs are to be loaded from a directory.
+    /// A log directory has been listed.
     #[non_exhaustive]
     Found {
         /// The log directory.
         dir: PathBuf,
-        /// Logs in it.
+        /// The number of logs to load.
         logs: usize,
     },
     /// A log is loaded.
@@ -77,34 +76,35 @@ pub enum StartProgress {
 }
 
 impl LogManager {
-    /// How the logs are to be started, with all choices.
+    /// Returns a builder for starting a manager.
     pub fn options(config: BrokerConfig) -> ManagerOptions {
         ManagerOptions::new(config)
     }
 
-    /// Starts the logs of a broker with these settings.
+    /// Starts a manager with default options.
     ///
     /// # Errors
     ///
-    /// As [`ManagerOptions::start`].
+    /// See [`ManagerOptions::start`].
     pub fn start(config: BrokerConfig) -> Result<Self, ManagerError> {
         Self::options(config).start().map(|(manager, _)| manager)
     }
 }
 
 impl ManagerOptions {
-    /// Takes the lock of every log directory, compares whose they are, loads all logs, several at
-    /// a time, and recovers those of directories that were not stopped properly.
+    /// Locks the log directories, verifies their identity and loads all logs in parallel,
+    /// recovering them after an unclean shutdown.
     ///
-    /// A directory that fails is offline from then on, with the reason in the report; the others
-    /// start. Where only a log's own files are in the way, only that log is out of service.
+    /// A failed directory goes offline and is listed in the report. A problem confined to one log's
+    /// files affects only that log.
     ///
     /// Source: `LogManager.loadLogs` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Locked` where somebody else uses a directory; `SameDir`, `SamePartition`; `AllOffline`;
-    /// `OtherBroker`, `DirsDiffer`, `Unformatted`, with which nothing has been changed.
+    /// Returns `Locked` if a directory is in use, `SameDir` or `SamePartition` for duplicates, and
+    /// `AllOffline` if no directory is usable. `OtherBroker`, `DirsDiffer` and `Unformatted` are
+    /// returned before any data is changed.
     pub fn start(self) -> Result<(LogManager, StartReport), ManagerError> {
         let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
         let io = pool.io().clone();
@@ -146,8 +146,8 @@ impl ManagerOptions {
         let shared = &manager.shared;
         shared.load_all(&mut report, self.on_progress.as_ref())?;
         shared.forget_cleaned_elsewhere();
-        for (dir, told) in shared.dirs.iter().zip(&mut report.dirs) {
-            told.failure = dir.failure();
+        for (dir, dir_report) in shared.dirs.iter().zip(&mut report.dirs) {
+            dir_report.failure = dir.failure();
         }
         shared.name_offline();
         shared.retire_failed_dirs();
@@ -167,7 +167,7 @@ fn producer_config(config: &BrokerConfig) -> ProducerStateConfig {
         .transaction_verification(config.transaction_verification())
 }
 
-/// Makes a directory if it is not there, and locks it.
+/// Creates a log directory if necessary, and locks it.
 fn open_dir(path: &Path, io: &Io) -> Result<DataDir, ManagerError> {
     let path = match ready(path, io) {
         Ok(path) => path,
@@ -189,7 +189,7 @@ fn open_dir(path: &Path, io: &Io) -> Result<DataDir, ManagerError> {
     }
 }
 
-/// Takes the marker of a clean stop away: a crash from here on is an unclean stop.
+/// Removes the clean-shutdown marker, so that a later crash is detected.
 fn take_marker(dir: &DataDir, io: &Io) {
     match CleanShutdown::remove(io, dir.path()) {
         Ok(was_clean) => dir.set_was_clean(was_clean),
@@ -213,7 +213,7 @@ fn ready(path: &Path, io: &Io) -> std::io::Result<PathBuf> {
             sync_directory(io, parent).map_err(std::io::Error::other)?;
         }
     }
-    // Readable and a directory, or an error now and not in the middle.
+    // Fail early unless this is a readable directory.
     drop(fs::read_dir(path)?);
     fs::canonicalize(path)
 }
@@ -227,19 +227,18 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Reads what is there. A file that cannot be read says nothing: then an unclean start recovers
-    /// everything, a clean one takes the log end for the recovery point as ever, logs start at
-    /// their first segment, and are cleaned from there.
+    /// Reads the checkpoints, treating unreadable files as empty. Without an entry, recovery, the
+    /// log and compaction each start at the first segment.
     pub(super) fn read(io: &Io, dir: &DataDir, bad: &mut Vec<FileError>) -> Self {
-        let mut read = |kept: &KeptOffsets| match kept.read(io, dir.path()) {
+        let mut read = |kept: &CachedCheckpoint| match kept.read(io, dir.path()) {
             Ok(offsets) => offsets,
             Err(error) => {
-                tracing::warn!(error = &error as &dyn std::error::Error, "checkpoint not used");
+                tracing::warn!(error = &error as &dyn std::error::Error, "ignoring checkpoint");
                 bad.push(error);
                 OffsetCheckpoint::default()
             }
         };
-        // Asked where it is kept: no log needs it to be loaded.
+        // Only cached in `dir`: loading does not need the cleaner checkpoint.
         drop(read(&dir.cleaned));
         Self {
             recovery_points: read(&dir.recovery_points),

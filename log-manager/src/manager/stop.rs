@@ -1,4 +1,4 @@
-//! The stop: logs are closed, checkpoints and markers written.
+//! Shutdown: closes the logs, then writes checkpoints and clean-shutdown markers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,43 +13,42 @@ use super::data_dir::DataDir;
 use super::{LogManager, ManagerError, Shared};
 use crate::{Log, LogError};
 
-/// How a stop went.
+/// The result of shutdown.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct StopReport {
-    /// Each log directory, in the order of the settings.
+    /// One report per log directory, in `log.dirs` order.
     pub dirs: Vec<DirStop>,
 }
 
-/// How one log directory was stopped.
+/// The result of shutting down one log directory.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DirStop {
     /// The directory.
     pub path: PathBuf,
-    /// Whether its next start may do without recovery.
+    /// Whether the next startup can skip recovery.
     pub is_clean: bool,
-    /// The logs that could not be closed properly, with the reason.
+    /// Logs that failed to close, with the reason.
     pub failed: Vec<(TopicPartition, LogError)>,
 }
 
 impl LogManager {
-    /// Closes all logs, several at a time, writes the checkpoints, and marks every directory as
-    /// properly stopped in which nothing has failed. `broker_epoch` goes into the marker.
+    /// Closes all logs in parallel and writes the checkpoints. Each directory without failures gets
+    /// a clean-shutdown marker that contains `broker_epoch`.
     ///
-    /// Ticks, appends and reads may go on beside it. What they begin once the logs are closed is
-    /// refused, and no checkpoint is written and nothing removed once the locks of the directories
-    /// are given up, also by a tick that began before. A directory that is just being removed keeps
-    /// the lock of its log directory until it is gone.
+    /// Concurrent ticks, appends and reads are safe, and fail once the logs are closed. Nothing is
+    /// written or deleted after the directory locks are released. A partition deletion in progress,
+    /// or a [`Log`] that the caller still holds, keeps its log directory locked.
     ///
     /// Source: `LogManager.shutdown` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Stopped` where that was done before.
+    /// Returns `Stopped` if the manager is already stopped.
     pub fn stop(&self, broker_epoch: Option<i64>) -> Result<StopReport, ManagerError> {
         let shared = &*self.shared;
-        let _one_at_a_time = shared.changing.lock();
+        let _guard = shared.changing.lock();
         if shared.stopped.swap(true, Ordering::AcqRel) {
             return Err(ManagerError::Stopped);
         }
@@ -59,8 +58,8 @@ impl LogManager {
             let joined = threads.into_iter().map(thread::ScopedJoinHandle::join);
             joined.map(|dir| dir.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
         });
-        // Before the logs go: a checkpoint without them would forget where they start. On a disk
-        // that has failed none is begun any more, and one that was is not waited for.
+        // Seal before clearing the maps, or a concurrent checkpoint would lose the log start
+        // offsets. A failed disk starts no new write, and one in progress is not awaited.
         shared.dirs.iter().filter(|dir| dir.is_live()).for_each(|dir| dir.seal());
         shared.logs.clear();
         shared.futures.clear();
@@ -100,13 +99,13 @@ impl Shared {
         let closed = dir.is_live() && failed.is_empty() && all_clean.into_inner();
         let is_clean = closed && all_loaded && self.mark_clean(dir, broker_epoch);
         if closed && !all_loaded {
-            // The next start has less to recover. The reason of a failure is kept with the disk.
+            // Shortens the next recovery. A failure is recorded in the directory's health.
             drop(self.write_checkpoints(dir));
         }
         DirStop { path: dir.path().to_path_buf(), is_clean, failed }
     }
 
-    /// Writes the checkpoints, then the marker: in this order, as the marker makes them count.
+    /// Writes the checkpoints, then the clean-shutdown marker that vouches for them.
     fn mark_clean(&self, dir: &Arc<DataDir>, broker_epoch: Option<i64>) -> bool {
         if self.write_checkpoints(dir).is_err() {
             return false;
@@ -122,7 +121,7 @@ impl Shared {
     }
 }
 
-/// Takes the next one out, and lets the others go on.
+/// Pops an item, releasing the lock before the caller processes it.
 fn take<T>(queue: &Mutex<impl Iterator<Item = T>>) -> Option<T> {
     queue.lock().next()
 }

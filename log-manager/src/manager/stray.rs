@@ -1,4 +1,4 @@
-//! Partitions that lie on a disk and are not this broker's.
+//! Stray partitions: logs that are no longer assigned to this broker.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,21 +13,22 @@ use crate::gate::Kept;
 use crate::{Log, LogError};
 
 impl LogManager {
-    /// Takes a log out of service that is not this broker's any more, and renames its directory
-    /// (`-stray`). It stays on the disk, complete, until somebody removes it. Returns the name.
+    /// Closes a log, renames its directory to `-stray` and returns the new name.
+    ///
+    /// The data is never deleted automatically.
     ///
     /// Source: `LogManager.asyncDelete` with `isStray` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Unknown`; `NotLoaded`; `Offline`, also where the log cannot be closed or renamed.
+    /// See [`log`](Self::log). Also returns `Offline` if closing or renaming fails.
     pub fn set_aside(&self, partition: &TopicPartition) -> Result<String, ManagerError> {
         let shared = &*self.shared;
-        let _one_at_a_time = shared.changing.lock();
+        let _guard = shared.changing.lock();
         shared.check_running()?;
         let hosted = shared.hosted(partition)?;
         let kept = Kept::off(&*shared.gate, partition);
-        // A copy that cannot be renamed takes its own disk offline; the log goes all the same.
+        // A failure takes the future replica's disk offline and does not block this log.
         drop(shared.drop_future(partition));
         let name = shared
             .set_aside(partition, &hosted.log, &hosted.dir)
@@ -42,8 +43,8 @@ impl LogManager {
 }
 
 impl Shared {
-    /// Whether a partition's directory is not this broker's. Only where there is no file with the
-    /// topic's id, the id is unknown: a log whose id cannot be read may well be ours.
+    /// Returns whether a partition is stray. An unreadable topic id is an error rather than a
+    /// missing id, because the log may still belong to this broker.
     pub(super) fn is_stray(
         &self,
         partition: &TopicPartition,
@@ -54,8 +55,7 @@ impl Shared {
         Ok(is_stray.ask(partition, metadata.map(|metadata| metadata.topic_id)))
     }
 
-    /// Closes a log that is to go out of service, properly, and renames its directory; returns the
-    /// name. Where that fails, its disk goes offline.
+    /// Closes and renames a stray log, and returns its new name. A failure takes the disk offline.
     pub(super) fn set_aside(
         &self,
         partition: &TopicPartition,

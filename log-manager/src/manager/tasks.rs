@@ -1,4 +1,4 @@
-//! What has to be done now and then.
+//! Periodic maintenance tasks.
 
 use std::sync::{Arc, Weak};
 
@@ -41,7 +41,7 @@ impl Schedule {
         }
     }
 
-    /// What is due, which is due again one period from now. Without a period it was due once.
+    /// Returns the due tasks and reschedules them. A task with a period of 0 runs once.
     ///
     /// Source: `KafkaScheduler.schedule` in Kafka.
     fn take_due(&mut self, now: Timestamp) -> Vec<Periodic> {
@@ -57,10 +57,12 @@ impl Schedule {
 }
 
 impl LogManager {
-    /// Does what is due: retention, flushes, checkpoints, expiry of producers, removal of deleted
-    /// logs. Returns how many tasks ran. What fails takes its disk offline, no more. After a stop
-    /// nothing is done, and a tick that a stop overtakes changes nothing any more.
-    #[expect(clippy::must_use_candidate, reason = "the count is for those who want it")]
+    /// Runs the maintenance that is due, and returns the number of periodic tasks run.
+    ///
+    /// Covers retention, flushes, checkpoints, producer expiry and removal of deleted logs. An I/O
+    /// failure takes only the affected disk offline. Changes nothing after shutdown, even if the
+    /// tick began earlier.
+    #[expect(clippy::must_use_candidate, reason = "most callers do not need the count")]
     pub fn tick(&self) -> usize {
         let shared = &*self.shared;
         if shared.check_running().is_err() {
@@ -77,8 +79,8 @@ impl LogManager {
         due.len()
     }
 
-    /// Ticks every `every_ms` milliseconds from now on, by the manager's background, until the
-    /// stop or until the last handle is dropped.
+    /// Calls [`tick`](Self::tick) every `every_ms` milliseconds on the background executor, until
+    /// the manager is stopped or dropped.
     pub fn tick_in_background(&self, every_ms: u64) {
         again(&self.shared, every_ms);
     }
@@ -117,7 +119,7 @@ impl Shared {
         }
     }
 
-    /// Works on every log in service, none of the maps locked meanwhile.
+    /// Runs `work` on every online log without holding a map lock.
     fn for_each_log(&self, work: impl Fn(&Hosted) -> Result<(), crate::LogError>) {
         let logs: Vec<Hosted> = [&self.logs, &self.futures]
             .into_iter()
@@ -146,7 +148,7 @@ impl Shared {
 
     fn write_everywhere(&self, kind: CheckpointKind) {
         for dir in self.dirs.iter().filter(|dir| dir.is_live()) {
-            // The reason is kept with the directory.
+            // A failure is recorded in the directory's health.
             drop(self.write_checkpoint(dir, kind));
         }
     }

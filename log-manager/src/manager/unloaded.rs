@@ -1,4 +1,4 @@
-//! Logs that could not be loaded on disks that can be trusted.
+//! Logs that failed to load from an otherwise healthy disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,14 +20,13 @@ use crate::LogError;
 pub(super) struct Unloaded {
     dir: Arc<DataDir>,
     partition: TopicPartition,
-    /// Whether it was on its way to this disk: the log itself lies on another one.
+    /// Whether this is a future replica.
     is_future: bool,
     reason: Arc<LogError>,
     checkpointed: Checkpointed,
 }
 
-/// What the checkpoints said of a log. Written to them again, so that the next start that can load
-/// the log finds it.
+/// The log's checkpoint entries, preserved for a later startup that can load it.
 #[derive(Debug, Default)]
 struct Checkpointed {
     recovery_point: Option<Offset>,
@@ -47,8 +46,8 @@ impl Checkpointed {
 }
 
 impl Shared {
-    /// A load has failed: the log is out of service, and all of its disk where that is to blame.
-    /// Returns the reason in the first case.
+    /// Records a load failure. Returns the reason if only this log is affected, or `None` after
+    /// taking the whole directory offline.
     pub(super) fn load_failed(
         &self,
         job: &Job,
@@ -57,7 +56,7 @@ impl Shared {
         checkpoints: &Checkpoints,
     ) -> Option<Arc<LogError>> {
         let Job { path, partition, is_future } = job;
-        if !is_of_one_log(&reason) {
+        if !is_log_error(&reason) {
             // The disk cannot be trusted; other disks can.
             self.set_offline(job, dir);
             dir.fail(reason);
@@ -70,16 +69,16 @@ impl Shared {
             "Error while loading log"
         );
         let reason = Arc::new(reason);
-        let said = |offsets: &OffsetCheckpoint| offsets.offset(partition);
+        let stored = |offsets: &OffsetCheckpoint| offsets.offset(partition);
         let unloaded = Unloaded {
             dir: Arc::clone(dir),
             partition: partition.clone(),
             is_future: *is_future,
             reason: Arc::clone(&reason),
             checkpointed: Checkpointed {
-                recovery_point: said(&checkpoints.recovery_points),
-                log_start: said(&checkpoints.log_starts),
-                high_watermark: said(&checkpoints.high_watermarks),
+                recovery_point: stored(&checkpoints.recovery_points),
+                log_start: stored(&checkpoints.log_starts),
+                high_watermark: stored(&checkpoints.high_watermarks),
             },
         };
         self.unloaded.insert(path.clone(), unloaded);
@@ -93,7 +92,7 @@ impl Shared {
         Some(reason)
     }
 
-    /// The disk has a log of this partition in service: its checkpoints speak of that one.
+    /// Drops the preserved entries, because an online log in `dir` now uses the same key.
     pub(super) fn forget_checkpointed(&self, partition: &TopicPartition, dir: &Arc<DataDir>) {
         for mut entry in self.unloaded.iter_mut() {
             if entry.partition == *partition && Arc::ptr_eq(&entry.dir, dir) {
@@ -102,62 +101,62 @@ impl Shared {
         }
     }
 
-    /// Why the log of a partition could not be loaded; a copy on its way is not that.
+    /// Returns why a partition's current log failed to load.
     pub(super) fn why_unloaded(&self, partition: &TopicPartition) -> Option<Arc<LogError>> {
         let mut logs = self.unloaded.iter().filter(|entry| !entry.is_future);
         let found = logs.find(|entry| entry.partition == *partition)?;
         Some(Arc::clone(&found.reason))
     }
 
-    /// Whether a log or a copy in this directory could not be loaded.
+    /// Returns whether the partition's log or future replica in `dir` failed to load.
     pub(super) fn is_unloaded_in(&self, partition: &TopicPartition, dir: &Arc<DataDir>) -> bool {
         let mut there = self.unloaded.iter().filter(|entry| Arc::ptr_eq(&entry.dir, dir));
         there.any(|entry| entry.partition == *partition)
     }
 
-    /// How many partitions' logs could not be loaded.
+    /// Returns the number of current logs that failed to load.
     pub(super) fn unloaded_count(&self) -> usize {
         self.unloaded.iter().filter(|entry| !entry.is_future).count()
     }
 
-    /// Whether a log of this directory could not be loaded: then it may not have been recovered.
+    /// Returns whether any log in `dir` failed to load, and so may still need recovery.
     pub(super) fn has_unloaded(&self, dir: &Arc<DataDir>) -> bool {
         self.unloaded.iter().any(|entry| Arc::ptr_eq(&entry.dir, dir))
     }
 
-    /// What a checkpoint said of the logs of this directory that could not be loaded.
+    /// Returns the preserved checkpoint entries for `dir`.
     pub(super) fn offsets_of_unloaded(
         &self,
         dir: &Arc<DataDir>,
         kind: CheckpointKind,
     ) -> Vec<(TopicPartition, Offset)> {
         let there = self.unloaded.iter().filter(|entry| Arc::ptr_eq(&entry.dir, dir));
-        let said =
+        let stored =
             |entry: &Unloaded| Some((entry.partition.clone(), entry.checkpointed.offset(kind)?));
-        there.filter_map(|entry| said(&entry)).collect()
+        there.filter_map(|entry| stored(&entry)).collect()
     }
 }
 
-/// Whether something about the log's own files keeps it from being loaded, such as a directory or a
-/// link to nothing in the place of a file, or one that this process may not read.
-fn is_of_one_log(error: &LogError) -> bool {
+/// Returns whether the error is confined to one log, such as a dangling symlink, a directory in
+/// place of a file, or a permission error.
+fn is_log_error(error: &LogError) -> bool {
     match error {
         LogError::Load { source: LoadError::File { source, .. } } | LogError::File { source } => {
-            is_of_file(source)
+            is_file_error(source)
         }
         LogError::Load { source: LoadError::Segment { source, .. } }
-        | LogError::Segment { source } => is_of_segment(source),
+        | LogError::Segment { source } => is_segment_error(source),
         LogError::Load { source: LoadError::Changed { .. } } => true,
-        LogError::Directory { path, source } => is_of_path(path, source),
+        LogError::Directory { path, source } => is_path_error(path, source),
         _ => false,
     }
 }
 
-fn is_of_segment(error: &SegmentError) -> bool {
+fn is_segment_error(error: &SegmentError) -> bool {
     match error {
-        SegmentError::Io { path, source, .. } => is_of_path(path, source),
+        SegmentError::Io { path, source, .. } => is_path_error(path, source),
         SegmentError::Index { source, .. } => match source {
-            IndexError::Io { path, source, .. } => is_of_path(path, source),
+            IndexError::Io { path, source, .. } => is_path_error(path, source),
             IndexError::Corrupt { .. }
             | IndexError::Changed { .. }
             | IndexError::Replaced { .. }
@@ -173,24 +172,24 @@ fn is_of_segment(error: &SegmentError) -> bool {
     }
 }
 
-fn is_of_file(error: &FileError) -> bool {
+fn is_file_error(error: &FileError) -> bool {
     match error {
-        FileError::Io { path, source, .. } => is_of_path(path, source),
+        FileError::Io { path, source, .. } => is_path_error(path, source),
         _ => true,
     }
 }
 
-/// Whether the file or directory is to blame, and not what it lies on.
-fn is_of_path(path: &Path, error: &io::Error) -> bool {
+/// Returns whether the error concerns this path rather than the disk.
+fn is_path_error(path: &Path, error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, IsADirectory, NotADirectory, NotFound, PermissionDenied};
     let kind = error.kind();
     matches!(kind, NotFound | PermissionDenied | IsADirectory | NotADirectory | FileTooLarge)
-        || is_no_file(path)
+        || is_special_file(path)
 }
 
-/// Whether this is a pipe, a socket, a device, or a link that leads nowhere: each fails in its own
-/// way, and not always when it is opened.
-fn is_no_file(path: &Path) -> bool {
+/// Returns whether `path` is a pipe, socket, device or dangling symlink. These fail with various
+/// errors, and not always on open.
+fn is_special_file(path: &Path) -> bool {
     match fs::metadata(path) {
         Ok(found) => !found.is_file() && !found.is_dir(),
         Err(_) => fs::symlink_metadata(path).is_ok_and(|found| found.is_symlink()),

@@ -1,4 +1,4 @@
-//! One segment under the scrubber.
+//! Scrubbing one segment.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,27 +10,27 @@ use alluvium_segment::{FileKind, OffsetIndexView, Segment, SegmentError, TimeInd
 
 use super::ScrubDamageKind;
 
-/// One segment, and how far it is read.
+/// Scrub progress within a segment.
 #[derive(Debug)]
 pub(super) struct SegmentScrub {
     partition: TopicPartition,
     segment: Arc<Segment>,
     position: Position,
-    /// The entries that come next.
+    /// The next index entries to check.
     offset_entry: usize,
     time_entry: usize,
-    /// The largest time so far; `None` where old messages make it unknown.
+    /// The largest timestamp so far, or `None` after a legacy message.
     largest: Option<Timestamp>,
 }
 
-/// What a run did.
+/// The result of one run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Read {
     pub(super) bytes: u64,
     pub(super) is_done: bool,
 }
 
-type Tell<'a> = dyn FnMut(&TopicPartition, PathBuf, ScrubDamageKind) + 'a;
+type Notify<'a> = dyn FnMut(&TopicPartition, PathBuf, ScrubDamageKind) + 'a;
 
 impl SegmentScrub {
     pub(super) fn new(partition: TopicPartition, segment: Arc<Segment>) -> Self {
@@ -44,34 +44,34 @@ impl SegmentScrub {
         }
     }
 
-    /// Reads on until `budget` bytes are used up, or the segment is.
-    pub(super) fn run(&mut self, budget: i64, tell: &mut Tell<'_>) -> Read {
+    /// Continues for `budget` bytes or to the end of the segment.
+    pub(super) fn run(&mut self, budget: i64, notify: &mut Notify<'_>) -> Read {
         let from = self.position;
         let cached = self.cached_pages(budget);
-        let is_done = match self.walk(budget, tell) {
+        let is_done = match self.walk(budget, notify) {
             Ok(is_done) => is_done,
-            // Retention or a cleaner was quicker.
+            // Deleted concurrently by retention or compaction.
             Err(SegmentError::Gone { .. }) => true,
             Err(SegmentError::Corrupt { path, source, .. }) => {
-                tell(&self.partition, path, ScrubDamageKind::Batch(source));
+                notify(&self.partition, path, ScrubDamageKind::Batch(source));
                 true
             }
             Err(error) => {
                 let path = self.segment.path(FileKind::Log);
-                tell(&self.partition, path, ScrubDamageKind::Unreadable(error));
+                notify(&self.partition, path, ScrubDamageKind::Unreadable(error));
                 true
             }
         };
         if let Some(cached) = cached {
-            self.let_go(from, &cached);
+            self.release(from, &cached);
         }
         let bytes = u64::from(self.position.get().saturating_sub(from.get()));
-        // A segment that yields nothing costs something all the same.
+        // Charge at least one byte, so that empty segments consume budget.
         Read { bytes: bytes.max(1), is_done }
     }
 
     /// Returns whether the end is reached.
-    fn walk(&mut self, budget: i64, tell: &mut Tell<'_>) -> Result<bool, SegmentError> {
+    fn walk(&mut self, budget: i64, notify: &mut Notify<'_>) -> Result<bool, SegmentError> {
         let indexes = (self.segment.offset_index()?, self.segment.time_index()?);
         let mut walker = self.segment.walk(self.position)?;
         let from = i64::from(self.position.get());
@@ -79,10 +79,10 @@ impl SegmentScrub {
             let found = Found::of(&entry);
             if let Err(damage) = entry.verify_crc() {
                 let path = self.segment.path(FileKind::Log);
-                tell(&self.partition, path, ScrubDamageKind::Batch(damage));
+                notify(&self.partition, path, ScrubDamageKind::Batch(damage));
             }
-            self.check_offsets(&indexes.0, found, tell);
-            self.check_times(&indexes.1, found, tell);
+            self.check_offsets(&indexes.0, found, notify);
+            self.check_times(&indexes.1, found, notify);
             self.position = walker.position();
             if i64::from(self.position.get()) - from >= budget {
                 return Ok(false);
@@ -90,27 +90,27 @@ impl SegmentScrub {
         }
         if let Some(damage) = walker.tail() {
             let path = self.segment.path(FileKind::Log);
-            tell(&self.partition, path, ScrubDamageKind::Batch(damage));
+            notify(&self.partition, path, ScrubDamageKind::Batch(damage));
         } else {
-            self.check_rest(&indexes.0, &indexes.1, tell);
+            self.check_rest(&indexes.0, &indexes.1, notify);
         }
         Ok(true)
     }
 
-    /// An entry must lead to where a batch begins, and not behind records that it stands for.
-    fn check_offsets(&mut self, index: &OffsetIndexView, found: Found, tell: &mut Tell<'_>) {
+    /// Checks that entries point to the start of a batch at or before their offset.
+    fn check_offsets(&mut self, index: &OffsetIndexView, found: Found, notify: &mut Notify<'_>) {
         while let Some(entry) = index.entry(self.offset_entry)
             && entry.position <= found.position
         {
             if entry.position < found.position || entry.offset < found.first {
-                self.tell_offset(index, tell);
+                self.report_offset_entry(index, notify);
             }
             self.offset_entry += 1;
         }
     }
 
-    /// An entry must give the largest time of all records up to its offset.
-    fn check_times(&mut self, index: &TimeIndexView, found: Found, tell: &mut Tell<'_>) {
+    /// Checks that entries hold the largest timestamp up to their offset.
+    fn check_times(&mut self, index: &TimeIndexView, found: Found, notify: &mut Notify<'_>) {
         let before = self.largest;
         self.largest = before.zip(found.largest).map(|(one, other)| one.max(other));
         while let Some(entry) = index.entry(self.time_entry)
@@ -120,46 +120,46 @@ impl SegmentScrub {
                 .zip(self.largest)
                 .is_none_or(|(before, after)| (before..=after).contains(&entry.timestamp));
             if !fits {
-                self.tell_time(index, tell);
+                self.report_time_entry(index, notify);
             }
             self.time_entry += 1;
         }
     }
 
-    /// Entries behind the last batch.
+    /// Reports index entries past the last batch.
     fn check_rest(
         &mut self,
         offsets: &OffsetIndexView,
         times: &TimeIndexView,
-        tell: &mut Tell<'_>,
+        notify: &mut Notify<'_>,
     ) {
         while self.offset_entry < offsets.len() {
-            self.tell_offset(offsets, tell);
+            self.report_offset_entry(offsets, notify);
             self.offset_entry += 1;
         }
         while self.time_entry < times.len() {
-            self.tell_time(times, tell);
+            self.report_time_entry(times, notify);
             self.time_entry += 1;
         }
     }
 
-    fn tell_offset(&self, index: &OffsetIndexView, tell: &mut Tell<'_>) {
+    fn report_offset_entry(&self, index: &OffsetIndexView, notify: &mut Notify<'_>) {
         if let Some(found) = index.entry(self.offset_entry) {
             let (offset, position) = (found.offset, found.position);
             let kind = ScrubDamageKind::OffsetEntry { entry: self.offset_entry, offset, position };
-            tell(&self.partition, self.segment.path(FileKind::OffsetIndex), kind);
+            notify(&self.partition, self.segment.path(FileKind::OffsetIndex), kind);
         }
     }
 
-    fn tell_time(&self, index: &TimeIndexView, tell: &mut Tell<'_>) {
+    fn report_time_entry(&self, index: &TimeIndexView, notify: &mut Notify<'_>) {
         if let Some(found) = index.entry(self.time_entry) {
             let (offset, timestamp) = (found.offset, found.timestamp);
             let kind = ScrubDamageKind::TimeEntry { entry: self.time_entry, offset, timestamp };
-            tell(&self.partition, self.segment.path(FileKind::TimeIndex), kind);
+            notify(&self.partition, self.segment.path(FileKind::TimeIndex), kind);
         }
     }
 
-    /// The pages that somebody else has brought into memory, as ranges of bytes.
+    /// Returns the byte ranges that are already in the page cache.
     fn cached_pages(&self, budget: i64) -> Option<Vec<std::ops::Range<u64>>> {
         let from = u64::from(self.position.get());
         let len = u64::try_from(budget).unwrap_or(0).saturating_add(AHEAD_BYTES);
@@ -172,8 +172,8 @@ impl SegmentScrub {
         Some(found.resident.iter().map(bytes).collect())
     }
 
-    /// Lets go of the pages that were read and were not in memory before.
-    fn let_go(&self, from: Position, cached: &[std::ops::Range<u64>]) {
+    /// Evicts the pages that this run loaded.
+    fn release(&self, from: Position, cached: &[std::ops::Range<u64>]) {
         let Ok(file) = self.segment.log_file() else { return };
         let (mut at, end) = (u64::from(from.get()), u64::from(self.position.get()));
         for range in cached {
@@ -188,7 +188,7 @@ impl SegmentScrub {
     }
 }
 
-/// What the indexes are compared with.
+/// The batch fields that index entries are checked against.
 #[derive(Clone, Copy, Debug)]
 struct Found {
     first: Offset,
@@ -207,15 +207,15 @@ impl Found {
                     first: header.base_offset(),
                     last: header.last_offset(),
                     position,
-                    // No time is below every time.
+                    // A missing timestamp sorts first.
                     largest: Some(header.max_timestamp().unwrap_or(Timestamp::new(-1))),
                 }
             }
-            // A message of an old format that holds others is named after the last of them.
+            // A legacy wrapper message records only its last offset.
             _ => Self { first: Offset::new(0), last: Offset::MAX, position, largest: None },
         }
     }
 }
 
-/// The walk reads ahead by as much.
+/// The segment walker's read-ahead size.
 const AHEAD_BYTES: u64 = 256 << 10;

@@ -1,46 +1,45 @@
-//! Work that many threads wait for and one of them does for all, round after round.
+//! Group commit: one thread syncs on behalf of all waiting writers.
 //!
-//! Who comes while a round runs waits for the next one. That begins as soon as the first ends, led
-//! by one who waits or by whoever comes first. All of a round are woken by one call and the next
-//! ones go on sleeping: the lock is the standard library's, whose condition variable wakes threads
-//! together rather than in a chain of hand-overs.
+//! A writer that arrives during a round waits for the next, which any waiting or arriving writer
+//! may lead. Finishing a round wakes only its own writers and the next leader. The standard
+//! library's condition variable is used because it wakes all waiters at once, not in a chain.
 
 use std::sync::PoisonError;
 use std::time::Duration;
 
 use crate::sync::broadcast::{Condvar, Mutex, MutexGuard};
 
-/// The rounds, and who waits for them.
+/// Coordinates rounds of group commit.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
+pub(super) struct GroupCommit {
     state: Mutex<State>,
-    /// Those who wait for a round, by whether its number is odd.
+    /// Signals the end of a round. Indexed by the parity of the round number.
     done: [Condvar; 2],
-    /// The leader, who waits for company.
+    /// Wakes the leader once enough writers have joined.
     gathered: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Whether somebody leads a round: gathers, or works.
+    /// Whether a leader is gathering writers or syncing.
     is_led: bool,
-    /// Rounds whose work has begun, and those whose work has ended.
+    /// The numbers of rounds started and finished.
     begun: u64,
     ended: u64,
-    /// Those who wait for the next round, its leader included.
+    /// Writers waiting for the next round, including its leader.
     waiting: usize,
-    /// With how many the leader would begin at once; 0 where it does not wait.
+    /// The group size that the leader is waiting for, or 0.
     wanted: usize,
-    /// How many shared the last round that did not fail, and how long its syncs took.
+    /// The group size and sync time of the last successful round.
     last_count: usize,
     last_took: Duration,
-    /// Counts what makes the work of a round void.
+    /// The number of truncations. A truncation invalidates a running round.
     lower_count: u64,
 }
 
-impl Rounds {
-    /// Waits for a round that begins after the call, and does its work where nobody else does,
-    /// until `is_over` says so or either fails. The work tells how long its syncs took.
+impl GroupCommit {
+    /// Joins or leads rounds until `is_over` returns `true` or a callback fails. `work` syncs and
+    /// returns the time taken.
     pub(super) fn join<E>(
         &self,
         is_over: impl Fn() -> Result<bool, E>,
@@ -75,7 +74,7 @@ impl Rounds {
         result
     }
 
-    /// Does the work of the next round, then wakes those who wait for it.
+    /// Runs the next round, then wakes its writers.
     fn lead<'a, E>(
         &'a self,
         mut state: MutexGuard<'a, State>,
@@ -85,13 +84,13 @@ impl Rounds {
         state = self.gather(state);
         state.begun += 1;
         let count = std::mem::take(&mut state.waiting);
-        let mut led = Led { rounds: self, round: state.begun, count, took: None };
+        let mut led = RoundGuard { group: self, round: state.begun, count, took: None };
         drop(state);
         led.took = Some(work()?);
         Ok(())
     }
 
-    /// Goes without having led, perhaps as the one who was woken to lead.
+    /// Leaves without leading, and passes on the wakeup in case this thread was chosen to lead.
     fn leave(&self, mut state: MutexGuard<'_, State>, mine: u64) {
         if mine > state.begun {
             state.waiting -= 1;
@@ -104,10 +103,10 @@ impl Rounds {
         }
     }
 
-    /// Waits for as many as shared the last round, who are likely on their way again: as long as
-    /// they keep coming, no longer than the last round's syncs took twice, and no longer than
-    /// [`MOST_PER_TURN`] allows. Who was alone in the last round does not wait; who is alone after
-    /// a shared one waits for one turn.
+    /// Waits for as many writers as the last round had, since they are likely to return.
+    ///
+    /// Stops after a turn without arrivals, or after twice the last sync time. Each turn is capped
+    /// at [`MAX_TURN`]. A writer that was alone in the last round does not wait.
     fn gather<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         state.wanted = state.last_count;
         for _ in 0..GATHERING_TURNS {
@@ -126,19 +125,19 @@ impl Rounds {
         state
     }
 
-    /// How often [`Self::lower`] was called.
+    /// Returns the number of calls to [`Self::lower`].
     pub(super) fn lower_count(&self) -> u64 {
         self.lock().lower_count
     }
 
-    /// Makes a change that voids the work of a round that runs.
+    /// Applies a change that invalidates any running round.
     pub(super) fn lower<T>(&self, change: impl FnOnce() -> T) {
         let mut state = self.lock();
         state.lower_count += 1;
         change();
     }
 
-    /// Makes a change unless there was one of the other kind since `lower_count` was taken.
+    /// Applies `change` unless [`Self::lower`] was called since `lower_count` was read.
     pub(super) fn unless_lowered(&self, lower_count: u64, change: impl FnOnce()) {
         let state = self.lock();
         if state.lower_count == lower_count {
@@ -151,32 +150,31 @@ impl Rounds {
     }
 }
 
-/// The round that a thread leads. It ends however its work ends, a panic included: who waits for it
-/// goes on.
-struct Led<'a> {
-    rounds: &'a Rounds,
+/// Guard that ends a round and wakes its writers, even if the leader panics.
+struct RoundGuard<'a> {
+    group: &'a GroupCommit,
     round: u64,
     count: usize,
-    /// How long its syncs took; `None` where it failed.
+    /// The sync time, or `None` if the round failed.
     took: Option<Duration>,
 }
 
-impl Drop for Led<'_> {
+impl Drop for RoundGuard<'_> {
     fn drop(&mut self) {
-        let mut state = self.rounds.lock();
+        let mut state = self.group.lock();
         state.is_led = false;
         state.ended = self.round;
         if let Some(took) = self.took {
             (state.last_count, state.last_took) = (self.count, took);
         }
         let is_next_due = state.waiting > 0;
-        // Whoever wakes needs the lock.
+        // Unlock first, because woken threads need the lock.
         drop(state);
         if is_next_due {
-            self.rounds.done[parity(self.round + 1)].notify_one();
+            self.group.done[parity(self.round + 1)].notify_one();
         }
         if self.count > 1 {
-            self.rounds.done[parity(self.round)].notify_all();
+            self.group.done[parity(self.round)].notify_all();
         }
     }
 }
@@ -185,24 +183,24 @@ fn wait<'a>(condvar: &Condvar, state: MutexGuard<'a, State>) -> MutexGuard<'a, S
     condvar.wait(state).unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Which of two neighbouring rounds this is.
+/// Returns the index of a round's condition variable.
 const fn parity(round: u64) -> usize {
     if round.is_multiple_of(2) { 0 } else { 1 }
 }
 
-/// How long a leader waits before it looks whether somebody came.
+/// Returns how long the leader waits between checks for new writers.
 fn turn_after(last_took: Duration) -> Duration {
-    (last_took / TURNS_OF_A_ROUND).min(MOST_PER_TURN)
+    (last_took / TURNS_PER_SYNC).min(MAX_TURN)
 }
 
-/// A leader looks so often, in the time that the last round's syncs took, whether somebody came.
-const TURNS_OF_A_ROUND: u32 = 4;
+/// Checks for new writers per sync time of the last round.
+const TURNS_PER_SYNC: u32 = 4;
 
-/// A disk that has stalled once says nothing about when writers come back.
-const MOST_PER_TURN: Duration = Duration::from_millis(2);
+/// Caps a turn, so that one disk stall does not delay the next round.
+const MAX_TURN: Duration = Duration::from_millis(2);
 
-/// So often it looks at most. A model checker knows no time.
-const GATHERING_TURNS: u32 = if cfg!(all(test, shuttle)) { 0 } else { 2 * TURNS_OF_A_ROUND };
+/// The maximum number of turns. Zero under the model checker, which does not model time.
+const GATHERING_TURNS: u32 = if cfg!(all(test, shuttle)) { 0 } else { 2 * TURNS_PER_SYNC };
 
 #[cfg(all(test, not(shuttle)))]
 mod tests {
@@ -211,10 +209,10 @@ mod tests {
 
     use super::*;
 
-    /// Counts what came, and how much of it a round has made durable.
+    /// A model log that counts appended and durable records.
     #[derive(Default)]
     struct Log {
-        rounds: Rounds,
+        group: GroupCommit,
         end: AtomicI64,
         durable: AtomicI64,
         syncs: AtomicUsize,
@@ -223,7 +221,7 @@ mod tests {
     impl Log {
         fn append(&self, work: impl Fn() -> Result<(), &'static str>) -> Result<(), &'static str> {
             let mine = self.end.fetch_add(1, Ordering::SeqCst) + 1;
-            self.rounds.join(
+            self.group.join(
                 || Ok(self.durable.load(Ordering::SeqCst) >= mine),
                 || {
                     let end = self.end.load(Ordering::SeqCst);
@@ -243,7 +241,7 @@ mod tests {
             log.append(|| Ok(())).unwrap();
         }
         assert_eq!(log.syncs.load(Ordering::SeqCst), 100);
-        assert_eq!(log.rounds.lock().last_count, 1);
+        assert_eq!(log.group.lock().last_count, 1);
     }
 
     #[test]
@@ -259,7 +257,7 @@ mod tests {
                 for _ in 0..COUNT {
                     all_wait()?;
                 }
-                while log.rounds.lock().waiting < COUNT {
+                while log.group.lock().waiting < COUNT {
                     thread::yield_now();
                 }
                 Ok(())
@@ -280,12 +278,12 @@ mod tests {
     #[test]
     fn a_leader_waits_a_part_of_the_last_sync_and_never_as_long_as_a_stall() {
         assert_eq!(turn_after(Duration::from_micros(400)), Duration::from_micros(100));
-        assert_eq!(turn_after(Duration::from_secs(20)), MOST_PER_TURN);
+        assert_eq!(turn_after(Duration::from_secs(20)), MAX_TURN);
     }
 
     #[test]
     fn a_failed_round_says_nothing_about_the_next() {
-        let rounds = Rounds::default();
+        let rounds = GroupCommit::default();
         let join = |result: Result<Duration, &'static str>| {
             let is_done = std::cell::Cell::new(false);
             let work = || {
@@ -305,7 +303,7 @@ mod tests {
     fn a_panic_in_the_work_ends_its_round_and_the_others_go_on() {
         let log = &Log::default();
         let one_waits = || {
-            while log.rounds.lock().waiting < 1 {
+            while log.group.lock().waiting < 1 {
                 thread::yield_now();
             }
         };
@@ -320,7 +318,7 @@ mod tests {
         });
         log.append(|| Ok(())).unwrap();
         assert_eq!(log.durable.load(Ordering::SeqCst), 3);
-        let state = log.rounds.lock();
+        let state = log.group.lock();
         assert_eq!((state.waiting, state.is_led, state.begun), (0, false, state.ended));
     }
 
@@ -341,14 +339,14 @@ mod tests {
                 scope.spawn(move || append_many(seed));
             }
         });
-        let state = log.rounds.lock();
+        let state = log.group.lock();
         assert_eq!((state.waiting, state.is_led, state.begun), (0, false, state.ended));
         assert!(failures.load(Ordering::SeqCst) > 0);
     }
 
     #[test]
     fn what_was_lowered_meanwhile_is_not_raised() {
-        let rounds = Rounds::default();
+        let rounds = GroupCommit::default();
         let before = rounds.lower_count();
         rounds.unless_lowered(before, || {});
         rounds.lower(|| {});

@@ -1,5 +1,7 @@
-//! Files that have been renamed and go after a delay. A log that is closed before lets go of them:
-//! the next open finds them by their names, and nothing of them keeps the directory's lock.
+//! Files renamed to `.deleted` that are unlinked after a delay.
+//!
+//! Closing the log releases them so that they do not hold the directory lock. The next open finds
+//! them by their suffix.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,44 +12,44 @@ use super::segments::bytes_of;
 use super::{DirHealth, LogError};
 use crate::sync::Mutex;
 
-/// The files that wait.
+/// A log's pending deletions.
 #[derive(Debug, Default)]
-pub(crate) struct Doomed(Mutex<Waiting>);
+pub(crate) struct PendingDeletions(Mutex<Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
-    files: Vec<Arc<DoomedFiles>>,
+    files: Vec<Arc<DeletedFiles>>,
     is_closed: bool,
 }
 
-/// What goes together.
+/// Files that are deleted together.
 #[derive(Debug)]
-pub(super) struct DoomedFiles {
+pub(super) struct DeletedFiles {
     segments: Vec<Arc<Segment>>,
     snapshots: Vec<PathBuf>,
 }
 
-impl Doomed {
-    /// Keeps files until they go, unless the log was closed beside the change that left them.
-    pub(super) fn keep(&self, files: &Arc<DoomedFiles>) {
+impl PendingDeletions {
+    /// Holds `files` until they are deleted, unless the log was closed concurrently.
+    pub(super) fn keep(&self, files: &Arc<DeletedFiles>) {
         let mut waiting = self.0.lock();
         if !waiting.is_closed {
             waiting.files.push(Arc::clone(files));
         }
     }
 
-    /// They are gone.
-    pub(super) fn forget(&self, files: &Arc<DoomedFiles>) {
+    /// Releases `files` after their deletion.
+    pub(super) fn forget(&self, files: &Arc<DeletedFiles>) {
         self.0.lock().files.retain(|kept| !Arc::ptr_eq(kept, files));
     }
 
-    /// Leaves all of them where they are, and those that come later.
-    pub(super) fn let_go(&self) {
+    /// Releases all current and future entries without deleting their files.
+    pub(super) fn release(&self) {
         *self.0.lock() = Waiting { files: Vec::new(), is_closed: true };
     }
 }
 
-impl DoomedFiles {
+impl DeletedFiles {
     pub(super) const fn new(segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf>) -> Self {
         Self { segments, snapshots }
     }
@@ -65,7 +67,7 @@ impl DoomedFiles {
         }
         for path in &self.snapshots {
             if let Err(error) = io.remove(path) {
-                tracing::debug!(path = %path.display(), %error, "an old snapshot stays");
+                tracing::debug!(path = %path.display(), %error, "cannot delete producer snapshot");
             }
         }
     }
@@ -77,12 +79,12 @@ mod tests {
 
     #[test]
     fn files_that_come_after_the_close_are_not_kept() {
-        let doomed = Doomed::default();
-        let files = Arc::new(DoomedFiles::new(Vec::new(), Vec::new()));
-        doomed.keep(&files);
+        let pending_deletions = PendingDeletions::default();
+        let files = Arc::new(DeletedFiles::new(Vec::new(), Vec::new()));
+        pending_deletions.keep(&files);
         assert_eq!(Arc::strong_count(&files), 2);
-        doomed.let_go();
-        doomed.keep(&files);
+        pending_deletions.release();
+        pending_deletions.keep(&files);
         assert_eq!(Arc::strong_count(&files), 1);
     }
 }
