@@ -49,31 +49,35 @@ impl CheckpointKeeper {
         Self { dir: dir.as_ref().to_path_buf(), partition }
     }
 
-    /// What a checkpoint says; nothing where it is damaged.
-    fn read(&self, kind: CheckpointKind) -> Result<Option<OffsetCheckpoint>, FileError> {
-        match OffsetCheckpoint::read(&Io::new(), kind, &self.dir) {
-            Err(error) if error.damage().is_some() => Ok(None),
-            read => read.map(Some),
+    /// Sets or removes this log's entry. Returns `false` without writing if the checkpoint is
+    /// corrupt or cannot represent the topic name.
+    pub(crate) fn update(
+        &self,
+        io: &Io,
+        kind: CheckpointKind,
+        change: impl FnOnce(Option<Offset>) -> Option<Offset>,
+    ) -> Result<bool, FileError> {
+        if !fits_checkpoint(&self.partition) {
+            return Ok(false);
         }
+        let _writing = WRITING.lock();
+        let mut checkpoint = match OffsetCheckpoint::read(io, kind, &self.dir) {
+            Err(error) if error.damage().is_some() => return Ok(false),
+            read => read?,
+        };
+        let old = checkpoint.remove(&self.partition);
+        let new = change(old);
+        if let Some(offset) = new {
+            checkpoint.insert(self.partition.clone(), offset);
+        }
+        if new != old {
+            checkpoint.write(io, kind, &self.dir)?;
+        }
+        Ok(true)
     }
 
     fn lower_in(&self, kind: CheckpointKind, offset: Offset) -> Result<(), FileError> {
-        let _writing = WRITING.lock();
-        let Some(checkpoint) = self.read(kind)? else { return Ok(()) };
-        if checkpoint.offset(&self.partition).is_none_or(|kept| kept <= offset) {
-            return Ok(());
-        }
-        self.write(kind, checkpoint, offset)
-    }
-
-    fn write(
-        &self,
-        kind: CheckpointKind,
-        mut checkpoint: OffsetCheckpoint,
-        offset: Offset,
-    ) -> Result<(), FileError> {
-        checkpoint.insert(self.partition.clone(), offset);
-        checkpoint.write(&Io::new(), kind, &self.dir)
+        self.update(&Io::new(), kind, |entry| Some(entry?.min(offset))).map(drop)
     }
 }
 
@@ -87,18 +91,17 @@ impl OffsetKeeper for CheckpointKeeper {
     }
 
     fn keep_log_start(&self, offset: Offset) -> Result<bool, FileError> {
-        let _writing = WRITING.lock();
-        let kind = CheckpointKind::LogStart;
-        let Some(checkpoint) = self.read(kind)? else { return Ok(false) };
-        if checkpoint.offset(&self.partition) == Some(offset) {
-            return Ok(true);
-        }
-        match self.write(kind, checkpoint, offset) {
+        match self.update(&Io::new(), CheckpointKind::LogStart, |_| Some(offset)) {
             // What is to make room must not need any.
             Err(error) if error.is_storage_full() => Ok(false),
-            written => written.map(|()| true),
+            written => written,
         }
     }
+}
+
+/// Returns whether a checkpoint line can hold the partition. Its fields are separated by spaces.
+pub(crate) fn fits_checkpoint(partition: &TopicPartition) -> bool {
+    !partition.topic().is_empty() && !partition.topic().contains(char::is_whitespace)
 }
 
 /// Held from reading a checkpoint until it is written, so that no line of another log is lost.

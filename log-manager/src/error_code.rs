@@ -36,6 +36,8 @@ pub enum ErrorCode {
     InvalidRecord,
     /// 103: the directory belongs to another topic of the same name.
     InconsistentTopicId,
+    /// 17: the topic name or partition number is invalid.
+    InvalidTopic,
 }
 
 impl ErrorCode {
@@ -58,6 +60,7 @@ impl ErrorCode {
             Self::KafkaStorageError => 56,
             Self::InvalidRecord => 87,
             Self::InconsistentTopicId => 103,
+            Self::InvalidTopic => 17,
         }
     }
 
@@ -80,6 +83,7 @@ impl ErrorCode {
             Self::KafkaStorageError => "KAFKA_STORAGE_ERROR",
             Self::InvalidRecord => "INVALID_RECORD",
             Self::InconsistentTopicId => "INCONSISTENT_TOPIC_ID",
+            Self::InvalidTopic => "INVALID_TOPIC_EXCEPTION",
         }
     }
 }

@@ -35,7 +35,7 @@ pub use keeper::OffsetKeeper;
 pub use log::{
     AbortedTransaction, AppendError, Appended, CleaningView, Closed, DirHealth, Durability,
     Fetched, FoundOffset, Isolation, LeaderRequest, Log, LogError, LogOptions, LogPosition,
-    OffsetQuery, Place,
+    LogState, OffsetQuery, Place,
 };
 pub use manager::{
     BrokerIdentity, DirReport, DirStop, LogManager, ManagerError, ManagerOptions, NewLog,

@@ -3,6 +3,7 @@
 mod append;
 mod close;
 mod commit;
+mod configure;
 mod effects;
 mod epochs;
 mod error;
@@ -22,6 +23,7 @@ mod replace;
 mod retention;
 mod roll;
 mod segments;
+mod state;
 mod truncate;
 mod watermark;
 
@@ -31,7 +33,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use alluvium_record_format::{LeaderEpoch, Offset};
-use alluvium_recovery::{CompletedTxn, LeaderEpochCache, ProducerState, SnapshotDir};
+use alluvium_recovery::{CompletedTxn, LeaderEpochCache, LoadReport, ProducerState, SnapshotDir};
 use alluvium_segment::{ActiveSegment, PartitionDir, SegmentError};
 
 use crate::notify::Notifier;
@@ -41,21 +43,25 @@ use crate::{Background, Changed, Clock, LogConfig, LogVersion, OffsetKeeper};
 pub use append::{Appended, LeaderRequest};
 pub use close::Closed;
 pub use commit::Durability;
+pub(crate) use configure::keep_tiering;
 pub use error::{AppendError, LogError};
 pub use health::DirHealth;
+pub(crate) use in_flight::InFlight;
 pub use lookup::{FoundOffset, OffsetQuery};
 pub use options::LogOptions;
 pub use position::{LogPosition, Place};
 pub use read::{AbortedTransaction, Fetched, Isolation};
 pub use replace::CleaningView;
+pub use state::LogState;
 pub(crate) use truncate::check_truncation;
 
+use close::DropGuard;
 use commit::Commits;
 use effects::Effects;
-use in_flight::InFlight;
 use layout::Layout;
 use pending_deletions::PendingDeletions;
 use segments::SegmentList;
+use state::StateStore;
 
 /// The log of one Kafka partition.
 ///
@@ -64,10 +70,32 @@ use segments::SegmentList;
 /// concurrently. Flushes after a roll and file deletions run outside the writer lock, on the log's
 /// [`Background`] executor.
 ///
-/// Source: `UnifiedLog` in Kafka.
+/// Dropping the last clone waits for running background tasks and saves the offsets, but does not
+/// flush. Call [`close`](Self::close) so that the next open can skip recovery.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig};
+/// use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord};
+///
+/// let disk = tempfile::tempdir()?;
+/// let log = Log::open(disk.path().join("orders-0"), LogConfig::default())?;
+///
+/// let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+/// batch.append(&SimpleRecord::new().value(b"hello"))?;
+/// log.append_as_leader(&mut batch.finish()?.to_vec(), LeaderRequest::new(LeaderEpoch::new(0)))?;
+/// log.update_high_watermark(log.log_end_offset())?;
+///
+/// assert!(!log.read(Offset::new(0), 1 << 20, Isolation::HighWatermark, true)?.is_empty());
+/// log.close()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias = "UnifiedLog", alias = "LocalLog")]
 #[derive(Clone, Debug)]
 pub struct Log {
     shared: Arc<Shared>,
+    _guard: Arc<DropGuard>,
 }
 
 /// State shared by readers and the writer.
@@ -99,6 +127,13 @@ pub(crate) struct Shared {
     flushed: AtomicI64,
     recovery_point: AtomicI64,
     keeper: Option<Arc<dyn OffsetKeeper>>,
+    /// Set for a standalone log. Locked after the flush lock.
+    state: Option<Mutex<StateStore>>,
+    /// Whether the log stores its own config. In a managed log directory, the broker owns it.
+    stores_config: bool,
+    /// Whether the manager, instead of the last clone, waits for background tasks.
+    is_detached: AtomicBool,
+    load_report: LoadReport,
     last_flush_ms: AtomicI64,
     epochs: ArcSwap<LeaderEpochCache>,
     layout: Mutex<Layout>,
@@ -157,8 +192,39 @@ impl Log {
     ///
     /// Rolling, retention and validation use it immediately. Index settings apply from the next
     /// segment.
+    ///
+    /// A tiered log stays tiered while it is open.
     pub fn set_config(&self, config: LogConfig) {
+        let config = if self.shared.is_tiered() { configure::tiered(config) } else { config };
         self.shared.config.store(Arc::new(config));
+        self.shared.store_config();
+    }
+
+    /// Returns what recovery found and repaired when the log was opened.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use alluvium_log_manager::{Log, LogConfig};
+    /// # let disk = tempfile::tempdir()?;
+    /// let log = Log::open(disk.path().join("orders-0"), LogConfig::default())?;
+    /// for file in log.load_report().quarantined() {
+    ///     eprintln!("recovery moved {} bytes to {}", file.bytes, file.name);
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn load_report(&self) -> &LoadReport {
+        &self.shared.load_report
+    }
+
+    /// Returns the first offset that can be read from this disk.
+    ///
+    /// Exceeds the [log start offset](Self::log_start_offset) if older segments are in remote
+    /// storage.
+    #[must_use]
+    pub fn local_log_start_offset(&self) -> Offset {
+        self.shared.local_log_start()
     }
 
     /// Returns the log start offset: the first offset that has not been deleted.
@@ -168,10 +234,11 @@ impl Log {
     }
 
     /// Returns the log start offset to checkpoint, allowing for a truncation in progress.
-    pub(crate) fn log_start_to_checkpoint(&self) -> Offset {
+    pub(crate) fn log_start_to_checkpoint(&self) -> Option<Offset> {
         // Load the limit first: a truncation moves the log start offset before it lifts the limit.
         let limit = self.shared.log_start_limit.load(Ordering::Acquire);
-        self.shared.log_start().min(Offset::new(limit))
+        let start = self.shared.log_start().min(Offset::new(limit));
+        self.shared.needs_log_start_entry(start).then_some(start)
     }
 
     /// Returns the offset that the next appended record will get.
@@ -253,6 +320,19 @@ impl Shared {
 
     fn log_start(&self) -> Offset {
         Offset::new(self.log_start.load(Ordering::Acquire))
+    }
+
+    fn local_log_start(&self) -> Offset {
+        self.log_start().max(self.segments.load().first().base_offset())
+    }
+
+    fn is_tiered(&self) -> bool {
+        self.config.load().remote_storage()
+    }
+
+    /// Returns whether `start` needs a checkpoint entry, because the segments do not imply it.
+    fn needs_log_start_entry(&self, start: Offset) -> bool {
+        self.is_tiered() || start > self.segments.load().first().base_offset()
     }
 
     fn log_end(&self) -> Offset {

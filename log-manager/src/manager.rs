@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod cleaned;
+mod configs;
 mod create;
 mod data_dir;
 mod delete;
@@ -29,8 +30,10 @@ use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
 use crate::gate::{Kept, KeptOff};
-use crate::log::check_truncation;
-use crate::{Background, BrokerConfig, CleaningGate, Clock, Log, LogConfig, LogError};
+use crate::log::{InFlight, check_truncation};
+use crate::{
+    Background, BrokerConfig, CleaningGate, Clock, Log, LogConfig, LogError, Node, UnknownConfig,
+};
 
 pub use create::NewLog;
 pub use error::ManagerError;
@@ -43,7 +46,7 @@ pub use stop::{DirStop, StopReport};
 use data_dir::DataDir;
 use delete::Deletion;
 use options::{AllOffline, IsStray};
-use tasks::Schedule;
+use tasks::{Schedule, TickGuard};
 use unloaded::Unloaded;
 
 /// All logs of a broker, in one or more log directories (`log.dirs`).
@@ -51,10 +54,34 @@ use unloaded::Unloaded;
 /// Clones are cheap and share the same manager. A failed disk takes only its own logs offline,
 /// until the next startup. Use [`ManagerOptions::when_all_offline`] to exit when no disk is left.
 ///
-/// Source: `LogManager` in Kafka.
+/// A topic's config comes from the caller, or else from the config stored with its partitions, the
+/// KRaft metadata log or the broker defaults. If it cannot be determined, nothing is deleted; see
+/// [`unknown_config`](Self::unknown_config).
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log_manager::{BrokerConfig, LogConfig, LogManager, NewLog};
+/// use alluvium_recovery::TopicPartition;
+///
+/// let disk = tempfile::tempdir()?;
+/// let config = BrokerConfig::builder().log_dirs(vec![disk.path().into()]).build()?;
+/// let ledger = TopicPartition::new("ledger", 0);
+///
+/// let manager = LogManager::start(config.clone())?;
+/// manager.set_topic_config("ledger", LogConfig::builder().retention_ms(None).build()?);
+/// manager.get_or_create(&ledger, &NewLog::new())?;
+/// manager.stop(None)?;
+///
+/// let manager = LogManager::start(config)?;
+/// assert_eq!(manager.log(&ledger)?.config().retention_ms(), None);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct LogManager {
     shared: Arc<Shared>,
+    /// Dropped after `shared`, so that no tick can start once the guard has waited.
+    ticks: Arc<TickGuard>,
 }
 
 #[derive(Debug)]
@@ -75,6 +102,15 @@ struct Shared {
     unloaded: DashMap<PathBuf, Unloaded>,
     /// Topic configs passed by the caller.
     topics: RwLock<HashMap<String, LogConfig>>,
+    /// The node as it was at startup.
+    node: Node,
+    /// Configs found in partition directories, by topic. New partitions inherit them.
+    stored_configs: DashMap<String, LogConfig>,
+    unknown_configs: DashMap<TopicPartition, UnknownConfig>,
+    stores_configs: bool,
+    has_unstored_configs: AtomicBool,
+    /// Background tasks of offline logs, which hold their directory's lock until they finish.
+    offline_tasks: Mutex<Vec<Arc<InFlight>>>,
     deletions: Mutex<Vec<Deletion>>,
     /// Serializes log creation, moves and deletion.
     changing: Mutex<()>,
@@ -206,20 +242,6 @@ impl LogManager {
         }
         Ok(done)
     }
-
-    /// Changes the settings of a topic: its logs follow at once, and those made later.
-    pub fn set_topic_config(&self, topic: &str, config: LogConfig) {
-        let shared = &*self.shared;
-        // Held until the logs have it: of two changes at a time, the later one counts for all. One
-        // that is made meanwhile asks again once it stands among them.
-        let mut topics = shared.topics.write();
-        let kept = topics.entry(topic.to_owned()).insert_entry(config);
-        // In this order: a copy that takes the place of its log goes from the one to the other.
-        let logs = shared.futures.iter().chain(shared.logs.iter());
-        for entry in logs.filter(|entry| entry.key().topic() == topic) {
-            entry.log.set_config(kept.get().clone());
-        }
-    }
 }
 
 impl Shared {
@@ -243,20 +265,6 @@ impl Shared {
         })
     }
 
-    /// The settings of a topic's logs.
-    fn topic_config(&self, topic: &str) -> LogConfig {
-        let topics = self.topics.read();
-        topics.get(topic).cloned().unwrap_or_else(|| self.config.log_defaults())
-    }
-
-    /// Gives a log the settings of its topic that came after it was opened.
-    fn renew_config(&self, log: &Log, topic: &str) {
-        let topics = self.topics.read();
-        if let Some(config) = topics.get(topic) {
-            log.set_config(config.clone());
-        }
-    }
-
     /// Takes the logs of failed directories offline and releases the directory locks.
     ///
     /// Source: `LogManager.handleLogDirFailure` in Kafka.
@@ -267,7 +275,7 @@ impl Shared {
             let _span = tracing::error_span!("dir_offline", dir = %shown).entered();
             tracing::error!(dir = %shown, "taking the directory's logs offline");
             self.logs.retain(|partition, hosted| {
-                let stays = !abandon_in(hosted, dir);
+                let stays = !self.abandon_in(hosted, dir);
                 if !stays {
                     self.offline.insert(partition.clone(), Arc::clone(dir));
                 }
@@ -277,7 +285,7 @@ impl Shared {
             // lock, because that resumes cleaning.
             let mut copies = Vec::new();
             self.futures.retain(|_, hosted| {
-                let stays = !abandon_in(hosted, dir);
+                let stays = !self.abandon_in(hosted, dir);
                 if !stays {
                     copies.push(hosted.clone());
                 }
@@ -298,13 +306,27 @@ impl Shared {
     fn dir(&self, path: &Path) -> Option<&Arc<DataDir>> {
         self.dirs.iter().find(|dir| dir.path() == path)
     }
+
+    /// Abandons the log if it is in `dir`, and returns whether it is.
+    fn abandon_in(&self, hosted: &Hosted, dir: &Arc<DataDir>) -> bool {
+        let is_in_dir = Arc::ptr_eq(&hosted.dir, dir);
+        if is_in_dir {
+            hosted.log.abandon_at_once();
+            self.offline_tasks.lock().push(hosted.log.detach_tasks());
+        }
+        is_in_dir
+    }
+
+    fn wait_for_offline_tasks(&self) {
+        let offline = std::mem::take(&mut *self.offline_tasks.lock());
+        for tasks in offline {
+            tasks.refuse_and_wait();
+        }
+    }
 }
 
-/// Abandons the log if it is in `dir`, and returns whether it is.
-fn abandon_in(hosted: &Hosted, dir: &Arc<DataDir>) -> bool {
-    let is_in_dir = Arc::ptr_eq(&hosted.dir, dir);
-    if is_in_dir {
-        hosted.log.abandon_at_once();
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.wait_for_offline_tasks();
     }
-    is_in_dir
 }

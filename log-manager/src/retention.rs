@@ -25,7 +25,8 @@ pub enum RetentionRule {
 impl RetentionRule {
     /// The rules that hold for a log, in the order in which they are applied.
     pub(crate) fn of(config: &LogConfig) -> &'static [Self] {
-        if config.cleanup_policy().deletes() {
+        // Only Kafka knows which segments of a tiered log have been uploaded.
+        if config.cleanup_policy().deletes() && !config.remote_storage() {
             &[Self::LogStart, Self::Size, Self::Time]
         } else {
             &[Self::LogStart]

@@ -54,6 +54,7 @@ impl LeaderRequest {
 /// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "LogAppendInfo")]
 pub struct Appended {
     /// The offset of the first record, or `None` if nothing was appended.
     pub first_offset: Option<Offset>,
@@ -345,7 +346,7 @@ impl Writer {
             self.cap_high_watermark(shared);
         }
         self.finish_producers(shared, prepared, next_offset)?;
-        let unflushed = next_offset.get() - shared.flushed.load(Ordering::Acquire);
+        let unflushed = next_offset.get().saturating_sub(shared.flushed.load(Ordering::Acquire));
         let flush_due = u64::try_from(unflushed).unwrap_or(0) >= config.flush_messages();
         Ok(Written::Bytes { bytes: incoming.bytes.len(), flush_due })
     }

@@ -1,11 +1,12 @@
 //! Closing and abandoning a log.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_record_format::Offset;
 
 use super::append::offset_after;
-use super::{CLOSED, Log, LogError, Shared};
+use super::{CLOSED, InFlight, Log, LogError, Shared};
 
 /// The final offsets of a closed log, for callers that keep their own checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,16 +52,19 @@ impl Log {
         sealed?;
         let end = shared.log_end();
         shared.flush(offset_after(end, 1), end)?;
-        let mut writer = shared.writer.lock();
-        let writer = &mut *writer;
-        writer.producers.take_snapshot(&mut writer.snapshots, true)?;
+        {
+            let writer = &mut *shared.writer.lock();
+            writer.producers.take_snapshot(&mut writer.snapshots, true)?;
+        }
         // Kafka assumes that a cleanly closed log without a snapshot has no producers.
         shared.sync_names()?;
+        let clean = !shared.needs_recovery.load(Ordering::Acquire);
+        shared.save_closed_state(clean)?;
         Ok(Closed {
             recovery_point: Offset::new(shared.recovery_point.load(Ordering::Acquire)),
             log_start_offset: shared.log_start(),
             high_watermark: shared.high_watermark.load().offset,
-            clean: !shared.needs_recovery.load(Ordering::Acquire),
+            clean,
         })
     }
 }
@@ -72,6 +76,13 @@ impl Log {
     pub fn abandon(&self) {
         self.abandon_at_once();
         self.shared.settle_layout();
+    }
+
+    /// Makes the caller responsible for waiting for background tasks, so that dropping the log
+    /// does not block on a failed disk.
+    pub(crate) fn detach_tasks(&self) -> Arc<InFlight> {
+        self.shared.is_detached.store(true, Ordering::Release);
+        Arc::clone(&self.shared.in_flight)
     }
 
     /// Abandons a log on a failed disk without taking the layout lock. Its holder may be waiting
@@ -91,5 +102,29 @@ impl Shared {
     /// Waits for any change to sealed segments. A closed log starts no new one.
     fn settle_layout(&self) {
         drop(self.layout.lock());
+    }
+}
+
+/// Shared by the clones of a [`Log`] but not by its tasks. Ensures that no task still holds the
+/// directory once the last clone is dropped.
+pub(super) struct DropGuard(pub(super) Arc<Shared>);
+
+impl Drop for DropGuard {
+    fn drop(&mut self) {
+        if self.0.is_detached.load(Ordering::Acquire) {
+            return;
+        }
+        self.0.in_flight.refuse_and_wait();
+        // A panic may have interrupted a change.
+        if !std::thread::panicking() {
+            // A failure is logged when it takes the directory offline.
+            drop(self.0.save_state());
+        }
+    }
+}
+
+impl std::fmt::Debug for DropGuard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("DropGuard")
     }
 }

@@ -1,7 +1,7 @@
 //! Errors returned by a log.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_record_format::{LeaderEpoch, Offset};
@@ -170,6 +170,13 @@ pub enum AppendError {
 }
 
 impl LogError {
+    pub(super) fn directory(
+        path: &Path,
+        cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+    ) -> Self {
+        Self::Directory { path: path.to_path_buf(), source: io::Error::other(cause) }
+    }
+
     /// Returns the Kafka protocol error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {

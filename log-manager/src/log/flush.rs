@@ -31,7 +31,8 @@ impl Log {
     pub fn flush(&self, inclusive: bool) -> Result<(), LogError> {
         self.shared.check_open()?;
         let end = self.log_end_offset();
-        self.shared.flush(if inclusive { offset_after(end, 1) } else { end }, end)
+        self.shared.flush(if inclusive { offset_after(end, 1) } else { end }, end)?;
+        self.shared.save_state_if_due()
     }
 }
 
@@ -61,7 +62,8 @@ impl Log {
 impl Shared {
     /// Makes everything below `offset` durable.
     pub(super) fn flush_to(&self, offset: Offset) -> Result<(), LogError> {
-        self.flush(offset, offset)
+        self.flush(offset, offset)?;
+        self.save_state()
     }
 
     /// Flushes everything appended before the call.

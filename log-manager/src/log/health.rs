@@ -12,6 +12,7 @@ use super::LogError;
 ///
 /// Source: `LogDirFailureChannel` in Kafka.
 #[derive(Clone, Debug)]
+#[doc(alias = "LogDirFailureChannel")]
 pub struct DirHealth(Arc<Inner>);
 
 #[derive(Debug)]

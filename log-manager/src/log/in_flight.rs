@@ -9,7 +9,7 @@ use crate::sync::{Condvar, Mutex};
 
 /// The tasks of one log.
 #[derive(Debug, Default)]
-pub(super) struct InFlight {
+pub(crate) struct InFlight {
     state: Mutex<State>,
     idle: Condvar,
 }
@@ -41,7 +41,7 @@ impl InFlight {
     }
 
     /// Rejects new tasks and waits for running ones. Deadlocks if called from one of them.
-    pub(super) fn refuse_and_wait(&self) {
+    pub(crate) fn refuse_and_wait(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
         while state.running > 0 {

@@ -40,6 +40,7 @@ impl OffsetQuery {
 /// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "TimestampAndOffset")]
 pub struct FoundOffset {
     /// The offset.
     pub offset: Offset,
@@ -61,6 +62,11 @@ impl Log {
     pub fn offset_for(&self, query: OffsetQuery) -> Result<Option<FoundOffset>, LogError> {
         self.shared.check_open()?;
         match query {
+            OffsetQuery::EarliestLocal if self.shared.is_tiered() => {
+                let offset = self.local_log_start_offset();
+                let leader_epoch = self.epoch_for_offset(offset);
+                Ok(Some(FoundOffset { offset, timestamp: None, leader_epoch }))
+            }
             OffsetQuery::Earliest | OffsetQuery::EarliestLocal => {
                 let offset = self.log_start_offset();
                 let earliest = self.shared.epochs.load().earliest();

@@ -1,61 +1,68 @@
-//! The start of a log's use.
+//! Opening a log: locking, loading and recovery.
 
-use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use alluvium_recovery::{LoadConfig, LoadReport, LoadedLog, Progress, load, sync_directory};
-use alluvium_segment::{ActiveSegment, Birth, DirLock, FilePool, PartitionDir};
+use alluvium_segment::{
+    ActiveSegment, Birth, DirLock, FilePool, PartitionDir, PartitionDirName, ownership,
+};
 
 use super::pending_deletions::PendingDeletions;
+use super::state::{StateStore, is_managed};
 use super::{
-    Commits, DirHealth, Effects, Jitter, Log, LogError, LogOptions, LogPosition, OPEN, SegmentList,
-    Shared, Writer,
+    Commits, DirHealth, DropGuard, Effects, Jitter, Log, LogError, LogOptions, LogPosition,
+    LogState, OPEN, SegmentList, Shared, Writer,
 };
 use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
-use crate::{LogConfig, background};
+use crate::{LogConfig, PartitionPath, background};
 
 impl Log {
-    /// How a log is to be opened, with all choices.
+    /// Returns a builder for opening a log.
     pub fn options() -> LogOptions {
         LogOptions::new()
     }
 
-    /// Opens the log in a partition's directory, which is made if it is not there, and recovers
-    /// it: how it was closed is not known. See [`Log::options`] for every other choice.
+    /// Opens or creates the log in a partition directory, and recovers it if necessary.
+    ///
+    /// Restores the recovery point, log start offset and high watermark. A cleanly closed log is
+    /// not rescanned. [`load_report`](Self::load_report) lists any repairs and quarantined data.
     ///
     /// # Errors
     ///
-    /// As [`LogOptions::open`].
+    /// See [`LogOptions::open`].
     pub fn open(dir: impl AsRef<Path>, config: LogConfig) -> Result<Self, LogError> {
         Self::options().config(config).open(dir)
     }
 }
 
 impl LogOptions {
-    /// Opens the log in a partition's directory, which is made if it is not there, and brings
-    /// the directory into order.
+    /// Opens or creates the log in a partition directory, and recovers it if necessary.
     ///
-    /// The directory above is locked until the last handle of the log is dropped, unless the
-    /// lock was given.
+    /// The parent log directory stays locked until all clones of the log and all slices read from
+    /// it are dropped. Standalone logs in one process share that lock. In a directory of Kafka or
+    /// a [`LogManager`](crate::LogManager), the log reads and updates its checkpoint entries and
+    /// removes the clean-shutdown marker, unless it has an [`offset_keeper`](Self::offset_keeper).
     ///
     /// # Errors
     ///
-    /// `Lock` where somebody else uses the log directory; `Load` where the partition's directory
-    /// cannot be read or mended. `Offline` where the
-    /// [`OffsetKeeper`](crate::OffsetKeeper) fails.
+    /// Returns `Lock` if a broker uses the log directory, and `Segment` if the log is already
+    /// open. Returns `Directory` if `dir` cannot be created, or would have an invalid partition
+    /// name in a broker's log directory. Returns `Load` if recovery fails, and `File` or `Offline`
+    /// if the offsets cannot be read or saved.
     pub fn open(self, dir: impl AsRef<Path>) -> Result<Log, LogError> {
         self.open_with_progress(dir, &mut |_| ControlFlow::Continue(())).map(|(log, _)| log)
     }
 
-    /// As [`open`](Self::open), tells how far it is, and what was found and mended. Where
-    /// `progress` breaks off, nothing is lost: open again.
+    /// Like [`open`](Self::open), but reports recovery progress and returns the load report.
+    ///
+    /// `progress` can cancel recovery safely; the next open resumes it.
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open).
+    /// See [`open`](Self::open).
     pub fn open_with_progress(
         self,
         dir: impl AsRef<Path>,
@@ -64,75 +71,86 @@ impl LogOptions {
         let dir = dir.as_ref();
         let directory = |source| LogError::Directory { path: dir.to_path_buf(), source };
         let is_new = !dir.exists();
-        fs::create_dir_all(dir).map_err(directory)?;
-        let dir = fs::canonicalize(dir).map_err(directory)?;
+        if is_new && let Some(parent) = dir.parent().filter(|it| !it.as_os_str().is_empty()) {
+            ownership::create_dir_all(parent).map_err(directory)?;
+        }
+        let path = PartitionPath::resolve(dir).map_err(|error| LogError::directory(dir, error))?;
+        if is_new && is_managed(path.log_dir()) {
+            check_name(&path)?;
+        }
+        let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
         let lock = match &self.lock {
             Some(lock) => lock.clone(),
-            None => DirLock::acquire(dir.parent().unwrap_or(&dir))
+            None => DirLock::acquire_shared(path.log_dir(), pool.io())
                 .map_err(|source| LogError::Lock { source })?,
         };
-        let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
-        if is_new && let Some(parent) = dir.parent() {
-            // No flush of the log makes the name of its own directory durable.
-            sync_directory(pool.io(), parent).map_err(|source| LogError::File { source })?;
+        if !dir.is_dir() {
+            ownership::create_dir_all(dir).map_err(directory)?;
+            // Flushing a log does not sync its own directory entry.
+            sync_directory(pool.io(), path.log_dir())?;
         }
-        let partition = PartitionDir::open(&dir, &lock, &pool)?;
-        let loaded = load(&partition, &self.load_config(), progress)
+        let partition = PartitionDir::open(path.path(), &lock, &pool)?;
+        let config = self.resolve_config(&path)?;
+        let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
+        let loaded = load(&partition, &self.load_config(&config, state), progress)
             .map_err(|source| LogError::Load { source })?;
-        let log_dir = dir.parent().unwrap_or(&dir);
-        let health = self.health.clone().unwrap_or_else(|| DirHealth::new(log_dir));
-        self.keep_lower(&loaded, &health)?;
-        self.start(&dir, health, partition, loaded)
-    }
-
-    /// What is appended next was never below a recovery point above it.
-    fn keep_lower(&self, loaded: &LoadedLog, health: &DirHealth) -> Result<(), LogError> {
-        if loaded.recovery_point < self.recovery_point
+        let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
+        // New appends must not land below the stored recovery point.
+        if loaded.recovery_point < state.recovery_point
             && let Some(keeper) = &self.keeper
             && let Err(source) = keeper.lower(loaded.recovery_point)
         {
             health.fail(&Arc::new(LogError::File { source }));
             health.check()?;
         }
-        Ok(())
+        let stores_config =
+            self.config.is_some() && self.owns_state() && !is_managed(path.log_dir());
+        let opening = Opening { partition, config, health, state, store, stores_config };
+        let log = self.start(opening, loaded)?;
+        log.shared.save_state()?;
+        log.shared.store_config();
+        let report = log.load_report().clone();
+        for file in report.quarantined() {
+            let (log, bytes, file) = (log.name(), file.bytes, file.name);
+            tracing::warn!(log, %file, bytes, "recovery quarantined data; see `alluvium salvage`");
+        }
+        Ok((log, report))
     }
 
-    fn load_config(&self) -> LoadConfig {
+    fn load_config(&self, config: &LogConfig, state: LogState) -> LoadConfig {
         LoadConfig::new(self.clock.now())
-            .segment(self.config.segment())
+            .segment(config.segment())
+            .tiered(config.remote_storage())
+            .rebuild_indexes(self.rebuild_indexes)
             .producers(self.producers)
             .scan(self.scan)
-            .clean_shutdown(self.clean)
-            .recovery_point(self.recovery_point)
-            .log_start_offset(self.log_start_offset)
+            .clean_shutdown(state.clean)
+            .recovery_point(state.recovery_point)
+            .log_start_offset(state.log_start_offset)
     }
 
-    fn start(
-        self,
-        dir: &Path,
-        health: DirHealth,
-        partition: Arc<PartitionDir>,
-        loaded: LoadedLog,
-    ) -> Result<(Log, LoadReport), LogError> {
-        let now = self.clock.now();
-        let mut jitter = Jitter::new(RandomState::new().hash_one(dir));
-        let jitter_ms = self.config.roll_jitter_ms(jitter.next());
+    fn start(self, opening: Opening, loaded: LoadedLog) -> Result<Log, LogError> {
+        let Opening { partition, config, health, state, store, stores_config } = opening;
+        let (dir, now) = (partition.path(), self.clock.now());
+        let mut jitter = Jitter::new(RandomState::new().hash_one(&dir));
+        let jitter_ms = config.roll_jitter_ms(jitter.next());
         let birth = Birth::at(now).roll_jitter_ms(i64::try_from(jitter_ms).unwrap_or(0));
         let segments = Arc::new(SegmentList::new(&loaded.segments));
+        let local_start = loaded.log_start_offset.max(segments.first().base_offset());
         let last = Arc::clone(segments.active());
-        let active = ActiveSegment::reopen(last, self.config.segment(), birth)?;
+        let active = ActiveSegment::reopen(last, config.segment(), birth)?;
         let mut effects = Effects::default();
         if loaded.epochs.is_dirty() {
             effects.write_epochs();
         }
         let deleted = loaded.deleted.iter().map(|name| partition.file_path(*name)).collect();
-        effects.delete(self.config.file_delete_delay_ms(), Vec::new(), deleted);
+        effects.delete(config.file_delete_delay_ms(), Vec::new(), deleted);
         let unsynced = loaded.unsynced.iter().map(|name| partition.file_path(*name)).collect();
         let shared = Arc::new(Shared {
             opened_as: dir.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             renamed_to: OnceLock::new(),
             dir: partition,
-            config: ArcSwap::from_pointee(self.config),
+            config: ArcSwap::from_pointee(config),
             clock: self.clock,
             background: self.background.unwrap_or_else(background::of_process),
             health,
@@ -142,15 +160,17 @@ impl LogOptions {
             log_start: AtomicI64::new(loaded.log_start_offset.get()),
             log_start_limit: AtomicI64::new(i64::MAX),
             log_end: AtomicI64::new(loaded.log_end_offset.get()),
-            high_watermark: ArcSwap::from_pointee(LogPosition::offset_only(
-                loaded.log_start_offset,
-            )),
+            high_watermark: ArcSwap::from_pointee(LogPosition::offset_only(local_start)),
             first_unstable: ArcSwapOption::empty(),
             durability: self.durability,
             commits: Commits::new(loaded.recovery_point),
             flushed: AtomicI64::new(loaded.recovery_point.get()),
             recovery_point: AtomicI64::new(loaded.recovery_point.get()),
             keeper: self.keeper,
+            state: store.map(Mutex::new),
+            stores_config,
+            is_detached: AtomicBool::new(false),
+            load_report: loaded.report,
             last_flush_ms: AtomicI64::new(now.get()),
             epochs: ArcSwap::from_pointee(loaded.epochs.clone()),
             layout: Mutex::default(),
@@ -172,12 +192,31 @@ impl LogOptions {
             notifier: Arc::default(),
         });
         let mut writer = shared.writer.lock();
-        match self.high_watermark {
+        match state.high_watermark {
             Some(offset) => drop(writer.set_high_watermark(&shared, offset)),
             None => writer.publish_first_unstable(&shared),
         }
         drop(writer);
         effects.run(&shared);
-        Ok((Log { shared }, loaded.report))
+        Ok(Log { _guard: Arc::new(DropGuard(Arc::clone(&shared))), shared })
+    }
+}
+
+/// Everything that is resolved before a log starts, other than its loaded segments.
+struct Opening {
+    partition: Arc<PartitionDir>,
+    config: LogConfig,
+    health: DirHealth,
+    state: LogState,
+    store: Option<StateStore>,
+    stores_config: bool,
+}
+
+/// Rejects a directory name that Kafka would not accept in its log directory.
+fn check_name(partition: &PartitionPath) -> Result<(), LogError> {
+    let path = partition.path();
+    match partition.name().map(PartitionDirName::validate) {
+        Some(checked) => checked.map_err(|error| LogError::directory(path, error)),
+        None => Err(LogError::directory(path, "expected a valid `topic-partition` name")),
     }
 }

@@ -6,23 +6,41 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{ProducerStateConfig, ScanConfig};
 use alluvium_segment::{DirLock, FilePool};
 
-use super::{DirHealth, Durability};
+use super::{DirHealth, Durability, LogState};
 use crate::{Background, Clock, Closed, LogConfig, OffsetKeeper, SystemClock};
 
 /// Options for opening a log, created by [`Log::options`](crate::Log::options).
+///
+/// By default the log persists its own offsets; see [`LogState`]. A caller that sets
+/// [`clean`](Self::clean), [`recovery_point`](Self::recovery_point),
+/// [`after_close`](Self::after_close) or an [`offset_keeper`](Self::offset_keeper) takes over that
+/// job: no state file is created, though an existing one is kept current. Values set here
+/// override stored ones.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log_manager::{Durability, Log};
+///
+/// let disk = tempfile::tempdir()?;
+/// let log = Log::options().durability(Durability::GroupCommit).open(disk.path().join("wal-0"))?;
+/// assert!(log.close()?.clean);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct LogOptions {
-    pub(super) config: LogConfig,
-    pub(super) recovery_point: Offset,
+    pub(super) config: Option<LogConfig>,
+    recovery_point: Option<Offset>,
     pub(super) keeper: Option<Arc<dyn OffsetKeeper>>,
-    pub(super) log_start_offset: Offset,
+    log_start_offset: Option<Offset>,
     pub(super) high_watermark: Option<Offset>,
-    pub(super) clean: bool,
+    clean: Option<bool>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) background: Option<Arc<dyn Background>>,
     pub(super) producers: ProducerStateConfig,
     pub(super) scan: ScanConfig,
+    pub(super) rebuild_indexes: bool,
     pub(super) durability: Durability,
     pub(super) lock: Option<DirLock>,
     pub(super) health: Option<DirHealth>,
@@ -32,12 +50,13 @@ pub struct LogOptions {
 impl LogOptions {
     pub(super) fn new() -> Self {
         Self {
-            config: LogConfig::default(),
-            recovery_point: Offset::new(0),
+            config: None,
+            rebuild_indexes: false,
+            recovery_point: None,
             keeper: None,
-            log_start_offset: Offset::new(0),
+            log_start_offset: None,
             high_watermark: None,
-            clean: false,
+            clean: None,
             clock: Arc::new(SystemClock),
             background: None,
             producers: ProducerStateConfig::new(),
@@ -49,24 +68,54 @@ impl LogOptions {
         }
     }
 
-    /// Sets the log's config.
+    /// Returns whether the log, not the caller, is responsible for persisting its offsets.
+    pub(super) const fn owns_state(&self) -> bool {
+        self.keeper.is_none() && self.clean.is_none() && self.recovery_point.is_none()
+    }
+
+    /// Returns `stored` with the caller's values applied.
+    pub(super) fn override_state(&self, stored: LogState) -> LogState {
+        LogState {
+            recovery_point: self.recovery_point.unwrap_or(stored.recovery_point),
+            log_start_offset: self.log_start_offset.unwrap_or(stored.log_start_offset),
+            high_watermark: self.high_watermark.or(stored.high_watermark),
+            // An explicit recovery point is a request to recover from there.
+            clean: self.clean.unwrap_or(stored.clean && self.recovery_point.is_none()),
+        }
+    }
+
+    /// Sets the offsets and the clean flag from a state that the caller has read.
+    pub fn state(mut self, state: LogState) -> Self {
+        self.high_watermark = state.high_watermark;
+        self.clean(state.clean)
+            .recovery_point(state.recovery_point)
+            .log_start_offset(state.log_start_offset)
+    }
+
+    /// Scans every segment and rewrites wrong or missing indexes. Never truncates flushed segments.
+    pub fn rebuild_indexes(mut self, rebuild: bool) -> Self {
+        self.rebuild_indexes = rebuild;
+        self
+    }
+
+    /// Sets the log's config. Defaults to the one that the [`Node`](crate::Node) resolves.
     pub fn config(mut self, config: LogConfig) -> Self {
-        self.config = config;
+        self.config = Some(config);
         self
     }
 
     /// Sets the offsets and the clean flag from the result of the previous close.
     pub fn after_close(mut self, closed: &Closed) -> Self {
-        self.recovery_point = closed.recovery_point;
-        self.log_start_offset = closed.log_start_offset;
+        self.recovery_point = Some(closed.recovery_point);
+        self.log_start_offset = Some(closed.log_start_offset);
         self.high_watermark = Some(closed.high_watermark);
-        self.clean = closed.clean;
+        self.clean = Some(closed.clean);
         self
     }
 
     /// Sets whether the log was closed cleanly, in which case recovery is skipped.
     pub fn clean(mut self, clean: bool) -> Self {
-        self.clean = clean;
+        self.clean = Some(clean);
         self
     }
 
@@ -75,7 +124,7 @@ impl LogOptions {
     /// A caller that stores the recovery point must also set an
     /// [`offset_keeper`](Self::offset_keeper), or lower the stored value before each truncation.
     pub fn recovery_point(mut self, offset: Offset) -> Self {
-        self.recovery_point = offset;
+        self.recovery_point = Some(offset);
         self
     }
 
@@ -91,7 +140,7 @@ impl LogOptions {
     /// Sets the checkpointed log start offset. The first segment's base offset is used if it is
     /// larger, unless the log is tiered.
     pub fn log_start_offset(mut self, offset: Offset) -> Self {
-        self.log_start_offset = offset;
+        self.log_start_offset = Some(offset);
         self
     }
 

@@ -7,6 +7,7 @@ use alluvium_record_format::{Offset, Position};
 /// Source: `LogOffsetMetadata` in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "LogOffsetMetadata")]
 pub struct LogPosition {
     /// The offset. If `place` is known, this is the base offset of the batch there.
     pub offset: Offset,

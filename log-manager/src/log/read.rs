@@ -12,6 +12,7 @@ use super::{Log, LogError, LogPosition, SegmentList, Shared};
 /// The upper bound of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "FetchIsolation")]
 pub enum Isolation {
     /// Reads up to the log end offset, as followers do.
     #[default]
@@ -25,6 +26,7 @@ pub enum Isolation {
 /// The result of a read: a zero-copy reference to part of a segment.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[doc(alias = "FetchDataInfo")]
 pub struct Fetched {
     /// The position of the first batch, or of the next batch if the result is empty.
     pub position: LogPosition,
@@ -175,7 +177,7 @@ impl Shared {
         segments: &'s SegmentList,
         offset: Offset,
     ) -> Result<Segments<'s>, LogError> {
-        let (min, max) = (self.log_start(), self.log_end());
+        let (min, max) = (self.log_start().max(segments.first().base_offset()), self.log_end());
         if offset > max || offset < segments.first().base_offset() {
             return Err(LogError::OffsetOutOfRange { offset, min, max });
         }

@@ -21,6 +21,9 @@ impl Log {
     /// `file.delete.delay.ms`, and reads in progress continue. A compact-only log loses only
     /// segments below the log start offset.
     ///
+    /// A tiered log also loses only segments below the log start offset, because the others may not
+    /// have been uploaded.
+    ///
     /// The deletions are durable on return, and a crash never leaves a readable gap. This costs one
     /// directory fsync per segment. If more than three segments are deleted and an
     /// [`OffsetKeeper`](crate::OffsetKeeper) stores the log start offset first, one fsync covers
@@ -42,6 +45,7 @@ impl Log {
         effects.run(shared);
         if !matches!(deleted, Ok(0)) {
             shared.notifier.notify();
+            shared.save_state()?;
         }
         deleted
     }
@@ -80,6 +84,7 @@ impl Log {
         effects.run(shared);
         if matches!(moved, Ok(true)) {
             shared.notifier.notify();
+            shared.save_state()?;
         }
         moved
     }

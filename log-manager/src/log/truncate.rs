@@ -34,12 +34,15 @@ impl Log {
             if offset >= end {
                 return writer.truncate_epochs(shared, end).map(|()| false);
             }
-            let truncate = if offset < writer.segments.first().base_offset() {
-                writer.restart_at(shared, config, offset, offset, effects)
+            let truncated = if offset < writer.segments.first().base_offset() {
+                // The records below `offset` are still in remote storage.
+                let start =
+                    if config.remote_storage() { shared.log_start().min(offset) } else { offset };
+                writer.restart_at(shared, config, offset, start, effects)
             } else {
                 writer.truncate(shared, config, offset, effects)
             };
-            truncate.map(|()| true).map_err(|error| shared.disk_failed(error))
+            truncated.map(|()| true).map_err(|error| shared.disk_failed(error))
         })
     }
 
@@ -87,6 +90,7 @@ impl Log {
         check_truncation(offset, start)?;
         let layout = shared.layout.lock();
         let flushing = shared.flushing.lock();
+        shared.lower_state(offset, start)?;
         loop {
             let limit = shared.lower_log_start(start)?;
             shared.lower_recovery_point(offset)?;
@@ -95,7 +99,8 @@ impl Log {
             if !shared.is_recovered_above(offset)
                 && (limit.is_some() || !shared.is_below_log_start(start))
             {
-                return self.change_holding(writer, (limit, flushing, layout), work);
+                let done = self.change_holding(writer, (limit, flushing, layout), work)?;
+                return shared.save_state().map(|()| done);
             }
         }
     }

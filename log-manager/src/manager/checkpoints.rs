@@ -41,13 +41,7 @@ impl Shared {
         dir: &Arc<DataDir>,
         kind: CheckpointKind,
     ) -> Result<(), ManagerError> {
-        let kept = match kind {
-            CheckpointKind::RecoveryPoint => &dir.recovery_points,
-            CheckpointKind::LogStart => &dir.log_starts,
-            CheckpointKind::HighWatermark => &dir.high_watermarks,
-            // The cleaner checkpoint is written separately.
-            _ => return Ok(()),
-        };
+        let Some(kept) = dir.checkpoint(kind) else { return Ok(()) };
         let path: PathBuf = dir.path().to_path_buf();
         match kept.write(self.pool.io(), dir, || self.offsets_of(dir, kind)) {
             Ok(true) => Ok(()),
@@ -80,11 +74,7 @@ fn offset_of(log: &Log, kind: CheckpointKind) -> Option<Offset> {
         }
         CheckpointKind::RecoveryPoint => Some(log.recovery_point()),
         CheckpointKind::HighWatermark => Some(log.high_watermark()),
-        CheckpointKind::LogStart => {
-            let start = log.log_start_to_checkpoint();
-            let first = log.segments().first().map(|(base, _)| *base);
-            Some(start).filter(|start| Some(*start) > first)
-        }
+        CheckpointKind::LogStart => log.log_start_to_checkpoint(),
         _ => None,
     }
 }

@@ -7,9 +7,10 @@ use std::sync::atomic::Ordering;
 
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
-use alluvium_segment::PartitionDirName;
+use alluvium_segment::{PartitionDirName, ownership};
 
 use super::data_dir::{DataDir, ManagedKeeper};
+use super::loading::is_reserved_dir;
 use super::{LogManager, ManagerError, Shared};
 use crate::{Log, LogError, LogOptions};
 
@@ -59,6 +60,7 @@ impl LogManager {
     ///
     /// # Errors
     ///
+    /// Returns `InvalidPartition`, without touching the disk, if the name breaks Kafka's rules.
     /// Returns `Offline` if the log is or may be on a failed disk, and `Log` if it cannot be
     /// opened. Also returns `NotLoaded`, `InconsistentTopicId`, `UnknownDir` or `AllOffline`.
     pub fn get_or_create(
@@ -77,13 +79,15 @@ impl LogManager {
             Err(ManagerError::Unknown { .. }) => {}
             Err(error) => return Err(error),
         }
+        let name = PartitionDirName::new(partition.topic(), partition.partition());
+        check_name(partition, &name)?;
         if !new.is_new
             && let Some(dir) = shared.dirs.iter().find(|dir| !dir.is_live())
         {
             // The offline directory may hold the log.
             return Err(ManagerError::Offline { path: dir.path().to_path_buf() });
         }
-        let name = PartitionDirName::new(partition.topic(), partition.partition());
+
         let candidates = match &new.dir {
             Some(path) => vec![shared.live_dir(path)?],
             None => shared.emptiest_dirs(),
@@ -161,7 +165,7 @@ impl Shared {
         };
         self.forget(dir, partition, is_future)
             .map_err(|source| offline(LogError::File { source }))?;
-        let is_made = match std::fs::create_dir(&path) {
+        let is_made = match ownership::create_dir(&path) {
             Ok(()) => true,
             // Copied in by an operator, or left by a failed creation: recover its content.
             Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => false,
@@ -180,9 +184,10 @@ impl Shared {
                 .write(self.pool.io(), &path)
                 .map_err(|source| offline(LogError::File { source }))?;
         }
-        let log = self.log_options(dir, partition).clean(is_made).open(&path).map_err(failed)?;
+        let options = self.log_options(dir, partition, &path, is_made).map_err(failed)?;
+        let log = options.open(&path).map_err(failed)?;
         self.host(partition, log.clone(), dir, is_future)?;
-        self.renew_config(&log, partition.topic());
+        self.configure_new(partition, &log);
         tracing::info!(dir = %path.display(), "Created log");
         Ok(log)
     }
@@ -215,23 +220,45 @@ impl Shared {
     }
 
     /// Returns the options for opening a managed log.
-    pub(super) fn log_options(&self, dir: &Arc<DataDir>, partition: &TopicPartition) -> LogOptions {
+    pub(super) fn log_options(
+        &self,
+        dir: &Arc<DataDir>,
+        partition: &TopicPartition,
+        path: &Path,
+        is_clean: bool,
+    ) -> Result<LogOptions, LogError> {
         let keeper = ManagedKeeper {
             dir: Arc::clone(dir),
             partition: partition.clone(),
             io: self.pool.io().clone(),
         };
         let options = Log::options()
-            .config(self.topic_config(partition.topic()))
+            .config(self.resolve_config(partition, path))
+            .state(dir.adopt_state(self.pool.io(), partition, path, is_clean)?)
             .offset_keeper(Arc::new(keeper))
             .clock(Arc::clone(&self.clock))
             .background(Arc::clone(&self.background))
             .producers(self.producers)
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));
-        match dir.lock() {
+        Ok(match dir.lock() {
             Some(lock) => options.lock(lock),
             None => options,
-        }
+        })
     }
+}
+
+/// Checks the directory name of a new log against Kafka's rules.
+pub(super) fn check_name(
+    partition: &TopicPartition,
+    name: &PartitionDirName,
+) -> Result<(), ManagerError> {
+    let reason = match name.validate() {
+        Err(error) => error.to_string(),
+        Ok(()) if is_reserved_dir(&name.to_string()) => {
+            "the name is reserved for the KRaft metadata log".to_owned()
+        }
+        Ok(()) => return Ok(()),
+    };
+    Err(ManagerError::InvalidPartition { partition: partition.to_string(), reason })
 }

@@ -5,11 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use alluvium_record_format::{Offset, Uuid};
-use alluvium_recovery::{CheckpointKind, FileAction, FileError, OffsetCheckpoint, TopicPartition};
+use alluvium_recovery::{
+    CheckpointKind, FileAction, FileError, OffsetCheckpoint, TopicPartition, sync_directory,
+};
 use alluvium_segment::{DirLock, Io};
 use parking_lot::Mutex;
 
-use crate::{DirHealth, LogError, OffsetKeeper};
+use crate::checkpoint_keeper::fits_checkpoint;
+use crate::{DirHealth, LogError, LogState, OffsetKeeper};
 
 /// One log directory.
 #[derive(Debug)]
@@ -134,9 +137,56 @@ impl DataDir {
         }
     }
 
+    /// Reads the checkpoints, and returns the errors of those that are treated as empty. Without an
+    /// entry, recovery, the log and compaction each start at the first segment.
+    pub(super) fn read_checkpoints(&self, io: &Io) -> Vec<FileError> {
+        let all = [&self.cleaned, &self.recovery_points, &self.log_starts, &self.high_watermarks];
+        let errors: Vec<_> = all.iter().filter_map(|it| it.read(io, self.path()).err()).collect();
+        for error in &errors {
+            tracing::warn!(error = error as &dyn std::error::Error, "ignoring checkpoint");
+        }
+        errors
+    }
+
     /// Durably removes a partition from the checkpoints that list it.
     pub(super) fn forget(&self, io: &Io, partition: &TopicPartition) -> Result<(), FileError> {
         self.checkpoints().into_iter().try_for_each(|kept| kept.forget(io, self.path(), partition))
+    }
+
+    /// Returns one of the checkpoints that hold a log's own offsets, which excludes the cleaner's.
+    pub(super) const fn checkpoint(&self, kind: CheckpointKind) -> Option<&CachedCheckpoint> {
+        match kind {
+            CheckpointKind::RecoveryPoint => Some(&self.recovery_points),
+            CheckpointKind::LogStart => Some(&self.log_starts),
+            CheckpointKind::HighWatermark => Some(&self.high_watermarks),
+            _ => None,
+        }
+    }
+
+    /// Returns the state of the log in `path`. If a standalone log left a state file, moves its
+    /// offsets into the checkpoints and deletes it, so that it cannot become stale.
+    pub(super) fn adopt_state(
+        &self,
+        io: &Io,
+        partition: &TopicPartition,
+        path: &Path,
+        is_clean: bool,
+    ) -> Result<LogState, FileError> {
+        let entry = |kind| self.checkpoint(kind)?.offset(partition);
+        let state = LogState::resolve(io, path, entry, is_clean)?;
+        let file = path.join(LogState::FILE_NAME);
+        if !file.exists() {
+            return Ok(state);
+        }
+        for kind in LogState::WRITE_ORDER {
+            let Some(checkpoint) = self.checkpoint(kind) else { continue };
+            // An entry for log start offset 0 would make the partition look tiered.
+            let offset = state.entry(kind).filter(|offset| offset.get() > 0);
+            checkpoint.change(io, self.path(), partition, |old| offset.or(old))?;
+        }
+        io.remove(&file).map_err(|error| FileError::io(&file, FileAction::Remove, error))?;
+        sync_directory(io, path)?;
+        Ok(state)
     }
 
     const fn checkpoints(&self) -> [&CachedCheckpoint; 4] {
@@ -305,6 +355,10 @@ impl Written {
         dir: &Path,
         offsets: OffsetCheckpoint,
     ) -> Result<(), FileError> {
+        // A directory with an invalid topic name may exist. Its entry would corrupt the file.
+        let valid = offsets.iter().filter(|(partition, _)| fits_checkpoint(partition));
+        let offsets: OffsetCheckpoint =
+            valid.map(|(partition, offset)| (partition.clone(), offset)).collect();
         offsets.write(io, kind, dir)?;
         *self = Self { offsets, is_in_doubt: false };
         Ok(())

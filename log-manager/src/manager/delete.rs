@@ -43,6 +43,7 @@ impl LogManager {
         drop(shared.drop_future(partition));
         shared.retire(partition, &hosted)?;
         shared.logs.remove(partition);
+        shared.forget_config(partition);
         shared.forget_cleaned(partition);
         kept.moved(None);
         shared.write_checkpoints(&hosted.dir)

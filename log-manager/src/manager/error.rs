@@ -6,7 +6,7 @@ use std::sync::Arc;
 use alluvium_recovery::{FileError, MetaConflict};
 use alluvium_segment::{LockError, SegmentError};
 
-use crate::{ErrorCode, LogError};
+use crate::{ErrorCode, LogError, NodeError};
 
 /// An error from a log manager operation.
 #[derive(Debug, thiserror::Error)]
@@ -142,6 +142,22 @@ pub enum ManagerError {
         /// The underlying error.
         source: SegmentError,
     },
+    /// The topic name or partition number breaks Kafka's rules.
+    #[error("cannot create partition {partition:?}: {reason}")]
+    #[non_exhaustive]
+    InvalidPartition {
+        /// The partition.
+        partition: String,
+        /// The rule that it breaks.
+        reason: String,
+    },
+    /// The configured metadata log directory is unusable.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Node {
+        /// The underlying error.
+        source: Box<NodeError>,
+    },
 }
 
 impl ManagerError {
@@ -150,6 +166,7 @@ impl ManagerError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::InconsistentTopicId { .. } => ErrorCode::InconsistentTopicId,
+            Self::InvalidPartition { .. } => ErrorCode::InvalidTopic,
             Self::Log { source, .. } => source.code(),
             Self::Unknown { .. } | Self::UnknownDir { .. } | Self::SamePartition { .. } => {
                 ErrorCode::UnknownServerError

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_record_format::Uuid;
-use alluvium_recovery::{MetaConflict, MetaProperties, MetaVersion};
+use alluvium_recovery::{MetaConflict, MetaProperties, MetaVersion, replace_file};
 use alluvium_segment::Io;
 
 use super::data_dir::DataDir;
@@ -140,7 +140,10 @@ fn holds_partitions(path: &Path) -> bool {
 }
 
 fn write(dir: &DataDir, io: &Io, properties: &MetaProperties) {
-    match properties.write(io, dir.path()) {
+    // The node model recognizes a directory that Kafka formatted by the comment in this file.
+    let path = dir.path().join(MetaProperties::FILE_NAME);
+    let comment = if path.exists() { "# directory.id added by Alluvium\n" } else { "" };
+    match replace_file(io, &path, format!("{comment}{}", properties.to_text()).as_bytes()) {
         Ok(()) => tracing::info!(
             dir = %dir.path().display(),
             id = properties.directory_id.map(tracing::field::display),

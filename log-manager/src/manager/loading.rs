@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 
 use super::data_dir::DataDir;
 use super::options::OnProgress;
-use super::start::Checkpoints;
 use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport};
 use crate::gate::KeptOff;
 use crate::{Log, LogError};
@@ -81,7 +80,7 @@ impl Shared {
         on_progress: Option<&OnProgress>,
     ) -> Result<(), ManagerError> {
         let io = self.pool.io();
-        let checkpoints = Checkpoints::read(io, dir, &mut report.bad_checkpoints);
+        report.bad_checkpoints = dir.read_checkpoints(io);
         let jobs = match self.list(dir, report) {
             Ok(jobs) => jobs,
             Err(source) => {
@@ -105,7 +104,7 @@ impl Shared {
                 && let Some(job) = take(&queue)
             {
                 let name = job.partition.to_string();
-                match self.load(dir, &checkpoints, job) {
+                match self.load(dir, job) {
                     Ok(done) => outcomes.lock().push(done),
                     Err(error) => drop(refused.lock().get_or_insert(error)),
                 }
@@ -176,32 +175,22 @@ impl Shared {
     fn load(
         &self,
         dir: &Arc<DataDir>,
-        checkpoints: &Checkpoints,
+
         job: Job,
     ) -> Result<(TopicPartition, Outcome), ManagerError> {
         let Job { path, partition, is_future } = &job;
-        let offset = |offsets: &alluvium_recovery::OffsetCheckpoint| {
-            offsets.offset(partition).unwrap_or_default()
-        };
-        let options = self
-            .log_options(dir, partition)
-            .clean(dir.was_clean())
-            .recovery_point(offset(&checkpoints.recovery_points))
-            .log_start_offset(offset(&checkpoints.log_starts));
-        let options = match checkpoints.high_watermarks.offset(partition) {
-            Some(high_watermark) => options.high_watermark(high_watermark),
-            None => options,
-        };
+
         let opened = refuse_link(path).and_then(|()| {
             let is_stray = self.is_stray(partition, path);
             let is_stray = is_stray.map_err(|source| LogError::File { source })?;
+            let options = self.log_options(dir, partition, path, dir.was_clean())?;
             let opened = options.open_with_progress(path, &mut |_| ControlFlow::Continue(()))?;
             Ok((opened, is_stray))
         });
         let ((log, report), is_stray) = match opened {
             Ok(opened) => opened,
             Err(error) => {
-                let failed = self.load_failed(&job, error, dir, checkpoints);
+                let failed = self.load_failed(&job, error, dir);
                 return Ok((job.partition, failed.map_or(Outcome::DirFailed, Outcome::Failed)));
             }
         };
@@ -266,7 +255,7 @@ fn refuse_link(path: &Path) -> Result<(), LogError> {
 }
 
 /// Returns whether this is the metadata log or the remote index cache.
-fn is_reserved_dir(name: &str) -> bool {
+pub(super) fn is_reserved_dir(name: &str) -> bool {
     name == REMOTE_CACHE || name.starts_with(METADATA_LOG)
 }
 

@@ -4,9 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_record_format::Uuid;
-use alluvium_recovery::{PartitionMetadata, TopicPartition, sync_directory};
-use alluvium_segment::PartitionDirName;
+use alluvium_recovery::{
+    FileAction, FileError, PartitionMetadata, TopicPartition, list_quarantine, sync_directory,
+};
+use alluvium_segment::{Io, PartitionDirName};
 
+use super::create::check_name;
 use super::{Hosted, LogManager, ManagerError, Shared};
 use crate::gate::Kept;
 use crate::{Log, LogError};
@@ -45,6 +48,7 @@ impl LogManager {
         }
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let future = name.to_future(shared.unique());
+        check_name(partition, &future)?;
         shared.make(&dir, partition, &future, topic_id, true)
     }
 
@@ -148,6 +152,8 @@ impl Shared {
         future.log.flush(true).map_err(failed)?;
         if let Some(old) = old {
             future.log.update_high_watermark(old.log.high_watermark()).map_err(failed)?;
+            copy_quarantine(self.pool.io(), &old.log.dir().path(), &future.log.dir().path())
+                .map_err(|source| ManagerError::File { source })?;
         }
         // Rename last: failing afterwards would leave a duplicate partition, which blocks startup.
         self.write_checkpoints(&future.dir)?;
@@ -183,4 +189,23 @@ impl Shared {
         self.write_checkpoints(&future.dir)?;
         Ok(true)
     }
+}
+
+/// Durably copies quarantined data, which would otherwise be deleted with the old log.
+fn copy_quarantine(io: &Io, from: &Path, to: &Path) -> Result<(), FileError> {
+    for mut file in list_quarantine(from)? {
+        let source = from.join(file.name.to_string());
+        while to.join(file.name.to_string()).exists() {
+            file.name.sequence = file.name.sequence.wrapping_add(1);
+        }
+        let target = to.join(file.name.to_string());
+        let copied = io.open(&source, false).and_then(|mut source| {
+            let mut copy = io.create_new(&target)?;
+            std::io::copy(&mut source, &mut copy)?;
+            io.sync(&copy, &|| target.clone())
+        });
+        copied.map_err(|error| FileError::io(&target, FileAction::Write, error))?;
+        sync_directory(io, to)?;
+    }
+    Ok(())
 }

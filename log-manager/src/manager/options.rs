@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_record_format::Uuid;
@@ -54,6 +55,8 @@ impl fmt::Debug for AllOffline {
 pub struct ManagerOptions {
     pub(super) config: BrokerConfig,
     pub(super) topics: HashMap<String, LogConfig>,
+    pub(super) stores_configs: bool,
+    pub(super) metadata_log_dir: Option<PathBuf>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) background: Option<Arc<dyn Background>>,
     pub(super) pool: Option<Arc<FilePool>>,
@@ -75,6 +78,8 @@ impl ManagerOptions {
         Self {
             config,
             topics: HashMap::new(),
+            stores_configs: true,
+            metadata_log_dir: None,
             clock: Arc::new(SystemClock),
             background: None,
             pool: None,
@@ -89,6 +94,21 @@ impl ManagerOptions {
     /// Sets a topic's config, like [`set_topic_config`](crate::LogManager::set_topic_config).
     pub fn topic(mut self, topic: impl Into<String>, config: LogConfig) -> Self {
         self.topics.insert(topic.into(), config);
+        self
+    }
+
+    /// Sets whether topic configs are stored in the partition directories. Defaults to `true`.
+    ///
+    /// Disable this if the caller passes every config on each startup. Configs that are already
+    /// stored are still kept current.
+    pub fn store_configs(mut self, store: bool) -> Self {
+        self.stores_configs = store;
+        self
+    }
+
+    /// Sets `metadata.log.dir`, for a KRaft node whose metadata log is outside `log.dirs`.
+    pub fn metadata_log_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.metadata_log_dir = Some(dir.into());
         self
     }
 

@@ -24,13 +24,18 @@ use segment::SegmentScrub;
 ///
 /// # Examples
 ///
-/// ```no_run
-/// # use std::num::NonZeroU64;
-/// # fn f(logs: &alluvium_log_manager::LogManager) {
-/// let rate = NonZeroU64::new(10 << 20).expect("10 MiB a second");
-/// let scrubber = logs.scrubber(rate).on_damage(|found| eprintln!("{found}"));
-/// std::sync::Arc::new(scrubber).tick_in_background(1_000);
-/// # }
+/// ```
+/// # use alluvium_log_manager::{BrokerConfig, LogManager};
+/// # let disk = tempfile::tempdir()?;
+/// # let config = BrokerConfig::builder().log_dirs(vec![disk.path().into()]).build()?;
+/// let manager = LogManager::start(config)?;
+/// let rate = std::num::NonZeroU64::try_from(10 << 20)?;
+/// let scrubber = manager.scrubber(rate).on_damage(|found| eprintln!("{found}"));
+///
+/// // Scrubbing continues for as long as this handle exists.
+/// let scrubber = std::sync::Arc::new(scrubber);
+/// scrubber.tick_in_background(1_000);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Scrubber {
     logs: LogManager,

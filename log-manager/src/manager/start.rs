@@ -7,17 +7,17 @@ use std::sync::atomic::AtomicBool;
 
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{
-    CleanShutdown, FileError, LoadReport, OffsetCheckpoint, ProducerStateConfig, TopicPartition,
+    CleanShutdown, FileError, LoadReport, ProducerStateConfig, QuarantinedFile, TopicPartition,
     sync_directory,
 };
-use alluvium_segment::{DirLock, FilePool, Io, LockError};
+use alluvium_segment::{DirLock, FilePool, Io, LockError, ownership};
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
-use super::data_dir::{CachedCheckpoint, DataDir};
+use super::data_dir::DataDir;
 use super::tasks::Schedule;
 use super::{LogManager, ManagerError, ManagerOptions, Shared, identity};
-use crate::{BrokerConfig, LogError, background};
+use crate::{BrokerConfig, LogError, Node, UnknownConfig, background};
 
 /// The result of startup.
 #[derive(Debug, Default)]
@@ -25,6 +25,14 @@ use crate::{BrokerConfig, LogError, background};
 pub struct StartReport {
     /// One report per log directory, in `log.dirs` order.
     pub dirs: Vec<DirReport>,
+}
+
+impl StartReport {
+    /// Iterates over the files in which this startup preserved data that recovery removed.
+    pub fn quarantined(&self) -> impl Iterator<Item = (&TopicPartition, QuarantinedFile)> {
+        let logs = self.dirs.iter().flat_map(|dir| &dir.loaded);
+        logs.flat_map(|(partition, report)| report.quarantined().map(move |file| (partition, file)))
+    }
 }
 
 /// The result of loading one log directory.
@@ -51,6 +59,8 @@ pub struct DirReport {
     pub stray: Vec<String>,
     /// Unreadable checkpoints, which were treated as empty.
     pub bad_checkpoints: Vec<FileError>,
+    /// Logs that retention and compaction skip, because their topic config is unknown.
+    pub unknown_configs: Vec<(TopicPartition, UnknownConfig)>,
 }
 
 /// A startup progress event.
@@ -116,12 +126,14 @@ impl ManagerOptions {
             }
             dirs.push(Arc::new(dir));
         }
+        let node = self.read_node()?;
         identity::check(&dirs, &io, self.identity.as_ref())?;
         dirs.iter().filter(|dir| dir.is_live()).for_each(|dir| take_marker(dir, &io));
         let mut report = StartReport { dirs: dirs.iter().map(|dir| dir_report(dir)).collect() };
         let producers = producer_config(&self.config);
         let now = self.clock.now();
         let manager = LogManager {
+            ticks: Arc::default(),
             shared: Arc::new(Shared {
                 gate: self.gate,
                 is_stray: self.is_stray,
@@ -138,6 +150,12 @@ impl ManagerOptions {
                 offline: DashMap::new(),
                 unloaded: DashMap::new(),
                 topics: RwLock::new(self.topics),
+                node,
+                stored_configs: DashMap::new(),
+                unknown_configs: DashMap::new(),
+                stores_configs: self.stores_configs,
+                has_unstored_configs: AtomicBool::new(false),
+                offline_tasks: Mutex::default(),
                 deletions: Mutex::default(),
                 changing: Mutex::default(),
                 stopped: AtomicBool::new(false),
@@ -145,6 +163,7 @@ impl ManagerOptions {
         };
         let shared = &manager.shared;
         shared.load_all(&mut report, self.on_progress.as_ref())?;
+        shared.settle_configs(&mut report);
         shared.forget_cleaned_elsewhere();
         for (dir, dir_report) in shared.dirs.iter().zip(&mut report.dirs) {
             dir_report.failure = dir.failure();
@@ -156,6 +175,15 @@ impl ManagerOptions {
         }
         *shared.all_offline.lock() = self.when_all_offline;
         Ok((manager, report))
+    }
+
+    fn read_node(&self) -> Result<Node, ManagerError> {
+        let mut node = Node::options().defaults(self.config.log_defaults());
+        if let Some(dir) = &self.metadata_log_dir {
+            node = node.metadata_log_dir(dir);
+        }
+        node.open_dirs(&self.config.log_dirs())
+            .map_err(|error| ManagerError::Node { source: Box::new(error) })
     }
 }
 
@@ -208,7 +236,7 @@ fn dir_report(dir: &DataDir) -> DirReport {
 
 fn ready(path: &Path, io: &Io) -> std::io::Result<PathBuf> {
     if !path.exists() {
-        fs::create_dir_all(path)?;
+        ownership::create_dir_all(path)?;
         if let Some(parent) = path.parent().filter(|parent| parent.is_dir()) {
             sync_directory(io, parent).map_err(std::io::Error::other)?;
         }
@@ -216,34 +244,4 @@ fn ready(path: &Path, io: &Io) -> std::io::Result<PathBuf> {
     // Fail early unless this is a readable directory.
     drop(fs::read_dir(path)?);
     fs::canonicalize(path)
-}
-
-/// The checkpoints of one directory.
-#[derive(Debug, Default)]
-pub(super) struct Checkpoints {
-    pub(super) recovery_points: OffsetCheckpoint,
-    pub(super) log_starts: OffsetCheckpoint,
-    pub(super) high_watermarks: OffsetCheckpoint,
-}
-
-impl Checkpoints {
-    /// Reads the checkpoints, treating unreadable files as empty. Without an entry, recovery, the
-    /// log and compaction each start at the first segment.
-    pub(super) fn read(io: &Io, dir: &DataDir, bad: &mut Vec<FileError>) -> Self {
-        let mut read = |kept: &CachedCheckpoint| match kept.read(io, dir.path()) {
-            Ok(offsets) => offsets,
-            Err(error) => {
-                tracing::warn!(error = &error as &dyn std::error::Error, "ignoring checkpoint");
-                bad.push(error);
-                OffsetCheckpoint::default()
-            }
-        };
-        // Only cached in `dir`: loading does not need the cleaner checkpoint.
-        drop(read(&dir.cleaned));
-        Self {
-            recovery_points: read(&dir.recovery_points),
-            log_starts: read(&dir.log_starts),
-            high_watermarks: read(&dir.high_watermarks),
-        }
-    }
 }

@@ -48,10 +48,11 @@ impl LogManager {
     /// Returns `Stopped` if the manager is already stopped.
     pub fn stop(&self, broker_epoch: Option<i64>) -> Result<StopReport, ManagerError> {
         let shared = &*self.shared;
-        let _guard = shared.changing.lock();
+        let changing = shared.changing.lock();
         if shared.stopped.swap(true, Ordering::AcqRel) {
             return Err(ManagerError::Stopped);
         }
+        shared.retry_unstored_configs();
         let dirs = thread::scope(|scope| {
             let stop = |dir| scope.spawn(move || shared.stop_dir(dir, broker_epoch));
             let threads: Vec<_> = shared.dirs.iter().map(stop).collect();
@@ -64,6 +65,9 @@ impl LogManager {
         shared.logs.clear();
         shared.futures.clear();
         shared.dirs.iter().for_each(|dir| dir.unlock());
+        drop(changing);
+        self.ticks.wait();
+        shared.wait_for_offline_tasks();
         Ok(StopReport { dirs })
     }
 }

@@ -35,6 +35,7 @@ impl LogManager {
             .ok_or_else(|| ManagerError::Offline { path: hosted.dir.path().to_path_buf() })?;
         hosted.dir.log_count.fetch_sub(1, Ordering::AcqRel);
         shared.logs.remove(partition);
+        shared.forget_config(partition);
         shared.forget_cleaned(partition);
         kept.moved(None);
         shared.write_checkpoints(&hosted.dir)?;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::CheckpointKind;
 use dashmap::DashMap;
+use parking_lot::ReentrantMutex;
 
 use super::{Hosted, LogManager, Shared};
 use crate::{BrokerConfig, Task};
@@ -64,42 +65,64 @@ impl LogManager {
     /// tick began earlier.
     #[expect(clippy::must_use_candidate, reason = "most callers do not need the count")]
     pub fn tick(&self) -> usize {
-        let shared = &*self.shared;
-        if shared.check_running().is_err() {
-            return 0;
-        }
-        let now = shared.clock.now();
-        let due = shared.schedule.lock().take_due(now);
-        for task in &due {
-            shared.run(*task);
-        }
-        shared.delete_due(now);
-        shared.retire_failed_dirs();
-        shared.gauge();
-        due.len()
+        self.shared.tick()
     }
 
     /// Calls [`tick`](Self::tick) every `every_ms` milliseconds on the background executor, until
     /// the manager is stopped or dropped.
     pub fn tick_in_background(&self, every_ms: u64) {
-        again(&self.shared, every_ms);
+        schedule_tick(&self.shared, &self.ticks.0, every_ms);
     }
 }
 
-fn again(shared: &Arc<Shared>, every_ms: u64) {
+/// A lock held during each background tick. A tick holds logs and therefore directory locks, so
+/// stopping or dropping the manager waits for it. Reentrant, because a tick runs callbacks.
+#[derive(Debug, Default)]
+pub(super) struct TickGuard(Arc<ReentrantMutex<()>>);
+
+impl TickGuard {
+    pub(super) fn wait(&self) {
+        drop(self.0.lock());
+    }
+}
+
+impl Drop for TickGuard {
+    fn drop(&mut self) {
+        self.wait();
+    }
+}
+
+fn schedule_tick(shared: &Arc<Shared>, running: &Arc<ReentrantMutex<()>>, every_ms: u64) {
     let weak: Weak<Shared> = Arc::downgrade(shared);
+    let running = Arc::clone(running);
     let work = move || {
+        let _running = running.lock();
         let Some(shared) = weak.upgrade() else { return };
-        let manager = LogManager { shared };
-        manager.tick();
-        if manager.shared.check_running().is_ok() {
-            again(&manager.shared, every_ms);
+        shared.tick();
+        if shared.check_running().is_ok() {
+            schedule_tick(&shared, &running, every_ms);
         }
     };
     shared.background.after(every_ms, Task::new("tick", work));
 }
 
 impl Shared {
+    fn tick(&self) -> usize {
+        if self.check_running().is_err() {
+            return 0;
+        }
+        let now = self.clock.now();
+        let due = self.schedule.lock().take_due(now);
+        for task in &due {
+            self.run(*task);
+        }
+        self.delete_due(now);
+        self.retry_unstored_configs();
+        self.retire_failed_dirs();
+        self.gauge();
+        due.len()
+    }
+
     fn run(&self, task: Periodic) {
         match task {
             Periodic::Retention => self.for_each_log(|hosted| {

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use alluvium_record_format::Offset;
-use alluvium_recovery::{CheckpointKind, FileError, LoadError, OffsetCheckpoint, TopicPartition};
+use alluvium_recovery::{CheckpointKind, FileError, LoadError, TopicPartition};
 use alluvium_segment::SegmentError;
 use alluvium_sparse_index::IndexError;
 
 use super::data_dir::DataDir;
 use super::loading::Job;
-use super::start::Checkpoints;
 use super::{Hosted, Shared};
 use crate::LogError;
 
@@ -53,7 +52,6 @@ impl Shared {
         job: &Job,
         reason: LogError,
         dir: &Arc<DataDir>,
-        checkpoints: &Checkpoints,
     ) -> Option<Arc<LogError>> {
         let Job { path, partition, is_future } = job;
         if !is_log_error(&reason) {
@@ -69,16 +67,16 @@ impl Shared {
             "Error while loading log"
         );
         let reason = Arc::new(reason);
-        let stored = |offsets: &OffsetCheckpoint| offsets.offset(partition);
+
         let unloaded = Unloaded {
             dir: Arc::clone(dir),
             partition: partition.clone(),
             is_future: *is_future,
             reason: Arc::clone(&reason),
             checkpointed: Checkpointed {
-                recovery_point: stored(&checkpoints.recovery_points),
-                log_start: stored(&checkpoints.log_starts),
-                high_watermark: stored(&checkpoints.high_watermarks),
+                recovery_point: dir.recovery_points.offset(partition),
+                log_start: dir.log_starts.offset(partition),
+                high_watermark: dir.high_watermarks.offset(partition),
             },
         };
         self.unloaded.insert(path.clone(), unloaded);

@@ -67,7 +67,7 @@ fn a_directory_of_another_broker_refuses_the_start_and_keeps_its_marker() {
         (&[Some(ONE), Some(&other_node)], 1, "is not a directory of node 1"),
         (&[Some("version=0\nbroker.id=2\n")], 1, "is not a directory of node 1"),
         (&[Some(ONE)], 7, "is not a directory of node 7"),
-        (&[Some(ONE), Some(ONE)], 1, "are not directories of one broker"),
+        (&[Some(ONE), Some(ONE)], 1, "have conflicting meta.properties"),
         (&[Some(ONE), None], 1, "no meta.properties in"),
     ];
     for (files, id, expected) in cases {

@@ -165,7 +165,7 @@ fn the_failure_of_a_directory_is_a_span_once() {
     });
     let failures = lines.iter().filter(|line| line.starts_with("dir_failure "));
     assert_eq!(failures.count(), 1, "{lines:#?}");
-    assert!(has(&lines, &["log directory goes offline"]), "{lines:#?}");
+    assert!(has(&lines, &["taking log directory offline"]), "{lines:#?}");
 }
 
 /// FR-054: however many segments it keeps.
@@ -182,7 +182,7 @@ fn a_record_from_the_future_is_warned_of_once_in_a_pass() {
     }
     log.update_high_watermark(Offset::new(3)).unwrap();
     let lines = seen(|| assert_eq!(log.delete_old_segments().unwrap(), 0));
-    let warnings = lines.iter().filter(|line| line.contains("a record from the future"));
+    let warnings = lines.iter().filter(|line| line.contains("a future timestamp"));
     assert_eq!(warnings.count(), 1, "{lines:#?}");
 }
 

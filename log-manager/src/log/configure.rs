@@ -1,0 +1,72 @@
+//! Reconciles the caller's config for a standalone log with what is on disk.
+
+use super::state::is_managed;
+use super::{LogError, LogOptions, Shared};
+use crate::{ConfigSource, LogConfig, Node, NodeKind, PartitionPath, StoredConfig, TopicConfig};
+
+impl LogOptions {
+    /// Returns the caller's config, or else the partition's config according to its node.
+    pub(super) fn resolve_config(&self, partition: &PartitionPath) -> Result<LogConfig, LogError> {
+        if let Some(given) = &self.config
+            && (self.keeper.is_some() || !is_managed(partition.log_dir()))
+        {
+            return Ok(given.clone());
+        }
+        let node = Node::options().open_dirs(&[partition.log_dir().to_path_buf()]);
+        let node = node.map_err(|error| LogError::directory(partition.log_dir(), error))?;
+        let found = node.config(partition);
+        if let Some(given) = &self.config {
+            return Ok(keep_tiering(given.clone(), &node, &found));
+        }
+        if let Some(reason) = found.unknown() {
+            let dir = partition.path().display();
+            tracing::warn!(%dir, %reason, "unknown topic config; skipping retention");
+        }
+        Ok(found.deletion_config())
+    }
+}
+
+/// Enables tiering in `given` if Kafka tiers the partition. Otherwise loading would raise the log
+/// start offset, and Kafka would delete the remote segments.
+pub(crate) fn keep_tiering(given: LogConfig, node: &Node, found: &TopicConfig) -> LogConfig {
+    let source = found.value("remote.storage.enable").map(|value| value.source);
+    let is_callers = node.kind() == NodeKind::Standalone && source == Some(ConfigSource::Stored);
+    if found.is_tiered() && !is_callers { tiered(given) } else { given }
+}
+
+/// Returns `config` with remote storage enabled.
+pub(super) fn tiered(config: LogConfig) -> LogConfig {
+    config.to_builder().remote_storage(true).build().unwrap_or(config)
+}
+
+impl Shared {
+    /// Stores a standalone log's config, so that a manager or tool does not apply default
+    /// retention. A config that leaves cleanup at its defaults expresses no choice and is skipped,
+    /// unless the stored one would delete records sooner.
+    ///
+    /// A failure is only logged, because retention must remain configurable on a full disk.
+    pub(super) fn store_config(&self) {
+        if !self.stores_config {
+            return;
+        }
+        let _flushing = self.flushing.lock();
+        let config = self.config.load();
+        let cleanup = |it: &LogConfig| {
+            (it.cleanup_policy(), it.retention_ms(), it.retention_bytes(), it.remote_storage())
+        };
+        let deletes_sooner = |stored: LogConfig| {
+            let is_shorter =
+                stored.retention_ms().is_some_and(|ms| Some(ms) < config.retention_ms());
+            stored.cleanup_policy().deletes() && (is_shorter || stored.retention_bytes().is_some())
+        };
+        let stored = || StoredConfig::read(self.dir.io(), &self.dir.path()).ok().flatten();
+        if (cleanup(&config) != cleanup(&LogConfig::default())
+            || stored().is_some_and(deletes_sooner))
+            && self.check_open().is_ok()
+            && let Err(error) = StoredConfig::write(self.dir.io(), &self.dir.path(), &config)
+        {
+            let error: &dyn std::error::Error = &error;
+            tracing::error!(log = self.name(), error, "cannot store the log's config");
+        }
+    }
+}

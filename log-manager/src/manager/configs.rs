@@ -1,0 +1,164 @@
+//! Resolves the config of each log, and stores the configs that the caller passes.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use alluvium_recovery::TopicPartition;
+
+use super::{LogManager, ManagerError, Shared, StartReport};
+use crate::log::keep_tiering;
+use crate::{ConfigSource, Log, LogConfig, PartitionPath, StoredConfig, UnknownConfig};
+
+impl LogManager {
+    /// Sets a topic's config for its existing and future logs.
+    ///
+    /// The config is stored in each partition directory and survives a restart. A failed write is
+    /// logged and retried on each tick and at shutdown; use
+    /// [`try_set_topic_config`](Self::try_set_topic_config) to see the error.
+    pub fn set_topic_config(&self, topic: &str, config: LogConfig) {
+        warn_unstored(self.try_set_topic_config(topic, config));
+    }
+
+    /// Like [`set_topic_config`](Self::set_topic_config), but reports a failure to store it.
+    ///
+    /// # Errors
+    ///
+    /// Returns `File` if a write fails. The config is in effect regardless.
+    pub fn try_set_topic_config(&self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
+        let shared = &*self.shared;
+        // Held until all logs have the config, so that concurrent changes apply in one order.
+        let mut topics = shared.topics.write();
+        topics.insert(topic.to_owned(), config);
+        shared.apply_configs(&topics, |name| name == topic)
+    }
+
+    /// Returns why a partition's topic config could not be determined, if that is the case.
+    ///
+    /// Retention and compaction skip such a log until
+    /// [`set_topic_config`](Self::set_topic_config) supplies its config.
+    #[must_use]
+    pub fn unknown_config(&self, partition: &TopicPartition) -> Option<UnknownConfig> {
+        self.shared.unknown_configs.get(partition).map(|reason| reason.clone())
+    }
+}
+
+impl Shared {
+    /// Returns the config to open the log in `path` with: the caller's, or else the node's.
+    pub(super) fn resolve_config(&self, partition: &TopicPartition, path: &Path) -> LogConfig {
+        let topic = partition.topic();
+        let found = PartitionPath::resolve(path)
+            .map_or_else(|_| self.node.topic_config(topic), |path| self.node.config(&path));
+        if let Some(given) = self.topics.read().get(topic) {
+            return keep_tiering(given.clone(), &self.node, &found);
+        }
+        if let Some(reason) = found.unknown() {
+            self.unknown_configs.insert(partition.clone(), reason.clone());
+        } else if found.value("cleanup.policy").is_some_and(|it| it.source == ConfigSource::Stored)
+            && has_stored_config(path)
+        {
+            self.stored_configs.insert(topic.to_owned(), found.config().clone());
+        }
+        found.deletion_config()
+    }
+
+    /// Stores the configs of all loaded logs, and reports those that are unknown.
+    pub(super) fn settle_configs(&self, report: &mut StartReport) {
+        warn_unstored(self.apply_configs(&self.topics.write(), |_| true));
+        for dir in &mut report.dirs {
+            let unknown = dir.loaded.iter().filter_map(|(partition, _)| {
+                Some((partition.clone(), self.warn_if_unknown(partition)?))
+            });
+            dir.unknown_configs = unknown.collect();
+        }
+    }
+
+    /// Configures a newly registered log, whose topic config may have changed since it was opened.
+    pub(super) fn configure_new(&self, partition: &TopicPartition, log: &Log) {
+        let topics = self.topics.write();
+        // A future replica follows its current log, including any suspended retention.
+        if let Some(current) = self.logs.get(partition) {
+            log.set_config(current.log.config());
+        }
+        warn_unstored(self.apply_config(&topics, partition, log));
+        self.warn_if_unknown(partition);
+    }
+
+    /// Retries the config writes that failed.
+    pub(super) fn retry_unstored_configs(&self) {
+        if self.has_unstored_configs.swap(false, Ordering::AcqRel) {
+            warn_unstored(self.apply_configs(&self.topics.write(), |_| true));
+        }
+    }
+
+    /// Drops what is known about a removed partition, so that a new topic does not inherit it.
+    pub(super) fn forget_config(&self, partition: &TopicPartition) {
+        self.unknown_configs.remove(partition);
+        let topic = partition.topic();
+        if self.stored_configs.contains_key(topic)
+            && !self.logs.iter().any(|entry| entry.key().topic() == topic)
+        {
+            self.stored_configs.remove(topic);
+        }
+    }
+
+    /// Configures every log of the selected topics, and returns the first failed write.
+    fn apply_configs(
+        &self,
+        given: &HashMap<String, LogConfig>,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Result<(), ManagerError> {
+        // List `futures` first: a concurrent promotion moves the entry to `logs`.
+        let logs: Vec<_> = (self.futures.iter().chain(&self.logs))
+            .filter(|entry| is_selected(entry.key().topic()) && entry.dir.is_live())
+            .map(|entry| (entry.key().clone(), entry.log.clone()))
+            .collect();
+        let mut result = Ok(());
+        for (partition, log) in logs {
+            result = result.and(self.apply_config(given, &partition, &log));
+        }
+        result
+    }
+
+    /// Applies and stores the caller's config. Without one, a log that has no stored config
+    /// inherits that of another partition of its topic.
+    fn apply_config(
+        &self,
+        given: &HashMap<String, LogConfig>,
+        partition: &TopicPartition,
+        log: &Log,
+    ) -> Result<(), ManagerError> {
+        let (topic, dir) = (partition.topic(), log.dir().path());
+        let inherited = || {
+            let sibling = self.stored_configs.get(topic)?.clone();
+            (!has_stored_config(&dir)).then_some(sibling)
+        };
+        let Some(config) = given.get(topic).cloned().or_else(inherited) else { return Ok(()) };
+        log.set_config(config);
+        self.unknown_configs.remove(partition);
+        if !self.stores_configs && !has_stored_config(&dir) {
+            return Ok(());
+        }
+        StoredConfig::write(self.pool.io(), &dir, &log.config()).map_err(|source| {
+            self.has_unstored_configs.store(true, Ordering::Release);
+            ManagerError::File { source }
+        })
+    }
+
+    fn warn_if_unknown(&self, partition: &TopicPartition) -> Option<UnknownConfig> {
+        let reason = self.unknown_configs.get(partition)?.clone();
+        tracing::warn!(%partition, %reason, "unknown topic config; log cleanup is suspended");
+        Some(reason)
+    }
+}
+
+fn has_stored_config(dir: &Path) -> bool {
+    dir.join(StoredConfig::FILE_NAME).exists()
+}
+
+fn warn_unstored(stored: Result<(), ManagerError>) {
+    if let Err(error) = stored {
+        let error: &dyn std::error::Error = &error;
+        tracing::error!(error, "cannot store a topic config; will retry");
+    }
+}
