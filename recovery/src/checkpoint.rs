@@ -8,7 +8,7 @@ use alluvium_record_format::Offset;
 use alluvium_segment::Io;
 
 use crate::durable::{read_file, replace_file};
-use crate::text::{MAX_TEXT_BYTES, read_entries, write_entries};
+use crate::text::{MAX_TEXT_BYTES, is_space, read_entries, write_entries};
 use crate::{Damage, FileError};
 
 /// One partition of a topic.
@@ -160,9 +160,15 @@ impl OffsetCheckpoint {
     /// The content of the file, sorted by topic and partition.
     #[must_use]
     pub fn to_text(&self) -> String {
-        write_entries(self.offsets.iter().map(|(TopicPartition { topic, partition }, offset)| {
-            format!("{topic} {partition} {offset}")
-        }))
+        let mut lines = Vec::new();
+        for (TopicPartition { topic, partition }, offset) in &self.offsets {
+            if topic.is_empty() || topic.contains(is_space) {
+                tracing::warn!(topic, partition, "invalid topic name; omitted from the checkpoint");
+            } else {
+                lines.push(format!("{topic} {partition} {offset}"));
+            }
+        }
+        write_entries(lines.into_iter())
     }
 
     /// Sets the offset of a partition; returns the one before.

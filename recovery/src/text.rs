@@ -155,6 +155,6 @@ pub(crate) fn write_entries(lines: impl ExactSizeIterator<Item = String>) -> Str
 }
 
 /// Whitespace as in a regular expression of Java.
-const fn is_space(c: char) -> bool {
+pub(crate) const fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | '\x0b' | '\x0c' | '\r')
 }

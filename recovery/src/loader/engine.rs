@@ -84,7 +84,6 @@ impl<'p> Loader<'p> {
         self.directory.validate_swaps(&mut self.report).map_err(|e| self.failed(e))?;
         self.directory.clear_leftovers().map_err(|e| self.failed(e))?;
         self.directory.remove_orphans().map_err(|e| self.failed(e))?;
-        self.directory.make_time_indexes().map_err(|e| self.failed(e))?;
         let epoch_file = self.read_epochs().map_err(|e| self.failed(e))?;
         while let Some((base, offset, damage)) = self.recover_pass()? {
             // Split, then look at everything again.
@@ -160,8 +159,12 @@ impl<'p> Loader<'p> {
                 Some(next) => self.need_of_sealed(base, next)?,
                 None => self.need_of_active(base)?,
             };
-            let requested = Need::Recover(Reason::Requested, Damage::Keep);
-            let need = need.or(self.config.rebuild_indexes.then_some(requested));
+            let rebuild = if self.directory.has(base, FileKind::TimeIndex) {
+                self.config.rebuild_indexes.then_some(Reason::Requested)
+            } else {
+                Some(Reason::IndexMissing)
+            };
+            let need = need.or(rebuild.map(|reason| Need::Recover(reason, Damage::Keep)));
             needs.extend(need.map(|need| (base, need)));
         }
         Ok(needs)

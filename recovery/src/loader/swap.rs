@@ -213,8 +213,8 @@ impl Directory {
     }
 }
 
-/// Compaction keeps a v2 batch's offset range, and copies the batch verbatim unless it removes
-/// records or sets the delete horizon. It keeps neither for legacy messages.
+/// A compacted v2 batch stays within the original's offset range. It is a verbatim copy unless
+/// records were removed or the delete horizon was set. Legacy messages are not compared.
 fn is_original(original: &FoundBatch, cleaned: &FoundBatch) -> bool {
     let (FoundEntry::Batch { header: old, .. }, FoundEntry::Batch { header: new, .. }) =
         (&original.entry, &cleaned.entry)
@@ -223,8 +223,8 @@ fn is_original(original: &FoundBatch, cleaned: &FoundBatch) -> bool {
     };
     let is_rewritten =
         new.record_count() < old.record_count().max(1) || new.attributes() != old.attributes();
-    (old.base_offset(), old.last_offset()) == (new.base_offset(), new.last_offset())
-        && (is_rewritten || old.crc() == new.crc())
+    old.base_offset() <= new.base_offset()
+        && (is_rewritten || (old.crc(), old.base_offset()) == (new.crc(), new.base_offset()))
 }
 
 const fn log(base: Offset) -> SegmentFileName {

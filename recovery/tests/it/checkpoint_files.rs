@@ -170,3 +170,10 @@ fn a_damaged_file_is_named_in_the_error() {
     std::fs::create_dir(&path).unwrap();
     assert!(matches!(read_epochs(&Io::new(), dir.path()).unwrap_err(), FileError::Io { .. }));
 }
+
+#[test]
+fn an_invalid_topic_name_does_not_corrupt_the_other_entries() {
+    let entry = |topic| (TopicPartition::new(topic, 0), Offset::new(5));
+    let checkpoint = OffsetCheckpoint::from_iter(["", "my events", "a\nb", "orders"].map(entry));
+    assert_eq!(checkpoint.to_text(), "0\n1\norders 0 5\n");
+}

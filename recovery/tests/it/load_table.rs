@@ -131,11 +131,12 @@ fn a_missing_offset_index_is_rebuilt_after_a_clean_stop() {
 }
 
 #[test]
-fn a_missing_time_index_is_no_reason_to_read_the_log() {
+fn a_missing_time_index_is_rebuilt() {
     let disk = four_segments();
     std::fs::remove_file(disk.path().join("00000000000000000003.timeindex")).unwrap();
     let log = disk.load(&clean(12));
-    assert_eq!((log.log_end_offset.get(), log.report.scanned_bytes()), (12, 0));
+    assert_eq!((log.log_end_offset.get(), log.report.scanned_bytes()), (12, 516));
+    assert_eq!(disk.files()["00000000000000000003.timeindex"][..8], NOW.get().to_be_bytes());
 }
 
 #[test]
