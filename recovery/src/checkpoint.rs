@@ -1,4 +1,4 @@
-//! The four offset checkpoints of a data directory: `docs/format/checkpoints.md`.
+//! The four offset checkpoints of a log directory: `docs/format/checkpoints.md`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,19 +19,19 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Names a partition. The name of the topic is not checked.
+    /// Creates a topic partition without validating the topic name.
     #[must_use]
     pub fn new(topic: impl Into<String>, partition: i32) -> Self {
         Self { topic: topic.into(), partition }
     }
 
-    /// The name of the topic.
+    /// Returns the topic name.
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.topic
     }
 
-    /// The number of the partition within the topic.
+    /// Returns the partition number.
     #[must_use]
     pub const fn partition(&self) -> i32 {
         self.partition
@@ -44,13 +44,13 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// Which of the offset checkpoints of a data directory.
+/// One of the offset checkpoint files in a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum CheckpointKind {
-    /// The offset below which everything is synced.
+    /// The offset below which all records are flushed.
     RecoveryPoint,
-    /// The first visible offset, for logs where it is above the first segment's base.
+    /// The log start offset. Omitted if it equals the first segment's base offset.
     LogStart,
     /// High watermarks.
     HighWatermark,
@@ -59,11 +59,11 @@ pub enum CheckpointKind {
 }
 
 impl CheckpointKind {
-    /// All of them.
+    /// All checkpoint kinds.
     pub const ALL: [Self; 4] =
         [Self::RecoveryPoint, Self::LogStart, Self::HighWatermark, Self::Cleaner];
 
-    /// The name of the file, as in Kafka.
+    /// Returns Kafka's name for the file.
     #[must_use]
     pub const fn file_name(self) -> &'static str {
         match self {
@@ -74,14 +74,14 @@ impl CheckpointKind {
         }
     }
 
-    /// The path of the file in a data directory.
+    /// Returns the path of the file in a log directory.
     #[must_use]
     pub fn path(self, data_dir: &Path) -> PathBuf {
         data_dir.join(self.file_name())
     }
 }
 
-/// An offset for each partition of a data directory: the content of a checkpoint file.
+/// The content of a checkpoint file: one offset per partition.
 ///
 /// Source: `OffsetCheckpointFile` in Kafka; `docs/format/checkpoints.md`.
 ///
@@ -95,26 +95,27 @@ impl CheckpointKind {
 /// assert_eq!(checkpoint.offset(&partition), Some(Offset::new(1500)));
 /// # Ok::<(), alluvium_recovery::Damage>(())
 /// ```
+#[doc(alias = "OffsetCheckpointFile")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetCheckpoint {
     offsets: BTreeMap<TopicPartition, Offset>,
 }
 
 impl OffsetCheckpoint {
-    /// No entries.
+    /// Creates an empty checkpoint.
     #[must_use]
     pub const fn new() -> Self {
         Self { offsets: BTreeMap::new() }
     }
 
-    /// Reads the content of a checkpoint file.
+    /// Parses a checkpoint file.
     ///
-    /// An empty file has no entries, and one of its version line alone neither. Of two entries
-    /// for one partition the later counts. Offsets may be negative: clamp them.
+    /// A file that is empty or has only a version line has no entries. The last entry for a
+    /// partition wins. Offsets may be negative; the caller must clamp them.
     ///
     /// # Errors
     ///
-    /// Any other version than 0, lines that are no entry, a count that does not match.
+    /// Fails if the version is not 0, the count is wrong, or a line is malformed.
     pub fn parse(bytes: &[u8]) -> Result<Self, Damage> {
         let entries = read_entries(bytes, |line| {
             let [topic, partition, offset] = line.fields()?;
@@ -125,17 +126,17 @@ impl OffsetCheckpoint {
         Ok(entries.into_iter().collect())
     }
 
-    /// Reads the file of this kind in a data directory; no file is no entries.
+    /// Reads a checkpoint in a log directory. A missing file has no entries.
     ///
     /// # Errors
     ///
-    /// [`FileError::Corrupt`] as for [`parse`](Self::parse): the offsets can be had in other
-    /// ways, so warn and go on with the safe value (0, the first segment). [`FileError::Io`].
+    /// Returns [`FileError::Corrupt`] if [`parse`](Self::parse) fails, or [`FileError::Io`]. After
+    /// corruption, the caller can warn and continue from the first segment.
     pub fn read(io: &Io, kind: CheckpointKind, data_dir: &Path) -> Result<Self, FileError> {
         Self::read_file(io, &kind.path(data_dir))
     }
 
-    /// Reads one file; no file is no entries.
+    /// Reads the checkpoint at `path`. A missing file has no entries.
     ///
     /// # Errors
     ///
@@ -148,7 +149,7 @@ impl OffsetCheckpoint {
         }
     }
 
-    /// Replaces the file of this kind in a data directory, durably: see [`replace_file`].
+    /// Durably replaces a checkpoint in a log directory with [`replace_file`].
     ///
     /// # Errors
     ///
@@ -157,7 +158,10 @@ impl OffsetCheckpoint {
         replace_file(io, &kind.path(data_dir), self.to_text().as_bytes())
     }
 
-    /// The content of the file, sorted by topic and partition.
+    /// Encodes the file, sorted by topic and partition.
+    ///
+    /// Omits, with a warning, any topic name that is empty or contains whitespace. Such an entry
+    /// would make the whole file unreadable.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut lines = Vec::new();
@@ -171,35 +175,35 @@ impl OffsetCheckpoint {
         write_entries(lines.into_iter())
     }
 
-    /// Sets the offset of a partition; returns the one before.
+    /// Sets a partition's offset and returns the previous one.
     pub fn insert(&mut self, partition: TopicPartition, offset: Offset) -> Option<Offset> {
         self.offsets.insert(partition, offset)
     }
 
-    /// Drops the entry of a partition; returns its offset.
+    /// Removes a partition's entry and returns its offset.
     pub fn remove(&mut self, partition: &TopicPartition) -> Option<Offset> {
         self.offsets.remove(partition)
     }
 
-    /// The offset of a partition.
+    /// Returns a partition's offset.
     #[must_use]
     pub fn offset(&self, partition: &TopicPartition) -> Option<Offset> {
         self.offsets.get(partition).copied()
     }
 
-    /// All entries, sorted by topic and partition.
+    /// Iterates over the entries, sorted by topic and partition.
     #[must_use]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&TopicPartition, Offset)> {
         self.offsets.iter().map(|(partition, offset)| (partition, *offset))
     }
 
-    /// How many partitions have an entry.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.offsets.len()
     }
 
-    /// Whether no partition has an entry.
+    /// Returns whether there are no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.offsets.is_empty()

@@ -1,4 +1,4 @@
-//! The marker of a clean shutdown, `.kafka_cleanshutdown`: `docs/format/clean-shutdown.md`.
+//! The clean-shutdown marker, `.kafka_cleanshutdown`: `docs/format/clean-shutdown.md`.
 
 use std::path::{Path, PathBuf};
 
@@ -7,43 +7,57 @@ use alluvium_segment::Io;
 use crate::durable::{read_file, remove, replace_file, sync_directory, temporary_name};
 use crate::{FileAction, FileError};
 
-/// The marker that a data directory was closed with everything safe.
+/// The clean-shutdown marker, which states that every log in a log directory was flushed.
 ///
-/// That the file exists is all that counts: an empty one, or one of another content, is a
-/// marker without a broker epoch. Remove it before the first log of the directory is loaded,
-/// write it after the last was closed and every checkpoint written.
+/// The file counts as a marker regardless of its content. Remove it before loading the first log.
+/// Write it after closing the last log and writing the checkpoints.
 ///
 /// Source: `CleanShutdownFileHandler` in Kafka; `docs/format/clean-shutdown.md`.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_recovery::CleanShutdown;
+/// use alluvium_segment::Io;
+///
+/// let (io, log_dir) = (Io::new(), tempfile::tempdir()?);
+/// CleanShutdown::new(Some(7)).write(&io, log_dir.path())?;
+///
+/// // At the next startup:
+/// let was_clean = CleanShutdown::remove(&io, log_dir.path())?;
+/// assert!(was_clean);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias = "CleanShutdownFileHandler")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CleanShutdown {
-    /// The epoch under which the broker was registered, if the marker tells.
+    /// The broker's registration epoch, if recorded.
     pub broker_epoch: Option<i64>,
 }
 
 impl CleanShutdown {
-    /// The name of the file in a data directory.
+    /// The name of the file in a log directory.
     pub const FILE_NAME: &'static str = ".kafka_cleanshutdown";
 
-    /// The marker of a broker with this epoch.
+    /// Creates a marker.
     #[must_use]
     pub const fn new(broker_epoch: Option<i64>) -> Self {
         Self { broker_epoch }
     }
 
-    /// Reads the content of the file; there is no content that is not a marker.
+    /// Parses the file. Malformed content yields a marker without a broker epoch.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Self {
         let epoch = find_number(bytes, "\"brokerEpoch\"").filter(|&epoch| epoch >= 0);
         Self { broker_epoch: epoch }
     }
 
-    /// Reads the marker of a data directory; `None` where there is none.
+    /// Reads the marker in a log directory, if any. A file over 64 KiB has no broker epoch.
     ///
     /// # Errors
     ///
-    /// [`FileError::Io`]: the directory should go offline. A marker of absurd size is one
-    /// without epoch.
+    /// Returns [`FileError::Io`] if the read fails. The caller should take the directory offline.
     pub fn read(io: &Io, data_dir: &Path) -> Result<Option<Self>, FileError> {
         match read_file(io, &Self::path(data_dir), MAX_BYTES) {
             Ok(bytes) => Ok(Some(Self::parse(&bytes))),
@@ -53,30 +67,29 @@ impl CleanShutdown {
         }
     }
 
-    /// Writes the marker and makes it durable, as a whole or not at all: an empty one would count.
+    /// Writes the marker atomically and durably. Even an empty file would count as a marker.
     ///
     /// # Errors
     ///
-    /// [`FileError::Io`]: there is no marker then, unless the disk does not let go of it either.
+    /// Returns [`FileError::Io`] if the write fails, after trying to remove the marker.
     pub fn write(&self, io: &Io, data_dir: &Path) -> Result<(), FileError> {
         let path = Self::path(data_dir);
         let written = replace_file(io, &path, self.to_json().as_bytes());
         if written.is_err() {
             for left in [&temporary_name(&path), &path] {
-                // The first failure is the one to tell of.
+                // Report the original error.
                 drop(remove(io, left));
             }
         }
         written
     }
 
-    /// Removes the marker, durably, so that a crash from here on is seen as one. Returns
-    /// whether there was one.
+    /// Durably removes the marker. Returns whether it existed.
     ///
     /// # Errors
     ///
-    /// [`FileError::Io`]: the directory must go offline, as its next start would take a crash
-    /// for a clean stop.
+    /// Returns [`FileError::Io`] if the removal fails. The caller must take the directory offline,
+    /// or a crash would look like a clean shutdown.
     pub fn remove(io: &Io, data_dir: &Path) -> Result<bool, FileError> {
         let path = Self::path(data_dir);
         let there = path.try_exists().map_err(|e| FileError::io(&path, FileAction::Open, e))?;
@@ -87,7 +100,7 @@ impl CleanShutdown {
         Ok(there)
     }
 
-    /// The content of the file, as Kafka writes it: -1 for an unknown epoch.
+    /// Encodes the file as Kafka does, with -1 for an unknown epoch.
     #[must_use]
     pub fn to_json(&self) -> String {
         format!("{{\"version\":0,\"brokerEpoch\":{}}}", self.broker_epoch.unwrap_or(-1))
@@ -98,10 +111,10 @@ impl CleanShutdown {
     }
 }
 
-/// More than any marker has.
+/// The file size limit.
 const MAX_BYTES: u64 = 64 << 10;
 
-/// The integer behind `key` and a colon, in a flat JSON object.
+/// Returns the integer value of `key` in a flat JSON object.
 fn find_number(bytes: &[u8], key: &str) -> Option<i64> {
     let (_, after) = std::str::from_utf8(bytes).ok()?.split_once(key)?;
     let number = after.trim_start().strip_prefix(':')?.trim_start();

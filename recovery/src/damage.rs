@@ -1,12 +1,12 @@
-//! Why the bytes of a small file are not what they should be.
+//! Parse errors of checkpoint, snapshot and metadata files.
 
 use std::fmt;
 
 use alluvium_record_format::Position;
 
-/// Bytes that break the format of a checkpoint, snapshot or metadata file, and where.
+/// The kind and location of corruption in a checkpoint, snapshot or metadata file.
 ///
-/// Holds no path: [`FileError`](crate::FileError) adds it.
+/// [`FileError`](crate::FileError) adds the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     position: Position,
@@ -23,19 +23,19 @@ impl Damage {
         Self { position, line: Some(line), kind }
     }
 
-    /// The first byte of the damage; in a text file, of its line.
+    /// Returns the position of the corruption. In a text file, this is the start of the line.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position
     }
 
-    /// The line of the damage in a text file, counted from 1.
+    /// Returns the 1-based line number in a text file.
     #[must_use]
     pub const fn line(&self) -> Option<u32> {
         self.line
     }
 
-    /// What is wrong.
+    /// Returns the kind of corruption.
     #[must_use]
     pub const fn kind(&self) -> DamageKind {
         self.kind
@@ -53,36 +53,36 @@ impl fmt::Display for Damage {
 
 impl std::error::Error for Damage {}
 
-/// What is wrong with the bytes, with the value found and the one expected.
+/// A kind of corruption, with the values involved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DamageKind {
-    /// The file ends before its content does.
-    #[error("the file ends early: {need} bytes needed, {have} there")]
+    /// The file is truncated.
+    #[error("the file ends early: expected {need} bytes, found {have}")]
     #[non_exhaustive]
     Truncated {
-        /// Bytes that the content takes.
+        /// The expected size.
         need: u64,
-        /// Bytes that are there.
+        /// The actual size.
         have: u64,
     },
-    /// Bytes follow where the content should end.
+    /// Extra bytes follow the last entry.
     #[error("{found} bytes after the last entry")]
     #[non_exhaustive]
     TrailingBytes {
-        /// Bytes that follow.
+        /// The number of extra bytes.
         found: u64,
     },
-    /// The file is larger than any sound file of its kind.
-    #[error("the file has {found} bytes, at most {max} are read")]
+    /// The file exceeds the size limit for its kind.
+    #[error("file size {found} exceeds the limit of {max} bytes")]
     #[non_exhaustive]
     TooLarge {
-        /// Bytes of the file.
+        /// The file size.
         found: u64,
-        /// The largest size that is read.
+        /// The size limit.
         max: u64,
     },
-    /// The version is not one that this crate reads.
+    /// The version is unsupported.
     #[error("version {found} is unknown")]
     #[non_exhaustive]
     Version {
@@ -101,32 +101,32 @@ pub enum DamageKind {
     /// The text is not UTF-8.
     #[error("the text is not UTF-8")]
     NotUtf8,
-    /// A field that should be a number is none, or does not fit its type.
-    #[error("{field} is not a number of its range")]
+    /// A numeric field is malformed or out of range.
+    #[error("{field} is not a number in the valid range")]
     #[non_exhaustive]
     Number {
         /// The name of the field.
         field: &'static str,
     },
-    /// A line has more or fewer fields than its entry.
-    #[error("{found} fields where {need} are needed")]
+    /// A line has the wrong number of fields.
+    #[error("expected {need} fields, found {found}")]
     #[non_exhaustive]
     FieldCount {
-        /// Fields of the line.
+        /// The actual number.
         found: usize,
-        /// Fields of an entry.
+        /// The expected number.
         need: usize,
     },
-    /// The count at the top of a file is not the count of its entries.
-    #[error("{stated} entries stated, {found} found")]
+    /// The entry count in the header is wrong.
+    #[error("expected {stated} entries, found {found}")]
     #[non_exhaustive]
     EntryCount {
-        /// The count at the top.
+        /// The count in the header.
         stated: i64,
-        /// Entries that follow.
+        /// The actual number of entries.
         found: usize,
     },
-    /// A field that must be there is not.
+    /// A required field is missing.
     #[error("{field} is missing")]
     #[non_exhaustive]
     Missing {
@@ -134,19 +134,19 @@ pub enum DamageKind {
         field: &'static str,
     },
     /// An id is not 16 bytes in URL-safe base64, or is one of the reserved ids.
-    #[error("{field} is not a usable id")]
+    #[error("{field} is not a valid ID")]
     #[non_exhaustive]
     Id {
         /// The name of the field.
         field: &'static str,
     },
-    /// An escape of a properties file is cut or not hexadecimal.
-    #[error("an escape without its four hexadecimal digits")]
+    /// A Unicode escape in a properties file is incomplete or not hexadecimal.
+    #[error("a Unicode escape needs four hexadecimal digits")]
     Escape,
 }
 
 impl DamageKind {
-    /// This damage at a byte of a binary file.
+    /// Attaches a position in a binary file.
     pub(crate) const fn at(self, position: Position) -> Damage {
         Damage::at_byte(position, self)
     }

@@ -1,4 +1,4 @@
-//! Which leader epoch begins at which offset.
+//! The leader epoch cache and its checkpoint file.
 
 mod cache;
 mod file;

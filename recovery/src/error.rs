@@ -1,30 +1,30 @@
-//! Why a small file could not be read or written.
+//! The error type of file operations.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use crate::Damage;
 
-/// Why a checkpoint, snapshot or metadata file could not be read or written.
+/// An error reading or writing a checkpoint, snapshot or metadata file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
-    /// The bytes arrived but break the format. A retry cannot help; rebuilding the file can.
+    /// The content is corrupt. Rebuild the file; a retry cannot succeed.
     #[error("{} is corrupt", path.display())]
     #[non_exhaustive]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// The damage.
+        /// The corruption.
         source: Damage,
     },
-    /// The operating system failed. The bytes may be fine; the directory is in doubt.
+    /// A system call failed. The content may be valid.
     #[error("cannot {action} {}", path.display())]
     #[non_exhaustive]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What was tried.
+        /// The operation that failed.
         action: FileAction,
         /// The cause.
         source: io::Error,
@@ -36,13 +36,13 @@ impl FileError {
         Self::Corrupt { path: path.to_path_buf(), source }
     }
 
-    /// What the operating system, or who stands for it, said of a file.
+    /// Creates an I/O error for `path`.
     #[must_use]
     pub fn io(path: &Path, action: FileAction, source: io::Error) -> Self {
         Self::Io { path: path.to_path_buf(), action, source }
     }
 
-    /// The file or directory that the error is about.
+    /// Returns the affected path.
     #[must_use]
     pub fn path(&self) -> &Path {
         match self {
@@ -50,7 +50,7 @@ impl FileError {
         }
     }
 
-    /// The damage, where the bytes are at fault and not the operating system.
+    /// Returns the corruption, or `None` for an I/O error.
     #[must_use]
     pub const fn damage(&self) -> Option<&Damage> {
         match self {
@@ -59,21 +59,22 @@ impl FileError {
         }
     }
 
-    /// Whether the operating system says that there is no such file.
+    /// Returns whether the file does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
-    /// Whether the operating system says that there is no room.
+    /// Returns whether the disk or quota is full.
     #[must_use]
     pub fn is_storage_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
-        matches!(self, Self::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
+        let Self::Io { source, .. } = self else { return false };
+        matches!(source.kind(), StorageFull | QuotaExceeded)
     }
 }
 
-/// What was asked of the operating system.
+/// A file system operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FileAction {
@@ -81,15 +82,15 @@ pub enum FileAction {
     Open,
     /// Read a file.
     Read,
-    /// Read the names in a directory.
+    /// List a directory.
     List,
     /// Write a file.
     Write,
-    /// Shorten a file.
+    /// Truncate a file.
     Truncate,
-    /// Make a file or directory durable.
+    /// Fsync a file or directory.
     Sync,
-    /// Give a file another name.
+    /// Rename a file.
     Rename,
     /// Remove a file.
     Remove,

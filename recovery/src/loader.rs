@@ -1,12 +1,12 @@
-//! Brings a partition directory into order: `docs/recovery.md`.
+//! Loads and repairs a partition directory: `docs/recovery.md`.
 
+mod apply;
 mod change;
 mod config;
 mod directory;
 mod engine;
 mod error;
 mod leftovers;
-mod make;
 mod neighbours;
 mod overlap;
 mod plan;

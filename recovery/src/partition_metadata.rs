@@ -9,15 +9,26 @@ use crate::durable::{read_file, replace_file};
 use crate::text::{Line, Lines};
 use crate::{Damage, DamageKind, FileError};
 
-/// Which topic a partition directory belongs to, whatever its name says.
+/// The content of `partition.metadata`, which ties a partition directory to a topic ID.
 ///
 /// Source: `PartitionMetadataFile` in Kafka; `docs/format/partition-metadata.md`.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_recovery::PartitionMetadata;
+///
+/// let metadata = PartitionMetadata::parse(b"version: 0\ntopic_id: 3q2-7wAAQACAAAAAAAAAAQ")?;
+/// assert_eq!(metadata.topic_id.to_string(), "3q2-7wAAQACAAAAAAAAAAQ");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias = "PartitionMetadataFile")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionMetadata {
-    /// The version of the file: 0, or above where a later Kafka wrote it.
+    /// The file format version. Kafka 4.4 writes 0.
     pub version: i32,
-    /// The id of the topic; never the zero id.
+    /// The topic ID. A parsed ID is never zero.
     pub topic_id: Uuid,
 }
 
@@ -25,19 +36,17 @@ impl PartitionMetadata {
     /// The name of the file in a partition directory.
     pub const FILE_NAME: &'static str = "partition.metadata";
 
-    /// The metadata of a partition of this topic.
+    /// Creates version 0 metadata.
     #[must_use]
     pub const fn new(topic_id: Uuid) -> Self {
         Self { version: 0, topic_id }
     }
 
-    /// Reads the content of the file. As in Kafka, the names before the colons do not count,
-    /// nor do further lines.
+    /// Parses the file. Like Kafka, ignores the key names and any further lines.
     ///
     /// # Errors
     ///
-    /// A negative version, a line that is missing or not `name: value`, an id that is none or
-    /// zero.
+    /// Fails on a missing or malformed line, a negative version, or an invalid or zero ID.
     pub fn parse(bytes: &[u8]) -> Result<Self, Damage> {
         let mut lines = Lines::new(bytes);
         let line = lines.expect("version")?;
@@ -52,7 +61,7 @@ impl PartitionMetadata {
         Ok(Self { version, topic_id })
     }
 
-    /// Reads the file of a partition directory; `None` where there is none.
+    /// Reads the file in a partition directory. Returns `None` if it does not exist.
     ///
     /// # Errors
     ///
@@ -66,7 +75,7 @@ impl PartitionMetadata {
         }
     }
 
-    /// Replaces the file of a partition directory, durably: see [`replace_file`].
+    /// Durably replaces the file in a partition directory with [`replace_file`].
     ///
     /// # Errors
     ///
@@ -75,7 +84,7 @@ impl PartitionMetadata {
         replace_file(io, &Self::path(partition_dir), self.to_text().as_bytes())
     }
 
-    /// The content of the file, as Kafka writes it: no newline at the end.
+    /// Encodes the file as Kafka does, without a trailing newline.
     #[must_use]
     pub fn to_text(&self) -> String {
         format!("version: {}\ntopic_id: {}", self.version, self.topic_id)
@@ -86,10 +95,10 @@ impl PartitionMetadata {
     }
 }
 
-/// More than two lines take.
+/// The file size limit.
 const MAX_BYTES: u64 = 64 << 10;
 
-/// What follows the colon and the whitespace behind it.
+/// Returns the value of a `name: value` line.
 fn value<'a>(line: &Line<'a>) -> Result<&'a str, Damage> {
     let space = |c: char| c.is_ascii_whitespace();
     line.text

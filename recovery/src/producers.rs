@@ -1,4 +1,4 @@
-//! What a log knows about its producers: sequences, epochs, transactions.
+//! Producer state: sequence numbers, producer epochs and transactions.
 
 mod batch;
 mod check;

@@ -1,4 +1,4 @@
-//! Producer state from snapshots and the log behind them.
+//! Rebuilds producer state from a snapshot and the batches after it.
 
 use std::sync::Arc;
 
@@ -11,42 +11,43 @@ use crate::{
     ProducerState, SnapshotStore, Warning,
 };
 
-/// The part of a log up to which producer state is rebuilt.
+/// The parameters of a producer state rebuild.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Replay {
     /// The first visible offset.
     pub log_start_offset: Offset,
-    /// The state is to cover all offsets below.
+    /// The offset at which the replay ends (exclusive).
     pub end_offset: Offset,
-    /// Whether the log was stopped cleanly: a log without snapshots then has no producers, and is
-    /// not read.
+    /// Whether to assume, without reading it, that a log with no snapshot has no producers. Kafka
+    /// does so after a clean shutdown.
     pub is_clean: bool,
-    /// The present time, by which producers expire.
+    /// The current time, used to expire producers.
     pub now: Timestamp,
 }
 
 impl Replay {
-    /// A replay up to `end_offset` after a truncation or an unclean stop.
+    /// Creates a replay up to `end_offset`, for use after a truncation or an unclean shutdown.
     #[must_use]
     pub const fn new(log_start_offset: Offset, end_offset: Offset, now: Timestamp) -> Self {
         Self { log_start_offset, end_offset, is_clean: false, now }
     }
 }
 
-/// Rebuilds producer state up to an offset: loads the newest snapshot below it, reads the log from
-/// there on, and takes a snapshot at the end. Reads headers and markers alone.
+/// Rebuilds producer state, typically after a truncation.
 ///
-/// Damage in a log file ends the replay of that file, a batch that cannot be is passed over. Both
-/// are logged.
+/// Loads the newest usable snapshot, replays the batch headers and transaction markers after it,
+/// and writes a snapshot at the end. `segments` must be the whole log in offset order.
 ///
-/// `segments` are all segments of the log, rising. Needed after a truncation; a load does it too.
+/// An invalid batch is skipped, and corrupt framing ends the replay of its segment. Both are
+/// logged.
 ///
 /// Source: `UnifiedLog.rebuildProducerState` in Kafka.
 ///
 /// # Errors
 ///
-/// [`FileError`] for a snapshot or log file that cannot be read or written.
+/// Returns [`FileError`] if a snapshot or log file cannot be read or written.
+#[doc(alias = "rebuildProducerState")]
 pub fn rebuild_producer_state(
     state: &mut ProducerState,
     snapshots: &mut impl SnapshotStore,
@@ -63,11 +64,11 @@ pub fn rebuild_producer_state(
     rebuild(state, snapshots, &bases, replay, &mut open, &mut drop)
 }
 
-/// Opens the log of a segment; `None` where there is none.
+/// Opens a segment's log file, or returns `None` if there is no such segment.
 pub(crate) type OpenLog<'a, S> =
     dyn FnMut(&mut S, Offset) -> Result<Option<LogFile>, FileError> + 'a;
 
-/// As [`rebuild_producer_state`], for segments that are not open. `warn` is told of damage.
+/// Like [`rebuild_producer_state`], for unopened segments. Passes corruption to `warn`.
 pub(crate) fn rebuild<S: SnapshotStore>(
     state: &mut ProducerState,
     snapshots: &mut S,
@@ -111,29 +112,29 @@ pub(crate) fn rebuild<S: SnapshotStore>(
     state.take_snapshot(snapshots, true).map(drop)
 }
 
-/// The segments that hold offsets from `from` on and begin below `to`.
+/// Returns the base offsets of the segments that overlap `from..to`.
 pub(crate) fn bases_between(bases: &[Offset], from: Offset, to: Offset) -> &[Offset] {
     let first = bases.partition_point(|base| *base <= from).saturating_sub(1);
     let end = bases.partition_point(|base| *base < to);
     bases.get(first..end).unwrap_or_default()
 }
 
-/// Takes the batches of one file that end at `start` or above, up to the one that holds `end`.
-/// `warn` is told of the first batch that is passed over, and of damage that ends the replay.
+/// Replays the batches whose last offset is in `start..end`. Reports the first skipped batch and
+/// any corruption that ends the replay.
 fn replay_file(
     state: &mut ProducerState,
     (base_offset, file): (Offset, &LogFile),
     (start, end): (Offset, Offset),
     warn: &mut dyn FnMut(Warning),
 ) -> Result<(), FileError> {
-    let mut is_told = false;
+    let mut has_warned = false;
     let mut walk = Walk::headers(file, 0);
     loop {
         let (batch, damage) = match walk.step()? {
             Step::Batch(batch) => (batch, None),
             Step::Bad(batch, damage) => (batch, Some(damage)),
             Step::Damage(damage) => {
-                tracing::warn!(%base_offset, %damage, "producers behind damage are not known");
+                tracing::warn!(%base_offset, %damage, "producer replay stopped at corruption");
                 warn(Warning::DamageKept { base_offset, damage });
                 break;
             }
@@ -145,31 +146,30 @@ fn replay_file(
         if batch.last_offset() < start {
             continue;
         }
-        let taken = take_replayed(state, &batch, &mut |_, _| {});
+        let taken = replay_batch(state, &batch, &mut |_, _| {});
         let warning = match (damage, taken) {
             (Some(damage), _) => Warning::DamageKept { base_offset, damage },
             (None, Err(error)) => Warning::ProducerBatch { offset: batch.base_offset(), error },
             (None, Ok(())) => continue,
         };
-        tracing::warn!(?warning, "passed over a batch in producer state");
-        if !is_told {
-            is_told = true;
+        tracing::warn!(?warning, "producer replay skipped a batch");
+        if !has_warned {
+            has_warned = true;
             warn(warning);
         }
     }
     Ok(())
 }
 
-/// Takes one batch of the log into the state. `ended` is shown each transaction that it ends,
-/// right before it is completed.
-pub(crate) fn take_replayed(
+/// Applies one batch. Calls `ended` just before completing each transaction that the batch ends.
+pub(crate) fn replay_batch(
     state: &mut ProducerState,
     batch: &FoundBatch,
     ended: &mut dyn FnMut(&ProducerState, &CompletedTxn),
 ) -> Result<(), ProducerError> {
     const REPLICATION: AppendRequest = AppendRequest::new(AppendOrigin::Replication);
     let Ok(Some(batch)) = batch.producer() else { return Ok(()) };
-    if state.take_plain(&batch) {
+    if state.apply_plain(&batch) {
         return Ok(());
     }
     if let Prepared::Append(prepared) = state.prepare(&REPLICATION, [batch])? {

@@ -1,4 +1,4 @@
-//! Walks the batches of a log file: one thread in order, or many ahead of it.
+//! Scans the batches of a log file, sequentially or in parallel.
 
 mod candidates;
 mod chunks;
@@ -15,20 +15,18 @@ pub(crate) use stitch::{ScanEnd, scan};
 pub(crate) use survivors::has_valid_batch;
 pub(crate) use walk::{Step, Walk};
 
-/// How a log file is scanned: many threads pay off in a large one.
+/// The parallelism of a segment scan. Multiple threads speed up large segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScanConfig {
-    /// Threads that look for batches ahead of the one that takes them in order. 1 scans in order
-    /// alone. Default 1.
+    /// The number of worker threads. The default, 1, scans on the calling thread.
     pub threads: usize,
-    /// Bytes that a thread takes at a time, default 8 MiB. A file of one chunk is scanned in
-    /// order.
+    /// The size of a worker's chunk. Smaller files are scanned sequentially. Defaults to 8 MiB.
     pub chunk_bytes: u32,
 }
 
 impl ScanConfig {
-    /// One thread.
+    /// Creates a single-threaded config.
     #[must_use]
     pub const fn new() -> Self {
         Self { threads: 1, chunk_bytes: 8 << 20 }
@@ -40,7 +38,7 @@ impl ScanConfig {
         Self { threads: if threads == 0 { 1 } else { threads }, ..self }
     }
 
-    /// Sets the bytes that a thread takes at a time, at least 1.
+    /// Sets the chunk size, at least 1.
     #[must_use]
     pub const fn chunk_bytes(self, bytes: u32) -> Self {
         Self { chunk_bytes: if bytes == 0 { 1 } else { bytes }, ..self }

@@ -14,7 +14,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::durable::{read_file, read_start};
 use crate::{BatchMetadata, Damage, DamageKind, FileError, ProducerEntry};
 
-/// What stands before the entries.
+/// The file header.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 struct Header {
@@ -49,27 +49,27 @@ const VERSION: i16 = 1;
 /// The first byte that the checksum covers.
 const CRC_START: usize = 6;
 
-/// Offsets of fields, for errors.
+/// Field positions for error messages.
 const CRC_POSITION: Position = Position::new(2);
 const COUNT_POSITION: Position = Position::new(6);
 
 impl SnapshotEntry {
-    /// Bytes of an entry.
+    /// The size of an entry in bytes.
     pub const LEN: usize = 46;
 
-    /// The producer.
+    /// Returns the producer ID.
     #[must_use]
     pub fn producer_id(&self) -> ProducerId {
         ProducerId::new(self.producer_id.get())
     }
 
-    /// The producer's latest epoch.
+    /// Returns the producer's latest epoch.
     #[must_use]
     pub fn producer_epoch(&self) -> ProducerEpoch {
         ProducerEpoch::new(self.producer_epoch.get())
     }
 
-    /// The last batch of the producer; its others are not in a snapshot.
+    /// Returns the producer's last batch, the only one that a snapshot stores.
     #[must_use]
     pub fn last_batch(&self) -> Option<BatchMetadata> {
         (self.last_offset.get() >= 0).then(|| BatchMetadata {
@@ -80,27 +80,27 @@ impl SnapshotEntry {
         })
     }
 
-    /// The time of the last batch or marker.
+    /// Returns the timestamp of the last batch or marker.
     #[must_use]
     pub fn last_timestamp(&self) -> Timestamp {
         Timestamp::new(self.last_timestamp.get())
     }
 
-    /// The epoch of the transaction coordinator that wrote the last marker.
+    /// Returns the coordinator epoch of the last transaction marker.
     #[must_use]
     pub fn coordinator_epoch(&self) -> Option<i32> {
         let raw = self.coordinator_epoch.get();
         (raw >= 0).then_some(raw)
     }
 
-    /// Where the open transaction began, if one is open.
+    /// Returns the first offset of the open transaction, if any.
     #[must_use]
     pub fn current_txn_first_offset(&self) -> Option<Offset> {
         let raw = self.current_txn_first_offset.get();
         (raw >= 0).then_some(Offset::new(raw))
     }
 
-    /// The producer as it is after a restart: with its last batch alone.
+    /// Converts to the in-memory representation.
     #[must_use]
     pub fn to_entry(&self) -> ProducerEntry {
         let mut entry = ProducerEntry::new(self.producer_id(), self.producer_epoch());
@@ -128,7 +128,7 @@ impl From<&ProducerEntry> for SnapshotEntry {
     }
 }
 
-/// The content of a snapshot file, borrowed.
+/// A zero-copy view of a producer snapshot file.
 ///
 /// # Examples
 ///
@@ -149,11 +149,11 @@ pub struct ProducerSnapshot<'a> {
 }
 
 impl<'a> ProducerSnapshot<'a> {
-    /// Reads the shape of a snapshot: version, count, size. No allocation, no checksum.
+    /// Parses a snapshot without allocating or verifying the CRC.
     ///
     /// # Errors
     ///
-    /// Another version than 1, a negative count, a size that is not that of so many entries.
+    /// Fails if the version is not 1 or the entry count does not match the size.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Damage> {
         let have = bytes.len();
         let start = Position::new(0);
@@ -193,13 +193,13 @@ impl<'a> ProducerSnapshot<'a> {
         Err(DamageKind::Crc { stored, computed }.at(CRC_POSITION))
     }
 
-    /// The producers, in the order of the file, which means nothing.
+    /// Iterates over the producers in file order, which is arbitrary.
     pub fn entries(&self) -> slice::Iter<'a, SnapshotEntry> {
         self.entries.iter()
     }
 }
 
-/// The content of a snapshot file of these producers, byte for byte as Kafka writes it.
+/// Encodes producers in Kafka's snapshot format.
 ///
 /// # Examples
 ///
@@ -216,12 +216,12 @@ pub fn encode_snapshot<'a>(entries: impl IntoIterator<Item = &'a ProducerEntry>)
     [header.as_bytes(), entries.as_bytes()].concat()
 }
 
-/// Reads and checks a snapshot file: the producers as they are after a restart.
+/// Reads a snapshot file and verifies its CRC.
 ///
 /// # Errors
 ///
-/// [`FileError::Corrupt`] as for [`ProducerSnapshot::parse`] and
-/// [`ProducerSnapshot::verify_crc`]: drop the file and take the one before. [`FileError::Io`].
+/// Returns [`FileError::Corrupt`] or [`FileError::Io`]. After corruption, the caller should delete
+/// the file and use the previous snapshot.
 pub fn read_snapshot(io: &Io, path: &Path) -> Result<Vec<ProducerEntry>, FileError> {
     let bytes = read_snapshot_bytes(io, path)?;
     decode(&bytes).map_err(|e| FileError::corrupt(path, e))
@@ -233,8 +233,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, Damage> {
     Ok(snapshot.entries().map(SnapshotEntry::to_entry).collect())
 }
 
-/// The bytes of a snapshot file, which are no more than its count of producers calls for: what
-/// a file says of itself is read before memory is taken for it.
+/// Reads a snapshot file, allocating no more than its entry count requires.
 pub(crate) fn read_snapshot_bytes(io: &Io, path: &Path) -> Result<Vec<u8>, FileError> {
     let head = read_start(io, path, HEADER_LEN)?;
     let count = Header::ref_from_prefix(&head).map_or(0, |(head, _)| head.entry_count.get());
@@ -243,7 +242,7 @@ pub(crate) fn read_snapshot_bytes(io: &Io, path: &Path) -> Result<Vec<u8>, FileE
     read_file(io, path, max.min(MAX_SNAPSHOT_BYTES))
 }
 
-/// Forty million producers.
+/// The file size limit, enough for 46 million producers.
 const MAX_SNAPSHOT_BYTES: u64 = 1 << 31;
 
 fn truncated(need: usize, have: usize) -> DamageKind {

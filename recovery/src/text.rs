@@ -1,4 +1,4 @@
-//! Text files of Kafka: a version line, a count line, one entry a line.
+//! Kafka's checkpoint text format: a version line, a count line, and one entry per line.
 
 use std::str::FromStr;
 
@@ -6,10 +6,10 @@ use alluvium_record_format::Position;
 
 use crate::{Damage, DamageKind};
 
-/// The largest text file that is read: 250,000 partitions of the longest topic name.
+/// The file size limit, enough for about 250,000 partitions with the longest topic name.
 pub(crate) const MAX_TEXT_BYTES: u64 = 64 << 20;
 
-/// One line without its end.
+/// A line without its terminator.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Line<'a> {
     pub(crate) text: &'a str,
@@ -22,10 +22,9 @@ impl<'a> Line<'a> {
         Damage::at_line(self.number, self.position, kind)
     }
 
-    /// The line as `N` fields with whitespace between them.
+    /// Splits the line into `N` whitespace-separated fields.
     ///
-    /// As in Kafka, whitespace before the first field is an empty field, so a fault; after the
-    /// last it is nothing.
+    /// As in Kafka, leading whitespace is an error and trailing whitespace is ignored.
     pub(crate) fn fields<const N: usize>(&self) -> Result<[&'a str; N], Damage> {
         let fields: Vec<_> = self
             .text
@@ -55,7 +54,7 @@ impl<'a> Lines<'a> {
         Self(ByteLines::new(bytes))
     }
 
-    /// The next line, or a fault that names what should be there.
+    /// Returns the next line, or an error that names the missing `field`.
     pub(crate) fn expect(&mut self, field: &'static str) -> Result<Line<'a>, Damage> {
         let missing = DamageKind::Missing { field };
         let end = Position::saturating_from_len(self.0.position);
@@ -77,7 +76,7 @@ impl<'a> Iterator for Lines<'a> {
     }
 }
 
-/// One line of bytes without its end.
+/// An undecoded line without its terminator.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ByteLine<'a> {
     pub(crate) bytes: &'a [u8],
@@ -85,7 +84,7 @@ pub(crate) struct ByteLine<'a> {
     pub(crate) position: Position,
 }
 
-/// Iterates over lines that end in `\n`, `\r\n` or `\r`; the last one needs no end.
+/// Iterates over lines that end in `\n`, `\r\n`, `\r` or the end of the file.
 #[derive(Clone, Debug)]
 pub(crate) struct ByteLines<'a> {
     rest: &'a [u8],
@@ -121,9 +120,9 @@ impl<'a> Iterator for ByteLines<'a> {
     }
 }
 
-/// Reads a file of a version line (0), a count line and entries.
+/// Parses a version 0 checkpoint file.
 ///
-/// An empty file and one of a version line alone have no entries: Kafka creates the first.
+/// A file that is empty, as Kafka creates it, or has only a version line has no entries.
 pub(crate) fn read_entries<'a, T>(
     bytes: &'a [u8],
     mut read: impl FnMut(&Line<'a>) -> Result<T, Damage>,
@@ -144,7 +143,7 @@ pub(crate) fn read_entries<'a, T>(
     Ok(entries)
 }
 
-/// The text of such a file.
+/// Encodes a version 0 checkpoint file.
 pub(crate) fn write_entries(lines: impl ExactSizeIterator<Item = String>) -> String {
     let mut text = format!("0\n{}\n", lines.len());
     for line in lines {
@@ -154,7 +153,7 @@ pub(crate) fn write_entries(lines: impl ExactSizeIterator<Item = String>) -> Str
     text
 }
 
-/// Whitespace as in a regular expression of Java.
+/// Matches Java's `\s`.
 pub(crate) const fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | '\x0b' | '\x0c' | '\r')
 }

@@ -1,4 +1,4 @@
-//! Recovery of one segment: every batch is checked, the torn tail goes, the indexes are made new.
+//! Recovers a single segment: verifies its batches, truncates it and rebuilds its indexes.
 
 use std::ops::ControlFlow;
 
@@ -10,37 +10,36 @@ use crate::error::{IoOp, SegmentError};
 use crate::names::FileKind;
 use crate::segment::Segment;
 
-/// What a scan of a whole segment found. Nothing was changed yet.
+/// The result of [`Segment::scan`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Scan {
-    /// Bytes of the file, a preallocated tail included.
+    /// The file size, including any preallocated tail.
     pub file_bytes: u64,
-    /// Bytes of sound batches at its start: what recovery keeps.
+    /// The size of the valid prefix, which recovery keeps.
     pub valid_bytes: u32,
-    /// Batches in them.
+    /// The number of batches in the valid prefix.
     pub batch_count: u64,
-    /// The offset after the last of them; the base offset without any.
+    /// The offset after the valid prefix, or the base offset if it is empty.
     pub next_offset: Offset,
-    /// The largest timestamp in them, and the last offset of the first batch that has it.
+    /// The largest timestamp, and the last offset of the first batch that has it.
     pub max_timestamp: Option<TimeEntry>,
-    /// Why the rest goes; `None` if there is none.
+    /// The reason that the scan stopped early, if it did.
     pub stop: Option<ScanStop>,
-    /// The indexes of the valid part, as recovery writes them.
+    /// The indexes of the valid prefix.
     pub indexes: BuiltIndexes,
 }
 
-/// Why a scan stopped before the end of the file. The byte is [`Scan::valid_bytes`].
+/// The reason that a scan stopped at [`Scan::valid_bytes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScanStop {
-    /// The bytes are no sound batch, or the file ends inside one.
+    /// The batch is corrupt or torn.
     Damaged(Corruption),
-    /// The batch ends at an offset that does not fit: the segment must be split.
+    /// The batch's last offset overflows, so the segment must be split.
     OffsetOverflow(Offset),
-    /// A batch before this one has reached its last offset already: what is appended behind it
-    /// would give out offsets twice. Kafka looks at batches with an index entry alone, and empties
-    /// the segment.
+    /// The batch ends at or below an earlier offset, so appending after it would reuse offsets.
+    /// Kafka checks only indexed batches, and empties the segment.
     OutOfOrder {
         /// The last offset of the batch.
         found: Offset,
@@ -52,13 +51,13 @@ pub enum ScanStop {
 }
 
 impl Scan {
-    /// Bytes that recovery takes away.
+    /// Returns the number of bytes that recovery truncates.
     #[must_use]
     pub fn truncated_bytes(&self) -> u64 {
         self.file_bytes.saturating_sub(u64::from(self.valid_bytes))
     }
 
-    /// The same scan as if no batch were sound: applied, it empties the segment.
+    /// Returns a scan that empties the segment when applied.
     #[must_use]
     pub fn emptied(self, base: Offset) -> Self {
         Self {
@@ -73,16 +72,16 @@ impl Scan {
 }
 
 impl Segment {
-    /// Checks every batch from the start, CRC included, and shows each sound one to `visitor`;
-    /// the first that is damaged or that the visitor refuses ends the scan. Changes nothing.
+    /// Verifies each batch, including its CRC, and passes it to `visitor`. Stops at the first batch
+    /// that is corrupt or that the visitor rejects.
     ///
-    /// Cost: reads the file once, in blocks of 256 KiB, and computes its CRC.
+    /// Reads the file once, in 256 KiB blocks, and changes nothing.
     ///
     /// Source: `LogSegment.recover` in Kafka; `docs/format/segment.md#walk`.
     ///
     /// # Errors
     ///
-    /// `Gone`, `Io`. Damage is no error but the outcome: [`Scan::stop`].
+    /// Fails if the file is missing or unreadable. Corruption is reported in [`Scan::stop`].
     pub fn scan(
         &self,
         visitor: &mut dyn FnMut(&Entry<'_>) -> ControlFlow<()>,
@@ -107,12 +106,15 @@ impl Segment {
         Ok(scanned.finish(file_bytes, stop))
     }
 
-    /// Cuts the segment to what `scan` found sound and writes the indexes of that. The
-    /// transaction index is the caller's: [`Segment::reset_aborted`].
+    /// Truncates the segment to its valid prefix and rewrites the offset and time indexes. The
+    /// caller rebuilds the transaction index with [`Segment::reset_aborted`].
+    ///
+    /// Valid batches after the prefix are discarded. Use `alluvium_recovery::load` to quarantine
+    /// them.
     ///
     /// # Errors
     ///
-    /// `ReadOnly`; `Busy` while the segment has a writer; `Io`.
+    /// Fails if the directory is read-only, the segment has a writer, or I/O fails.
     pub fn apply_scan(&self, scan: &Scan) -> Result<(), SegmentError> {
         self.dir().lock()?;
         self.while_sealed(|| {
@@ -121,7 +123,7 @@ impl Segment {
             let len = u64::from(scan.valid_bytes);
             let truncation = self.begin_truncation();
             self.publish_size(scan.valid_bytes);
-            // A power cut may keep blocks behind the end also of a log that was sealed.
+            // After a power loss, even a sealed segment can have preallocated blocks.
             if scan.file_bytes != len || file.metadata().is_ok_and(|it| has_blocks_ahead(&it)) {
                 let cut = self.dir().io().set_len(&file, &path, len);
                 cut.map_err(|source| SegmentError::file(IoOp::SetLen, &path(), source))?;
@@ -134,11 +136,12 @@ impl Segment {
         })
     }
 
-    /// [`Segment::scan`] and [`Segment::apply_scan`] in one.
+    /// Runs [`Segment::scan`], then [`Segment::apply_scan`] unless the scan stopped at
+    /// [`ScanStop::OffsetOverflow`].
     ///
     /// # Errors
     ///
-    /// As the two. A segment whose scan stopped at [`ScanStop::OffsetOverflow`] is left alone.
+    /// Returns the error of either call.
     pub fn recover(
         &self,
         visitor: &mut dyn FnMut(&Entry<'_>) -> ControlFlow<()>,
@@ -151,7 +154,7 @@ impl Segment {
     }
 }
 
-/// The outcome of a scan, as it grows.
+/// The state of a scan in progress.
 struct Scanned {
     base: Offset,
     end: Position,
@@ -174,7 +177,7 @@ impl Scanned {
         }
     }
 
-    /// Takes a sound batch, or says why it ends the scan.
+    /// Accepts a batch, or returns the reason to stop before it.
     fn take(
         &mut self,
         entry: &Entry<'_>,
@@ -220,13 +223,13 @@ impl Scanned {
             next_offset: self.next_offset,
             max_timestamp: self.max_timestamp,
             stop,
-            // The rule never makes a final entry below the last one.
+            // Offsets ascend, so the builder cannot refuse the final entry.
             indexes: self.builder.finish().unwrap_or_default(),
         }
     }
 }
 
-/// What the index rule needs to know of an entry.
+/// Returns the fields that the index builder needs.
 fn entry_info(entry: &Entry<'_>, at: Position) -> BatchInfo {
     let max_timestamp = match entry {
         Entry::Batch(batch) => batch.header().max_timestamp(),

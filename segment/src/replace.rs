@@ -1,8 +1,7 @@
-//! Segments that take the place of others: after cleaning, after a split, after a crash.
+//! Crash-safe segment replacement for compaction and splits.
 //!
-//! The one place that renames through `.cleaned` and `.swap`. Both halves are here: the renames
-//! of a running log, as a list of steps that can be stopped after any of them, and what to do
-//! with what a crash left. `docs/format/segment.md#swap`.
+//! [`Replacement`] renames files through `.cleaned` and `.swap`. [`plan_leftovers`] completes or
+//! rolls back a replacement after a crash. See `docs/format/segment.md#swap`.
 
 mod leftovers;
 mod split;
@@ -19,19 +18,49 @@ use crate::segment::Segment;
 pub use leftovers::{FileStep, plan_leftovers};
 pub use split::split_overflowed;
 
-/// New segments on their way to the place of old ones.
+/// An in-progress replacement of old segments by new ones.
 ///
-/// The new ones are complete, synced, and have the suffix `.cleaned`. Three calls, each of which
-/// must have succeeded before the next:
+/// The new segments must be complete, flushed and suffixed `.cleaned`. Each step must succeed
+/// before the next:
 ///
-/// 1. [`Replacement::to_swap`]: from now on a restart uses the new segments.
-/// 2. The caller puts the new segments into its map in the place of the old ones.
-/// 3. [`Replacement::retire`]: the old files get `.deleted`, the new ones their final names.
+/// 1. Call [`Replacement::to_swap`]. From then on, recovery uses the new segments.
+/// 2. Replace the old segments in the log's segment list.
+/// 3. Call [`Replacement::retire`] to mark the old files `.deleted` and give the new ones their
+///    final names.
 ///
-/// The caller removes the old files later, with [`Segment::delete_files`], and snapshots of old
-/// segments whose base does not stay.
+/// The caller later deletes the old files with [`Segment::delete_files`], along with the producer
+/// snapshots at base offsets that no longer exist.
 ///
 /// Source: `LocalLog.replaceSegments` in Kafka.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::Offset;
+/// use alluvium_segment::replace::Replacement;
+/// use alluvium_segment::{ActiveSegment, Birth, SegmentConfig, Suffix};
+/// # use alluvium_segment::{DirLock, FilePool, PartitionDir};
+/// # let log_dir = tempfile::tempdir()?;
+/// # let path = log_dir.path().join("orders-0");
+/// # std::fs::create_dir(&path)?;
+/// # let lock = DirLock::acquire(log_dir.path())?;
+/// # let dir = PartitionDir::open(&path, &lock, &FilePool::for_this_process())?;
+///
+/// let (base, config) = (Offset::new(0), SegmentConfig::new());
+/// let create = |suffix| {
+///     ActiveSegment::create_suffixed(&dir, base, suffix, config, Birth::default())
+/// };
+/// let old = create(Suffix::None)?.seal()?;
+/// let new = create(Suffix::Cleaned)?.seal()?;
+/// new.flush()?;
+///
+/// let mut replacement = Replacement::new(&dir, vec![new], vec![old])?;
+/// replacement.to_swap()?;
+/// replacement.retire()?;
+/// assert!(path.join("00000000000000000000.log.deleted").exists());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias = "replaceSegments")]
 #[derive(Debug)]
 pub struct Replacement {
     dir: Arc<PartitionDir>,
@@ -40,31 +69,31 @@ pub struct Replacement {
     done: usize,
 }
 
-/// One rename of a replacement, or a sync of the directory.
+/// One step of a [`Replacement`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ReplaceStep {
-    /// A file gets another suffix.
+    /// Changes a file's suffix.
     #[non_exhaustive]
     Rename {
-        /// Whose file.
+        /// The segment that owns the file.
         segment: Arc<Segment>,
-        /// Which.
+        /// The kind of file.
         kind: FileKind,
-        /// Its suffix afterwards.
+        /// The new suffix.
         to: Suffix,
     },
-    /// The names in the directory are made durable: what follows builds on them.
+    /// Fsyncs the directory.
     SyncNames,
 }
 
 impl Replacement {
-    /// Prepares to replace `old` by `new`, both in one directory and in ascending order. `new`
-    /// may be empty: then `old` only goes.
+    /// Prepares to replace `old` with `new`. Both must be in `dir` and in offset order. `new` may
+    /// be empty.
     ///
     /// # Errors
     ///
-    /// `ReadOnly`.
+    /// Returns [`SegmentError::ReadOnly`] if the directory is read-only.
     pub fn new(
         dir: &Arc<PartitionDir>,
         new: Vec<Arc<Segment>>,
@@ -79,7 +108,7 @@ impl Replacement {
     ///
     /// # Errors
     ///
-    /// As [`Segment::rename`]. Calling it again goes on where it stopped.
+    /// Fails like [`Segment::rename`]. A retry resumes at the failed step.
     pub fn to_swap(&mut self) -> Result<(), SegmentError> {
         self.run_to(self.new.len() * (FileKind::SEGMENT.len() + 1))
     }
@@ -89,35 +118,34 @@ impl Replacement {
     ///
     /// # Errors
     ///
-    /// As [`Segment::rename`]. Calling it again goes on where it stopped.
+    /// Fails like [`Segment::rename`]. A retry resumes at the failed step.
     pub fn retire(&mut self) -> Result<(), SegmentError> {
         self.run_to(usize::MAX)
     }
 
-    /// As [`retire`](Self::retire), without the last sync: for a caller that has more names to
-    /// change that the same sync is to make durable. It calls `retire` afterwards; old files must
-    /// not be removed before that.
+    /// Like [`retire`](Self::retire), but defers the final directory fsync so that it can cover
+    /// further renames. Call `retire` afterwards, before deleting the old files.
     ///
     /// # Errors
     ///
-    /// As [`Segment::rename`]. Calling it again goes on where it stopped.
+    /// Fails like [`Segment::rename`]. A retry resumes at the failed step.
     pub fn retire_unsynced(&mut self) -> Result<(), SegmentError> {
         self.run_to(self.steps().len() - 1)
     }
 
-    /// The new segments.
+    /// Returns the new segments.
     #[must_use]
     pub fn new_segments(&self) -> &[Arc<Segment>] {
         &self.new
     }
 
-    /// The old segments.
+    /// Returns the old segments.
     #[must_use]
     pub fn old_segments(&self) -> &[Arc<Segment>] {
         &self.old
     }
 
-    /// All steps, in order: so that a test can stop after each of them.
+    /// Returns all steps in order, so that a test can stop after each one.
     #[must_use]
     pub fn steps(&self) -> Vec<ReplaceStep> {
         let all = |segments: &mut dyn Iterator<Item = &Arc<Segment>>, to: Suffix| -> Vec<_> {
@@ -131,9 +159,8 @@ impl Replacement {
             };
             segments.flat_map(files).collect()
         };
-        // Names may reach the disk in another order than they were changed in. A new segment that
-        // is not `.swap` yet must not meet the loss of an old one, and one that has its final name
-        // must not meet an old one that it covers.
+        // Renames may reach the disk out of order. Every `.swap` must be durable before an old
+        // segment is retired, and every retirement before a new segment takes its final name.
         let mut steps = Vec::new();
         for new in self.new.iter().rev() {
             steps.extend(all(&mut [new].into_iter(), Suffix::Swap));
@@ -151,7 +178,7 @@ impl Replacement {
         steps
     }
 
-    /// Takes steps until `end` of them are done, or all.
+    /// Runs steps until the first `end` are done or none remain.
     ///
     /// # Errors
     ///
@@ -169,11 +196,11 @@ impl Replacement {
     }
 }
 
-/// Removes left-over `.cleaned` files of a segment that is about to be written.
+/// Deletes leftover `.cleaned` files at `base` before a new segment is written there.
 ///
 /// # Errors
 ///
-/// `ReadOnly`, `Io`.
+/// Fails if the directory is read-only or a deletion fails.
 pub fn remove_cleaned(dir: &Arc<PartitionDir>, base: Offset) -> Result<(), SegmentError> {
     for kind in FileKind::SEGMENT {
         let name = crate::SegmentFileName::new(base, kind).with_suffix(Suffix::Cleaned);

@@ -1,4 +1,4 @@
-//! The epochs of one log in memory: `docs/format/leader-epochs.md#rules`.
+//! The in-memory leader epoch cache: `docs/format/leader-epochs.md#rules`.
 
 use std::path::Path;
 
@@ -8,12 +8,11 @@ use alluvium_segment::Io;
 use super::file::{self, EpochEntry};
 use crate::{FileError, replace_file};
 
-/// Which leader epoch begins at which offset of a log, both columns strictly rising.
+/// Maps each leader epoch to its start offset. Both increase strictly.
 ///
-/// Does no I/O: a change only makes the cache dirty. The owner takes
-/// [`pending_write`](Self::pending_write) where a sync may wait, outside the log's lock, and must
-/// have written it before the recovery point passes a new epoch's first offset. A file that lags
-/// otherwise is harmless, as loading mends it.
+/// Changes only mark the cache dirty. The caller writes [`pending_write`](Self::pending_write)
+/// outside the log's lock, and before the recovery point passes a new epoch's start offset.
+/// Recovery restores later epochs from the log.
 ///
 /// Source: `LeaderEpochFileCache` in Kafka.
 ///
@@ -29,6 +28,7 @@ use crate::{FileError, replace_file};
 /// let end = epochs.end_offset_for(LeaderEpoch::new(1), Offset::new(900));
 /// assert_eq!(end, Some((LeaderEpoch::new(0), Offset::new(500))));
 /// ```
+#[doc(alias = "LeaderEpochFileCache")]
 #[derive(Clone, Debug, Default)]
 pub struct LeaderEpochCache {
     entries: Vec<EpochEntry>,
@@ -36,7 +36,7 @@ pub struct LeaderEpochCache {
     written: u64,
 }
 
-/// The content that the epoch file should get, taken out of the log's lock.
+/// A copy of the cache that can be written without holding the log's lock.
 #[derive(Clone, Debug)]
 pub struct PendingEpochs {
     text: String,
@@ -44,13 +44,13 @@ pub struct PendingEpochs {
 }
 
 impl PendingEpochs {
-    /// Replaces the file of a partition directory, durably: see [`replace_file`].
+    /// Durably replaces the checkpoint file with [`replace_file`].
     ///
-    /// Of two writes in flight the later would undo the other: let one thread at a time write.
+    /// The caller must serialize writes, or older content can overwrite newer content.
     ///
     /// # Errors
     ///
-    /// [`FileError::Io`]; the cache stays dirty.
+    /// Returns [`FileError::Io`] if the write fails. The cache stays dirty.
     pub fn write(&self, io: &Io, partition_dir: &Path) -> Result<(), FileError> {
         replace_file(io, &partition_dir.join(file::FILE_NAME), self.text.as_bytes())
     }
@@ -60,7 +60,7 @@ impl LeaderEpochCache {
     /// The name of the file in a partition directory.
     pub const FILE_NAME: &'static str = file::FILE_NAME;
 
-    /// A cache of what a file holds; dirty when its entries did not rise and had to be mended.
+    /// Creates a cache from checkpoint entries. It is dirty if out-of-order entries were dropped.
     #[must_use]
     pub fn new(entries: &[EpochEntry]) -> Self {
         let mut cache = Self::default();
@@ -73,10 +73,10 @@ impl LeaderEpochCache {
         cache
     }
 
-    /// Notes that `epoch` begins at `start_offset`; returns whether that was news.
+    /// Records that `epoch` starts at `start_offset`. Returns whether the cache changed.
     ///
-    /// The latest epoch at or above its start is not. Entries that contradict the new one go: an
-    /// epoch below the latest is accepted and wipes those above it. Negative numbers are ignored.
+    /// Removes entries with an equal or higher epoch or start offset. Does nothing if an argument
+    /// is negative, or if `epoch` is the latest and already starts at or below `start_offset`.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) -> bool {
         let known = self
             .latest()
@@ -94,7 +94,7 @@ impl LeaderEpochCache {
         true
     }
 
-    /// Drops the epochs that begin at `end_offset` or above, also when no record goes.
+    /// Removes epochs that start at or after `end_offset`. Returns whether the cache changed.
     pub fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
         let keep = self.entries.partition_point(|entry| entry.start_offset < end_offset);
         if end_offset.get() < 0 || keep == self.entries.len() {
@@ -105,7 +105,8 @@ impl LeaderEpochCache {
         true
     }
 
-    /// Drops the epochs that end at `start_offset` or below; the one in force there begins there.
+    /// Removes epochs that end at or before `start_offset`, and moves the start of the epoch that
+    /// contains it there. Returns whether the cache changed.
     pub fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
         let gone = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(last) = gone.checked_sub(1) else { return false };
@@ -120,13 +121,13 @@ impl LeaderEpochCache {
         true
     }
 
-    /// Drops all epochs.
+    /// Removes all epochs.
     pub fn clear(&mut self) {
         self.entries.clear();
         self.touch();
     }
 
-    /// What the file should hold, if it may hold something else.
+    /// Returns the content to write if the cache is dirty.
     #[must_use]
     pub fn pending_write(&self) -> Option<PendingEpochs> {
         let text = || file::encode_epochs(&self.entries);
@@ -134,12 +135,12 @@ impl LeaderEpochCache {
         self.is_dirty().then(|| PendingEpochs { text: text(), generation })
     }
 
-    /// Notes that [`PendingEpochs::write`] has succeeded.
+    /// Records that [`PendingEpochs::write`] succeeded.
     pub fn mark_written(&mut self, pending: &PendingEpochs) {
         self.written = self.written.max(pending.generation);
     }
 
-    /// Writes the file where it may hold something else; two syncs.
+    /// Writes the checkpoint file if the cache is dirty, at the cost of two fsyncs.
     ///
     /// # Errors
     ///
@@ -152,63 +153,64 @@ impl LeaderEpochCache {
         Ok(())
     }
 
-    /// Whether the file may hold something else.
+    /// Returns whether the cache has unwritten changes.
     #[must_use]
     pub const fn is_dirty(&self) -> bool {
         self.generation != self.written
     }
 
-    /// All epochs, both columns rising.
+    /// Returns all entries in ascending order.
     #[must_use]
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
-    /// The last epoch.
+    /// Returns the last entry.
     #[must_use]
     pub fn latest(&self) -> Option<EpochEntry> {
         self.entries.last().copied()
     }
 
-    /// The first epoch.
+    /// Returns the first entry.
     #[must_use]
     pub fn earliest(&self) -> Option<EpochEntry> {
         self.entries.first().copied()
     }
 
-    /// The entry of exactly this epoch.
+    /// Returns the entry for `epoch`.
     #[must_use]
     pub fn entry(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
         let index = self.entries.binary_search_by_key(&epoch, |entry| entry.epoch).ok()?;
         self.entries.get(index).copied()
     }
 
-    /// The last epoch below `epoch`.
+    /// Returns the last entry below `epoch`.
     #[must_use]
     pub fn previous(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
         let end = self.entries.partition_point(|entry| entry.epoch < epoch);
         self.entries.get(end.checked_sub(1)?).copied()
     }
 
-    /// The first epoch above `epoch`.
+    /// Returns the first entry above `epoch`.
     #[must_use]
     pub fn next(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
         let start = self.entries.partition_point(|entry| entry.epoch <= epoch);
         self.entries.get(start).copied()
     }
 
-    /// The epoch under which the record at `offset` was written; `None` below the first.
+    /// Returns the epoch that contains `offset`, or `None` before the first entry.
     #[must_use]
     pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         let end = self.entries.partition_point(|entry| entry.start_offset <= offset);
         Some(self.entries.get(end.checked_sub(1)?)?.epoch)
     }
 
-    /// Where the last epoch that is not above `requested` ends: where a follower of that epoch
-    /// parts from this log. `None` where that is not known.
+    /// Returns the largest epoch at or below `requested` and its end offset, as in an
+    /// `OffsetsForLeaderEpoch` response.
     ///
-    /// Of the latest epoch it is the log end; below the first epoch, the start of the first
-    /// under the requested number.
+    /// The latest epoch ends at `log_end_offset`. An epoch below the first entry is returned with
+    /// that entry's start offset. Returns `None` if `requested` is negative or above the latest
+    /// epoch.
     #[must_use]
     pub fn end_offset_for(
         &self,

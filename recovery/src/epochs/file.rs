@@ -18,25 +18,23 @@ pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 pub struct EpochEntry {
     /// The epoch.
     pub epoch: LeaderEpoch,
-    /// The first offset that was, or will be, written under it.
+    /// The first offset of the epoch.
     pub start_offset: Offset,
 }
 
 impl EpochEntry {
-    /// An epoch that begins at an offset.
+    /// Creates an entry.
     #[must_use]
     pub const fn new(epoch: LeaderEpoch, start_offset: Offset) -> Self {
         Self { epoch, start_offset }
     }
 }
 
-/// Reads the content of a `leader-epoch-checkpoint` file, as it stands there: whether epochs
-/// and offsets rise is not checked.
+/// Parses a `leader-epoch-checkpoint` file without checking the order of its entries.
 ///
 /// # Errors
 ///
-/// Any other version than 0, lines that are not two numbers of at least 0, a count that does
-/// not match.
+/// Fails if the version is not 0, the count is wrong, or a line is not two non-negative numbers.
 pub fn parse_epochs(bytes: &[u8]) -> Result<Vec<EpochEntry>, Damage> {
     read_entries(bytes, |line| {
         let [epoch, start_offset] = line.fields()?;
@@ -46,12 +44,11 @@ pub fn parse_epochs(bytes: &[u8]) -> Result<Vec<EpochEntry>, Damage> {
     })
 }
 
-/// Reads the file of a partition directory; no file is no entries.
+/// Reads a partition's leader epoch checkpoint. A missing file has no entries.
 ///
 /// # Errors
 ///
-/// [`FileError::Corrupt`] as for [`parse_epochs`]: the epochs can be rebuilt from the log.
-/// [`FileError::Io`].
+/// Returns [`FileError::Corrupt`] if [`parse_epochs`] fails, or [`FileError::Io`].
 pub fn read_epochs(io: &Io, partition_dir: &Path) -> Result<Vec<EpochEntry>, FileError> {
     let path = partition_dir.join(FILE_NAME);
     match read_file(io, &path, MAX_TEXT_BYTES) {
@@ -61,7 +58,7 @@ pub fn read_epochs(io: &Io, partition_dir: &Path) -> Result<Vec<EpochEntry>, Fil
     }
 }
 
-/// The content of the file of these entries.
+/// Encodes entries as a `leader-epoch-checkpoint` file.
 #[must_use]
 pub fn encode_epochs(entries: &[EpochEntry]) -> String {
     write_entries(entries.iter().map(|entry| format!("{} {}", entry.epoch, entry.start_offset)))

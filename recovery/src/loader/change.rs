@@ -1,4 +1,4 @@
-//! What a load does to a directory, and why.
+//! The file changes that a load makes, and their reasons.
 
 use std::fmt;
 
@@ -7,45 +7,45 @@ use alluvium_segment::SegmentFileName;
 
 use crate::QuarantinedFile;
 
-/// One change of a partition directory.
+/// One change to a partition directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// A file goes.
+    /// Deletes a file.
     Remove(SegmentFileName),
-    /// A file loses its `.swap` and takes the place of what has that name.
+    /// Removes the `.swap` suffix, replacing any file with the final name.
     Restore(SegmentFileName),
-    /// A file gets `.deleted`, to be removed after the delay for files.
+    /// Adds the `.deleted` suffix. The caller deletes the file after `file.delete.delay.ms`.
     MarkDeleted(SegmentFileName),
-    /// A file loses its end.
+    /// Truncates a file.
     #[non_exhaustive]
     Cut {
         /// The file.
         file: SegmentFileName,
-        /// Its bytes before.
+        /// The size before truncation.
         from_bytes: u64,
-        /// Its bytes after.
+        /// The size after truncation.
         to_bytes: u64,
     },
-    /// A file is made, or gets another content.
+    /// Creates or replaces a file.
     #[non_exhaustive]
     Write {
         /// The file.
         file: SegmentFileName,
-        /// Bytes of the content.
+        /// The size of the new content.
         bytes: u64,
     },
-    /// A segment becomes several, which each span fewer offsets. Its old files get `.deleted`.
+    /// Splits a segment whose offsets overflow. Its old files are renamed to `.deleted`.
     #[non_exhaustive]
     Split {
         /// The base offset of the segment.
         base: Offset,
-        /// The base offsets of what it becomes.
+        /// The base offsets of the new segments.
         into: Vec<Offset>,
     },
-    /// The leader epochs are emptied, durably.
+    /// Durably clears the leader epoch checkpoint.
     ClearEpochs,
-    /// The changes of names so far are made durable.
+    /// Fsyncs the directory.
     SyncNames,
     /// Saves bytes that contain valid batches in a quarantine file.
     #[non_exhaustive]
@@ -63,10 +63,10 @@ impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Remove(file) => write!(f, "remove {file}"),
-            Self::Restore(file) => write!(f, "take the .swap off {file}"),
+            Self::Restore(file) => write!(f, "rename {file} to its final name"),
             Self::MarkDeleted(file) => write!(f, "rename {file} to {file}.deleted"),
             Self::Cut { file, from_bytes, to_bytes } => {
-                write!(f, "cut {file} from {from_bytes} to {to_bytes} bytes")
+                write!(f, "truncate {file} from {from_bytes} to {to_bytes} bytes")
             }
             Self::Write { file, bytes } => write!(f, "write {file} ({bytes} bytes)"),
             Self::Split { base, into } => {
@@ -76,54 +76,54 @@ impl fmt::Display for Change {
                 write!(f, "copy the last {} bytes of {file} to {}", into.bytes, into.name)
             }
             Self::Quarantine { file, into, .. } => write!(f, "rename {file} to {}", into.name),
-            Self::ClearEpochs => f.write_str("empty the leader epochs"),
-            Self::SyncNames => f.write_str("sync the directory"),
+            Self::ClearEpochs => f.write_str("clear the leader epoch checkpoint"),
+            Self::SyncNames => f.write_str("fsync the directory"),
         }
     }
 }
 
-/// Why a load changes a file.
+/// The reason for a [`Change`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reason {
-    /// A crash left it in the middle of a deletion, cleaning or split.
+    /// The file is left over from an interrupted deletion, compaction or split.
     LeftOver,
-    /// It is complete and takes the place of older files.
+    /// A `.swap` file replaces older segments.
     Swap,
-    /// An index without its log file.
+    /// The index has no log file.
     Orphan,
     /// An index of the segment is missing.
     IndexMissing,
-    /// An index does not fit the log, is padded, or is cut inside an entry.
+    /// An index does not match the log, is padded, or ends in a partial entry.
     IndexDamaged,
     /// The transaction index cannot be read.
     TransactionIndexDamaged,
-    /// The segment was not synced before the stop, so it is read again and its indexes with it.
+    /// The segment was not flushed before shutdown.
     Unflushed,
-    /// Bytes of the log file are no batch, or a batch is damaged or cut off.
+    /// The log file has a corrupt or torn batch.
     Damage(Corruption),
-    /// A batch ends at or below an offset before it: it is cut, and what follows it. Kafka empties
-    /// such a segment where the index has an entry for the batch, else it lets the log end fall.
+    /// A batch repeats earlier offsets, so the log is truncated before it. Kafka empties the
+    /// segment if the batch is due an index entry, and otherwise lowers the log end offset.
     #[non_exhaustive]
     OutOfOrder {
-        /// The largest offset before it.
+        /// The largest offset before the batch.
         last: Offset,
         /// The last offset of the batch.
         found: Offset,
     },
-    /// An earlier segment was cut at this offset: what follows would leave a hole.
+    /// An earlier segment was truncated at this offset. Keeping this one would leave a gap.
     AfterCut(Offset),
-    /// An offset does not fit into the segment.
+    /// The offset is more than `i32::MAX` above the segment's base offset.
     OffsetOverflow(Offset),
     /// The log start offset is beyond the end of the log.
     LogStartBeyondEnd,
-    /// A log has at least one segment.
+    /// The log needs at least one segment.
     NoSegment,
-    /// A producer snapshot that belongs to no part of the log, or is damaged.
+    /// The producer snapshot is stale or corrupt.
     Snapshot(&'static str),
-    /// The producer state at this point of the log.
+    /// The producer snapshot at this offset is missing or out of date.
     ProducerState,
-    /// Names changed that later changes build on.
+    /// Earlier changes must be durable before the next ones.
     Order,
     /// A `.swap` file failed validation.
     InvalidSwap,
@@ -135,27 +135,27 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LeftOver => f.write_str("left over from an interrupted operation"),
-            Self::Swap => f.write_str("an interrupted replacement of segments is finished"),
-            Self::Orphan => f.write_str("there is no log file that it belongs to"),
+            Self::Swap => f.write_str("a segment replacement was interrupted"),
+            Self::Orphan => f.write_str("the index has no log file"),
             Self::IndexMissing => f.write_str("an index is missing"),
-            Self::IndexDamaged => f.write_str("an index does not fit the log"),
-            Self::TransactionIndexDamaged => f.write_str("the transaction index is damaged"),
-            Self::Unflushed => f.write_str("the segment was not synced before the stop"),
-            Self::Damage(damage) => write!(f, "damage at {damage}"),
+            Self::IndexDamaged => f.write_str("an index does not match the log"),
+            Self::TransactionIndexDamaged => f.write_str("the transaction index is corrupt"),
+            Self::Unflushed => f.write_str("the segment was not flushed before shutdown"),
+            Self::Damage(damage) => write!(f, "the segment is corrupt at {damage}"),
             Self::OutOfOrder { last, found } => {
                 write!(f, "a batch that ends at offset {found} follows offset {last}")
             }
-            Self::AfterCut(offset) => write!(f, "the log was cut at offset {offset} before it"),
+            Self::AfterCut(offset) => write!(f, "the log was truncated at offset {offset}"),
             Self::OffsetOverflow(offset) => {
-                write!(f, "offset {offset} does not fit into the segment")
+                write!(f, "offset {offset} overflows the segment")
             }
-            Self::LogStartBeyondEnd => f.write_str("the log starts beyond its end"),
+            Self::LogStartBeyondEnd => f.write_str("the log start offset is past the log end"),
             Self::NoSegment => f.write_str("the log has no segment"),
             Self::Snapshot(why) => f.write_str(why),
-            Self::ProducerState => f.write_str("the state of producers there"),
+            Self::ProducerState => f.write_str("the producer snapshot is out of date"),
             Self::InvalidSwap => f.write_str("a .swap file failed validation"),
             Self::Requested => f.write_str("an index rebuild was requested"),
-            Self::Order => f.write_str("later changes build on it"),
+            Self::Order => f.write_str("earlier changes must be durable first"),
         }
     }
 }
@@ -164,9 +164,9 @@ impl fmt::Display for Reason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Step {
-    /// What.
+    /// The change.
     pub change: Change,
-    /// Why.
+    /// The reason for it.
     pub reason: Reason,
 }
 

@@ -1,30 +1,42 @@
-//! What a load must be told.
+//! The inputs of a load.
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::SegmentConfig;
 
 use crate::{ProducerStateConfig, ScanConfig};
 
-/// What a load must be told about the log. With the content of the directory, it decides all that
-/// the load does.
+/// The inputs of a load. These and the directory's content fully determine the result.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{Offset, Timestamp};
+/// use alluvium_recovery::{LoadConfig, ScanConfig};
+///
+/// // Recover from offset 5,000 after a crash, with four threads.
+/// let config = LoadConfig::new(Timestamp::new(1_700_000_000_000))
+///     .recovery_point(Offset::new(5_000))
+///     .scan(ScanConfig::new().threads(4));
+/// assert!(!config.clean_shutdown);
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LoadConfig {
-    /// Settings of the segments; recovered indexes follow them.
+    /// The segment settings, which also apply to rebuilt indexes.
     pub segment: SegmentConfig,
-    /// Settings of producer state.
+    /// The producer state settings.
     pub producers: ProducerStateConfig,
-    /// How log files are scanned: by how many threads.
+    /// The scan parallelism.
     pub scan: ScanConfig,
-    /// Whether the data directory had its marker of a clean shutdown: then nothing but what looks
-    /// wrong is scanned.
+    /// Whether the log directory had a clean-shutdown marker. If so, only segments that fail a
+    /// quick check are scanned.
     pub clean_shutdown: bool,
-    /// The log's entry in the recovery-point checkpoint, default 0. After an unclean stop, its
-    /// segment and all later ones are scanned.
+    /// The checkpointed recovery point. After an unclean shutdown, the segment that contains it and
+    /// all later ones are scanned. Defaults to 0.
     pub recovery_point: Offset,
-    /// The log's entry in the log-start checkpoint, default 0.
+    /// The checkpointed log start offset. Defaults to 0.
     pub log_start_offset: Offset,
-    /// The present time, by which producers expire.
+    /// The current time, used to expire producers.
     pub now: Timestamp,
     /// Whether older segments may be in remote storage (`remote.storage.enable`). If set, the log
     /// start offset is not raised to the first local segment. Defaults to `false`.
@@ -35,7 +47,7 @@ pub struct LoadConfig {
 }
 
 impl LoadConfig {
-    /// A load of a new log, or of one of which nothing is known: unclean, all of it scanned.
+    /// Creates a config that assumes an unclean shutdown and scans the whole log.
     #[must_use]
     pub const fn new(now: Timestamp) -> Self {
         Self {
@@ -51,13 +63,13 @@ impl LoadConfig {
         }
     }
 
-    /// Sets the settings of segments.
+    /// Sets the segment settings.
     #[must_use]
     pub const fn segment(self, segment: SegmentConfig) -> Self {
         Self { segment, ..self }
     }
 
-    /// Sets the settings of producer state.
+    /// Sets the producer state settings.
     #[must_use]
     pub const fn producers(self, producers: ProducerStateConfig) -> Self {
         Self { producers, ..self }
@@ -69,7 +81,7 @@ impl LoadConfig {
         Self { scan, ..self }
     }
 
-    /// Sets whether the data directory was stopped cleanly.
+    /// Sets whether the last shutdown was clean.
     #[must_use]
     pub const fn clean_shutdown(self, clean: bool) -> Self {
         Self { clean_shutdown: clean, ..self }

@@ -1,4 +1,4 @@
-//! The directory as it is after the changes so far, made or only planned.
+//! A view of the partition directory that includes the applied or planned changes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{FileKind, Io, PartitionDir, SegmentFileName, Suffix};
 
-use super::make::PlannedStep;
+use super::apply::PlannedStep;
 use super::snapshots::Snapshots;
 use super::{Change, Reason, Step};
 use crate::durable::{TEMPORARY, read_file, read_range};
@@ -21,17 +21,17 @@ use crate::{Damage, DamageKind, FileAction, FileError, QuarantineName};
 /// The names and sizes of the segment files and of the quarantine files.
 pub(super) type Listing = (Vec<(SegmentFileName, u64)>, BTreeMap<QuarantineName, Option<u64>>);
 
-/// The files of a log, as the load sees them.
+/// The loader's view of a log's files.
 ///
-/// While it applies, each change is made at once. While it plans, none is made, and later parts
-/// of the load see the directory as it would be: through this type alone.
+/// A load applies each change immediately. A plan only records it, so all passes must access
+/// segment files through this type.
 #[derive(Debug)]
 pub(super) struct Directory {
     dir: Arc<PartitionDir>,
     path: PathBuf,
     is_plan: bool,
     files: BTreeMap<SegmentFileName, FileState>,
-    /// The bases of the segments, once somebody has asked and until one comes or goes.
+    /// The cached base offsets. Cleared when a log file is added or removed.
     bases: Option<Arc<[Offset]>>,
     pub(super) snapshots: Snapshots,
     /// The quarantine names in use, with the sizes of the regular files that predate this load.
@@ -40,25 +40,25 @@ pub(super) struct Directory {
     steps: Vec<PlannedStep>,
 }
 
-/// One file: where its bytes are.
+/// The location of a file's content.
 #[derive(Clone, Debug)]
 struct FileState {
     /// The name on disk, which a plan does not change.
     on_disk: SegmentFileName,
-    /// The first byte, which is not 0 for a part of a segment whose split is planned.
+    /// The start position within the file on disk. Nonzero only after a planned split.
     start: u32,
-    /// The length, once somebody has asked or changed it.
+    /// The cached length.
     len: Option<u64>,
-    /// The content, where it is planned and not written.
+    /// The content of a planned write.
     content: Option<Arc<[u8]>>,
 }
 
-/// What is dealt with once all names are known.
+/// Directory entries that are handled after the listing is complete.
 #[derive(Debug, Default)]
-struct Odd {
-    /// Names of logs that are no files.
-    no_files: Vec<SegmentFileName>,
-    /// Files that were being written when the process ended.
+struct Deferred {
+    /// Entries that are named like log files but are not regular files.
+    non_files: Vec<SegmentFileName>,
+    /// Temporary files and dangling symlinks to delete.
     temporary: Vec<PathBuf>,
 }
 
@@ -69,8 +69,7 @@ impl FileState {
 }
 
 impl Directory {
-    /// Lists a partition directory. Unless it plans, it removes what a crash has left of a file
-    /// that was being written.
+    /// Lists a partition directory. Deletes leftover temporary files unless `is_plan` is set.
     pub(super) fn open(dir: &Arc<PartitionDir>, is_plan: bool) -> Result<Self, FileError> {
         let mut this = Self {
             dir: Arc::clone(dir),
@@ -85,23 +84,23 @@ impl Directory {
         };
         let path = this.path.clone();
         let failed = |e| FileError::io(&path, FileAction::List, e);
-        let mut odd = Odd::default();
+        let mut deferred = Deferred::default();
         for entry in fs::read_dir(&path).map_err(failed)? {
-            this.list(&entry.map_err(failed)?, &mut odd)?;
+            this.list(&entry.map_err(failed)?, &mut deferred)?;
         }
-        for log in odd.no_files {
-            this.leave_alone(log)?;
+        for log in deferred.non_files {
+            this.ignore_non_file(log)?;
         }
-        for path in odd.temporary.iter().filter(|_| !is_plan) {
+        for path in deferred.temporary.iter().filter(|_| !is_plan) {
             let failed = |e| FileError::io(path, FileAction::Remove, e);
             this.io().remove(path).map_err(failed)?;
         }
         Ok(this)
     }
 
-    /// What has the name of a log and is no file is none of ours, unless a segment's indexes stand
-    /// beside it: then its records are gone, and the indexes are no orphans.
-    fn leave_alone(&mut self, log: SegmentFileName) -> Result<(), FileError> {
+    /// Ignores a non-file that is named like a log file. Fails if it has indexes, because then a
+    /// segment's records are missing.
+    fn ignore_non_file(&mut self, log: SegmentFileName) -> Result<(), FileError> {
         if !FileKind::SEGMENT.iter().any(|kind| self.has(log.offset, *kind)) {
             self.foreign.push(log.to_string());
             return Ok(());
@@ -115,7 +114,7 @@ impl Directory {
         Err(FileError::io(&path, FileAction::Open, error))
     }
 
-    fn list(&mut self, entry: &fs::DirEntry, odd: &mut Odd) -> Result<(), FileError> {
+    fn list(&mut self, entry: &fs::DirEntry, deferred: &mut Deferred) -> Result<(), FileError> {
         let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
         let failed = |action| {
             let path = &path;
@@ -134,12 +133,12 @@ impl Directory {
                 .is_some_and(|it| !matches!(it.kind, FileKind::Log | FileKind::TransactionIndex))
             && matches!(path.try_exists(), Ok(false))
         {
-            odd.temporary.push(path);
+            deferred.temporary.push(path);
             return Ok(());
         }
         let is_file = match parsed {
-            // A link to nothing is a file that cannot be read, not one that is not there: its
-            // indexes and snapshots are no orphans.
+            // Fail on a dangling symlink. Treating the log as absent would delete its indexes and
+            // snapshots as orphans.
             Some(_) if kind.is_symlink() => {
                 fs::metadata(&path).map_err(failed(FileAction::Open))?.is_file()
             }
@@ -149,50 +148,48 @@ impl Directory {
             && path.is_dir()
             && parsed.is_some_and(|it| it.kind != FileKind::Log && it.suffix == Suffix::None)
         {
-            // Before anything is changed, and in a plan too.
+            // Fail before any change, also when planning.
             return Err(failed(FileAction::Open)(ErrorKind::IsADirectory.into()));
         }
         match parsed {
-            // What cannot be opened is found when it is.
+            // An unreadable file fails later, when it is opened.
             Some(file)
                 if is_file || (file.kind != FileKind::Log && file.suffix == Suffix::None) =>
             {
                 self.insert(file, FileState::new(file));
             }
-            Some(log) if log.suffix == Suffix::None => odd.no_files.push(log),
-            None if is_file && is_temporary(&name) => odd.temporary.push(path),
+            Some(log) if log.suffix == Suffix::None => deferred.non_files.push(log),
+            None if is_file && is_temporary(&name) => deferred.temporary.push(path),
             None if is_known(&name) => {}
             _ => self.foreign.push(name),
         }
         Ok(())
     }
 
-    /// The directory itself.
     pub(super) const fn dir(&self) -> &Arc<PartitionDir> {
         &self.dir
     }
 
-    /// Where it is.
     pub(super) const fn path(&self) -> &PathBuf {
         &self.path
     }
 
-    /// Whether nothing is changed on disk.
+    /// Returns whether changes are only recorded.
     pub(super) const fn is_plan(&self) -> bool {
         self.is_plan
     }
 
-    /// Names that no log writes.
+    /// Takes the unrecognized file names.
     pub(super) fn take_foreign(&mut self) -> Vec<String> {
         std::mem::take(&mut self.foreign)
     }
 
-    /// The changes so far.
+    /// Returns the recorded changes.
     pub(super) fn into_steps(self) -> Vec<PlannedStep> {
         self.steps
     }
 
-    /// All names and lengths.
+    /// Returns the name and size of every file.
     pub(super) fn listing(&mut self) -> Result<Listing, FileError> {
         let files = self.names().into_iter().map(|name| Ok((name, self.len(name)?)));
         Ok((files.collect::<Result<_, _>>()?, self.quarantined.clone()))
@@ -206,27 +203,26 @@ impl Directory {
         names.try_fold(0, |sum, name| Ok(self.len(name)?.saturating_add(sum)))
     }
 
-    /// All names, by offset, kind and suffix.
+    /// Returns all names, ordered by offset, kind and suffix.
     pub(super) fn names(&self) -> Vec<SegmentFileName> {
         self.files.keys().copied().collect()
     }
 
-    /// Whether there is such a file.
-    pub(super) fn is_there(&self, name: SegmentFileName) -> bool {
+    pub(super) fn exists(&self, name: SegmentFileName) -> bool {
         self.files.contains_key(&name)
     }
 
-    /// Whether a segment has such a file in use.
+    /// Returns whether the file exists without a suffix.
     pub(super) fn has(&self, offset: Offset, kind: FileKind) -> bool {
-        self.is_there(SegmentFileName::new(offset, kind))
+        self.exists(SegmentFileName::new(offset, kind))
     }
 
-    /// The base offsets of all segments in use, rising.
+    /// Returns the base offsets of the live segments in ascending order.
     pub(super) fn bases(&self) -> Vec<Offset> {
         self.logs().collect()
     }
 
-    /// As [`Self::bases`], for who asks again and again: they are listed once.
+    /// Like [`Self::bases`], but cached.
     pub(super) fn shared_bases(&mut self) -> Arc<[Offset]> {
         if let Some(bases) = &self.bases {
             return Arc::clone(bases);
@@ -236,7 +232,7 @@ impl Directory {
         bases
     }
 
-    /// The last of [`Self::bases`], without a look at the others.
+    /// Returns the base offset of the active segment.
     pub(super) fn last_base(&self) -> Option<Offset> {
         self.logs().next_back()
     }
@@ -253,7 +249,7 @@ impl Directory {
         self.files.keys().filter(is_log).map(|name| name.offset)
     }
 
-    /// The length of a file; 0 for one that is not there.
+    /// Returns the length of a file, or 0 if it does not exist.
     pub(super) fn len(&mut self, name: SegmentFileName) -> Result<u64, FileError> {
         let dir = Arc::clone(&self.dir);
         let Some(state) = self.files.get_mut(&name) else { return Ok(0) };
@@ -280,7 +276,7 @@ impl Directory {
         LogFile::open(self.io(), &path, start, len)
     }
 
-    /// The content of a file of at most `max` bytes; nothing for one that is not there.
+    /// Reads a file of at most `max` bytes. A missing file is empty.
     pub(super) fn read(&self, name: SegmentFileName, max: u64) -> Result<Vec<u8>, FileError> {
         match self.files.get(&name) {
             Some(FileState { content: Some(content), .. }) => Ok(content.to_vec()),
@@ -289,7 +285,7 @@ impl Directory {
         }
     }
 
-    /// The content of a snapshot.
+    /// Reads a producer snapshot. A missing file is empty.
     pub(super) fn read_snapshot(&self, name: SegmentFileName) -> Result<Vec<u8>, FileError> {
         match self.files.get(&name) {
             Some(FileState { content: Some(content), .. }) => Ok(content.to_vec()),
@@ -298,7 +294,7 @@ impl Directory {
         }
     }
 
-    /// The length of a file, and its last `count` bytes, fewer where it is shorter.
+    /// Returns the length of a file and up to `count` bytes from its end.
     pub(super) fn read_end(
         &self,
         name: SegmentFileName,
@@ -321,10 +317,10 @@ impl Directory {
         Ok((len, read_range(self.io(), &file, &path, start, count.min(len))?))
     }
 
-    /// Makes a change, or only notes it.
+    /// Records a change, and applies it unless planning.
     pub(super) fn change(&mut self, change: Change, reason: Reason) -> Result<(), FileError> {
         let step = Step::new(change, reason);
-        self.make(PlannedStep { step, content: Arc::default(), sync: false })
+        self.apply(PlannedStep { step, content: Arc::default(), sync: false })
     }
 
     /// Like [`Self::change`], but also syncs a truncated file.
@@ -334,11 +330,10 @@ impl Directory {
         reason: Reason,
     ) -> Result<(), FileError> {
         let step = Step::new(change, reason);
-        self.make(PlannedStep { step, content: Arc::default(), sync: true })
+        self.apply(PlannedStep { step, content: Arc::default(), sync: true })
     }
 
-    /// Gives a file this content. `sync` makes its bytes durable: where no later start would look
-    /// at the file again.
+    /// Replaces a file's content. Set `sync` if a later load would not check the file again.
     pub(super) fn write(
         &mut self,
         file: SegmentFileName,
@@ -348,12 +343,12 @@ impl Directory {
     ) -> Result<(), FileError> {
         let bytes = u64::try_from(content.len()).unwrap_or(u64::MAX);
         let step = Step::new(Change::Write { file, bytes }, reason);
-        self.make(PlannedStep { step, content: content.into(), sync })
+        self.apply(PlannedStep { step, content: content.into(), sync })
     }
 
-    /// Notes that a segment was, or will be, split: its parts begin at these offsets and bytes.
+    /// Records a split into `parts`, each a base offset, position and length.
     ///
-    /// Their indexes are not in view, so that a load and its plan make them alike.
+    /// The new indexes are left out of the view, so that a load and its plan both rebuild them.
     pub(super) fn split(&mut self, base: Offset, parts: &[(Offset, u32, u32)], reason: Reason) {
         let into = parts.iter().map(|(base, ..)| *base).collect();
         let step = Step::new(Change::Split { base, into }, reason);
@@ -377,17 +372,17 @@ impl Directory {
         }
     }
 
-    fn make(&mut self, mut planned: PlannedStep) -> Result<(), FileError> {
+    fn apply(&mut self, mut planned: PlannedStep) -> Result<(), FileError> {
         tracing::debug!(dir = %self.path.display(), step = %planned.step, "load");
         if !self.is_plan {
-            planned.make(&self.dir)?;
+            planned.apply(&self.dir)?;
         }
         self.follow(&mut planned);
         self.steps.push(planned);
         Ok(())
     }
 
-    /// Shows a change to the later parts of the load.
+    /// Updates the view with a change.
     fn follow(&mut self, planned: &mut PlannedStep) {
         match &planned.step.change {
             Change::Remove(file) | Change::Quarantine { file, is_copy: false, .. } => {
@@ -442,7 +437,7 @@ impl Directory {
         self.files.remove(&name)
     }
 
-    /// As a log comes or goes.
+    /// Clears the cached base offsets if `name` is a log file.
     fn forget_bases(&mut self, name: SegmentFileName) {
         if name.kind == FileKind::Log {
             self.bases = None;
@@ -454,17 +449,17 @@ impl Directory {
     }
 }
 
-/// The largest log file: positions in indexes are signed 32-bit numbers.
+/// The maximum log file size. Index positions are signed 32-bit integers.
 const MAX_LOG_BYTES: u32 = i32::MAX.unsigned_abs();
 
-/// What a crash leaves of a segment's file while it is replaced.
+/// Returns whether `name` is a partly written segment file or quarantine file.
 fn is_temporary(name: &str) -> bool {
     name.strip_suffix(TEMPORARY).is_some_and(|name| {
         SegmentFileName::parse(name).is_some() || QuarantineName::parse(name).is_some()
     })
 }
 
-/// Files of a partition directory that are no segment's.
+/// Returns whether `name` is a state file that belongs in a partition directory.
 fn is_known(name: &str) -> bool {
     let name = name.strip_suffix(TEMPORARY).unwrap_or(name);
     let known = [
@@ -473,6 +468,6 @@ fn is_known(name: &str) -> bool {
         "alluvium-log-state",
         "alluvium-config.properties",
     ];
-    // The last two are those of the metadata log.
+    // The metadata log also has a quorum state and snapshots.
     known.contains(&name) || name == "quorum-state" || name.contains(".checkpoint")
 }

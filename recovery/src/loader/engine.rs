@@ -8,27 +8,26 @@ use alluvium_segment::{FileKind, SegmentFileName, Suffix};
 use tracing::field::Empty;
 
 use super::directory::Directory;
-use super::recover::{Damage, Recovered, Recovery};
+use super::recover::{OnCorruption, Recovered, Recovery};
 use super::{Change, LoadConfig, LoadError, LoadReport, Progress, Reason, Warning};
 use crate::replay::bases_between;
 use crate::{FileError, FoundBatch, LeaderEpochCache, ProducerState, SnapshotStore};
 
-/// A load under way.
+/// The state of a load in progress.
 pub(super) struct Loader<'p> {
     pub(super) config: LoadConfig,
-    /// The log start offset of the checkpoint, at least 0.
+    /// The checkpointed log start offset, clamped to at least 0.
     pub(super) log_start_offset: Offset,
     pub(super) directory: Directory,
     pub(super) epochs: LeaderEpochCache,
     pub(super) report: LoadReport,
     pub(super) progress: &'p mut dyn FnMut(Progress) -> ControlFlow<()>,
-    /// The last segment and the offset after its last batch.
+    /// The base offset of the last segment, and the log end offset.
     pub(super) end: Option<(Offset, Offset)>,
-    /// Segments that would be split if they were not damaged.
+    /// Overflowing segments that are too corrupt to split.
     pub(super) unsplit: BTreeSet<Offset>,
-    /// The segment that was recovered last while its snapshots were trusted, if all of it is sound,
-    /// and the producers behind it.
-    pub(super) aside: Option<(Offset, ProducerState)>,
+    /// The last flushed segment that scanned as valid, and the producer state at its end.
+    pub(super) carried_state: Option<(Offset, ProducerState)>,
     /// The last batch of each segment whose tail was read, to check the leader epochs against.
     pub(super) last_batches: Vec<FoundBatch>,
     /// Whether the leader epoch checkpoint is out of order or contradicts a scanned batch.
@@ -46,11 +45,11 @@ pub(super) struct Outcome {
     pub(super) log_end_offset: Offset,
 }
 
-/// What a segment needs before its log can be used.
+/// The repair that a segment needs.
 #[derive(Clone, Copy, Debug)]
 enum Need {
-    Recover(Reason, Damage),
-    Split(Offset, Damage),
+    Recover(Reason, OnCorruption),
+    Split(Offset, OnCorruption),
 }
 
 impl<'p> Loader<'p> {
@@ -67,7 +66,7 @@ impl<'p> Loader<'p> {
             report: LoadReport::default(),
             progress,
             end: None,
-            aside: None,
+            carried_state: None,
             last_batches: Vec::new(),
             are_epochs_suspect: false,
             unsplit: BTreeSet::new(),
@@ -77,7 +76,7 @@ impl<'p> Loader<'p> {
     pub(super) fn run(mut self) -> Result<Outcome, LoadError> {
         let foreign = self.directory.take_foreign();
         for name in &foreign {
-            tracing::warn!(name, "left alone: not a name that a log writes");
+            tracing::warn!(name, "ignoring unrecognized file");
         }
         self.report.warnings.extend(foreign.into_iter().map(Warning::ForeignName));
         self.check_partition_metadata();
@@ -85,34 +84,34 @@ impl<'p> Loader<'p> {
         self.directory.clear_leftovers().map_err(|e| self.failed(e))?;
         self.directory.remove_orphans().map_err(|e| self.failed(e))?;
         let epoch_file = self.read_epochs().map_err(|e| self.failed(e))?;
-        while let Some((base, offset, damage)) = self.recover_pass()? {
+        while let Some((base, offset, policy)) = self.recover_pass()? {
             // Split, then look at everything again.
             self.report.recovered.clear();
-            if !self.split(base, offset, damage)? {
+            if !self.split(base, offset, policy)? {
                 self.unsplit.insert(base);
             }
         }
-        self.pass_overlap().map_err(|e| self.failed(e))?;
+        self.check_overlap().map_err(|e| self.failed(e))?;
         self.check_epochs(epoch_file).map_err(|e| self.failed(e))?;
         let is_empty = self.clear_if_start_is_beyond_end()?;
         self.finish(is_empty)
     }
 
-    /// Recovers segment after segment until one is cut. Returns one that must be split.
-    fn recover_pass(&mut self) -> Result<Option<(Offset, Offset, Damage)>, LoadError> {
-        // What an earlier pass has seen may have been cut or split since.
+    /// Recovers segments in order until one is truncated. Returns a segment that must be split.
+    fn recover_pass(&mut self) -> Result<Option<(Offset, Offset, OnCorruption)>, LoadError> {
+        // A truncation or split may have changed the log end since the previous pass.
         self.end = None;
         let needs = self.needs().map_err(|e| self.failed(e))?;
         let mut remaining = needs.len();
         if remaining > 0 {
             let logs = needs.iter().map(|(base, _)| SegmentFileName::new(*base, FileKind::Log));
             let bytes = self.directory.total_len(logs).map_err(|e| self.failed(e))?;
-            self.tell(Progress::Started { segments: remaining, bytes })?;
+            self.report_progress(Progress::Started { segments: remaining, bytes })?;
         }
         for (base, need) in needs {
-            let (reason, damage) = match need {
-                Need::Recover(reason, damage) => (reason, damage),
-                Need::Split(offset, damage) => return Ok(Some((base, offset, damage))),
+            let (reason, policy) = match need {
+                Need::Recover(reason, policy) => (reason, policy),
+                Need::Split(offset, policy) => return Ok(Some((base, offset, policy))),
             };
             let base_offset = base.get();
             let span = tracing::info_span!("recover_segment", base_offset, kept_bytes = Empty);
@@ -123,28 +122,28 @@ impl<'p> Loader<'p> {
                 %reason,
                 "Recovering unflushed segment"
             );
-            let recovered = self.recover(Recovery { base, reason, damage })?;
+            let recovered = self.recover(Recovery { base, reason, policy })?;
             if let Some(segment) = self.report.recovered.last() {
                 span.record("kept_bytes", segment.kept_bytes);
             }
             match recovered {
                 Recovered::Whole => {}
-                Recovered::Cut => return Ok(None),
-                Recovered::Overflow(offset) => return Ok(Some((base, offset, damage))),
+                Recovered::Truncated => return Ok(None),
+                Recovered::Overflow(offset) => return Ok(Some((base, offset, policy))),
             }
             remaining = remaining.saturating_sub(1);
-            self.tell(Progress::Scanned { base_offset: base, remaining })?;
+            self.report_progress(Progress::Scanned { base_offset: base, remaining })?;
         }
         Ok(None)
     }
 
-    /// What each segment needs that needs anything.
+    /// Lists the segments that need repair.
     fn needs(&mut self) -> Result<Vec<(Offset, Need)>, FileError> {
         let bases = self.directory.bases();
         let unflushed = if self.config.clean_shutdown {
             &[]
         } else {
-            // Nobody reads below the log start: damage there must not cost what lies above.
+            // Corruption below the log start offset must not truncate visible records.
             let from = self.config.recovery_point.max(self.log_start_offset);
             bases_between(&bases, from, Offset::MAX)
         };
@@ -154,7 +153,7 @@ impl<'p> Loader<'p> {
         for (base, next) in bases.iter().copied().zip(nexts) {
             let need = match next {
                 _ if first_unflushed.is_some_and(|first| base >= first) => {
-                    Some(Need::Recover(Reason::Unflushed, Damage::Cut))
+                    Some(Need::Recover(Reason::Unflushed, OnCorruption::Truncate))
                 }
                 Some(next) => self.need_of_sealed(base, next)?,
                 None => self.need_of_active(base)?,
@@ -164,37 +163,37 @@ impl<'p> Loader<'p> {
             } else {
                 Some(Reason::IndexMissing)
             };
-            let need = need.or(rebuild.map(|reason| Need::Recover(reason, Damage::Keep)));
+            let need = need.or(rebuild.map(|reason| Need::Recover(reason, OnCorruption::Keep)));
             needs.extend(need.map(|need| (base, need)));
         }
         Ok(needs)
     }
 
-    /// A sealed segment that counts as synced is not read, unless something about it is missing.
+    /// Checks a flushed, sealed segment. It is scanned only if an index is missing or unreadable.
     fn need_of_sealed(&mut self, base: Offset, next: Offset) -> Result<Option<Need>, FileError> {
         let is_wide = next.relative_to(base).is_none();
         if is_wide && !self.unsplit.contains(&base) {
             let tail = self.directory.tail(SegmentFileName::new(base, FileKind::Log))?;
             if let Some(offset) = overflow(base, tail.next_offset) {
-                return Ok(Some(Need::Split(offset, Damage::Keep)));
+                return Ok(Some(Need::Split(offset, OnCorruption::Keep)));
             }
         }
         let reason = self.missing(base)?;
-        Ok(reason.map(|reason| Need::Recover(reason, Damage::Keep)))
+        Ok(reason.map(|reason| Need::Recover(reason, OnCorruption::Keep)))
     }
 
-    /// The active segment must end where its file does: appends go to the end of the file, and
-    /// records behind a torn batch would never be found.
+    /// Checks that the active segment ends in a complete batch. Records appended after a torn batch
+    /// would be unreachable.
     fn need_of_active(&mut self, base: Offset) -> Result<Option<Need>, FileError> {
         let tail = self.directory.tail(SegmentFileName::new(base, FileKind::Log))?;
         self.end = Some((base, tail.next_offset));
         self.last_batches.extend(tail.last);
         if let Some(offset) = overflow(base, tail.next_offset) {
-            return Ok(Some(Need::Split(offset, Damage::Cut)));
+            return Ok(Some(Need::Split(offset, OnCorruption::Truncate)));
         }
         let reason = match self.missing(base)? {
             Some(reason) => Some(reason),
-            None if !tail.index_fits || self.directory.is_time_index_cut(base)? => {
+            None if !tail.index_fits || self.directory.is_time_index_torn(base)? => {
                 Some(Reason::IndexDamaged)
             }
             // The scan confirms that the last batch's base offset is corrupt.
@@ -203,30 +202,34 @@ impl<'p> Loader<'p> {
             }
             None => tail.damage.map(Reason::Damage),
         };
-        Ok(reason.map(|reason| Need::Recover(reason, Damage::Cut)))
+        Ok(reason.map(|reason| Need::Recover(reason, OnCorruption::Truncate)))
     }
 
     fn missing(&mut self, base: Offset) -> Result<Option<Reason>, FileError> {
         if !self.directory.has(base, FileKind::OffsetIndex) {
             return Ok(Some(Reason::IndexMissing));
         }
-        let is_sound = self.directory.is_txn_index_sound(base)?;
-        Ok((!is_sound).then_some(Reason::TransactionIndexDamaged))
+        let is_valid = self.directory.is_txn_index_valid(base)?;
+        Ok((!is_valid).then_some(Reason::TransactionIndexDamaged))
     }
 
-    /// Removes the segments behind `base`, and everything that belongs to them, last one first:
-    /// wherever a crash stops it, what is left has no hole.
-    pub(super) fn remove_behind(&mut self, base: Offset, reason: Reason) -> Result<(), LoadError> {
-        let behind = |name: &SegmentFileName| {
+    /// Removes the segments after `base` and quarantines those with valid batches. Starts with the
+    /// last one, so that a crash leaves no gap.
+    pub(super) fn remove_segments_after(
+        &mut self,
+        base: Offset,
+        reason: Reason,
+    ) -> Result<(), LoadError> {
+        let after = |name: &SegmentFileName| {
             name.offset > base && name.suffix == Suffix::None && name.kind != FileKind::Snapshot
         };
         let mut names = self.directory.names();
-        names.retain(behind);
+        names.retain(after);
         if names.is_empty() {
             return Ok(());
         }
-        tracing::warn!(behind = base.get(), %reason, "Deleting segments as part of log recovery");
-        // Of one segment, indexes go before the log: without it they would be orphans.
+        tracing::warn!(after = base.get(), %reason, "Deleting segments as part of log recovery");
+        // A segment's indexes are removed before its log file, so that they are never orphaned.
         for name in names.into_iter().rev() {
             if name.kind == FileKind::Log
                 && self.directory.quarantine_file(name, reason).map_err(|e| self.failed(e))?
@@ -239,14 +242,14 @@ impl<'p> Loader<'p> {
         self.directory.change(Change::SyncNames, Reason::Order).map_err(|e| self.failed(e))
     }
 
-    /// Notes the end of the log, if this is its last segment.
+    /// Records the log end offset if `base` is the last segment.
     pub(super) fn note_end(&mut self, base: Offset, next_offset: Offset) {
         if self.directory.last_base() == Some(base) {
             self.end = Some((base, next_offset));
         }
     }
 
-    fn tell(&mut self, progress: Progress) -> Result<(), LoadError> {
+    fn report_progress(&mut self, progress: Progress) -> Result<(), LoadError> {
         if (self.progress)(progress).is_break() {
             return Err(LoadError::Interrupted { dir: self.directory.path().clone() });
         }
@@ -257,8 +260,7 @@ impl<'p> Loader<'p> {
         LoadError::file(self.directory.path(), source)
     }
 
-    /// A log that ends before it starts has lost its segments, or its start ran ahead: what is
-    /// left of it goes. Returns whether no segment is left.
+    /// Empties a log that ends below its start offset. Returns whether no segment remains.
     fn clear_if_start_is_beyond_end(&mut self) -> Result<bool, LoadError> {
         let Some((_, end)) = self.end.filter(|_| !self.directory.bases().is_empty()) else {
             return Ok(true);
@@ -268,19 +270,23 @@ impl<'p> Loader<'p> {
         }
         self.report.warn(Warning::LogStartPastEnd { log_start_offset: self.log_start_offset, end });
         let before_all = Offset::new(-1);
-        self.remove_behind(before_all, Reason::LogStartBeyondEnd)?;
+        self.remove_segments_after(before_all, Reason::LogStartBeyondEnd)?;
         self.directory
             .change(Change::ClearEpochs, Reason::LogStartBeyondEnd)
             .map_err(|e| self.failed(e))?;
         self.epochs = LeaderEpochCache::default();
         for offset in self.directory.offsets().clone() {
-            SnapshotStore::remove(&mut self.directory, offset, "the log starts beyond its end")
-                .map_err(|e| self.failed(e))?;
+            SnapshotStore::remove(
+                &mut self.directory,
+                offset,
+                "the log start offset is past the log end",
+            )
+            .map_err(|e| self.failed(e))?;
         }
         Ok(true)
     }
 
-    /// Fixes epochs and offsets, and brings producer state up to the end.
+    /// Trims the leader epochs, computes the final offsets and rebuilds producer state.
     fn finish(mut self, is_empty: bool) -> Result<Outcome, LoadError> {
         let checkpoint = self.log_start_offset;
         if is_empty {
@@ -320,7 +326,7 @@ impl<'p> Loader<'p> {
         // A clean shutdown leaves a snapshot. If it is lost, only a replay finds open transactions.
         let skips_replay = self.config.clean_shutdown && log_end_offset <= local_start;
         self.replay(&mut producers, log_end_offset, skips_replay)?;
-        self.directory.settle_snapshots().map_err(|e| self.failed(e))?;
+        self.directory.commit_snapshots().map_err(|e| self.failed(e))?;
         Ok(Outcome {
             directory: self.directory,
             report: self.report,
@@ -333,7 +339,7 @@ impl<'p> Loader<'p> {
     }
 }
 
-/// The last offset of a segment that ends at `next_offset`, if it does not fit.
+/// Returns the last offset of a segment that ends at `next_offset`, if that offset overflows.
 pub(super) fn overflow(base: Offset, next_offset: Offset) -> Option<Offset> {
     let last = Offset::new(next_offset.get().saturating_sub(1));
     (last > base && last.relative_to(base).is_none()).then_some(last)

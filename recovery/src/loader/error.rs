@@ -1,4 +1,4 @@
-//! Why a load failed.
+//! The loader's error type.
 
 use std::error::Error as _;
 use std::io::{self, ErrorKind};
@@ -8,8 +8,7 @@ use alluvium_segment::SegmentError;
 
 use crate::FileError;
 
-/// Why a log could not be loaded. What is damaged is mended, not reported so; these are failures
-/// of the system, after which the directory is in doubt, or a wish of the caller.
+/// An error that stops a load. Corrupt batches and derived files are repaired or reported instead.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
@@ -17,7 +16,7 @@ pub enum LoadError {
     #[error("cannot load the log in {}", dir.display())]
     #[non_exhaustive]
     File {
-        /// The directory of the partition.
+        /// The partition directory.
         dir: PathBuf,
         /// The cause.
         source: FileError,
@@ -26,23 +25,23 @@ pub enum LoadError {
     #[error("cannot load the log in {}", dir.display())]
     #[non_exhaustive]
     Segment {
-        /// The directory of the partition.
+        /// The partition directory.
         dir: PathBuf,
         /// The cause.
         source: SegmentError,
     },
-    /// The progress callback has asked to stop. Nothing is lost: load again.
+    /// The progress callback cancelled the load. It is safe to load again.
     #[error("the load of {} was interrupted", dir.display())]
     #[non_exhaustive]
     Interrupted {
-        /// The directory of the partition.
+        /// The partition directory.
         dir: PathBuf,
     },
-    /// The directory is not as it was when the plan was made. Nothing was changed.
+    /// The directory changed after the plan was made. The plan was not applied.
     #[error("{} has changed since the plan was made", dir.display())]
     #[non_exhaustive]
     Changed {
-        /// The directory of the partition.
+        /// The partition directory.
         dir: PathBuf,
     },
 }

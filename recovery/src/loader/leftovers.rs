@@ -1,4 +1,4 @@
-//! What an interrupted deletion, cleaning or split has left, and indexes without a log.
+//! Cleans up after an interrupted deletion, compaction or split.
 
 use alluvium_record_format::Offset;
 use alluvium_segment::replace::{FileStep, plan_leftovers};
@@ -9,17 +9,16 @@ use super::{Change, Reason};
 use crate::FileError;
 
 impl Directory {
-    /// Removes what is left of unfinished operations, and finishes those that only lack their
-    /// last renames.
+    /// Deletes the files of unfinished operations and completes pending swaps.
     pub(super) fn clear_leftovers(&mut self) -> Result<(), FileError> {
         let names = self.names();
         let steps = plan_leftovers(&names, |base| self.swap_end(base))?;
         let mut previous = None;
         for step in steps {
             let stage = Stage::of(step);
-            // Names may reach the disk in another order than they were changed in: a .cleaned
-            // proves the .swap files unfinished, and a restored log must not meet the segments
-            // that it replaces.
+            // Directory changes may reach the disk out of order. A `.cleaned` file must outlive the
+            // swaps that it marks as unfinished, and replaced segments must be gone before a swap
+            // takes its final name.
             let is_next = previous.is_some_and(|previous| previous != stage);
             if is_next && matches!(stage, Stage::Cleaned | Stage::Restore) {
                 self.change(Change::SyncNames, Reason::Order)?;
@@ -34,7 +33,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Removes indexes without their log.
+    /// Deletes indexes that have no log file.
     pub(super) fn remove_orphans(&mut self) -> Result<(), FileError> {
         for name in self.names() {
             let is_index = FileKind::SEGMENT.contains(&name.kind) && name.kind != FileKind::Log;
@@ -51,16 +50,16 @@ impl Directory {
     }
 }
 
-/// Steps of one kind, which may reach the disk in any order.
+/// A group of steps that may reach the disk in any order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// `.deleted` and invalid `.swap` files go.
+    /// Deletes `.deleted` and unfinished `.swap` files.
     LeftOver,
-    /// `.cleaned` files go.
+    /// Deletes `.cleaned` files.
     Cleaned,
-    /// Files go that a `.swap` replaces.
+    /// Deletes the files that a `.swap` replaces.
     Replaced,
-    /// `.swap` files get their names.
+    /// Renames `.swap` files to their final names.
     Restore,
 }
 

@@ -1,4 +1,4 @@
-//! Segments that reach into those behind them, as beside stray files that somebody put there.
+//! Detects overlapping segments, which stray or misnamed files cause.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +10,19 @@ use super::{Loader, Warning};
 use crate::FileError;
 
 impl Loader<'_> {
-    /// Where a sealed segment reaches beyond the end of the last one, the log ends where it does:
-    /// an append at a lower offset would be acknowledged, and hidden from readers that come along
-    /// the old records of that offset. Where one reaches into the next and no further than the end,
-    /// that is reported.
+    /// Reports overlaps and raises the log end offset to the highest segment end. Otherwise an
+    /// acknowledged append could be hidden by an old record with the same offset.
     ///
-    /// What a recovery has walked is known. Of the others the end is read, from the last one on: as
-    /// far as one that ends where the next begins, as all do in a log that was never compacted, or
-    /// [`MOST_READ`].
-    pub(super) fn pass_overlap(&mut self) -> Result<(), FileError> {
+    /// Reads the tails of unscanned segments, newest first. Stops at one that ends where the next
+    /// starts, as all do in an uncompacted log, or after [`MAX_TAILS_READ`].
+    pub(super) fn check_overlap(&mut self) -> Result<(), FileError> {
         let bases = self.directory.bases();
         let ([sealed @ .., last], Some((_, end))) = (bases.as_slice(), self.end) else {
             return Ok(());
         };
         let walked_to = self.walked_to();
         let nexts = bases.iter().skip(1);
-        let mut left = MOST_READ;
+        let mut left = MAX_TAILS_READ;
         for (base_offset, next) in sealed.iter().copied().zip(nexts.copied()).rev() {
             let walked = walked_to.get(&base_offset).copied();
             let reaches = if let Some(reaches) = walked {
@@ -50,8 +47,7 @@ impl Loader<'_> {
                     _ => tail.next_offset,
                 }
             };
-            // One without a record says nothing about those before it; an offset that does not fit
-            // is damage, which is seen to elsewhere.
+            // An empty segment proves nothing about earlier ones. The split pass handles overflow.
             if reaches == base_offset || overflow(base_offset, reaches).is_some() {
                 continue;
             }
@@ -69,7 +65,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// By their bases, where the segments end that a recovery has seen all of.
+    /// Returns the end offsets of the fully scanned segments, by base offset.
     fn walked_to(&self) -> BTreeMap<Offset, Offset> {
         let whole = self.report.recovered.iter().filter(|segment| segment.damage.is_none());
         whole.map(|segment| (segment.base_offset, segment.next_offset)).collect()
@@ -85,6 +81,5 @@ impl Loader<'_> {
     }
 }
 
-/// So many segments are read at a start to find one that reaches into the next, where none ends
-/// where the next begins: in a compacted log.
-const MOST_READ: u32 = 8;
+/// The maximum number of segment tails that the overlap check reads in a compacted log.
+const MAX_TAILS_READ: u32 = 8;

@@ -1,4 +1,4 @@
-//! A load as its caller sees it: planned, applied, or both at once.
+//! The loader's entry points: [`plan`], [`load`] and [`LoadPlan::apply`].
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -8,9 +8,9 @@ use alluvium_record_format::Offset;
 use alluvium_segment::{FileKind, PartitionDir, Segment, SegmentFileName, Suffix};
 use tracing::field::Empty;
 
+use super::apply::{self, PlannedStep};
 use super::directory::{Directory, Listing};
 use super::engine::Outcome;
-use super::make::{self, PlannedStep};
 use super::{Change, LoadConfig, LoadError, LoadReport, Loader, Progress, Step};
 use crate::producers::{is_snapshot, snapshot_name};
 use crate::{LeaderEpochCache, ProducerState, SnapshotDir, SnapshotStore};
@@ -19,31 +19,31 @@ use crate::{LeaderEpochCache, ProducerState, SnapshotDir, SnapshotStore};
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LoadedLog {
-    /// All segments, rising, at least one. The last is the active one; it has no writer yet.
+    /// The segments in offset order; never empty. The last one is active and has no writer yet.
     pub segments: Vec<Arc<Segment>>,
     /// The first visible offset.
     pub log_start_offset: Offset,
-    /// Everything below was synced before the load.
+    /// The offset below which all records were flushed before the load.
     pub recovery_point: Offset,
     /// The offset of the next record.
     pub log_end_offset: Offset,
-    /// The producers up to the log end.
+    /// The producer state at the log end.
     pub producers: ProducerState,
-    /// The snapshots of producer state.
+    /// The producer snapshots.
     pub snapshots: SnapshotDir,
-    /// The leader epochs. Where they are dirty, write them before the recovery point moves.
+    /// The leader epochs. If dirty, write them before advancing the recovery point.
     pub epochs: LeaderEpochCache,
-    /// Files that wait for their removal, by name with `.deleted`; some may not be there.
+    /// The `.deleted` files that the caller must delete. Some may not exist.
     pub deleted: Vec<SegmentFileName>,
-    /// Files that were written or cut and not synced, after an unclean stop the snapshots too that
-    /// were there: sync them, then the directory, before the recovery point moves or what they
-    /// know goes. A crash before that only repeats the recovery.
+    /// Files that may not be durable: those written or truncated, and all snapshots after an
+    /// unclean shutdown. Fsync them and the directory before advancing the recovery point or
+    /// deleting segments. An earlier crash only repeats the recovery.
     pub unsynced: Vec<SegmentFileName>,
-    /// What was found and done.
+    /// The findings and changes.
     pub report: LoadReport,
 }
 
-/// What a load would do.
+/// The changes that a load would make. Created by [`plan`].
 #[derive(Debug)]
 pub struct LoadPlan {
     config: LoadConfig,
@@ -57,14 +57,32 @@ pub struct LoadPlan {
     report: LoadReport,
 }
 
-/// Finds out what a load would do, and changes nothing.
+/// Computes the result of a load without changing any file.
 ///
-/// A pure function of the directory and the config. Holds the indexes that are to be written in
-/// memory, about 0.5 % of the log files that are scanned.
+/// The plan holds rebuilt indexes in memory, about 0.5% of the size of the scanned segments.
 ///
 /// # Errors
 ///
-/// [`LoadError`].
+/// Returns [`LoadError`] if a file cannot be read or `progress` cancels the scan.
+///
+/// # Examples
+///
+/// ```
+/// use std::ops::ControlFlow;
+///
+/// use alluvium_record_format::Timestamp;
+/// use alluvium_recovery::{LoadConfig, plan};
+/// use alluvium_segment::{FilePool, PartitionDir};
+///
+/// let partition = tempfile::tempdir()?;
+/// std::fs::write(partition.path().join("00000000000000000000.log"), b"torn")?;
+///
+/// let dir = PartitionDir::read_only(partition.path(), &FilePool::for_this_process());
+/// let config = LoadConfig::new(Timestamp::new(0));
+/// let plan = plan(&dir, &config, &mut |_| ControlFlow::Continue(()))?;
+/// assert_eq!(plan.report().cut_bytes(), 4);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub fn plan(
     dir: &Arc<PartitionDir>,
     config: &LoadConfig,
@@ -88,16 +106,40 @@ pub fn plan(
     })
 }
 
-/// Loads a log: does what [`plan`] finds, step by step, and opens the segments.
+/// Recovers a partition directory and opens its segments.
 ///
-/// It can be interrupted at any point, by the callback or by a crash, and then be run again: the
-/// outcome is the same. Damage is mended and reported, not returned as an error.
+/// Corruption is repaired or reported in [`LoadedLog::report`]. Valid batches that have to leave
+/// the log are [quarantined](crate::list_quarantine). A load that is cancelled or crashes can be
+/// run again and produces the same log.
 ///
 /// Source: `LogLoader.load`, `UnifiedLog.create` in Kafka; `docs/recovery.md`.
 ///
 /// # Errors
 ///
-/// [`LoadError`]: the directory is to go offline, except after [`LoadError::Interrupted`].
+/// Returns [`LoadError`] if an I/O operation fails or `progress` cancels the load.
+///
+/// # Examples
+///
+/// ```
+/// use std::ops::ControlFlow;
+///
+/// use alluvium_record_format::Timestamp;
+/// use alluvium_recovery::{LoadConfig, load};
+/// use alluvium_segment::{DirLock, FilePool, PartitionDir};
+///
+/// let log_dir = tempfile::tempdir()?;
+/// let path = log_dir.path().join("orders-0");
+/// std::fs::create_dir(&path)?;
+/// let lock = DirLock::acquire(log_dir.path())?;
+/// let dir = PartitionDir::open(&path, &lock, &FilePool::for_this_process())?;
+///
+/// let config = LoadConfig::new(Timestamp::new(0));
+/// let log = load(&dir, &config, &mut |_| ControlFlow::Continue(()))?;
+/// assert_eq!(log.log_end_offset.get(), 0);
+/// assert_eq!(log.report.quarantined().count(), 0);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias = "LogLoader")]
 pub fn load(
     dir: &Arc<PartitionDir>,
     config: &LoadConfig,
@@ -112,7 +154,7 @@ pub fn load(
     let Outcome { directory, mut report, epochs, producers, .. } = outcome;
     let snapshots = directory.offsets().clone();
     if !clean {
-        // Nor has anybody synced the names that a process has left which was killed.
+        // A killed process may not have fsynced the directory.
         dir.names_changed();
     }
     let bases = directory.bases();
@@ -133,12 +175,12 @@ pub fn load(
 }
 
 impl LoadPlan {
-    /// Does what was planned, and opens the segments.
+    /// Applies the plan and opens the segments.
     ///
     /// # Errors
     ///
-    /// [`LoadError::Changed`] where the directory holds other files than those that were planned
-    /// with; else as [`load`].
+    /// Returns [`LoadError::Changed`] if a file name or size has changed since planning. Otherwise
+    /// fails like [`load`].
     pub fn apply(self, dir: &Arc<PartitionDir>) -> Result<LoadedLog, LoadError> {
         if listing(&mut open(dir, true)?)? != self.listed {
             return Err(LoadError::Changed { dir: dir.path() });
@@ -147,10 +189,10 @@ impl LoadPlan {
         open(dir, false)?;
         for step in &self.steps {
             if let Change::Split { base, .. } = &step.step.change {
-                make::split(dir, *base, self.config.segment)
+                apply::split(dir, *base, self.config.segment)
                     .map_err(|e| LoadError::segment(&dir.path(), e))?;
             }
-            step.make(dir).map_err(|e| LoadError::file(&dir.path(), e))?;
+            step.apply(dir).map_err(|e| LoadError::file(&dir.path(), e))?;
         }
         let directory = open(dir, false)?;
         if !self.config.clean_shutdown {
@@ -170,43 +212,43 @@ impl LoadPlan {
         })
     }
 
-    /// What was found and would be done.
+    /// Returns the findings and planned changes.
     #[must_use]
     pub const fn report(&self) -> &LoadReport {
         &self.report
     }
 
-    /// Whether the directory is in order as it is.
+    /// Returns whether the plan has no changes.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
 
-    /// The first visible offset after the load.
+    /// Returns the log start offset after the load.
     #[must_use]
     pub const fn log_start_offset(&self) -> Offset {
         self.log_start_offset
     }
 
-    /// The recovery point after the load.
+    /// Returns the recovery point after the load.
     #[must_use]
     pub const fn recovery_point(&self) -> Offset {
         self.recovery_point
     }
 
-    /// The offset of the next record after the load.
+    /// Returns the log end offset after the load.
     #[must_use]
     pub const fn log_end_offset(&self) -> Offset {
         self.log_end_offset
     }
 
-    /// The producers after the load.
+    /// Returns the producer state after the load.
     #[must_use]
     pub const fn producers(&self) -> &ProducerState {
         &self.producers
     }
 
-    /// The leader epochs after the load.
+    /// Returns the leader epochs after the load.
     #[must_use]
     pub const fn epochs(&self) -> &LeaderEpochCache {
         &self.epochs
@@ -249,8 +291,8 @@ fn deleted(steps: &[PlannedStep]) -> Vec<SegmentFileName> {
     files
 }
 
-/// What was written and is still there under its name, and the snapshots that a process has left
-/// which was killed. A split syncs its own files, and who opens a segment syncs those of that.
+/// Lists the live files that the load wrote, and all snapshots after an unclean shutdown. A split
+/// fsyncs its own files.
 fn unsynced(
     steps: &[PlannedStep],
     config: &LoadConfig,

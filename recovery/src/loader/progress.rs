@@ -1,17 +1,17 @@
-//! How far a load is.
+//! Progress events of a load.
 
 use alluvium_record_format::Offset;
 
-/// How far a load is. Passed to a callback, which may ask to stop.
+/// A progress event. The callback that receives it can cancel the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Progress {
-    /// So many segments with so many bytes will be scanned.
+    /// Scanning is about to start.
     #[non_exhaustive]
     Started {
-        /// Segments to scan.
+        /// The number of segments to scan.
         segments: usize,
-        /// Their bytes.
+        /// Their total size.
         bytes: u64,
     },
     /// A segment is being scanned.
@@ -19,17 +19,17 @@ pub enum Progress {
     Scanning {
         /// The base offset of the segment.
         base_offset: Offset,
-        /// Bytes of it that are done.
+        /// The bytes scanned so far.
         done_bytes: u64,
-        /// Bytes of it in all.
+        /// The size of the segment.
         total_bytes: u64,
     },
-    /// A segment has been scanned, and so many remain.
+    /// A segment has been scanned.
     #[non_exhaustive]
     Scanned {
         /// The base offset of the segment.
         base_offset: Offset,
-        /// Segments that remain.
+        /// The number of segments still to scan.
         remaining: usize,
     },
 }

@@ -1,4 +1,4 @@
-//! Recovery of one segment: every batch is looked at, what is unsound goes, indexes are made new.
+//! Recovers one segment: scans it, truncates it if needed, and rebuilds its indexes.
 
 use std::ops::Bound;
 
@@ -11,40 +11,40 @@ use super::{Change, LoadError, Loader, Reason, RecoveredSegment};
 use crate::replay::{Replay, rebuild};
 use crate::{FileError, ProducerState, SnapshotStore};
 
-/// What becomes of damage.
+/// The action to take on a corrupt batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Damage {
-    /// The file is cut there: the bytes were not synced.
-    Cut,
-    /// The bytes stay, as they were synced once. Indexes cover what can be walked.
+pub(super) enum OnCorruption {
+    /// Truncate the segment, which is unflushed or active.
+    Truncate,
+    /// Keep the flushed segment unchanged, and index the readable batches.
     Keep,
 }
 
-/// Why a segment is recovered, and how.
+/// A request to recover one segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recovery {
     pub(super) base: Offset,
     pub(super) reason: Reason,
-    pub(super) damage: Damage,
+    pub(super) policy: OnCorruption,
 }
 
 /// The outcome of a recovery.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Recovered {
-    /// The segment is sound now and was not cut.
+    /// The segment was not truncated.
     Whole,
-    /// The segment was cut: whatever follows it must go.
-    Cut,
-    /// An offset does not fit, so the segment must be split.
+    /// The segment was truncated and all later segments were removed.
+    Truncated,
+    /// An offset overflows, so the segment must be split.
     Overflow(Offset),
 }
 
 impl Loader<'_> {
-    /// Recovers a segment, and removes those behind it if it is cut.
+    /// Recovers a segment. Removes all later segments if it is truncated.
     pub(super) fn recover(&mut self, recovery: Recovery) -> Result<Recovered, LoadError> {
         let log = SegmentFileName::new(recovery.base, FileKind::Log);
         let mut state = if self.is_trusted(recovery) {
-            self.state_aside(recovery.base)?
+            self.state_at(recovery.base)?
         } else {
             let mut state = ProducerState::new(self.config.producers);
             self.replay(&mut state, recovery.base, false)?;
@@ -59,11 +59,11 @@ impl Loader<'_> {
             Some(Stop::Overflow(offset)) => return Ok(Recovered::Overflow(offset)),
             _ => {}
         }
-        self.settle(recovery, &found, state, file.len())
+        self.apply_scan(recovery, &found, state, file.len())
     }
 
-    /// Brings the files of a segment to what its walk has found.
-    fn settle(
+    /// Applies the result of a scan to the segment's files.
+    fn apply_scan(
         &mut self,
         recovery: Recovery,
         found: &Found,
@@ -71,11 +71,12 @@ impl Loader<'_> {
         file_bytes: u32,
     ) -> Result<Recovered, LoadError> {
         let base = recovery.base;
-        let is_cut = found.kept_bytes < file_bytes && recovery.damage == Damage::Cut;
-        // The snapshot at the base of a segment goes with the segment, also one just taken: the
-        // load ends with a replay that knows more than one batch of each producer.
-        let goes = is_cut && self.directory.bases().contains(&found.next_offset);
-        if is_cut {
+        let is_truncated =
+            found.kept_bytes < file_bytes && recovery.policy == OnCorruption::Truncate;
+        // As in Kafka, the snapshot at a removed segment's base offset is deleted with it. The
+        // final replay then restores five batches per producer instead of one.
+        let drops_snapshot = is_truncated && self.directory.bases().contains(&found.next_offset);
+        if is_truncated {
             tracing::warn!(
                 base_offset = base.get(),
                 kept_bytes = found.kept_bytes,
@@ -87,26 +88,26 @@ impl Loader<'_> {
             self.directory
                 .quarantine_tail(log, found.kept_bytes, found.truncation_reason())
                 .map_err(|e| self.failed(e))?;
-            // Before the cut: a crash between must not leave a hole that looks sound.
-            self.remove_behind(base, Reason::AfterCut(found.next_offset))?;
+            // Before truncating, so that a crash cannot leave an undetectable gap.
+            self.remove_segments_after(base, Reason::AfterCut(found.next_offset))?;
         }
-        let is_walked = is_cut || found.kept_bytes == file_bytes;
+        let is_walked = is_truncated || found.kept_bytes == file_bytes;
         self.write_indexes(recovery, found, is_walked).map_err(|e| self.failed(e))?;
-        if is_cut {
-            self.cut(base, file_bytes, found).map_err(|e| self.failed(e))?;
+        if is_truncated {
+            self.truncate(base, file_bytes, found).map_err(|e| self.failed(e))?;
         }
         if !self.is_trusted(recovery) {
-            if !goes {
+            if !drops_snapshot {
                 state.take_snapshot(&mut self.directory, true).map_err(|e| self.failed(e))?;
             }
         } else if found.is_whole() && base >= self.log_start_offset {
-            self.aside = Some((base, state));
+            self.carried_state = Some((base, state));
         }
         // A scan that stopped at kept corruption has not seen the end of the segment.
-        if recovery.damage == Damage::Cut {
+        if recovery.policy == OnCorruption::Truncate {
             self.note_end(base, found.next_offset);
         }
-        let kept_bytes = if is_cut { found.kept_bytes } else { file_bytes };
+        let kept_bytes = if is_truncated { found.kept_bytes } else { file_bytes };
         self.report.recovered.push(RecoveredSegment {
             base_offset: base,
             file_bytes: file_bytes.into(),
@@ -115,24 +116,24 @@ impl Loader<'_> {
             next_offset: found.next_offset,
             damage: found.damage,
         });
-        Ok(if is_cut { Recovered::Cut } else { Recovered::Whole })
+        Ok(if is_truncated { Recovered::Truncated } else { Recovered::Whole })
     }
 
-    /// Whether the segment was synced once. Then the epochs of its batches are known, and the
-    /// snapshots behind it are as good as before; a cut is seen to at the end of the load.
+    /// Returns whether the segment was flushed, so that its leader epochs and the later snapshots
+    /// remain valid. The final pass trims both after a truncation.
     pub(super) fn is_trusted(&self, recovery: Recovery) -> bool {
-        self.config.clean_shutdown || recovery.damage == Damage::Keep
+        self.config.clean_shutdown || recovery.policy == OnCorruption::Keep
     }
 
-    /// Writes the indexes where they differ. Behind damage that no walk passes, those that are
-    /// there know more than what was found: they stay.
+    /// Writes the indexes that differ. If the scan stopped early, readable indexes are kept,
+    /// because they still reach the batches after the corruption.
     fn write_indexes(
         &mut self,
         recovery: Recovery,
         found: &Found,
         is_walked: bool,
     ) -> Result<(), FileError> {
-        // The offset index last: it is the one that a later start misses.
+        // The offset index is written last, because its absence triggers a rebuild.
         let files = [
             (FileKind::TimeIndex, &found.indexes.time_index),
             (FileKind::TransactionIndex, &found.aborted),
@@ -140,18 +141,18 @@ impl Loader<'_> {
         ];
         for (kind, bytes) in files {
             let name = SegmentFileName::new(recovery.base, kind);
-            let is_there = self.directory.has(recovery.base, kind);
+            let exists = self.directory.has(recovery.base, kind);
             // A corrupt batch may be an abort marker, which only the existing index records.
             let may_lack_aborts = kind == FileKind::TransactionIndex
-                && recovery.damage == Damage::Keep
+                && recovery.policy == OnCorruption::Keep
                 && found.damage.is_some();
-            if (!is_walked || may_lack_aborts) && is_there && self.is_readable(name)? {
+            if (!is_walked || may_lack_aborts) && exists && self.is_readable(name)? {
                 continue;
             }
             // A segment without aborted transactions has no such file.
-            let is_needed = is_there || kind != FileKind::TransactionIndex || !bytes.is_empty();
+            let is_needed = exists || kind != FileKind::TransactionIndex || !bytes.is_empty();
             let len = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-            let is_same = is_there
+            let is_same = exists
                 && self.directory.len(name)? == len
                 && self.directory.read(name, len)? == *bytes;
             if is_needed && !is_same {
@@ -162,16 +163,16 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Whether the entries of an index can be read, right or wrong.
+    /// Returns whether an index is well-formed. Its entries may still be wrong.
     fn is_readable(&mut self, index: SegmentFileName) -> Result<bool, FileError> {
         match index.kind {
-            FileKind::TransactionIndex => self.directory.is_txn_index_sound(index.offset),
-            FileKind::TimeIndex => Ok(!self.directory.is_time_index_cut(index.offset)?),
+            FileKind::TransactionIndex => self.directory.is_txn_index_valid(index.offset),
+            FileKind::TimeIndex => Ok(!self.directory.is_time_index_torn(index.offset)?),
             _ => self.directory.is_offset_index_whole(index),
         }
     }
 
-    fn cut(&mut self, base: Offset, file_bytes: u32, found: &Found) -> Result<(), FileError> {
+    fn truncate(&mut self, base: Offset, file_bytes: u32, found: &Found) -> Result<(), FileError> {
         let change = Change::Cut {
             file: SegmentFileName::new(base, FileKind::Log),
             from_bytes: file_bytes.into(),
@@ -180,7 +181,7 @@ impl Loader<'_> {
         self.directory.change(change, found.truncation_reason())
     }
 
-    /// Rebuilds producer state up to an offset, with what is loaded so far.
+    /// Rebuilds producer state up to `end`.
     pub(super) fn replay(
         &mut self,
         state: &mut ProducerState,
@@ -198,13 +199,12 @@ impl Loader<'_> {
             .map_err(|e| LoadError::file(self.directory.path(), e))
     }
 
-    /// The producers at the base of a segment, the snapshots left as they are. What the walk over
-    /// the segment before it came to is taken up: without snapshots, each segment would have all
-    /// before it read again.
-    fn state_aside(&mut self, base: Offset) -> Result<ProducerState, LoadError> {
+    /// Returns the producer state at `base` without changing any snapshot. Continues from the
+    /// previous segment's scan if possible, which avoids quadratic time in a log without snapshots.
+    fn state_at(&mut self, base: Offset) -> Result<ProducerState, LoadError> {
         let bases = self.directory.shared_bases();
         let before = bases.iter().take(bases.partition_point(|it| *it < base)).next_back().copied();
-        let walked = self.aside.take().filter(|(walked, _)| Some(*walked) == before);
+        let walked = self.carried_state.take().filter(|(walked, _)| Some(*walked) == before);
         if let Some((walked, mut state)) = walked {
             let newer = (Bound::Excluded(walked), Bound::Included(base));
             if self.config.rebuild_indexes || self.directory.offsets().range(newer).next().is_none()
@@ -214,12 +214,16 @@ impl Loader<'_> {
             }
         }
         let mut state = ProducerState::new(self.config.producers);
-        self.replay_aside(&mut state, base)?;
+        self.replay_read_only(&mut state, base)?;
         Ok(state)
     }
 
-    /// As [`replay`](Self::replay), leaving the snapshots as they are.
-    fn replay_aside(&mut self, state: &mut ProducerState, end: Offset) -> Result<(), LoadError> {
+    /// Like [`replay`](Self::replay), but changes no snapshot.
+    fn replay_read_only(
+        &mut self,
+        state: &mut ProducerState,
+        end: Offset,
+    ) -> Result<(), LoadError> {
         let bases = self.directory.shared_bases();
         let replay = Replay::new(self.log_start_offset, end, self.config.now);
         let mut open = |scratch: &mut Scratch<'_>, base: Offset| {

@@ -1,4 +1,4 @@
-//! What a load found and did.
+//! The findings and changes of a load.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use alluvium_record_format::{Corruption, LeaderEpoch, Offset};
 use super::{Change, Step};
 use crate::{Damage, QuarantinedFile};
 
-/// What a load found and did, or would do.
+/// The findings and changes of a load or plan.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct LoadReport {
@@ -15,7 +15,7 @@ pub struct LoadReport {
     pub steps: Vec<Step>,
     /// The segments that were scanned, in order.
     pub recovered: Vec<RecoveredSegment>,
-    /// What was found and left as it is.
+    /// The problems that an operator should know about.
     pub warnings: Vec<Warning>,
 }
 
@@ -36,7 +36,8 @@ impl LoadReport {
         }
     }
 
-    /// Bytes that were cut from log files.
+    /// Returns the number of bytes truncated from scanned segments. Segments that were removed
+    /// entirely are not counted.
     #[must_use]
     pub fn cut_bytes(&self) -> u64 {
         let cut =
@@ -44,7 +45,7 @@ impl LoadReport {
         self.recovered.iter().map(cut).fold(0, u64::saturating_add)
     }
 
-    /// Bytes of log files that were scanned.
+    /// Returns the total size of the scanned segments.
     #[must_use]
     pub fn scanned_bytes(&self) -> u64 {
         self.recovered.iter().map(|segment| segment.file_bytes).fold(0, u64::saturating_add)
@@ -57,34 +58,35 @@ impl LoadReport {
 pub struct RecoveredSegment {
     /// The base offset of the segment.
     pub base_offset: Offset,
-    /// Bytes of the log file before.
+    /// The log file size before recovery.
     pub file_bytes: u64,
-    /// Bytes of the log file after.
+    /// The log file size after recovery.
     pub kept_bytes: u64,
-    /// Batches in them.
+    /// The number of batches accepted.
     pub batch_count: u64,
-    /// The offset after the last of them.
+    /// The offset after the last accepted batch.
     pub next_offset: Offset,
-    /// Why the scan ended before the end of the file, if it did.
+    /// The first corruption found.
     pub damage: Option<Corruption>,
 }
 
-/// Something that is not as it should be, and was left alone.
+/// A problem found during a load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Warning {
-    /// A file or directory with a name that no log writes.
+    /// An unrecognized file or directory, which is ignored.
     ForeignName(String),
-    /// Damage in a segment that counts as synced: it is kept as it is, readers will meet it.
+    /// A flushed segment is corrupt. It is left unchanged, so readers will encounter the
+    /// corruption.
     #[non_exhaustive]
     DamageKept {
         /// The base offset of the segment.
         base_offset: Offset,
-        /// The first damage.
+        /// The first corruption.
         damage: Corruption,
     },
-    /// A sealed segment reaches beyond the end of the last one: the log ends where it does. A
-    /// stray or misnamed file lies between.
+    /// A sealed segment ends after the last segment and therefore sets the log end offset. This
+    /// indicates a stray or misnamed file.
     #[non_exhaustive]
     Overlap {
         /// The base offset of the segment.
@@ -94,10 +96,8 @@ pub enum Warning {
         /// The offset after the last record of the last segment.
         end: Offset,
     },
-    /// A segment reaches beyond the start of the next one, and not beyond the end of the log. A
-    /// stray or misnamed file lies between, or is the segment: readers that come along do not see
-    /// what the segment holds from there on. Looked for at the end of a log, and where recovery
-    /// has read it.
+    /// A segment overlaps the next one, which hides the overlapping records from readers. This
+    /// indicates a stray or misnamed file. Only scanned segments and the last few are checked.
     #[non_exhaustive]
     Covered {
         /// The base offset of the segment.
@@ -107,14 +107,14 @@ pub enum Warning {
         /// The base offset of the next segment.
         next: Offset,
     },
-    /// The leader epochs were damaged and have been rebuilt from the log.
+    /// The leader epoch checkpoint was corrupt and was rebuilt from the log.
     EpochsRebuilt(Damage),
-    /// A batch of a producer that no leader would have taken; producer state passes over it.
+    /// A batch that a leader would have rejected. Producer state skips it.
     #[non_exhaustive]
     ProducerBatch {
         /// The offset of the batch.
         offset: Offset,
-        /// Why it is refused.
+        /// The reason for the rejection.
         error: crate::ProducerError,
     },
     /// A `.log.swap` file failed validation and replaced nothing.

@@ -7,10 +7,10 @@ use alluvium_record_format::{CorruptKind, Corruption, LeaderEpoch, Offset};
 use alluvium_sparse_index::{AbortedTxn, BuiltIndexes, IndexBuilder};
 
 use super::neighbours::Neighbours;
-use super::recover::{Damage, Recovery};
+use super::recover::{OnCorruption, Recovery};
 use super::state_files::contradicts;
 use super::{Loader, Progress, Reason, Warning};
-use crate::replay::take_replayed;
+use crate::replay::replay_batch;
 use crate::scan::{LogFile, ScanEnd, scan};
 use crate::{FileError, FoundBatch, FoundEntry, ProducerState};
 
@@ -131,7 +131,7 @@ impl Scanner<'_, '_> {
         if info.last_offset.relative_to(base).is_none() {
             return Ok(Some(self.overflow(batch)));
         }
-        if let Some(damage) = batch.falls_back(expected) {
+        if let Some(damage) = batch.out_of_order(expected) {
             let last = Offset::new(expected.get().saturating_sub(1));
             let stop = Stop::OutOfOrder { last, found: info.last_offset };
             return Ok(self.on_corruption(damage, stop));
@@ -150,7 +150,7 @@ impl Scanner<'_, '_> {
 
     /// Returns `stop` if the segment may be truncated. Otherwise records the corruption.
     fn on_corruption(&mut self, damage: Corruption, stop: Stop) -> Option<Stop> {
-        if self.recovery.damage == Damage::Cut {
+        if self.recovery.policy == OnCorruption::Truncate {
             return Some(stop);
         }
         self.found.damage.get_or_insert(damage);
@@ -200,7 +200,7 @@ impl Scanner<'_, '_> {
 
     fn update_producers(&mut self, batch: &FoundBatch) {
         let aborted = &mut self.found.aborted;
-        let replayed = take_replayed(self.state, batch, &mut |state, txn| {
+        let replayed = replay_batch(self.state, batch, &mut |state, txn| {
             if txn.is_aborted {
                 let stable = state.last_stable_offset(txn);
                 let txn =
@@ -234,7 +234,7 @@ impl Scanner<'_, '_> {
             Some(Stop::Damage(damage)) => self.found.damage.or(Some(damage)),
             _ => self.found.damage,
         };
-        if let Some(damage) = damage.filter(|_| self.recovery.damage == Damage::Keep) {
+        if let Some(damage) = damage.filter(|_| self.recovery.policy == OnCorruption::Keep) {
             let base_offset = self.recovery.base;
             self.loader.report.warn(Warning::DamageKept { base_offset, damage });
         }

@@ -1,9 +1,7 @@
-//! The producer snapshots of a log that is being loaded.
+//! Buffers producer snapshot changes during a load.
 //!
-//! Recovery drops the snapshots behind a segment before it reads the segment, writes one at its
-//! end, and drops that again where no segment begins. All of this happens in memory; what is left
-//! at the end of the load is brought to the disk. A load that finds everything in order changes
-//! nothing.
+//! Recovering a segment deletes the later snapshots and writes a new one. These changes stay in
+//! memory and only the net result is written, so loading a healthy log changes no file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +13,10 @@ use crate::producers::snapshot_name;
 use crate::snapshot::decode;
 use crate::{DamageKind, FileError, ProducerEntry, SnapshotStore};
 
-/// The snapshots of a directory, to be read alone: what is written or removed is forgotten with it.
+/// A snapshot store that discards its changes.
 ///
-/// A segment that counts as synced is only read for its indexes. The snapshots behind it stay as
-/// they are: they may know producers whose batches the cleaner has removed.
+/// Rebuilding a flushed segment's indexes must keep the later snapshots. They may describe
+/// producers whose batches compaction has removed.
 pub(super) struct Scratch<'d> {
     pub(super) directory: &'d mut Directory,
     in_view: BTreeSet<Offset>,
@@ -50,19 +48,19 @@ impl SnapshotStore for Scratch<'_> {
     }
 }
 
-/// The snapshots as they should be.
+/// The snapshots that the log will have after the load.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     pub(super) in_view: BTreeSet<Offset>,
-    /// New or changed ones in view.
+    /// Pending writes.
     written: BTreeMap<Offset, Vec<u8>>,
-    /// Files that are not in view any more.
+    /// Pending deletions and their reasons.
     dropped: BTreeMap<Offset, &'static str>,
 }
 
 impl Directory {
-    /// Brings the snapshots on disk to what they should be.
-    pub(super) fn settle_snapshots(&mut self) -> Result<(), FileError> {
+    /// Applies the pending snapshot writes and deletions.
+    pub(super) fn commit_snapshots(&mut self) -> Result<(), FileError> {
         for (offset, bytes) in std::mem::take(&mut self.snapshots.written) {
             let name = snapshot_name(offset);
             if !self.has_same_producers(offset, &bytes)? {
@@ -76,10 +74,10 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether the file of a snapshot holds these producers: their order means nothing.
+    /// Returns whether the snapshot file holds the same producers as `bytes`, in any order.
     fn has_same_producers(&self, offset: Offset, bytes: &[u8]) -> Result<bool, FileError> {
         let there = match self.read_snapshot(snapshot_name(offset)) {
-            // Larger than it says of itself.
+            // The file is larger than its entry count allows.
             Err(FileError::Corrupt { .. }) => return Ok(false),
             there => there?,
         };
@@ -126,7 +124,7 @@ impl SnapshotStore for Directory {
     fn remove(&mut self, offset: Offset, why: &'static str) -> Result<(), FileError> {
         self.snapshots.in_view.remove(&offset);
         self.snapshots.written.remove(&offset);
-        if self.is_there(snapshot_name(offset)) {
+        if self.exists(snapshot_name(offset)) {
             self.snapshots.dropped.insert(offset, why);
         }
         Ok(())

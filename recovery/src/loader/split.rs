@@ -1,25 +1,24 @@
-//! Segments whose offsets do not fit, as old cleaners have left them.
+//! Splits segments with overflowing offsets, which old Kafka cleaners could produce.
 
 use alluvium_record_format::{CorruptKind, Corruption, Offset};
 use alluvium_segment::{FileKind, SegmentFileName};
 
 use super::neighbours::Neighbours;
-use super::recover::Damage;
-use super::{Change, LoadError, Loader, Reason, Warning, make};
+use super::recover::OnCorruption;
+use super::{Change, LoadError, Loader, Reason, Warning, apply};
 use crate::FileError;
 use crate::scan::{LogFile, Step, Walk};
 
 impl Loader<'_> {
-    /// Splits a segment at the first offset that does not fit, and again where one does not fit
-    /// into the rest. Returns false where damage keeps it whole.
+    /// Splits a segment at each overflowing offset. Returns `false` if corruption prevents it.
     ///
-    /// Where damage may be cut, the checksums of what does not fit are looked at: its offset may be
-    /// the damage. What is left may need no split any more.
+    /// The overflow may itself be corruption. If truncation is allowed, this verifies the
+    /// overflowing batches first, and the truncated segment may no longer need a split.
     pub(super) fn split(
         &mut self,
         base: Offset,
         overflow: Offset,
-        damage: Damage,
+        policy: OnCorruption,
     ) -> Result<bool, LoadError> {
         let reason = Reason::OffsetOverflow(overflow);
         let log = SegmentFileName::new(base, FileKind::Log);
@@ -27,9 +26,9 @@ impl Loader<'_> {
         let bases = self.directory.bases();
         let range = (base, bases.into_iter().find(|next| *next > base));
         let neighbours = self.neighbours(base, &file).map_err(|e| self.failed(e))?;
-        let parts = Parts::of(&file, neighbours, range, damage).map_err(|e| self.failed(e))?;
+        let parts = Parts::of(&file, neighbours, range, policy).map_err(|e| self.failed(e))?;
         if let Some(found) = parts.damage {
-            if damage == Damage::Keep {
+            if policy == OnCorruption::Keep {
                 let warning = Warning::DamageKept { base_offset: base, damage: found };
                 self.report.warn(warning);
                 return Ok(false);
@@ -37,11 +36,11 @@ impl Loader<'_> {
             self.directory
                 .quarantine_tail(log, parts.end, Reason::Damage(found))
                 .map_err(|e| self.failed(e))?;
-            self.remove_behind(base, Reason::AfterCut(overflow))?;
+            self.remove_segments_after(base, Reason::AfterCut(overflow))?;
             let fits = parts.fit(base);
             let index = SegmentFileName::new(base, FileKind::OffsetIndex);
-            if fits && self.directory.is_there(index) {
-                // The next pass misses it, and makes all indexes new.
+            if fits && self.directory.exists(index) {
+                // The missing index makes the next pass rebuild all indexes.
                 let change = Change::Remove(index);
                 self.directory.change(change, Reason::Damage(found)).map_err(|e| self.failed(e))?;
             }
@@ -55,7 +54,7 @@ impl Loader<'_> {
         drop(file);
         tracing::warn!(base_offset = base.get(), %overflow, "segment overflow: Split segment");
         if !self.directory.is_plan() {
-            make::split(self.directory.dir(), base, self.config.segment)
+            apply::split(self.directory.dir(), base, self.config.segment)
                 .map_err(|e| LoadError::segment(self.directory.path(), e))?;
         }
         self.directory.split(base, &parts.list, reason);
@@ -63,41 +62,42 @@ impl Loader<'_> {
     }
 }
 
-/// What a segment becomes: base offset, first byte and length of each part.
+/// The base offset, position and length of each part of a split.
 struct Parts {
     list: Vec<(Offset, u32, u32)>,
     last_offset: Option<Offset>,
-    /// The byte after the last whole batch.
+    /// The position after the last complete batch.
     end: u32,
     damage: Option<Corruption>,
 }
 
 impl Parts {
-    /// Whether all of it fits into a segment with this base offset.
+    /// Returns whether all parts fit in one segment at `base`.
     fn fit(&self, base: Offset) -> bool {
         self.last_offset.is_none_or(|last| last.relative_to(base).is_some())
     }
 
-    /// Cuts where an offset does not fit into the part any more. A part is named after the first
-    /// batch in it. `range` is the base offset of the segment and that of the next one.
+    /// Starts a new part at each overflowing batch. `range` holds the base offsets of this segment
+    /// and the next.
     fn of(
         file: &LogFile,
         mut neighbours: Neighbours<'_>,
         range: (Offset, Option<Offset>),
-        damage: Damage,
+        policy: OnCorruption,
     ) -> Result<Self, FileError> {
         let mut this = Self { list: Vec::new(), last_offset: None, end: 0, damage: None };
-        let mut walk = match damage {
-            Damage::Cut => Walk::content(file, 0),
-            Damage::Keep => Walk::headers(file, 0),
+        let mut walk = match policy {
+            OnCorruption::Truncate => Walk::content(file, 0),
+            OnCorruption::Keep => Walk::headers(file, 0),
         };
         let mut next_offset = range.0;
         loop {
-            // Of a batch that is damaged elsewhere, the offset fits into the part: it stays.
+            // A corrupt batch is kept if its offset fits the current part.
             let part = this.list.last().map_or(range.0, |part| part.0);
             let batch = match walk.step()? {
                 Step::Bad(batch, found)
-                    if damage == Damage::Cut && batch.last_offset().relative_to(part).is_none() =>
+                    if policy == OnCorruption::Truncate
+                        && batch.last_offset().relative_to(part).is_none() =>
                 {
                     this.damage = Some(found);
                     return Ok(this);

@@ -105,7 +105,7 @@ impl Loader<'_> {
             let mut walk = Walk::headers(&file, 0);
             let (mut next_offset, mut first_outlier) = (base, None);
             while let Step::Batch(batch) | Step::Bad(batch, _) = walk.step()? {
-                if batch.falls_back(next_offset).is_some()
+                if batch.out_of_order(next_offset).is_some()
                     || neighbours.check_offset(&batch, next_offset)?.is_some()
                 {
                     continue;

@@ -54,7 +54,7 @@ impl Directory {
     /// may be stale, so this deletes the offset index, which makes the loader rebuild all three.
     fn check_index_swap(&mut self, index: SegmentFileName) -> Result<(), FileError> {
         let base = index.offset;
-        if self.is_there(swap(base, FileKind::Log)) || !self.has(base, index.kind) {
+        if self.exists(swap(base, FileKind::Log)) || !self.has(base, index.kind) {
             return Ok(());
         }
         let offsets = swap(base, FileKind::OffsetIndex);
@@ -89,7 +89,7 @@ impl Directory {
         let (Some(&first), Some(&highest)) = (swaps.first(), swaps.last()) else { return Ok(None) };
         let end = last.map_or(highest, |batch| batch.next_offset().max(highest));
         // A cleaner renames the indexes too. They stay until the old segments are gone.
-        let has_indexes = swaps.iter().all(|it| self.is_there(swap(*it, FileKind::OffsetIndex)));
+        let has_indexes = swaps.iter().all(|it| self.exists(swap(*it, FileKind::OffsetIndex)));
         if !has_indexes && !self.has(first, FileKind::Log) && self.is_covered(first)? {
             return Ok(Some(SwapFault::Mismatch));
         }
@@ -169,7 +169,7 @@ impl Directory {
                 Step::End => return Ok(scan),
             };
             let offset = batch.last_offset();
-            if batch.falls_back(scan.last.map_or(base, |last| last.next_offset())).is_some()
+            if batch.out_of_order(scan.last.map_or(base, |last| last.next_offset())).is_some()
                 || offset >= limit.unwrap_or(Offset::MAX)
             {
                 break CorruptKind::out_of_range(offset.get()).at(batch.position);
@@ -205,7 +205,7 @@ impl Directory {
         names: [SegmentFileName; N],
     ) -> Result<(), FileError> {
         for name in names {
-            if self.is_there(name) {
+            if self.exists(name) {
                 self.change(Change::Remove(name), Reason::InvalidSwap)?;
             }
         }

@@ -1,4 +1,4 @@
-//! The end of a segment, found without reading all of it.
+//! Finds the end of a segment without a full scan.
 
 use alluvium_record_format::{Corruption, Offset};
 use alluvium_segment::{FileKind, SegmentFileName};
@@ -8,15 +8,14 @@ use super::directory::Directory;
 use crate::scan::{LogFile, Step, Walk};
 use crate::{FileError, FoundBatch, FoundEntry};
 
-/// How a segment ends.
+/// The end of a segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tail {
-    /// The offset after all whole batches, the base offset of an empty segment.
+    /// The offset after the complete batches, or the base offset of an empty segment.
     pub(super) next_offset: Offset,
-    /// What stands behind the last whole batch, if anything does, or the first one that falls
-    /// back to offsets before it.
+    /// The first out-of-order batch, or the bytes after the last complete batch.
     pub(super) damage: Option<Corruption>,
-    /// Whether the end of the offset index fits the log.
+    /// Whether the last offset index entry matches the log.
     pub(super) index_fits: bool,
     /// The last complete batch.
     pub(super) last: Option<FoundBatch>,
@@ -25,8 +24,7 @@ pub(super) struct Tail {
 }
 
 impl Directory {
-    /// Finds the end of a segment by the last entry of its index, which is a hint: where the
-    /// batch there is not the one that the entry is about, the walk starts at the first byte.
+    /// Reads the batch headers after the last index entry, or all headers if that entry is wrong.
     pub(super) fn tail(&mut self, log: SegmentFileName) -> Result<Tail, FileError> {
         let index = SegmentFileName { kind: FileKind::OffsetIndex, ..log };
         let file = self.open_log(log)?;
@@ -47,7 +45,7 @@ impl Directory {
         let Some(entry) = OffsetIndex::new(index.offset, &bytes).last_entry() else {
             return Ok(if len == 0 { IndexEnd::Empty } else { IndexEnd::Damaged });
         };
-        // An index that was not trimmed ends in zeros; no batch at byte 0 ever has an entry.
+        // An untrimmed index ends in zeros. The batch at position 0 is never indexed.
         let is_whole = len.checked_rem(ENTRY_LEN) == Some(0);
         let is_padding = entry.position.get() == 0;
         Ok(if is_whole && !is_padding { IndexEnd::Entry(entry) } else { IndexEnd::Damaged })
@@ -63,24 +61,24 @@ impl Directory {
         Ok(matches!(last, IndexEnd::Entry(entry) if u64::from(entry.position.get()) >= len))
     }
 
-    /// Whether an offset index ends with an entry.
+    /// Returns whether an offset index ends in a complete entry.
     pub(super) fn is_offset_index_whole(&self, index: SegmentFileName) -> Result<bool, FileError> {
         Ok(matches!(self.last_entry(index)?, IndexEnd::Entry(_)))
     }
 
-    /// Whether a time index is cut inside an entry.
-    pub(super) fn is_time_index_cut(&mut self, base: Offset) -> Result<bool, FileError> {
+    /// Returns whether a time index ends in a partial entry.
+    pub(super) fn is_time_index_torn(&mut self, base: Offset) -> Result<bool, FileError> {
         let len = self.len(SegmentFileName::new(base, FileKind::TimeIndex))?;
         Ok(len.checked_rem(TIME_ENTRY_LEN) != Some(0))
     }
 
-    /// Whether the transaction index of a segment can be used.
-    pub(super) fn is_txn_index_sound(&mut self, base: Offset) -> Result<bool, FileError> {
+    /// Returns whether a segment's transaction index is well-formed or absent.
+    pub(super) fn is_txn_index_valid(&mut self, base: Offset) -> Result<bool, FileError> {
         let name = SegmentFileName::new(base, FileKind::TransactionIndex);
         if !self.has(base, FileKind::TransactionIndex) {
             return Ok(true);
         }
-        // It has 34 bytes for each marker of 78: memory is taken for no more than the log's.
+        // Each 34-byte entry needs a 78-byte marker, so the log size bounds the allocation.
         let max = self.len(SegmentFileName::new(base, FileKind::Log))?;
         if self.len(name)? > max {
             return Ok(false);
@@ -101,8 +99,8 @@ enum IndexEnd {
 const ENTRY_LEN: u64 = 8;
 const TIME_ENTRY_LEN: u64 = 12;
 
-/// Whether a batch stands where the entry says, at or before the one that the entry is about:
-/// older brokers stored the last offset of an append with the position of its first batch.
+/// Returns whether the entry points at a batch that starts at or below its offset. Older brokers
+/// indexed the last offset of an append with the position of its first batch.
 fn is_batch_of(file: &LogFile, entry: OffsetEntry, base: Offset) -> Result<bool, FileError> {
     if entry.position.get() >= file.len() {
         return Ok(false);
@@ -123,7 +121,7 @@ fn walk(file: &LogFile, from: u32, base: Offset, index_fits: bool) -> Result<Tai
         let damage = match walk.step()? {
             Step::Batch(batch) | Step::Bad(batch, _) => match batch.misplaced(base) {
                 None => {
-                    let fall = batch.falls_back(tail.next_offset);
+                    let fall = batch.out_of_order(tail.next_offset);
                     tail.damage = tail.damage.or(fall);
                     let has_gap = batch.base_offset() > tail.next_offset
                         && (from == 0 || tail.last.is_some())

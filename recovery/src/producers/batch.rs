@@ -1,4 +1,4 @@
-//! What producer state needs to know of a batch.
+//! The batch fields that affect producer state.
 
 use alluvium_record_format::{
     Batch, BatchHeader, ControlRecord, CorruptKind, Corruption, Offset, Position, ProducerEpoch,
@@ -7,31 +7,31 @@ use alluvium_record_format::{
 
 use crate::BatchMetadata;
 
-/// Who appends. Decides which checks a batch must pass.
+/// The source of an append, which determines how it is validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum AppendOrigin {
-    /// A producer, through the leader: every check.
+    /// A producer writing to the leader. All checks apply.
     Client,
-    /// The transaction or group coordinator, through the leader: no sequence check.
+    /// The transaction or group coordinator. Sequence numbers are not checked.
     Coordinator,
-    /// The leader of the metadata log: no sequence check.
+    /// The metadata log's leader. Sequence numbers are not checked.
     RaftLeader,
-    /// A follower's fetch, or a replay of the log: what the leader took is taken.
+    /// A follower's fetch or a log replay. Sequence numbers and epochs are accepted as they are.
     Replication,
 }
 
-/// A batch of a producer, as producer state sees it.
+/// The fields of a batch that affect producer state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerBatch {
     /// The producer.
     pub producer_id: ProducerId,
-    /// Its epoch when it made the batch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The sequence of the first record, -1 where the batch is not numbered.
+    /// The sequence number of the first record, or -1.
     pub base_sequence: Sequence,
-    /// The sequence of the last record, -1 where the batch is not numbered.
+    /// The sequence number of the last record, or -1.
     pub last_sequence: Sequence,
     /// The offset of the first record.
     pub base_offset: Offset,
@@ -41,18 +41,18 @@ pub struct ProducerBatch {
     pub max_timestamp: Timestamp,
     /// Whether the batch is part of a transaction.
     pub is_transactional: bool,
-    /// Records, or the end of a transaction.
+    /// Whether the batch holds data or a transaction marker.
     pub content: BatchContent,
-    /// Where the batch lies or will lie, if that is known.
+    /// The location of the batch in the log, if known.
     pub place: Option<BatchPlace>,
 }
 
 impl ProducerBatch {
-    /// Reads what concerns producer state from a whole batch; `None` for one without a producer.
+    /// Extracts the fields from a batch. Returns `None` if it has no producer ID.
     ///
     /// # Errors
     ///
-    /// A control batch of a producer whose first record is damaged or ends no transaction.
+    /// Fails if a control batch's first record is corrupt or is not a transaction marker.
     pub fn read(batch: &Batch<'_>) -> Result<Option<Self>, Corruption> {
         let header = batch.header();
         if header.producer_id().is_none() {
@@ -68,7 +68,7 @@ impl ProducerBatch {
         Ok(Self::from_header(header, content))
     }
 
-    /// Takes what concerns producer state from a header; `None` without a producer.
+    /// Extracts the fields from a header. Returns `None` if it has no producer ID.
     #[must_use]
     pub fn from_header(header: &BatchHeader, content: BatchContent) -> Option<Self> {
         let none = Sequence::new(-1);
@@ -86,7 +86,7 @@ impl ProducerBatch {
         })
     }
 
-    /// What an entry remembers of it.
+    /// Returns the metadata kept for duplicate detection.
     pub(super) fn metadata(&self) -> BatchMetadata {
         let delta = self.last_offset.get().saturating_sub(self.base_offset.get());
         BatchMetadata {
@@ -97,14 +97,14 @@ impl ProducerBatch {
         }
     }
 
-    /// Adds where the batch lies.
+    /// Sets the location of the batch.
     #[must_use]
     pub const fn at(self, place: BatchPlace) -> Self {
         Self { place: Some(place), ..self }
     }
 }
 
-/// The marker of a control batch; `None` where the cleaner has removed it.
+/// Reads a control batch's transaction marker. Returns `None` if compaction removed it.
 fn read_marker(batch: &Batch<'_>) -> Result<Option<TxnMarker>, Corruption> {
     let at = batch.payload_position();
     let Some(record) = batch.records()?.next().transpose()? else { return Ok(None) };
@@ -117,19 +117,19 @@ fn read_marker(batch: &Batch<'_>) -> Result<Option<TxnMarker>, Corruption> {
     Ok(Some(TxnMarker::new(is_abort, marker.coordinator_epoch, timestamp)))
 }
 
-/// What a batch holds.
+/// The kind of content in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BatchContent {
-    /// Records of a producer.
+    /// Data records.
     Data,
-    /// The end of a transaction.
+    /// A transaction marker.
     Marker(TxnMarker),
-    /// A control batch whose marker the cleaner has removed: changes nothing.
+    /// A control batch that compaction has emptied. It does not affect producer state.
     EmptyControl,
 }
 
-/// The end of a transaction, as its control record says.
+/// A commit or abort marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TxnMarker {
@@ -137,19 +137,19 @@ pub struct TxnMarker {
     pub is_abort: bool,
     /// The epoch of the coordinator that wrote the marker.
     pub coordinator_epoch: i32,
-    /// The time of the control record, -1 for none.
+    /// The timestamp of the control record, or -1.
     pub timestamp: Timestamp,
 }
 
 impl TxnMarker {
-    /// A marker of these values.
+    /// Creates a marker.
     #[must_use]
     pub const fn new(is_abort: bool, coordinator_epoch: i32, timestamp: Timestamp) -> Self {
         Self { is_abort, coordinator_epoch, timestamp }
     }
 }
 
-/// Where a batch lies: its segment and its first byte there.
+/// The segment and position of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BatchPlace {
@@ -160,7 +160,7 @@ pub struct BatchPlace {
 }
 
 impl BatchPlace {
-    /// The byte `position` of the segment with this base offset.
+    /// Creates a location.
     #[must_use]
     pub const fn new(segment_base_offset: Offset, position: Position) -> Self {
         Self { segment_base_offset, position }

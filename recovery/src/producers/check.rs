@@ -1,4 +1,4 @@
-//! The checks of one producer's batches within one append, in Kafka's order.
+//! Validates one producer's batches within an append, in Kafka's order.
 
 use alluvium_record_format::{ProducerEpoch, Sequence};
 
@@ -6,24 +6,24 @@ use super::txns::{CompletedTxn, OngoingTxn};
 use super::verification::VerificationEntry;
 use super::{AppendOrigin, BatchContent, ProducerBatch, ProducerEntry, ProducerError, TxnMarker};
 
-/// The producer before its first batch.
+/// The epoch of an unknown producer.
 const NO_EPOCH: ProducerEpoch = ProducerEpoch::new(-1);
 
 /// The sequence before 0 in a new epoch.
 const NO_SEQUENCE: Sequence = Sequence::new(-1);
 
-/// One producer within one append: what it was, and what it will be if the append succeeds.
+/// The pending changes to one producer during an append.
 ///
 /// Source: `ProducerAppendInfo` in Kafka.
 #[derive(Clone, Debug)]
 pub(super) struct ProducerUpdate {
-    /// The stored entry's epoch, last sequence and whether it knows batches.
+    /// The producer's state before the append.
     stored: Stored,
     verification: Option<VerificationEntry>,
-    /// The new entry, with the batches of this append alone.
+    /// The new entry, which holds only this append's batches.
     pub(super) entry: ProducerEntry,
     pub(super) started: Vec<OngoingTxn>,
-    /// Whether the verification of the producer's transaction is used up.
+    /// Whether the append consumes the producer's verification.
     pub(super) clears_verification: bool,
 }
 
@@ -57,7 +57,7 @@ impl ProducerUpdate {
         }
     }
 
-    /// Checks a batch and takes it into the new entry. A marker may end a transaction.
+    /// Validates and adds a batch. Returns the transaction that it ends, if any.
     pub(super) fn append(
         &mut self,
         batch: &ProducerBatch,
@@ -126,12 +126,12 @@ impl ProducerUpdate {
         self.check_coordinator(batch, marker, origin)?;
         let first = self.entry.current_txn_first_offset;
         self.entry.end_txn(batch.producer_epoch, marker);
-        // A marker without records before it changes nothing that a reader sees.
+        // A transaction without records does not affect consumers.
         Ok(first.map(|first| CompletedTxn::new(producer_id, first, offset, marker.is_abort)))
     }
 
-    /// Refuses a stale epoch. With transactions version 2 a marker comes with a new epoch, except
-    /// when it is sent again, or when the epochs are used up.
+    /// Rejects a stale epoch. In transaction version 2 a marker must bump the epoch, unless it is a
+    /// retry or the epoch is at its maximum.
     fn check_epoch(
         &self,
         batch: &ProducerBatch,
@@ -201,12 +201,12 @@ impl ProducerUpdate {
             None if batch.producer_epoch == self.stored.epoch => self.stored.last_sequence,
             None => NO_SEQUENCE,
         };
-        // A producer that is not known may start anywhere: its past may have been deleted.
+        // An unknown producer may start at any sequence, because its records may have been deleted.
         if self.stored.epoch == NO_EPOCH || follows(last, first) { Ok(()) } else { refuse(last) }
     }
 
-    /// A marker of transactions version 2 may come before the first record of the next
-    /// transaction is verified and appended under the same epoch.
+    /// In transaction version 2, a marker can arrive while the next transaction is being verified
+    /// under the same epoch.
     fn keeps_verification(&self, batch: &ProducerBatch) -> bool {
         batch.content != BatchContent::Data
             && self.verification.as_ref().is_some_and(|entry| {
@@ -215,7 +215,7 @@ impl ProducerUpdate {
     }
 }
 
-/// Whether `next` is the sequence after `last`; after the largest comes 0.
+/// Returns whether `next` follows `last`, wrapping from `i32::MAX` to 0.
 fn follows(last: Sequence, next: Sequence) -> bool {
     let (last, next) = (last.get(), next.get());
     last.checked_add(1) == Some(next) || (last == i32::MAX && next == 0)

@@ -1,12 +1,13 @@
-//! One producer of a log.
+//! The state of one producer.
 
 use alluvium_record_format::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 use crate::{BatchMetadata, BatchWindow, ProducerBatch, TxnMarker};
 
-/// What a log knows about one producer.
+/// The state of one producer in one log.
 ///
 /// Source: `ProducerStateEntry` in Kafka; `docs/format/producer-snapshot.md`.
+#[doc(alias = "ProducerStateEntry")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerEntry {
@@ -16,16 +17,16 @@ pub struct ProducerEntry {
     pub producer_epoch: ProducerEpoch,
     /// The epoch of the transaction coordinator that wrote its last marker.
     pub coordinator_epoch: Option<i32>,
-    /// The time of its last batch or marker, as the records say; -1 for none.
+    /// The timestamp of its last batch or marker, or -1.
     pub last_timestamp: Timestamp,
-    /// Where its open transaction began, if one is open.
+    /// The first offset of its open transaction, if any.
     pub current_txn_first_offset: Option<Offset>,
-    /// Its last batches of `producer_epoch`.
+    /// Its most recent batches in `producer_epoch`.
     pub batches: BatchWindow,
 }
 
 impl ProducerEntry {
-    /// A producer without batches.
+    /// Creates an entry without batches.
     #[must_use]
     pub fn new(producer_id: ProducerId, producer_epoch: ProducerEpoch) -> Self {
         Self {
@@ -38,13 +39,13 @@ impl ProducerEntry {
         }
     }
 
-    /// The newest batch, if one is known.
+    /// Returns the most recent batch.
     #[must_use]
     pub fn last_batch(&self) -> Option<&BatchMetadata> {
         self.batches.last()
     }
 
-    /// Takes over what an append has added to a copy of this entry without its batches.
+    /// Merges the changes that an append made to [`Self::without_batches`].
     pub(super) fn update(&mut self, next: &Self) {
         self.set_epoch(next.producer_epoch);
         self.batches.extend(next.batches.as_slice().iter().copied());
@@ -53,7 +54,7 @@ impl ProducerEntry {
         self.last_timestamp = next.last_timestamp;
     }
 
-    /// Adds a batch; one of a new epoch drops those of the old.
+    /// Adds a batch. A new epoch discards the earlier batches.
     pub(super) fn add_batch(&mut self, epoch: ProducerEpoch, batch: BatchMetadata) {
         self.set_epoch(epoch);
         self.batches.push(batch);
@@ -68,18 +69,18 @@ impl ProducerEntry {
         self.last_timestamp = marker.timestamp;
     }
 
-    /// A copy without the batches, to which an append adds its own.
+    /// Returns a working copy for an append.
     pub(super) fn without_batches(&self) -> Self {
         Self { batches: BatchWindow::default(), ..self.clone() }
     }
 
-    /// Whether the producer is forgotten: no open transaction, and no sign of life for so long.
+    /// Returns whether the producer has no open transaction and has been idle for `expiration_ms`.
     pub(super) fn is_expired(&self, now: Timestamp, expiration_ms: i64) -> bool {
         let age = now.get().saturating_sub(self.last_timestamp.get());
         self.current_txn_first_offset.is_none() && age >= expiration_ms
     }
 
-    /// The earlier append of a batch of this epoch with exactly these sequences.
+    /// Returns the recent batch with the same epoch and sequence range.
     pub(super) fn duplicate_of(&self, batch: &ProducerBatch) -> Option<&BatchMetadata> {
         let same = |known: &&BatchMetadata| {
             known.first_sequence() == batch.base_sequence

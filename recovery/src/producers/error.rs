@@ -1,13 +1,13 @@
-//! Why a batch of a producer is refused.
+//! Producer validation errors.
 
 use alluvium_record_format::{Offset, ProducerEpoch, ProducerId, Sequence};
 
-/// Why a batch of a producer is refused. Nothing has changed then.
+/// The reason that a producer's batch was rejected. The state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProducerError {
-    /// The producer has a newer instance: this one is fenced.
-    #[error("producer {producer_id} at offset {offset}: epoch {found}, the latest is {current}")]
+    /// The producer is fenced by a newer epoch.
+    #[error("producer {producer_id} at offset {offset}: epoch {found} is fenced by {current}")]
     #[non_exhaustive]
     InvalidProducerEpoch {
         /// The producer.
@@ -19,8 +19,8 @@ pub enum ProducerError {
         /// The latest epoch of the producer.
         current: ProducerEpoch,
     },
-    /// The batch does not follow the producer's last one.
-    #[error("producer {producer_id} at offset {offset}: sequence {found} after {last}")]
+    /// The sequence number does not follow the producer's last batch.
+    #[error("producer {producer_id} at offset {offset}: sequence {found} cannot follow {last}")]
     #[non_exhaustive]
     OutOfOrderSequence {
         /// The producer.
@@ -29,12 +29,11 @@ pub enum ProducerError {
         offset: Offset,
         /// The first sequence of the batch.
         found: Sequence,
-        /// The last sequence of this epoch, -1 where 0 must come first.
+        /// The last sequence number in this epoch, or -1 if 0 is expected.
         last: Sequence,
     },
-    /// A record of a transaction that was not announced to the coordinator, or a record outside
-    /// the transaction that is open.
-    #[error("producer {producer_id} at offset {offset}: not what its transaction allows")]
+    /// The transaction is unverified, or a non-transactional batch interrupts an open transaction.
+    #[error("producer {producer_id} at offset {offset}: transaction is unverified or still open")]
     #[non_exhaustive]
     InvalidTxnState {
         /// The producer.
@@ -42,7 +41,7 @@ pub enum ProducerError {
         /// The offset that the batch would have.
         offset: Offset,
     },
-    /// A newer coordinator has taken over from the one that wrote the marker.
+    /// The marker's coordinator is fenced by a newer epoch.
     #[error("producer {producer_id} at offset {offset}: coordinator epoch {found} below {current}")]
     #[non_exhaustive]
     TransactionCoordinatorFenced {
@@ -52,12 +51,11 @@ pub enum ProducerError {
         offset: Offset,
         /// The epoch of the coordinator that wrote the marker.
         found: i32,
-        /// The latest epoch of a coordinator.
+        /// The latest coordinator epoch.
         current: i32,
     },
-    /// A marker of other origin than replication comes without the version of the transaction
-    /// protocol. A fault of the caller.
-    #[error("producer {producer_id} at offset {offset}: a marker without a transaction version")]
+    /// The caller gave no transaction version for a marker. Only replication may omit it.
+    #[error("producer {producer_id} at offset {offset}: marker has no transaction version")]
     #[non_exhaustive]
     MissingTransactionVersion {
         /// The producer.
@@ -68,7 +66,7 @@ pub enum ProducerError {
 }
 
 impl ProducerError {
-    /// The number of Kafka's protocol for this error, as in `Errors`; -1 for what has none.
+    /// Returns the Kafka protocol error code, or -1 (`UNKNOWN_SERVER_ERROR`).
     #[must_use]
     pub const fn code(&self) -> i16 {
         match self {
@@ -80,7 +78,7 @@ impl ProducerError {
         }
     }
 
-    /// The producer of the batch.
+    /// Returns the batch's producer ID.
     #[must_use]
     pub const fn producer_id(&self) -> ProducerId {
         match self {

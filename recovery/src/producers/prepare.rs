@@ -1,4 +1,4 @@
-//! An append that is checked, and changes nothing until it is written.
+//! Validates an append without changing producer state.
 
 use alluvium_record_format::ProducerId;
 
@@ -9,11 +9,11 @@ use super::{
 };
 use crate::BatchMetadata;
 
-/// How an append comes about.
+/// The context in which an append is validated.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct AppendRequest {
-    /// Who appends.
+    /// The source of the append.
     pub origin: AppendOrigin,
     /// The guard of the verified transaction, if the append has one.
     pub verification_guard: Option<VerificationGuard>,
@@ -22,7 +22,7 @@ pub struct AppendRequest {
 }
 
 impl AppendRequest {
-    /// An append of this origin, without a guard.
+    /// Creates a request without a verification guard.
     #[must_use]
     pub const fn new(origin: AppendOrigin) -> Self {
         Self { origin, verification_guard: None, transaction_version: None }
@@ -45,13 +45,14 @@ impl AppendRequest {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Prepared {
-    /// Write the bytes, then apply this.
+    /// The append is valid. Write the batches, then call [`ProducerState::apply`].
     Append(PreparedAppend),
-    /// The append is a retry: answer with the offsets of the first one, and write nothing.
+    /// The append is a retry. Respond with the original offsets and write nothing.
     Duplicate(BatchMetadata),
 }
 
-/// What an append will change, once its bytes are written. Dropping it changes nothing.
+/// The pending state changes of a validated append. Dropping it discards them.
+#[doc(alias = "ProducerAppendInfo")]
 #[derive(Clone, Debug, Default)]
 pub struct PreparedAppend {
     pub(super) updates: Vec<ProducerUpdate>,
@@ -59,7 +60,7 @@ pub struct PreparedAppend {
 }
 
 impl PreparedAppend {
-    /// The transactions that the append ends.
+    /// Returns the transactions that the append ends.
     #[must_use]
     pub fn completed(&self) -> &[CompletedTxn] {
         &self.completed
@@ -67,16 +68,15 @@ impl PreparedAppend {
 }
 
 impl ProducerState {
-    /// Checks the batches of one append, those without a producer left out.
+    /// Validates the batches of one append that have a producer ID.
     ///
-    /// Changes nothing: [`apply`](Self::apply) does, after the bytes are written. Without
-    /// batches it neither allocates nor looks anything up.
+    /// Call [`apply`](Self::apply) after writing them. With no batches, this does not allocate.
     ///
     /// Source: `UnifiedLog.analyzeAndValidateProducerState` in Kafka.
     ///
     /// # Errors
     ///
-    /// The first check that a batch fails; the append must then be refused as a whole.
+    /// Returns the first failed check. The caller must reject the whole append.
     pub fn prepare(
         &self,
         request: &AppendRequest,
@@ -101,8 +101,8 @@ impl ProducerState {
         Ok(Prepared::Append(prepared))
     }
 
-    /// A transaction may only begin if the coordinator knows it: a record that comes late, after
-    /// the transaction has ended, would otherwise hang for ever.
+    /// Requires a new transaction to be verified. Otherwise a batch that arrives after its marker
+    /// would start a hanging transaction.
     fn check_transaction(
         &self,
         request: &AppendRequest,
@@ -139,7 +139,7 @@ impl ProducerState {
 }
 
 impl PreparedAppend {
-    /// Takes the producer out, for another batch of the same append.
+    /// Removes and returns the producer's pending update.
     fn take_update(&mut self, producer_id: ProducerId) -> Option<ProducerUpdate> {
         let index = self.updates.iter().position(|it| it.entry.producer_id == producer_id)?;
         Some(self.updates.swap_remove(index))

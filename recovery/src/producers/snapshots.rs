@@ -1,4 +1,4 @@
-//! The snapshots of one log, and how state is taken from them and put into them.
+//! Stores, loads and deletes a log's producer snapshots.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,35 +13,33 @@ use crate::durable::{remove, rename, write_file};
 use crate::snapshot::{encode_snapshot, read_snapshot};
 use crate::{FileAction, FileError, ProducerEntry, ProducerState};
 
-/// Where the snapshots of a log are kept.
-///
-/// A directory in use: [`SnapshotDir`]. The loader's plan keeps them in memory.
+/// Storage for a log's producer snapshots. [`SnapshotDir`] is the on-disk implementation.
 pub trait SnapshotStore {
-    /// The offsets of all snapshots.
+    /// Returns the offsets of all snapshots.
     fn offsets(&self) -> &BTreeSet<Offset>;
 
     /// Reads a snapshot.
     ///
     /// # Errors
     ///
-    /// [`FileError`]; a corrupt one is to be removed and the one before to be taken.
+    /// Returns [`FileError`] if the snapshot is corrupt or unreadable.
     fn read(&self, offset: Offset) -> Result<Vec<ProducerEntry>, FileError>;
 
-    /// Writes a snapshot, over one of the same offset; `sync` makes its bytes durable.
+    /// Creates or overwrites a snapshot, and fsyncs it if `sync` is set.
     ///
     /// # Errors
     ///
     /// [`FileError::Io`].
     fn write(&mut self, offset: Offset, bytes: &[u8], sync: bool) -> Result<(), FileError>;
 
-    /// Removes a snapshot; `why` is for the log.
+    /// Deletes a snapshot and logs `why`.
     ///
     /// # Errors
     ///
     /// [`FileError::Io`].
     fn remove(&mut self, offset: Offset, why: &'static str) -> Result<(), FileError>;
 
-    /// The offset of the newest snapshot.
+    /// Returns the offset of the newest snapshot.
     fn newest(&self) -> Option<Offset> {
         self.offsets().last().copied()
     }
@@ -55,7 +53,7 @@ pub struct SnapshotDir {
 }
 
 impl SnapshotDir {
-    /// Lists the snapshots of a partition directory. Names that are not 20 digits are left alone.
+    /// Lists the snapshots in a partition directory, ignoring names without a 20-digit offset.
     ///
     /// # Errors
     ///
@@ -72,21 +70,20 @@ impl SnapshotDir {
         Ok(Self::with_offsets(dir, offsets))
     }
 
-    /// The snapshots of a directory that was listed already.
+    /// Creates a store from an existing directory listing.
     #[must_use]
     pub fn with_offsets(dir: &Arc<PartitionDir>, offsets: BTreeSet<Offset>) -> Self {
         Self { dir: Arc::clone(dir), offsets }
     }
 
-    /// Takes those of these snapshots that are there out of the list, as a list of its own. Their
-    /// files stay.
+    /// Moves the given snapshots into a new store without touching their files.
     #[must_use]
     pub fn take(&mut self, offsets: impl IntoIterator<Item = Offset>) -> Self {
         let taken = offsets.into_iter().filter(|offset| self.offsets.remove(offset)).collect();
         Self::with_offsets(&self.dir, taken)
     }
 
-    /// Renames a snapshot for a later deletion, as its segment is; returns the new name.
+    /// Renames a snapshot to `.deleted`. Returns the new name, or `None` if it does not exist.
     ///
     /// # Errors
     ///
@@ -106,7 +103,7 @@ impl SnapshotDir {
         }
     }
 
-    /// Where the snapshot of an offset is.
+    /// Returns the path of the snapshot at `offset`.
     #[must_use]
     pub fn path(&self, offset: Offset) -> PathBuf {
         self.dir.file_path(snapshot_name(offset))
@@ -141,11 +138,11 @@ impl SnapshotStore for SnapshotDir {
 }
 
 impl ProducerState {
-    /// Writes a snapshot if the state has moved on since the newest one; returns its offset.
+    /// Writes a snapshot if the state has advanced since the last one, and returns its offset.
     ///
     /// # Errors
     ///
-    /// [`FileError::Io`]: the state counts as not written.
+    /// Returns [`FileError::Io`] if the write fails. The snapshot remains due.
     pub fn take_snapshot(
         &mut self,
         snapshots: &mut impl SnapshotStore,
@@ -155,7 +152,7 @@ impl ProducerState {
             return Ok(None);
         }
         let offset = self.map_end_offset();
-        // Kafka's order is that of a hash map. Ours is the same for the same log.
+        // Kafka writes in hash map order. Sorting makes the file deterministic.
         let mut producers: Vec<_> = self.producers().collect();
         producers.sort_unstable_by_key(|entry| entry.producer_id);
         snapshots.write(offset, &encode_snapshot(producers), sync)?;
@@ -168,11 +165,11 @@ impl ProducerState {
         Ok(Some(offset))
     }
 
-    /// Brings the state back to what it was at or before `log_end`: drops the snapshots outside
-    /// `(log_start, log_end]`, then loads the newest sound one, unless the state is there already.
+    /// Deletes the snapshots outside `(log_start, log_end]`, then loads the newest valid one unless
+    /// the state is already at `log_end`.
     ///
-    /// Afterwards the log from [`map_end_offset`](Self::map_end_offset) to `log_end` is to be
-    /// replayed.
+    /// The caller must then replay the log from [`map_end_offset`](Self::map_end_offset) to
+    /// `log_end`.
     ///
     /// Source: `ProducerStateManager.truncateAndReload` in Kafka.
     ///
@@ -193,7 +190,7 @@ impl ProducerState {
         let outside = outside.filter(|_| !alluvium_segment::mutant::is("trusted-snapshot"));
         let gone: Vec<_> = outside.copied().collect();
         for offset in gone {
-            snapshots.remove(offset, "outside the log")?;
+            snapshots.remove(offset, "the snapshot is outside the log")?;
         }
         if self.map_end_offset() == log_end {
             self.on_log_start(log_start, snapshots.newest());
@@ -208,7 +205,7 @@ impl ProducerState {
                 }
                 Err(error @ FileError::Corrupt { .. }) => {
                     tracing::warn!(%error, "Failed to load producer snapshot");
-                    snapshots.remove(offset, "corrupt")?;
+                    snapshots.remove(offset, "the snapshot is corrupt")?;
                 }
                 Err(error) if error.is_not_found() => snapshots.remove(offset, "missing")?,
                 Err(error) => return Err(error),
@@ -219,8 +216,8 @@ impl ProducerState {
         Ok(())
     }
 
-    /// Removes the snapshots that belong to no segment, except the newest of them where it is not
-    /// below the last segment: the one that a clean stop leaves at the log end.
+    /// Deletes snapshots that are not at a segment's base offset. Keeps the newest one past the
+    /// last base offset, which a clean shutdown writes.
     ///
     /// Source: `ProducerStateManager.removeStraySnapshots` in Kafka.
     ///
@@ -236,7 +233,7 @@ impl ProducerState {
             strays.pop();
         }
         for offset in strays {
-            snapshots.remove(offset, "no segment begins there")?;
+            snapshots.remove(offset, "no segment starts at the snapshot's offset")?;
         }
         Ok(())
     }
@@ -248,18 +245,18 @@ impl ProducerState {
                 offset = offset.get(),
                 expired,
                 expiration_ms = self.config().producer_id_expiration_ms,
-                "left out producers whose last record is older than producer.id.expiration.ms"
+                "expired producers whose last record is older than producer.id.expiration.ms"
             );
         }
     }
 }
 
-/// The name of the snapshot of an offset.
+/// Returns the file name of the snapshot at `offset`.
 pub(crate) const fn snapshot_name(offset: Offset) -> SegmentFileName {
     SegmentFileName::new(offset, FileKind::Snapshot)
 }
 
-/// Whether a file is a snapshot in use.
+/// Returns whether `name` is a live snapshot.
 pub(crate) fn is_snapshot(name: &SegmentFileName) -> bool {
     name.kind == FileKind::Snapshot && name.suffix == Suffix::None
 }

@@ -11,22 +11,22 @@ use super::{
     ProducerError, VerificationGuard, VerificationRequest,
 };
 
-/// Settings of producer state.
+/// Producer state settings.
+#[doc(alias = "ProducerStateManagerConfig")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProducerStateConfig {
-    /// How long a producer is remembered after its last record, in ms of record time:
-    /// `producer.id.expiration.ms`, default one day.
+    /// `producer.id.expiration.ms`, measured from the last record's timestamp. Defaults to one day.
     pub producer_id_expiration_ms: i64,
-    /// Whether the first record of a transaction needs the coordinator's word:
-    /// `transaction.partition.verification.enable`, default true.
+    /// `transaction.partition.verification.enable`: whether the coordinator must confirm a
+    /// transaction before its first append. Defaults to `true`.
     pub transaction_verification: bool,
-    /// `transaction.max.timeout.ms`, default 15 minutes; five more make a transaction late.
+    /// `transaction.max.timeout.ms`. Defaults to 15 minutes.
     pub max_transaction_timeout_ms: i64,
 }
 
 impl ProducerStateConfig {
-    /// Kafka's defaults.
+    /// Returns Kafka's defaults.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -61,13 +61,41 @@ impl Default for ProducerStateConfig {
     }
 }
 
-/// What a log knows about its producers, up to an offset.
+/// The idempotent and transactional producers of one log.
 ///
-/// Owned by the log under its writer lock; does no I/O and holds no lock. An append is checked by
-/// [`prepare`](Self::prepare), written, then taken over by [`apply`](Self::apply), so that state
-/// never runs ahead of the bytes.
+/// The log owns this value under its writer lock. To append, call [`prepare`](Self::prepare), write
+/// the batches, then call [`apply`](Self::apply). A failed write therefore leaves the state
+/// unchanged.
 ///
 /// Source: `ProducerStateManager` in Kafka.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{
+///     Batch, BatchBuilder, BatchSettings, Offset, Position, ProducerEpoch, ProducerId, Sequence,
+///     SimpleRecord,
+/// };
+/// use alluvium_recovery::{AppendOrigin, AppendRequest, Prepared, ProducerBatch, ProducerState};
+///
+/// let settings = BatchSettings::new(Offset::new(0))
+///     .producer(ProducerId::new(7), ProducerEpoch::new(0), Some(Sequence::new(0)));
+/// let mut builder = BatchBuilder::new(settings);
+/// builder.append(&SimpleRecord::new().value(b"hello"))?;
+/// let bytes = builder.finish()?.to_vec();
+/// let batch = ProducerBatch::read(&Batch::parse(&bytes, Position::new(0))?)?;
+///
+/// let mut state = ProducerState::default();
+/// let request = AppendRequest::new(AppendOrigin::Client);
+/// if let Prepared::Append(prepared) = state.prepare(&request, batch)? {
+///     // Write `bytes` to the log here.
+///     state.apply(prepared);
+///     state.set_map_end_offset(Offset::new(1));
+/// }
+/// assert!(matches!(state.prepare(&request, batch)?, Prepared::Duplicate(_)));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias = "ProducerStateManager")]
 #[derive(Clone, Debug, Default)]
 pub struct ProducerState {
     config: ProducerStateConfig,
@@ -80,20 +108,20 @@ pub struct ProducerState {
 }
 
 impl ProducerState {
-    /// No producers, up to offset 0.
+    /// Creates an empty state at offset 0.
     #[must_use]
     pub fn new(config: ProducerStateConfig) -> Self {
         Self { config, ..Self::default() }
     }
 
-    /// Takes over a prepared append whose bytes are written.
+    /// Applies a prepared append after its batches are written. Returns the transactions it ends.
     ///
-    /// Returns the transactions that it ended. For each, in order: take
-    /// [`last_stable_offset`](Self::last_stable_offset), add an aborted one to the transaction
-    /// index, then call [`complete`](Self::complete). Where the index cannot be written, do not:
-    /// the last stable offset then stays, until a recovery has rebuilt the index.
+    /// For each one, in order, add it to the transaction index with its
+    /// [`last_stable_offset`](Self::last_stable_offset) if it was aborted, then call
+    /// [`complete`](Self::complete). If the index write fails, skip `complete`, so that the last
+    /// stable offset stays until recovery rebuilds the index.
     ///
-    /// Then [`set_map_end_offset`](Self::set_map_end_offset).
+    /// Finally, call [`set_map_end_offset`](Self::set_map_end_offset).
     pub fn apply(&mut self, prepared: PreparedAppend) -> Vec<CompletedTxn> {
         for update in prepared.updates {
             let producer_id = update.entry.producer_id;
@@ -111,40 +139,38 @@ impl ProducerState {
         prepared.completed
     }
 
-    /// Ends a transaction that [`apply`](Self::apply) has returned; false where no transaction
-    /// with its first offset is open.
+    /// Completes a transaction returned by [`apply`](Self::apply). Returns `false` if it is not
+    /// open.
     pub fn complete(&mut self, completed: &CompletedTxn) -> bool {
         self.txns.complete(completed)
     }
 
-    /// The last stable offset right after the marker of `completed`: what the transaction index
-    /// stores with it.
+    /// Returns the last stable offset just after `completed`, as stored in the transaction index.
     #[must_use]
     pub fn last_stable_offset(&self, completed: &CompletedTxn) -> Offset {
         self.txns.last_stable_offset(completed)
     }
 
-    /// Notes that the state now covers all offsets below `offset`.
+    /// Records that the state covers all offsets below `offset`.
     pub const fn set_map_end_offset(&mut self, offset: Offset) {
         self.map_end_offset = offset;
     }
 
-    /// Forgets the completed transactions whose marker is below the high watermark.
+    /// Removes the completed transactions whose marker is below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.txns.remove_replicated(high_watermark);
     }
 
-    /// Follows a log start that has moved up. `newest_snapshot` is the newest that is left.
+    /// Handles an increase of the log start offset. `newest_snapshot` is the newest remaining one.
     ///
-    /// Producers stay although their records are gone: expiry alone removes them.
+    /// Producers are kept until they expire, even if their records are deleted.
     pub fn on_log_start(&mut self, log_start: Offset, newest_snapshot: Option<Offset>) {
         self.txns.remove_replicated(log_start);
         self.map_end_offset = self.map_end_offset.max(log_start);
         self.snapshot_offset = newest_snapshot.unwrap_or(log_start);
     }
 
-    /// Forgets everything; the state then covers all offsets below `offset`. The snapshots must
-    /// be deleted beside.
+    /// Clears the state and positions it at `offset`. The caller must delete the snapshots.
     pub fn reset(&mut self, offset: Offset) {
         self.producers.clear();
         self.txns.clear();
@@ -152,8 +178,8 @@ impl ProducerState {
         self.map_end_offset = offset;
     }
 
-    /// Forgets everything and takes what a snapshot at `offset` holds, expired producers left
-    /// out. Returns how many were left out.
+    /// Replaces the state with a snapshot's entries. Skips expired producers and returns their
+    /// count.
     pub fn load(
         &mut self,
         offset: Offset,
@@ -177,7 +203,7 @@ impl ProducerState {
         expired
     }
 
-    /// Forgets the producers that were silent for too long, and verifications that are as old.
+    /// Removes expired producers and verifications.
     pub fn remove_expired(&mut self, now: Timestamp) {
         let expiration_ms = self.config.producer_id_expiration_ms;
         self.producers.retain(|_, entry| !entry.is_expired(now, expiration_ms));
@@ -185,12 +211,11 @@ impl ProducerState {
             .retain(|_, entry| now.get().saturating_sub(entry.created.get()) < expiration_ms);
     }
 
-    /// Starts the verification of a transaction, or joins one that runs. `None` where the
-    /// transaction is open already and needs none.
+    /// Starts or joins the verification of a transaction. Returns `None` if it is already open.
     ///
     /// # Errors
     ///
-    /// [`ProducerError::InvalidProducerEpoch`] where the producer has a newer epoch.
+    /// Returns [`ProducerError::InvalidProducerEpoch`] if the producer is fenced.
     pub fn start_verification(
         &mut self,
         request: &VerificationRequest,
@@ -223,35 +248,35 @@ impl ProducerState {
         Ok(Some(entry.guard))
     }
 
-    /// The settings.
+    /// Returns the settings.
     #[must_use]
     pub const fn config(&self) -> &ProducerStateConfig {
         &self.config
     }
 
-    /// Replaces the settings; they count from the next check on.
+    /// Replaces the settings.
     pub const fn set_config(&mut self, config: ProducerStateConfig) {
         self.config = config;
     }
 
-    /// One producer.
+    /// Returns the state of one producer.
     #[must_use]
     pub fn producer(&self, producer_id: ProducerId) -> Option<&ProducerEntry> {
         self.producers.get(&producer_id)
     }
 
-    /// All producers, in no order.
+    /// Iterates over the producers in arbitrary order.
     #[must_use]
     pub fn producers(&self) -> impl ExactSizeIterator<Item = &ProducerEntry> {
         self.producers.values()
     }
 
-    /// The transactions that are open, by first offset.
+    /// Iterates over the open transactions, ordered by first offset.
     pub fn ongoing_transactions(&self) -> impl Iterator<Item = &OngoingTxn> {
         self.txns.ongoing()
     }
 
-    /// Whether a transaction of this producer and epoch is open.
+    /// Returns whether the producer has an open transaction in this epoch.
     #[must_use]
     pub fn has_ongoing_transaction(&self, producer_id: ProducerId, epoch: ProducerEpoch) -> bool {
         self.producer(producer_id).is_some_and(|entry| {
@@ -259,21 +284,21 @@ impl ProducerState {
         })
     }
 
-    /// The first transaction that is open, or whose marker is not below the high watermark.
-    /// Below its first offset everything is stable.
+    /// Returns the first transaction that is open or whose marker is not yet replicated. It bounds
+    /// the last stable offset.
     #[must_use]
     pub fn first_unstable(&self) -> Option<&OngoingTxn> {
         self.txns.first_unstable()
     }
 
-    /// The first offset of the first open transaction.
+    /// Returns the first offset of the oldest open transaction.
     #[must_use]
     pub fn first_undecided_offset(&self) -> Option<Offset> {
         self.txns.first_ongoing().map(|txn| txn.first_offset)
     }
 
-    /// Whether the first open transaction should have ended long ago: its coordinator may have
-    /// lost it, and it holds back the last stable offset.
+    /// Returns whether the oldest open transaction is probably hanging: idle for five minutes
+    /// longer than `transaction.max.timeout.ms`.
     #[must_use]
     pub fn has_late_transaction(&self, now: Timestamp) -> bool {
         let producer = self.txns.first_ongoing().and_then(|txn| self.producer(txn.producer_id));
@@ -282,27 +307,27 @@ impl ProducerState {
         last > 0 && age > self.config.max_transaction_timeout_ms.saturating_add(LATE_BUFFER_MS)
     }
 
-    /// The state covers all offsets below.
+    /// Returns the first offset that the state does not cover.
     #[must_use]
     pub const fn map_end_offset(&self) -> Offset {
         self.map_end_offset
     }
 
-    /// The offset of the newest snapshot of this state.
+    /// Returns the offset of the newest snapshot.
     #[must_use]
     pub const fn snapshot_offset(&self) -> Offset {
         self.snapshot_offset
     }
 
-    /// Whether a snapshot now would hold more than the newest one.
+    /// Returns whether the state has advanced since the newest snapshot.
     #[must_use]
     pub fn is_snapshot_due(&self) -> bool {
         self.map_end_offset > self.snapshot_offset
     }
 
-    /// Takes a replicated batch that cannot fail and touches no transaction, without the detour of
-    /// preparing it; false for any other.
-    pub(crate) fn take_plain(&mut self, batch: &ProducerBatch) -> bool {
+    /// Applies a known producer's replicated, non-transactional batch without preparing it. Returns
+    /// `false` if the batch needs the full checks.
+    pub(crate) fn apply_plain(&mut self, batch: &ProducerBatch) -> bool {
         let is_plain = batch.content == BatchContent::Data && !batch.is_transactional;
         match self.producers.get_mut(&batch.producer_id).filter(|_| is_plain) {
             Some(entry)
@@ -316,7 +341,7 @@ impl ProducerState {
         }
     }
 
-    /// Whether no producer is known and no completed transaction waits for the high watermark.
+    /// Returns whether there are no producers and no unreplicated transactions.
     pub(crate) fn is_empty(&self) -> bool {
         self.producers.is_empty() && !self.txns.has_unreplicated()
     }
@@ -330,5 +355,5 @@ impl ProducerState {
     }
 }
 
-/// What a transaction may take beyond its timeout before it is late.
+/// The grace period before a timed-out transaction counts as late.
 const LATE_BUFFER_MS: i64 = 300_000;

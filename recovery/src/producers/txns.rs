@@ -14,7 +14,7 @@ pub struct OngoingTxn {
     pub producer_id: ProducerId,
     /// The offset of the first record.
     pub first_offset: Offset,
-    /// Where the first batch lies; not known after a snapshot was loaded.
+    /// The location of the first batch. Unknown if loaded from a snapshot.
     pub place: Option<BatchPlace>,
 }
 
@@ -28,7 +28,7 @@ pub struct CompletedTxn {
     pub first_offset: Offset,
     /// The offset of the marker.
     pub last_offset: Offset,
-    /// Whether it was aborted, so belongs into the transaction index.
+    /// Whether it was aborted and so needs a transaction index entry.
     pub is_aborted: bool,
 }
 
@@ -47,7 +47,7 @@ impl CompletedTxn {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transactions {
     ongoing: BTreeMap<Offset, OngoingTxn>,
-    /// Ended by a marker that is not below the high watermark yet, with the marker's offset.
+    /// Completed transactions whose marker is not yet replicated, with the marker's offset.
     unreplicated: BTreeMap<Offset, (OngoingTxn, Offset)>,
 }
 
@@ -61,20 +61,19 @@ impl Transactions {
         self.ongoing.insert(txn.first_offset, txn);
     }
 
-    /// Moves an ongoing transaction to those that wait for the high watermark; false where there
-    /// is none of this first offset.
+    /// Marks an open transaction as unreplicated. Returns `false` if it is not open.
     pub(super) fn complete(&mut self, completed: &CompletedTxn) -> bool {
         let Some(txn) = self.ongoing.remove(&completed.first_offset) else { return false };
         self.unreplicated.insert(completed.first_offset, (txn, completed.last_offset));
         true
     }
 
-    /// Forgets the completed transactions whose marker is below `offset`.
+    /// Removes the completed transactions whose marker is below `offset`.
     pub(super) fn remove_replicated(&mut self, offset: Offset) {
         self.unreplicated.retain(|_, (_, marker)| *marker >= offset);
     }
 
-    /// The last stable offset right after the marker of `completed`.
+    /// Returns the last stable offset just after the marker of `completed`.
     pub(super) fn last_stable_offset(&self, completed: &CompletedTxn) -> Offset {
         let other = self.ongoing.values().find(|txn| txn.producer_id != completed.producer_id);
         let after_marker = Offset::new(completed.last_offset.get().saturating_add(1));
@@ -85,7 +84,7 @@ impl Transactions {
         self.ongoing.values().next()
     }
 
-    /// The first that holds back the last stable offset.
+    /// Returns the oldest open or unreplicated transaction.
     pub(super) fn first_unstable(&self) -> Option<&OngoingTxn> {
         let unreplicated = self.unreplicated.values().next().map(|(txn, _)| txn);
         self.first_ongoing().into_iter().chain(unreplicated).min_by_key(|txn| txn.first_offset)

@@ -1,13 +1,13 @@
-//! Transactions that are announced to the coordinator but have no record here yet.
+//! Verification of a transaction with its coordinator before the first append (KIP-890).
 
 use alluvium_record_format::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-/// The proof that the coordinator knows a transaction: handed out when its verification starts,
-/// handed back with the append.
+/// A token issued when verification starts. Pass it to the append once the coordinator confirms the
+/// transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct VerificationGuard(pub(super) u64);
 
-/// A transaction whose verification starts.
+/// A request to start verifying a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct VerificationRequest {
@@ -15,14 +15,14 @@ pub struct VerificationRequest {
     pub producer_id: ProducerId,
     /// Its epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The first sequence of the batch that waits.
+    /// The base sequence of the pending batch.
     pub sequence: Sequence,
-    /// Whether the producer's epoch rises with every transaction (transactions version 2).
+    /// Whether every transaction bumps the producer epoch (transaction version 2).
     pub supports_epoch_bump: bool,
 }
 
 impl VerificationRequest {
-    /// A request for a batch of this producer, epoch and first sequence.
+    /// Creates a request for a pending batch.
     #[must_use]
     pub const fn new(
         producer_id: ProducerId,
@@ -32,14 +32,14 @@ impl VerificationRequest {
         Self { producer_id, producer_epoch, sequence, supports_epoch_bump: false }
     }
 
-    /// Says that the producer's epoch rises with every transaction.
+    /// Declares that every transaction bumps the producer epoch.
     #[must_use]
     pub const fn with_epoch_bump(self) -> Self {
         Self { supports_epoch_bump: true, ..self }
     }
 }
 
-/// A verification that has started. Lives in memory alone.
+/// A verification in progress. It is not persisted.
 ///
 /// Source: `VerificationStateEntry` in Kafka.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,7 @@ pub(super) struct VerificationEntry {
 }
 
 impl VerificationEntry {
-    /// Notes another request of the same producer.
+    /// Merges another request from the same producer.
     pub(super) fn note(&mut self, request: &VerificationRequest) {
         if request.producer_epoch == self.producer_epoch {
             self.lowest_sequence = self.lowest_sequence.min(request.sequence);

@@ -1,12 +1,12 @@
-//! The last five batches of a producer, by which a retry is known.
+//! A producer's last five batches, used to detect retries.
 
 use alluvium_record_format::{Offset, Sequence, Timestamp};
 
-/// One batch as a producer's entry remembers it.
+/// The metadata kept for one of a producer's recent batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BatchMetadata {
-    /// The sequence of the last record; -1 for a batch that is not numbered.
+    /// The sequence number of the last record, or -1.
     pub last_sequence: Sequence,
     /// The offset of the last record.
     pub last_offset: Offset,
@@ -17,13 +17,13 @@ pub struct BatchMetadata {
 }
 
 impl BatchMetadata {
-    /// The sequence of the first record, wrapping below 0.
+    /// Returns the sequence number of the first record, wrapping below 0.
     #[must_use]
     pub const fn first_sequence(&self) -> Sequence {
         self.last_sequence.wrapping_sub(self.offset_delta)
     }
 
-    /// The offset of the first record.
+    /// Returns the offset of the first record.
     #[must_use]
     pub fn first_offset(&self) -> Offset {
         Offset::new(self.last_offset.get().saturating_sub(self.offset_delta.into()))
@@ -38,7 +38,7 @@ pub struct BatchWindow {
 }
 
 impl BatchWindow {
-    /// How many batches a producer may have in flight.
+    /// The maximum number of batches that an idempotent producer can have in flight.
     pub const CAPACITY: usize = 5;
 
     /// Adds the newest batch.
@@ -58,19 +58,19 @@ impl BatchWindow {
         self.len = 0;
     }
 
-    /// The batches, oldest first.
+    /// Returns the batches, oldest first.
     #[must_use]
     pub fn as_slice(&self) -> &[BatchMetadata] {
         self.batches.get(..self.len).unwrap_or_default()
     }
 
-    /// The newest batch.
+    /// Returns the newest batch.
     #[must_use]
     pub fn last(&self) -> Option<&BatchMetadata> {
         self.as_slice().last()
     }
 
-    /// Whether no batch is known.
+    /// Returns whether the window is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0

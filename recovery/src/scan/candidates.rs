@@ -1,16 +1,16 @@
-//! Where a batch may begin, when nobody has told.
+//! Finds possible batch boundaries from an arbitrary position.
 
 use alluvium_record_format::{BatchHeader, Offset, Position};
 
 use super::window::{BLOCK_BYTES, Window, to_usize};
 use crate::FileError;
 
-/// Where the magic byte of a batch stands.
+/// The position of the magic byte in a batch.
 const MAGIC_AT: usize = 16;
 
-/// The first position in `range` where the bytes could be the header of a batch of magic 2.
+/// Returns the first position in `range` that holds a plausible v2 header.
 ///
-/// Its checksum tells more, and the stitcher has the last word: a value may hold whole batches.
+/// Even a valid CRC does not prove a boundary, because a record value can contain whole batches.
 pub(super) fn next_candidate(
     window: &mut Window<'_>,
     range: (u32, u32),

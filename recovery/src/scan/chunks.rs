@@ -1,4 +1,4 @@
-//! The batches of one chunk of a file, found without knowing where the first one begins.
+//! Finds the batches in a chunk that starts at an arbitrary position.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,11 +9,10 @@ use super::window::to_usize;
 use super::{FoundBatch, LogFile, Step, Walk};
 use crate::FileError;
 
-/// Finds batches that begin in `range`, in rising order of position.
+/// Finds batches with a valid CRC that start in `range`, in file order.
 ///
-/// Each is a whole batch with a right checksum at its position; whether the log has a batch
-/// there is for the stitcher to say. Some may be missing, as the search gives up when false
-/// candidates have cost as much as the chunk itself. `stop` ends it early.
+/// The stitcher decides which are real. The result may be incomplete: the search ends when `stop`
+/// is set, or when false candidates have cost as many bytes as the chunk holds.
 pub(super) fn find_batches(
     file: &LogFile,
     range: (u32, u32),
@@ -34,14 +33,13 @@ pub(super) fn find_batches(
         if reached >= Some(end) || budget == 0 || stop.load(Ordering::Relaxed) {
             break;
         }
-        // Nothing there: the next byte may be one. After batches: the byte behind them.
+        // Resume after the last batch found, or one byte after a false candidate.
         from = reached.unwrap_or(candidate.saturating_add(1));
     }
     Ok(found)
 }
 
-/// Walks on to the end of the chunk or to the first bytes that are no batch. Returns how many
-/// bytes were read in vain.
+/// Walks to the end of the chunk or the first invalid batch. Returns the bytes read in vain.
 fn follow(
     walk: &mut Walk<'_>,
     end: u32,

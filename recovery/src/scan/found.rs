@@ -1,4 +1,4 @@
-//! One batch as a scan found it: what indexes, epochs and producer state need to know.
+//! The batch metadata that a scan yields.
 
 use alluvium_record_format::{
     BatchHeader, CorruptKind, Corruption, LeaderEpoch, Offset, Position, Timestamp,
@@ -7,32 +7,31 @@ use alluvium_sparse_index::BatchInfo;
 
 use crate::{BatchContent, ProducerBatch};
 
-/// One whole entry of a log file.
+/// The metadata of one complete entry in a log file.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct FoundBatch {
-    /// Its first byte in the segment.
+    /// The position in the segment.
     pub position: Position,
     /// Its size in bytes, header included.
     pub size_bytes: u32,
-    /// What it is.
+    /// The format-specific fields.
     pub entry: FoundEntry,
 }
 
-/// What kind of entry was found.
+/// The format-specific fields of a [`FoundBatch`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum FoundEntry {
-    /// A batch of magic 2.
+    /// A v2 record batch.
     #[non_exhaustive]
     Batch {
         /// Its header.
         header: BatchHeader,
-        /// For a batch of a producer, what it holds; the damage of a control record that could
-        /// not be read.
+        /// The kind of content, or the corruption that made it unreadable.
         content: Result<BatchContent, Corruption>,
     },
-    /// A message of magic 0 or 1, or a wrapper of them.
+    /// A v0 or v1 message, or a compressed wrapper of such messages.
     #[non_exhaustive]
     Legacy {
         /// Its offset, or that of the last message in it.
@@ -43,13 +42,13 @@ pub enum FoundEntry {
 }
 
 impl FoundBatch {
-    /// The byte after it.
+    /// Returns the position after the entry.
     #[must_use]
     pub const fn end(&self) -> Position {
         Position::new(self.position.get().saturating_add(self.size_bytes))
     }
 
-    /// The offset of its first record, of a legacy wrapper of its last.
+    /// Returns the base offset. For a legacy wrapper, this is the offset of its last message.
     #[must_use]
     pub fn base_offset(&self) -> Offset {
         match &self.entry {
@@ -58,7 +57,7 @@ impl FoundBatch {
         }
     }
 
-    /// The offset of its last record.
+    /// Returns the last offset.
     #[must_use]
     pub fn last_offset(&self) -> Offset {
         match &self.entry {
@@ -67,23 +66,21 @@ impl FoundBatch {
         }
     }
 
-    /// The offset after its last record; the last offset where there is none.
+    /// Returns the offset after the last one, saturating at `Offset::MAX`.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         Offset::new(self.last_offset().get().saturating_add(1))
     }
 
-    /// The damage of a batch that cannot be in the segment with this base offset: its offsets lie
-    /// below, or leave none for the next record.
+    /// Returns the corruption if the batch ends below `segment_base` or at `Offset::MAX`.
     pub(crate) fn misplaced(&self, segment_base: Offset) -> Option<Corruption> {
         let last = self.last_offset();
         let is_misplaced = last < segment_base || last == Offset::MAX;
         is_misplaced.then(|| CorruptKind::out_of_range(last.get()).at(self.position))
     }
 
-    /// The damage of a batch whose last offset some batch before it has reached already: an append
-    /// behind it would give out offsets twice.
-    pub(crate) fn falls_back(&self, next_offset: Offset) -> Option<Corruption> {
+    /// Returns the corruption if the batch repeats offsets below `next_offset`.
+    pub(crate) fn out_of_order(&self, next_offset: Offset) -> Option<Corruption> {
         let last = self.last_offset();
         // A segment's first batch may start below the base offset, after a follower's truncation.
         let lowest = if self.position.get() == 0 { last } else { last.min(self.base_offset()) };
@@ -99,7 +96,7 @@ impl FoundBatch {
         Offset::new(base_offset.get().saturating_add(delta.into()).saturating_add(1))
     }
 
-    /// The leader epoch under which it was written, if it says.
+    /// Returns the partition leader epoch, if set.
     #[must_use]
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         match &self.entry {
@@ -108,7 +105,7 @@ impl FoundBatch {
         }
     }
 
-    /// What the index rule needs to know.
+    /// Returns the fields that the index builder needs.
     #[must_use]
     pub fn index_info(&self) -> BatchInfo {
         let timestamp = match &self.entry {
@@ -118,11 +115,11 @@ impl FoundBatch {
         BatchInfo::new(self.last_offset(), self.position, self.size_bytes, timestamp)
     }
 
-    /// What producer state needs to know; `None` for a batch without a producer.
+    /// Returns the fields that producer state needs, or `None` without a producer ID.
     ///
     /// # Errors
     ///
-    /// A control batch of a producer that ends no transaction.
+    /// Fails if the batch is corrupt, or is a control batch other than a transaction marker.
     pub fn producer(&self) -> Result<Option<ProducerBatch>, Corruption> {
         match &self.entry {
             FoundEntry::Batch { header, content } if header.producer_id().is_some() => {

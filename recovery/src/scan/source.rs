@@ -1,4 +1,4 @@
-//! A range of a log file that is read by position, by many threads at once.
+//! A byte range of a log file that supports concurrent positional reads.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use alluvium_segment::Io;
 
 use crate::{FileAction, FileError};
 
-/// An open log file, or the part of one that is a segment of its own after a split.
+/// An open log file, or one part of it after a planned split.
 #[derive(Debug)]
 pub(crate) struct LogFile {
     io: Io,
@@ -18,18 +18,18 @@ pub(crate) struct LogFile {
 }
 
 impl LogFile {
-    /// Opens `len` bytes from `start` on; positions count from there.
+    /// Opens `len` bytes at `start`. Read positions are relative to `start`.
     pub(crate) fn open(io: &Io, path: &Path, start: u32, len: u32) -> Result<Self, FileError> {
         let file = io.open(path, false).map_err(|e| FileError::io(path, FileAction::Open, e))?;
         Ok(Self { io: io.clone(), file, path: path.to_path_buf(), start, len })
     }
 
-    /// Bytes of the range.
+    /// Returns the length of the range.
     pub(crate) const fn len(&self) -> u32 {
         self.len
     }
 
-    /// Fills the buffer from `position` on; fewer bytes only where the range or file ends.
+    /// Reads at `position`. The read is short only at the end of the range or file.
     pub(crate) fn read_at(&self, buffer: &mut [u8], position: u32) -> Result<usize, FileError> {
         let left = usize::try_from(self.len.saturating_sub(position)).unwrap_or(usize::MAX);
         let want = buffer.len().min(left);

@@ -1,4 +1,4 @@
-//! Takes the batches of a file in order, from threads that look for them ahead.
+//! Merges the results of parallel chunk searches into one ordered scan.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -15,20 +15,19 @@ use crate::FileError;
 /// How a scan ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScanEnd {
-    /// The byte after the last batch that was taken.
+    /// The position after the last accepted batch.
     pub(crate) valid_bytes: u32,
-    /// What stands there, if it is not the end of the file and the visitor has not stopped.
+    /// The corruption at that position. `None` at the end of the file or if the visitor stopped.
     pub(crate) damage: Option<Corruption>,
 }
 
-/// What the visitor of a scan gets: a batch, and its damage if it has any.
+/// A callback that receives each batch and its corruption, if any.
 pub(crate) type Visit<'v> = dyn FnMut(&FoundBatch, Option<Corruption>) -> ControlFlow<()> + 'v;
 
-/// Visits the batches of a file in order, each with its checksum looked at.
+/// Verifies and visits the batches of a file in order, on the calling thread.
 ///
-/// With more than one thread, chunks of the file are searched ahead for batches. The visitor is
-/// called by this thread alone, and sees the same batches in the same order, whatever the values
-/// of records hold: what was found ahead counts only at a position that the walk has reached.
+/// Worker threads verify later chunks in advance. Their results are used only at positions that the
+/// sequential walk reaches, so the outcome does not depend on the thread count.
 pub(crate) fn scan(
     file: &LogFile,
     segment_base: Offset,
@@ -40,9 +39,8 @@ pub(crate) fn scan(
     }
     let ahead = LookAhead::new(file, segment_base, config);
     thread::scope(|scope| {
-        // However this ends, a panic of the visitor or of a spawn included: the scope waits for the
-        // threads.
-        let _stop = StopAtEnd(&ahead);
+        // The scope joins the workers, so they must be stopped even after a panic.
+        let _stop = StopOnDrop(&ahead);
         for _ in 0..config.threads {
             scope.spawn(|| ahead.work());
         }
@@ -51,7 +49,7 @@ pub(crate) fn scan(
     })
 }
 
-/// The walk in order, which takes what was found ahead where it fits.
+/// The sequential walk, which skips the batches that workers have verified.
 struct Stitcher<'f> {
     walk: Walk<'f>,
     end: u32,
@@ -78,7 +76,7 @@ impl<'f> Stitcher<'f> {
         Ok(ScanEnd { valid_bytes: self.walk.position(), damage: None })
     }
 
-    /// Takes the batches that begin before `chunk_end`.
+    /// Visits the batches that start before `chunk_end`.
     fn chunk(
         &mut self,
         mut ahead: &[FoundBatch],
@@ -112,7 +110,7 @@ impl<'f> Stitcher<'f> {
     }
 }
 
-/// Chunks that are searched ahead of the stitcher, at most two a thread.
+/// The work queue. Workers run at most two chunks each ahead of the stitcher.
 struct LookAhead<'f> {
     file: &'f LogFile,
     segment_base: Offset,
@@ -124,7 +122,7 @@ struct LookAhead<'f> {
 
 #[derive(Default)]
 struct Chunks {
-    /// The first chunk that no thread has taken.
+    /// The first unclaimed chunk.
     next: u32,
     /// The chunk that the stitcher waits for.
     wanted: u32,
@@ -144,7 +142,7 @@ impl<'f> LookAhead<'f> {
             let end = start.saturating_add(self.config.chunk_bytes).min(self.file.len());
             let mut searched = Searched { ahead: self, chunk, found: Vec::new() };
             let found = find_batches(self.file, (start, end), self.segment_base, &self.stopped);
-            // A failed read is met again, and reported, by the walk in order.
+            // The sequential walk repeats a failed read and reports the error.
             searched.found = found.unwrap_or_default();
         }
     }
@@ -164,7 +162,7 @@ impl<'f> LookAhead<'f> {
         Some(chunk)
     }
 
-    /// Waits for what was found in a chunk: nothing where a thread has panicked.
+    /// Waits for a chunk's batches. Returns none if a worker panicked.
     fn take(&self, chunk: u32) -> Vec<FoundBatch> {
         let mut chunks = self.chunks.lock();
         chunks.wanted = chunk;
@@ -191,17 +189,17 @@ impl<'f> LookAhead<'f> {
     }
 }
 
-/// Ends the search ahead when it goes.
-struct StopAtEnd<'a, 'f>(&'a LookAhead<'f>);
+/// Stops the workers on drop.
+struct StopOnDrop<'a, 'f>(&'a LookAhead<'f>);
 
-impl Drop for StopAtEnd<'_, '_> {
+impl Drop for StopOnDrop<'_, '_> {
     fn drop(&mut self) {
         self.0.stop();
     }
 }
 
-/// Hands over what was found in a chunk when it goes. A panic ends the search of all threads: the
-/// stitcher would wait for the chunks that are left.
+/// Publishes a chunk's batches on drop. A panic stops all workers, so that the stitcher does not
+/// wait forever.
 struct Searched<'a, 'f> {
     ahead: &'a LookAhead<'f>,
     chunk: u32,

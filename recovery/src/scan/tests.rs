@@ -1,4 +1,4 @@
-//! One thread and many see the same batches, whatever the bytes are.
+//! Sequential and parallel scans agree on any input.
 
 #![expect(clippy::arithmetic_side_effects, reason = "a test that overflows fails")]
 
@@ -19,7 +19,7 @@ use super::stitch::Visit;
 use super::{LogFile, ScanConfig, ScanEnd, Step, Walk, scan};
 use crate::FileError;
 
-/// What a scan saw: position, last offset and damage of each batch, where it ended and why.
+/// The batches that a scan visited, and how it ended.
 #[derive(Debug, PartialEq, Eq)]
 struct Seen {
     batches: Vec<(u32, i64, Option<Corruption>)>,
@@ -64,8 +64,7 @@ fn batch(base_offset: i64, values: &[&[u8]]) -> Vec<u8> {
     builder.finish().unwrap().to_vec()
 }
 
-/// A log in which every value is itself a log: whole batches with right checksums, at the place
-/// where a thread that starts in the middle looks first.
+/// Builds a log whose record values are valid logs, to mislead workers that start mid-file.
 fn nested(depth: u32, base_offset: i64) -> Vec<u8> {
     if depth == 0 {
         return batch(base_offset, &[&b"innermost"[..]; 3]);
@@ -92,15 +91,15 @@ fn a_large_batch_over_all_chunks_is_one_batch() {
 }
 
 #[test]
-fn a_wrong_checksum_is_told_and_the_scan_goes_on_behind_it() {
+fn a_wrong_checksum_is_reported_and_the_scan_continues_after_it() {
     let mut log: Vec<u8> = (0..40).flat_map(|n| batch(n, &[b"some value or other"])).collect();
     let size = log.len() / 40;
     log[size * 17 + 70] ^= 1;
     let seen = see_all(&log);
     assert_eq!(seen.batches.len(), 40);
-    let damaged: Vec<_> = seen.batches.iter().filter(|(_, _, damage)| damage.is_some()).collect();
-    assert_eq!(damaged.len(), 1);
-    assert_eq!(damaged[0].1, 17);
+    let corrupt: Vec<_> = seen.batches.iter().filter(|(_, _, damage)| damage.is_some()).collect();
+    assert_eq!(corrupt.len(), 1);
+    assert_eq!(corrupt[0].1, 17);
 }
 
 #[test]
@@ -138,7 +137,7 @@ fn a_visitor_that_stops_is_not_called_again() {
     }
 }
 
-/// Bytes 0 to 17 of a message of magic 1 that claims all of a file of 1 GiB, which is a hole.
+/// A v1 message prefix claims the whole of a sparse 1 GiB file.
 #[test]
 fn a_message_of_an_old_format_is_never_held_whatever_length_it_claims() {
     const LEN: u32 = 1 << 30;
@@ -192,7 +191,7 @@ fn messages_of_an_old_format_give_offset_time_and_checksum_at_any_size() {
     let file = LogFile::open(&Io::new(), &path, 0, u32::try_from(log.len()).unwrap()).unwrap();
     for mut walk in [Walk::headers(&file, 0), Walk::content(&file, 0)] {
         for (offset, time) in [(0, None), (1, Some(0)), (2, Some(1))] {
-            let Step::Batch(batch) = walk.step().unwrap() else { panic!("{offset} is sound") };
+            let Step::Batch(batch) = walk.step().unwrap() else { panic!("{offset} is valid") };
             assert_eq!(batch.last_offset().get(), offset);
             assert_eq!(batch.index_info().max_timestamp.map(Timestamp::get), time);
         }
@@ -236,7 +235,7 @@ impl IoHook for Foreign {
 }
 
 #[test]
-fn a_thread_that_panics_leaves_nobody_waiting() {
+fn a_thread_that_panics_leaves_no_thread_waiting() {
     let io = Io::with_hook(Arc::new(Foreign(std::thread::current().id())));
     let mut seen = 0;
     let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
@@ -251,7 +250,7 @@ fn a_thread_that_panics_leaves_nobody_waiting() {
 
 #[test]
 fn candidates_that_cost_too_much_are_given_up_and_the_scan_is_right_nevertheless() {
-    // Headers that promise the rest of the file as their batch, none with a right checksum.
+    // Each header claims the rest of the file and has a bad CRC.
     let mut decoy = batch(0, &[b"x"]);
     decoy[8..12].copy_from_slice(&30_000_u32.to_be_bytes());
     let value = decoy.repeat(2000);
@@ -279,7 +278,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_a_scan_panic(bytes in vec(prop_oneof![any::<u8>(), Just(0), Just(2)], 0..600)) {
+    fn a_scan_never_panics(bytes in vec(prop_oneof![any::<u8>(), Just(0), Just(2)], 0..600)) {
         see_all(&bytes);
     }
 }

@@ -1,4 +1,4 @@
-//! From batch to batch, in order.
+//! Iterates over the batches of a log file.
 
 use alluvium_record_format::{
     Batch, BatchHeader, CorruptKind, Corruption, Position, Prefix, Timestamp, Walker,
@@ -12,45 +12,43 @@ use crate::{BatchContent, FileError, ProducerBatch};
 /// The first byte that the checksum of a batch covers.
 const CRC_START: u32 = 21;
 
-/// Where the checksum of a batch stands.
+/// The position of the CRC in a batch.
 const CRC_AT: usize = 17;
 
-/// The first byte that the checksum of a message of magic 0 or 1 covers.
+/// The first byte that the CRC of a v0 or v1 message covers.
 const LEGACY_CRC_START: u32 = 16;
 
-/// Where the checksum of such a message stands.
+/// The position of the CRC in a v0 or v1 message.
 const LEGACY_CRC_AT: usize = 12;
 
-/// Where the timestamp of a message of magic 1 stands.
+/// The position of the timestamp in a v1 message.
 const LEGACY_TIMESTAMP_AT: usize = 18;
 
-/// The largest control batch that is looked into: a marker has 78 bytes.
+/// The size limit for a producer's control batch. A transaction marker takes 78 bytes.
 const MAX_CONTROL_BYTES: u32 = 64 << 10;
 
-/// Bytes of a read that looks for headers of small batches: two times the default interval of
-/// index entries.
+/// The read size for a header walk over small batches: twice the default index interval.
 const HEADER_BLOCK_BYTES: usize = 8192 + BatchHeader::LEN;
 
-/// What a walk met.
+/// The result of one step of a [`Walk`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
-    /// A whole batch, its checksum right where it was looked at.
+    /// A complete batch. A content walk has verified its CRC.
     Batch(FoundBatch),
-    /// A whole batch with a wrong checksum or a control record that cannot be. The walk goes on
-    /// behind it.
+    /// A complete batch with a bad CRC or an invalid control record. The walk can continue.
     Bad(FoundBatch, Corruption),
-    /// Bytes that are no whole batch. The walk stays where it is.
+    /// Bytes that do not form a complete batch. The walk cannot continue.
     Damage(Corruption),
     /// The end of the file.
     End,
 }
 
-/// What a walk looks at.
+/// The parts of each batch that a walk reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Depth {
-    /// Every byte, for its checksum.
+    /// Every byte, to verify the CRC.
     Content,
-    /// Headers and markers: reads no more than it must.
+    /// Only headers and transaction markers.
     Headers,
 }
 
@@ -60,17 +58,17 @@ pub(crate) struct Walk<'f> {
     window: Window<'f>,
     walker: Walker,
     depth: Depth,
-    /// Bytes of the next read.
+    /// The size of the next read.
     block: usize,
 }
 
 impl<'f> Walk<'f> {
-    /// A walk from the batch at `start` on that checks every checksum.
+    /// Starts a walk that verifies every CRC.
     pub(crate) fn content(file: &'f LogFile, start: u32) -> Self {
         Self::new(file, start, Depth::Content)
     }
 
-    /// A walk from the batch at `start` on that looks at headers and markers alone.
+    /// Starts a walk that reads only headers and transaction markers.
     pub(crate) fn headers(file: &'f LogFile, start: u32) -> Self {
         Self::new(file, start, Depth::Headers)
     }
@@ -81,32 +79,32 @@ impl<'f> Walk<'f> {
         Self { window: Window::new(file), walker, depth, block }
     }
 
-    /// Goes on at `start`, wherever that is, and forgets what it has seen.
+    /// Restarts the walk at `start`, keeping the read buffer.
     pub(crate) fn jump(&mut self, start: u32) {
         let end = Position::new(self.window.file().len());
         self.walker = Walker::new(Position::new(start), end);
     }
 
-    /// The bytes around it, to search them.
+    /// Returns the read buffer.
     pub(super) const fn window(&mut self) -> &mut Window<'f> {
         &mut self.window
     }
 
-    /// The byte after the last whole batch.
+    /// Returns the position after the last complete batch.
     pub(crate) const fn position(&self) -> u32 {
         self.walker.position().get()
     }
 
-    /// Takes over a batch that another walk has found at the position of this one.
+    /// Advances past a batch that a worker has already verified.
     pub(super) fn skip(&mut self, batch: &FoundBatch) {
         debug_assert!(batch.position.get() == self.position(), "the batch begins here");
-        // The walker must see the prefix, for its rule on the magic of later batches.
+        // The walker needs each prefix to validate the magic of later batches.
         if let FoundEntry::Batch { header, .. } = &batch.entry {
             let _ = self.walker.step(zerocopy::IntoBytes::as_bytes(header));
         }
     }
 
-    /// The next batch.
+    /// Reads the next batch.
     pub(crate) fn step(&mut self) -> Result<Step, FileError> {
         let at = self.walker.position();
         let head = self.window.bytes(at.get(), BatchHeader::LEN, self.block)?;
@@ -150,13 +148,13 @@ impl<'f> Walk<'f> {
             None => self.content_of(at, size_bytes, &header)?,
             Some(damage) => Err(damage),
         };
-        self.suit_block(size_bytes);
+        self.adapt_read_size(size_bytes);
         let entry = FoundEntry::Batch { header, content };
         let found = FoundBatch { position: at, size_bytes, entry };
         Ok(content.map_or_else(|damage| Step::Bad(found, damage), |_| Step::Batch(found)))
     }
 
-    /// What a batch of a producer holds.
+    /// Classifies a batch as data or a transaction marker.
     fn content_of(
         &mut self,
         at: Position,
@@ -174,7 +172,7 @@ impl<'f> Walk<'f> {
         Ok(batch.map(|batch| batch.map_or(BatchContent::Data, |batch| batch.content)))
     }
 
-    /// A message of magic 0 or 1, of which no more is held than of a batch.
+    /// Reads a v0 or v1 message in bounded memory.
     fn legacy(
         &mut self,
         at: Position,
@@ -195,28 +193,28 @@ impl<'f> Walk<'f> {
                 None => return Ok(Step::Damage(self.cut(at, size_bytes))),
             };
         }
-        self.suit_block(size_bytes);
+        self.adapt_read_size(size_bytes);
         let entry = FoundEntry::Legacy { offset: prefix.offset(), timestamp };
         let found = FoundBatch { position: at, size_bytes, entry };
         Ok(damage.map_or(Step::Batch(found), |damage| Step::Bad(found, damage)))
     }
 
-    /// Where batches are large, a block holds one header and is not worth its bytes.
-    fn suit_block(&mut self, size_bytes: u32) {
+    /// Reads single headers while batches are too large for a block to contain several.
+    fn adapt_read_size(&mut self, size_bytes: u32) {
         if self.depth == Depth::Headers {
             let is_large = to_usize(size_bytes) > HEADER_BLOCK_BYTES / 2;
             self.block = if is_large { BatchHeader::LEN } else { HEADER_BLOCK_BYTES };
         }
     }
 
-    /// The file has become shorter than it was.
+    /// Returns the corruption for a file that shrank during the walk.
     fn cut(&self, at: Position, size_bytes: u32) -> Corruption {
         let have = self.window.file().len().saturating_sub(at.get());
         CorruptKind::truncated(to_usize(size_bytes), to_usize(have)).at(at)
     }
 }
 
-/// The timestamp of a message of magic 1, of a wrapper the largest in it; `None` for -1.
+/// Returns the timestamp of a v1 message, or `None` if it is -1.
 fn legacy_timestamp(prefix: &Prefix, head: &[u8]) -> Option<Timestamp> {
     let stored = head.get(LEGACY_TIMESTAMP_AT..).and_then(<[u8]>::first_chunk)?;
     let timestamp = i64::from_be_bytes(*stored);

@@ -5,15 +5,15 @@ use alluvium_record_format::{crc32_append, crc32c, crc32c_append};
 use super::LogFile;
 use crate::FileError;
 
-/// Bytes of one read: as large as it stays in the cache between read and checksum.
+/// The read size. A block stays in the CPU cache between the read and the CRC.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
 
-/// Gives out bytes of a log file by position. Cheap when positions rise.
+/// A buffered positional reader, optimized for ascending positions.
 #[derive(Debug)]
 pub(super) struct Window<'f> {
     file: &'f LogFile,
     buffer: Vec<u8>,
-    /// The file's byte at the start of the buffer.
+    /// The file position of the start of the buffer.
     start: u32,
     filled: usize,
 }
@@ -27,14 +27,14 @@ impl<'f> Window<'f> {
         self.file
     }
 
-    /// Bytes of memory that it holds.
+    /// Returns the buffer's capacity.
     #[cfg(test)]
     pub(super) const fn held_bytes(&self) -> usize {
         self.buffer.capacity()
     }
 
-    /// At least `need` bytes from `position` on, fewer only where the file ends. Reads `block`
-    /// bytes, or more, where they are not in the buffer.
+    /// Returns at least `need` bytes at `position`, or fewer at the end of the file. Reads at least
+    /// `block` bytes on a buffer miss.
     pub(super) fn bytes(
         &mut self,
         position: u32,
@@ -50,7 +50,7 @@ impl<'f> Window<'f> {
         Ok(self.buffer.get(..self.filled).unwrap_or_default())
     }
 
-    /// The CRC-32C of `len` bytes from `position` on, in blocks; `None` where the file ends first.
+    /// Computes the CRC-32C of `len` bytes at `position`. Returns `None` if the file ends first.
     pub(super) fn crc32c(&mut self, position: u32, len: usize) -> Result<Option<u32>, FileError> {
         if len <= BLOCK_BYTES {
             let bytes = self.bytes(position, len, BLOCK_BYTES)?;
@@ -59,7 +59,7 @@ impl<'f> Window<'f> {
         self.crc_in_blocks(position, len, crc32c_append)
     }
 
-    /// The CRC-32 of `len` bytes from `position` on, in blocks; `None` where the file ends first.
+    /// Computes the CRC-32 of `len` bytes at `position`. Returns `None` if the file ends first.
     pub(super) fn crc32(&mut self, position: u32, len: usize) -> Result<Option<u32>, FileError> {
         self.crc_in_blocks(position, len, crc32_append)
     }
@@ -84,7 +84,7 @@ impl<'f> Window<'f> {
         Ok(Some(crc))
     }
 
-    /// Moves the buffer to `position`, keeping what is read already, and fills it up to `want`.
+    /// Moves the buffer to `position`, keeps the overlap, and reads `want` more bytes.
     fn slide(&mut self, position: u32, offset: usize, want: usize) -> Result<(), FileError> {
         let kept = self.filled.saturating_sub(offset);
         if kept > 0 {
@@ -93,7 +93,7 @@ impl<'f> Window<'f> {
         self.start = position;
         self.filled = kept;
         let left = to_usize(self.file.len().saturating_sub(position));
-        // Whole blocks, however much was kept.
+        // Read a full block regardless of the overlap.
         let want = kept.saturating_add(want).min(left.max(kept));
         if self.buffer.len() < want {
             self.buffer.resize(want, 0);

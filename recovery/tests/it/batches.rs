@@ -6,7 +6,7 @@ use alluvium_record_format::{
 };
 use alluvium_recovery::ProducerBatch;
 
-/// A batch of numbered or plain records, described as far as the tests care.
+/// A description of a batch to build.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TestBatch {
     pub(crate) base_offset: i64,
@@ -59,7 +59,7 @@ impl TestBatch {
     }
 }
 
-/// The bytes of a marker that ends a transaction.
+/// Encodes a transaction marker.
 pub(crate) fn marker(
     offset: i64,
     (id, epoch): (i64, i16),
@@ -75,7 +75,7 @@ pub(crate) fn marker(
     builder.finish().unwrap().to_vec()
 }
 
-/// What producer state sees of a batch with a producer.
+/// Extracts the producer fields of an encoded batch.
 pub(crate) fn facts(bytes: &[u8]) -> ProducerBatch {
     let batch = Batch::parse(bytes, Position::new(0)).unwrap();
     ProducerBatch::read(&batch).unwrap().unwrap()

@@ -1,4 +1,4 @@
-//! Damaged checkpoint text files: FR-060.
+//! Corrupt and unusual checkpoint files.
 
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::{
@@ -23,7 +23,6 @@ fn one_offset() -> OffsetCheckpoint {
     [(TopicPartition::new("t", 0), Offset::new(0))].into_iter().collect()
 }
 
-/// FR-060.
 #[test]
 fn an_empty_file_and_one_of_a_version_alone_have_no_entries() {
     for text in ["", "0\n", "0"] {
@@ -34,7 +33,6 @@ fn an_empty_file_and_one_of_a_version_alone_have_no_entries() {
     assert_eq!(offsets("0\n0\n"), Ok(OffsetCheckpoint::new()));
 }
 
-/// FR-060.
 #[test]
 fn a_missing_final_newline_double_space_and_carriage_returns_are_accepted() {
     for text in ["0\n1\n0 0", "0\n1\n0  0\n", "0\n1\n0\t0\n", "0\r\n1\r\n0 0\r\n", "0\n1\n0 0 \n"] {
@@ -44,7 +42,6 @@ fn a_missing_final_newline_double_space_and_carriage_returns_are_accepted() {
     }
 }
 
-/// FR-060.
 #[test]
 fn a_count_that_does_not_match_is_named_with_its_line() {
     for (text, stated, found) in [
@@ -64,7 +61,6 @@ fn a_count_that_does_not_match_is_named_with_its_line() {
     }
 }
 
-/// FR-060.
 #[test]
 fn another_version_is_refused() {
     let damage = epochs("1\n1\n0 0\n").unwrap_err();
@@ -90,11 +86,11 @@ fn a_line_that_is_no_entry_is_named_with_its_line_and_byte() {
         assert_eq!((damage.line(), damage.position().get()), (Some(line), byte), "{text:?}");
     }
     let damage = offsets("0\n1\nt 0 1 2\n").unwrap_err();
-    assert_eq!(damage.to_string(), "line 3, byte 4: 4 fields where 3 are needed");
+    assert_eq!(damage.to_string(), "line 3, byte 4: expected 3 fields, found 4");
 }
 
 #[test]
-fn bytes_that_are_no_text_are_damage() {
+fn bytes_that_are_no_text_are_corrupt() {
     let damage = OffsetCheckpoint::parse(b"0\n1\n\xff\xfe 0 0\n").unwrap_err();
     assert_eq!(damage.kind(), DamageKind::NotUtf8);
     let zeros = OffsetCheckpoint::parse(&[0; 4096]).unwrap_err();
@@ -109,7 +105,7 @@ fn of_two_entries_for_a_partition_the_later_counts() {
 }
 
 #[test]
-fn a_file_comes_back_as_written_and_leaves_no_temporary_file() {
+fn a_file_round_trips_as_written_and_leaves_no_temporary_file() {
     let dir = tempfile::tempdir().unwrap();
     for kind in CheckpointKind::ALL {
         assert!(OffsetCheckpoint::read(&Io::new(), kind, dir.path()).unwrap().is_empty());
@@ -122,7 +118,7 @@ fn a_file_comes_back_as_written_and_leaves_no_temporary_file() {
 }
 
 #[test]
-fn a_left_over_temporary_file_is_overwritten() {
+fn a_leftover_temporary_file_is_overwritten() {
     let dir = tempfile::tempdir().unwrap();
     let kind = CheckpointKind::RecoveryPoint;
     let temporary = kind.path(dir.path()).with_extension("tmp");
@@ -132,7 +128,7 @@ fn a_left_over_temporary_file_is_overwritten() {
     assert!(!temporary.exists());
 }
 
-/// No entries would mean: recover everything, from offset 0 on.
+/// An empty checkpoint would trigger recovery of every log from offset 0.
 #[test]
 fn a_checkpoint_that_cannot_be_read_is_an_error_and_not_an_empty_one() {
     let dir = tempfile::tempdir().unwrap();
@@ -159,7 +155,7 @@ fn a_partition_is_named_by_its_topic_and_number() {
 }
 
 #[test]
-fn a_damaged_file_is_named_in_the_error() {
+fn a_corrupt_file_is_named_in_the_error() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("leader-epoch-checkpoint");
     std::fs::write(&path, "0\n1\n").unwrap();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use alluvium_segment::{DirLock, FilePool, Io, PartitionDir};
 use tempfile::TempDir;
 
-/// A log directory with one partition. Goes with everything in it.
+/// A temporary log directory with one partition.
 pub(crate) struct Disk {
     root: TempDir,
     dir: Arc<PartitionDir>,
@@ -28,12 +28,12 @@ impl Disk {
         Self { root, dir }
     }
 
-    /// Where the partition is.
+    /// Returns the partition's path.
     pub(crate) fn path(&self) -> PathBuf {
         self.root.path().join("topic-0")
     }
 
-    /// The partition, to write to.
+    /// Returns the writable partition directory.
     pub(crate) const fn dir(&self) -> &Arc<PartitionDir> {
         &self.dir
     }
@@ -57,7 +57,7 @@ impl Disk {
     }
 }
 
-/// A directory in memory, where there is one: thousands of syncs cost nothing there.
+/// Prefers tmpfs, where fsync is free.
 fn temporary() -> TempDir {
     let in_memory = TempDir::new_in("/dev/shm");
     in_memory.unwrap_or_else(|_| TempDir::new().unwrap())

@@ -29,7 +29,7 @@ fn the_recovery_points_of_a_broker_are_read() {
 }
 
 #[test]
-fn the_epochs_of_a_partition_come_back_byte_for_byte() {
+fn the_epochs_of_a_partition_round_trip_byte_for_byte() {
     let bytes = golden!("leader-epoch-checkpoint");
     let epochs = parse_epochs(bytes).unwrap();
     let entry = |epoch, start| EpochEntry::new(LeaderEpoch::new(epoch), Offset::new(start));
@@ -38,7 +38,7 @@ fn the_epochs_of_a_partition_come_back_byte_for_byte() {
 }
 
 #[test]
-fn the_topic_id_of_a_partition_comes_back_byte_for_byte() {
+fn the_topic_id_of_a_partition_round_trips_byte_for_byte() {
     let bytes = golden!("partition.metadata");
     let metadata = PartitionMetadata::parse(bytes).unwrap();
     assert_eq!(metadata.topic_id.to_string(), "0lWl9MJORwOvimct6ZfcPQ");
@@ -46,7 +46,7 @@ fn the_topic_id_of_a_partition_comes_back_byte_for_byte() {
 }
 
 #[test]
-fn the_clean_shutdown_marker_comes_back_byte_for_byte() {
+fn the_clean_shutdown_marker_round_trips_byte_for_byte() {
     let bytes = golden!(".kafka_cleanshutdown");
     let marker = CleanShutdown::parse(bytes);
     assert_eq!(marker.broker_epoch, Some(18));
@@ -64,7 +64,7 @@ fn the_meta_properties_of_a_node_are_read_and_written() {
 }
 
 #[test]
-fn a_snapshot_of_a_broker_comes_back_byte_for_byte() {
+fn a_snapshot_of_a_broker_round_trips_byte_for_byte() {
     let bytes = golden!("00000000000000000752.snapshot");
     let snapshot = ProducerSnapshot::parse(bytes).unwrap();
     snapshot.verify_crc().unwrap();

@@ -52,7 +52,6 @@ fn checkpoint(offset: i64) -> OffsetCheckpoint {
     [(TopicPartition::new("t", 0), Offset::new(offset))].into_iter().collect()
 }
 
-/// FR-077.
 #[test]
 fn a_replaced_file_is_synced_renamed_and_its_directory_synced_in_that_order() {
     let dir = tempfile::tempdir().unwrap();
@@ -71,7 +70,6 @@ fn a_replaced_file_is_synced_renamed_and_its_directory_synced_in_that_order() {
     );
 }
 
-/// FR-076.
 #[test]
 fn a_failed_sync_of_a_checkpoint_is_an_error_and_the_old_one_stands() {
     let dir = tempfile::tempdir().unwrap();
@@ -84,7 +82,7 @@ fn a_failed_sync_of_a_checkpoint_is_an_error_and_the_old_one_stands() {
     assert_eq!(stands, checkpoint(5));
 }
 
-/// FR-076: nothing that was not made durable counts as written.
+/// A write that is not durable counts as failed.
 #[test]
 fn a_failed_sync_of_the_directory_is_an_error_too() {
     let dir = tempfile::tempdir().unwrap();
@@ -100,7 +98,7 @@ fn a_failed_sync_of_the_directory_is_an_error_too() {
     assert!(epochs.is_dirty(), "to be written again");
 }
 
-/// FR-059: a full disk fails this load, in so many words, and costs nothing.
+/// A full disk fails the load and loses no data.
 #[test]
 fn a_disk_that_is_full_fails_the_load_and_a_later_one_succeeds() {
     let faulty = Faulty::new(|call| matches!(call, IoCall::Write { .. }));
@@ -120,7 +118,7 @@ fn a_disk_that_is_full_fails_the_load_and_a_later_one_succeeds() {
     assert!(healthy.names().iter().all(|name| !name.contains(".tmp")));
 }
 
-/// FR-072: any file of the name counts, and a full disk takes a name without its bytes.
+/// A full disk can leave an empty file, which would count as a marker.
 #[test]
 fn a_marker_that_cannot_be_written_leaves_no_file_that_counts_as_one() {
     let failures: [fn(&IoCall<'_>) -> bool; 5] = [
@@ -140,7 +138,7 @@ fn a_marker_that_cannot_be_written_leaves_no_file_that_counts_as_one() {
 }
 
 #[test]
-fn a_left_over_file_that_cannot_be_removed_fails_the_load_by_its_name() {
+fn a_leftover_file_that_cannot_be_removed_fails_the_load_by_its_name() {
     fn removes_temporary(call: &IoCall<'_>) -> bool {
         let IoCall::Remove { path, .. } = call else { return false };
         path.extension().is_some_and(|extension| extension == "tmp")
@@ -155,10 +153,10 @@ fn a_left_over_file_that_cannot_be_removed_fails_the_load_by_its_name() {
     assert!(source.path().ends_with("00000000000000000000.timeindex.tmp"));
 }
 
-/// The disk that it leads to is not mounted: what stands beside it is no orphan.
+/// The link's target may be on an unmounted disk, so the indexes are not orphans.
 #[cfg(unix)]
 #[test]
-fn a_log_that_is_a_link_to_nothing_fails_the_load_and_loses_no_file() {
+fn a_log_that_is_a_dangling_symlink_fails_the_load_and_loses_no_file() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &all_l3());
     for extension in ["index", "timeindex", "snapshot"] {

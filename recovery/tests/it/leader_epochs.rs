@@ -1,4 +1,4 @@
-//! The leader epoch cache: assignment, truncation, look-ups, its file.
+//! The leader epoch cache: assignment, truncation, lookups and the checkpoint file.
 
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::{EpochEntry, LeaderEpochCache, read_epochs};
@@ -21,7 +21,6 @@ fn pairs(cache: &LeaderEpochCache) -> Vec<(i32, i64)> {
     cache.entries().iter().map(|entry| (entry.epoch.get(), entry.start_offset.get())).collect()
 }
 
-/// FR-087.
 #[test]
 fn epoch_zero_is_an_epoch_and_minus_one_adds_nothing() {
     let mut epochs = LeaderEpochCache::default();
@@ -31,7 +30,6 @@ fn epoch_zero_is_an_epoch_and_minus_one_adds_nothing() {
     assert_eq!(pairs(&epochs), [(0, 0), (1, 6)]);
 }
 
-/// FR-088.
 #[test]
 fn truncation_at_or_past_the_end_still_trims_epochs() {
     let mut epochs = LeaderEpochCache::default();
@@ -65,10 +63,10 @@ fn an_assignment_wipes_what_contradicts_it() {
 }
 
 #[test]
-fn a_file_whose_columns_do_not_rise_is_mended_and_becomes_dirty() {
-    let mended = cache(&[(0, 0), (3, 50), (2, 70), (4, 60)]);
-    assert_eq!(pairs(&mended), [(0, 0), (4, 60)]);
-    assert!(mended.is_dirty());
+fn a_file_whose_columns_do_not_rise_is_repaired_and_becomes_dirty() {
+    let repaired = cache(&[(0, 0), (3, 50), (2, 70), (4, 60)]);
+    assert_eq!(pairs(&repaired), [(0, 0), (4, 60)]);
+    assert!(repaired.is_dirty());
     assert!(!cache(&[(0, 0), (3, 50)]).is_dirty());
 }
 
@@ -125,7 +123,7 @@ fn truncation_from_the_start_keeps_the_epoch_in_force() {
 }
 
 #[test]
-fn a_truncation_from_the_end_says_whether_an_epoch_went() {
+fn a_truncation_from_the_end_says_whether_an_epoch_was_removed() {
     for (end, left) in [
         (-1, vec![(2, 100), (4, 300)]),
         (100, vec![]),

@@ -14,13 +14,13 @@ use crate::directory::Disk;
 use crate::load_swaps::{swap, three_segments};
 use crate::logs::{HEX_A, all_l3, at_offset, bytes, clean, epochs, l3, segments, unclean};
 
-/// Lets so many changes through, then fails every call, as a process that is gone.
+/// Simulates a crash by failing every change after a given number.
 #[derive(Default)]
 struct Crash(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Changes that go through; `None` for all.
+    /// The number of changes to allow, or `None` for all.
     left: Option<usize>,
     changes: usize,
     /// Files with bytes that were not synced.
@@ -70,7 +70,7 @@ impl IoHook for Crash {
     }
 }
 
-/// What a load has made of a directory, left-overs of its own deletions aside.
+/// The result of a load, excluding `.deleted` files.
 type Outcome = (BTreeMap<String, Vec<u8>>, Vec<(i64, u32)>, [Offset; 3], Vec<(i32, i64)>);
 
 fn finish(disk: &Disk, config: &LoadConfig) -> Outcome {
@@ -82,8 +82,8 @@ fn finish(disk: &Disk, config: &LoadConfig) -> Outcome {
     (files, segments(&log), offsets, epochs(&log))
 }
 
-/// Crashes at each change of the load in turn, then loads again: the outcome must be that of a
-/// load that nobody stopped. After a crash the stop was not clean, whatever it was before.
+/// Crashes at each change in turn, then loads again as after an unclean shutdown. The result must
+/// equal that of an uninterrupted load.
 fn crash_everywhere(make: &dyn Fn(&Disk), config: &LoadConfig) {
     let disk = Disk::new();
     make(&disk);
@@ -103,7 +103,7 @@ fn crash_everywhere(make: &dyn Fn(&Disk), config: &LoadConfig) {
     }
 }
 
-/// Returns whether the load came to its end, and whether a power loss would have cost bytes.
+/// Returns whether the load finished, and whether it left unsynced bytes.
 fn crash_once(
     make: &dyn Fn(&Disk),
     config: &LoadConfig,
@@ -136,11 +136,11 @@ fn a_torn_tail() {
 }
 
 #[test]
-fn damage_in_the_middle() {
+fn corruption_in_the_middle() {
     let make = |disk: &Disk| {
-        let mut damaged = all_l3();
-        damaged[118 + 100] ^= 1;
-        disk.segment_with_indexes(0, &damaged);
+        let mut corrupt = all_l3();
+        corrupt[118 + 100] ^= 1;
+        disk.segment_with_indexes(0, &corrupt);
         disk.segment_with_indexes(9, &at_offset(l3(0), 9));
         disk.segment_with_indexes(12, &at_offset(l3(1), 12));
         disk.write("00000000000000000009.snapshot", &alluvium_recovery::encode_snapshot([]));
@@ -188,7 +188,6 @@ fn an_invalid_swap() {
     crash_everywhere(&without_source, &unclean());
 }
 
-/// FR-075.
 #[test]
 fn an_overflow() {
     const FAR: i64 = 2_147_483_648;
@@ -201,7 +200,6 @@ fn an_overflow() {
     crash_everywhere(&make, &clean(FAR + 4));
 }
 
-/// FR-074.
 #[test]
 fn a_log_start_beyond_the_end() {
     let make = |disk: &Disk| {
@@ -239,7 +237,7 @@ fn an_interrupted_load_says_so_and_can_be_run_again() {
     assert_eq!(log.log_end_offset.get(), 6);
 }
 
-/// FR-045: no call moves more than seven bytes, and every third is interrupted.
+/// No call moves more than seven bytes, and every third is interrupted.
 #[test]
 fn short_and_interrupted_calls_make_no_difference() {
     struct Short(Mutex<u64>);

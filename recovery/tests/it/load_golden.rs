@@ -1,4 +1,4 @@
-//! Partitions that a killed broker left, next to what Kafka's log made of them.
+//! Recovery of a killed broker's partitions, compared with Kafka's result.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Headers of the active segment that say what cannot be, after a clean stop and after a crash.
+//! Invalid batch headers in the active segment, after clean and unclean shutdowns.
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadConfig, Reason, Warning};
@@ -32,7 +32,7 @@ fn sparse(config: LoadConfig) -> LoadConfig {
 }
 
 #[test]
-fn a_log_of_one_batch_that_cannot_be_becomes_an_empty_segment_of_the_same_name() {
+fn a_log_of_one_batch_with_an_invalid_header_becomes_an_empty_segment_of_the_same_name() {
     for base in [0, 7] {
         for batch in [backwards(FAR), flipped(FAR), backwards(i64::MAX - 1), flipped(i64::MAX - 9)]
         {
@@ -51,7 +51,7 @@ fn a_log_of_one_batch_that_cannot_be_becomes_an_empty_segment_of_the_same_name()
 }
 
 #[test]
-fn a_last_batch_with_an_offset_and_a_checksum_that_are_wrong_is_cut_and_not_split_off() {
+fn a_last_batch_with_an_offset_and_a_checksum_that_are_wrong_is_truncated_and_not_split_off() {
     for batch in [backwards(FAR), flipped(FAR)] {
         for config in [clean(6), unclean()] {
             let disk = Disk::new();
@@ -83,7 +83,7 @@ fn a_part_of_a_split_takes_no_other_segments_place() {
 
 /// The checksum does not cover the base offset, and the indexes know only some of the batches.
 #[test]
-fn the_log_end_never_falls_behind_a_batch_that_is_there() {
+fn the_log_end_never_falls_below_a_batch_that_is_there() {
     for tail in [vec![], bytes(HEX_A)] {
         for falling in [l3(0), at_offset(l3(2), 1), at_offset(l3(2), 3)] {
             let log = [l3(0), l3(1), falling, tail.clone()].concat();
@@ -103,14 +103,14 @@ fn the_log_end_never_falls_behind_a_batch_that_is_there() {
     }
 }
 
-/// Where the batch that falls back had the largest time, both indexes came out empty.
+/// The out-of-order batch has the largest timestamp.
 #[test]
 fn a_kept_batch_that_falls_back_costs_the_indexes_no_entry_but_its_own() {
     let filler = |n: i64| at_offset(l3(0), 3 * n);
-    let sound: Vec<u8> = (0..50).flat_map(filler).collect();
+    let valid: Vec<u8> = (0..50).flat_map(filler).collect();
     let late = at_offset(l3(2), 60);
     let disk = Disk::new();
-    disk.segment(0, &[sound, late, at_offset(l3(0), 150)].concat());
+    disk.segment(0, &[valid, late, at_offset(l3(0), 150)].concat());
     disk.segment_with_indexes(153, &at_offset(l3(1), 153));
     let log = disk.load(&sparse(clean(156)));
     assert_eq!((segments(&log).len(), log.log_end_offset.get()), (2, 156));

@@ -1,4 +1,4 @@
-//! Index files that were met in the field, and what a load makes of them.
+//! Recovery of corrupt and missing indexes.
 
 use alluvium_record_format::{Offset, TxnOutcome};
 use alluvium_segment::SegmentConfig;
@@ -9,9 +9,8 @@ use crate::logs::{
     HEX_A, L3_INDEX, L3_TIME_INDEX, all_l3, append_and_read, at_offset, bytes, clean, unclean,
 };
 
-/// FR-033.
 #[test]
-fn padded_cut_and_misaligned_indexes_are_made_new() {
+fn padded_truncated_and_misaligned_indexes_are_rebuilt() {
     let indexes = [vec![0; 1024], vec![0; 8], vec![0, 0, 0, 5], [&L3_INDEX[..8], &[0; 4]].concat()];
     for index in indexes {
         for config in [clean(9), unclean()] {
@@ -27,7 +26,7 @@ fn padded_cut_and_misaligned_indexes_are_made_new() {
     }
 }
 
-/// FR-034: Kafka gives out offset 0 again.
+/// Kafka assigns offset 0 again.
 #[test]
 fn an_index_entry_that_points_at_the_wrong_byte_is_no_more_than_a_hint() {
     for entry in ["000000057fffffff", "0000000500000010", "0000000800000162", "0000000200000076"] {
@@ -51,29 +50,29 @@ fn an_index_of_an_older_broker_is_no_reason_to_read_the_log() {
     assert_eq!((log.log_end_offset.get(), log.report.scanned_bytes()), (9, 0));
 }
 
-/// FR-043: Kafka leaves the spare bytes, and refuses to open the log for the unknown version.
+/// Kafka leaves the spare bytes, and refuses to open the log for the unknown version.
 #[test]
-fn a_transaction_index_that_cannot_be_read_is_made_new() {
+fn a_transaction_index_that_cannot_be_read_is_rebuilt() {
     let log = [
         TestBatch::new(0, 2).producer(9, 0, 0).transactional().bytes(),
         marker(2, (9, 0), TxnOutcome::Abort, 0),
     ]
     .concat();
-    let sound = bytes("00000000000000000009000000000000000000000000000000020000000000000003");
-    for damaged in [vec![0; 40], [vec![0, 1], vec![0; 32]].concat(), sound[..33].to_vec()] {
+    let valid = bytes("00000000000000000009000000000000000000000000000000020000000000000003");
+    for corrupt in [vec![0; 40], [vec![0, 1], vec![0; 32]].concat(), valid[..33].to_vec()] {
         for config in [clean(3), unclean()] {
             let disk = Disk::new();
             disk.segment_with_indexes(0, &log);
-            disk.write("00000000000000000000.txnindex", &damaged);
+            disk.write("00000000000000000000.txnindex", &corrupt);
             disk.load(&config);
-            assert_eq!(disk.files()["00000000000000000000.txnindex"], sound);
+            assert_eq!(disk.files()["00000000000000000000.txnindex"], valid);
         }
     }
 }
 
-/// No sound one is: its entries of 34 bytes stand for markers of 78.
+/// A valid index is shorter: it has 34 bytes for each 78-byte marker.
 #[test]
-fn a_transaction_index_longer_than_its_log_is_made_new_and_not_read() {
+fn a_transaction_index_longer_than_its_log_is_rebuilt_and_not_read() {
     let log = TestBatch::new(0, 1).bytes();
     let entry = |offset: u8| {
         let mut entry =
@@ -94,23 +93,23 @@ fn a_transaction_index_longer_than_its_log_is_made_new_and_not_read() {
     }
 }
 
-/// A length that lies in a sealed segment that counts as synced, and one index of it that must be
-/// made anew: the others know what lies behind the damage.
+/// A flushed segment has a corrupt length field and one index to rebuild. The other indexes still
+/// reach the batches after the corruption.
 #[test]
-fn a_sealed_segment_with_damage_keeps_the_indexes_that_it_has() {
+fn a_sealed_segment_with_corruption_keeps_the_indexes_that_it_has() {
     let names = ["index", "timeindex", "txnindex"].map(|kind| format!("{:020}.{kind}", 0));
     let mut log = TestBatch::new(0, 1).producer(7, 0, 0).transactional().bytes();
-    let damaged = log.len();
+    let corrupt = log.len();
     log.extend(TestBatch::new(1, 1).bytes());
     log.extend(marker(2, (7, 0), TxnOutcome::Abort, 0));
     log.extend((3..6).flat_map(|base| TestBatch::new(base, 1).bytes()));
     let next = TestBatch::new(6, 1).bytes();
-    let sound = Disk::new();
-    sound.segment_with_indexes(0, &log);
-    sound.load(&unclean());
-    let indexes = sound.files();
+    let valid = Disk::new();
+    valid.segment_with_indexes(0, &log);
+    valid.load(&unclean());
+    let indexes = valid.files();
     assert_ne!(indexes[&names[2]].len(), 0);
-    log[damaged + 8..][..4].copy_from_slice(&[0; 4]);
+    log[corrupt + 8..][..4].copy_from_slice(&[0; 4]);
     for lost in [0, 2] {
         let disk = Disk::new();
         disk.segment_with_indexes(0, &log);
@@ -132,9 +131,9 @@ fn a_sealed_segment_with_damage_keeps_the_indexes_that_it_has() {
     }
 }
 
-/// What was open at its first offset is replayed beside the snapshots, which stay as they are.
+/// The transactions open at the base offset are replayed without changing any snapshot.
 #[test]
-fn a_segment_recovered_after_a_clean_stop_knows_the_transactions_before_it() {
+fn a_segment_recovered_after_a_clean_shutdown_knows_the_transactions_before_it() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &TestBatch::new(0, 1).producer(9, 0, 0).transactional().bytes());
     disk.segment_with_indexes(1, &marker(1, (9, 0), TxnOutcome::Abort, 0));
@@ -148,10 +147,9 @@ fn a_segment_recovered_after_a_clean_stop_knows_the_transactions_before_it() {
     assert_eq!(disk.files()["00000000000000000001.txnindex"], aborted);
 }
 
-/// Segments that lost their indexes in a row go on from one another, unless a snapshot lies
-/// between.
+/// Producer state carries over between consecutive segments, unless a snapshot is between them.
 #[test]
-fn segments_recovered_after_a_clean_stop_in_a_row_know_the_transactions_before_them() {
+fn segments_recovered_after_a_clean_shutdown_in_a_row_know_the_transactions_before_them() {
     let open = |at: i64, id, sequence| {
         TestBatch::new(at, 1).producer(id, 0, sequence).transactional().bytes()
     };
@@ -195,7 +193,7 @@ fn segments_recovered_after_a_clean_stop_in_a_row_know_the_transactions_before_t
     }
 }
 
-/// FR-041: recovery finds the same entry as an append.
+/// Recovery finds the same entry as an append.
 #[test]
 fn the_time_index_names_the_first_batch_that_reached_the_maximum() {
     let timed = |offset, times: [i64; 3]| {
@@ -215,7 +213,7 @@ fn the_time_index_names_the_first_batch_that_reached_the_maximum() {
     assert_eq!(disk.files()["00000000000000000000.timeindex"], expected);
 }
 
-/// FR-032: recovery's own count of bytes gives the entries that appends give.
+/// Recovery produces the same index entries as appends do.
 #[test]
 fn index_entries_lie_more_than_the_interval_apart() {
     let disk = Disk::new();

@@ -17,7 +17,7 @@ fn numbered(timestamp: i64) -> Vec<u8> {
         .collect()
 }
 
-/// What a client's batch with this sequence would be told.
+/// Returns the response to a client batch with this sequence number.
 fn answer(log: &LoadedLog, sequence: i32) -> Result<&'static str, i16> {
     let batch = TestBatch::new(log.log_end_offset.get(), 1).producer(9, 0, sequence).facts();
     match log.producers.prepare(&AppendRequest::new(AppendOrigin::Client), [batch]) {
@@ -27,7 +27,7 @@ fn answer(log: &LoadedLog, sequence: i32) -> Result<&'static str, i16> {
     }
 }
 
-/// FR-082: a snapshot holds the last batch of a producer, not five.
+/// A snapshot holds the last batch of a producer, not five.
 #[test]
 fn after_a_restart_a_retry_of_the_last_batch_is_known() {
     for config in [clean(6), unclean()] {
@@ -42,7 +42,7 @@ fn after_a_restart_a_retry_of_the_last_batch_is_known() {
     }
 }
 
-/// FR-082: expiry goes by the time of the records.
+/// Expiry uses record timestamps.
 #[test]
 fn after_a_restart_producers_of_old_records_are_forgotten() {
     let disk = Disk::new();
@@ -56,7 +56,7 @@ fn after_a_restart_producers_of_old_records_are_forgotten() {
 }
 
 #[test]
-fn after_a_restart_producers_are_kept_as_long_as_the_load_is_told() {
+fn after_a_restart_producers_are_kept_as_long_as_the_load_is_reported() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &numbered(1000));
     let short = ProducerStateConfig::new().producer_id_expiration_ms(2000);
@@ -67,9 +67,8 @@ fn after_a_restart_producers_are_kept_as_long_as_the_load_is_told() {
     assert_eq!(disk.load(&config).producers.producers().len(), 0);
 }
 
-/// FR-083.
 #[test]
-fn a_damaged_or_misplaced_snapshot_costs_a_replay_and_nothing_else() {
+fn a_corrupt_or_misplaced_snapshot_costs_a_replay_and_nothing_else() {
     let log = [numbered(1000), all_l3()[..0].to_vec()].concat();
     for damage in [vec![], vec![0, 1, 0xde, 0xad, 0xbe, 0xef, 0, 0, 0, 0], vec![0, 0x63]] {
         let disk = Disk::new();
@@ -133,9 +132,9 @@ fn after_a_truncation_the_state_is_rebuilt_up_to_its_offset() {
     assert!(!disk.has("00000000000000000006.snapshot"));
 }
 
-/// A log that no leader would have written, as after a leader that was not checked.
+/// A leader that validates appends would not have written this log.
 #[test]
-fn batches_that_no_leader_would_take_are_passed_over_with_a_warning() {
+fn batches_that_no_leader_would_take_are_skipped_with_a_warning() {
     let log = [
         TestBatch::new(0, 1).producer(9, 0, 0).transactional().bytes(),
         TestBatch::new(1, 1).producer(9, 0, 1).bytes(),
@@ -149,19 +148,18 @@ fn batches_that_no_leader_would_take_are_passed_over_with_a_warning() {
     let _: &ProducerState = &loaded.producers;
 }
 
-/// A load that rebuilds producers tells where the log does not let it.
 #[test]
-fn damage_that_ends_a_replay_of_producers_is_reported() {
-    let sound = TestBatch::new(0, 6).bytes();
+fn corruption_that_ends_a_replay_of_producers_is_reported() {
+    let valid = TestBatch::new(0, 6).bytes();
     let batch = |n: i32| TestBatch::new((6 + n).into(), 1).producer(9, 0, n).bytes();
-    let mut damaged: Vec<u8> = (0..6).flat_map(batch).collect();
-    let length_at = damaged.len() / 2 + 8;
-    damaged[length_at..length_at + 4].fill(0xff);
+    let mut corrupt: Vec<u8> = (0..6).flat_map(batch).collect();
+    let length_at = corrupt.len() / 2 + 8;
+    corrupt[length_at..length_at + 4].fill(0xff);
     for has_snapshot in [false, true] {
         for config in [clean(13), unclean().recovery_point(Offset::new(12))] {
             let disk = Disk::new();
-            disk.segment_with_indexes(0, &sound);
-            disk.segment_with_indexes(6, &damaged);
+            disk.segment_with_indexes(0, &valid);
+            disk.segment_with_indexes(6, &corrupt);
             disk.segment_with_indexes(12, &batch(6));
             if has_snapshot {
                 disk.write("00000000000000000006.snapshot", &encode_snapshot([]));
@@ -175,7 +173,7 @@ fn damage_that_ends_a_replay_of_producers_is_reported() {
 }
 
 #[test]
-fn batches_that_a_replay_of_producers_passes_over_are_reported() {
+fn batches_that_a_replay_of_producers_skips_are_reported() {
     let first = TestBatch::new(0, 1).producer(9, 0, 0).transactional().bytes();
     let outside = TestBatch::new(4, 1).producer(9, 0, 1).bytes();
     let mut unknown = marker(4, (9, 0), TxnOutcome::Commit, 0);
@@ -196,7 +194,7 @@ fn batches_that_a_replay_of_producers_passes_over_are_reported() {
     }
 }
 
-/// Each batch would be held otherwise: a gigabyte of them takes as much memory.
+/// One warning per batch would take as much memory as the segment.
 #[test]
 fn of_the_batches_of_a_segment_that_no_producer_can_have_written_the_first_is_reported() {
     let disk = Disk::new();

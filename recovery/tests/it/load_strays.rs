@@ -1,4 +1,4 @@
-//! Segments that somebody put between others: the log ends where its records do.
+//! Stray segment files must not lower the log end offset.
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadConfig, Warning};
@@ -20,7 +20,7 @@ fn an_empty_last_segment_that_begins_where_the_one_before_it_ends_is_no_overlap(
     }
 }
 
-/// An append at offset 1 would be acknowledged, and hidden behind the old record of that offset.
+/// An append at offset 1 would be acknowledged, but hidden by the old record at that offset.
 #[test]
 fn a_stray_segment_does_not_take_the_log_end_back_into_the_one_before_it() {
     for (config, stray) in
@@ -62,8 +62,7 @@ fn stray_segments_without_a_record_hide_no_end_however_many_there_are() {
     }
 }
 
-/// The stray that ends below the last segment's end was taken for the one that says where the log
-/// ends: an append at 5 would be hidden behind the old record of that offset.
+/// If the stray segment set the log end, the old record at offset 5 would hide the next append.
 #[test]
 fn a_stray_segment_with_records_does_not_hide_where_the_one_before_it_ends() {
     for strays in [&[1][..], &[1, 3]] {
@@ -85,7 +84,7 @@ fn a_stray_segment_with_records_does_not_hide_where_the_one_before_it_ends() {
 }
 
 #[test]
-fn a_segment_that_reaches_into_the_next_one_is_reported_where_the_log_ends_behind_both() {
+fn a_segment_that_reaches_into_the_next_one_is_reported_where_the_log_ends_after_both() {
     for config in [clean(12), unclean(), unclean().recovery_point(Offset::new(9))] {
         let disk = Disk::new();
         disk.segment_with_indexes(0, &all_l3());
@@ -126,7 +125,7 @@ fn gaps_between_segments_are_no_overlap() {
     assert_eq!(disk.load(&unclean()).report.warnings.len(), 0);
 }
 
-/// Appends one record at an offset; returns the last batch that a reader of all sees.
+/// Appends one record at `offset` and returns the log's last batch.
 fn append_at(disk: &Disk, config: &LoadConfig, offset: i64) -> Option<(i64, i64)> {
     let log = disk.load(config);
     let last = log.segments.last().unwrap().clone();

@@ -1,8 +1,7 @@
-//! Start states that were run against Kafka 4.4.0, and what it made of them.
+//! Directory states whose outcome was observed in Kafka 4.4.0.
 //!
-//! Four segments of three batches of 172 bytes, base offsets 0, 3, 6 and 9, log end 12, or one
-//! segment of six such batches. Where a field report asks for another outcome than Kafka's, the
-//! test says so.
+//! The log has four segments of three 172-byte batches (base offsets 0, 3, 6 and 9), or one segment
+//! of six. Deliberate differences from Kafka are in `docs/recovery.md`.
 
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp,
@@ -51,7 +50,7 @@ fn one_segment(tail: &[u8]) -> Disk {
 }
 
 #[test]
-fn zeros_behind_the_last_batch_are_cut_after_an_unclean_stop() {
+fn zeros_after_the_last_batch_are_truncated_after_an_unclean_shutdown() {
     for zeros in [10, 17, 18, 500] {
         let disk = one_segment(&vec![0; zeros]);
         let log = disk.load(&unclean());
@@ -60,9 +59,9 @@ fn zeros_behind_the_last_batch_are_cut_after_an_unclean_stop() {
     }
 }
 
-/// FR-063: Kafka throws for 500 zeros, and leaves 10 in the file to append behind them.
+/// Kafka throws on 500 zeros. It keeps 10 zeros and appends after them.
 #[test]
-fn zeros_behind_the_last_batch_are_cut_after_a_clean_stop_too() {
+fn zeros_after_the_last_batch_are_truncated_after_a_clean_shutdown_too() {
     for zeros in [10, 17, 18, 500] {
         let disk = one_segment(&vec![0; zeros]);
         let log = disk.load(&clean(6));
@@ -72,7 +71,7 @@ fn zeros_behind_the_last_batch_are_cut_after_a_clean_stop_too() {
 }
 
 #[test]
-fn a_flipped_byte_cuts_the_log_at_its_batch() {
+fn a_flipped_byte_truncates_the_log_at_its_batch() {
     let mut bytes = range(0..6);
     bytes[3 * 172 + 100] ^= 1;
     let disk = Disk::new();
@@ -82,9 +81,9 @@ fn a_flipped_byte_cuts_the_log_at_its_batch() {
     assert_eq!(log.log_end_offset.get(), 3);
 }
 
-/// FR-067: Kafka accepts any magic in a file, which its consumers then refuse.
+/// Kafka accepts any magic in a file, which its consumers then refuse.
 #[test]
-fn a_changed_magic_cuts_the_log_at_its_batch() {
+fn a_changed_magic_truncates_the_log_at_its_batch() {
     let mut bytes = range(0..6);
     bytes[3 * 172 + 16] = 5;
     let disk = Disk::new();
@@ -94,7 +93,7 @@ fn a_changed_magic_cuts_the_log_at_its_batch() {
 }
 
 #[test]
-fn an_entry_that_is_too_short_for_a_batch_is_cut() {
+fn an_entry_that_is_too_short_for_a_batch_is_truncated() {
     let mut entry = vec![0; 32];
     entry[7] = 6;
     entry[11] = 20;
@@ -108,7 +107,7 @@ fn an_entry_that_is_too_short_for_a_batch_is_cut() {
 
 /// Kafka empties the segment.
 #[test]
-fn offsets_that_fall_back_below_the_index_are_cut_there() {
+fn offsets_that_fall_back_below_the_index_are_truncated_there() {
     let disk = one_segment(&batch(0).repeat(4));
     let config = unclean();
     let log = disk.load(&config);
@@ -116,7 +115,7 @@ fn offsets_that_fall_back_below_the_index_are_cut_there() {
 }
 
 #[test]
-fn a_missing_offset_index_is_rebuilt_after_a_clean_stop() {
+fn a_missing_offset_index_is_rebuilt_after_a_clean_shutdown() {
     let disk = four_segments();
     for base in [3, 9] {
         std::fs::remove_file(disk.path().join(format!("{base:020}.index"))).unwrap();
@@ -140,7 +139,7 @@ fn a_missing_time_index_is_rebuilt() {
 }
 
 #[test]
-fn cleaned_files_go() {
+fn cleaned_files_are_removed() {
     let disk = four_segments();
     disk.write("00000000000000000000.log.cleaned", &range(0..2));
     disk.write("00000000000000000000.index.cleaned", b"");
@@ -160,7 +159,7 @@ fn a_swap_takes_the_place_of_the_segments_that_it_covers() {
 }
 
 #[test]
-fn a_swap_whose_index_is_still_cleaned_goes_and_the_originals_stay() {
+fn a_swap_whose_index_is_still_cleaned_is_removed_and_the_originals_stay() {
     let disk = four_segments();
     disk.write("00000000000000000003.log.swap", &range(3..5));
     disk.write("00000000000000000003.index.cleaned", b"");
@@ -170,7 +169,7 @@ fn a_swap_whose_index_is_still_cleaned_goes_and_the_originals_stay() {
 }
 
 #[test]
-fn a_swap_above_a_cleaned_file_goes_and_the_originals_stay() {
+fn a_swap_above_a_cleaned_file_is_removed_and_the_originals_stay() {
     let disk = four_segments();
     disk.write("00000000000000000000.log.cleaned", &range(0..2));
     disk.write("00000000000000000003.log.swap", &range(3..5));
@@ -179,7 +178,7 @@ fn a_swap_above_a_cleaned_file_goes_and_the_originals_stay() {
 }
 
 #[test]
-fn an_index_swap_alone_is_renamed_and_nothing_goes() {
+fn an_index_swap_alone_is_renamed_and_nothing_is_removed() {
     let disk = four_segments();
     std::fs::remove_file(disk.path().join("00000000000000000003.index")).unwrap();
     disk.write("00000000000000000003.index.swap", &INDEX);
@@ -190,7 +189,7 @@ fn an_index_swap_alone_is_renamed_and_nothing_goes() {
 }
 
 #[test]
-fn an_index_without_log_and_a_deleted_log_go() {
+fn an_index_without_log_and_a_deleted_log_are_removed() {
     let disk = four_segments();
     disk.write("00000000000000000001.index", b"");
     disk.write("00000000000000000000.log.deleted", b"");
@@ -200,7 +199,6 @@ fn an_index_without_log_and_a_deleted_log_go() {
     assert_eq!(segments(&log).len(), 4);
 }
 
-/// FR-074.
 #[test]
 fn a_log_start_beyond_the_end_leaves_one_empty_segment_there() {
     for clean_stop in [true, false] {
@@ -219,7 +217,7 @@ fn a_log_start_beyond_the_end_leaves_one_empty_segment_there() {
 }
 
 #[test]
-fn damage_in_the_middle_takes_all_later_segments_with_it() {
+fn corruption_in_the_middle_takes_all_later_segments_with_it() {
     let disk = four_segments();
     let mut bytes = range(3..6);
     bytes[172 + 100] ^= 1;
@@ -230,9 +228,9 @@ fn damage_in_the_middle_takes_all_later_segments_with_it() {
     assert_eq!(disk.quarantined(), [bytes[172..].to_vec(), range(6..9), range(9..12)]);
 }
 
-/// FR-079: below the recovery point nothing is read.
+/// Below the recovery point nothing is read.
 #[test]
-fn damage_below_the_recovery_point_is_left_alone() {
+fn corruption_below_the_recovery_point_is_left_alone() {
     let disk = four_segments();
     let mut bytes = range(3..6);
     bytes[172 + 100] ^= 1;
@@ -244,9 +242,9 @@ fn damage_below_the_recovery_point_is_left_alone() {
     assert_eq!(scanned, [6, 9]);
 }
 
-/// Kafka cuts such a segment, and leaves a hole before the next one.
+/// Kafka truncates such a segment and leaves a gap before the next one.
 #[test]
-fn damage_in_a_sealed_segment_without_index_is_reported_and_kept() {
+fn corruption_in_a_sealed_segment_without_index_is_reported_and_kept() {
     let disk = four_segments();
     let mut bytes = range(3..6);
     bytes[172 + 100] ^= 1;
@@ -273,7 +271,7 @@ fn an_empty_directory_becomes_a_log_of_one_empty_segment() {
 }
 
 #[test]
-fn a_load_of_a_sound_directory_changes_nothing() {
+fn a_load_of_a_valid_directory_changes_nothing() {
     for config in [clean(12), unclean()] {
         let disk = four_segments();
         disk.load(&config);

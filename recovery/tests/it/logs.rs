@@ -1,4 +1,4 @@
-//! Logs to be loaded: the logs of the field reports and of Kafka's own runs.
+//! Log fixtures and helpers for the loader tests.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -46,7 +46,7 @@ pub(crate) fn flip(mut bytes: Vec<u8>, at: usize, mask: u8) -> Vec<u8> {
     bytes
 }
 
-/// The present, shortly after the records were made.
+/// The current time, shortly after the record timestamps.
 pub(crate) const NOW: Timestamp = Timestamp::new(5000);
 
 /// An unclean load with an index entry for each batch but the first.
@@ -55,14 +55,13 @@ pub(crate) fn unclean() -> LoadConfig {
     LoadConfig::new(NOW).segment(segment)
 }
 
-/// A load after a clean stop at this offset.
+/// Returns the config for a clean shutdown at this offset.
 pub(crate) fn clean(recovery_point: i64) -> LoadConfig {
     unclean().clean_shutdown(true).recovery_point(Offset::new(recovery_point))
 }
 
 impl Disk {
-    /// Loads the partition. Beforehand the load is planned: the plan must change nothing, and tell
-    /// what the load then does.
+    /// Plans and then loads the partition. The plan must change nothing and predict the load.
     pub(crate) fn load(&self, config: &LoadConfig) -> LoadedLog {
         let before = self.files();
         let planned = plan(self.dir(), config, &mut |_| ControlFlow::Continue(())).unwrap();

@@ -1,4 +1,4 @@
-//! What producer state lets in: sequences, duplicates, epochs, markers.
+//! Producer validation: sequence numbers, duplicates, epochs and markers.
 
 use alluvium_record_format::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, TxnOutcome};
 use alluvium_recovery::{
@@ -74,7 +74,6 @@ impl Log {
     }
 }
 
-/// FR-081.
 #[test]
 fn a_batch_may_straddle_the_wrap_of_the_sequence() {
     let mut log = Log::new();
@@ -84,7 +83,6 @@ fn a_batch_may_straddle_the_wrap_of_the_sequence() {
     assert_eq!(log.send((9, 0, 2), 1), Appended(4));
 }
 
-/// FR-081.
 #[test]
 fn the_sequence_after_a_straddling_batch_is_checked_from_zero() {
     let mut log = Log::new();
@@ -106,7 +104,6 @@ fn after_the_largest_sequence_comes_zero_and_nothing_else() {
     assert_eq!(log.send((9, 0, 0), 1), Appended(1));
 }
 
-/// FR-082.
 #[test]
 fn a_retry_of_one_of_the_last_five_batches_is_answered_and_older_ones_are_refused() {
     let mut log = Log::new();
@@ -141,7 +138,6 @@ fn a_retry_under_a_new_epoch_is_a_new_batch() {
     assert_eq!(log.send((9, 2, 1), 1), Refused(45));
 }
 
-/// FR-029: the first sequence of a producer that is not known may be any.
 #[test]
 fn an_unknown_producer_may_start_anywhere() {
     let mut log = Log::new();
@@ -171,7 +167,6 @@ fn several_batches_of_one_append_follow_each_other() {
     assert!(error.is_ok(), "an unknown producer may start anywhere: {error:?}");
 }
 
-/// FR-085.
 #[test]
 fn a_prepared_append_that_is_not_written_changes_nothing() {
     let mut log = Log::new();
@@ -187,7 +182,6 @@ fn a_prepared_append_that_is_not_written_changes_nothing() {
     assert_eq!(log.append(&CLIENT, &retried), Duplicate { first: 1, last: 1 });
 }
 
-/// FR-085.
 #[test]
 fn a_transaction_that_is_not_completed_holds_back_the_last_stable_offset() {
     let mut log = Log::new();

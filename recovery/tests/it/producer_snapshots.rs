@@ -1,4 +1,4 @@
-//! Snapshots of a log: taken, loaded, dropped.
+//! Writing, loading and deleting producer snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -43,7 +43,7 @@ fn a_snapshot_is_taken_only_when_the_state_has_moved_on() {
     assert_eq!(offsets(&SnapshotDir::open(disk.dir()).unwrap()), [3]);
 }
 
-/// A load is a function of the directory: so are the bytes that it writes.
+/// Loading must be deterministic.
 #[test]
 fn a_snapshot_of_the_same_producers_has_the_same_bytes() {
     let disk = Disk::new();
@@ -82,9 +82,8 @@ fn a_restart_knows_the_last_batch_and_the_open_transaction() {
     assert_eq!(restarted.map_end_offset(), end);
 }
 
-/// FR-083.
 #[test]
-fn a_damaged_snapshot_is_deleted_and_the_one_before_is_taken() {
+fn a_corrupt_snapshot_is_deleted_and_the_one_before_is_taken() {
     for damage in [&b""[..], &[0, 1, 0xde, 0xad, 0xbe, 0xef, 0, 0, 0, 0], &[0, 0x63]] {
         let disk = Disk::new();
         let mut snapshots = SnapshotDir::open(disk.dir()).unwrap();
@@ -128,7 +127,7 @@ fn a_state_that_is_at_the_log_end_already_is_kept() {
     assert_eq!(state.snapshot_offset(), Offset::new(1));
 }
 
-/// FR-082: expiry is judged by the time of the records, so old records lose their producer.
+/// Expiry uses record timestamps.
 #[test]
 fn a_restart_forgets_producers_whose_records_are_older_than_the_expiry() {
     let disk = Disk::new();
@@ -147,7 +146,7 @@ fn a_restart_forgets_producers_whose_records_are_older_than_the_expiry() {
 }
 
 #[test]
-fn strays_go_except_the_newest_one_at_or_above_the_last_segment() {
+fn strays_are_removed_except_the_newest_one_at_or_above_the_last_segment() {
     let remaining = |snapshots: &[i64], bases: &[i64]| {
         let disk = Disk::new();
         for offset in snapshots {
@@ -167,7 +166,7 @@ fn strays_go_except_the_newest_one_at_or_above_the_last_segment() {
 }
 
 #[test]
-fn a_snapshot_goes_with_its_segment() {
+fn a_snapshot_is_removed_with_its_segment() {
     let disk = Disk::new();
     let mut snapshots = SnapshotDir::open(disk.dir()).unwrap();
     snapshots.write(Offset::new(3), b"any", false).unwrap();
@@ -178,8 +177,7 @@ fn a_snapshot_goes_with_its_segment() {
     assert_eq!(offsets(&snapshots), [0; 0]);
 }
 
-/// Has the names of a directory synced just before one is made or changed, as a flush beside it
-/// may.
+/// Fsyncs the directory just before each change to it, as a concurrent flush can.
 #[derive(Default)]
 struct SyncBefore {
     dir: OnceLock<Weak<PartitionDir>>,
@@ -201,7 +199,7 @@ impl IoHook for SyncBefore {
     }
 }
 
-/// Told of the name before the change, the directory took a sync in between for it.
+/// The directory must be marked dirty after the change, or a concurrent fsync clears the mark.
 #[test]
 fn the_name_of_a_snapshot_that_a_sync_has_come_before_is_synced_by_the_next() {
     let hook = Arc::new(SyncBefore::default());

@@ -1,4 +1,4 @@
-//! Any bytes never panic; what was written is read back.
+//! Parsers never panic, and every file format round-trips.
 
 use alluvium_record_format::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, Uuid,

@@ -1,4 +1,4 @@
-//! Any directory can be loaded: nothing panics, nothing hangs, and a second load finds order.
+//! Loading any directory terminates without a panic and is idempotent.
 
 use std::ops::ControlFlow;
 
@@ -12,7 +12,7 @@ use crate::batches::{TestBatch, marker};
 use crate::directory::Disk;
 use crate::logs::{all_l3, at_offset, clean, l3, unclean};
 
-/// Bytes as they are found in the files of a log, mostly sound.
+/// Generates mostly valid file content.
 fn content() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         4 => (0_usize..3, 0_i64..20).prop_map(|(n, offset)| at_offset(l3(n), offset)),
@@ -51,7 +51,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(192))]
 
     #[test]
-    fn any_directory_is_brought_into_order(
+    fn any_directory_is_recovered(
         files in vec((name(), content(), vec((any::<Index>(), any::<u8>()), 0..2)), 0..8),
         is_clean in any::<bool>(),
         recovery_point in 0_i64..15,

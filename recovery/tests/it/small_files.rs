@@ -1,4 +1,4 @@
-//! Snapshots, metadata, markers and properties, damaged and unusual.
+//! Corrupt and unusual snapshots, metadata files, markers and properties.
 
 use alluvium_record_format::{ProducerEpoch, ProducerId, Uuid};
 use alluvium_recovery::{
@@ -11,22 +11,23 @@ fn one_producer() -> Vec<u8> {
     encode_snapshot([&ProducerEntry::new(ProducerId::new(7), ProducerEpoch::new(0))])
 }
 
-/// FR-083.
 #[test]
-fn a_snapshot_that_is_empty_junk_or_of_another_version_is_damage() {
+fn a_snapshot_that_is_empty_junk_or_of_another_version_is_corrupt() {
     for (bytes, kind) in [
-        (vec![], "the file ends early: 10 bytes needed, 0 there"),
+        (vec![], "the file ends early: expected 10 bytes, found 0"),
         (vec![0, 0x63, 0, 0, 0, 0, 0, 0, 0, 0], "version 99 is unknown"),
-        (one_producer()[..55].to_vec(), "the file ends early: 56 bytes needed, 55 there"),
+        (one_producer()[..55].to_vec(), "the file ends early: expected 56 bytes, found 55"),
         ([one_producer(), vec![0]].concat(), "1 bytes after the last entry"),
-        (vec![0, 1, 0, 0, 0, 0, 255, 255, 255, 255], "entry count is not a number of its range"),
+        (
+            vec![0, 1, 0, 0, 0, 0, 255, 255, 255, 255],
+            "entry count is not a number in the valid range",
+        ),
     ] {
         let damage = ProducerSnapshot::parse(&bytes).unwrap_err();
         assert_eq!(damage.kind().to_string(), kind);
     }
 }
 
-/// FR-083.
 #[test]
 fn every_flipped_bit_of_a_snapshot_is_noticed() {
     let good = one_producer();
@@ -38,7 +39,6 @@ fn every_flipped_bit_of_a_snapshot_is_noticed() {
     }
 }
 
-/// FR-083.
 #[test]
 fn a_snapshot_file_with_a_wrong_checksum_names_file_and_byte() {
     let dir = tempfile::tempdir().unwrap();
@@ -52,7 +52,7 @@ fn a_snapshot_file_with_a_wrong_checksum_names_file_and_byte() {
 }
 
 #[test]
-fn partition_metadata_without_a_usable_topic_id_is_damage() {
+fn partition_metadata_without_a_usable_topic_id_is_corrupt() {
     for text in [
         "",
         "version: 0",
@@ -70,7 +70,7 @@ fn partition_metadata_without_a_usable_topic_id_is_damage() {
 }
 
 #[test]
-fn partition_metadata_comes_back_as_written() {
+fn partition_metadata_round_trips_as_written() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(PartitionMetadata::read(&Io::new(), dir.path()).unwrap(), None);
     let metadata = PartitionMetadata::new(Uuid::from_bytes([7; 16]));
@@ -90,7 +90,6 @@ fn small_files_that_cannot_be_read_are_errors_and_not_missing_ones() {
     assert!(matches!(error, FileError::Io { .. }), "{error}");
 }
 
-/// FR-072.
 #[test]
 fn any_file_of_the_name_is_a_clean_shutdown_until_it_is_removed() {
     let dir = tempfile::tempdir().unwrap();
@@ -115,7 +114,7 @@ fn any_file_of_the_name_is_a_clean_shutdown_until_it_is_removed() {
     );
 }
 
-/// FR-072: a marker that cannot be removed must take the directory offline.
+/// A marker that cannot be removed must take the directory offline.
 #[test]
 fn a_marker_that_cannot_be_removed_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
@@ -136,7 +135,7 @@ fn meta_properties_of_a_broker_with_zookeeper_are_read() {
 }
 
 #[test]
-fn meta_properties_that_lack_an_id_or_reserve_one_are_damage() {
+fn meta_properties_that_lack_an_id_or_reserve_one_are_corrupt() {
     let reserved = Uuid::from_bytes([0; 16]);
     for text in [
         "version=1\nnode.id=1\n".to_owned(),
@@ -150,7 +149,7 @@ fn meta_properties_that_lack_an_id_or_reserve_one_are_damage() {
 }
 
 #[test]
-fn directories_of_two_brokers_and_copies_of_one_do_not_go_together() {
+fn directories_of_two_brokers_and_copies_of_one_do_not_match() {
     let meta = MetaProperties::new("c", 1, Uuid::from_bytes([1; 16]));
     let beside = MetaProperties::new("c", 1, Uuid::from_bytes([2; 16]));
     assert_eq!(meta.check_beside(&beside), Ok(()));

@@ -1,4 +1,4 @@
-//! What a crash in the middle of a replacement left, and how to go on from there.
+//! Completes or rolls back a replacement that a crash interrupted.
 
 use alluvium_record_format::Offset;
 
@@ -6,22 +6,22 @@ use crate::error::{IoOp, SegmentError};
 use crate::names::{FileKind, SegmentFileName, Suffix};
 use crate::partition_dir::PartitionDir;
 
-/// One change of names.
+/// A deletion or rename planned by [`plan_leftovers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FileStep {
-    /// The file is removed.
+    /// Deletes the file.
     Remove(SegmentFileName),
-    /// The file loses its suffix, and takes the place of what has that name.
+    /// Removes the file's suffix, replacing any file with the final name.
     Restore(SegmentFileName),
 }
 
 impl FileStep {
-    /// Makes the change.
+    /// Applies the step.
     ///
     /// # Errors
     ///
-    /// `ReadOnly`; `Gone` if the file is not there; `Io`.
+    /// Fails if the directory is read-only, the file is missing, or the system call fails.
     pub fn run(self, dir: &PartitionDir) -> Result<(), SegmentError> {
         dir.lock()?;
         let changed = match self {
@@ -41,19 +41,18 @@ impl FileStep {
     }
 }
 
-/// Decides what to do with the files of a directory before its segments are opened. Changes
-/// nothing; the steps are to be run in order.
+/// Plans the cleanup of `.deleted`, `.cleaned` and `.swap` files. Run the steps in order before
+/// opening the segments.
 ///
-/// `names` are the regular files that are named like files of a segment. `swap_end` is asked for
-/// the next offset of a segment whose log has the suffix `.swap`; it is not asked for one that
-/// goes.
+/// `names` lists the directory's segment files. `swap_end` returns the end offset of a finished
+/// `.log.swap` file. The plan trusts those files; `alluvium_recovery::load` validates them first.
 ///
 /// Source: `LogLoader.removeTempFilesAndCollectSwapFiles` and `LogLoader.load` in Kafka;
 /// `docs/format/segment.md#swap`.
 ///
 /// # Errors
 ///
-/// What `swap_end` returns.
+/// Returns the first error from `swap_end`.
 pub fn plan_leftovers<E>(
     names: &[SegmentFileName],
     mut swap_end: impl FnMut(Offset) -> Result<Offset, E>,
@@ -76,7 +75,7 @@ pub fn plan_leftovers<E>(
         });
     }
     if let Some((first, end)) = range {
-        // Kafka removes snapshots of producer state too; they are of use wherever they lie.
+        // Kafka also deletes the producer snapshots in this range, but they are still valid.
         let covered = |name: &SegmentFileName| {
             name.kind != FileKind::Snapshot && name.offset >= first && name.offset < end
         };

@@ -1,4 +1,4 @@
-//! Cuts a segment in two or more whose offsets do not fit into one.
+//! Splits a segment whose offsets overflow the 32-bit relative offset.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -13,19 +13,16 @@ use crate::names::{FileKind, SegmentFileName, Suffix};
 use crate::partition_dir::PartitionDir;
 use crate::segment::Segment;
 
-/// Copies a segment whose offsets span more than `i32::MAX` into several that each span less,
-/// sealed and synced, with the suffix `.cleaned`. A [`Replacement`](super::Replacement) puts them
-/// in its place.
+/// Copies a segment that spans more than `i32::MAX` offsets into sealed, flushed `.cleaned`
+/// segments. Install them with a [`Replacement`](super::Replacement).
 ///
-/// Each new segment is named after the base offset of its first batch, so the first may have
-/// another name than the old one.
+/// Each is named after its first batch, so the first base offset may change.
 ///
 /// Source: `LocalLog.splitOverflowedSegment` in Kafka; `docs/format/segment.md#split`.
 ///
 /// # Errors
 ///
-/// `Corrupt` if the segment does not consist of whole batches, `OutOfOrder` if their offsets do
-/// not rise; `ReadOnly`, `Io`, `Index`.
+/// Fails if a batch is incomplete or out of order, the directory is read-only, or I/O fails.
 pub fn split_overflowed(
     segment: &Segment,
     config: SegmentConfig,
@@ -59,7 +56,7 @@ struct Split<'a> {
     part: Option<Part>,
 }
 
-/// A log file being written, and batches that wait to be written to it.
+/// An output log file and its write buffer.
 struct Part {
     base: Offset,
     path: PathBuf,
@@ -104,7 +101,7 @@ impl Split<'_> {
         Ok(())
     }
 
-    /// Ends a part: its indexes follow from its headers.
+    /// Finishes the current part and builds its indexes.
     fn seal(&mut self) -> Result<(), SegmentError> {
         if let Some(mut part) = self.part.take() {
             let dir = self.source.dir();
@@ -129,7 +126,7 @@ impl Part {
     }
 }
 
-/// First and last offset; of a message of an old format that holds others, the last for both.
+/// Returns the first and last offset. A legacy wrapper yields its last offset for both.
 fn ends(entry: &Entry<'_>) -> (Offset, Offset) {
     match entry {
         Entry::Batch(batch) => (batch.header().base_offset(), batch.header().last_offset()),
@@ -137,5 +134,5 @@ fn ends(entry: &Entry<'_>) -> (Offset, Offset) {
     }
 }
 
-/// How many bytes are copied at a time, a larger batch excepted.
+/// The size of the write buffer. A larger batch is written whole.
 const CHUNK_BYTES: usize = 1024 * 1024;

@@ -1,4 +1,4 @@
-//! Damage that was met in the field, and what a load makes of it.
+//! Recovery from kinds of corruption reported in production.
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{Reason, ScanConfig, Warning};
@@ -10,7 +10,7 @@ use crate::logs::{
     epochs, l3, segments, snapshots, unclean,
 };
 
-/// FR-019, FR-096: the end offset comes from the header of the last batch, records or none.
+/// The end offset comes from the header of the last batch, records or none.
 #[test]
 fn a_batch_without_records_keeps_its_offsets() {
     let empty = bytes(
@@ -27,9 +27,8 @@ fn a_batch_without_records_keeps_its_offsets() {
     assert_eq!(batches(&log), [(0, 9), (10, 12)]);
 }
 
-/// FR-047.
 #[test]
-fn a_preallocated_tail_goes_and_a_checksum_of_zero_stays() {
+fn a_preallocated_tail_is_removed_and_a_checksum_of_zero_stays() {
     let zero_crc = bytes(
         "00000000000000000000003d00000000020000000000000000000000000000000003e800000000000003e8ffffffffffffffffffffffffffff0000000116000000026b08606aada300",
     );
@@ -39,17 +38,16 @@ fn a_preallocated_tail_goes_and_a_checksum_of_zero_stays() {
     assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 354 + 73)], 10));
 }
 
-/// FR-062.
 #[test]
-fn a_torn_tail_goes_after_an_unclean_stop() {
-    let sound = all_l3();
+fn a_torn_tail_is_removed_after_an_unclean_shutdown() {
+    let valid = all_l3();
     for (tail, kept, end) in [
-        ([&sound[..], &[0; 4096]].concat(), 354, 9),
-        ([&sound[..], &[0; 16]].concat(), 354, 9),
-        ([&sound[..], &[0; 17]].concat(), 354, 9),
-        (sound[..353].to_vec(), 236, 6),
-        (sound[..294].to_vec(), 236, 6),
-        (sound[..244].to_vec(), 236, 6),
+        ([&valid[..], &[0; 4096]].concat(), 354, 9),
+        ([&valid[..], &[0; 16]].concat(), 354, 9),
+        ([&valid[..], &[0; 17]].concat(), 354, 9),
+        (valid[..353].to_vec(), 236, 6),
+        (valid[..294].to_vec(), 236, 6),
+        (valid[..244].to_vec(), 236, 6),
     ] {
         for has_indexes in [true, false] {
             let disk = Disk::new();
@@ -72,9 +70,9 @@ fn a_torn_tail_goes_after_an_unclean_stop() {
     }
 }
 
-/// FR-063: Kafka appends behind the fragment.
+/// Kafka appends after the torn batch.
 #[test]
-fn a_torn_tail_goes_although_the_stop_looks_clean() {
+fn a_torn_tail_is_removed_although_the_shutdown_looks_clean() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &all_l3()[..353]);
     let log = disk.load(&clean(9));
@@ -82,14 +80,14 @@ fn a_torn_tail_goes_although_the_stop_looks_clean() {
     assert_eq!(append_and_read(&disk, &clean(6)), [(0, 2), (3, 5), (6, 6)]);
 }
 
-/// FR-065: without the index, Kafka repairs the segment early, then takes it for sound.
+/// Without the index, Kafka truncates the segment early and then treats it as valid.
 #[test]
-fn damage_in_the_middle_leaves_no_hole_with_the_index_or_without() {
+fn corruption_in_the_middle_leaves_no_hole_with_the_index_or_without() {
     for has_index in [true, false] {
-        let mut damaged = all_l3();
-        damaged[118 + 116] ^= 1;
+        let mut corrupt = all_l3();
+        corrupt[118 + 116] ^= 1;
         let disk = Disk::new();
-        disk.segment_with_indexes(0, &damaged);
+        disk.segment_with_indexes(0, &corrupt);
         disk.segment_with_indexes(9, &at_offset(l3(0), 9));
         disk.write("00000000000000000009.snapshot", &alluvium_recovery::encode_snapshot([]));
         if !has_index {
@@ -97,29 +95,27 @@ fn damage_in_the_middle_leaves_no_hole_with_the_index_or_without() {
         }
         let log = disk.load(&unclean());
         assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 118)], 3));
-        assert_eq!(disk.quarantined(), [damaged[118..].to_vec(), at_offset(l3(0), 9)]);
+        assert_eq!(disk.quarantined(), [corrupt[118..].to_vec(), at_offset(l3(0), 9)]);
         assert_eq!(snapshots(&log), [3]);
         let cut = Reason::AfterCut(Offset::new(3));
         assert!(log.report.steps.iter().any(|step| step.reason == cut));
     }
 }
 
-/// FR-067.
 #[test]
-fn a_flipped_magic_byte_is_damage_for_every_reader() {
+fn a_flipped_magic_byte_is_corrupt_for_every_reader() {
     for magic in [0x03, 0x00, 0x01, 0xff] {
-        let mut damaged = all_l3();
-        damaged[118 + 16] = magic;
+        let mut corrupt = all_l3();
+        corrupt[118 + 16] = magic;
         let disk = Disk::new();
-        disk.segment(0, &damaged);
+        disk.segment(0, &corrupt);
         let log = disk.load(&unclean());
         assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 118)], 3), "{magic}");
     }
 }
 
-/// FR-069.
 #[test]
-fn left_overs_of_a_replacement_are_finished_or_undone() {
+fn leftovers_of_a_replacement_are_finished_or_undone() {
     let strays = |disk: &Disk| {
         disk.segment_with_indexes(0, &l3(0));
         disk.segment_with_indexes(3, &l3(1));
@@ -158,7 +154,7 @@ fn left_overs_of_a_replacement_are_finished_or_undone() {
     assert_eq!(disk.files()["00000000000000000000.index"], L3_INDEX);
 }
 
-/// FR-069: snapshots are not dropped by a replacement, wherever they lie.
+/// A swap does not delete the snapshots in its range.
 #[test]
 fn a_replacement_keeps_the_snapshots_of_segments_that_stay() {
     let disk = Disk::new();
@@ -183,7 +179,7 @@ fn a_replacement_keeps_the_snapshots_of_segments_that_stay() {
     assert_eq!(snapshots(&disk.load(&clean(9))), [3, 6, 9]);
 }
 
-/// FR-071: Kafka makes a phantom segment of the first, and fails for others.
+/// Kafka makes a phantom segment of the first, and fails for others.
 #[test]
 fn names_that_only_look_like_segments_are_left_alone() {
     let foreign = [
@@ -212,8 +208,7 @@ fn names_that_only_look_like_segments_are_left_alone() {
     }
 }
 
-/// FR-071: unlike a directory that has the name of a log and nothing beside it, this one stands
-/// where a segment was.
+/// The indexes show that the directory has replaced a segment.
 #[test]
 fn a_log_that_is_a_directory_beside_its_indexes_fails_the_load_before_anything_is_changed() {
     let disk = Disk::new();
@@ -237,7 +232,6 @@ fn a_log_that_is_a_directory_beside_its_indexes_fails_the_load_before_anything_i
     }
 }
 
-/// FR-071.
 #[test]
 fn an_index_that_is_a_directory_fails_the_load_of_its_log() {
     let disk = Disk::new();
@@ -254,7 +248,6 @@ fn an_index_that_is_a_directory_fails_the_load_of_its_log() {
     }
 }
 
-/// FR-075.
 #[test]
 fn a_segment_whose_offsets_do_not_fit_is_split() {
     const FAR: i64 = 2_147_483_648;
@@ -275,7 +268,7 @@ fn a_segment_whose_offsets_do_not_fit_is_split() {
         assert_eq!(segments(&log), [(FAR, 70)]);
         assert_eq!(log.log_start_offset.get(), FAR);
 
-        // Sealed, with a torn tail nowhere and a segment behind it.
+        // An intact sealed segment.
         let disk = Disk::new();
         disk.segment_with_indexes(0, &[l3(0), far.clone()].concat());
         disk.segment_with_indexes(FAR + 1, &two);
@@ -285,7 +278,7 @@ fn a_segment_whose_offsets_do_not_fit_is_split() {
 }
 
 #[test]
-fn a_segment_with_a_torn_tail_is_cut_before_it_is_split() {
+fn a_segment_with_a_torn_tail_is_truncated_before_it_is_split() {
     const FAR: i64 = 2_147_483_648;
     for config in [unclean(), clean(FAR + 1)] {
         let disk = Disk::new();
@@ -297,22 +290,21 @@ fn a_segment_with_a_torn_tail_is_cut_before_it_is_split() {
     }
 }
 
-/// FR-079.
 #[test]
-fn silent_damage_in_sealed_data_does_not_hide_what_follows() {
-    let mut damaged = all_l3();
-    damaged[118 + 100] ^= 1;
+fn silent_corruption_in_sealed_data_does_not_hide_what_follows() {
+    let mut corrupt = all_l3();
+    corrupt[118 + 100] ^= 1;
     let disk = Disk::new();
-    disk.segment_with_indexes(0, &damaged);
+    disk.segment_with_indexes(0, &corrupt);
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));
     let log = disk.load(&unclean().recovery_point(Offset::new(9)));
     assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 354), (9, 118)], 12));
-    assert_eq!(disk.files()["00000000000000000000.log"], damaged);
+    assert_eq!(disk.files()["00000000000000000000.log"], corrupt);
 }
 
-/// FR-060, FR-087: the file can be rebuilt from the log, so its damage fails nothing.
+/// The checkpoint can be rebuilt from the log, so its corruption is not an error.
 #[test]
-fn damaged_leader_epochs_are_rebuilt_from_all_batches() {
+fn corrupt_leader_epochs_are_rebuilt_from_all_batches() {
     for text in ["0\n1\n", "0\n2\n0 0\n", "1\n1\n0 0\n", "junk", "\0\0\0\0"] {
         for config in [clean(12), unclean(), unclean().recovery_point(Offset::new(9))] {
             let disk = Disk::new();
@@ -329,7 +321,6 @@ fn damaged_leader_epochs_are_rebuilt_from_all_batches() {
     }
 }
 
-/// FR-087.
 #[test]
 fn without_a_file_the_epochs_of_unsynced_batches_are_found() {
     let disk = Disk::new();
@@ -378,7 +369,7 @@ fn a_long_segment_is_recovered_alike_by_one_thread_and_by_many() {
     assert!(outcomes.windows(2).all(|pair| pair[0] == pair[1]));
 }
 
-/// A segment that should be split and cannot be, as its offsets fall back behind the overflow.
+/// Out-of-order offsets after the overflow prevent the split.
 #[test]
 fn a_sealed_segment_that_cannot_be_split_is_kept_and_reported() {
     let log = [l3(0), at_offset(l3(1), 3_000_000_000), at_offset(l3(2), 7)].concat();
@@ -393,14 +384,14 @@ fn a_sealed_segment_that_cannot_be_split_is_kept_and_reported() {
 
 /// Kafka empties such a segment.
 #[test]
-fn batches_that_come_twice_are_cut_and_cost_nothing_before_them() {
+fn batches_that_come_twice_are_truncated_and_cost_nothing_before_them() {
     for twice in 0..2 {
         let disk = Disk::new();
-        let sound = all_l3();
-        disk.segment_with_indexes(0, &[sound.clone(), l3(twice), l3(2)].concat());
+        let valid = all_l3();
+        disk.segment_with_indexes(0, &[valid.clone(), l3(twice), l3(2)].concat());
         let log = disk.load(&unclean());
         assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 354)], 9));
-        assert_eq!(disk.files()["00000000000000000000.log"], sound);
+        assert_eq!(disk.files()["00000000000000000000.log"], valid);
         assert_eq!(disk.files()["00000000000000000000.index"], L3_INDEX);
         assert_eq!(log.report.cut_bytes(), 236);
         assert_eq!(disk.load(&unclean()).report.cut_bytes(), 0);
@@ -408,7 +399,7 @@ fn batches_that_come_twice_are_cut_and_cost_nothing_before_them() {
 }
 
 #[test]
-fn batches_below_the_base_of_their_segment_are_cut() {
+fn batches_below_the_base_of_their_segment_are_truncated() {
     for config in [clean(9), unclean()] {
         let disk = Disk::new();
         disk.segment_with_indexes(9, &[at_offset(l3(0), 9), l3(1)].concat());
@@ -418,11 +409,11 @@ fn batches_below_the_base_of_their_segment_are_cut() {
 }
 
 #[test]
-fn damage_below_the_log_start_costs_nothing_above_it() {
-    let mut damaged = all_l3();
-    damaged[118 + 100] ^= 1;
+fn corruption_below_the_log_start_costs_nothing_above_it() {
+    let mut corrupt = all_l3();
+    corrupt[118 + 100] ^= 1;
     let disk = Disk::new();
-    disk.segment_with_indexes(0, &damaged);
+    disk.segment_with_indexes(0, &corrupt);
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));
     let log = disk.load(&unclean().log_start_offset(Offset::new(10)));
     assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 354), (9, 118)], 12));
@@ -430,7 +421,7 @@ fn damage_below_the_log_start_costs_nothing_above_it() {
 }
 
 #[test]
-fn a_rebuilt_index_after_a_clean_stop_costs_no_snapshot() {
+fn a_rebuilt_index_after_a_clean_shutdown_costs_no_snapshot() {
     let disk = Disk::new();
     disk.segment(0, &all_l3());
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));

@@ -1,4 +1,4 @@
-//! Makes the changes of a load on disk.
+//! Applies the loader's changes to the disk.
 
 use std::sync::Arc;
 
@@ -11,20 +11,20 @@ use super::{Change, Step};
 use crate::durable::{remove, rename, replace_unsynced, set_len, sync_directory};
 use crate::{FileAction, FileError, LeaderEpochCache, encode_epochs, replace_file};
 
-/// A step, with what is needed to make it.
+/// A step and the data needed to apply it.
 #[derive(Clone, Debug)]
 pub(super) struct PlannedStep {
     pub(super) step: Step,
-    /// The content of a file that is written.
+    /// The content of a [`Change::Write`].
     pub(super) content: Arc<[u8]>,
-    /// Whether that content is made durable at once.
+    /// Whether the file is fsynced immediately.
     pub(super) sync: bool,
 }
 
 impl PlannedStep {
-    /// Makes the change, unless it is a split. Each is atomic, except a cut, which loses nothing
-    /// of what stays.
-    pub(super) fn make(&self, dir: &Arc<PartitionDir>) -> Result<(), FileError> {
+    /// Applies any change except a split. A crash during a change never affects the data that the
+    /// log keeps.
+    pub(super) fn apply(&self, dir: &Arc<PartitionDir>) -> Result<(), FileError> {
         let io = dir.io();
         let path = |file| dir.file_path(file);
         dir.names_changed();
@@ -67,7 +67,7 @@ impl PlannedStep {
     }
 }
 
-/// Splits a segment through `.cleaned` and `.swap`, so that a crash leaves the old or the new.
+/// Splits a segment atomically, using `.cleaned` and `.swap` files.
 pub(super) fn split(
     dir: &Arc<PartitionDir>,
     base: Offset,
