@@ -109,7 +109,9 @@ impl Directory {
         if let Some(last) = last.filter(|it| it.last_offset() >= source) {
             is_confirmed = self.has_original(source, &last)?;
             // Past `source_end`, the original may be in a segment that is already deleted.
-            if !is_confirmed && (end <= source_end || is_active) {
+            // Once retirement has begun, a rejection would mix old and new segments.
+            let is_retiring = has_indexes && !self.has(first, FileKind::Log);
+            if !is_confirmed && (is_active || (end <= source_end && !is_retiring)) {
                 return Ok(Some(SwapFault::Mismatch));
             }
         }

@@ -100,3 +100,13 @@ fn a_stray_cleaned_file_does_not_delete_the_only_copy() {
     disk.load(&unclean());
     assert_eq!(disk.quarantined(), [l3(1)]);
 }
+
+#[test]
+fn a_rewrite_completes_once_its_first_source_is_retired() {
+    let disk = Disk::new();
+    three_segments(&disk);
+    std::fs::remove_file(disk.path().join("00000000000000000000.log")).unwrap();
+    swap(&disk, 0, &[l3(0), at_offset(l3(0), 6)].concat(), Some(b""));
+    assert_eq!(segments(&disk.load(&unclean())), [(0, 236), (9, 118)]);
+    assert_eq!(disk.quarantined(), [l3(2)]);
+}
