@@ -1,4 +1,4 @@
-//! Small files as a whole: read with a bound, replaced so that a crash leaves old or new.
+//! Bounded reads and atomic replacement of small files.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -10,33 +10,34 @@ use alluvium_segment::Io;
 
 use crate::{Damage, DamageKind, FileAction, FileError};
 
-/// Writes `bytes` so that a crash at any point leaves the old content or the new, never a mix.
+/// Replaces a file atomically: a crash leaves either the old or the new content.
 ///
-/// Writes `<name>.tmp` beside the file, syncs it, renames it over the file and syncs the
-/// directory: two syncs a call. A left-over `.tmp` of an earlier crash is overwritten.
+/// Writes and syncs `<name>.tmp`, renames it over the file and fsyncs the directory. The file keeps
+/// its owner, group and mode. A leftover `.tmp` file is deleted first.
 ///
 /// Source: `CheckpointFile.write` in Kafka; `docs/format/checkpoints.md#writing`.
 ///
 /// # Errors
 ///
-/// [`FileError::Io`]. After a failed sync the old file still stands under its name; do not
-/// count a later success as proof that these bytes are durable.
+/// Returns [`FileError::Io`] if a step fails. If the sync of the temporary file fails, the old file
+/// is unchanged. A later successful sync does not prove that this data is durable.
 pub fn replace_file(io: &Io, path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     replace_unsynced(io, path, bytes, true)?;
     sync_directory(io, parent(path))
 }
 
-/// Makes the names in a directory durable: new files, renames and removals.
+/// Fsyncs a directory, making file creations, renames and deletions in it durable.
 ///
 /// # Errors
 ///
-/// [`FileError::Io`].
+/// Returns [`FileError::Io`] if the directory cannot be opened or synced.
 pub fn sync_directory(io: &Io, path: &Path) -> Result<(), FileError> {
     io.sync_dir(path).map_err(|e| FileError::io(path, FileAction::Sync, e))
 }
 
-/// Replaces a file, without the sync of its directory, and of its bytes only if `sync` is set: a
-/// crash of the process leaves old or new, one of the machine perhaps neither.
+/// Replaces a file without fsyncing its directory. Syncs the content only if `sync` is set.
+///
+/// A process crash leaves the old or the new content. A power failure may leave neither.
 pub(crate) fn replace_unsynced(
     io: &Io,
     path: &Path,
@@ -68,19 +69,19 @@ pub(crate) fn write_file(io: &Io, path: &Path, bytes: &[u8], sync: bool) -> Resu
     Ok(())
 }
 
-/// Cuts a file to `len` bytes, or extends it.
+/// Truncates or extends a file to `len` bytes.
 pub(crate) fn set_len(io: &Io, path: &Path, len: u64) -> Result<(), FileError> {
     let file = io.open(path, true).map_err(|e| FileError::io(path, FileAction::Open, e))?;
     io.set_len(&file, &|| path.to_path_buf(), len)
         .map_err(|e| FileError::io(path, FileAction::Truncate, e))
 }
 
-/// Renames without a sync of the directory: the caller's to add where it matters.
+/// Renames a file. The caller fsyncs the directory if the rename must be durable.
 pub(crate) fn rename(io: &Io, from: &Path, to: &Path) -> Result<(), FileError> {
     io.rename(from, to).map_err(|e| FileError::io(from, FileAction::Rename, e))
 }
 
-/// Removes a file; one that is not there is as good as removed.
+/// Deletes a file. A missing file is not an error.
 pub(crate) fn remove(io: &Io, path: &Path) -> Result<(), FileError> {
     match io.remove(path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => {
@@ -103,13 +104,13 @@ pub(crate) fn read_file(io: &Io, path: &Path, max: u64) -> Result<Vec<u8>, FileE
     read_range(io, &file, path, 0, found)
 }
 
-/// Reads the first `len` bytes of a file, fewer where it is shorter.
+/// Reads the first `len` bytes of a file, or all of it if it is shorter.
 pub(crate) fn read_start(io: &Io, path: &Path, len: usize) -> Result<Vec<u8>, FileError> {
     let file = io.open(path, false).map_err(|e| FileError::io(path, FileAction::Open, e))?;
     read_range(io, &file, path, 0, u64::try_from(len).unwrap_or(u64::MAX))
 }
 
-/// Reads `len` bytes of a file from `start` on, fewer only where the file ends.
+/// Reads `len` bytes starting at `start`, stopping early at the end of the file.
 pub(crate) fn read_range(
     io: &Io,
     file: &File,
@@ -125,14 +126,14 @@ pub(crate) fn read_range(
     Ok(bytes)
 }
 
-/// The name of a file while it is written.
+/// Returns the temporary path under which a replacement is written.
 pub(crate) fn temporary_name(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(TEMPORARY);
     PathBuf::from(name)
 }
 
-/// What is added to the name of a file while it is written.
+/// The suffix of a temporary file.
 pub(crate) const TEMPORARY: &str = ".tmp";
 
 fn parent(path: &Path) -> &Path {

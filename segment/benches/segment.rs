@@ -1,6 +1,6 @@
-//! Append, read and scan beside the bare system calls, in interleaved slices.
+//! Benchmarks append, read and scan against raw system calls, in interleaved rounds.
 //!
-//! Prints the median ratio of our path to its bare twin, and of the twin to itself: the noise.
+//! Prints the median ratio to the baseline, and the baseline's ratio to itself as a noise estimate.
 
 use std::fs::{self, File, OpenOptions};
 use std::hint::black_box;
@@ -25,7 +25,7 @@ fn main() {
         fs::create_dir(&path).expect("a directory");
         PartitionDir::open(&path, &lock, &pool).expect("the directory")
     };
-    // `cargo bench -p alluvium-segment -- read` runs what has that in its name.
+    // `cargo bench -p alluvium-segment -- read` runs the benchmarks whose name contains `read`.
     let filter = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
     let wanted = |name: &str| filter.as_ref().is_none_or(|filter| name.contains(filter.as_str()));
     if wanted("append") {
@@ -43,8 +43,7 @@ fn main() {
     }
 }
 
-/// Random look-ups by timestamp among 4096 batches of 150 records of 100 bytes, a millisecond
-/// apart.
+/// Random timestamp lookups in 4096 batches of 150 100-byte records, one millisecond apart.
 #[expect(clippy::print_stdout, reason = "a benchmark prints")]
 fn find(dir: &Arc<PartitionDir>) {
     const RECORDS: i64 = 150;
@@ -66,12 +65,12 @@ fn find(dir: &Arc<PartitionDir>) {
         let start = Instant::now();
         for target in &targets {
             let found = segment.find_by_timestamp(Timestamp::new(*target), Offset::new(0), 1 << 20);
-            let found = found.expect("a look-up").expect("a record");
+            let found = found.expect("a lookup").expect("a record");
             assert_eq!(found.offset.get(), *target);
         }
         times.push(start.elapsed().as_secs_f64() / 500.0);
     }
-    println!("look-up by timestamp: {:.2} us", median(&mut times) * 1e6);
+    println!("lookup by timestamp: {:.2} us", median(&mut times) * 1e6);
     segment.delete_files().expect("removal");
 }
 
@@ -224,7 +223,7 @@ fn filled(dir: &Arc<PartitionDir>, batch_bytes: usize, count: i64) -> Arc<Segmen
     active.seal().expect("a seal")
 }
 
-/// A batch of one record and about so many bytes.
+/// Builds a one-record batch of approximately the given size.
 fn batch_of(bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     let value = vec![7; bytes - 75];

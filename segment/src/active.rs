@@ -1,7 +1,7 @@
-//! The one writer of a segment.
+//! The single writer of a segment.
 
-mod ahead;
 mod append;
+mod preallocation;
 mod roll;
 mod truncate;
 
@@ -17,23 +17,23 @@ use crate::names::{FileKind, SegmentFileName, Suffix};
 use crate::partition_dir::PartitionDir;
 use crate::segment::{OffsetHints, Segment, TimeHints};
 
-use ahead::BlocksAhead;
-pub(crate) use ahead::has_blocks_ahead;
+use preallocation::Preallocation;
+pub(crate) use preallocation::has_blocks_ahead;
 pub use roll::{RollInput, RollReason};
 
-/// When a segment object came to be, as its log wants to count: for rolling by time.
+/// The creation time and jitter that govern a segment's time-based roll.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Birth {
-    /// The present time.
+    /// The time at which the segment was created or opened.
     pub now: Timestamp,
-    /// Milliseconds by which it rolls early, drawn once per segment so that not all logs roll at
-    /// once (`segment.jitter.ms`).
+    /// Milliseconds by which the segment rolls early (`segment.jitter.ms`). Choose it randomly per
+    /// segment so that logs do not all roll at once.
     pub roll_jitter_ms: i64,
 }
 
 impl Birth {
-    /// A segment made or opened `now`, without jitter.
+    /// Creates the value for a segment created or opened at `now`, without jitter.
     #[must_use]
     pub const fn at(now: Timestamp) -> Self {
         Self { now, roll_jitter_ms: 0 }
@@ -46,13 +46,34 @@ impl Birth {
     }
 }
 
-/// The one writer of a segment, and what only the writer knows.
+/// The single writer of a segment.
 ///
-/// Readers share the [`Segment`] behind it and never wait for it. Dropped without
-/// [`ActiveSegment::seal`], it leaves the files as a crash would, with blocks on the disk behind
-/// the end of the log, if there are any: recovery gives them back, or the next writer that is
-/// sealed.
+/// Readers share the underlying [`Segment`] and do not block on appends. Dropping the writer
+/// without calling [`ActiveSegment::seal`] leaves the files as a crash would. Preallocated blocks
+/// then remain until recovery or the next seal.
+///
+/// # Examples
+///
+/// ```
+/// # use alluvium_record_format::*;
+/// # use alluvium_segment::*;
+/// # let log_dir = tempfile::tempdir()?;
+/// # let (lock, path) = (DirLock::acquire(log_dir.path())?, log_dir.path().join("orders-0"));
+/// # std::fs::create_dir(&path)?;
+/// # let dir = PartitionDir::open(&path, &lock, &FilePool::new(8))?;
+/// let (base, now) = (Offset::new(0), Timestamp::new(1_700_000_000_000));
+/// let mut active = ActiveSegment::create(&dir, base, SegmentConfig::new(), Birth::at(now))?;
+/// let mut batch = BatchBuilder::new(BatchSettings::new(base));
+/// batch.append(&SimpleRecord::new().timestamp(now).value(b"hello"))?;
+/// active.append(batch.finish()?)?;
+/// assert_eq!(active.next_offset(), Offset::new(1));
+///
+/// active.seal()?.flush()?;
+/// dir.sync_names()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
+#[doc(alias = "LogSegment")]
 pub struct ActiveSegment {
     segment: Arc<Segment>,
     config: SegmentConfig,
@@ -62,28 +83,28 @@ pub struct ActiveSegment {
     /// The last offset of the last batch.
     last_offset: Option<Offset>,
     indexes: Option<Indexes>,
-    /// Neither index was full when it was looked at, and none has got an entry since.
+    /// Whether both indexes had room at the last check, with no entry added since.
     indexes_have_room: bool,
-    /// An index did not take an entry: both are built again when the segment is sealed.
-    indexes_lag: bool,
+    /// Whether an index is missing entries, so that sealing must rebuild both.
+    needs_reindex: bool,
     /// The size of the segment when this writer opened it.
     reopened_at: u32,
-    /// Appends go around the page cache.
+    /// Whether appends bypass the page cache.
     uncached: bool,
-    ahead: BlocksAhead,
-    /// Memory for the entries of one append.
+    preallocation: Preallocation,
+    /// A reusable buffer for the index entries of one append.
     due: Vec<DueEntries>,
 }
 
 /// The largest timestamp of the first batch.
 #[derive(Clone, Copy, Debug)]
 enum FirstTimestamp {
-    /// Nobody asked yet.
+    /// Not read from the file yet.
     Unknown,
     Known(Option<Timestamp>),
 }
 
-/// The indexes of an active segment: open, with room.
+/// The active segment's open, writable indexes.
 #[derive(Clone, Debug)]
 struct Indexes {
     offset: Arc<OffsetHints>,
@@ -91,14 +112,14 @@ struct Indexes {
 }
 
 impl ActiveSegment {
-    /// Makes the files of an empty segment. Indexes are made with the first entry.
+    /// Creates an empty segment. The index files are created on first use.
     ///
-    /// Left-over index files of the same name are removed, and an empty `.log` is taken over.
+    /// Leftover index files with the same base offset are deleted, and an empty `.log` is reused.
     ///
     /// # Errors
     ///
-    /// `ReadOnly`; `Io` with `AlreadyExists` if there is a `.log` with bytes in it, or one that is
-    /// no file.
+    /// Returns `Io` with `AlreadyExists` if the `.log` is non-empty or not a regular file,
+    /// `OffsetOverflow` if `base` is negative, or `ReadOnly`.
     pub fn create(
         dir: &Arc<PartitionDir>,
         base: Offset,
@@ -108,11 +129,11 @@ impl ActiveSegment {
         Self::create_suffixed(dir, base, Suffix::None, config, birth)
     }
 
-    /// As [`ActiveSegment::create`], for files that will take the place of others.
+    /// Creates an empty segment whose files have a suffix, such as `.cleaned`.
     ///
     /// # Errors
     ///
-    /// As [`ActiveSegment::create`].
+    /// See [`ActiveSegment::create`].
     pub fn create_suffixed(
         dir: &Arc<PartitionDir>,
         base: Offset,
@@ -132,7 +153,7 @@ impl ActiveSegment {
             let path = path.clone();
             move |source| SegmentError::file(op, &path, source)
         };
-        // Looked at before it is opened: to open a pipe waits, and a device may do anything.
+        // Check before opening: opening a FIFO can block, and opening a device has side effects.
         if std::fs::symlink_metadata(&path).is_ok_and(|found| !found.is_file()) {
             return Err(fail(IoOp::Create)(ErrorKind::AlreadyExists.into()));
         }
@@ -153,11 +174,11 @@ impl ActiveSegment {
         Self::over(segment, config, birth)
     }
 
-    /// Opens an existing segment to go on writing to it.
+    /// Opens an existing segment for appending.
     ///
     /// # Errors
     ///
-    /// As [`ActiveSegment::reopen`] and [`Segment::open`].
+    /// See [`ActiveSegment::reopen`] and [`Segment::open`].
     pub fn open(
         dir: &Arc<PartitionDir>,
         base: Offset,
@@ -168,12 +189,13 @@ impl ActiveSegment {
         Self::reopen(Segment::open(dir, base, config)?, config, birth)
     }
 
-    /// Goes on writing to a segment that was sealed.
+    /// Makes a sealed segment active again.
     ///
     /// # Errors
     ///
-    /// `Busy` if it has a writer; `ReadOnly`; `Corrupt` if there are bytes behind the last whole
-    /// batch, which [`Segment::recover`] cuts off: an append behind them would never be found.
+    /// Returns `Busy` if the segment has a writer, or `ReadOnly`. Returns `Corrupt` if bytes follow
+    /// the last complete batch, because data appended after them would be unreachable. Call
+    /// [`Segment::recover`] to truncate them.
     pub fn reopen(
         segment: Arc<Segment>,
         config: SegmentConfig,
@@ -190,7 +212,7 @@ impl ActiveSegment {
         segment.take_index_created();
         let mut active = Self::over(segment, config, birth)?;
         active.reopened_at = active.segment.size_bytes();
-        active.ahead = BlocksAhead::of_reopened(&config);
+        active.preallocation = Preallocation::of_reopened(&config);
         active.last_offset = not_empty.then_some(last_offset);
         active.rule = IndexRule::resume(config.index_interval_bytes, largest);
         Ok(active)
@@ -216,28 +238,29 @@ impl ActiveSegment {
             last_offset: None,
             indexes: None,
             indexes_have_room: false,
-            indexes_lag: false,
+            needs_reindex: false,
             reopened_at: 0,
             uncached: false,
-            ahead: BlocksAhead::of(&config),
+            preallocation: Preallocation::of(&config),
             due: Vec::new(),
         })
     }
 
-    /// Ends the segment: gives the time index its final entry and cuts all files to what is in
-    /// them. Syncs nothing. Readers go on with the same object.
+    /// Writes the final time index entry and trims all files to their content.
+    ///
+    /// Does not sync. Readers continue with the same [`Segment`].
     ///
     /// Source: `LogSegment.onBecomeInactiveSegment` in Kafka; `docs/format/segment.md#seal`.
     ///
     /// # Errors
     ///
-    /// `Io`, `Index`. The segment is then as a crash would leave it.
+    /// Returns `Io` or `Index`, leaving the files as a crash would.
     pub fn seal(mut self) -> Result<Arc<Segment>, SegmentError> {
         self.with_index_repair(Self::seal_indexes)?;
         self.segment.mark_indexes_unsynced();
-        self.cut_to_size()?;
+        self.trim_log()?;
         let segment = Arc::clone(&self.segment);
-        let lag = self.indexes_lag;
+        let lag = self.needs_reindex;
         drop(self);
         if lag {
             segment.rebuild_indexes()?;
@@ -245,20 +268,20 @@ impl ActiveSegment {
         Ok(segment)
     }
 
-    /// The segment, to share with readers.
+    /// Returns the segment, to be shared with readers.
     #[must_use]
     pub const fn segment(&self) -> &Arc<Segment> {
         &self.segment
     }
 
-    /// The offset after its last batch; its base offset while it is empty.
+    /// Returns the offset after the last batch, or the base offset if the segment is empty.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         let after = |last: Offset| Offset::new(last.get().saturating_add(1));
         self.last_offset.map_or(self.segment.base_offset(), after)
     }
 
-    /// Its settings.
+    /// Returns the segment's config.
     #[must_use]
     pub const fn config(&self) -> SegmentConfig {
         self.config
@@ -269,7 +292,7 @@ impl ActiveSegment {
         let indexes = self.indexes()?.clone();
         if let (Some(time), Some(entry)) = (indexes.time.mapped(), self.rule.max_timestamp()) {
             match time.append_final(entry) {
-                Err(error) if error.refusal().is_some() => self.indexes_lag = true,
+                Err(error) if error.refusal().is_some() => self.needs_reindex = true,
                 other => drop(other.map_err(SegmentError::index)?),
             }
         }
@@ -299,12 +322,12 @@ impl ActiveSegment {
         }
     }
 
-    /// Opens the indexes, or makes them, with room for appends.
+    /// Returns the indexes, opening or creating them with room for appends.
     fn indexes(&mut self) -> Result<&Indexes, SegmentError> {
         if self.indexes.is_none() {
             self.indexes = Some(self.with_index_repair(|this| this.open_indexes())?);
             // An empty index in place of a lost one is correct but slow, so sealing rebuilds it.
-            self.indexes_lag |= self.segment.take_index_created() && self.reopened_at > 0;
+            self.needs_reindex |= self.segment.take_index_created() && self.reopened_at > 0;
         }
         self.indexes
             .as_ref()
@@ -323,22 +346,22 @@ impl ActiveSegment {
         Ok(Indexes { offset, time })
     }
 
-    /// Cuts the log file behind the last batch, if it is longer or has blocks there.
-    fn cut_to_size(&mut self) -> Result<(), SegmentError> {
+    /// Truncates the log file after the last batch, releasing preallocated space.
+    fn trim_log(&mut self) -> Result<(), SegmentError> {
         let segment = &self.segment;
-        // Held, as for a write: the pool, syncing beside it, would take the cut for durable.
+        // Hold the file so that a concurrent sync by the pool cannot mark the truncation durable.
         let file = segment.log_for_write()?;
         let path = segment.path(FileKind::Log);
         let size = u64::from(segment.size_bytes());
         let found = file.metadata().map_err(|e| SegmentError::file(IoOp::Stat, &path, e))?;
-        if found.len() == size && !self.ahead.are_given(&found) {
+        if found.len() == size && !self.preallocation.may_have_blocks(&found) {
             return Ok(());
         }
         let cut = segment.dir().io().set_len(&file, &|| path.clone(), size);
         segment.log().mark_unsynced();
         drop(file);
         cut.map_err(|source| SegmentError::file(IoOp::SetLen, &path, source))?;
-        self.ahead = BlocksAhead::of(&self.config);
+        self.preallocation = Preallocation::of(&self.config);
         Ok(())
     }
 }
@@ -351,8 +374,7 @@ impl Drop for ActiveSegment {
     }
 }
 
-/// What came of making room. More entries than the maximum now allows are no failure: the index
-/// is full then.
+/// Checks the result of a resize. An index already larger than the maximum is simply full.
 fn has_room(resized: Result<bool, IndexError>) -> Result<(), SegmentError> {
     match resized {
         Err(error) if !matches!(error.refusal(), Some(Refusal::Length { .. })) => {
@@ -362,7 +384,7 @@ fn has_room(resized: Result<bool, IndexError>) -> Result<(), SegmentError> {
     }
 }
 
-/// Removes left-over indexes of the segment with this log.
+/// Deletes the leftover index files that belong to this log file.
 fn remove_indexes(dir: &PartitionDir, log: SegmentFileName) -> Result<(), SegmentError> {
     for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex] {
         let path = dir.file_path(SegmentFileName { kind, ..log });

@@ -1,20 +1,27 @@
-//! Settings of a segment.
+//! Segment configuration.
 
-/// Settings of a segment. Small and `Copy`; the layer above may change them at any roll.
+/// The configuration of a segment. A log may use a different one after each roll.
+///
+/// # Examples
+///
+/// ```
+/// let config = alluvium_segment::SegmentConfig::new().index_interval_bytes(1024);
+/// assert_eq!(config.max_index_bytes, 10 * 1024 * 1024);
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SegmentConfig {
     /// Bytes between index entries: `index.interval.bytes`, default 4096.
     pub index_interval_bytes: u32,
-    /// Bytes of each index while the segment is active: `segment.index.bytes`, default 10 MiB.
+    /// The size of each index while the segment is active: `segment.index.bytes`, default 10 MiB.
     pub max_index_bytes: u32,
-    /// Bytes that a new log file gets at once, zeros at first: `segment.bytes` where
-    /// `preallocate` is set, default none.
+    /// The initial, zero-filled length of a new log file: `segment.bytes` if `preallocate` is set.
+    /// Default `None`.
     pub preallocate_bytes: Option<u32>,
 }
 
 impl SegmentConfig {
-    /// Kafka's defaults.
+    /// Returns Kafka's defaults.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -30,14 +37,14 @@ impl SegmentConfig {
         Self { index_interval_bytes: bytes, ..self }
     }
 
-    /// Sets `segment.index.bytes`, at least 12: one entry of the larger index.
+    /// Sets `segment.index.bytes`. Values below 12, the size of a time index entry, are raised.
     #[must_use]
     pub const fn max_index_bytes(self, bytes: u32) -> Self {
         let max_index_bytes = if bytes < 12 { 12 } else { bytes };
         Self { max_index_bytes, ..self }
     }
 
-    /// Sets the length that new log files get at once.
+    /// Sets the initial length of new log files.
     #[must_use]
     pub const fn preallocate_bytes(self, bytes: Option<u32>) -> Self {
         Self { preallocate_bytes: bytes, ..self }

@@ -1,9 +1,8 @@
-//! Room in the table of open files, made before an append needs it.
+//! Grows the file descriptor table in advance.
 //!
-//! Linux doubles the table of a process when the next descriptor does not fit. In a process with
-//! threads, whoever opens that file waits until every core has been through the scheduler: 4 to 14
-//! ms on two idle cores. Without this, appends that roll would pay for the 256th file, the 512th
-//! and so on.
+//! Linux doubles a process's table when the next descriptor does not fit. In a multithreaded
+//! process, that `open` waits for an RCU grace period: 4 to 14 ms on two idle cores. An append that
+//! rolls would otherwise stall on the 256th file, the 512th and so on.
 
 use std::fs::File;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,40 +10,41 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, getrlimit};
 
-/// Makes room for so many open files and as many sockets, up to [`MOST`] in all. Takes 8 bytes of
-/// the kernel's memory each, and some calls where there was less room before.
-pub(crate) fn make_room(files: usize) {
-    let wanted = files.saturating_mul(2).min(MOST).min(limit());
-    if MADE.fetch_max(wanted, Ordering::Relaxed) >= wanted {
+/// Grows the table to hold `files` files and as many sockets, up to [`MAX_SLOTS`] in total.
+///
+/// Each slot takes 8 bytes of kernel memory.
+pub(crate) fn grow_table(files: usize) {
+    let wanted = files.saturating_mul(2).min(MAX_SLOTS).min(limit());
+    if RESERVED_SLOTS.fetch_max(wanted, Ordering::Relaxed) >= wanted {
         return;
     }
     let Ok(last) = i32::try_from(wanted.saturating_sub(1)) else { return };
-    // Any open file can be given this number for a moment. Without it, only time is lost.
+    // Duplicating any descriptor to the highest number grows the table. Failure is harmless.
     if let Ok(any) = File::open("/") {
         drop(fcntl_dupfd_cloexec(&any, last));
     }
 }
 
-/// How many descriptors this process may have.
+/// Returns this process's descriptor limit.
 pub(crate) fn limit() -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(DEFAULT_LIMIT)
 }
 
-/// The most that room was made for.
-static MADE: AtomicUsize = AtomicUsize::new(0);
+/// The largest table size requested so far.
+static RESERVED_SLOTS: AtomicUsize = AtomicUsize::new(0);
 
-/// Taken where the system sets no limit.
+/// The limit assumed if the system sets none.
 const DEFAULT_LIMIT: usize = 65_536;
 
-/// A table of one MiB.
-const MOST: usize = 1 << 17;
+/// The number of slots in a 1 MiB table.
+const MAX_SLOTS: usize = 1 << 17;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The size of the table of open files, as the kernel tells.
+    /// Returns the size of the descriptor table.
     fn table() -> usize {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("FDSize:")).unwrap();
@@ -55,6 +55,6 @@ mod tests {
     fn the_table_has_room_for_the_files_of_a_pool_before_they_are_open() {
         let files = limit() / 3;
         drop(crate::FilePool::new(files));
-        assert!(table() >= (2 * files).min(MOST), "{} for {files} files", table());
+        assert!(table() >= (2 * files).min(MAX_SLOTS), "{} for {files} files", table());
     }
 }

@@ -1,4 +1,4 @@
-//! Why an operation on a segment failed.
+//! The error type for segment operations.
 
 use std::fmt;
 use std::io;
@@ -7,114 +7,112 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::{Corruption, Offset, Position};
 use alluvium_sparse_index::IndexError;
 
-/// Why an operation on a segment failed.
+/// An error from a segment operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SegmentError {
-    /// The bytes arrived but break the format. A retry cannot help.
+    /// The data violates the format. Retrying cannot help.
     #[error("{} is corrupt", path.display())]
     #[non_exhaustive]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// What is wrong, and at which byte.
+        /// The kind and position of the corruption.
         source: Corruption,
     },
-    /// The operating system failed. The bytes may be fine.
+    /// A system call failed. The data may be intact.
     #[error("cannot {op} {} at byte {position}", path.display())]
     #[non_exhaustive]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         op: IoOp,
         /// The file or directory.
         path: PathBuf,
-        /// The first byte that the call was about, 0 for a whole file.
+        /// The starting position, or 0 for an operation on the whole file.
         position: Position,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// An index could not be read or changed.
     #[error(transparent)]
     #[non_exhaustive]
     Index {
-        /// What the index said, with its path.
+        /// The underlying error, which includes the path.
         source: IndexError,
     },
-    /// The file is not there: somebody deleted or replaced the segment. Look it up again.
-    #[error("{} is gone", path.display())]
+    /// The file is missing because the segment was deleted or replaced. Look the segment up again.
+    #[error("{} does not exist", path.display())]
     #[non_exhaustive]
     Gone {
-        /// The file that was looked for.
+        /// The missing file.
         path: PathBuf,
     },
-    /// The file is longer than a segment can be.
+    /// The file exceeds the maximum segment size.
     #[error("{} has {found} bytes, above the limit of {max}", path.display())]
     #[non_exhaustive]
     TooLarge {
         /// The file.
         path: PathBuf,
-        /// Its length, or the length that an append would give it.
+        /// The file's length, including the attempted append if any.
         found: u64,
-        /// The largest length.
+        /// The maximum length.
         max: u64,
     },
-    /// An offset does not fit into the segment: roll before an append, split a found one.
-    #[error("offset {offset} does not fit into the segment with base offset {base}")]
+    /// An offset is outside the segment's range. Roll before appending, or split the segment.
+    #[error("offset {offset} is out of range for the segment with base offset {base}")]
     #[non_exhaustive]
     OffsetOverflow {
         /// The base offset of the segment.
         base: Offset,
-        /// The offset that is outside `base..=base + i32::MAX`.
+        /// The offset, which is outside `base..=base + i32::MAX` or equal to `i64::MAX`.
         offset: Offset,
     },
-    /// The batches of an append do not lie after those in the segment. Nothing was written.
-    #[error("a batch ends at offset {found}, after one that ends at {last}")]
+    /// An appended batch does not end after the previous one. Nothing was written.
+    #[error("batch is out of order: its last offset {found} is not above the previous {last}")]
     #[non_exhaustive]
     OutOfOrder {
-        /// The last offset before.
+        /// The last offset of the previous batch.
         last: Offset,
-        /// The last offset of the batch that was refused.
+        /// The last offset of the rejected batch.
         found: Offset,
     },
-    /// A write failed, and cutting the file back to its old length failed too. The file ends in
-    /// torn bytes; its directory must go offline.
-    #[error("cannot cut {} back to {position} bytes after a failed write", path.display())]
+    /// A write failed, and so did the truncation that undoes it. The file ends in a torn write, and
+    /// its log directory must be taken offline.
+    #[error("cannot truncate {} to {position} bytes after a failed write", path.display())]
     #[non_exhaustive]
     CutFailed {
         /// The file.
         path: PathBuf,
-        /// The length that it should have.
+        /// The length before the write.
         position: Position,
-        /// Why the write failed.
+        /// The error from the write.
         write: io::Error,
-        /// Why the cut failed.
+        /// The error from the truncation.
         source: io::Error,
     },
-    /// An earlier write or sync failed in a way that leaves the file in doubt. Nothing was tried;
-    /// reopen the segment.
-    #[error("{} is in doubt after an earlier failure", path.display())]
+    /// An earlier write or sync failure left the file in an unknown state. Reopen the segment.
+    #[error("{} is unusable after a failed write or sync; reopen it to recover", path.display())]
     #[non_exhaustive]
     InDoubt {
         /// The file.
         path: PathBuf,
     },
-    /// Somebody in this process has it already: open a directory once, write to a segment from
-    /// one place.
-    #[error("{} is in use", path.display())]
+    /// The partition directory or segment already has a writer.
+    #[error("{} is in use by another writer", path.display())]
     #[non_exhaustive]
     Busy {
         /// The directory or file.
         path: PathBuf,
     },
-    /// The directory was opened without its lock.
-    #[error("{} is open for reading alone", path.display())]
+    /// The partition directory was opened read-only.
+    #[error("{} is open read-only", path.display())]
     #[non_exhaustive]
     ReadOnly {
         /// The directory.
         path: PathBuf,
     },
-    /// The lock is that of another log directory.
-    #[error("{} does not lie in {}, whose lock was given", path.display(), lock_dir.display())]
+    /// The partition is not listed in the locked log directory.
+    #[error("{} is not in the locked log directory {}", path.display(), lock_dir.display())]
     #[non_exhaustive]
     OutsideLock {
         /// The directory.
@@ -122,8 +120,8 @@ pub enum SegmentError {
         /// The log directory that is locked.
         lock_dir: PathBuf,
     },
-    /// The new name of a directory is not a single file name.
-    #[error("{name:?} cannot be the name of a directory")]
+    /// The new directory name is not a single path component.
+    #[error("{name:?} is not a valid directory name")]
     #[non_exhaustive]
     InvalidName {
         /// The name.
@@ -131,23 +129,23 @@ pub enum SegmentError {
     },
 }
 
-/// A step that the operating system refused.
+/// The file operation that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IoOp {
     /// Opening an existing file.
     Open,
-    /// Making a file.
+    /// Creating a file.
     Create,
-    /// Reading its length or times.
+    /// Reading a file's metadata.
     Stat,
     /// Reading bytes.
     Read,
     /// Writing bytes.
     Write,
-    /// Cutting or extending.
+    /// Truncating or extending a file.
     SetLen,
-    /// Making bytes or names durable.
+    /// Syncing a file or directory.
     Sync,
     /// Renaming.
     Rename,
@@ -155,7 +153,7 @@ pub enum IoOp {
     Remove,
     /// Setting the modification time.
     SetTime,
-    /// Asking which pages are in memory.
+    /// Querying page cache residency.
     PageCache,
 }
 
@@ -172,13 +170,13 @@ impl fmt::Display for IoOp {
             Self::Rename => "rename",
             Self::Remove => "remove",
             Self::SetTime => "set the times of",
-            Self::PageCache => "ask for the cached pages of",
+            Self::PageCache => "query the cached pages of",
         })
     }
 }
 
 impl SegmentError {
-    /// Whether the bytes are wrong, as opposed to the operating system: what recovery cuts.
+    /// Returns whether the error reports corrupt data, which recovery can truncate or rebuild.
     #[must_use]
     pub const fn is_corruption(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::Index { source: IndexError::Corrupt { .. } })
@@ -200,7 +198,7 @@ impl SegmentError {
         Self::Io { op, path: path.into(), position: Position::new(at), source }
     }
 
-    /// The failure of a whole-file step; a missing file is [`SegmentError::Gone`].
+    /// Wraps the error of a whole-file operation, mapping `NotFound` to [`SegmentError::Gone`].
     pub(crate) fn file(op: IoOp, path: &Path, source: io::Error) -> Self {
         if source.kind() == io::ErrorKind::NotFound {
             return Self::Gone { path: path.into() };

@@ -1,4 +1,4 @@
-//! Steps from header to header of a log file, reading few other bytes.
+//! Scans the batch headers of a log file, skipping the records.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -12,34 +12,34 @@ use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
 use crate::walk::to_usize;
 
-/// An entry of a log file, as its header tells.
+/// The position and header fields of a log entry.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct BatchAt {
-    /// Its first byte.
+    /// The position of the entry in the file.
     pub position: Position,
-    /// Its size, header included.
+    /// The size in bytes, including the header.
     pub size_bytes: u32,
-    /// The offset of its first record as it was written. For magic 0 and 1 the same as the last.
+    /// The base offset. Equal to `last_offset` for magic 0 and 1.
     pub base_offset: Offset,
-    /// The offset of its last record as it was written.
+    /// The last offset, as stored in the header.
     pub last_offset: Offset,
-    /// Its largest timestamp.
+    /// The largest timestamp.
     pub max_timestamp: Option<Timestamp>,
-    /// 0, 1 or 2.
+    /// The format version: 0, 1 or 2.
     pub magic: i8,
     /// The whole header; `None` for magic 0 and 1.
     pub header: Option<BatchHeader>,
 }
 
 impl BatchAt {
-    /// The byte after the entry.
+    /// Returns the position after the entry.
     #[must_use]
     pub const fn end(&self) -> Position {
         Position::new(self.position.get().saturating_add(self.size_bytes))
     }
 
-    /// The offset after the entry.
+    /// Returns the offset after the entry, saturating at `i64::MAX`.
     #[must_use]
     pub const fn next_offset(&self) -> Offset {
         Offset::new(self.last_offset.get().saturating_add(1))
@@ -52,7 +52,7 @@ impl BatchAt {
         last.is_none().then(|| CorruptKind::out_of_range(base).at(self.position))
     }
 
-    /// The entry at `at` whose first bytes are `head`.
+    /// Parses the entry at position `at` from its leading bytes.
     pub(crate) fn of(head: &[u8], at: Position) -> Result<Self, Corruption> {
         let prefix = Prefix::parse(head, at)?;
         let (offset, magic) = (prefix.offset(), prefix.magic());
@@ -81,7 +81,7 @@ impl BatchAt {
     }
 }
 
-/// Steps over the headers of a range of a log file.
+/// Iterates over the batch headers in a range of a log file.
 ///
 /// One `pread` covers the headers of many small batches; a batch larger than the block costs one
 /// `pread` of its header.
@@ -92,25 +92,25 @@ pub(crate) struct HeaderScan<'a> {
     walker: Walker,
     end: u32,
     scratch: Scratch,
-    /// Where the bytes in `scratch` come from.
+    /// The file position of the start of `scratch`.
     buffer_at: u32,
     filled: usize,
     block: usize,
 }
 
-/// What the next step found.
+/// The result of advancing a [`HeaderScan`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
-    /// A whole entry.
+    /// A complete entry.
     Batch(BatchAt),
     /// The end of the range.
     End,
-    /// The range ends inside an entry, or the bytes are no entry.
+    /// An incomplete or invalid entry.
     Damage(Corruption),
 }
 
 impl<'a> HeaderScan<'a> {
-    /// Steps over `range`, which begins at an entry. The first `pread` takes `first_bytes`.
+    /// Creates a scan of `range`, which starts at an entry. The first `pread` reads `first_bytes`.
     pub(crate) fn new(
         io: &'a Io,
         file: &'a File,
@@ -132,12 +132,12 @@ impl<'a> HeaderScan<'a> {
         }
     }
 
-    /// The next entry. After `End` or `Damage`, the same again.
+    /// Returns the next entry. `End` and `Damage` repeat on later calls.
     pub(crate) fn step(&mut self) -> Result<Step, SegmentError> {
         self.step_to(|_| true)
     }
 
-    /// The next entry that is a batch of magic 2 which `wanted` takes, or of magic 0 or 1.
+    /// Returns the next entry, skipping v2 batches that do not satisfy `wanted`.
     pub(crate) fn step_to(
         &mut self,
         wanted: impl Fn(&BatchHeader) -> bool,
@@ -159,7 +159,7 @@ impl<'a> HeaderScan<'a> {
                 Ok(None) => return Ok(Step::End),
                 Err(damage) => return Ok(Step::Damage(damage)),
             };
-            // Large batches follow large ones: then a block holds one header and is not worth it.
+            // A large batch is usually followed by another, so read only the next header.
             let large = prefix.size_bytes() > LARGE_BATCH;
             self.block = if large { BatchHeader::LEN } else { SCRATCH_BYTES };
             let passed_over = prefix.magic() == 2
@@ -173,8 +173,7 @@ impl<'a> HeaderScan<'a> {
         }
     }
 
-    /// Brings at least `need` bytes from the next entry on into the buffer, fewer only where the
-    /// file is shorter.
+    /// Buffers at least `need` bytes of the next entry, unless the file ends first.
     fn load(&mut self, need: usize) -> Result<(), SegmentError> {
         let next = self.walker.position().get();
         if to_usize(next - self.buffer_at) + need <= self.filled {
@@ -191,7 +190,7 @@ impl<'a> HeaderScan<'a> {
     }
 }
 
-/// The timestamp of a message of magic 1, after its CRC, magic and attributes.
+/// Returns the timestamp of a magic 1 message, which follows its CRC, magic and attributes.
 fn legacy_timestamp(magic: i8, bytes: &[u8]) -> Option<Timestamp> {
     if magic == 0 {
         return None;
@@ -200,7 +199,7 @@ fn legacy_timestamp(magic: i8, bytes: &[u8]) -> Option<Timestamp> {
     (raw != -1).then_some(Timestamp::new(raw))
 }
 
-/// A buffer of [`SCRATCH_BYTES`] that the thread uses again and again.
+/// A reusable per-thread buffer of [`SCRATCH_BYTES`].
 struct Scratch {
     bytes: Vec<u8>,
 }
@@ -223,8 +222,8 @@ thread_local! {
     static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Bytes per `pread` over small batches: two times Kafka's default index interval.
+/// The read size for small batches: twice Kafka's default index interval, plus a header.
 pub(crate) const SCRATCH_BYTES: usize = 8192 + BatchHeader::LEN;
 
-/// Half a block.
+/// The batch size above which only headers are read: half a block.
 const LARGE_BATCH: u64 = 4096;

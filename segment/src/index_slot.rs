@@ -1,5 +1,4 @@
-//! An index of a segment: opened on first use, by exactly one thread, and closed when others
-//! need the room.
+//! A lazily opened index that the file pool can evict.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -9,19 +8,17 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::pool::{Closing, FilePool, Pooled};
 
-/// An index that may be closed now and opened again on the next use. At no time are there two
-/// objects over one file.
+/// A slot for an index that is reopened on demand. At most one object maps the file at a time.
 #[derive(Debug)]
 pub(crate) struct IndexSlot<T> {
     value: ArcSwapOption<T>,
-    /// Held while the index is opened, closed or renamed. Knows a closed object that somebody
-    /// still reads.
+    /// Held while opening, closing or renaming. Tracks an evicted index that a reader still uses.
     gate: Mutex<Weak<T>>,
     used: AtomicBool,
     counted: AtomicBool,
-    /// Not to be closed by the pool: the segment is active.
+    /// Prevents eviction while the segment is active.
     pinned: AtomicBool,
-    /// Changed since the last flush, or not known.
+    /// Whether the index may have changed since the last flush.
     unsynced: AtomicBool,
 }
 
@@ -39,7 +36,7 @@ impl<T> Default for IndexSlot<T> {
 }
 
 impl<T: Send + Sync + 'static> IndexSlot<T> {
-    /// The index, opened by `open` unless it is.
+    /// Returns the index, calling `open` if it is closed.
     pub(crate) fn get<E>(
         self: &Arc<Self>,
         pool: &FilePool,
@@ -66,17 +63,17 @@ impl<T: Send + Sync + 'static> IndexSlot<T> {
         Ok(opened)
     }
 
-    /// The index, if it is open.
+    /// Returns the index if it is open.
     pub(crate) fn opened(&self) -> Option<Arc<T>> {
         self.value.load_full()
     }
 
-    /// Keeps the index from being opened and closed by others.
+    /// Prevents other threads from opening or closing the index.
     pub(crate) fn hold(&self) -> MutexGuard<'_, Weak<T>> {
         self.gate.lock()
     }
 
-    /// Lets go of the index if `stale` says so. Look-ups that are in it end with what they have.
+    /// Drops the index if `stale` returns true. Lookups in progress finish on the old object.
     pub(crate) fn drop_if(&self, stale: impl Fn(&T) -> bool) {
         let mut gate = self.gate.lock();
         if gate.upgrade().is_some_and(|value| stale(&value)) {
@@ -90,7 +87,7 @@ impl<T: Send + Sync + 'static> IndexSlot<T> {
         *gate = Weak::new();
     }
 
-    /// Puts in an object that was opened while the slot was held.
+    /// Installs an index that was opened while the caller held the slot.
     pub(crate) fn put_held(&self, gate: &mut Weak<T>, value: T) {
         let value = Arc::new(value);
         *gate = Arc::downgrade(&value);
@@ -98,12 +95,12 @@ impl<T: Send + Sync + 'static> IndexSlot<T> {
         self.touch();
     }
 
-    /// Keeps the pool from closing it.
+    /// Prevents eviction.
     pub(crate) fn pin(&self) {
         self.pinned.store(true, Ordering::Release);
     }
 
-    /// Lets the pool close it again.
+    /// Allows eviction again.
     pub(crate) fn unpin(self: &Arc<Self>, pool: &FilePool) {
         self.pinned.store(false, Ordering::Release);
         if self.is_open() {
@@ -117,7 +114,7 @@ impl<T: Send + Sync + 'static> IndexSlot<T> {
         }
     }
 
-    /// Whether it was changed since the last call; it counts as synced from now on.
+    /// Returns and clears the unsynced flag.
     pub(crate) fn take_unsynced(&self) -> bool {
         self.unsynced.swap(false, Ordering::AcqRel)
     }
@@ -145,10 +142,10 @@ impl<T: Send + Sync> Pooled for IndexSlot<T> {
     fn close_if_synced(&self) -> Closing {
         let Some(_gate) = self.gate.try_lock() else { return Closing::Busy };
         if self.pinned.load(Ordering::Acquire) {
-            // Leaves the ring and stays open; comes back when the segment is sealed.
+            // The index leaves the ring but stays open. It rejoins when the segment is sealed.
             return Closing::Done;
         }
-        // Its pages are in the page cache: a later flush of the file writes them.
+        // Dirty pages stay in the page cache, and a later flush of the file writes them.
         self.value.store(None);
         Closing::Done
     }

@@ -1,8 +1,8 @@
-//! System calls on files and directories: whole transfers, and a hook to make them fail.
+//! File system calls that retry short transfers, with a hook for fault injection.
 //!
-//! Every change that this crate makes on disk, except stores into a mapped index, goes through
-//! [`Io`]. A test gives it an [`IoHook`] and sees each call before it is made: it can shorten a
-//! transfer, fail a call, or keep a record from which the state after a power loss is made.
+//! This crate's file operations go through [`Io`], except those that sparse-index performs on index
+//! files. A test can install an [`IoHook`] to shorten a transfer, fail a call, or record the calls
+//! to simulate a power failure.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -19,12 +19,12 @@ use crate::page_cache::{read_uncached, write_uncached};
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum IoCall<'a> {
-    /// Opens a file, and makes it where `create` is set.
+    /// Opens a file.
     #[non_exhaustive]
     Open {
         /// The file.
         path: &'a Path,
-        /// Whether it is made.
+        /// Whether a missing file is created.
         create: bool,
     },
     /// Reads up to `len` bytes.
@@ -32,22 +32,22 @@ pub enum IoCall<'a> {
     Read {
         /// The file.
         path: &'a Path,
-        /// The first byte.
+        /// The starting position in bytes.
         position: u64,
-        /// Bytes asked for.
+        /// The number of bytes requested.
         len: usize,
     },
-    /// Writes these bytes. Those of a transaction index entry are left out.
+    /// Writes to a file.
     #[non_exhaustive]
     Write {
         /// The file.
         path: &'a Path,
-        /// The first byte.
+        /// The starting position in bytes.
         position: u64,
-        /// What is written.
+        /// The data. Empty for a transaction index entry.
         bytes: &'a [u8],
     },
-    /// Cuts or extends a file.
+    /// Truncates or extends a file.
     #[non_exhaustive]
     SetLen {
         /// The file.
@@ -55,13 +55,13 @@ pub enum IoCall<'a> {
         /// The length after the call.
         len: u64,
     },
-    /// Makes a file's bytes durable.
+    /// Calls `fdatasync` on a file.
     #[non_exhaustive]
     Sync {
         /// The file.
         path: &'a Path,
     },
-    /// Makes the names in a directory durable.
+    /// Calls `fsync` on a directory.
     #[non_exhaustive]
     SyncDir {
         /// The directory.
@@ -72,7 +72,7 @@ pub enum IoCall<'a> {
     Rename {
         /// The old name.
         from: &'a Path,
-        /// The new name; what stands there is replaced.
+        /// The new name. An existing file is replaced.
         to: &'a Path,
     },
     /// Removes a file.
@@ -83,27 +83,47 @@ pub enum IoCall<'a> {
     },
 }
 
-/// What becomes of a call.
+/// An [`IoHook`]'s decision about a system call.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum IoVerdict {
-    /// It is made.
+    /// Make the call unchanged.
     Proceed,
-    /// It is made, and moves at most so many bytes. For calls that move none it is made.
+    /// Make the call, but transfer at most this many bytes. Affects only reads and writes.
     Limit(usize),
-    /// It is not made and fails so. `ErrorKind::Interrupted` makes a transfer try again.
+    /// Skip the call and return this error. Reads and writes retry on `ErrorKind::Interrupted`.
     Fail(io::Error),
 }
 
-/// Sees every system call before it is made. For tests.
+/// A fault-injection hook that intercepts each system call made through an [`Io`].
 pub trait IoHook: Send + Sync {
-    /// Decides what becomes of `call`.
+    /// Decides whether `call` proceeds, is shortened or fails.
     fn before(&self, call: &IoCall<'_>) -> IoVerdict;
 }
 
-/// The way to the files. Cheap to clone.
+/// A handle for file system access, with an optional [`IoHook`]. Cheap to clone.
 ///
-/// Without a hook it adds one test of a pointer to each call.
+/// Without a hook, the overhead is one null check per call. The `path` closures are called only to
+/// name the file to a hook.
+///
+/// # Examples
+///
+/// ```
+/// use std::{io::ErrorKind, sync::Arc};
+///
+/// use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
+///
+/// struct FullDisk;
+///
+/// impl IoHook for FullDisk {
+///     fn before(&self, _call: &IoCall<'_>) -> IoVerdict {
+///         IoVerdict::Fail(ErrorKind::StorageFull.into())
+///     }
+/// }
+///
+/// let io = Io::with_hook(Arc::new(FullDisk));
+/// assert_eq!(io.create_new("file".as_ref()).unwrap_err().kind(), ErrorKind::StorageFull);
+/// ```
 #[derive(Clone, Default)]
 pub struct Io {
     hook: Option<Arc<dyn IoHook>>,
@@ -116,56 +136,60 @@ impl fmt::Debug for Io {
 }
 
 impl Io {
-    /// Calls the operating system and nobody else.
+    /// Creates a handle without a hook.
     #[must_use]
     pub const fn new() -> Self {
         Self { hook: None }
     }
 
-    /// Asks `hook` before each call.
+    /// Creates a handle that consults `hook` before each call.
     #[must_use]
     pub fn with_hook(hook: Arc<dyn IoHook>) -> Self {
         Self { hook: Some(hook) }
     }
 
-    /// Opens an existing file to read, and to write if `write` is set. Does not wait where it is
-    /// a pipe.
+    /// Opens an existing file for reading, and for writing if `write` is set.
+    ///
+    /// Does not block if the path is a FIFO.
     ///
     /// # Errors
     ///
-    /// As the system call.
+    /// Returns the error from `open`.
     pub fn open(&self, path: &Path, write: bool) -> io::Result<File> {
         self.ask(|| IoCall::Open { path, create: false })?;
         let flags = OFlags::NONBLOCK.bits().cast_signed();
         OpenOptions::new().read(true).write(write).custom_flags(flags).open(path)
     }
 
-    /// Opens a file to read and write, and makes it if it is not there. Bytes in it stay.
+    /// Opens a file for reading and writing without truncating it.
+    ///
+    /// A missing file is created by the [`ownership`](crate::ownership) rules.
     ///
     /// # Errors
     ///
-    /// As the system call.
+    /// Returns the error from opening the file or setting its ownership.
     pub fn open_or_create(&self, path: &Path) -> io::Result<File> {
         self.ask(|| IoCall::Open { path, create: true })?;
         crate::ownership::open_or_create(path)
     }
 
-    /// Makes a new file to read and write.
+    /// Creates a file by the [`ownership`](crate::ownership) rules, open for reading and writing.
     ///
     /// # Errors
     ///
-    /// As the system call; `AlreadyExists` if the name is taken.
+    /// Returns `AlreadyExists` if the name is taken, and otherwise the operating system's error.
     pub fn create_new(&self, path: &Path) -> io::Result<File> {
         self.ask(|| IoCall::Open { path, create: true })?;
         crate::ownership::create_new(path)
     }
 
-    /// Fills `buffer` from byte `position` on. Returns how many bytes were there: fewer than
-    /// asked for only at the end of the file.
+    /// Fills `buffer` starting at `position` and returns the number of bytes read.
+    ///
+    /// The count is short only at the end of the file.
     ///
     /// # Errors
     ///
-    /// As the system call; an interrupted one is made again.
+    /// Returns the error from `pread`. Interrupted calls are retried.
     pub fn read_full(
         &self,
         file: &File,
@@ -176,12 +200,11 @@ impl Io {
         self.read_by(read_at, file, path, buffer, position)
     }
 
-    /// As [`read_full`](Self::read_full), around the page cache: see
-    /// [`read_uncached`](crate::page_cache::read_uncached).
+    /// Fills `buffer` without populating the page cache, using [`read_uncached`].
     ///
     /// # Errors
     ///
-    /// As [`read_full`](Self::read_full).
+    /// See [`read_full`](Self::read_full).
     pub fn read_full_uncached(
         &self,
         file: &File,
@@ -223,12 +246,12 @@ impl Io {
         Ok(done)
     }
 
-    /// Writes all of `bytes` from byte `position` on.
+    /// Writes all of `bytes` starting at `position`.
     ///
     /// # Errors
     ///
-    /// As the system call; an interrupted one is made again. `WriteZero` when a call moves
-    /// nothing. A part of the bytes may then be in the file.
+    /// Returns the error from `pwrite`, or `WriteZero` if a call makes no progress. Part of the
+    /// data may have been written. Interrupted calls are retried.
     pub fn write_all(
         &self,
         file: &File,
@@ -239,12 +262,11 @@ impl Io {
         self.write_by(write_at, file, path, bytes, position)
     }
 
-    /// As [`write_all`](Self::write_all), around the page cache: see
-    /// [`write_uncached`](crate::page_cache::write_uncached).
+    /// Writes all of `bytes` without keeping them in the page cache, using [`write_uncached`].
     ///
     /// # Errors
     ///
-    /// As [`write_all`](Self::write_all).
+    /// See [`write_all`](Self::write_all).
     pub fn write_all_uncached(
         &self,
         file: &File,
@@ -288,11 +310,11 @@ impl Io {
         Ok(())
     }
 
-    /// Cuts the file to `len` bytes, or extends it with zeros that take no blocks.
+    /// Truncates the file to `len` bytes, or extends it sparsely.
     ///
     /// # Errors
     ///
-    /// As the system call.
+    /// Returns the error from `ftruncate`.
     pub fn set_len(&self, file: &File, path: &dyn Fn() -> PathBuf, len: u64) -> io::Result<()> {
         if let Some((hook, path)) = self.named(path) {
             limit(hook, &IoCall::SetLen { path: &path, len })?;
@@ -300,11 +322,11 @@ impl Io {
         file.set_len(len)
     }
 
-    /// Makes the file's bytes and its length durable (`fdatasync`).
+    /// Makes the file's content and length durable.
     ///
     /// # Errors
     ///
-    /// As the system call. The bytes may then be lost although a later call succeeds.
+    /// Returns the error from `fdatasync`. The data may be lost even if a later call succeeds.
     pub fn sync(&self, file: &File, path: &dyn Fn() -> PathBuf) -> io::Result<()> {
         if let Some((hook, path)) = self.named(path) {
             limit(hook, &IoCall::Sync { path: &path })?;
@@ -316,11 +338,11 @@ impl Io {
         file.sync_data()
     }
 
-    /// Makes the names in a directory durable.
+    /// Fsyncs a directory, making file creations, renames and deletions in it durable.
     ///
     /// # Errors
     ///
-    /// As the system calls.
+    /// Returns the error from `open` or `fsync`.
     pub fn sync_dir(&self, path: &Path) -> io::Result<()> {
         #[cfg(alluvium_mutant)]
         if crate::mutant::is("no-directory-sync") {
@@ -330,31 +352,30 @@ impl Io {
         File::open(path)?.sync_all()
     }
 
-    /// Renames a file or directory; what has the new name is replaced. Durable only after
-    /// [`Io::sync_dir`].
+    /// Renames a file or directory, replacing `to`. Call [`Io::sync_dir`] to make it durable.
     ///
     /// # Errors
     ///
-    /// As the system call.
+    /// Returns the error from `rename`.
     pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.ask(|| IoCall::Rename { from, to })?;
-        #[expect(clippy::disallowed_methods, reason = "the helper that the rule asks to use")]
+        #[expect(clippy::disallowed_methods, reason = "this is the wrapper that the lint requires")]
         std::fs::rename(from, to)
     }
 
-    /// Removes a file.
+    /// Deletes a file.
     ///
     /// # Errors
     ///
-    /// As the system call.
+    /// Returns the error from `unlink`.
     pub fn remove(&self, path: &Path) -> io::Result<()> {
         self.ask(|| IoCall::Remove { path })?;
         std::fs::remove_file(path)
     }
 
-    /// Tells the hook of a write that is made elsewhere: it can make it fail, and learns the file
-    /// and the byte but not what is written. An interrupted one is announced again, as it would be
-    /// made again.
+    /// Reports a write that sparse-index performs to the hook, which can fail it.
+    ///
+    /// The hook sees the path and position, but not the data. An interruption is retried.
     pub(crate) fn announce_write(&self, path: &Path, position: u64) -> io::Result<()> {
         loop {
             match self.ask(|| IoCall::Write { path, position, bytes: &[] }) {
@@ -364,18 +385,18 @@ impl Io {
         }
     }
 
-    /// Asks the hook about a call that moves no bytes.
+    /// Consults the hook about a call that transfers no data.
     fn ask<'a>(&self, call: impl FnOnce() -> IoCall<'a>) -> io::Result<()> {
         self.hook.as_ref().map_or(Ok(usize::MAX), |hook| limit(&**hook, &call())).map(drop)
     }
 
-    /// The hook, and the name that it is told. Names are put together for it alone.
+    /// Returns the hook and the file's path. The path is built only if there is a hook.
     fn named(&self, path: &dyn Fn() -> PathBuf) -> Option<(&dyn IoHook, PathBuf)> {
         self.hook.as_ref().map(|hook| (&**hook, path()))
     }
 }
 
-/// How many bytes the hook lets a call move.
+/// Returns the number of bytes that the hook allows a call to transfer.
 fn limit(hook: &dyn IoHook, call: &IoCall<'_>) -> io::Result<usize> {
     match hook.before(call) {
         IoVerdict::Proceed => Ok(usize::MAX),
@@ -384,12 +405,12 @@ fn limit(hook: &dyn IoHook, call: &IoCall<'_>) -> io::Result<usize> {
     }
 }
 
-/// `pread`, without what libc does for threads that may be cancelled.
+/// Calls `pread` directly, avoiding libc's thread cancellation overhead.
 fn read_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     Ok(rustix::io::pread(file, buffer, position)?)
 }
 
-/// `pwrite`, likewise.
+/// Calls `pwrite` directly, for the same reason.
 fn write_at(file: &File, bytes: &[u8], position: u64) -> io::Result<usize> {
     Ok(rustix::io::pwrite(file, bytes, position)?)
 }

@@ -6,7 +6,6 @@ mod config;
 mod descriptors;
 mod dir_lock;
 mod error;
-mod exact;
 mod headers;
 mod index_slot;
 mod io;
@@ -26,6 +25,7 @@ pub mod socket_options;
 #[expect(unsafe_code, reason = "system calls that rustix lacks, all in one place")]
 mod sys;
 mod topic_name;
+mod verified_entries;
 mod walk;
 
 pub use active::{ActiveSegment, Birth, RollInput, RollReason};

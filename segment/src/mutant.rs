@@ -1,11 +1,11 @@
-//! Builds that are wrong on purpose, for `cargo xtask crash --mutants`: it must find each of them.
+//! Selects a deliberately injected bug that `cargo xtask crash --mutants` must detect.
 //!
 //! Compiled only under `--cfg alluvium_mutant`.
 
 use std::env;
 use std::sync::OnceLock;
 
-/// Whether this process is to be wrong in the way of this name.
+/// Returns whether the named mutant is enabled in this process.
 #[must_use]
 pub fn is(name: &str) -> bool {
     static CHOSEN: OnceLock<Option<String>> = OnceLock::new();

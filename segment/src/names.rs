@@ -1,10 +1,10 @@
-//! Names of the files and directories of a log. `docs/format/segment.md#names`.
+//! Segment file names and partition directory names. See `docs/format/segment.md#names`.
 
 use std::fmt;
 
 use alluvium_record_format::Offset;
 
-/// What one file of a segment holds: its extension.
+/// The type of a segment file, given by its extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum FileKind {
@@ -25,7 +25,7 @@ impl FileKind {
     pub const SEGMENT: [Self; 4] =
         [Self::Log, Self::OffsetIndex, Self::TimeIndex, Self::TransactionIndex];
 
-    /// The extension, dot included.
+    /// Returns the extension, including the dot.
     #[must_use]
     pub const fn extension(self) -> &'static str {
         match self {
@@ -44,23 +44,23 @@ impl FileKind {
     }
 }
 
-/// What stands after the extension of a file that is not in normal use.
+/// The suffix after the extension that marks a file as being replaced or deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Suffix {
-    /// In use.
+    /// No suffix: the file is part of the log.
     #[default]
     None,
-    /// `.deleted`: waits for its removal.
+    /// `.deleted`: pending deletion.
     Deleted,
-    /// `.cleaned`: output of a cleaning or a split, being written.
+    /// `.cleaned`: unfinished output of compaction or a segment split.
     Cleaned,
-    /// `.swap`: complete, replaces the segments that it covers.
+    /// `.swap`: finished output that replaces the segments it covers.
     Swap,
 }
 
 impl Suffix {
-    /// The text, empty for [`Suffix::None`].
+    /// Returns the suffix as text, which is empty for [`Suffix::None`].
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
@@ -71,7 +71,7 @@ impl Suffix {
         }
     }
 
-    /// Takes the suffix off a file name.
+    /// Splits a file name into its stem and suffix.
     fn split(name: &str) -> (&str, Self) {
         for suffix in [Self::Deleted, Self::Cleaned, Self::Swap] {
             if let Some(stem) = name.strip_suffix(suffix.text()) {
@@ -100,7 +100,7 @@ impl Suffix {
     }
 }
 
-/// The name of a file that belongs to a segment, or of a producer snapshot.
+/// The name of a segment file or producer snapshot.
 ///
 /// # Examples
 ///
@@ -115,33 +115,33 @@ impl Suffix {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a name has these three parts and no more")]
+#[doc(alias = "LogFileUtils")]
 pub struct SegmentFileName {
-    /// The number: the base offset of the segment, or the offset of the snapshot.
+    /// The segment's base offset, or the snapshot's offset.
     pub offset: Offset,
     /// The extension.
     pub kind: FileKind,
-    /// What stands after it.
+    /// The suffix after the extension.
     pub suffix: Suffix,
 }
 
 impl SegmentFileName {
-    /// The name of a file in use.
+    /// Creates a name without a suffix.
     #[must_use]
     pub const fn new(offset: Offset, kind: FileKind) -> Self {
         Self { offset, kind, suffix: Suffix::None }
     }
 
-    /// The same file under another suffix.
+    /// Returns the same name with another suffix.
     #[must_use]
     pub const fn with_suffix(self, suffix: Suffix) -> Self {
         Self { suffix, ..self }
     }
 
-    /// Reads a name; `None` unless it is one that a log writes itself: 20 digits that fit into
-    /// an `i64`, a known extension, at most one suffix.
+    /// Parses 20 digits that fit an `i64`, a known extension and at most one suffix.
     ///
-    /// Stricter than Kafka, which takes any digits and then opens another file. Everything else
-    /// in the directory is left alone.
+    /// Returns `None` for any other name, so that such files are left alone. Kafka accepts any
+    /// number of digits and then opens a different, zero-padded file.
     ///
     /// Source: `LocalLog.offsetFromFileName` in Kafka; `docs/format/segment.md#names`.
     #[must_use]
@@ -164,22 +164,22 @@ impl fmt::Display for SegmentFileName {
     }
 }
 
-/// What a partition directory is for: the part of its name after the partition number.
+/// The state of a partition directory, encoded in its name after the partition number.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum PartitionDirState {
-    /// `topic-partition`: in use.
+    /// `topic-partition`: the current replica.
     Current,
-    /// `topic-partition.ID-delete`: waits for its removal.
+    /// `topic-partition.ID-delete`: pending deletion.
     Delete(Box<str>),
-    /// `topic-partition.ID-future`: a copy that will take the place of a current one.
+    /// `topic-partition.ID-future`: a future replica, being moved between log directories.
     Future(Box<str>),
     /// `topic-partition.ID-stray`: a partition that does not belong to this broker.
     Stray(Box<str>),
 }
 
 impl PartitionDirState {
-    /// The text after the id, and the id.
+    /// Returns the unique id and the suffix that follows it.
     fn parts(&self) -> Option<(&str, &'static str)> {
         match self {
             Self::Current => None,
@@ -205,50 +205,52 @@ impl PartitionDirState {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_structs, reason = "a name has these three parts and no more")]
 pub struct PartitionDirName {
-    /// The topic; cut short in some names of directories that wait for deletion.
+    /// The topic name. It may be truncated in a `-delete` or `-stray` directory.
     pub topic: Box<str>,
-    /// The partition, not negative.
+    /// The partition number.
     pub partition: i32,
-    /// What the directory is for.
+    /// The state of the directory.
     pub state: PartitionDirState,
 }
 
 impl PartitionDirName {
-    /// The longest name that is written.
+    /// The maximum length of a directory name in bytes.
     pub const MAX_LEN: usize = 255;
 
-    /// The name of a directory in use.
+    /// Creates the name of a current replica. Use [`Self::validate`] to check it.
     #[must_use]
     pub fn new(topic: &str, partition: i32) -> Self {
         Self { topic: topic.into(), partition, state: PartitionDirState::Current }
     }
 
-    /// The same partition, to be deleted. `unique` tells this directory from others of the name.
+    /// Returns the `-delete` name. `unique` distinguishes directories of the same partition.
     #[must_use]
     pub fn to_delete(&self, unique: u128) -> Self {
         Self { state: PartitionDirState::Delete(id_text(unique)), ..self.clone() }
     }
 
-    /// The same partition, being copied here from another directory.
+    /// Returns the `-future` name, for a replica being moved from another log directory.
     #[must_use]
     pub fn to_future(&self, unique: u128) -> Self {
         Self { state: PartitionDirState::Future(id_text(unique)), ..self.clone() }
     }
 
-    /// The same partition, found but not ours.
+    /// Returns the `-stray` name, for a replica that is not assigned to this broker.
     #[must_use]
     pub fn to_stray(&self, unique: u128) -> Self {
         Self { state: PartitionDirState::Stray(id_text(unique)), ..self.clone() }
     }
 
-    /// The same partition, in use.
+    /// Returns the name of the current replica.
     #[must_use]
     pub fn to_current(&self) -> Self {
         Self { state: PartitionDirState::Current, ..self.clone() }
     }
 
-    /// Reads a name: the partition is the number after the last dash, the topic may hold dots
-    /// and dashes. `None` for everything else, which Kafka refuses to start on.
+    /// Parses a directory name. The partition number follows the last dash.
+    ///
+    /// The topic may contain dots and dashes. Returns `None` if the name is not that of a
+    /// partition; Kafka refuses to start on such a directory.
     ///
     /// Source: `LocalLog.parseTopicPartitionName` in Kafka; `docs/format/segment.md#directories`.
     #[must_use]
@@ -263,27 +265,26 @@ impl PartitionDirName {
 }
 
 impl fmt::Display for PartitionDirName {
-    /// The name, with the topic cut where deletion or stray would make it too long for a file
-    /// system.
+    /// Formats the name, truncating the topic if a `-delete` or `-stray` name would be too long.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topic, partition, state } = self;
         let Some((id, text)) = state.parts() else { return write!(f, "{topic}-{partition}") };
         let tail = format!("-{partition}.{id}{text}");
         let topic = match state {
             PartitionDirState::Future(_) => topic,
-            _ => cut(topic, Self::MAX_LEN.saturating_sub(tail.len())),
+            _ => truncate(topic, Self::MAX_LEN.saturating_sub(tail.len())),
         };
         write!(f, "{topic}{tail}")
     }
 }
 
-/// Splits off `.ID-delete` and its like; `None` where the name ends like one but is none.
+/// Splits off a state suffix such as `.ID-delete`. Returns `None` if the suffix is malformed.
 fn split_state(name: &str) -> Option<(&str, PartitionDirState)> {
     let make = |suffix: &str, state: fn(Box<str>) -> PartitionDirState| {
         let stem = name.strip_suffix(suffix)?;
         let (plain, id) = stem.rsplit_once('.')?;
-        let sound = !id.is_empty() && !name.contains(char::is_whitespace);
-        sound.then(|| (plain, state(id.into())))
+        let valid = !id.is_empty() && !name.contains(char::is_whitespace);
+        valid.then(|| (plain, state(id.into())))
     };
     if name.ends_with(DELETE) {
         make(DELETE, PartitionDirState::Delete)
@@ -296,15 +297,15 @@ fn split_state(name: &str) -> Option<(&str, PartitionDirState)> {
     }
 }
 
-/// A partition in the one form that is ever written: no sign, no leading zeros.
+/// Parses a partition number in canonical form: no sign and no leading zeros.
 fn parse_partition(text: &str) -> Option<i32> {
     let canonical =
         text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
     if canonical { text.parse().ok() } else { None }
 }
 
-/// The longest start of `text` that has at most `max` bytes.
-fn cut(text: &str, max: usize) -> &str {
+/// Returns the longest prefix of `text` that has at most `max` bytes.
+fn truncate(text: &str, max: usize) -> &str {
     let mut end = max.min(text.len());
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -312,7 +313,7 @@ fn cut(text: &str, max: usize) -> &str {
     &text[..end]
 }
 
-/// A random id as Kafka writes it: a UUID without its dashes.
+/// Formats a unique id as Kafka does: a UUID without dashes.
 fn id_text(unique: u128) -> Box<str> {
     format!("{unique:032x}").into()
 }
@@ -341,9 +342,9 @@ mod tests {
         }
     }
 
-    /// FR-071: only 20 digits within `i64` count.
+    /// Only names with exactly 20 digits that fit an `i64` are segment files.
     #[test]
-    fn names_that_only_look_like_segments_are_none() {
+    fn names_that_only_look_like_segments_are_rejected() {
         let wrong = [
             "5.log",
             "junk.log",
@@ -390,9 +391,9 @@ mod tests {
         );
     }
 
-    /// FR-057: a topic of 249 characters stays within 255 bytes when renamed for deletion.
+    /// A 249-character topic must stay within 255 bytes when its directory is renamed.
     #[test]
-    fn a_long_topic_is_cut_for_deletion_and_stray_but_not_for_future() {
+    fn a_long_topic_is_truncated_for_deletion_and_stray_but_not_for_future() {
         let long = PartitionDirName::new(&"t".repeat(249), 123);
         for name in [long.to_delete(1), long.to_stray(1)] {
             let text = name.to_string();
@@ -403,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_no_partition_are_none() {
+    fn names_that_are_not_partitions_are_rejected() {
         let wrong = [
             "lost+found",
             ".snapshot",

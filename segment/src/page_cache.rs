@@ -1,8 +1,8 @@
-//! The page cache: which pages of a file are in memory, and advice on them.
+//! Page cache residency queries, `posix_fadvise` hints and uncached I/O.
 //!
-//! Counts come from `cachestat`, where the kernel has it (Linux 6.5); else, and for the places of
-//! pages, from `mincore`. Neither reads the file or changes what is cached. What they say may be
-//! out of date as soon as it is said.
+//! Page counts come from `cachestat` (Linux 6.5). Page locations, and counts on older kernels, come
+//! from `mincore`. Neither call reads the file or changes the cache. Results are snapshots and may
+//! be stale immediately.
 
 mod uncached;
 
@@ -20,39 +20,37 @@ use crate::sys;
 
 pub use uncached::{read_uncached, write_uncached};
 
-/// How many pages of a range are in memory, and which.
+/// The cached pages in a byte range of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Residency {
-    /// Bytes of a page.
+    /// The page size in bytes.
     pub page_bytes: u64,
-    /// Pages of the range, of which the last may reach beyond the file.
+    /// The number of pages in the range. The last may extend past the end of the file.
     pub page_count: u64,
-    /// Those in memory, as runs of page numbers that ascend and do not touch. Page 0 holds the
-    /// first byte of the file.
+    /// The cached pages, as ascending, non-adjacent ranges. Page 0 is the start of the file.
     pub resident: Vec<Range<u64>>,
-    /// Pages in memory that wait to be written to disk, or are being written; `None` where the
-    /// kernel does not tell (before Linux 6.5).
+    /// The number of pages that are dirty or under writeback. `None` before Linux 6.5.
     pub dirty_count: Option<u64>,
-    /// Pages that were in memory and made room for others; `None` as above.
+    /// The number of evicted pages. `None` before Linux 6.5.
     pub evicted_count: Option<u64>,
 }
 
 impl Residency {
-    /// How many pages are in memory.
+    /// Returns the number of cached pages.
     #[must_use]
     pub fn resident_count(&self) -> u64 {
         self.resident.iter().map(|run| run.end - run.start).sum()
     }
 
-    /// Whether the page with this number is in memory.
+    /// Returns whether the given page is cached.
     #[must_use]
     pub fn is_resident(&self, page: u64) -> bool {
         let after = self.resident.partition_point(|run| run.end <= page);
         self.resident.get(after).is_some_and(|run| run.start <= page)
     }
 
-    /// How many of these pages are in memory.
+    /// Returns the number of cached pages within `pages`.
     #[must_use]
     pub fn resident_in(&self, pages: Range<u64>) -> u64 {
         let from = self.resident.partition_point(|run| run.end <= pages.start);
@@ -61,15 +59,14 @@ impl Residency {
     }
 }
 
-/// Looks which pages of these bytes are in memory.
+/// Returns which pages of a byte range are cached.
 ///
-/// Cost: about a microsecond for each MiB of the range, and a byte of memory for each of 16 Ki
-/// pages at a time.
+/// Cost: about a microsecond per MiB, and a 16 KiB buffer.
 ///
 /// # Errors
 ///
-/// `PermissionDenied` for a file that the caller neither owns nor may write to: the kernel does
-/// not tell. `InvalidInput` for a descending range.
+/// Returns `PermissionDenied` if the caller neither owns the file nor has write access, and
+/// `InvalidInput` for a descending range.
 pub fn residency(file: &File, bytes: Range<u64>) -> io::Result<Residency> {
     let page_bytes = page_bytes();
     let pages = pages_of(&bytes, page_bytes)?;
@@ -95,21 +92,21 @@ pub fn residency(file: &File, bytes: Range<u64>) -> io::Result<Residency> {
                 return Ok(found);
             }
         }
-        Err(error) if lacks_cachestat(&error) => check_may_ask(file)?,
+        Err(error) if lacks_cachestat(&error) => check_mincore_access(file)?,
         Err(error) => return Err(error),
     }
     found.resident = resident_runs(file, pages)?;
     Ok(found)
 }
 
-/// Whether all pages of these bytes are in memory: whether a read of them does not wait for a
-/// disk. Bytes behind the end of the file are not.
+/// Returns whether a byte range is fully cached, so that reading it will not block on the disk.
 ///
-/// Cost: one system call, that looks at every page of the range.
+/// Pages past the end of the file count as not cached. Costs one system call that visits every page
+/// in the range.
 ///
 /// # Errors
 ///
-/// As [`residency`].
+/// See [`residency`].
 pub fn is_resident(file: &File, bytes: Range<u64>) -> io::Result<bool> {
     let pages = pages_of(&bytes, page_bytes())?;
     if pages.is_empty() {
@@ -118,38 +115,38 @@ pub fn is_resident(file: &File, bytes: Range<u64>) -> io::Result<bool> {
     match sys::cachestat(file, bytes.start, bytes.end - bytes.start) {
         Ok(stat) => Ok(stat.cached >= pages.end - pages.start),
         Err(error) if lacks_cachestat(&error) => {
-            check_may_ask(file)?;
+            check_mincore_access(file)?;
             Ok(resident_runs(file, pages.clone())? == [pages])
         }
         Err(error) => Err(error),
     }
 }
 
-/// Asks the kernel to read these bytes into memory soon. Does not wait for the disk.
+/// Starts reading a byte range into the page cache without waiting (`POSIX_FADV_WILLNEED`).
 ///
 /// # Errors
 ///
-/// As `posix_fadvise`.
+/// Returns the error from `posix_fadvise`.
 pub fn will_need(file: &File, bytes: &Range<u64>) -> io::Result<()> {
     advise(file, bytes, Advice::WillNeed)
 }
 
-/// Tells the kernel that the file is read in order, so that it reads further ahead. Holds for all
-/// who read through the same open file.
+/// Increases kernel read-ahead for all users of this open file (`POSIX_FADV_SEQUENTIAL`).
 ///
 /// # Errors
 ///
-/// As `posix_fadvise`.
+/// Returns the error from `posix_fadvise`.
 pub fn is_sequential(file: &File) -> io::Result<()> {
     Ok(fadvise(file, 0, None, Advice::Sequential)?)
 }
 
-/// Lets go of the pages of these bytes, but of those that are dirty, in use or only partly in the
-/// range. Others who read them meanwhile go to the disk.
+/// Evicts a byte range from the page cache, for all readers (`POSIX_FADV_DONTNEED`).
+///
+/// Pages that are dirty, in use or only partly in the range stay cached.
 ///
 /// # Errors
 ///
-/// As `posix_fadvise`.
+/// Returns the error from `posix_fadvise`.
 pub fn drop_pages(file: &File, bytes: &Range<u64>) -> io::Result<()> {
     advise(file, bytes, Advice::DontNeed)
 }
@@ -162,12 +159,12 @@ fn advise(file: &File, bytes: &Range<u64>, advice: Advice) -> io::Result<()> {
     }
 }
 
-/// Bytes of a page.
+/// Returns the page size in bytes.
 pub(crate) fn page_bytes() -> u64 {
     u64::try_from(rustix::param::page_size()).unwrap_or(u64::MAX)
 }
 
-/// The numbers of the pages that hold these bytes.
+/// Returns the page numbers that cover a byte range.
 fn pages_of(bytes: &Range<u64>, page_bytes: u64) -> io::Result<Range<u64>> {
     if bytes.start > bytes.end {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -178,16 +175,16 @@ fn pages_of(bytes: &Range<u64>, page_bytes: u64) -> io::Result<Range<u64>> {
     Ok(bytes.start / page_bytes..bytes.end.div_ceil(page_bytes))
 }
 
-/// Whether the kernel or the file system has no `cachestat`.
+/// Returns whether the error means that `cachestat` is unsupported.
 fn lacks_cachestat(error: &io::Error) -> bool {
     let lacks = [Errno::NOSYS, Errno::OPNOTSUPP].map(Errno::raw_os_error);
     error.kind() == io::ErrorKind::Unsupported
         || error.raw_os_error().is_some_and(|number| lacks.contains(&number))
 }
 
-/// Refuses a file about which `mincore` would lie: to who may not write to it, it says that all
-/// pages are in memory.
-fn check_may_ask(file: &File) -> io::Result<()> {
+/// Fails unless the caller owns or can write the file. For other callers, `mincore` reports every
+/// page as resident.
+fn check_mincore_access(file: &File) -> io::Result<()> {
     let user = geteuid();
     if user.is_root() || user.as_raw() == file.metadata()?.uid() {
         return Ok(());
@@ -195,10 +192,10 @@ fn check_may_ask(file: &File) -> io::Result<()> {
     Ok(access(format!("/proc/self/fd/{}", file.as_raw_fd()), Access::WRITE_OK)?)
 }
 
-/// Pages that `mincore` is asked about at a time.
+/// The number of pages per `mincore` call.
 const WINDOW_PAGES: usize = 16 * 1024;
 
-/// The runs of pages in memory among `pages`, by `mincore`.
+/// Returns the ranges of cached pages within `pages`, using `mincore`.
 fn resident_runs(file: &File, pages: Range<u64>) -> io::Result<Vec<Range<u64>>> {
     let mut runs: Vec<Range<u64>> = Vec::new();
     let mut bits = [0; WINDOW_PAGES];

@@ -1,4 +1,4 @@
-//! The directory of one partition: where its segments' files are found, now and after a rename.
+//! A partition directory, which locates its segments' files even across renames.
 
 mod location;
 
@@ -21,32 +21,51 @@ use crate::segment::Segment;
 
 use location::Claim;
 
-/// The directory of one partition, shared by its segments.
+/// A partition directory, shared by its segments.
 ///
-/// With the log directory's [`DirLock`] the segments can be written to and their indexes mapped;
-/// without it no byte is changed, nothing is mapped and no file is made.
+/// When opened with the log directory's [`DirLock`], segments are writable and indexes are
+/// memory-mapped. When opened read-only, no file is created, changed or mapped.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_segment::{DirLock, FilePool, PartitionDir, ownership};
+///
+/// let log_dir = tempfile::tempdir()?;
+/// let path = log_dir.path().join("orders-0");
+/// ownership::create_dir(&path)?;
+///
+/// let listed = PartitionDir::listed_path(&path)?;
+/// let lock = DirLock::acquire(listed.parent().expect("a partition has a parent"))?;
+/// let dir = PartitionDir::open(&listed, &lock, &FilePool::new(64))?;
+/// assert!(!dir.is_read_only());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
 pub struct PartitionDir {
     path: RwLock<PathBuf>,
     /// `None` if read-only. The claim is released before the lock.
     writable: Option<(Claim, DirLock)>,
     pool: Arc<FilePool>,
-    /// The segments that are open, by base offset: usually one, more while one replaces another.
+    /// Open segments by base offset. Several share an offset while one replaces another.
     segments: Mutex<HashMap<Offset, Vec<Weak<Segment>>>>,
-    /// Names were made or changed since the directory was last synced.
+    /// Whether a directory entry has changed since the last fsync.
     names_unsynced: AtomicBool,
-    /// Held while the directory is synced, so that who finds nothing to sync need not ask whether
-    /// somebody else is still at it.
+    /// Held during the fsync, so that a caller with nothing to sync waits for one in progress.
     syncing: Mutex<()>,
 }
 
 impl PartitionDir {
-    /// A directory to write to. It must lie in the log directory that `lock` stands for, and can
-    /// be open for writing once at a time; what it gives out is shared by `Arc`.
+    /// Opens a partition directory for writing.
+    ///
+    /// The directory, or a symlink to it, must be listed in the locked log directory. Use
+    /// [`PartitionDir::listed_path`] to find the directory to lock.
     ///
     /// # Errors
     ///
-    /// `Gone` or `Io` if it is not there; `OutsideLock` if it lies elsewhere; `Busy` if it is open.
+    /// Returns `Gone` or `Io` if the directory is inaccessible and `OutsideLock` if it is listed
+    /// elsewhere. Returns `Busy` if it is already open for writing, or is a symlink into a log
+    /// directory that another process has locked.
     pub fn open(
         path: &Path,
         lock: &DirLock,
@@ -56,7 +75,7 @@ impl PartitionDir {
         Ok(Arc::new(Self::new(listed, Some((claim, lock.clone())), pool)))
     }
 
-    /// A directory to look into. Needs no lock, as tools do that must not disturb a broker.
+    /// Opens a partition directory read-only. Takes no lock, so a broker may be running.
     #[must_use]
     pub fn read_only(path: &Path, pool: &Arc<FilePool>) -> Arc<Self> {
         Arc::new(Self::new(path.into(), None, pool))
@@ -73,42 +92,44 @@ impl PartitionDir {
         }
     }
 
-    /// Where the directory is now.
+    /// Returns the current path of the directory.
     #[must_use]
     pub fn path(&self) -> PathBuf {
         self.path.read().clone()
     }
 
-    /// Where a file of the directory is now.
+    /// Returns the current path of a file in the directory.
     #[must_use]
     pub fn file_path(&self, name: SegmentFileName) -> PathBuf {
         self.path.read().join(name.to_string())
     }
 
-    /// Whether it was opened without the lock.
+    /// Returns whether the directory was opened read-only.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {
         self.writable.is_none()
     }
 
-    /// The pool that keeps its files open.
+    /// Returns the pool that manages the open files.
     #[must_use]
     pub const fn pool(&self) -> &Arc<FilePool> {
         &self.pool
     }
 
-    /// The way to its files.
+    /// Returns the handle for file system access.
     #[must_use]
     pub fn io(&self) -> &Io {
         self.pool.io()
     }
 
-    /// Renames the directory within its log directory, also while its segments are in use.
-    /// Durable once the log directory is synced.
+    /// Renames the directory within its log directory. Open segments remain usable.
+    ///
+    /// For a symlinked partition, the symlink is renamed. Fsync the log directory to make the
+    /// rename durable.
     ///
     /// # Errors
     ///
-    /// `ReadOnly` without the lock; `InvalidName` if `name` is not a single file name; `Io`.
+    /// Returns `InvalidName` if `name` is not a single path component, `ReadOnly` or `Io`.
     pub fn rename(&self, name: &str) -> Result<(), SegmentError> {
         self.lock()?;
         let mut path = self.path.write();
@@ -124,7 +145,7 @@ impl PartitionDir {
         }
         *path = to;
         drop(path);
-        // Collected first: the last owner of a segment takes the same lock when it lets go.
+        // Collect first, because dropping the last reference to a segment takes the same lock.
         let segments: Vec<_> =
             self.segments.lock().values().flatten().filter_map(Weak::upgrade).collect();
         for segment in &segments {
@@ -133,13 +154,14 @@ impl PartitionDir {
         Ok(())
     }
 
-    /// Makes the names in the directory durable, if one changed since the last call: the second
-    /// half of making a new file durable, after its bytes. Waits for a call that is under way: what
-    /// was changed before the call is durable when it returns, whoever syncs it.
+    /// Fsyncs the directory if a file was created, renamed or deleted since the last call.
+    ///
+    /// A new file is durable only after both its content and its directory are synced. This waits
+    /// for a concurrent call, so all earlier changes are durable on return.
     ///
     /// # Errors
     ///
-    /// `Io`; the names then still count as not durable.
+    /// Returns `Io` if the fsync fails. The next call tries again.
     pub fn sync_names(&self) -> Result<(), SegmentError> {
         let _one_at_a_time = self.syncing.lock();
         if !self.names_unsynced.swap(false, Ordering::AcqRel) {
@@ -148,7 +170,7 @@ impl PartitionDir {
         let mut path = self.path();
         while let Err(source) = self.io().sync_dir(&path) {
             let now = self.path();
-            // Renamed meanwhile: the names are no more durable for it.
+            // The directory was renamed concurrently and still needs the fsync.
             if source.kind() == io::ErrorKind::NotFound && now != path {
                 path = now;
                 continue;
@@ -159,37 +181,38 @@ impl PartitionDir {
         Ok(())
     }
 
-    /// To be told of a file that somebody else made, renamed or removed in the directory: after the
-    /// change, even one that failed. Told before, a sync beside it would take it for durable.
+    /// Records that the caller created, renamed or deleted a file in the directory.
+    ///
+    /// Call this after the change, even if it failed. If it were called before, a concurrent
+    /// [`Self::sync_names`] could clear the flag too early.
     pub fn names_changed(&self) {
         self.names_unsynced.store(true, Ordering::Release);
     }
 
-    /// The lock, needed for every change.
+    /// Returns the log directory's lock, which every modification requires.
     pub(crate) fn lock(&self) -> Result<&DirLock, SegmentError> {
         let lock = self.writable.as_ref().map(|(_, lock)| lock);
         lock.ok_or_else(|| SegmentError::ReadOnly { path: self.path() })
     }
 
-    /// Keeps the directory from being renamed.
+    /// Returns the path and blocks renames while the guard lives.
     pub(crate) fn pin(&self) -> RwLockReadGuard<'_, PathBuf> {
         self.path.read()
     }
 
-    /// The right to map the directory's indexes.
+    /// Returns the permit to map indexes, or `None` if read-only.
     pub(crate) fn permit(&self) -> Option<&MapPermit> {
         self.writable.as_ref().map(|(_, lock)| lock.permit())
     }
 
-    /// The one object for the files with this base and suffix: that which is open, or the one
-    /// that `make` makes.
+    /// Returns the unique open segment with this base offset and suffix, calling `make` if needed.
     pub(crate) fn segment(
         &self,
         base: Offset,
         suffix: Suffix,
         make: impl FnOnce() -> Result<Segment, SegmentError>,
     ) -> Result<Arc<Segment>, SegmentError> {
-        // Declared before the lock, so let go after it: the last owner of a segment takes it.
+        // Declared first so that it drops after the guard: dropping a segment takes the same lock.
         let alive: Vec<Arc<Segment>>;
         let mut segments = self.segments.lock();
         let open = segments.entry(base).or_default();
@@ -204,7 +227,7 @@ impl PartitionDir {
         Ok(segment)
     }
 
-    /// Forgets a base without open segments.
+    /// Removes the entries of dropped segments with this base offset.
     pub(crate) fn forget(&self, base: Offset) {
         let mut segments = self.segments.lock();
         if let Some(open) = segments.get_mut(&base) {

@@ -1,5 +1,4 @@
-//! Open files, bounded: a segment's log is opened on first use and closed when others need the
-//! descriptor.
+//! A bounded cache of open log files and indexes, with clock eviction.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,11 +15,17 @@ use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
 use crate::shared_file::{FileShare, SharedFile};
 
-/// A bound on the log files and one on the indexes that are open at a time, shared by all segments
-/// of a process, and the [`Io`] through which they are used.
+/// Limits the number of open log files and indexes. Share one pool across the process.
 ///
-/// Beyond the bound, a file that was not used for a round is closed; one with unsynced bytes is
-/// synced before. Files that a [`SegmentSlice`](crate::SegmentSlice) holds are outside the bound.
+/// Above the limit, a file that was not used recently is synced if necessary and closed. Files held
+/// by a [`SegmentSlice`](crate::SegmentSlice) do not count toward the limit.
+///
+/// # Examples
+///
+/// ```
+/// let pool = alluvium_segment::FilePool::new(1000);
+/// assert_eq!((pool.open_files(), pool.max_open_files()), (0, 1000));
+/// ```
 #[derive(Debug)]
 pub struct FilePool {
     io: Io,
@@ -29,60 +34,61 @@ pub struct FilePool {
 }
 
 impl FilePool {
-    /// A pool of at most `max_open_files` open log files, at least one. The kernel is asked for
-    /// room in its table of open files, so that no append has to wait for that.
+    /// Creates a pool of at most `max_open_files` log files (minimum 1).
+    ///
+    /// Also grows the process's descriptor table, so that a later roll does not stall on that.
     #[must_use]
     pub fn new(max_open_files: usize) -> Arc<Self> {
         Self::with_io(max_open_files, Io::new())
     }
 
-    /// As [`FilePool::new`], through a given [`Io`].
+    /// Creates a pool like [`FilePool::new`] that uses the given [`Io`].
     #[must_use]
     pub fn with_io(max_open_files: usize, io: Io) -> Arc<Self> {
         Self::with_bounds(max_open_files, max_maps() / 4, io)
     }
 
-    /// As [`FilePool::with_io`], also with a bound on the indexes that are open, at least one. The
-    /// others take a quarter of the maps that the system lets a process have
-    /// (`vm.max_map_count`); who maps much beside the logs may want less.
+    /// Creates a pool with an explicit limit on open indexes (minimum 1).
+    ///
+    /// The default is a quarter of `vm.max_map_count`. Lower it if the process maps many files.
     #[must_use]
     pub fn with_bounds(max_open_files: usize, max_open_indexes: usize, io: Io) -> Arc<Self> {
-        descriptors::make_room(max_open_files);
+        descriptors::grow_table(max_open_files);
         let (files, indexes) = (Clock::new(max_open_files), Clock::new(max_open_indexes));
         Arc::new(Self { io, files, indexes })
     }
 
-    /// A pool that takes half of the descriptors which this process may have.
+    /// Creates a pool that uses up to half of this process's descriptor limit.
     #[must_use]
     pub fn for_this_process() -> Arc<Self> {
         Self::new(descriptors::limit() / 2)
     }
 
-    /// The way to the files.
+    /// Returns the handle for file system access.
     #[must_use]
     pub const fn io(&self) -> &Io {
         &self.io
     }
 
-    /// The bound on open log files.
+    /// Returns the limit on open log files.
     #[must_use]
     pub const fn max_open_files(&self) -> usize {
         self.files.max
     }
 
-    /// How many log files the pool keeps open now.
+    /// Returns the number of open log files.
     #[must_use]
     pub fn open_files(&self) -> usize {
         self.files.open()
     }
 
-    /// The bound on open indexes.
+    /// Returns the limit on open indexes.
     #[must_use]
     pub const fn max_open_indexes(&self) -> usize {
         self.indexes.max
     }
 
-    /// How many indexes the pool keeps open now. Those of active segments are outside the bound.
+    /// Returns the number of open indexes. Those of active segments are exempt from the limit.
     #[must_use]
     pub fn open_indexes(&self) -> usize {
         self.indexes.open()
@@ -98,25 +104,25 @@ impl FilePool {
     }
 }
 
-/// What a pool can close.
+/// A resource that the pool can evict.
 pub(crate) trait Pooled: Send + Sync {
-    /// Used since the pool last looked.
+    /// The reference bit, set on use and cleared by the clock.
     fn used(&self) -> &AtomicBool;
-    /// Whether the pool's clock has it.
+    /// Whether the resource is in the clock's ring.
     fn counted(&self) -> &AtomicBool;
     fn is_open(&self) -> bool;
     fn close_if_synced(&self) -> Closing;
     fn sync_and_close(&self, io: &Io);
 }
 
-/// What an attempt to close came to.
+/// The outcome of an eviction attempt.
 pub(crate) enum Closing {
     Done,
     Unsynced,
     Busy,
 }
 
-/// The open things of one kind, in a ring. The hand closes what it finds unused.
+/// A ring of open resources, evicted by the clock (second chance) algorithm.
 struct Clock {
     max: usize,
     ring: Mutex<VecDeque<Weak<dyn Pooled>>>,
@@ -137,7 +143,7 @@ impl Clock {
         self.ring.lock().iter().filter_map(Weak::upgrade).filter(|item| item.is_open()).count()
     }
 
-    /// Counts what was just opened, and closes others if there are too many.
+    /// Adds a newly opened resource and evicts others if the limit is exceeded.
     fn admit(&self, item: &Arc<dyn Pooled>, io: &Io) {
         let unsynced = {
             let mut ring = self.ring.lock();
@@ -151,11 +157,11 @@ impl Clock {
         }
     }
 
-    /// Closes what is unused and holds no unsynced bytes until the bound is kept. Returns as
-    /// many with unsynced bytes as are still too many.
+    /// Evicts unused, synced resources down to the limit. Returns the unsynced ones that the caller
+    /// must also evict.
     fn close_some(&self, ring: &mut VecDeque<Weak<dyn Pooled>>) -> Vec<Arc<dyn Pooled>> {
         let mut unsynced: Vec<Arc<dyn Pooled>> = Vec::new();
-        // One round of grace after the last use, so two rounds see each one unused.
+        // The first pass clears the reference bits, so two passes are enough.
         for _ in 0..ring.len().saturating_mul(2) {
             if ring.len() <= self.max {
                 return Vec::new();
@@ -177,38 +183,38 @@ impl Clock {
     }
 }
 
-/// A file that may be closed now and opened again on the next use.
+/// A file that the pool may close and that is reopened on demand.
 #[derive(Debug, Default)]
 pub(crate) struct PooledFile {
-    /// For readers, who do not wait. Only `put` and `close` change this and `gate`, together.
+    /// Lock-free access for readers. `put` and `close` update this together with `gate`.
     file: ArcSwapOption<SharedFile>,
     /// The same file. Held while it is opened, closed, renamed or written to.
     gate: Mutex<Option<Arc<File>>>,
-    /// Used since the pool last looked.
+    /// The reference bit, set on use and cleared by the clock.
     used: AtomicBool,
-    /// Whether the pool's clock has it.
+    /// Whether the file is in the clock's ring.
     counted: AtomicBool,
     sync: AtomicU8,
     in_doubt: AtomicBool,
-    /// The pool is syncing it, and has not said yet whether that failed.
+    /// Whether the pool has started a sync and not yet recorded its result.
     pool_syncs: AtomicBool,
 }
 
-/// An open file that is not closed, renamed or written to by others.
+/// An open file that other threads cannot close, rename or write to.
 pub(crate) type HeldFile<'a> = MappedMutexGuard<'a, Arc<File>>;
 
-/// Whether the bytes are durable.
+/// Values of `PooledFile::sync`.
 mod sync_state {
-    /// As found: perhaps.
+    /// Neither written nor synced by this process.
     pub(super) const UNKNOWN: u8 = 0;
-    /// Yes: synced since the last write.
+    /// Synced since the last write.
     pub(super) const SYNCED: u8 = 1;
-    /// No: written since the last sync.
+    /// Written since the last sync.
     pub(super) const UNSYNCED: u8 = 2;
 }
 
 impl PooledFile {
-    /// The open file. `open` is called if it is closed, while nobody renames it.
+    /// Returns the file. If it is closed, calls `open` while renames are blocked.
     pub(crate) fn get(
         self: &Arc<Self>,
         pool: &FilePool,
@@ -229,7 +235,7 @@ impl PooledFile {
         Ok(file)
     }
 
-    /// The same, for readers beside each other.
+    /// Returns the file with a sharded reference count, for concurrent readers.
     pub(crate) fn get_share(
         self: &Arc<Self>,
         pool: &FilePool,
@@ -241,7 +247,7 @@ impl PooledFile {
         self.get(pool, open).map(FileShare::of)
     }
 
-    /// The open file, kept from being closed and renamed as long as the guard lives.
+    /// Returns the file, which cannot be closed or renamed while the guard lives.
     pub(crate) fn get_held(
         self: &Arc<Self>,
         pool: &FilePool,
@@ -257,14 +263,14 @@ impl PooledFile {
         Ok(MutexGuard::map(gate, |file| file.as_mut().expect("it was opened above")))
     }
 
-    /// Shows an open file to all.
+    /// Publishes an open file to readers.
     fn put(&self, gate: &mut Option<Arc<File>>, file: Arc<File>) {
         *gate = Some(Arc::clone(&file));
         self.file.store(Some(Arc::new(SharedFile::new(file))));
         self.touch();
     }
 
-    /// What `take` makes of the file, if it is open.
+    /// Applies `take` to the file if it is open.
     fn get_open<T>(&self, take: impl FnOnce(&SharedFile) -> T) -> Option<T> {
         let file = self.file.load();
         let file = file.as_deref()?;
@@ -272,29 +278,29 @@ impl PooledFile {
         Some(take(file))
     }
 
-    /// Takes over a file that was opened elsewhere, as one that was just made.
+    /// Adds an already open file, such as a newly created one, to the pool.
     pub(crate) fn adopt(self: &Arc<Self>, pool: &FilePool, file: File) {
         self.put(&mut self.gate.lock(), Arc::new(file));
         pool.admit(self);
     }
 
-    /// Keeps the file from being opened, closed or renamed by others.
+    /// Prevents other threads from opening, closing or renaming the file.
     pub(crate) fn hold(&self) -> MutexGuard<'_, Option<Arc<File>>> {
         self.gate.lock()
     }
 
-    /// Lets go of the file, which is held, without a sync: it closes when the last reader is done.
+    /// Releases the held file without syncing. It closes when the last reader drops it.
     pub(crate) fn close(&self, held: &mut Option<Arc<File>>) {
         *held = None;
         self.file.store(None);
     }
 
-    /// To be called after every write, while held.
+    /// Records a write. Call this after every write, while holding the file.
     pub(crate) fn mark_unsynced(&self) {
         self.sync.store(sync_state::UNSYNCED, Ordering::Release);
     }
 
-    /// Nothing that this process does can make the bytes trusted again.
+    /// Permanently marks the file's content as unreliable.
     pub(crate) fn mark_in_doubt(&self) {
         self.in_doubt.store(true, Ordering::Release);
     }
@@ -303,8 +309,8 @@ impl PooledFile {
         self.in_doubt.load(Ordering::Acquire)
     }
 
-    /// Makes all bytes durable that were written before the call. A failure leaves the file in
-    /// doubt: the kernel may drop the bytes and report the next sync as a success.
+    /// Makes all earlier writes durable. A failure is permanent, because the kernel may drop the
+    /// dirty pages and report the next sync as successful.
     pub(crate) fn sync(
         self: &Arc<Self>,
         pool: &FilePool,
@@ -318,7 +324,7 @@ impl PooledFile {
             return Ok(());
         }
         let file = self.get(pool, open)?;
-        // A write that comes later sets the state again, so it is never taken for durable.
+        // Set before the sync, so that a concurrent write marks the file unsynced again.
         self.sync.store(sync_state::SYNCED, Ordering::Release);
         pool.io.sync(&file, path).map_err(|source| {
             self.sync.store(sync_state::UNSYNCED, Ordering::Release);
@@ -332,10 +338,10 @@ impl PooledFile {
         Ok(())
     }
 
-    /// Waits until the pool has said what its sync came to, if one is under way. The kernel tells
-    /// of a failure once, and the pool may be the one that it told.
+    /// Waits for the result of a concurrent sync by the pool. The kernel reports a writeback error
+    /// only once, and the pool may have received it.
     fn wait_for_pool(&self) {
-        // The gate alone would do, and would have a sync meet every writer.
+        // The flag avoids contending with the writer for the gate on every sync.
         if self.pool_syncs.load(Ordering::SeqCst) {
             drop(self.gate.lock());
         }
@@ -377,11 +383,10 @@ impl Pooled for PooledFile {
             self.pool_syncs.store(true, Ordering::SeqCst);
             let synced = io.sync(file, &PathBuf::new);
             if synced.is_err() {
-                // Kept open, so that the error stays with this descriptor; its owner learns of
-                // it from the next append or flush.
+                // Keep the descriptor open. The next append or flush reports the failure.
                 self.mark_in_doubt();
             }
-            // Last, so that who finds it over finds the doubt too.
+            // Cleared last, so that a thread that sees it cleared also sees `in_doubt`.
             self.pool_syncs.store(false, Ordering::SeqCst);
             if synced.is_err() {
                 return;
@@ -392,7 +397,7 @@ impl Pooled for PooledFile {
     }
 }
 
-/// The maps that the system lets this process have.
+/// Returns the maximum number of memory mappings per process.
 fn max_maps() -> usize {
     let text = std::fs::read_to_string("/proc/sys/vm/max_map_count").unwrap_or_default();
     text.trim().parse().unwrap_or(DEFAULT_MAPS)
@@ -446,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_somebody_reads_stays_readable_after_it_was_closed() {
+    fn a_file_that_a_thread_reads_stays_readable_after_it_was_closed() {
         let fixture = Fixture::new(1);
         let first = Arc::new(PooledFile::default());
         let reader = fixture.get(&first, 0);
@@ -465,7 +470,7 @@ mod tests {
         let written = Arc::new(PooledFile::default());
         fixture.get(&written, 0);
         written.mark_unsynced();
-        // Held, so that there is no other to close.
+        // Hold the second file so that only the first can be evicted.
         let other = Arc::new(PooledFile::default());
         let path = fixture.dir.path().join("1");
         let open = || Ok(fixture.pool.io().open_or_create(&path).unwrap());

@@ -1,7 +1,6 @@
-//! What a segment shows to readers beside its writer: how many bytes hold batches, and whether some
-//! of what was seen may have been taken back meanwhile.
+//! The segment size visible to readers, and a seqlock-style generation that detects truncation.
 //!
-//! `cargo xtask schedules` tries every order that the memory model allows (the tests below).
+//! `cargo xtask schedules` checks the memory ordering with the loom tests below.
 
 use std::sync::atomic::Ordering;
 
@@ -10,11 +9,11 @@ use loom::sync::atomic::{AtomicU32, fence};
 #[cfg(not(all(test, loom)))]
 use std::sync::atomic::{AtomicU32, fence};
 
-/// One writer, any number of readers, and nobody waits.
+/// Lock-free state shared by one writer and any number of readers.
 #[derive(Debug)]
 pub(crate) struct Published {
     size: AtomicU32,
-    /// Counts truncations and new indexes; odd while one is under way.
+    /// Advanced by each truncation and index rebuild. Odd while one is in progress.
     generation: AtomicU32,
 }
 
@@ -23,9 +22,9 @@ impl Published {
         Self { size: AtomicU32::new(size), generation: AtomicU32::new(0) }
     }
 
-    /// Shows the first `size` bytes to readers, all of them written by now.
-    pub(crate) fn show(&self, size: u32) {
-        // Release: who sees the new size sees what was written before.
+    /// Publishes the size to readers. The data must already be written.
+    pub(crate) fn publish(&self, size: u32) {
+        // Release: a reader that sees the new size also sees the preceding writes.
         self.size.store(size, Ordering::Release);
     }
 
@@ -33,32 +32,32 @@ impl Published {
         self.size.load(Ordering::Acquire)
     }
 
-    /// What is seen of the segment in one generation stays so as long as it lasts.
+    /// Returns the generation. Data read from the segment stays valid while it is unchanged.
     pub(crate) fn generation(&self) -> u32 {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Whether nothing was taken back since this generation was seen, nor is something now.
-    pub(crate) fn is_still(&self, generation: u32) -> bool {
-        // What was read of the index was read before.
+    /// Returns whether `generation` is still current and no truncation is in progress.
+    pub(crate) fn is_current(&self, generation: u32) -> bool {
+        // Orders the preceding index reads before the load of the generation.
         fence(Ordering::Acquire);
         generation.is_multiple_of(2) && generation == self.generation.load(Ordering::Relaxed)
     }
 
-    /// Tells readers that what they found may go, until the guard is dropped.
-    pub(crate) fn take_back(&self) -> TakingBack<'_> {
+    /// Signals to readers that their results may be invalid until the guard is dropped.
+    pub(crate) fn begin_truncation(&self) -> TruncationGuard<'_> {
         self.generation.fetch_add(1, Ordering::AcqRel);
-        // What is changed from here on is not seen before the new generation. Pairs with the fence
-        // in `is_still`.
+        // Orders the new generation before the following changes. Pairs with the fence in
+        // `is_current`.
         fence(Ordering::Release);
-        TakingBack(self)
+        TruncationGuard(self)
     }
 }
 
-/// Something is being taken back.
-pub(crate) struct TakingBack<'a>(&'a Published);
+/// Marks a truncation or index rebuild as in progress.
+pub(crate) struct TruncationGuard<'a>(&'a Published);
 
-impl Drop for TakingBack<'_> {
+impl Drop for TruncationGuard<'_> {
     fn drop(&mut self) {
         self.0.generation.fetch_add(1, Ordering::AcqRel);
     }
@@ -71,42 +70,41 @@ mod schedules {
     use loom::thread;
 
     use super::*;
-    use crate::exact::ExactEntries;
+    use crate::verified_entries::VerifiedEntries;
 
-    /// The entry leads to a batch of its own, so a read may learn that it is exact.
-    const EXACT: u64 = 1;
-    /// Several batches lie before it.
-    const ROUGH: u64 = 2;
+    /// An entry that covers exactly one batch, so a read can verify it.
+    const ONE_BATCH: u64 = 1;
+    /// An entry that covers several batches.
+    const MANY_BATCHES: u64 = 2;
 
-    /// A segment with two index entries, and what readers have learned of them.
+    /// A model of a segment with two index entries.
     struct Indexed {
         published: Published,
         entries: [AtomicU64; 2],
-        exact: ExactEntries,
+        verified: VerifiedEntries,
     }
 
     impl Indexed {
         fn new() -> Self {
-            let exact = ExactEntries::default();
-            // The room is there: what is modelled are the words in it.
-            exact.insert(0, u32::MAX, 2);
-            let entries = [AtomicU64::new(EXACT), AtomicU64::new(EXACT)];
-            Self { published: Published::new(0), entries, exact }
+            let verified = VerifiedEntries::default();
+            // Allocate the block up front, because only its words are modelled.
+            verified.insert(0, u32::MAX, 2);
+            let entries = [AtomicU64::new(ONE_BATCH), AtomicU64::new(ONE_BATCH)];
+            Self { published: Published::new(0), entries, verified }
         }
 
-        /// A read by this entry: it takes it for exact where one before has learned that, or looks
-        /// at the log and learns.
+        /// Models a read, which trusts a verified entry and otherwise tries to verify it.
         fn read(&self, slot: usize) {
             let generation = self.published.generation();
             let entry = self.entries[slot].load(Ordering::Relaxed);
-            let is_known = self.exact.contains(slot, generation);
-            if !self.published.is_still(generation) {
+            let is_known = self.verified.contains(slot, generation);
+            if !self.published.is_current(generation) {
                 return;
             }
             if is_known {
-                assert_eq!(entry, EXACT, "taken for exact in generation {generation}");
-            } else if entry == EXACT {
-                self.exact.insert(slot, generation, 2);
+                assert_eq!(entry, ONE_BATCH, "taken for verified in generation {generation}");
+            } else if entry == ONE_BATCH {
+                self.verified.insert(slot, generation, 2);
             }
         }
     }
@@ -120,15 +118,15 @@ mod schedules {
                 move || [0, 1, 0].into_iter().for_each(|slot| indexed.read(slot))
             });
             {
-                let _cut = indexed.published.take_back();
+                let _cut = indexed.published.begin_truncation();
                 indexed.entries[0].store(0, Ordering::Relaxed);
             }
-            indexed.entries[0].store(ROUGH, Ordering::Relaxed);
+            indexed.entries[0].store(MANY_BATCHES, Ordering::Relaxed);
             reader.join().unwrap();
         });
     }
 
-    /// A log file of one batch: its bytes are one number.
+    /// A model of a log file with one batch, whose content is a single number.
     struct Written {
         published: Published,
         bytes: AtomicU64,
@@ -145,19 +143,19 @@ mod schedules {
                     let generation = written.published.generation();
                     let size = written.published.size();
                     let bytes = written.bytes.load(Ordering::Relaxed);
-                    if size > 0 && written.published.is_still(generation) {
+                    if size > 0 && written.published.is_current(generation) {
                         assert_eq!(bytes, if generation == 0 { 1 } else { 2 });
                     }
                 }
             });
             written.bytes.store(1, Ordering::Relaxed);
-            written.published.show(1);
+            written.published.publish(1);
             {
-                let _cut = written.published.take_back();
-                written.published.show(0);
+                let _cut = written.published.begin_truncation();
+                written.published.publish(0);
             }
             written.bytes.store(2, Ordering::Relaxed);
-            written.published.show(1);
+            written.published.publish(1);
             reader.join().unwrap();
         });
     }

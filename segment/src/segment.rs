@@ -1,4 +1,4 @@
-//! One segment, shared by all who read it.
+//! The shared, readable state of a segment.
 
 mod files;
 mod indexes;
@@ -27,7 +27,7 @@ use crate::index_slot::IndexSlot;
 use crate::names::{FileKind, SegmentFileName, Suffix};
 use crate::partition_dir::PartitionDir;
 use crate::pool::{HeldFile, PooledFile};
-use crate::published::{Published, TakingBack};
+use crate::published::{Published, TruncationGuard};
 use crate::shared_file::FileShare;
 use crate::walk::{BatchWalker, file_size};
 
@@ -37,28 +37,52 @@ use time::FirstRecord;
 pub use time::FoundRecord;
 pub use views::{OffsetIndexView, TimeIndexView};
 
-/// One segment of a log: batches in a `.log` file, found through its indexes.
+/// A log segment: a `.log` file of record batches and its indexes.
 ///
-/// Shared by `Arc`; every method takes `&self`, and none waits for the one writer, which is an
-/// [`ActiveSegment`](crate::ActiveSegment). Readers see whole appends alone: the size moves after
-/// the bytes are written. Files are opened on first use and closed when others need the room.
+/// Readers share it through an `Arc` and do not block on appends by the
+/// [`ActiveSegment`](crate::ActiveSegment). They see only complete appends, because the size is
+/// published after the write. Files are opened on first use, and the [`FilePool`](crate::FilePool)
+/// may close them at any time.
 ///
 /// Source: `LogSegment` in Kafka; `docs/format/segment.md`.
+///
+/// # Examples
+///
+/// ```
+/// # use alluvium_record_format::*;
+/// # use alluvium_segment::*;
+/// # let log_dir = tempfile::tempdir()?;
+/// # let (lock, path) = (DirLock::acquire(log_dir.path())?, log_dir.path().join("orders-0"));
+/// # std::fs::create_dir(&path)?;
+/// # let dir = PartitionDir::open(&path, &lock, &FilePool::new(8))?;
+/// # let (base, now) = (Offset::new(0), Timestamp::new(1_700_000_000_000));
+/// # let mut active = ActiveSegment::create(&dir, base, SegmentConfig::new(), Birth::at(now))?;
+/// # let mut batch = BatchBuilder::new(BatchSettings::new(base));
+/// # batch.append(&SimpleRecord::new().timestamp(now).value(b"hello"))?;
+/// # active.append(batch.finish()?)?;
+/// # active.seal()?;
+/// let dir = PartitionDir::read_only(&path, &FilePool::new(8));
+/// let segment = Segment::open(&dir, Offset::new(0), SegmentConfig::new())?;
+/// let found = segment.find_by_timestamp(now, Offset::new(0), 1 << 20)?;
+/// assert_eq!(found.map(|record| record.offset), Some(Offset::new(0)));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
+#[doc(alias = "LogSegment")]
 pub struct Segment {
     dir: Arc<PartitionDir>,
     base: Offset,
     config: Mutex<SegmentConfig>,
-    /// Of each file, in the order of [`FileKind::SEGMENT`].
+    /// The suffix of each file, in the order of [`FileKind::SEGMENT`].
     suffixes: [AtomicU8; 4],
     log: Arc<PooledFile>,
-    /// How many bytes hold batches. The file may be longer: preallocated, or being written.
+    /// The size visible to readers. The file is longer if it is preallocated or being written.
     published: Published,
-    /// An [`ActiveSegment`](crate::ActiveSegment) exists for it.
+    /// Whether the segment has a writer.
     active: AtomicBool,
-    /// That of its latest writer.
+    /// The creation time given to the most recent writer.
     birth: Mutex<Option<Birth>>,
-    /// Its files were removed: what has their names now is another segment's.
+    /// Whether the files were deleted. Their names may now belong to another segment.
     deleted: AtomicBool,
     offset_index: Arc<IndexSlot<OffsetHints>>,
     time_index: Arc<IndexSlot<TimeHints>>,
@@ -66,28 +90,29 @@ pub struct Segment {
     index_style: AtomicU8,
     /// Set when a missing index of the active segment is created empty.
     index_created: AtomicBool,
-    /// Held by who rebuilds the indexes or changes the transaction index.
+    /// Serializes index rebuilds and changes to the transaction index.
     maintenance: Mutex<()>,
     largest: Mutex<Largest>,
     first_record: ArcSwapOption<FirstRecord>,
 }
 
-/// What is known of the largest timestamp.
+/// The cached largest timestamp.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Largest {
-    /// Nothing yet: look into the time index.
+    /// Not loaded from the time index yet.
     Unknown,
-    /// The entry that the time index ends or would end with; `None` without any timestamp.
+    /// The final time index entry, written or pending. `None` if no batch has a timestamp.
     Known(Option<TimeEntry>),
 }
 
 impl Segment {
-    /// Opens an existing segment. Reads its length and nothing else. If it is open already, the
-    /// same object is returned: there is one for each segment.
+    /// Opens an existing segment, reading only its length.
+    ///
+    /// If the segment is already open, the same object is returned.
     ///
     /// # Errors
     ///
-    /// `Gone` without a `.log` file, `TooLarge` above 2 GiB, `Io`.
+    /// Returns `Gone` if the `.log` file is missing, `TooLarge` if it is 2 GiB or more, or `Io`.
     pub fn open(
         dir: &Arc<PartitionDir>,
         base: Offset,
@@ -100,7 +125,7 @@ impl Segment {
     ///
     /// # Errors
     ///
-    /// As [`Segment::open`].
+    /// See [`Segment::open`].
     pub fn open_suffixed(
         dir: &Arc<PartitionDir>,
         base: Offset,
@@ -122,7 +147,7 @@ impl Segment {
             if crate::mutant::is("unsynced-leftovers") {
                 return Ok(opened);
             }
-            // A process that was killed may have written them, and nobody has synced them since.
+            // A killed process may have written the indexes without syncing them.
             opened.mark_indexes_unsynced();
             opened.mark_transactions_unsynced();
             Ok(opened)
@@ -157,39 +182,39 @@ impl Segment {
         }
     }
 
-    /// The offset that names it. All offsets in it are at or above.
+    /// Returns the base offset: the file name, and a lower bound on the segment's offsets.
     #[must_use]
     pub const fn base_offset(&self) -> Offset {
         self.base
     }
 
-    /// Bytes of batches in it now.
+    /// Returns the total size of the batches in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> u32 {
         self.published.size()
     }
 
-    /// Its directory.
+    /// Returns the partition directory.
     #[must_use]
     pub const fn dir(&self) -> &Arc<PartitionDir> {
         &self.dir
     }
 
-    /// Where one of its files is now, whether it exists or not.
+    /// Returns the current path of one of the segment's files, whether or not it exists.
     ///
     /// # Panics
     ///
-    /// For [`FileKind::Snapshot`], which belongs to no segment.
+    /// Panics for [`FileKind::Snapshot`], which is not a segment file.
     #[must_use]
     pub fn path(&self, kind: FileKind) -> PathBuf {
         self.dir.file_path(self.name(kind))
     }
 
-    /// Walks its batches from byte `from` on, where a batch must start, up to the present size.
+    /// Returns a walker from `from`, which must be a batch boundary, to the current size.
     ///
     /// # Errors
     ///
-    /// `Gone`, `Io` if the log cannot be opened.
+    /// Returns `Gone` or `Io` if the log file cannot be opened.
     pub fn walk(&self, from: Position) -> Result<BatchWalker, SegmentError> {
         let file = self.log_file()?;
         let io = self.dir.io().clone();
@@ -197,26 +222,26 @@ impl Segment {
         Ok(BatchWalker::new(io, file, self.path(FileKind::Log), range))
     }
 
-    /// The open log file. Stays readable after the segment is closed or deleted.
+    /// Returns the open log file, which remains readable after the segment is closed or deleted.
     ///
     /// # Errors
     ///
-    /// `Gone` if it is no longer there: look the segment up again. `Io`.
+    /// Returns `Gone` if the segment was deleted or replaced, or `Io`.
     pub fn log_file(&self) -> Result<Arc<File>, SegmentError> {
         self.log.get(self.dir.pool(), || self.open_log())
     }
 
-    /// The open log file, for readers beside each other.
+    /// Returns the open log file with a sharded reference count, for concurrent readers.
     fn log_share(&self) -> Result<FileShare, SegmentError> {
         self.log.get_share(self.dir.pool(), || self.open_log())
     }
 
-    /// The open log file, which stays where it is as long as the guard lives.
+    /// Returns the open log file, which cannot be closed or renamed while the guard lives.
     pub(crate) fn log_for_write(&self) -> Result<HeldFile<'_>, SegmentError> {
         self.log.get_held(self.dir.pool(), || self.open_log())
     }
 
-    /// Opens the log at its present place. The caller keeps it from being renamed.
+    /// Opens the log file at its current path. The caller prevents concurrent renames.
     fn open_log(&self) -> Result<File, SegmentError> {
         self.check_alive()?;
         let dir = self.dir.pin();
@@ -225,12 +250,12 @@ impl Segment {
         self.dir.io().open(&path, write).map_err(|e| SegmentError::file(IoOp::Open, &path, e))
     }
 
-    /// Whether its files were removed.
+    /// Returns whether the files were deleted.
     pub(crate) fn is_deleted(&self) -> bool {
         self.deleted.load(Ordering::Acquire)
     }
 
-    /// Refuses to open a file by a name that may be another segment's by now.
+    /// Fails if the segment was deleted, because another segment may have reused its file names.
     pub(crate) fn check_alive(&self) -> Result<(), SegmentError> {
         if self.is_deleted() {
             return Err(SegmentError::Gone { path: self.path(FileKind::Log) });
@@ -238,23 +263,23 @@ impl Segment {
         Ok(())
     }
 
-    /// The present name of one of its files.
+    /// Returns the current name of one of the segment's files.
     pub(crate) fn name(&self, kind: FileKind) -> SegmentFileName {
         let suffix = Suffix::from_u8(self.suffixes[slot(kind)].load(Ordering::Acquire));
         SegmentFileName::new(self.base, kind).with_suffix(suffix)
     }
 
-    /// The suffix of its log.
+    /// Returns the suffix of the log file.
     pub(crate) fn suffix(&self) -> Suffix {
         Suffix::from_u8(self.suffixes[slot(FileKind::Log)].load(Ordering::Acquire))
     }
 
-    /// Tells the open indexes where they are now.
+    /// Updates the paths of the open indexes after a directory rename.
     pub(crate) fn dir_renamed(&self) {
-        if let Some(index) = self.offset_index.opened().as_ref().and_then(|open| open.ours()) {
+        if let Some(index) = self.offset_index.opened().as_ref().and_then(|open| open.owned()) {
             index.set_path(self.path(FileKind::OffsetIndex));
         }
-        if let Some(index) = self.time_index.opened().as_ref().and_then(|open| open.ours()) {
+        if let Some(index) = self.time_index.opened().as_ref().and_then(|open| open.owned()) {
             index.set_path(self.path(FileKind::TimeIndex));
         }
         if let Some(index) = self.transaction_index.opened() {
@@ -266,8 +291,9 @@ impl Segment {
         &self.log
     }
 
-    /// What its latest writer was given, for the next one to go on counting; `None` where this
-    /// object had none.
+    /// Returns the most recent writer's [`Birth`], so that the next writer can keep the roll timer.
+    ///
+    /// Returns `None` if the segment has had no writer since it was opened.
     #[must_use]
     pub fn birth(&self) -> Option<Birth> {
         *self.birth.lock()
@@ -286,7 +312,7 @@ impl Segment {
     }
 
     pub(crate) fn publish_size(&self, size: u32) {
-        self.published.show(size);
+        self.published.publish(size);
     }
 
     pub(crate) fn set_largest(&self, entry: Option<TimeEntry>) {
@@ -297,12 +323,12 @@ impl Segment {
         self.active.load(Ordering::Acquire)
     }
 
-    /// Runs `change` while nobody can become its writer or rebuild its indexes.
+    /// Runs `change` while excluding writers and index rebuilds.
     pub(crate) fn while_sealed<T>(
         &self,
         change: impl FnOnce() -> Result<T, SegmentError>,
     ) -> Result<T, SegmentError> {
-        let _alone = self.maintenance.lock();
+        let _maintenance = self.maintenance.lock();
         if !self.claim_held() {
             return Err(SegmentError::Busy { path: self.path(FileKind::Log) });
         }
@@ -311,10 +337,9 @@ impl Segment {
         changed
     }
 
-    /// Takes the right to write to it, once nobody rebuilds its indexes; false if somebody has
-    /// it.
+    /// Claims write access, waiting for any index rebuild. Returns false if there is a writer.
     pub(crate) fn claim(&self) -> bool {
-        let _alone = self.maintenance.lock();
+        let _maintenance = self.maintenance.lock();
         self.claim_held()
     }
 
@@ -326,9 +351,9 @@ impl Segment {
         self.active.store(false, Ordering::Release);
     }
 
-    /// Tells readers that what they found may be cut off meanwhile, until the guard is dropped.
-    pub(crate) fn begin_truncation(&self) -> TakingBack<'_> {
-        self.published.take_back()
+    /// Signals to readers that their results may be invalid until the guard is dropped.
+    pub(crate) fn begin_truncation(&self) -> TruncationGuard<'_> {
+        self.published.begin_truncation()
     }
 }
 
@@ -338,13 +363,13 @@ impl Drop for Segment {
     }
 }
 
-/// The place of a file among those of a segment.
+/// Returns the index of a file kind in [`FileKind::SEGMENT`].
 fn slot(kind: FileKind) -> usize {
     match kind {
         FileKind::Log => 0,
         FileKind::OffsetIndex => 1,
         FileKind::TimeIndex => 2,
         FileKind::TransactionIndex => 3,
-        FileKind::Snapshot => panic!("a snapshot is no file of a segment"),
+        FileKind::Snapshot => panic!("a snapshot is not a segment file"),
     }
 }

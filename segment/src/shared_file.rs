@@ -1,5 +1,4 @@
-//! An open file whose readers are counted in several places: threads that read at once do not
-//! wait for each other's count.
+//! An open file with a sharded reference count, so that concurrent readers do not contend.
 
 use std::cell::Cell;
 use std::fmt;
@@ -8,19 +7,17 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// An open file, and a counted share of it for each of some threads. It closes when nobody has it
-/// or a share.
+/// An open file and its reference count shards. The file closes when all of them are dropped.
 pub(crate) struct SharedFile {
     file: Arc<File>,
     shares: [OnceLock<FileShare>; SHARES],
 }
 
-/// A file that stays open as long as this lives. To clone or drop it writes to a count that only
-/// the threads with the same share write to.
+/// A handle that keeps a file open. Cloning or dropping it touches only one shard's count.
 #[derive(Clone)]
 pub(crate) struct FileShare(Arc<Counted>);
 
-/// A cache line for the count, which is changed, and one for the file, which is read.
+/// Aligned so that the reference count and the read-only pointer are in separate cache lines.
 #[repr(align(64))]
 struct Counted(Arc<File>);
 
@@ -29,12 +26,12 @@ impl SharedFile {
         Self { file, shares: [const { OnceLock::new() }; SHARES] }
     }
 
-    /// The file itself, for who keeps it long or asks rarely.
+    /// Returns the unsharded handle, for long-lived or infrequent use.
     pub(crate) const fn file(&self) -> &Arc<File> {
         &self.file
     }
 
-    /// The share of the calling thread. The first time it is allocated.
+    /// Returns a handle from the calling thread's shard, allocating the shard on first use.
     pub(crate) fn share(&self) -> FileShare {
         self.shares[share_of_thread()].get_or_init(|| FileShare::of(Arc::clone(&self.file))).clone()
     }
@@ -47,7 +44,7 @@ impl fmt::Debug for SharedFile {
 }
 
 impl FileShare {
-    /// A share that nobody else has.
+    /// Creates a handle with its own reference count.
     pub(crate) fn of(file: Arc<File>) -> Self {
         Self(Arc::new(Counted(file)))
     }
@@ -67,7 +64,7 @@ impl fmt::Debug for FileShare {
     }
 }
 
-/// Which share a thread takes: threads get them in turn.
+/// Returns the calling thread's shard index. Shards are assigned round-robin.
 fn share_of_thread() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local! {
@@ -81,8 +78,7 @@ fn share_of_thread() -> usize {
     })
 }
 
-/// As many threads read a segment at once without a common count. A share that was used takes
-/// 128 bytes.
+/// The number of shards. Each takes 128 bytes once used.
 const SHARES: usize = 16;
 
 #[cfg(test)]
@@ -95,7 +91,7 @@ mod tests {
         Arc::new(tempfile::tempfile().unwrap())
     }
 
-    /// Threads of other tests may have taken a whole round of shares between two of these.
+    /// Other tests' threads also advance the round-robin, so some of these may share a shard.
     #[test]
     fn threads_have_one_descriptor_and_a_count_each() {
         let shared = SharedFile::new(open());
@@ -126,7 +122,7 @@ mod tests {
     fn a_count_has_its_cache_lines_alone() {
         let (first, second) = (FileShare::of(open()), FileShare::of(open()));
         let line = |share: &FileShare| Arc::as_ptr(&share.0).addr() / 64;
-        // The file's line is its own, and the count lies in the one before.
+        // The pointer has its own cache line, and the count is in the preceding one.
         assert!(line(&first).abs_diff(line(&second)) >= 2);
         assert_eq!(Arc::as_ptr(&first.0).addr() % 64, 0);
     }

@@ -1,4 +1,4 @@
-//! A range of a log file, ready to be sent: nothing is copied.
+//! A byte range of a log file, for zero-copy transfer.
 
 use std::fs::File;
 use std::io;
@@ -9,12 +9,38 @@ use alluvium_record_format::{Offset, Position};
 use crate::io::Io;
 use crate::shared_file::FileShare;
 
-/// Bytes of a segment's log that a read found, not yet read.
+/// A byte range of a log file, returned by [`Segment::read`](crate::Segment::read).
 ///
-/// The slice owns its file: it stays readable while the segment is closed, renamed, replaced or
-/// deleted. It may start before the offset that was asked for, at the start of the batch that
-/// holds it, and may end inside a batch.
+/// The slice keeps its file open, so it remains readable after the segment is closed, renamed,
+/// replaced or deleted. It starts at a batch boundary, possibly before the requested offset, and
+/// may end inside a batch.
+///
+/// # Examples
+///
+/// ```
+/// # use alluvium_record_format::*;
+/// # use alluvium_segment::*;
+/// # let log_dir = tempfile::tempdir()?;
+/// # let (lock, path) = (DirLock::acquire(log_dir.path())?, log_dir.path().join("orders-0"));
+/// # std::fs::create_dir(&path)?;
+/// # let dir = PartitionDir::open(&path, &lock, &FilePool::new(8))?;
+/// # let (base, now) = (Offset::new(0), Timestamp::new(1_700_000_000_000));
+/// # let mut active = ActiveSegment::create(&dir, base, SegmentConfig::new(), Birth::at(now))?;
+/// # let mut batch = BatchBuilder::new(BatchSettings::new(base));
+/// # batch.append(&SimpleRecord::new().timestamp(now).value(b"hello"))?;
+/// # active.append(batch.finish()?)?;
+/// let segment = active.seal()?;
+/// let end = Some(Position::new(segment.size_bytes()));
+/// let slice = segment.read(Offset::new(0), 1024, end, true)?.expect("offset 0 exists");
+/// segment.delete_files()?;
+///
+/// let mut bytes = Vec::new();
+/// slice.read_to(&mut bytes)?;
+/// assert_eq!(bytes.len(), usize::try_from(slice.len())?);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
+#[doc(alias = "FileRecords")]
 pub struct SegmentSlice {
     pub(crate) file: FileShare,
     pub(crate) position: Position,
@@ -26,59 +52,60 @@ pub struct SegmentSlice {
 }
 
 impl SegmentSlice {
-    /// The file, for `sendfile` and its like.
+    /// Returns the file, for use with `sendfile`.
     #[must_use]
     pub fn file(&self) -> &Arc<File> {
         &self.file
     }
 
-    /// The first byte, where a batch starts. Set in an empty slice too.
+    /// Returns the position of the first batch, even if the slice is empty.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position
     }
 
-    /// How many bytes the slice has.
+    /// Returns the length in bytes.
     #[must_use]
     pub const fn len(&self) -> u32 {
         self.len
     }
 
-    /// Whether it has none.
+    /// Returns whether the length is zero.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The base offset of the batch at [`SegmentSlice::position`].
+    /// Returns the base offset of the first batch.
     #[must_use]
     pub const fn base_offset(&self) -> Offset {
         self.base_offset
     }
 
-    /// The base offset of the segment.
+    /// Returns the base offset of the segment.
     #[must_use]
     pub const fn segment_base(&self) -> Offset {
         self.segment_base
     }
 
-    /// The size of the batch at [`SegmentSlice::position`], of which the slice may hold a part.
+    /// Returns the full size of the first batch, which may exceed the slice's length.
     #[must_use]
     pub const fn first_batch_bytes(&self) -> u32 {
         self.first_batch_bytes
     }
 
-    /// Whether the limit on bytes cut the first batch.
+    /// Returns whether the read's `max_bytes` was smaller than the first batch.
     #[must_use]
     pub const fn first_entry_incomplete(&self) -> bool {
         self.first_entry_incomplete
     }
 
-    /// Reads the bytes and adds them to `out`.
+    /// Reads the slice and appends it to `out`.
     ///
     /// # Errors
     ///
-    /// As the system call; `UnexpectedEof` if the file was cut meanwhile. `out` is then as before.
+    /// Returns the error from `pread`, or `UnexpectedEof` if the file has been truncated. `out` is
+    /// unchanged on error.
     pub fn read_to(&self, out: &mut Vec<u8>) -> io::Result<()> {
         let before = out.len();
         let len = usize::try_from(self.len).unwrap_or(usize::MAX);

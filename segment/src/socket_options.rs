@@ -1,5 +1,6 @@
-//! Socket options that `rustix` lacks: TLS in the kernel. They stand in this crate because system
-//! calls of our own do.
+//! Kernel TLS socket options, which `rustix` lacks.
+//!
+//! They are in this crate so that `alluvium-zerocopy-net` needs no `unsafe` code.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -10,31 +11,30 @@ use crate::sys;
 const TLS_TX: libc::c_int = 1;
 const TLS_RX: libc::c_int = 2;
 
-/// Which way bytes go.
+/// The direction that a set of TLS keys applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TlsDirection {
-    /// What is written is encrypted.
+    /// Encrypt outgoing data.
     Send,
-    /// What is read is decrypted.
+    /// Decrypt incoming data.
     Receive,
 }
 
-/// Puts the kernel's TLS between a connected TCP socket and its user. Until it has keys
-/// ([`set_tls_keys`]) bytes pass unchanged.
+/// Enables kernel TLS on a connected TCP socket. Data passes unchanged until [`set_tls_keys`].
 ///
 /// # Errors
 ///
-/// `NotFound` where the kernel has no TLS; as `setsockopt`.
+/// Returns the error from `setsockopt`, which is `NotFound` if the kernel lacks TLS support.
 pub fn use_tls(socket: impl AsFd) -> io::Result<()> {
     sys::set_socket_option(socket.as_fd(), libc::IPPROTO_TCP, libc::TCP_ULP, b"tls")
 }
 
-/// Gives the kernel the keys of one direction, as a `struct tls12_crypto_info_*` of `linux/tls.h`.
+/// Installs the keys for one direction, given as a `tls12_crypto_info_*` from `linux/tls.h`.
 ///
 /// # Errors
 ///
-/// As `setsockopt`.
+/// Returns the error from `setsockopt`.
 pub fn set_tls_keys(
     socket: impl AsFd,
     direction: TlsDirection,

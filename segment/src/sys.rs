@@ -1,5 +1,4 @@
-//! System calls that `rustix` lacks. The one module of this crate where `unsafe` is allowed
-//! freely; each use is small enough to be checked by eye.
+//! Safe wrappers for the system calls that `rustix` lacks.
 
 use std::fs::File;
 use std::io;
@@ -8,7 +7,7 @@ use std::ptr;
 
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
-/// What `cachestat` tells of a range, in pages.
+/// The page counts that `cachestat` returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub(crate) struct CacheStat {
@@ -19,14 +18,14 @@ pub(crate) struct CacheStat {
     pub(crate) recently_evicted: u64,
 }
 
-/// The range that `cachestat` is asked about, in bytes. A length of 0 means up to the end.
+/// The byte range passed to `cachestat`. A length of 0 extends to the end of the file.
 #[repr(C)]
 struct CacheStatRange {
     position: u64,
     len: u64,
 }
 
-/// The number of `cachestat` (Linux 6.5) where all architectures share their new numbers.
+/// The system call number of `cachestat` (Linux 6.5) on architectures with unified numbering.
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64", target_arch = "riscv64"))]
 const CACHESTAT: Option<libc::c_long> = Some(451);
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64", target_arch = "riscv64")))]
@@ -51,33 +50,34 @@ pub(crate) fn cachestat(file: &File, position: u64, len: u64) -> io::Result<Cach
     if status < 0 { Err(io::Error::last_os_error()) } else { Ok(stat) }
 }
 
-/// Tells for each page of a range whether it is in memory: the lowest bit of each byte of
-/// `resident`, one byte a page. `position` lies at the start of a page.
+/// Sets the lowest bit of one byte in `resident` for each cached page, starting at `position`.
+///
+/// `position` must be page-aligned.
 ///
 /// # Errors
 ///
-/// As `mmap` and `mincore`.
+/// Returns the error from `mmap` or `mincore`.
 pub(crate) fn mincore(file: &File, position: u64, resident: &mut [u8]) -> io::Result<()> {
     let len = resident.len().checked_mul(rustix::param::page_size());
     let len = len.filter(|len| *len > 0).ok_or(io::ErrorKind::InvalidInput)?;
-    // SAFETY: a new mapping, at an address that the kernel chooses, without access. Nothing is
-    // ever read through it, so that it does not matter who changes or cuts the file.
+    // SAFETY: this creates a new `PROT_NONE` mapping at an address that the kernel chooses. It is
+    // never read, so concurrent changes to the file are harmless.
     let map = unsafe {
         mmap(ptr::null_mut(), len, ProtFlags::empty(), MapFlags::SHARED, file, position)
     }?;
     // SAFETY: `map` is a mapping of `len` bytes, and `resident` has a byte for each page of it.
     let status = unsafe { libc::mincore(map, len, resident.as_mut_ptr()) };
     let asked = if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) };
-    // SAFETY: the mapping made above, of which no pointer is left.
+    // SAFETY: this is the mapping created above, and it is not used afterwards.
     unsafe { munmap(map, len) }?;
     asked
 }
 
-/// Sets an option of a socket whose value is bytes.
+/// Sets a socket option whose value is a byte string.
 ///
 /// # Errors
 ///
-/// As `setsockopt`.
+/// Returns the error from `setsockopt`.
 pub(crate) fn set_socket_option(
     socket: BorrowedFd<'_>,
     level: libc::c_int,

@@ -1,4 +1,4 @@
-//! Walks the entries of a log file through a buffer: every byte is read once.
+//! Buffered sequential reading of the entries in a log file.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -12,25 +12,47 @@ use alluvium_record_format::{
 use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
 
-/// Walks the entries of a range of a log file, in order, each one whole.
+/// Iterates over the complete entries in a range of a log file.
 ///
-/// Reads blocks of 256 KiB with `pread`; a larger entry takes as much memory as it has bytes in
-/// the file. Where entries begin and end is decided by record-format's `Walker`, so a file and a
-/// buffer of the same bytes get the same verdict. The content is not checked, unless by
-/// [`BatchWalker::verifying`]; but a batch of more than 8 MiB is checked in pieces before memory
-/// is given to it, so a length field that lies costs none.
+/// Entry boundaries come from record-format's `Walker`, so a file and a buffer with the same bytes
+/// give the same result. Checksums are verified only with [`BatchWalker::verifying`]. The exception
+/// is a batch over 8 MiB, which is verified in chunks before it is buffered, so that a corrupt
+/// length cannot cause a large allocation.
 ///
-/// Cost: one `pread` per 256 KiB, and a copy of the entry that crosses from one block to the
-/// next. No allocation per entry.
+/// Cost: one `pread` per 256 KiB and a copy of each entry that spans two blocks. The buffer grows
+/// to the largest entry, and there is no allocation per entry.
 ///
-/// Source: `FileLogInputStream` in Kafka, which lets an unknown magic pass.
+/// Source: `FileLogInputStream` in Kafka, which accepts an unknown magic.
+///
+/// # Examples
+///
+/// ```
+/// # use alluvium_record_format::*;
+/// # use alluvium_segment::*;
+/// # let log_dir = tempfile::tempdir()?;
+/// # let (lock, path) = (DirLock::acquire(log_dir.path())?, log_dir.path().join("orders-0"));
+/// # std::fs::create_dir(&path)?;
+/// # let dir = PartitionDir::open(&path, &lock, &FilePool::new(8))?;
+/// # let (base, now) = (Offset::new(0), Timestamp::new(1_700_000_000_000));
+/// # let mut active = ActiveSegment::create(&dir, base, SegmentConfig::new(), Birth::at(now))?;
+/// # let mut batch = BatchBuilder::new(BatchSettings::new(base));
+/// # batch.append(&SimpleRecord::new().timestamp(now).value(b"hello"))?;
+/// # active.append(batch.finish()?)?;
+/// let mut walker = BatchWalker::open(&path.join("00000000000000000000.log"))?.verifying();
+/// while let Some(entry) = walker.next_entry()? {
+///     println!("batch ending at offset {}", entry.last_offset());
+/// }
+/// assert_eq!(walker.position(), walker.end());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
+#[doc(alias = "FileLogInputStream")]
 pub struct BatchWalker {
     source: Source,
     walker: Walker,
     end: u32,
     buffer: Vec<u8>,
-    /// The file's byte at the start of the buffer.
+    /// The file position of the start of the buffer.
     buffer_at: u32,
     /// Bytes of the buffer that hold file content.
     filled: usize,
@@ -39,22 +61,22 @@ pub struct BatchWalker {
     failed: bool,
 }
 
-/// Where the bytes come from.
+/// The file being read.
 #[derive(Debug)]
 struct Source {
     io: Io,
     file: Arc<File>,
     path: PathBuf,
-    /// Pages that a read brings in go again.
+    /// Whether reads bypass the page cache.
     uncached: bool,
 }
 
 impl BatchWalker {
-    /// Walks all of a file, whatever its name.
+    /// Opens a walker over a whole file, which may have any name.
     ///
     /// # Errors
     ///
-    /// `Io` or `Gone` if it cannot be opened, `TooLarge` above 2 GiB.
+    /// Returns `Io` or `Gone` if the file cannot be opened, and `TooLarge` if it is 2 GiB or more.
     pub fn open(path: &Path) -> Result<Self, SegmentError> {
         let io = Io::new();
         let file = io.open(path, false).map_err(|e| SegmentError::file(IoOp::Open, path, e))?;
@@ -63,7 +85,7 @@ impl BatchWalker {
         Ok(Self::new(io, Arc::new(file), path.into(), (0, end)))
     }
 
-    /// Walks the bytes `range` of a file. An entry must start at the first of them.
+    /// Creates a walker over a byte range, which must start at an entry boundary.
     pub(crate) fn new(io: Io, file: Arc<File>, path: PathBuf, range: (u32, u32)) -> Self {
         let (start, end) = range;
         Self {
@@ -79,13 +101,13 @@ impl BatchWalker {
         }
     }
 
-    /// Checks the checksum of each entry too, before it is given out.
+    /// Verifies each entry's checksum before returning it.
     #[must_use]
     pub fn verifying(self) -> Self {
         Self { verify: true, ..self }
     }
 
-    /// Reads around the page cache: pages that are in memory stay, others do not come in.
+    /// Reads without populating the page cache. Pages that are already cached stay cached.
     ///
     /// See [`read_uncached`](crate::page_cache::read_uncached).
     #[must_use]
@@ -94,13 +116,13 @@ impl BatchWalker {
         self
     }
 
-    /// The next entry, or `None` at the end of the range or where it ends inside an entry.
+    /// Returns the next entry, or `None` at the end of the range or at an incomplete entry.
     ///
     /// # Errors
     ///
-    /// `Corrupt` at bytes that are no entry: a bad length, an unknown magic, magic 0 or 1 after
-    /// a batch of magic 2, or a bad checksum if these are checked. The walk ends there, with
-    /// [`BatchWalker::position`] at the entry. `Io`, after which it may be called again.
+    /// Returns `Corrupt` for an invalid length, an unknown magic, magic 0 or 1 after magic 2, or a
+    /// checksum mismatch when verifying. The walk then ends with [`BatchWalker::position`] at that
+    /// entry. After an `Io` error, the call can be retried.
     pub fn next_entry(&mut self) -> Result<Option<Entry<'_>>, SegmentError> {
         let Some((len, after)) = self.load()? else { return Ok(None) };
         let at = self.walker.position();
@@ -121,38 +143,38 @@ impl BatchWalker {
         }
     }
 
-    /// The byte after the last entry that was given out.
+    /// Returns the position after the last entry returned.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.walker.position()
     }
 
-    /// The end of the range.
+    /// Returns the end of the range.
     #[must_use]
     pub const fn end(&self) -> Position {
         Position::new(self.end)
     }
 
-    /// Why the walk ended before the end of the range, if it ended inside an entry. An entry
-    /// with 17 bytes or fewer left to it is never looked at.
+    /// Returns the error for the incomplete entry that ended the walk, if any.
+    ///
+    /// A remainder of 17 bytes or fewer is reported as incomplete without being parsed.
     #[must_use]
     pub const fn tail(&self) -> Option<Corruption> {
         self.tail
     }
 
-    /// The file.
+    /// Returns the path of the file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.source.path
     }
 
-    /// The next entry, in the buffer.
+    /// Returns the buffer index of the next entry.
     fn next(&self) -> usize {
         to_usize(self.walker.position().get() - self.buffer_at)
     }
 
-    /// Brings the next entry into the buffer. Its length, and the walker behind it; `None` where
-    /// there is no whole one.
+    /// Buffers the next complete entry, if any. Returns its length and the walker state after it.
     fn load(&mut self) -> Result<Option<(usize, Walker)>, SegmentError> {
         let at = self.walker.position();
         let left = to_usize(self.end.saturating_sub(at.get()));
@@ -191,14 +213,13 @@ impl BatchWalker {
         SegmentError::corrupt(&*self.source.path, damage)
     }
 
-    /// Ends the walk: so many bytes would be needed, so many are there.
+    /// Ends the walk at an entry that needs `need` bytes but has only `have`.
     fn end_inside<T>(&mut self, need: usize, have: usize) -> Option<T> {
         self.tail = Some(CorruptKind::truncated(need, have).at(self.walker.position()));
         None
     }
 
-    /// Makes sure that `need` bytes from the next entry on are in the buffer; false where the
-    /// file is shorter than the range.
+    /// Buffers `need` bytes of the next entry. Returns false if the file ends first.
     fn fill(&mut self, need: usize) -> Result<bool, SegmentError> {
         let next = self.next();
         let have = self.filled - next;
@@ -234,15 +255,15 @@ impl Source {
     }
 }
 
-/// Fills a buffer from a byte of a file on; returns how many bytes were there.
+/// A positioned read that returns the number of bytes read.
 pub(crate) trait ReadAt: Fn(&mut [u8], u64) -> Result<usize, SegmentError> {}
 
 impl<F: Fn(&mut [u8], u64) -> Result<usize, SegmentError>> ReadAt for F {}
 
-/// Checks a large entry at `at`, of `need` bytes, without holding it in memory. Messages of
-/// magic 0 and 1 are only held against a limit.
+/// Verifies the checksum of the `need`-byte entry at `at` without buffering all of it.
 ///
-/// A file that ends early is no damage here: the caller finds out.
+/// Messages with magic 0 or 1 are checked only against a size limit. The caller detects a file that
+/// ends early.
 pub(crate) fn check_large(
     read: &dyn ReadAt,
     at: Position,
@@ -281,12 +302,12 @@ pub(crate) fn check_large(
     Ok(if stored == computed { Ok(()) } else { Err(damage) })
 }
 
-/// Bytes of a whole entry.
+/// Returns the total size of an entry.
 fn size_of_entry(prefix: &Prefix) -> usize {
     usize::try_from(prefix.size_bytes()).unwrap_or(usize::MAX)
 }
 
-/// The length of a log file as the size of a segment.
+/// Converts a file length to a segment size, enforcing the maximum.
 pub(crate) fn file_size(path: &Path, len: u64) -> Result<u32, SegmentError> {
     match u32::try_from(len) {
         Ok(size) if size <= MAX_SEGMENT_BYTES => Ok(size),
@@ -307,10 +328,10 @@ pub(crate) const MAX_SEGMENT_BYTES: u32 = i32::MAX.unsigned_abs();
 /// Bytes per `pread`.
 const BLOCK_BYTES: usize = 256 * 1024;
 
-/// An entry above this size is checked before memory is given to it.
+/// The size above which an entry is verified before it is buffered.
 pub(crate) const LARGE_BYTES: usize = 8 * 1024 * 1024;
 
-/// The largest message of magic 0 or 1: its checksum is not computed in pieces.
+/// The size limit for magic 0 and 1 messages, whose checksum is not computed in chunks.
 const MAX_LEGACY_BYTES: usize = 128 * 1024 * 1024;
 
 /// The first byte that the checksum covers: the attributes.

@@ -1,9 +1,8 @@
-//! How long other tasks of a runtime wait while a connection is sent pages that are not in memory:
-//! `cargo bench -p alluvium-zerocopy-net --features tokio`.
+//! Measures how much sending uncached pages delays other tasks on a single-threaded runtime.
 //!
-//! One thread. A task measures how late each millisecond comes; beside it 256 MiB of a cold file
-//! are sent, by `SocketSender`, the same with `ReadAhead`, and by a `sendfile` that waits for the
-//! disk.
+//! A task measures the lateness of a 1 ms timer while 256 MiB are sent with `SocketSender`, with
+//! `SocketSender` and `ReadAhead`, and with a blocking `sendfile`. Run it with `cargo bench -p
+//! alluvium-zerocopy-net --features tokio`.
 
 #![expect(clippy::print_stdout, reason = "a bench prints its figures")]
 
@@ -24,7 +23,7 @@ const FILE_BYTES: u64 = 256 << 20;
 const FETCH_BYTES: u64 = 1 << 20;
 
 fn main() {
-    // As a test, only that it runs.
+    // Under `cargo test`, only check that the benchmark runs.
     let file_bytes =
         if std::env::args().any(|arg| arg == "--bench") { FILE_BYTES } else { 4 << 20 };
     println!(
@@ -42,11 +41,11 @@ fn main() {
     }
 }
 
-/// Who sends.
+/// The send method being measured.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Way {
     Sender,
-    /// `Sender`, after advice to the kernel.
+    /// `Sender` with read-ahead.
     ReadAhead,
     Sendfile,
 }
@@ -63,8 +62,7 @@ fn cold_file(file_bytes: u64) -> Arc<File> {
     Arc::new(file)
 }
 
-/// Sends the file while another task counts milliseconds. Returns how late each came, and the time
-/// of it all.
+/// Sends the file while a timer ticks. Returns each tick's lateness and the total time.
 async fn serve(file: &Arc<File>, file_bytes: u64, way: Way) -> (Vec<Duration>, f64) {
     let (socket, client) = connection();
     let drained = std::thread::spawn(move || drain(client));
@@ -112,7 +110,7 @@ fn connection() -> (tokio::net::TcpStream, TcpStream) {
     (tokio::net::TcpStream::from_std(socket).unwrap(), client)
 }
 
-/// What one writes without a look at the page cache.
+/// The baseline, which does not check the page cache.
 async fn send_waiting(socket: &tokio::net::TcpStream, file: &File, from: u64) {
     let mut position = from;
     while position < from + FETCH_BYTES {

@@ -1,28 +1,26 @@
-//! Buffers for bytes that are copied, used again and again.
-//!
-//! A connection has one only while it sends: idle ones hold none.
+//! A process-wide buffer pool for the copying path. Idle connections hold no buffer.
 
 use std::fmt;
 use std::mem;
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-/// Bytes of a buffer: few system calls, and it stays in a core's cache.
+/// The buffer size: large enough to need few system calls, small enough for the CPU cache.
 pub(crate) const BUFFER_BYTES: usize = 128 * 1024;
 
-/// How many unused buffers are kept, for all connections.
-const KEPT: usize = 16;
+/// The maximum number of idle buffers in the pool.
+const MAX_IDLE: usize = 16;
 
 static UNUSED: Mutex<Vec<Box<[u8]>>> = Mutex::new(Vec::new());
 
-/// A buffer from the common stock, and what of it is still to be sent.
+/// A pooled buffer and its unsent range.
 pub(crate) struct Staged {
     buffer: Box<[u8]>,
     range: Range<usize>,
 }
 
 impl Staged {
-    /// Takes a buffer and lets `fill` put bytes into it; `None` if it puts none.
+    /// Takes a buffer from the pool and calls `fill` on it. Returns `None` if `fill` returns 0.
     pub(crate) fn fill<E>(
         fill: impl FnOnce(&mut [u8]) -> Result<usize, E>,
     ) -> Result<Option<Self>, E> {
@@ -46,7 +44,7 @@ impl Staged {
 impl Drop for Staged {
     fn drop(&mut self) {
         let mut unused = UNUSED.lock().unwrap_or_else(PoisonError::into_inner);
-        if unused.len() < KEPT {
+        if unused.len() < MAX_IDLE {
             unused.push(mem::take(&mut self.buffer));
         }
     }

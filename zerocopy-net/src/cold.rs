@@ -1,4 +1,4 @@
-//! Slices whose pages are not in memory: a read of them would wait for a disk.
+//! Detects and loads cold file ranges, whose pages are not in the page cache.
 
 use std::io::{self, IoSliceMut};
 use std::ops::Range;
@@ -11,10 +11,10 @@ use crate::buffers::Staged;
 use crate::file_slice::FileSlice;
 use crate::response::len_u64;
 
-/// Bytes that are looked at, and read by another thread if need be, at a time.
+/// The number of bytes checked, and loaded if necessary, at a time.
 const WINDOW_BYTES: u64 = 1024 * 1024;
 
-/// The start of a slice, as far as it is looked at in one go.
+/// The first [`WINDOW_BYTES`] of a slice.
 #[derive(Clone, Debug)]
 pub(crate) struct Window(FileSlice);
 
@@ -24,7 +24,7 @@ impl Window {
         Self(FileSlice::new(slice.file().clone(), slice.position(), len))
     }
 
-    /// The first byte behind it.
+    /// Returns the position after the window.
     pub(crate) const fn end(&self) -> u64 {
         self.0.position().saturating_add(self.0.len())
     }
@@ -33,16 +33,16 @@ impl Window {
         self.0.position()..self.end()
     }
 
-    /// Whether all of its pages are in memory. One system call, 0.3 microseconds for a window.
+    /// Returns whether the window is fully cached. Costs one system call, about 0.3 microseconds.
     pub(crate) fn is_resident(&self) -> bool {
         page_cache::is_resident(self.0.file(), self.bytes())
-            // The kernel does not tell who neither owns the file nor may write to it.
-            .unwrap_or_else(|_untold| {
+            // The query needs ownership or write access. Otherwise, probe the first and last byte.
+            .unwrap_or_else(|_denied| {
                 self.has_byte(self.0.position()) && self.has_byte(self.end() - 1)
             })
     }
 
-    /// Whether a byte can be read without a wait.
+    /// Returns whether a byte can be read without blocking.
     fn has_byte(&self, position: u64) -> bool {
         let mut byte = [0];
         let buffers = &mut [IoSliceMut::new(&mut byte)];
@@ -50,10 +50,10 @@ impl Window {
         !matches!(read, Err(Errno::AGAIN))
     }
 
-    /// Reads it, so that its pages are in memory. Waits for the disk.
+    /// Reads the window into the page cache, blocking on the disk.
     pub(crate) fn warm(&self) {
-        // Whatever fails here fails again where it is reported.
-        let _all_at_once = page_cache::will_need(self.0.file(), &self.bytes());
+        // Errors are ignored here. The send encounters them again and reports them.
+        let _best_effort = page_cache::will_need(self.0.file(), &self.bytes());
         let mut position = self.0.position();
         while position < self.end() {
             let read = Staged::fill(|buffer| self.0.file().read_at(buffer, position));

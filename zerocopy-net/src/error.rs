@@ -1,19 +1,21 @@
-//! Why a response could not be sent.
+//! The error type for sending.
 
 use std::io;
 
-/// Why a response could not be sent. The connection must be closed: a part of the response may
-/// have been sent, so that nothing else can follow on it.
+/// An error from sending a response.
+///
+/// Part of the response may have been sent, so the caller must close the connection. The exception
+/// is a timeout in [`SocketSender::send`](crate::SocketSender::send), which can be resumed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// A file is shorter than the slice of it that was promised.
+    /// A file ends before the end of its slice.
     #[error("the file ends at byte {position}, {missing} bytes before the end of its slice")]
     #[non_exhaustive]
     Truncated {
-        /// Where the file ends, at or before this byte.
+        /// The first position that could not be read.
         position: u64,
-        /// Bytes of the slice that are not there.
+        /// The number of bytes missing from the slice.
         missing: u64,
     },
     /// A file could not be read.
@@ -22,20 +24,20 @@ pub enum SendError {
     File {
         /// The first byte of the failed read.
         position: u64,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The other side is gone, or the socket failed, or its time ran out.
+    /// The peer disconnected, or the socket failed or timed out.
     #[error("cannot send after byte {sent} of the response")]
     #[non_exhaustive]
     Socket {
-        /// Bytes of the response that the socket took before.
+        /// The number of response bytes already sent.
         sent: u64,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The response failed before. Nothing was tried.
-    #[error("the response has failed before")]
+    /// An earlier attempt to send this response failed.
+    #[error("an earlier send of this response failed; close the connection")]
     Broken,
 }
 

@@ -1,14 +1,13 @@
-//! A range of a file that is to be sent.
+//! A byte range of a file to send.
 
 use std::fs::File;
 use std::sync::Arc;
 
 use alluvium_segment::SegmentSlice;
 
-/// Bytes of a file, not yet read. Holds the file open: what it points at stays readable when the
-/// name is renamed or removed.
+/// A byte range of a regular file, usually converted from a [`SegmentSlice`].
 ///
-/// Made from a [`SegmentSlice`], or of any regular file.
+/// The slice keeps the file open, so it remains readable after a rename or deletion.
 #[derive(Clone, Debug)]
 pub struct FileSlice {
     file: Arc<File>,
@@ -17,37 +16,37 @@ pub struct FileSlice {
 }
 
 impl FileSlice {
-    /// The bytes `position..position + len` of `file`.
+    /// Creates a slice of the bytes `position..position + len` of `file`.
     #[must_use]
     pub const fn new(file: Arc<File>, position: u64, len: u64) -> Self {
         Self { file, position, len }
     }
 
-    /// The file.
+    /// Returns the file.
     #[must_use]
     pub const fn file(&self) -> &Arc<File> {
         &self.file
     }
 
-    /// The first byte that is still to be sent.
+    /// Returns the position of the first unsent byte.
     #[must_use]
     pub const fn position(&self) -> u64 {
         self.position
     }
 
-    /// How many bytes are still to be sent.
+    /// Returns the number of unsent bytes.
     #[must_use]
     pub const fn len(&self) -> u64 {
         self.len
     }
 
-    /// Whether there are none.
+    /// Returns whether the length is zero.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Notes that its first `count` bytes are taken care of.
+    /// Consumes the first `count` bytes.
     pub(crate) const fn advance(&mut self, count: u64) {
         debug_assert!(count <= self.len, "more was sent than the slice has");
         self.position = self.position.saturating_add(count);

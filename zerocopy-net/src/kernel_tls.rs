@@ -1,7 +1,7 @@
-//! TLS in the kernel: `sendfile` goes on working under encryption.
+//! Kernel TLS (kTLS), which keeps `sendfile` usable on encrypted connections.
 //!
-//! The handshake is rustls's. Then its keys go to the socket, and what is written there, or sent by
-//! `sendfile`, is encrypted by the kernel; what is read from it was decrypted.
+//! rustls performs the handshake and the session keys are then installed on the socket. From then
+//! on, the kernel encrypts and decrypts the data.
 
 mod keys;
 
@@ -11,55 +11,56 @@ use std::os::fd::AsFd;
 use alluvium_segment::socket_options::{TlsDirection, set_tls_keys, use_tls};
 use rustls::{ProtocolVersion, ServerConnection};
 
-/// Proof that the kernel will encrypt on a socket once it has the keys. Until then it is a plain
-/// socket.
+/// Proof that kernel TLS is attached to a socket. Data is unencrypted until the keys are installed.
 #[derive(Debug)]
 pub struct KernelTls(());
 
-/// Why the kernel does not encrypt for a socket.
+/// The reason kernel TLS could not be enabled.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KernelTlsError {
-    /// The kernel has no TLS, or not for this kind of socket. The socket is as before: wrap it.
-    #[error("the kernel has no tls for this socket")]
+    /// The kernel does not support TLS on this socket. The socket is unchanged; use rustls instead.
+    #[error("kernel TLS is not available for this socket")]
     Missing(#[source] io::Error),
-    /// The handshake is not over, or rustls has bytes that it has not handed out. Close the socket.
-    #[error("the tls connection holds bytes of its own")]
+    /// The handshake is incomplete, or rustls has buffered data. Close the socket.
+    #[error("the TLS handshake is incomplete or the connection has buffered data")]
     Unready,
     /// The connection uses a version or cipher that the kernel lacks. Close the socket.
-    #[error("the kernel lacks the tls version or cipher of the connection")]
+    #[error("kernel TLS does not support the negotiated version or cipher")]
     Cipher,
-    /// rustls keeps the keys: `enable_secret_extraction` is not set. Close the socket.
-    #[error("the tls connection does not hand out its keys")]
+    /// The rustls config does not set `enable_secret_extraction`. Close the socket.
+    #[error("cannot extract the TLS keys; set `enable_secret_extraction` in the rustls config")]
     Secrets(#[source] rustls::Error),
-    /// The kernel refused the keys. Close the socket.
-    #[error("the kernel refuses the keys of the tls connection")]
+    /// The kernel rejected the keys. Close the socket.
+    #[error("the kernel rejected the TLS keys")]
     Keys(#[source] io::Error),
 }
 
 impl KernelTls {
-    /// Asks the kernel to encrypt on a connected TCP socket, before or after the handshake.
+    /// Attaches kernel TLS to a connected TCP socket, before or after the handshake.
     ///
-    /// This is the probe as well: where it fails, nothing has changed, and the stream is wrapped
-    /// by rustls as ever. The kernel loads its `tls` module at the first call, if it has one.
+    /// The kernel loads its `tls` module on first use.
     ///
     /// # Errors
     ///
-    /// `Missing`.
+    /// Returns [`KernelTlsError::Missing`] if kernel TLS is unavailable. The socket is unchanged,
+    /// so the caller can fall back to a rustls stream.
     pub fn attach(socket: impl AsFd) -> Result<Self, KernelTlsError> {
         use_tls(socket).map_err(KernelTlsError::Missing)?;
         Ok(Self(()))
     }
 
-    /// Gives the keys of a finished handshake to the kernel. From now on the socket is read and
-    /// written in plain: send with [`SocketSender::send`](crate::SocketSender::send) and its like.
+    /// Installs the keys of a completed handshake on the socket.
     ///
-    /// The connection must not have read beyond the handshake, which [`handshake`] sees to. A
-    /// read that fails with `EIO` has met a control record, most often the end of the connection.
+    /// Afterwards, read and write plaintext, for example with
+    /// [`SocketSender::send`](crate::SocketSender::send). A read that fails with `EIO` has reached
+    /// a TLS control record, usually `close_notify`.
+    ///
+    /// The connection must not have read past the handshake, which [`handshake`] guarantees.
     ///
     /// # Errors
     ///
-    /// Any but `Missing`: close the socket.
+    /// Returns any [`KernelTlsError`] except `Missing`. The caller must close the socket.
     pub fn take_over(
         self,
         socket: impl AsFd,
@@ -86,12 +87,13 @@ impl KernelTls {
     }
 }
 
-/// Does the handshake on a blocking socket and reads not one byte beyond it, so that the kernel
-/// can go on from there; so can rustls, with `rustls::StreamOwned`.
+/// Performs the server handshake on a blocking socket without reading past its end.
+///
+/// Either the kernel or `rustls::StreamOwned` can then take over the connection.
 ///
 /// # Errors
 ///
-/// As the socket; `InvalidData` for what is no TLS.
+/// Returns the socket's error, or `InvalidData` if the peer violates the TLS protocol.
 pub fn handshake(
     socket: &mut (impl Read + Write),
     connection: &mut ServerConnection,
@@ -106,19 +108,20 @@ pub fn handshake(
         record.resize(record_bytes(&record), 0);
         socket.read_exact(&mut record[RECORD_HEADER_BYTES..])?;
         if let Err(error) = feed(connection, &record) {
-            // The alert that tells the client; the error is what counts.
-            let _told = socket.write_all(&output(connection)?);
+            // Try to send the alert to the client, but report the original error.
+            let _best_effort = socket.write_all(&output(connection)?);
             return Err(error);
         }
     }
 }
 
-/// As [`handshake`], on a socket of tokio. If it is dropped before its end, the socket can only be
-/// closed.
+/// Performs [`handshake`] on an async stream.
+///
+/// This is not cancel safe. Close the socket if the future is dropped before it completes.
 ///
 /// # Errors
 ///
-/// As [`handshake`].
+/// See [`handshake`].
 #[cfg(feature = "tokio")]
 pub async fn handshake_async(
     socket: &mut (impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin),
@@ -135,21 +138,21 @@ pub async fn handshake_async(
         record.resize(record_bytes(&record), 0);
         socket.read_exact(&mut record[RECORD_HEADER_BYTES..]).await?;
         if let Err(error) = feed(connection, &record) {
-            let _told = socket.write_all(&output(connection)?).await;
+            let _best_effort = socket.write_all(&output(connection)?).await;
             return Err(error);
         }
     }
 }
 
-/// Bytes before each TLS record: its kind, version and length.
+/// The size of a TLS record header: content type, version and length.
 const RECORD_HEADER_BYTES: usize = 5;
 
-/// The length of the record with this header: 64 KiB and a little at most.
+/// Returns the size of the record, including this header. The payload is under 64 KiB.
 fn record_bytes(header: &[u8]) -> usize {
     RECORD_HEADER_BYTES + usize::from(u16::from_be_bytes([header[3], header[4]]))
 }
 
-/// What rustls wants to send.
+/// Drains the pending TLS output.
 fn output(connection: &mut ServerConnection) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     while connection.wants_write() {
@@ -158,7 +161,7 @@ fn output(connection: &mut ServerConnection) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Gives one record to rustls.
+/// Passes one record to rustls.
 fn feed(connection: &mut ServerConnection, mut record: &[u8]) -> io::Result<()> {
     while !record.is_empty() {
         connection.read_tls(&mut record)?;
@@ -168,7 +171,7 @@ fn feed(connection: &mut ServerConnection, mut record: &[u8]) -> io::Result<()> 
     Ok(())
 }
 
-/// Whether the client's data was decrypted already.
+/// Returns whether rustls has buffered decrypted client data.
 fn has_plaintext(connection: &mut ServerConnection) -> bool {
     connection.process_new_packets().is_ok_and(|state| state.plaintext_bytes_to_read() > 0)
 }

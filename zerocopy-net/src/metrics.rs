@@ -1,34 +1,32 @@
-//! What sending counts, through the `metrics` facade: nothing where nobody listens.
+//! Counters reported through the `metrics` facade. They do nothing without a recorder.
 
 use metrics::{Counter, counter, describe_counter};
 
 use crate::path::CopyReason;
 
-/// Bytes of files that went from page cache to socket.
+/// File bytes sent with `sendfile`.
 pub const BYTES_ZERO_COPY: &str = "net_bytes_zero_copy_total";
-/// Bytes of files that went through a buffer.
+/// File bytes copied through a user-space buffer.
 pub const BYTES_COPIED: &str = "net_bytes_copied_total";
-/// Bytes of responses that belong to no file.
+/// In-memory response bytes sent, such as protocol headers.
 pub const BYTES_INLINE: &str = "net_bytes_inline_total";
-/// Sockets, and files on one of them, that lost zero copy; label `reason`.
+/// Fallbacks from zero-copy to copying, for a socket or a file. Labelled by `reason`.
 pub const FALLBACKS: &str = "net_fallbacks_total";
-/// Windows of a file that were read by another thread, as their pages were not in memory.
+/// Uncached file windows loaded on a blocking thread.
 pub const COLD_READS: &str = "net_cold_reads_total";
-/// Responses that failed because a file was shorter than promised.
+/// Responses that failed because a file was shorter than its slice.
 pub const TRUNCATED: &str = "net_truncated_total";
 
-/// Tells the recorder of this process what each name means, and shows each counter as 0. To be
-/// called once it is installed.
+/// Registers the metric descriptions and initializes each counter to 0.
+///
+/// Call this after installing the recorder, so that rate queries see a counter's first increment.
 pub fn describe_metrics() {
-    describe_counter!(BYTES_ZERO_COPY, "bytes of files sent from the page cache");
-    describe_counter!(BYTES_COPIED, "bytes of files sent through a buffer");
-    describe_counter!(BYTES_INLINE, "bytes of responses outside files");
-    describe_counter!(
-        FALLBACKS,
-        "sockets, and files on one of them, that lost zero copy, by reason"
-    );
-    describe_counter!(COLD_READS, "windows of files read ahead off the runtime");
-    describe_counter!(TRUNCATED, "responses whose file was shorter than promised");
+    describe_counter!(BYTES_ZERO_COPY, "file bytes sent with sendfile");
+    describe_counter!(BYTES_COPIED, "file bytes copied through a buffer");
+    describe_counter!(BYTES_INLINE, "in-memory response bytes sent");
+    describe_counter!(FALLBACKS, "fallbacks from zero-copy to copying, by reason");
+    describe_counter!(COLD_READS, "uncached file windows loaded on a blocking thread");
+    describe_counter!(TRUNCATED, "responses whose file was shorter than its slice");
     for name in [BYTES_ZERO_COPY, BYTES_COPIED, BYTES_INLINE, COLD_READS, TRUNCATED] {
         counter!(name).increment(0);
     }
@@ -37,7 +35,7 @@ pub fn describe_metrics() {
     }
 }
 
-/// The counters of one socket, looked up once.
+/// Counter handles, cached per socket.
 #[derive(Clone)]
 pub(crate) struct Counters {
     pub(crate) zero_copy: Counter,

@@ -1,10 +1,10 @@
-//! Which way the bytes of a socket go.
+//! The zero-copy and copying send paths.
 
 use std::fmt;
 
 use rustix::io::Errno;
 
-/// Which way the bytes of files go to a socket.
+/// The way file data reaches a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SendPath {
@@ -14,20 +14,20 @@ pub enum SendPath {
     Copy(CopyReason),
 }
 
-/// Why bytes go through a buffer.
+/// The reason file data is copied through a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum CopyReason {
-    /// The caller wanted it so.
+    /// The caller requested copying.
     Asked,
-    /// The stream is wrapped, as by TLS: what is sent is not what the file holds.
+    /// The stream transforms the data, as TLS does.
     Wrapped,
-    /// The operating system refused `sendfile` for this socket and file, with this error number.
+    /// The kernel rejected `sendfile` with this `errno`.
     Refused(i32),
 }
 
 impl CopyReason {
-    /// The reason in one word, as in metrics.
+    /// Returns the value of the `reason` metric label.
     #[must_use]
     pub const fn label(self) -> &'static str {
         match self {
@@ -41,17 +41,17 @@ impl CopyReason {
 impl fmt::Display for CopyReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Asked => f.write_str("copying was asked for"),
-            Self::Wrapped => f.write_str("the stream is wrapped, as by TLS"),
+            Self::Asked => f.write_str("the caller requested copying"),
+            Self::Wrapped => f.write_str("the stream is wrapped, for example by TLS"),
             Self::Refused(number) => {
                 let source = std::io::Error::from_raw_os_error(*number);
-                write!(f, "sendfile is refused: {source}")
+                write!(f, "sendfile was rejected: {source}")
             }
         }
     }
 }
 
-/// The reason to copy, if `errno` means that `sendfile` does not work here but copying may.
+/// Returns a reason to copy if `errno` means that `sendfile` is unsupported but copying may work.
 pub(crate) fn refusal(errno: Errno) -> Option<CopyReason> {
     let refused = matches!(
         errno,

@@ -1,4 +1,4 @@
-//! What is to be sent, and how far that has come.
+//! The content of a response and its send progress.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -10,60 +10,71 @@ use crate::cold::Window;
 use crate::error::SendError;
 use crate::file_slice::FileSlice;
 
-/// A response: bytes and slices of files in any order, and how much of it has been sent.
+/// A sequence of in-memory bytes and file slices, together with its send progress.
 ///
-/// All progress is kept here. A send that was cut short, by an error of time or a future that was
-/// dropped, goes on where it stopped when the same response is sent again: no byte is lost and
-/// none is sent twice.
+/// If a send times out or its future is dropped, sending the same response again resumes at the
+/// next unsent byte. A truncated file fails the response permanently; see [`SendError::Truncated`].
 ///
-/// Bytes that a file is short of are an error for good, see [`SendError::Truncated`].
+/// # Examples
+///
+/// ```
+/// use alluvium_zerocopy_net::{FileSlice, Response};
+///
+/// # let file = std::sync::Arc::new(tempfile::tempfile()?);
+/// # file.set_len(4096)?;
+/// let records = FileSlice::new(file, 0, 4096);
+/// let response = Response::new().bytes(4096_u32.to_be_bytes()).slice(records);
+/// assert_eq!(response.remaining(), 4100);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Default)]
+#[doc(alias = "MultiRecordsSend")]
 pub struct Response {
     parts: VecDeque<Part>,
     remaining: u64,
     sent: u64,
     broken: bool,
-    /// The position in the front file up to which pages were found in memory.
+    /// The position in the next file up to which pages are known to be cached.
     resident_until: u64,
 }
 
-/// A piece of a response. None is empty.
+/// A non-empty part of a response.
 #[derive(Debug)]
 pub(crate) enum Part {
-    /// Bytes in memory, and how many of them were sent.
+    /// In-memory bytes and the number already sent.
     Bytes(Vec<u8>, usize),
-    /// Bytes of a file that were read to be copied.
+    /// File data read into a buffer for the copying path.
     Staged(Staged),
-    /// Bytes of a file.
+    /// File data that has not been read.
     File(FileSlice),
 }
 
-/// How many pieces one system call is given.
+/// The maximum number of buffers in one vectored write.
 pub(crate) const MAX_PIECES: usize = 64;
 
 impl Response {
-    /// An empty one.
+    /// Creates an empty response.
     #[must_use]
     pub const fn new() -> Self {
         let parts = VecDeque::new();
         Self { parts, remaining: 0, sent: 0, broken: false, resident_until: 0 }
     }
 
-    /// Adds bytes at the end.
+    /// Appends in-memory bytes and returns the response.
     #[must_use]
     pub fn bytes(mut self, bytes: impl Into<Vec<u8>>) -> Self {
         self.push_bytes(bytes);
         self
     }
 
-    /// Adds a slice of a file at the end.
+    /// Appends a file slice and returns the response.
     #[must_use]
     pub fn slice(mut self, slice: impl Into<FileSlice>) -> Self {
         self.push_slice(slice);
         self
     }
 
-    /// Adds bytes at the end.
+    /// Appends in-memory bytes.
     pub fn push_bytes(&mut self, bytes: impl Into<Vec<u8>>) {
         let bytes = bytes.into();
         if !bytes.is_empty() {
@@ -72,7 +83,7 @@ impl Response {
         }
     }
 
-    /// Adds a slice of a file at the end.
+    /// Appends a file slice.
     pub fn push_slice(&mut self, slice: impl Into<FileSlice>) {
         let slice = slice.into();
         if !slice.is_empty() {
@@ -81,25 +92,25 @@ impl Response {
         }
     }
 
-    /// Bytes that are still to be sent.
+    /// Returns the number of unsent bytes.
     #[must_use]
     pub const fn remaining(&self) -> u64 {
         self.remaining
     }
 
-    /// Bytes that sockets took.
+    /// Returns the number of bytes sent.
     #[must_use]
     pub const fn sent(&self) -> u64 {
         self.sent
     }
 
-    /// Whether nothing is left to send.
+    /// Returns whether the whole response has been sent.
     #[must_use]
     pub const fn is_done(&self) -> bool {
         self.remaining == 0
     }
 
-    /// Refuses to go on after a failure.
+    /// Fails if an earlier send failed.
     pub(crate) const fn check(&self) -> Result<(), SendError> {
         if self.broken { Err(SendError::Broken) } else { Ok(()) }
     }
@@ -108,7 +119,7 @@ impl Response {
         self.broken = true;
     }
 
-    /// The slice that comes next, if a slice comes next.
+    /// Returns the first part if it is a file slice.
     pub(crate) fn front_file(&self) -> Option<&FileSlice> {
         match self.parts.front() {
             Some(Part::File(slice)) => Some(slice),
@@ -116,7 +127,7 @@ impl Response {
         }
     }
 
-    /// The next slice, unless bytes of it are waiting in a buffer.
+    /// Returns the next file slice, unless buffered file data precedes it.
     pub(crate) fn next_file(&self) -> Option<&FileSlice> {
         match &self.parts[self.next_file_index()?] {
             Part::File(slice) => Some(slice),
@@ -124,12 +135,12 @@ impl Response {
         }
     }
 
-    /// How many pieces are left.
+    /// Returns the number of remaining parts.
     pub(crate) fn piece_count(&self) -> usize {
         self.parts.len()
     }
 
-    /// The bytes that come next, as many pieces as one system call takes, and how long they are.
+    /// Fills `pieces` with the leading in-memory parts. Returns their count and total length.
     pub(crate) fn front_bytes<'a>(&'a self, pieces: &mut [IoSlice<'a>]) -> (usize, u64) {
         let mut count = 0;
         let mut len = 0;
@@ -142,9 +153,9 @@ impl Response {
         (count, len)
     }
 
-    /// Reads the start of the next slice into a buffer, unless as much is waiting already.
+    /// Reads the start of the next slice into a buffer, unless file data is already buffered.
     ///
-    /// The slice must be among the next few pieces: what stands before it goes out with it.
+    /// The buffer is sent in one vectored write with the parts before it.
     pub(crate) fn stage(&mut self) -> Result<(), SendError> {
         let Some(index) = self.next_file_index() else { return Ok(()) };
         let Part::File(slice) = &mut self.parts[index] else { return Ok(()) };
@@ -166,34 +177,33 @@ impl Response {
         Ok(())
     }
 
-    /// The place of the next slice, if it is near enough to be sent soon.
+    /// Returns the index of the next slice, if it is within the first [`MAX_PIECES`] parts.
     fn next_file_index(&self) -> Option<usize> {
         let mut ahead = self.parts.iter().take(MAX_PIECES).enumerate();
         let (index, part) = ahead.find(|(_, part)| !matches!(part, Part::Bytes(..)))?;
         matches!(part, Part::File(_)).then_some(index)
     }
 
-    /// The start of the next slice, unless its pages were in memory when they were looked at.
+    /// Returns the first window of the next slice, unless it is known to be cached.
     #[cfg(feature = "tokio")]
-    pub(crate) fn unseen_window(&self) -> Option<Window> {
+    pub(crate) fn unchecked_window(&self) -> Option<Window> {
         let Part::File(slice) = &self.parts[self.next_file_index()?] else { return None };
         (slice.position() >= self.resident_until).then(|| Window::at_start_of(slice))
     }
 
-    /// Notes that the pages of the next slice are in memory up to this byte of its file.
+    /// Records that the next slice is cached up to file position `until`.
     #[cfg(feature = "tokio")]
     pub(crate) const fn note_resident(&mut self, until: u64) {
         self.resident_until = until;
     }
 
-    /// Bytes of the slice that comes next of which pages were found in memory.
+    /// Returns how many leading bytes of the first slice are known to be cached.
     pub(crate) fn front_resident_bytes(&self) -> u64 {
         let start = self.front_file().map_or(0, FileSlice::position);
         self.resident_until.saturating_sub(start)
     }
 
-    /// Notes that a socket took `count` bytes from the front. Returns how many of them were
-    /// copied out of files.
+    /// Consumes `count` sent bytes. Returns how many of them were copied file data.
     pub(crate) fn advance(&mut self, count: u64) -> u64 {
         debug_assert!(count <= self.remaining, "more was sent than the response has");
         let mut rest = count;
@@ -216,7 +226,7 @@ impl Response {
 }
 
 impl Part {
-    /// What is left of it in memory; `None` for a file.
+    /// Returns the unsent bytes, or `None` for a file slice.
     fn bytes(&self) -> Option<&[u8]> {
         match self {
             Self::Bytes(bytes, sent) => Some(&bytes[*sent..]),
@@ -225,7 +235,7 @@ impl Part {
         }
     }
 
-    /// Steps over up to `count` bytes. Returns how many.
+    /// Consumes up to `count` bytes and returns the number consumed.
     fn advance(&mut self, count: u64) -> u64 {
         let taken = count.min(self.len());
         let memory = usize::try_from(taken).unwrap_or(usize::MAX);
@@ -249,7 +259,7 @@ impl Part {
     }
 }
 
-/// One read at the start of a slice, made again where it was interrupted.
+/// Reads once from the start of a slice, retrying if interrupted.
 fn read_at(slice: &FileSlice, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
         match slice.file().read_at(buffer, slice.position()) {

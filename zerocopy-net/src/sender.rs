@@ -24,22 +24,36 @@ use crate::warning;
 #[cfg(feature = "tokio")]
 pub use self::runtime::TokioSocket;
 
-/// Bytes that one connection sends before others have their turn.
+/// The default number of bytes that a connection sends before yielding.
 const TURN_BYTES: u64 = 1024 * 1024;
 
-/// What one socket needs in order to send responses: which way its bytes go, and counters.
+/// Sends responses to one socket, using `sendfile` where possible.
 ///
-/// One for each socket. Small while idle: buffers are taken from a common stock while bytes are
-/// copied. The socket itself stays with the caller, who may read from it meanwhile.
+/// Create one sender per socket. The caller keeps the socket and may read from it concurrently. An
+/// idle sender holds no buffer.
 ///
-/// A response goes out as: bytes by one vectored `sendmsg`, marked `MSG_MORE` where a slice
-/// follows; slices by `sendfile`; the socket corked while a response of several slices is on its
-/// way. Where the stream is wrapped, slices are read into a buffer and written; also those of a
-/// file of which `sendfile` is refused, and all further ones if that happens with three files in a
-/// row.
+/// In-memory bytes are sent with a vectored `sendmsg`, with `MSG_MORE` if a slice follows. The
+/// socket is corked during a response with several slices. Slices are copied through a buffer if
+/// the stream is wrapped or the kernel rejects `sendfile` for their file. After three consecutive
+/// files are rejected, the sender copies permanently.
 ///
-/// A socket that the other side closed is an error, not a signal, only while `SIGPIPE` is
-/// ignored: Rust programs ignore it from their start.
+/// `SIGPIPE` must be ignored for a closed peer to produce an error instead of a signal. Rust
+/// programs ignore it by default.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_zerocopy_net::{FileSlice, Response, SocketSender};
+///
+/// # let file = std::sync::Arc::new(tempfile::tempfile()?);
+/// # file.set_len(4096)?;
+/// let (socket, _peer) = std::os::unix::net::UnixStream::pair()?;
+/// let mut response = Response::new().slice(FileSlice::new(file, 0, 4096));
+/// SocketSender::new().send(&socket, &mut response)?;
+/// assert_eq!(response.sent(), 4096);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias = "TransportLayer")]
 pub struct SocketSender {
     path: SendPath,
     refusals: Refusals,
@@ -48,20 +62,20 @@ pub struct SocketSender {
     counters: Counters,
 }
 
-/// How far a turn has come.
+/// The outcome of [`SocketSender::send_turn`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Progress {
     /// The response has been sent.
     Done,
-    /// The turn's bytes have been sent and there is more: let others have their turn.
+    /// The turn's byte budget is spent. Serve other connections, then call again.
     Turn,
-    /// The socket takes nothing now: wait until it is writable.
+    /// The socket's send buffer is full. Wait until it is writable.
     Blocked,
 }
 
 impl SocketSender {
-    /// For a new socket. Slices go out by `sendfile`.
+    /// Creates a sender that uses `sendfile`.
     #[must_use]
     pub fn new() -> Self {
         Self {
@@ -73,34 +87,34 @@ impl SocketSender {
         }
     }
 
-    /// Copies all slices through a buffer, as if `sendfile` were refused.
+    /// Disables `sendfile` and copies all slices through a buffer.
     #[must_use]
     pub const fn copying(mut self) -> Self {
         self.path = SendPath::Copy(CopyReason::Asked);
         self
     }
 
-    /// Sets how many bytes go out before other connections have their turn: 1 MiB by default, at
-    /// least 1.
+    /// Sets the number of bytes sent before yielding to other connections. Default 1 MiB, minimum
+    /// 1.
     #[must_use]
     pub const fn turn_bytes(mut self, turn_bytes: u64) -> Self {
         self.turn_bytes = if turn_bytes == 0 { 1 } else { turn_bytes };
         self
     }
 
-    /// Which way slices go, but for those of a file of which `sendfile` was refused just now.
+    /// Returns the socket's send path. A file that rejects `sendfile` is copied regardless.
     #[must_use]
     pub const fn path(&self) -> SendPath {
         self.path
     }
 
-    /// Sends the response to a blocking socket, all of it.
+    /// Sends the whole response to a blocking socket.
     ///
     /// # Errors
     ///
-    /// `Truncated` or `File` if a file is short or cannot be read; `Socket` if the socket fails,
-    /// its send timeout has run out, or it is non-blocking and full. After a timeout the response
-    /// may be sent on; after anything else the connection must be closed.
+    /// Returns `Truncated` or `File` if a file is too short or unreadable. Returns `Socket` if the
+    /// socket fails, times out, or is non-blocking and full. After a timeout the send can be
+    /// resumed. After any other error the caller must close the connection.
     pub fn send(&mut self, socket: impl AsFd, response: &mut Response) -> Result<(), SendError> {
         match self.turn(socket.as_fd(), response, Limits::NONE)? {
             Turn::Done => Ok(()),
@@ -110,12 +124,11 @@ impl SocketSender {
         }
     }
 
-    /// Sends what a non-blocking socket takes, up to the bytes of one turn. For loops of one's own
-    /// around `epoll` or `poll`.
+    /// Sends up to one turn's bytes to a non-blocking socket, for a custom `epoll` or `poll` loop.
     ///
     /// # Errors
     ///
-    /// As [`Self::send`]; a full socket is none.
+    /// See [`Self::send`]. A full socket returns [`Progress::Blocked`] instead of an error.
     pub fn send_turn(
         &mut self,
         socket: impl AsFd,
@@ -129,7 +142,7 @@ impl SocketSender {
         })
     }
 
-    /// Sends as much as the socket takes within the limits.
+    /// Sends as much as the socket accepts within the limits.
     fn turn(
         &mut self,
         socket: BorrowedFd<'_>,
@@ -141,7 +154,7 @@ impl SocketSender {
         let turn_bytes = whole_turn(limits.budget, response.remaining());
         loop {
             if response.is_done() {
-                self.cork.pull(socket);
+                self.cork.disable(socket);
                 return Ok(Turn::Done);
             }
             let budget = turn_bytes.saturating_sub(response.sent() - before);
@@ -157,7 +170,7 @@ impl SocketSender {
         }
     }
 
-    /// Turns to copying, and says so.
+    /// Switches to the copying path and reports the fallback.
     fn lose_zero_copy(&mut self, reason: CopyReason) {
         if self.path == SendPath::ZeroCopy {
             self.path = SendPath::Copy(reason);
@@ -166,8 +179,7 @@ impl SocketSender {
         }
     }
 
-    /// Copies what follows of a file of which `sendfile` was refused. After a few files in a row it
-    /// is the socket that takes none, and everything is copied.
+    /// Falls back to copying for this file, or for the socket after repeated rejections.
     fn note_refusal(&mut self, file: &Arc<File>, reason: CopyReason) {
         if self.refusals.note(file) {
             self.lose_zero_copy(reason);
@@ -177,10 +189,10 @@ impl SocketSender {
         }
     }
 
-    /// Whether the next slice goes through a buffer.
+    /// Returns whether the next slice must be copied.
     fn copies(&self, response: &Response) -> bool {
         self.path != SendPath::ZeroCopy
-            || response.next_file().is_some_and(|slice| self.refusals.stand_for(slice.file()))
+            || response.next_file().is_some_and(|slice| self.refusals.is_last(slice.file()))
     }
 
     fn count_bytes(&self, taken: u64, copied: u64) {
@@ -193,18 +205,19 @@ impl SocketSender {
     }
 }
 
-/// The bytes of a turn: all that is left where that is little more, such as the header of a slice
-/// that fills the turn. A turn more would cost a wake-up for a few bytes.
+/// Returns the turn's budget, extended by up to an eighth if that completes the response.
+///
+/// This avoids an extra wakeup when a header precedes a slice that fills the budget.
 const fn whole_turn(budget: u64, remaining: u64) -> u64 {
     if remaining <= budget.saturating_add(budget / 8) { remaining } else { budget }
 }
 
-/// What a turn may do.
+/// The limits on one turn.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
-    /// Bytes that it may send.
+    /// The maximum number of bytes to send.
     budget: u64,
-    /// Leave it to another thread to read pages that are not in memory.
+    /// Whether to stop at uncached pages instead of blocking on the disk.
     never_wait: bool,
 }
 
@@ -217,26 +230,26 @@ impl Limits {
 enum Turn {
     /// Nothing is left to send.
     Done,
-    /// Its bytes are used up.
+    /// The byte budget is spent.
     Used,
     /// The socket is full.
     Blocked,
-    /// What comes next must be read from disk.
+    /// The next slice is not in the page cache.
     Cold,
 }
 
-/// What became of one system call.
+/// The outcome of one send attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// It moved bytes.
+    /// Some bytes were sent.
     Moved,
     /// The socket is full.
     Full,
-    /// It was not made: what comes next must be read from disk.
+    /// Nothing was sent because the next slice is not in the page cache.
     Cold,
 }
 
-/// Keeps a failed response from being sent on.
+/// Marks the response as failed so that it cannot be resumed.
 fn note_failure(response: &mut Response, error: &SendError) {
     response.mark_broken();
     if matches!(error, SendError::Truncated { .. }) {

@@ -1,5 +1,4 @@
-//! The warning that zero copy is lost: it names the reason, and comes at most once a minute for
-//! each kind of reason.
+//! The rate-limited warning about a fallback from zero-copy to copying.
 
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,13 +7,12 @@ use tracing::warn;
 
 use crate::path::CopyReason;
 
-/// The least time between two warnings of one kind.
+/// The minimum interval between warnings with the same kind of reason.
 const INTERVAL: Duration = Duration::from_mins(1);
 
-static WARNED: LazyLock<[Mutex<Limit>; 2]> = LazyLock::new(Default::default);
+static WARNED: LazyLock<[Mutex<RateLimit>; 2]> = LazyLock::new(Default::default);
 
-/// Warns of a socket that lost zero copy, for one file or for good, unless that was said a moment
-/// ago.
+/// Logs that a socket or file fell back to copying, subject to the rate limit.
 pub(crate) fn zero_copy_lost(reason: CopyReason) {
     let kind = match reason {
         CopyReason::Asked => return,
@@ -23,28 +21,28 @@ pub(crate) fn zero_copy_lost(reason: CopyReason) {
     };
     let now = Instant::now();
     let due = WARNED[kind].lock().unwrap_or_else(PoisonError::into_inner).due(now);
-    if let Some(unsaid) = due {
-        warn!(%reason, unsaid, "a connection loses zero copy: its bytes are copied");
+    if let Some(suppressed) = due {
+        warn!(%reason, unsaid = suppressed, "zero-copy is unavailable; falling back to copying");
     }
 }
 
-/// When something was said last, and how often not since.
+/// The time of the last warning and the number suppressed since.
 #[derive(Debug, Default)]
-struct Limit {
+struct RateLimit {
     last: Option<Instant>,
-    unsaid: u64,
+    suppressed: u64,
 }
 
-impl Limit {
-    /// Whether it is time to say it again; then, how often it was left unsaid.
+impl RateLimit {
+    /// Returns the number of suppressed warnings if the next one is due.
     fn due(&mut self, now: Instant) -> Option<u64> {
         let recent = self.last.is_some_and(|last| now.saturating_duration_since(last) < INTERVAL);
         if recent {
-            self.unsaid += 1;
+            self.suppressed += 1;
             return None;
         }
         self.last = Some(now);
-        Some(std::mem::take(&mut self.unsaid))
+        Some(std::mem::take(&mut self.suppressed))
     }
 }
 
@@ -53,9 +51,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kind_is_said_once_a_minute_and_counts_what_it_left_unsaid() {
+    fn a_warning_is_logged_once_a_minute_and_counts_what_it_suppressed() {
         let start = Instant::now();
-        let mut limit = Limit::default();
+        let mut limit = RateLimit::default();
         assert_eq!(limit.due(start), Some(0));
         assert_eq!(limit.due(start + Duration::from_secs(1)), None);
         assert_eq!(limit.due(start + Duration::from_secs(59)), None);

@@ -1,4 +1,4 @@
-//! Appends: one write, then the indexes.
+//! Appends batches: one write to the log file, then the index entries.
 
 use std::fs::File;
 use std::io;
@@ -6,12 +6,12 @@ use std::io;
 use alluvium_record_format::{BatchHeader, CorruptKind, Corruption, Offset, Position, Timestamp};
 use alluvium_sparse_index::{BatchInfo, IndexRule, OffsetIndexFile, TimeIndexFile};
 
-use super::{ActiveSegment, BlocksAhead, FirstTimestamp, Indexes};
+use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation};
 use crate::error::{IoOp, SegmentError};
 use crate::names::FileKind;
 use crate::walk::{MAX_SEGMENT_BYTES, to_usize};
 
-/// What an append would do, worked out before anything is changed.
+/// The effect of an append, computed before anything is changed.
 struct Plan {
     bytes: u32,
     last_offset: Offset,
@@ -20,22 +20,22 @@ struct Plan {
 }
 
 impl ActiveSegment {
-    /// Appends one or more whole batches of magic 2 with one positioned write. Returns the byte
-    /// where the first one starts.
+    /// Appends one or more complete v2 batches and returns the position of the first.
     ///
-    /// Offsets and checksums in the batches are the caller's. If the write fails or falls short,
-    /// what reached the file is cut off again, and nothing else has moved: size, indexes and
-    /// counters are as before, and the same append can be tried again.
+    /// The caller assigns offsets and checksums. This parses each header and issues one `pwrite`.
+    /// If the write fails, the partial data is truncated and the append can be retried.
     ///
-    /// Cost: one `pwrite`, and one look at each batch header.
+    /// If an index file was deleted or replaced, it is rebuilt when it next needs to grow, or when
+    /// the segment is sealed.
     ///
     /// Source: `LogSegment.append` in Kafka; `docs/format/segment.md#append`.
     ///
     /// # Errors
     ///
-    /// Before anything is written: `Corrupt` if `bytes` are not whole batches, `OutOfOrder`,
-    /// `OffsetOverflow`, `TooLarge`, `InDoubt`, `Index` if there is no room on the disk for index
-    /// entries. `Io` if the write failed and was undone; `CutFailed` if that failed too.
+    /// Before writing, returns `Corrupt` if `bytes` is not a sequence of complete batches, `Index`
+    /// if the disk has no space for index entries, `OutOfOrder`, `OffsetOverflow`, `TooLarge` or
+    /// `InDoubt`. Returns `Io` if the write failed and was undone, and `CutFailed` if it could not
+    /// be undone.
     pub fn append(&mut self, bytes: &[u8]) -> Result<Position, SegmentError> {
         let size = self.segment.size_bytes();
         let plan = self.plan(bytes, size)?;
@@ -61,13 +61,14 @@ impl ActiveSegment {
         Ok(Position::new(size))
     }
 
-    /// Says whether appends go around the page cache from now on: for who writes much that nobody
-    /// reads soon. Off at first.
+    /// Sets whether appends bypass the page cache. Off by default.
+    ///
+    /// Use it for bulk writes that will not be read soon, such as compaction output.
     pub const fn set_uncached(&mut self, yes: bool) {
         self.uncached = yes;
     }
 
-    /// Looks at all batches, and collects the index entries that they bring about.
+    /// Validates the batch headers and collects the index entries that are due.
     fn plan(&mut self, bytes: &[u8], size: u32) -> Result<Plan, SegmentError> {
         if self.segment.log().is_in_doubt() {
             return Err(SegmentError::InDoubt { path: self.segment.path(FileKind::Log) });
@@ -128,7 +129,7 @@ impl ActiveSegment {
         }
     }
 
-    /// Finds room for the collected entries, so that none can fail once the log is written.
+    /// Reserves disk space for the collected entries, so that adding them after the write succeeds.
     fn reserve(&mut self) -> Result<Indexes, SegmentError> {
         let entries = self.due.len();
         let indexes = self.indexes()?.clone();
@@ -149,18 +150,18 @@ impl ActiveSegment {
         let written = if self.uncached {
             io.write_all_uncached(&file, &path, bytes, size.into())
         } else {
-            self.ahead.before_write(&file, size, end);
+            self.preallocation.before_write(&file, size, end);
             io.write_all(&file, &path, bytes, size.into())
         };
         segment.log().mark_unsynced();
         let Err(write) = written else { return Ok(()) };
         let error = self.undo_write(&file, size, write);
         drop(file);
-        self.ahead = BlocksAhead::of(&self.config);
+        self.preallocation = Preallocation::of(&self.config);
         Err(error)
     }
 
-    /// Cuts off what a failed write left, and says what is to be reported.
+    /// Truncates the remains of a failed write and returns the error to report.
     fn undo_write(&self, file: &File, size: u32, write: io::Error) -> SegmentError {
         let segment = &self.segment;
         let path = || segment.path(FileKind::Log);
@@ -173,17 +174,17 @@ impl ActiveSegment {
         if let Some(bytes) = self.config.preallocate_bytes
             && bytes > size
         {
-            // Only a saving is lost if this fails.
+            // Preallocation is only an optimization, so a failure is ignored.
             drop(io.set_len(file, &path, bytes.into()));
         }
         SegmentError::io(IoOp::Write, path(), size, write)
     }
 
-    /// Adds the collected entries. A full index goes without: it is a hint.
+    /// Adds the collected entries. A full index skips them, because entries are only hints.
     fn add_entries(&mut self, indexes: &Indexes) {
         let added = indexes.offset.mapped().is_none_or(|index| self.add_offsets(index))
             & indexes.time.mapped().is_none_or(|index| self.add_times(index));
-        self.indexes_lag |= !added;
+        self.needs_reindex |= !added;
         self.segment.mark_indexes_unsynced();
         self.indexes_have_room = false;
     }
@@ -198,7 +199,7 @@ impl ActiveSegment {
     }
 }
 
-/// The header of the batch at the start of `bytes`, which holds all of it.
+/// Parses the first batch header and checks that `bytes` contains the whole batch.
 fn whole_batch(bytes: &[u8], at: Position) -> Result<&BatchHeader, Corruption> {
     let header = BatchHeader::parse(bytes, at)?;
     let need = usize::try_from(header.size_bytes()).unwrap_or(usize::MAX);

@@ -1,4 +1,4 @@
-//! When a log should go on in a new segment.
+//! The conditions under which a log rolls to a new segment.
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_sparse_index::{OffsetIndexFile, TimeIndexFile};
@@ -6,11 +6,12 @@ use alluvium_sparse_index::{OffsetIndexFile, TimeIndexFile};
 use super::{ActiveSegment, FirstTimestamp, Indexes};
 use crate::error::SegmentError;
 
-/// What the decision to roll depends on.
+/// The inputs to [`ActiveSegment::should_roll`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "an input that callers fill in")]
+#[doc(alias = "RollParams")]
 pub struct RollInput {
-    /// Bytes of the append.
+    /// The size of the append in bytes.
     pub append_bytes: u32,
     /// The largest timestamp in the append.
     pub max_timestamp: Option<Timestamp>,
@@ -18,36 +19,37 @@ pub struct RollInput {
     pub max_offset: Offset,
     /// `segment.bytes`.
     pub segment_bytes: u32,
-    /// `segment.ms`, or `max.compaction.lag.ms` of a compacted topic where that is less.
+    /// `segment.ms`, or `max.compaction.lag.ms` if that is lower and the topic is compacted.
     pub max_age_ms: i64,
-    /// The present time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// Why a log should go on in a new segment.
+/// The reason a log should roll to a new segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RollReason {
     /// The append does not fit into `segment.bytes`. Filling it exactly is allowed.
     Size,
-    /// The segment spans too much time: of its records, or on the clock where they have none.
+    /// The segment is too old, by record timestamps or, without them, by wall-clock time.
     Time,
-    /// The offset index has no room.
+    /// The offset index is full.
     OffsetIndexFull,
-    /// The time index has room for its final entry alone.
+    /// The time index has room only for its final entry.
     TimeIndexFull,
-    /// The offset does not fit: more than `i32::MAX` above the base, or below it.
+    /// The offset is below the base offset or more than `i32::MAX` above it.
     Offset,
 }
 
 impl ActiveSegment {
-    /// Whether the log should roll before the append.
+    /// Returns the reason to roll before this append, if any.
     ///
     /// Source: `LogSegment.shouldRoll` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Io`, `Corrupt` if the first batch cannot be read; `Index` if an index cannot be opened.
+    /// Returns `Io` or `Corrupt` if the first batch cannot be read, and `Index` if an index cannot
+    /// be opened.
     pub fn should_roll(&mut self, input: &RollInput) -> Result<Option<RollReason>, SegmentError> {
         let size = self.segment.size_bytes();
         if i64::from(size) > i64::from(input.segment_bytes) - i64::from(input.append_bytes) {
@@ -58,7 +60,7 @@ impl ActiveSegment {
             if waited > input.max_age_ms.saturating_sub(self.birth.roll_jitter_ms) {
                 return Ok(Some(RollReason::Time));
             }
-            // Only an entry that is added takes room.
+            // The result changes only when an entry is added.
             if !self.indexes_have_room {
                 let full = full_index(self.indexes()?);
                 if full.is_some() {
@@ -71,7 +73,7 @@ impl ActiveSegment {
         Ok((!fits).then_some(RollReason::Offset))
     }
 
-    /// How much time the segment spans with the append.
+    /// Returns the time that the segment would span after the append.
     fn waited_ms(&mut self, input: &RollInput) -> Result<i64, SegmentError> {
         match self.first_batch_timestamp()? {
             Some(first) if first.get() >= 0 => {
@@ -82,7 +84,7 @@ impl ActiveSegment {
         }
     }
 
-    /// The largest timestamp of the first batch, read from the file once.
+    /// Returns the largest timestamp of the first batch, reading it from the file once.
     fn first_batch_timestamp(&mut self) -> Result<Option<Timestamp>, SegmentError> {
         if let FirstTimestamp::Known(known) = self.first_timestamp {
             return Ok(known);
@@ -93,7 +95,7 @@ impl ActiveSegment {
     }
 }
 
-/// Which index has no room for the entries of another append.
+/// Returns the roll reason if either index is full.
 fn full_index(indexes: &Indexes) -> Option<RollReason> {
     if indexes.offset.mapped().is_some_and(OffsetIndexFile::is_full) {
         return Some(RollReason::OffsetIndexFull);

@@ -1,34 +1,35 @@
-//! Cuts batches off the end.
+//! Truncation of the active segment.
 
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::TimeEntry;
 
-use super::{ActiveSegment, BlocksAhead, FirstTimestamp, has_room};
+use super::{ActiveSegment, FirstTimestamp, Preallocation, has_room};
 use crate::error::{IoOp, SegmentError};
 use crate::names::FileKind;
 
 impl ActiveSegment {
-    /// Removes all batches with an offset of `offset` or above, whole batches alone: one that
-    /// holds `offset` inside goes too, so [`ActiveSegment::next_offset`] may end up below.
-    /// Returns how many bytes were removed. An empty segment counts as made `now`.
+    /// Deletes all records at or after `offset` and returns the number of bytes removed.
+    ///
+    /// A batch that contains `offset` is deleted entirely, so [`ActiveSegment::next_offset`] may
+    /// end up below `offset`. If the segment becomes empty, its creation time is reset to `now`.
     ///
     /// Source: `LogSegment.truncateTo` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Corrupt`, `Index`, `Io`; `InDoubt` after an earlier failure. If the cut itself fails, the
-    /// segment is in doubt.
+    /// Returns `Corrupt`, `Index` or `Io` if the batch cannot be located or a file cannot be
+    /// changed. After a failed truncation of the log file, later writes return `InDoubt`.
     pub fn truncate_to(&mut self, offset: Offset, now: Timestamp) -> Result<u32, SegmentError> {
         if self.segment.log().is_in_doubt() {
             return Err(SegmentError::InDoubt { path: self.segment.path(FileKind::Log) });
         }
-        // Before the indexes lose the entries that lead there.
+        // Locate the batch while the index entries that lead to it still exist.
         let cut = self.segment.batch_of(offset)?.map(|batch| batch.position);
         let before = self.segment.size_bytes();
-        self.with_index_repair(|this| this.cut_indexes(offset, cut))?;
+        self.with_index_repair(|this| this.truncate_files(offset, cut))?;
         if cut.is_some() {
-            // Blocks behind the end went with what was cut.
-            self.ahead = BlocksAhead::of(&self.config);
+            // Truncation released the preallocated blocks.
+            self.preallocation = Preallocation::of(&self.config);
         }
         let size = self.segment.size_bytes();
         if size == 0 {
@@ -36,7 +37,7 @@ impl ActiveSegment {
             self.segment.set_birth(self.birth);
             self.first_timestamp = FirstTimestamp::Unknown;
         }
-        let largest = self.largest_after_cut()?;
+        let largest = self.largest_after_truncation()?;
         self.segment.set_largest(largest);
         self.rule.restart(largest);
         let next_offset = self.segment.tail()?.next_offset;
@@ -44,10 +45,14 @@ impl ActiveSegment {
         Ok(before - size)
     }
 
-    fn cut_indexes(&mut self, offset: Offset, cut: Option<Position>) -> Result<(), SegmentError> {
+    fn truncate_files(
+        &mut self,
+        offset: Offset,
+        cut: Option<Position>,
+    ) -> Result<(), SegmentError> {
         let indexes = self.indexes()?.clone();
-        // Readers find out that what they look at may vanish. First the entries go, then the
-        // size, then the bytes.
+        // Start a new generation for readers, then shrink the indexes, the size and the file in
+        // turn.
         let _truncation = self.segment.begin_truncation();
         let max_bytes = self.config.max_index_bytes;
         if let Some(index) = indexes.offset.mapped() {
@@ -61,12 +66,12 @@ impl ActiveSegment {
         self.segment.mark_indexes_unsynced();
         self.segment.truncate_aborted(offset)?;
         match cut {
-            Some(position) => self.cut_log(position),
+            Some(position) => self.truncate_log(position),
             None => Ok(()),
         }
     }
 
-    fn cut_log(&self, position: Position) -> Result<(), SegmentError> {
+    fn truncate_log(&self, position: Position) -> Result<(), SegmentError> {
         let segment = &self.segment;
         let file = segment.log_for_write()?;
         let path = || segment.path(FileKind::Log);
@@ -79,9 +84,8 @@ impl ActiveSegment {
         })
     }
 
-    /// The largest timestamp of what is left: the last entry of the time index, or a larger one
-    /// of a batch from there on.
-    fn largest_after_cut(&mut self) -> Result<Option<TimeEntry>, SegmentError> {
+    /// Returns the largest remaining timestamp, scanning from the last time index entry.
+    fn largest_after_truncation(&mut self) -> Result<Option<TimeEntry>, SegmentError> {
         let known = self.indexes()?.time.last_entry();
         self.segment.largest_from(known)
     }

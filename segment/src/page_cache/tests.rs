@@ -1,4 +1,4 @@
-//! `cachestat` and `mincore` say the same.
+//! Tests that `cachestat` and `mincore` agree.
 
 use super::*;
 

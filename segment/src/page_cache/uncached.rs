@@ -1,5 +1,4 @@
-//! Reads and writes that leave no trace in the page cache: `RWF_DONTCACHE` (Linux 6.14), else
-//! advice after the fact.
+//! I/O that does not populate the page cache: `RWF_DONTCACHE` (Linux 6.14), with a fallback.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -9,23 +8,22 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev2};
 
 use super::{drop_pages, is_resident};
 
-/// `RWF_DONTCACHE`: pages that the call brings into memory go when it is done; those that were
-/// there stay.
+/// `RWF_DONTCACHE`: evicts the pages that the call loads, and keeps those already cached.
 const DONT_CACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
 
-/// The kernel refused the flag; a file system may, too, but one refusal is enough.
+/// Set once the kernel or any file system rejects the flag.
 static REFUSED: AtomicBool = AtomicBool::new(false);
 
-/// Reads up to `buffer.len()` bytes from byte `position` on, and leaves the page cache as it was:
-/// what others read stays there, what this read brings in goes. Returns how many bytes were read,
-/// 0 at the end of the file.
+/// Reads into `buffer` at `position` without populating the page cache.
 ///
-/// Where the kernel has no `RWF_DONTCACHE`, pages that were all in memory before stay and others
-/// are dropped, which may take one that somebody read meanwhile.
+/// Returns the number of bytes read, which is 0 at the end of the file.
+///
+/// Without `RWF_DONTCACHE`, the range is evicted after the read unless it was fully cached before.
+/// This may evict pages that another reader uses.
 ///
 /// # Errors
 ///
-/// As the system call; an interrupted one is made again.
+/// Returns the operating system's error. Interrupted calls are retried.
 pub fn read_uncached(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     while !REFUSED.load(Ordering::Relaxed) {
         match preadv2(file, &mut [IoSliceMut::new(buffer)], position, DONT_CACHE) {
@@ -49,15 +47,14 @@ pub fn read_uncached(file: &File, buffer: &mut [u8], position: u64) -> io::Resul
     Ok(read)
 }
 
-/// Writes up to `bytes.len()` bytes at byte `position`, and starts to write them to disk, after
-/// which their pages go. Returns how many bytes were taken.
+/// Writes `bytes` at `position` and starts writeback, after which the pages are evicted.
 ///
-/// Where the kernel has no `RWF_DONTCACHE` this is a plain write: after a sync of the file,
-/// [`drop_pages`] does what is missing.
+/// Returns the number of bytes written. Without `RWF_DONTCACHE` this is a plain write; sync the
+/// file and call [`drop_pages`] for the same effect.
 ///
 /// # Errors
 ///
-/// As the system call; an interrupted one is made again.
+/// Returns the error from `pwritev2`. Interrupted calls are retried.
 pub fn write_uncached(file: &File, bytes: &[u8], position: u64) -> io::Result<usize> {
     loop {
         let refused = REFUSED.load(Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Durability, names, times and the end of a segment's files.
+//! Flushing, renaming and deleting a segment's files, and their modification time.
 
 use std::fs::{FileTimes, metadata};
 use std::io::ErrorKind;
@@ -13,25 +13,27 @@ use crate::error::{IoOp, SegmentError};
 use crate::names::{FileKind, Suffix};
 
 impl Segment {
-    /// Makes everything durable that was appended before the call: log, offset index, time
-    /// index, transaction index. Takes no part in appends and may run beside them. A new file
-    /// also needs [`PartitionDir::sync_names`](crate::PartitionDir::sync_names).
+    /// Syncs the log file and all three indexes, making earlier appends durable.
+    ///
+    /// Appends may continue concurrently. A new segment also needs
+    /// [`PartitionDir::sync_names`](crate::PartitionDir::sync_names).
     ///
     /// # Errors
     ///
-    /// `Io` or `Index` if a sync fails: the bytes may be lost although a later sync succeeds, so
-    /// from now on every append and flush of this segment fails with `InDoubt`.
+    /// Returns `Io` or `Index` if a sync fails. The data may be lost even if a later sync succeeds,
+    /// so every later append and flush returns `InDoubt`.
     pub fn flush(&self) -> Result<(), SegmentError> {
         self.flush_log()?;
         self.flush_indexes().inspect_err(|_| self.log.mark_in_doubt())
     }
 
-    /// As [`flush`](Self::flush) for the batches alone, by one sync: recovery makes the indexes
-    /// again. Two syncs of one segment must not run at a time.
+    /// Syncs only the log file. Recovery rebuilds the indexes after a crash.
+    ///
+    /// The caller must not run two syncs of one segment concurrently.
     ///
     /// # Errors
     ///
-    /// As [`flush`](Self::flush).
+    /// See [`flush`](Self::flush).
     pub fn flush_log(&self) -> Result<(), SegmentError> {
         let path = || self.path(FileKind::Log);
         self.dir.lock()?;
@@ -52,7 +54,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Syncs an index by its name: that writes what was stored through a map as well.
+    /// Syncs an index by path. This also writes back pages modified through a mapping.
     fn sync_index(&self, kind: FileKind) -> Result<(), SegmentError> {
         let dir = self.dir.pin();
         let path = dir.join(self.name(kind).to_string());
@@ -66,18 +68,20 @@ impl Segment {
         }
     }
 
-    /// Renames all files to the same names with another suffix: log, offset index, time index,
-    /// transaction index, in this order. Those who read it go on. Durable after
+    /// Changes the suffix of all files, in the order of [`FileKind::SEGMENT`].
+    ///
+    /// Readers are unaffected. The renames are durable after
     /// [`PartitionDir::sync_names`](crate::PartitionDir::sync_names).
     ///
     /// # Errors
     ///
-    /// `ReadOnly`; `Gone` if there is no log; `Io`. Files that were renamed before stay so.
+    /// Returns `Gone` if the log file is missing, `ReadOnly` or `Io`. Completed renames are not
+    /// undone.
     pub fn rename(&self, suffix: Suffix) -> Result<(), SegmentError> {
         FileKind::SEGMENT.into_iter().try_for_each(|kind| self.rename_file(kind, suffix))
     }
 
-    /// Renames one of its files. An index that does not exist is passed over.
+    /// Renames one file. A missing index is skipped.
     pub(crate) fn rename_file(&self, kind: FileKind, suffix: Suffix) -> Result<(), SegmentError> {
         self.dir.lock()?;
         match kind {
@@ -89,7 +93,7 @@ impl Segment {
                 let gate = self.offset_index.hold();
                 let path = self.rename_held(kind, suffix)?;
                 let opened = gate.upgrade();
-                if let Some(index) = opened.as_ref().and_then(|hints| hints.ours()) {
+                if let Some(index) = opened.as_ref().and_then(|hints| hints.owned()) {
                     index.set_path(path);
                 }
                 Ok(())
@@ -98,7 +102,7 @@ impl Segment {
                 let gate = self.time_index.hold();
                 let path = self.rename_held(kind, suffix)?;
                 let opened = gate.upgrade();
-                if let Some(index) = opened.as_ref().and_then(|hints| hints.ours()) {
+                if let Some(index) = opened.as_ref().and_then(|hints| hints.owned()) {
                     index.set_path(path);
                 }
                 Ok(())
@@ -115,7 +119,7 @@ impl Segment {
         }
     }
 
-    /// Renames a file that nobody can open meanwhile, and returns its new path.
+    /// Renames a file whose slot the caller holds, and returns its new path.
     fn rename_held(&self, kind: FileKind, suffix: Suffix) -> Result<PathBuf, SegmentError> {
         let dir = self.dir.pin();
         let from = dir.join(self.name(kind).to_string());
@@ -130,12 +134,13 @@ impl Segment {
         Ok(to)
     }
 
-    /// Removes all files. Slices that were handed out stay readable; everything else about the
-    /// segment fails from now on. Files that are not there are passed over.
+    /// Deletes the segment's files, skipping missing ones.
+    ///
+    /// Existing slices remain readable. Later operations that need a file return `Gone`.
     ///
     /// # Errors
     ///
-    /// `ReadOnly`, `Io`.
+    /// Returns `Io` if a file cannot be deleted, or `ReadOnly`.
     pub fn delete_files(&self) -> Result<(), SegmentError> {
         self.dir.lock()?;
         let mut log = self.log.hold();
@@ -155,11 +160,11 @@ impl Segment {
         Ok(())
     }
 
-    /// When the log was last written to, in milliseconds since the Unix epoch.
+    /// Returns the log file's modification time in milliseconds since the Unix epoch.
     ///
     /// # Errors
     ///
-    /// `Gone`, `Io`.
+    /// Returns `Gone` if the log file is missing, or `Io`.
     pub fn modified(&self) -> Result<Timestamp, SegmentError> {
         let path = self.path(FileKind::Log);
         let modified = metadata(&path)
@@ -172,13 +177,13 @@ impl Segment {
         }))
     }
 
-    /// Sets the time that [`Segment::modified`] returns, on the log and both mapped indexes:
-    /// segments that take the place of others keep their age. To be called last, as every write
-    /// sets the time again.
+    /// Sets the modification time of the log file, offset index and time index.
+    ///
+    /// This lets a replacement segment keep the age of the original. Call it after the last write.
     ///
     /// # Errors
     ///
-    /// `ReadOnly`, `Gone`, `Io`.
+    /// Returns `Gone` if the log file is missing, `ReadOnly` or `Io`.
     pub fn set_modified(&self, time: Timestamp) -> Result<(), SegmentError> {
         self.dir.lock()?;
         let span = Duration::from_millis(time.get().unsigned_abs());

@@ -1,4 +1,4 @@
-//! The indexes of a segment: opened on first use, and dropped when they do not fit the log.
+//! Lazy access to a segment's indexes, and validation of their entries against the log.
 
 use std::io;
 use std::path::Path;
@@ -14,33 +14,33 @@ use arc_swap::Guard;
 
 use super::Segment;
 use crate::error::{IoOp, SegmentError};
-use crate::exact::ExactEntries;
 use crate::headers::BatchAt;
 use crate::names::FileKind;
+use crate::verified_entries::VerifiedEntries;
 use crate::walk::to_usize;
 
-/// An index, and what may be done with it.
+/// An open index. Entries are hints that reads check against the log.
 #[derive(Debug)]
 pub(crate) enum Hints<I> {
-    /// Mapped, of a segment of ours: can be written to.
+    /// A writable memory mapping.
     Mapped(I),
-    /// A copy in memory of a small one of ours that is sealed: only for reading.
+    /// A read-only in-memory copy of a small sealed index.
     Sealed(I),
-    /// A copy in memory of one in a directory that is not ours.
+    /// An in-memory copy from a directory that was opened read-only.
     Foreign { base: Offset, bytes: Vec<u8> },
 }
 
 pub(crate) type TimeHints = Hints<TimeIndexFile>;
 
-/// The offset index, and what reads have learned of it.
+/// The offset index and the set of its entries that reads have verified.
 #[derive(Debug)]
 pub(crate) struct OffsetHints {
     index: Hints<OffsetIndexFile>,
-    exact: ExactEntries,
+    verified: VerifiedEntries,
 }
 
 impl<I> Hints<I> {
-    /// The index, to write to.
+    /// Returns the index if it is writable.
     pub(crate) const fn mapped(&self) -> Option<&I> {
         match self {
             Self::Mapped(index) => Some(index),
@@ -48,8 +48,8 @@ impl<I> Hints<I> {
         }
     }
 
-    /// The index, if it is ours.
-    pub(crate) const fn ours(&self) -> Option<&I> {
+    /// Returns the index if its directory is locked by this process.
+    pub(crate) const fn owned(&self) -> Option<&I> {
         match self {
             Self::Mapped(index) | Self::Sealed(index) => Some(index),
             Self::Foreign { .. } => None,
@@ -63,24 +63,24 @@ impl<I> Hints<I> {
 
 impl OffsetHints {
     fn of(index: Hints<OffsetIndexFile>) -> Self {
-        Self { index, exact: ExactEntries::default() }
+        Self { index, verified: VerifiedEntries::default() }
     }
 
-    /// The index, to write to.
+    /// Returns the index if it is writable.
     pub(crate) const fn mapped(&self) -> Option<&OffsetIndexFile> {
         self.index.mapped()
     }
 
-    /// The index, if it is ours.
-    pub(crate) const fn ours(&self) -> Option<&OffsetIndexFile> {
-        self.index.ours()
+    /// Returns the index if its directory is locked by this process.
+    pub(crate) const fn owned(&self) -> Option<&OffsetIndexFile> {
+        self.index.owned()
     }
 
     const fn is_sealed_copy(&self) -> bool {
         self.index.is_sealed_copy()
     }
 
-    /// The entries around `target`.
+    /// Returns the entries around `target`.
     pub(crate) fn lookup_near(&self, target: Offset) -> OffsetNeighbours {
         match &self.index {
             Hints::Mapped(index) | Hints::Sealed(index) => index.lookup_near(target),
@@ -88,16 +88,15 @@ impl OffsetHints {
         }
     }
 
-    /// Whether a read found the entry in `slot` to be exact, in this generation of the segment.
-    pub(crate) fn is_exact(&self, slot: usize, generation: u32) -> bool {
-        self.exact.contains(slot, generation)
+    /// Returns whether a read verified the entry in `slot` during this generation.
+    pub(crate) fn is_verified(&self, slot: usize, generation: u32) -> bool {
+        self.verified.contains(slot, generation)
     }
 
-    /// Remembers that the entry in `slot` is exact. Nothing is known of a segment that others
-    /// write to.
-    pub(crate) fn learn_exact(&self, slot: usize, generation: u32) {
-        if let Some(index) = self.ours() {
-            self.exact.insert(slot, generation, index.len().max(index.max_entries()));
+    /// Marks the entry in `slot` as verified, unless another process may be writing the segment.
+    pub(crate) fn mark_verified(&self, slot: usize, generation: u32) {
+        if let Some(index) = self.owned() {
+            self.verified.insert(slot, generation, index.len().max(index.max_entries()));
         }
     }
 
@@ -164,22 +163,24 @@ impl TimeHints {
     }
 }
 
-/// What is known of how entries were made: values of `Segment::index_style`.
+/// Values of `Segment::index_style`, which records how the index entries were written.
 mod style {
-    /// Nobody looked.
+    /// Not determined yet.
     pub(super) const UNKNOWN: u8 = 0;
-    /// Old brokers wrote one entry per append call: its first byte, its last offset. All entries
-    /// were checked against the log.
+    /// One entry per append call, as old brokers wrote them: the first position and the last
+    /// offset. Every entry has been checked against the log.
     pub(super) const PER_APPEND: u8 = 1;
 }
 
 impl Segment {
-    /// An upper bound of the offsets in `size_bytes` from `position` on: the offset of the first
-    /// index entry behind them, `None` if there is none. For the list of aborted transactions.
+    /// Returns an upper bound on the offsets in the `size_bytes` starting at `position`.
+    ///
+    /// The bound is the offset of the first index entry past the range, or `None` if there is no
+    /// such entry. Fetches use it to limit the list of aborted transactions.
     ///
     /// # Errors
     ///
-    /// `Index` if the index cannot be opened.
+    /// Returns `Index` if the index cannot be opened.
     pub fn upper_bound_offset(
         &self,
         position: Position,
@@ -189,29 +190,30 @@ impl Segment {
         Ok(hints.as_ref().and_then(|hints| hints.upper_bound_offset(position, size_bytes)))
     }
 
-    /// The entry of the offset index with the largest offset that is not above `target`: a hint
-    /// where to begin, which reads compare with the log. `None` below the first entry.
+    /// Returns the last offset index entry at or below `target`, if any.
     ///
-    /// Binary search, no I/O beyond page faults once the index is open.
+    /// The entry is not checked against the log. Once the index is open, this is a binary search
+    /// with no I/O other than page faults.
     ///
     /// Source: `OffsetIndex.lookup` in Kafka; `docs/format/offset-index.md#lookup`.
     ///
     /// # Errors
     ///
-    /// `Index` if the index cannot be opened.
+    /// Returns `Index` if the index cannot be opened.
     pub fn index_entry(&self, target: Offset) -> Result<Option<OffsetEntry>, SegmentError> {
         let hints = self.offset_hints()?;
         Ok(hints.as_ref().and_then(|hints| hints.lookup_near(target).floor))
     }
 
-    /// The aborted transactions whose marker lies in this segment and that touch
-    /// `fetch_offset..upper_bound`. If the list is not complete, go on with the next segment.
+    /// Collects the transactions aborted in this segment that overlap `fetch_offset..upper_bound`.
+    ///
+    /// If the result is incomplete, continue with the next segment.
     ///
     /// Source: `LogSegment.collectAbortedTxns` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Index` if the index is damaged or cannot be read.
+    /// Returns `Index` if the transaction index is corrupt or unreadable.
     pub fn collect_aborted(
         &self,
         fetch_offset: Offset,
@@ -221,24 +223,24 @@ impl Segment {
         Ok(index.as_ref().map(|index| index.collect(fetch_offset, upper_bound)).unwrap_or_default())
     }
 
-    /// All aborted transactions whose marker lies in this segment.
+    /// Returns all transactions whose abort marker is in this segment.
     ///
     /// # Errors
     ///
-    /// `Index` if the index is damaged or cannot be read.
+    /// Returns `Index` if the transaction index is corrupt or unreadable.
     pub fn aborted(&self) -> Result<Vec<AbortedTxn>, SegmentError> {
         let index = self.transactions()?;
         Ok(index.as_ref().map(|index| index.entries()).unwrap_or_default())
     }
 
-    /// Adds an aborted transaction. The first one makes the file.
+    /// Appends an aborted transaction to the transaction index, creating the file if needed.
     ///
     /// # Errors
     ///
-    /// `ReadOnly`; `Index` if the transaction does not follow the last one, or cannot be written.
+    /// Returns `Index` if the entry is out of order or cannot be written, or `ReadOnly`.
     pub fn append_aborted(&self, txn: AbortedTxn) -> Result<(), SegmentError> {
         self.dir.lock()?;
-        let _alone = self.maintenance.lock();
+        let _maintenance = self.maintenance.lock();
         let guard = self.transactions()?;
         let Some(index) = guard.as_ref() else { return Ok(()) };
         let is_first = index.is_empty();
@@ -257,14 +259,14 @@ impl Segment {
         appended
     }
 
-    /// Empties the transaction index: its entries come again, from recovery.
+    /// Empties the transaction index so that recovery can rebuild it.
     ///
     /// # Errors
     ///
-    /// `ReadOnly`, `Index`.
+    /// Returns `Index` if the file cannot be truncated, or `ReadOnly`.
     pub fn reset_aborted(&self) -> Result<(), SegmentError> {
         self.dir.lock()?;
-        let _alone = self.maintenance.lock();
+        let _maintenance = self.maintenance.lock();
         let mut gate = self.transaction_index.hold();
         let path = self.path(FileKind::TransactionIndex);
         let index = TransactionIndexFile::open_reset(&path, self.base);
@@ -276,7 +278,7 @@ impl Segment {
 
     /// Drops the aborted transactions whose marker is at `offset` or above.
     pub(crate) fn truncate_aborted(&self, offset: Offset) -> Result<(), SegmentError> {
-        let _alone = self.maintenance.lock();
+        let _maintenance = self.maintenance.lock();
         let guard = self.transactions()?;
         let Some(index) = guard.as_ref().filter(|index| !index.is_empty()) else { return Ok(()) };
         index.set_path(self.path(FileKind::TransactionIndex));
@@ -284,7 +286,7 @@ impl Segment {
         index.truncate_to(offset).map_err(SegmentError::index)
     }
 
-    /// Opens both indexes and keeps them open.
+    /// Opens the offset and time indexes and prevents the pool from evicting them.
     pub(crate) fn pin_indexes(&self) -> Result<(Arc<OffsetHints>, Arc<TimeHints>), SegmentError> {
         let gone = || SegmentError::Gone { path: self.path(FileKind::OffsetIndex) };
         let offset = Guard::into_inner(self.offset_hints()?).ok_or_else(gone)?;
@@ -294,13 +296,13 @@ impl Segment {
         Ok((offset, time))
     }
 
-    /// Lets the pool close the indexes.
+    /// Allows the pool to evict the indexes again.
     pub(crate) fn unpin_indexes(&self) {
         self.offset_index.unpin(self.dir.pool());
         self.time_index.unpin(self.dir.pool());
     }
 
-    /// Lets go of indexes that were opened only to read.
+    /// Drops the read-only in-memory copies of the indexes.
     pub(crate) fn drop_index_copies(&self) {
         self.offset_index.drop_if(OffsetHints::is_sealed_copy);
         self.time_index.drop_if(Hints::is_sealed_copy);
@@ -326,32 +328,32 @@ impl Segment {
         })
     }
 
-    /// The offset index.
+    /// Returns the offset index, rebuilding it if it is missing or corrupt.
     pub(crate) fn offset_hints(&self) -> Result<Guard<Option<Arc<OffsetHints>>>, SegmentError> {
         let open = || self.open_offset_index();
         match self.offset_index.get(self.dir.pool(), open) {
             Err(error) if error.is_lost_index() => {
-                self.make_lost_indexes()?;
+                self.rebuild_lost_indexes()?;
                 self.offset_index.get(self.dir.pool(), open)
             }
             other => other,
         }
     }
 
-    /// The time index.
+    /// Returns the time index, rebuilding it if it is missing or corrupt.
     pub(crate) fn time_hints(&self) -> Result<Guard<Option<Arc<TimeHints>>>, SegmentError> {
         let open = || self.open_time_index();
         match self.time_index.get(self.dir.pool(), open) {
             Err(error) if error.is_lost_index() => {
-                self.make_lost_indexes()?;
+                self.rebuild_lost_indexes()?;
                 self.time_index.get(self.dir.pool(), open)
             }
             other => other,
         }
     }
 
-    fn make_lost_indexes(&self) -> Result<(), SegmentError> {
-        // Looked at while nobody renames it.
+    fn rebuild_lost_indexes(&self) -> Result<(), SegmentError> {
+        // Block renames while checking that the log file exists.
         let held = self.log.hold();
         let log = self.path(FileKind::Log);
         if !log.exists() {
@@ -407,7 +409,7 @@ impl Segment {
         Ok(Hints::Foreign { base: self.base, bytes })
     }
 
-    /// Makes the index of an active segment where there is none.
+    /// Creates the index if it is missing and the segment is active.
     fn or_create<T>(
         &self,
         opened: Result<T, IndexError>,
@@ -426,8 +428,9 @@ impl Segment {
         }
     }
 
-    /// The bytes of an index of somebody else; none where there is no file. Never more than the
-    /// log can have entries, however long the file is.
+    /// Reads an index from a read-only directory. A missing file reads as empty.
+    ///
+    /// The allocation is bounded by the number of entries that the log file could need.
     fn copy_index(&self, path: &Path, entry_len: usize) -> Result<Vec<u8>, SegmentError> {
         let io = self.dir.io();
         let file = match io.open(path, false) {
@@ -446,7 +449,7 @@ impl Segment {
         Ok(bytes)
     }
 
-    /// Whether `batch`, which lies where `entry` points, is the one that the entry means.
+    /// Returns whether `entry` is consistent with `batch`, the batch at its position.
     pub(crate) fn fits(&self, entry: OffsetEntry, batch: &BatchAt) -> Result<bool, SegmentError> {
         if batch.base_offset > entry.offset {
             return Ok(false);
@@ -454,8 +457,8 @@ impl Segment {
         if entry.offset <= batch.last_offset {
             return Ok(true);
         }
-        // Wrong, or written by an old broker for a whole append call: then the batch starts the
-        // call and the offset ends it.
+        // Either the entry is wrong, or an old broker wrote it for a whole append call. In that
+        // case its position is the call's first batch and its offset is the call's last.
         if self.index_style.load(Ordering::Acquire) == style::UNKNOWN
             && self.every_entry_ends_a_batch()?
         {
@@ -465,13 +468,13 @@ impl Segment {
     }
 }
 
-/// Whether an index is small enough to be read into memory instead of being mapped.
+/// Returns whether an index is small enough to read into memory instead of mapping it.
 fn is_small(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|metadata| metadata.len() <= SMALL_INDEX_BYTES)
 }
 
-/// A page: what sparse-index reads into memory.
+/// The largest sealed index that sparse-index reads into memory: one page.
 const SMALL_INDEX_BYTES: u64 = 4096;
 
-/// The smallest entry of a log: a message of magic 0.
+/// The size of the smallest log entry, a message with magic 0.
 const MIN_ENTRY_BYTES: usize = 26;

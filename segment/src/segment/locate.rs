@@ -1,4 +1,4 @@
-//! From an offset to the batch that holds it: the index gives a hint, the header decides.
+//! Finds the batch that contains an offset, checking the index entry against the batch header.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -8,20 +8,20 @@ use alluvium_sparse_index::{OffsetEntry, OffsetNeighbours};
 
 use super::Segment;
 use crate::error::SegmentError;
-use crate::exact::is_exact;
 use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
+use crate::verified_entries::verifies_entry;
 use crate::walk::to_usize;
 
-/// What a search through the index came to.
+/// The outcome of an index-guided search.
 enum Located {
     /// The batch, or `None` past the last one.
     Found(Option<BatchAt>),
-    /// The byte that an entry names is not the batch that the entry says.
-    Misfit,
+    /// The index entry does not match the batch at its position.
+    Mismatch,
 }
 
-/// Where a batch lies.
+/// The location of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub(super) position: Position,
@@ -30,9 +30,8 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Where the batch lies whose entry is `near.next`, given that this is exact and holds
-    /// `target`.
-    fn of_exact(near: &OffsetNeighbours, target: Offset) -> Option<Self> {
+    /// Derives the location from the verified entry `near.next`, if its batch contains `target`.
+    fn of_verified(near: &OffsetNeighbours, target: Offset) -> Option<Self> {
         let (floor, next, after) = (near.floor?, near.next?, near.after?);
         let holds = floor.offset < target && target <= next.offset;
         holds.then_some(Self {
@@ -52,8 +51,8 @@ impl Place {
 }
 
 impl Segment {
-    /// Where the first batch lies whose last offset is not below `target`. Without a look at the
-    /// log where an earlier one has shown that the index says all.
+    /// Locates the first batch that ends at or after `target`, without I/O if its entry is
+    /// verified.
     pub(super) fn place_of(
         &self,
         file: &File,
@@ -62,9 +61,9 @@ impl Segment {
         let generation = self.generation();
         if let Some(hints) = self.offset_hints()?.as_ref() {
             let near = hints.lookup_near(before(target));
-            if hints.is_exact(near.slot, generation)
-                && let Some(place) = Place::of_exact(&near, target)
-                && self.is_still(generation)
+            if hints.is_verified(near.slot, generation)
+                && let Some(place) = Place::of_verified(&near, target)
+                && self.is_current(generation)
             {
                 return Ok(Some(place));
             }
@@ -73,17 +72,17 @@ impl Segment {
         Ok(found.as_ref().map(Place::of))
     }
 
-    /// Changes with truncations and new indexes: see [`Published`](crate::published::Published).
+    /// Returns the generation, which changes on every truncation and index rebuild.
     pub(super) fn generation(&self) -> u32 {
         self.published.generation()
     }
 
-    /// Whether nothing was taken back since this generation was seen, nor is something now.
-    pub(super) fn is_still(&self, generation: u32) -> bool {
-        self.published.is_still(generation)
+    /// Returns whether `generation` is still current and no truncation is in progress.
+    pub(super) fn is_current(&self, generation: u32) -> bool {
+        self.published.is_current(generation)
     }
 
-    /// The first batch whose last offset is not below `target`.
+    /// Returns the first batch that ends at or after `target`.
     pub(crate) fn locate(
         &self,
         file: &File,
@@ -98,49 +97,50 @@ impl Segment {
             let pair = near.as_ref().map_or((None, None), |near| pair_at(near, target));
             if let Located::Found(found) = self.locate_between(file, target, pair)? {
                 if let (Some(near), Some(batch)) = (&near, &found) {
-                    self.learn(near, target, batch, generation)?;
+                    self.verify_entry(near, target, batch, generation)?;
                 }
                 return Ok(found);
             }
-            // A truncation that came between makes good entries look wrong.
-            if !self.is_still(generation) || !may_rebuild || !self.drop_bad_index()? {
+            // A concurrent truncation can make valid entries look wrong.
+            if !self.is_current(generation) || !may_rebuild || !self.drop_bad_index()? {
                 return self.batch_from(file, 0, |batch| batch.last_offset >= target);
             }
             may_rebuild = false;
         }
     }
 
-    /// Remembers what `batch`, found in `generation`, says of the entry that was used.
-    fn learn(
+    /// Marks the index entry as verified if `batch`, read in `generation`, confirms it.
+    fn verify_entry(
         &self,
         near: &OffsetNeighbours,
         target: Offset,
         batch: &BatchAt,
         generation: u32,
     ) -> Result<(), SegmentError> {
-        if !is_exact(near, target, batch) || !self.is_still(generation) {
+        if !verifies_entry(near, target, batch) || !self.is_current(generation) {
             return Ok(());
         }
         if let Some(hints) = self.offset_hints()?.as_ref() {
-            hints.learn_exact(near.slot, generation);
+            hints.mark_verified(near.slot, generation);
         }
         Ok(())
     }
 
-    /// Searches from the entry at or below `target`, knowing the entry above it.
+    /// Searches between the entry at or below `target` and the next entry.
     fn locate_between(
         &self,
         file: &File,
         target: Offset,
         (floor, next): (Option<OffsetEntry>, Option<OffsetEntry>),
     ) -> Result<Located, SegmentError> {
-        // Read after the index: an entry is shown after the size that covers it.
+        // Load the size after the index, because an entry is published after the size that covers
+        // it.
         let size = self.size_bytes();
         let from = floor.map_or(0, |entry| entry.position.get());
         let until = next.map_or(size, |entry| entry.position.get());
         if from >= size || until > size || (next.is_some() && until <= from) {
             let empty = floor.is_none() && next.is_none();
-            return Ok(if empty { Located::Found(None) } else { Located::Misfit });
+            return Ok(if empty { Located::Found(None) } else { Located::Mismatch });
         }
         let gap = to_usize(until - from);
         let exact = floor.is_some_and(|entry| entry.offset == target);
@@ -149,28 +149,29 @@ impl Segment {
             && gap > SCRATCH_BYTES - BatchHeader::LEN
             && (floor.is_some() || self.is_past_middle(target, entry.offset))
         {
-            // Batches above the interval have an entry each: the answer is most often there.
+            // Batches larger than the index interval each have an entry, so try the next entry
+            // first.
             match self.header_at(file, until)? {
                 Some(batch) if self.fits(entry, &batch)? => {
                     if batch.base_offset <= target && target <= batch.last_offset {
                         return Ok(Located::Found(Some(batch)));
                     }
                 }
-                _ => return Ok(Located::Misfit),
+                _ => return Ok(Located::Mismatch),
             }
         }
         let first_bytes = if exact { 0 } else { gap + BatchHeader::LEN };
         self.scan_from_entry(file, target, floor, first_bytes)
     }
 
-    /// Whether `target` lies nearer to the end of the segment's first two batches, which is
-    /// `second`, than to the start. The first batch never has an entry.
+    /// Returns whether `target` is closer to `second`, the last offset of the second batch, than to
+    /// the base offset. The first batch never has an index entry.
     fn is_past_middle(&self, target: Offset, second: Offset) -> bool {
         let from_start = |offset: Offset| offset.get().saturating_sub(self.base.get());
         from_start(target) > from_start(second) / 2
     }
 
-    /// Steps from `floor` to the first batch whose last offset is not below `target`.
+    /// Scans from `floor` to the first batch that ends at or after `target`.
     fn scan_from_entry(
         &self,
         file: &File,
@@ -184,12 +185,12 @@ impl Segment {
         let mut scan = HeaderScan::new(self.dir.io(), file, &path, range, first_bytes);
         if let Some(entry) = floor {
             match scan.step()? {
-                Step::Batch(batch) if !self.fits(entry, &batch)? => return Ok(Located::Misfit),
+                Step::Batch(batch) if !self.fits(entry, &batch)? => return Ok(Located::Mismatch),
                 Step::Batch(batch) if batch.last_offset >= target => {
                     return Ok(Located::Found(Some(batch)));
                 }
                 Step::Batch(_) => {}
-                Step::End | Step::Damage(_) => return Ok(Located::Misfit),
+                Step::End | Step::Damage(_) => return Ok(Located::Mismatch),
             }
         }
         loop {
@@ -204,8 +205,8 @@ impl Segment {
         }
     }
 
-    /// The first batch at or after byte `from` that `wanted` takes. An incomplete batch ends the
-    /// search like the end of the file.
+    /// Returns the first batch at or after position `from` that satisfies `wanted`. An incomplete
+    /// batch is treated as the end of the file.
     pub(crate) fn batch_from(
         &self,
         file: &File,
@@ -227,7 +228,7 @@ impl Segment {
         }
     }
 
-    /// The batch at byte `at`, `None` if there is none.
+    /// Returns the batch at position `at`, if there is a valid header.
     fn header_at(&self, file: &File, at: u32) -> Result<Option<BatchAt>, SegmentError> {
         let path = || -> PathBuf { self.path(FileKind::Log) };
         let range = (at, self.size_bytes());
@@ -238,7 +239,7 @@ impl Segment {
     }
 }
 
-/// The entry at or below `target` and the one above it, of those around the offset before.
+/// Returns the entry at or below `target` and the next one, given the neighbours of `target - 1`.
 fn pair_at(near: &OffsetNeighbours, target: Offset) -> (Option<OffsetEntry>, Option<OffsetEntry>) {
     match near.next {
         Some(next) if next.offset == target => (near.next, near.after),

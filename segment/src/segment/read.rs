@@ -1,4 +1,4 @@
-//! From an offset to a slice of the log.
+//! Reads by offset.
 
 use alluvium_record_format::{Offset, Position};
 
@@ -8,27 +8,25 @@ use crate::headers::BatchAt;
 use crate::slice::SegmentSlice;
 
 impl Segment {
-    /// Finds the bytes to send to somebody who asks for `start` and what follows. Nothing is
-    /// copied.
+    /// Returns a slice of the log file for a fetch at offset `start`, without copying data.
     ///
-    /// The slice begins with the batch that holds `start`, or with the next one where `start`
-    /// lies in a gap, and may begin before `start`. It has up to `max_bytes` and ends before
-    /// `max_position`, not at a batch boundary. With `min_one_message` it holds the first batch
-    /// whole, however large, unless `max_position` comes first. It is empty if `max_position` is
-    /// `None` or lies at its start; its position is set all the same. `None` if all batches end
-    /// before `start`: go on with the next segment.
+    /// The slice begins with the batch that contains `start`, or with the next batch if `start` is
+    /// in a gap. Returns `None` if every batch ends before `start`; continue with the next segment.
     ///
-    /// Cost: a look-up in the offset index and one `pread` of a batch header, or of up to 8 KiB
-    /// of small batches. None at all of a batch that was read before, where the index has an
-    /// entry for each batch and offsets follow one another. Threads that read at once write to no
-    /// common cache line.
+    /// The slice is limited by `max_bytes` and `max_position` and may end inside a batch. With
+    /// `min_one_message`, `max_bytes` is raised to the size of the first batch. If `max_position`
+    /// is `None` or not past that batch's start, the slice is empty but still has a position.
+    ///
+    /// Cost: an index lookup and one `pread`, of a header or of up to 8 KiB of small batches.
+    /// Repeated reads skip the `pread` if every batch has an index entry and the offsets are
+    /// contiguous. Reference counts are sharded, so concurrent readers do not contend.
     ///
     /// Source: `LogSegment.read` in Kafka; `docs/format/segment.md#read`.
     ///
     /// # Errors
     ///
-    /// `Gone` if the file was deleted or replaced, `Corrupt` if a batch header on the way to the
-    /// answer is damaged, `Io`.
+    /// Returns `Gone` if the segment was deleted or replaced, `Corrupt` if the search meets an
+    /// invalid batch header, or `Io`.
     pub fn read(
         &self,
         start: Offset,
@@ -59,23 +57,22 @@ impl Segment {
         }))
     }
 
-    /// The batch that holds `offset`, or the next one where `offset` lies in a gap. `None` if all
-    /// end before it.
+    /// Returns the batch that contains `offset`, or the next batch if `offset` is in a gap.
     ///
-    /// Cost: as [`Segment::read`].
+    /// Returns `None` if every batch ends before `offset`. Costs an index lookup and a `pread`.
     ///
     /// # Errors
     ///
-    /// As [`Segment::read`].
+    /// See [`Segment::read`].
     pub fn batch_of(&self, offset: Offset) -> Result<Option<BatchAt>, SegmentError> {
         self.locate(&*self.log_share()?, offset)
     }
 
-    /// The first batch, `None` in an empty segment.
+    /// Returns the first batch, or `None` if the segment is empty.
     ///
     /// # Errors
     ///
-    /// As [`Segment::read`].
+    /// See [`Segment::read`].
     pub fn first_batch(&self) -> Result<Option<BatchAt>, SegmentError> {
         self.batch_from(&*self.log_share()?, 0, |_| true)
     }

@@ -1,4 +1,4 @@
-//! Builds the indexes of a segment again from its log.
+//! Rebuilds a segment's indexes from its log file.
 
 use std::fs::File;
 use std::path::Path;
@@ -18,42 +18,41 @@ use crate::index_slot::IndexSlot;
 use crate::names::FileKind;
 
 impl Segment {
-    /// Builds the offset and time index again from the headers in the log and puts them in the
-    /// place of what is there. Returns false, and does nothing, while the segment is active: its
-    /// writer knows its indexes.
+    /// Rebuilds the offset and time indexes from the batch headers.
     ///
-    /// Steps over the log by its headers and does not check content. A batch that ends at or below
-    /// an offset before it gets no entry. Damage is passed by the index that there was: the walk
-    /// goes on at its next entry that fits the log, so that what it reached stays reachable.
-    /// Without such an entry, what lies behind the damage gets none.
+    /// Returns `false` and does nothing if the segment is active, because its writer maintains the
+    /// indexes.
+    ///
+    /// Checksums are not verified, and an out-of-order batch gets no entry. After a corrupt header,
+    /// the scan resumes at the next old index entry that matches the log, so reachable batches stay
+    /// reachable. Without such an entry, the rest of the file is not indexed.
     ///
     /// # Errors
     ///
-    /// `ReadOnly`, `Gone`, `Io`.
+    /// Returns `Gone` if the log file is missing, `ReadOnly` or `Io`.
     pub fn rebuild_indexes(&self) -> Result<bool, SegmentError> {
         self.dir.lock()?;
-        let alone = self.maintenance.lock();
+        let maintenance = self.maintenance.lock();
         if self.is_active() {
             return Ok(false);
         }
         let old = self.offset_index.get(self.dir.pool(), || self.open_offset_index());
         let built = Rebuild::new(self, old.ok().and_then(Guard::into_inner)).run()?;
-        // What readers learned of the entries counts no more, nor what they learn meanwhile.
+        // Invalidate verified entries, including any that readers verify during the replacement.
         let truncation = self.begin_truncation();
         self.replace_indexes(&built)?;
         drop(truncation);
-        drop(alone);
+        drop(maintenance);
         Ok(true)
     }
 
-    /// Called by a reader that found an entry which does not fit the log. Returns whether another
-    /// look into the index is worth while.
+    /// Rebuilds the indexes after a reader found a wrong entry. Returns whether to retry the
+    /// lookup.
     pub(crate) fn drop_bad_index(&self) -> Result<bool, SegmentError> {
         if self.dir.is_read_only() { Ok(false) } else { self.rebuild_indexes() }
     }
 
-    /// Puts these bytes in the place of both indexes. The caller holds `maintenance`, and the
-    /// segment has no writer.
+    /// Replaces both indexes. The caller holds `maintenance`, and the segment has no writer.
     pub(crate) fn replace_indexes(&self, built: &BuiltIndexes) -> Result<(), SegmentError> {
         self.mark_indexes_unsynced();
         self.index_style.store(0, Ordering::Release);
@@ -68,7 +67,7 @@ impl Segment {
 
     /// Rebuilds both indexes of the active segment. Only its writer may call this.
     pub(crate) fn rebuild_active_indexes(&self) -> Result<(), SegmentError> {
-        let _alone = self.maintenance.lock();
+        let _maintenance = self.maintenance.lock();
         // The old index is not consulted: reading a mapping whose file shrank raises `SIGBUS`.
         let built = Rebuild::new(self, None).run()?;
         let _truncation = self.begin_truncation();
@@ -109,8 +108,8 @@ impl Segment {
         Ok(())
     }
 
-    /// A mapped index is changed through its one object: its readers see fewer entries for a
-    /// while. A copy is let go, and the file written as any other.
+    /// Rewrites a mapped index in place, so readers briefly see fewer entries. An in-memory copy is
+    /// dropped and its file overwritten.
     fn replace_offset_index(&self, bytes: &[u8]) -> Result<(), SegmentError> {
         self.offset_index.drop_if(|hints| hints.mapped().is_none());
         let gate = self.offset_index.hold();
@@ -167,8 +166,9 @@ impl Segment {
         io.set_len(&file, named, file_len(bytes).into()).map_err(fail(IoOp::SetLen))
     }
 
-    /// Steps over all batch headers until `take` returns false or the log ends or is damaged.
-    /// Returns the damage; an incomplete batch at the end is one.
+    /// Visits batch headers until `take` returns false, the file ends or a header is corrupt.
+    ///
+    /// Returns the corruption, if any. An incomplete final batch counts as corruption.
     pub(crate) fn for_each_batch(
         &self,
         mut take: impl FnMut(&BatchAt) -> bool,
@@ -186,21 +186,22 @@ impl Segment {
         }
     }
 
-    /// Whether every entry of the offset index starts at a batch and holds the last offset of a
-    /// batch from there up to the next entry: an index by the rule of old brokers.
+    /// Returns whether the offset index has one entry per append call, as old brokers wrote it.
+    ///
+    /// Each entry must point at a batch and hold the last offset of a batch before the next entry.
     pub(crate) fn every_entry_ends_a_batch(&self) -> Result<bool, SegmentError> {
         let guard = self.offset_hints()?;
         let Some(hints) = guard.as_ref() else { return Ok(false) };
         let mut index = 0;
         let mut next = hints.entry(0);
         let mut open: Option<Offset> = None;
-        let mut sound = true;
+        let mut valid = true;
         let damage = self.for_each_batch(|batch| {
             if let Some(entry) = next
                 && entry.position <= batch.position
             {
-                // The entry before must have met its last offset by now.
-                sound &= open.is_none()
+                // A batch must have ended at the previous entry's offset by now.
+                valid &= open.is_none()
                     && entry.position == batch.position
                     && batch.base_offset <= entry.offset;
                 index += 1;
@@ -210,20 +211,20 @@ impl Segment {
             if open == Some(batch.last_offset) {
                 open = None;
             }
-            sound
+            valid
         })?;
         let whole = damage.is_none_or(|damage| damage.class() == CorruptClass::Incomplete);
-        Ok(sound && whole && open.is_none() && next.is_none())
+        Ok(valid && whole && open.is_none() && next.is_none())
     }
 }
 
-/// A rebuild of both indexes under way.
+/// The state of an index rebuild.
 struct Rebuild<'s> {
     segment: &'s Segment,
     builder: IndexBuilder,
-    /// The offset after the last batch with or without an entry.
+    /// The offset after the last accepted batch.
     next_offset: Offset,
-    /// The index that there was, if it can be read, and its first entry not yet passed.
+    /// The previous index, if readable. `slot` is its next unvisited entry.
     old: Option<Arc<OffsetHints>>,
     slot: usize,
 }
@@ -244,17 +245,18 @@ impl<'s> Rebuild<'s> {
         let (mut at, mut resumed) = (Position::new(0), None);
         loop {
             at = self.walk(&file, at, resumed)?;
-            resumed = self.entry_behind(at);
+            resumed = self.entry_after(at);
             match resumed {
                 Some(entry) => at = entry.position,
-                // Refused is a final time entry below the last one, which the rule never makes.
+                // `finish` only rejects a decreasing time entry, which the builder never produces.
                 None => return Ok(self.builder.finish().unwrap_or_default()),
             }
         }
     }
 
-    /// Takes the batches from byte `at` on, unless the entry that led there is of another one.
-    /// Returns the byte behind the last.
+    /// Indexes batches starting at `at` and returns the position after the last one.
+    ///
+    /// Stops immediately if the first batch does not match the `resumed` entry.
     fn walk(
         &mut self,
         file: &File,
@@ -283,14 +285,14 @@ impl<'s> Rebuild<'s> {
         if batch.last_offset < self.next_offset {
             return;
         }
-        // Refused is an offset that no index can hold: no damage to those that follow.
+        // An offset that the index cannot represent is skipped without affecting later batches.
         if self.builder.push(batch_info(batch)).is_ok() {
             self.next_offset = batch.next_offset();
         }
     }
 
-    /// The next entry of the old index that points behind byte `at`, and not past the log.
-    fn entry_behind(&mut self, at: Position) -> Option<OffsetEntry> {
+    /// Returns the next old index entry that points after `at` and inside the log file.
+    fn entry_after(&mut self, at: Position) -> Option<OffsetEntry> {
         let old = self.old.as_ref()?;
         let end = self.segment.size_bytes();
         loop {
@@ -302,18 +304,18 @@ impl<'s> Rebuild<'s> {
         }
     }
 
-    /// Whether the entry is that of `batch`, or of an append that began with it.
+    /// Returns whether the entry describes `batch`, or an append call that began with it.
     fn is_of(&self, entry: OffsetEntry, batch: &BatchAt) -> bool {
         (self.next_offset..=entry.offset).contains(&batch.base_offset)
     }
 }
 
-/// The length of an index file with these bytes.
+/// Returns the length of an index file with this content.
 fn file_len(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX)
 }
 
-/// What the index rule needs to know of a batch.
+/// Extracts the batch fields that determine index entries.
 pub(crate) fn batch_info(batch: &BatchAt) -> BatchInfo {
     BatchInfo::new(batch.last_offset, batch.position, batch.size_bytes, batch.max_timestamp)
 }

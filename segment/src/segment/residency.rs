@@ -1,4 +1,4 @@
-//! Which pages of a segment are in memory.
+//! Page cache residency of a segment's files.
 
 use alluvium_record_format::Position;
 
@@ -8,32 +8,32 @@ use crate::names::FileKind;
 use crate::page_cache::{self, Residency};
 
 impl Segment {
-    /// Which pages of its log are in memory, up to the present size.
+    /// Returns which pages of the log file are cached, up to the current size.
     ///
-    /// Reads nothing and changes nothing. Cost: as [`page_cache::residency`].
+    /// Does not read the file or change the cache. See [`page_cache::residency`] for the cost.
     ///
     /// # Errors
     ///
-    /// `Gone`; `Io`, of kind `PermissionDenied` for who neither owns the file nor may write to
-    /// it.
+    /// Returns `Gone` or `Io`. The kind is `PermissionDenied` if the caller neither owns the file
+    /// nor has write access.
     pub fn residency(&self) -> Result<Residency, SegmentError> {
         let log = self.log_file()?;
         let asked = page_cache::residency(&log, 0..u64::from(self.size_bytes()));
         asked.map_err(|source| self.page_cache_error(FileKind::Log, source))
     }
 
-    /// Which pages of one of its files are in memory, to the end of the file. `None` if the file
-    /// does not exist, as most segments have no transaction index.
+    /// Returns which pages of one of the segment's files are cached.
     ///
-    /// Opens the file anew, except for the log.
+    /// Returns `None` if the file does not exist; most segments have no transaction index. Index
+    /// files are opened on each call.
     ///
     /// # Errors
     ///
-    /// As [`Self::residency`].
+    /// See [`Self::residency`].
     ///
     /// # Panics
     ///
-    /// For [`FileKind::Snapshot`], which belongs to no segment.
+    /// Panics for [`FileKind::Snapshot`], which is not a segment file.
     pub fn file_residency(&self, kind: FileKind) -> Result<Option<Residency>, SegmentError> {
         if kind == FileKind::Log {
             return self.residency().map(Some);

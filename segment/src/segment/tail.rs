@@ -1,4 +1,4 @@
-//! The end of a segment: its next offset, and what lies behind its last whole batch.
+//! Finds a segment's end offset and detects trailing bytes after its last complete batch.
 
 use alluvium_record_format::{CorruptClass, Corruption, Offset, Position};
 
@@ -7,30 +7,30 @@ use crate::error::SegmentError;
 use crate::headers::{HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
 
-/// How a segment ends.
+/// The state of the end of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tail {
-    /// The offset after the last whole batch; the base offset of an empty segment.
+    /// The offset after the last complete batch, or the base offset if there is none.
     pub next_offset: Offset,
-    /// The byte after the last whole batch.
+    /// The position after the last complete batch.
     pub end: Position,
-    /// What is wrong with the bytes behind it, if there are any.
+    /// The corruption in the trailing bytes, if there are any.
     pub damage: Option<Corruption>,
 }
 
 impl Segment {
-    /// Finds the end by stepping over the headers behind the last entry of the offset index.
+    /// Finds the end of the segment by scanning the headers after the last offset index entry.
     ///
-    /// This is the cheap check after a clean stop: where [`Tail::damage`] is set the directory
-    /// was copied badly or the stop was not clean, and the segment must be recovered before
-    /// anything is appended. Kafka appends behind the fragment.
+    /// This is the cheap check after a clean shutdown. If [`Tail::damage`] is set, the shutdown was
+    /// unclean or the directory was copied incompletely. Recover the segment before appending.
+    /// Kafka instead appends after the fragment.
     ///
     /// Source: `LogSegment.readNextOffset` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Gone`, `Io`.
+    /// Returns `Gone` or `Io` if the log file cannot be read.
     pub fn tail(&self) -> Result<Tail, SegmentError> {
         if self.size_bytes() == 0 {
             let end = Position::new(0);
@@ -46,12 +46,12 @@ impl Segment {
         }
     }
 
-    /// The offset after the last whole batch; the base offset of an empty segment.
+    /// Returns the offset after the last complete batch, or the base offset if there is none.
     ///
     /// # Errors
     ///
-    /// `Corrupt` if the bytes behind it are no batch, as in Kafka; a batch that is cut off is
-    /// passed over. `Gone`, `Io`.
+    /// Returns `Corrupt` if the trailing bytes are not a batch. As in Kafka, an incomplete final
+    /// batch is ignored. Returns `Gone` or `Io` if the log file cannot be read.
     pub fn next_offset(&self) -> Result<Offset, SegmentError> {
         let tail = self.tail()?;
         match tail.damage {
@@ -62,7 +62,7 @@ impl Segment {
         }
     }
 
-    /// `None` if the last entry of the index does not fit the log.
+    /// Scans from the last index entry. Returns `None` if that entry does not match the log.
     fn tail_by_index(&self) -> Result<Option<Tail>, SegmentError> {
         let last = self.offset_hints()?.as_ref().and_then(|hints| hints.last_entry());
         let Some(entry) = last else { return self.tail_from_start().map(Some) };
@@ -84,11 +84,11 @@ impl Segment {
         self.tail_from(Position::new(0), |_| Ok(true))
     }
 
-    /// Steps from `from` to the end, as long as `go_on` allows.
+    /// Scans from `from` to the end, or until `proceed` returns false.
     fn tail_from(
         &self,
         from: Position,
-        mut go_on: impl FnMut(&crate::BatchAt) -> Result<bool, SegmentError>,
+        mut proceed: impl FnMut(&crate::BatchAt) -> Result<bool, SegmentError>,
     ) -> Result<Tail, SegmentError> {
         let file = self.log_file()?;
         let path = || self.path(FileKind::Log);
@@ -103,7 +103,7 @@ impl Segment {
                         tail.next_offset = batch.next_offset();
                         tail.end = batch.end();
                     }
-                    if !go_on(&batch)? {
+                    if !proceed(&batch)? {
                         return Ok(tail);
                     }
                 }

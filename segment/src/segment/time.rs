@@ -1,4 +1,4 @@
-//! From a timestamp to a record, and the largest timestamp.
+//! Timestamp lookups and the segment's largest timestamp.
 
 mod search;
 
@@ -14,19 +14,20 @@ use crate::error::SegmentError;
 use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
 
-/// The record that a look-up by time found.
+/// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "TimestampAndOffset")]
 pub struct FoundRecord {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its time.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// The epoch of the leader that wrote its batch.
+    /// The partition leader epoch of the record's batch.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-/// The first record of a segment, as a look-up has found it.
+/// The segment's first record, cached by a lookup.
 #[derive(Debug)]
 pub(super) struct FirstRecord {
     generation: u32,
@@ -34,23 +35,20 @@ pub(super) struct FirstRecord {
 }
 
 impl Segment {
-    /// The first record, by offset, whose timestamp is not below `target` and whose offset is not
-    /// below `start`.
+    /// Returns the first record at or after offset `start` whose timestamp is at least `target`.
     ///
-    /// Compressed batches are decompressed one record at a time; none may be longer than
-    /// `max_record_bytes` (`max.decompressed.message.bytes`). Control records count, as in Kafka.
+    /// Compressed batches are decompressed one record at a time, each limited to `max_record_bytes`
+    /// (`max.decompressed.message.bytes`). Control records match, as in Kafka.
     ///
-    /// Cost: two index look-ups; most often one `pread` of 8 KiB, or two, that find the batch and
-    /// the record in it. A compressed batch is read whole. For a time before the segment's first,
-    /// one
-    /// `pread` of 1 KiB, and none once its first record was found so.
+    /// Cost: two index lookups and usually one or two 8 KiB `pread` calls. A compressed batch is
+    /// read in full. A target before the first record costs one 1 KiB `pread` and is then cached.
     ///
     /// Source: `LogSegment.findOffsetByTimestamp` in Kafka.
     ///
     /// # Errors
     ///
-    /// `Corrupt` if a batch on the way is damaged or larger inside than allowed, `Gone`, `Io`,
-    /// `Index`.
+    /// Returns `Corrupt` if the search meets an invalid batch or an oversized record, and `Gone`,
+    /// `Io` or `Index` if a file cannot be read.
     pub fn find_by_timestamp(
         &self,
         target: Timestamp,
@@ -65,24 +63,24 @@ impl Segment {
         }
         let hint = self.time_hints()?.as_ref().and_then(|hints| hints.lookup(target));
         let from = hint.map_or(start, |entry| entry.offset.max(start));
-        // The batch at the hint has no time above that of the hint.
+        // The batch at the index entry has no timestamp above the entry's.
         let after = hint.is_some_and(|hint| hint.timestamp < target && hint.offset == from);
         Search {
             segment: self,
             max_record_bytes,
-            worth: |largest| largest >= target,
+            may_match: |largest| largest >= target,
             wanted: |offset, timestamp| timestamp >= target && offset >= start,
         }
         .run(from, after)
     }
 
-    /// The first record with the largest timestamp. `None` if no record has a timestamp.
+    /// Returns the first record with the largest timestamp, or `None` if no record has one.
     ///
     /// Source: `UnifiedLog.fetchOffsetByTimestamp` with the special timestamp -3 in Kafka.
     ///
     /// # Errors
     ///
-    /// As [`Segment::find_by_timestamp`].
+    /// See [`Segment::find_by_timestamp`].
     pub fn find_largest_timestamp(
         &self,
         max_record_bytes: usize,
@@ -91,21 +89,21 @@ impl Segment {
         Search {
             segment: self,
             max_record_bytes,
-            worth: |largest| largest == entry.timestamp,
+            may_match: |largest| largest == entry.timestamp,
             wanted: |_, timestamp| timestamp == entry.timestamp,
         }
         .run(entry.offset, false)
     }
 
-    /// The largest timestamp and the last offset of the first batch that has it: the entry with
-    /// which the time index ends. `None` if no batch has a timestamp.
+    /// Returns the largest timestamp and the last offset of the first batch that has it.
     ///
-    /// Read from the time index at first, then kept. Where that is empty and the log is not, the
-    /// headers are stepped over once; Kafka then takes the log to have no timestamps.
+    /// Returns `None` if no batch has a timestamp. The value is read from the time index and
+    /// cached. If the index is empty, the batch headers are scanned once, whereas Kafka assumes
+    /// that the segment has no timestamps.
     ///
     /// # Errors
     ///
-    /// `Index`, `Gone`, `Io`.
+    /// Returns `Index`, `Gone` or `Io` if a file cannot be read.
     pub fn max_timestamp(&self) -> Result<Option<TimeEntry>, SegmentError> {
         if let Largest::Known(entry) = *self.largest.lock() {
             return Ok(entry);
@@ -126,14 +124,15 @@ impl Segment {
         Ok(largest)
     }
 
-    /// What time retention goes by: the largest timestamp, or the time of the last write where no
-    /// record has one.
+    /// Returns the timestamp that time-based retention uses.
+    ///
+    /// This is the largest record timestamp, or the modification time if no record has one.
     ///
     /// Source: `LogSegment.largestTimestamp` in Kafka.
     ///
     /// # Errors
     ///
-    /// As [`Segment::max_timestamp`].
+    /// See [`Segment::max_timestamp`].
     pub fn largest_timestamp(&self) -> Result<Timestamp, SegmentError> {
         match self.max_timestamp()? {
             Some(entry) if entry.timestamp.get() >= 0 => Ok(entry.timestamp),
@@ -141,7 +140,7 @@ impl Segment {
         }
     }
 
-    /// The first record, if a look-up has found it and nothing was cut since.
+    /// Returns the cached first record, unless a truncation has invalidated it.
     fn first_record(&self) -> Option<FoundRecord> {
         let first = self.first_record.load();
         first
@@ -150,15 +149,14 @@ impl Segment {
             .map(|first| first.record)
     }
 
-    /// Remembers the first record, found in `generation`. Nothing is known of a segment that
-    /// others write to.
-    fn learn_first(&self, record: FoundRecord, generation: u32) {
-        if self.is_still(generation) && !self.dir.is_read_only() {
+    /// Caches the first record, read in `generation`, unless another process may be writing.
+    fn cache_first_record(&self, record: FoundRecord, generation: u32) {
+        if self.is_current(generation) && !self.dir.is_read_only() {
             self.first_record.store(Some(Arc::new(FirstRecord { generation, record })));
         }
     }
 
-    /// The largest timestamp, given that the batches up to `known` have none above it.
+    /// Returns the largest timestamp, given that `known` is the largest up to its offset.
     pub(crate) fn largest_from(
         &self,
         known: Option<TimeEntry>,
@@ -180,8 +178,8 @@ impl Segment {
     }
 }
 
-/// Kafka starts from -1, so a timestamp below 0 is never the largest; of equal ones the first
-/// counts.
+/// Updates the largest timestamp. As in Kafka, negative values are ignored and the first of equal
+/// values wins.
 pub(super) fn note_timestamp(largest: &mut Option<TimeEntry>, batch: &BatchAt) {
     let Some(timestamp) = batch.max_timestamp else { return };
     if timestamp > largest.map_or(Timestamp::new(-1), |entry| entry.timestamp) {

@@ -1,4 +1,4 @@
-//! The indexes as a caller may look at them.
+//! Read-only views of a segment's indexes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,46 +10,45 @@ use arc_swap::Guard;
 use super::{OffsetHints, Segment, TimeHints};
 use crate::error::SegmentError;
 
-/// The offset index of a segment, for reading: what [`Segment::read`] looks into. Entries are
-/// hints; nothing here compares them with the log.
+/// A read-only view of a segment's offset index. Entries are not checked against the log.
 #[derive(Clone)]
 pub struct OffsetIndexView {
     hints: Arc<OffsetHints>,
 }
 
-/// The time index of a segment, for reading.
+/// A read-only view of a segment's time index.
 #[derive(Clone)]
 pub struct TimeIndexView {
     hints: Arc<TimeHints>,
 }
 
 impl OffsetIndexView {
-    /// The entry at or below `target`, and the one above it.
+    /// Returns the entry at or below `target` and the next entry.
     #[must_use]
     pub fn lookup_pair(&self, target: Offset) -> (Option<OffsetEntry>, Option<OffsetEntry>) {
         let near = self.hints.lookup_near(target);
         (near.floor, near.next)
     }
 
-    /// The offset of the first entry that begins `size_bytes` or more after `position`.
+    /// Returns the offset of the first entry at least `size_bytes` after `position`.
     #[must_use]
     pub fn upper_bound_offset(&self, position: Position, size_bytes: u32) -> Option<Offset> {
         self.hints.upper_bound_offset(position, size_bytes)
     }
 
-    /// The entry in slot `index`, from 0.
+    /// Returns the entry at the zero-based `index`.
     #[must_use]
     pub fn entry(&self, index: usize) -> Option<OffsetEntry> {
         self.hints.entry(index)
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.hints.len()
     }
 
-    /// Whether there is no entry.
+    /// Returns whether the index has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.hints.len() == 0
@@ -57,25 +56,25 @@ impl OffsetIndexView {
 }
 
 impl TimeIndexView {
-    /// The entry with the largest timestamp that is not above `target`.
+    /// Returns the last entry whose timestamp is at or below `target`.
     #[must_use]
     pub fn lookup(&self, target: Timestamp) -> Option<TimeEntry> {
         self.hints.lookup(target)
     }
 
-    /// The entry in slot `index`, from 0.
+    /// Returns the entry at the zero-based `index`.
     #[must_use]
     pub fn entry(&self, index: usize) -> Option<TimeEntry> {
         self.hints.entry(index)
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.hints.len()
     }
 
-    /// Whether there is no entry.
+    /// Returns whether the index has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.hints.len() == 0
@@ -95,23 +94,24 @@ impl fmt::Debug for TimeIndexView {
 }
 
 impl Segment {
-    /// The offset index; it is opened if it is not. A view of the index of a small sealed segment
-    /// does not see what changes later.
+    /// Returns a view of the offset index, opening it if necessary.
+    ///
+    /// The view of a small sealed index is a snapshot and does not reflect later changes.
     ///
     /// # Errors
     ///
-    /// `Index`, `Gone`, `Io`.
+    /// Returns `Index`, `Gone` or `Io` if the index can be neither opened nor rebuilt.
     pub fn offset_index(&self) -> Result<OffsetIndexView, SegmentError> {
         let gone = || SegmentError::Gone { path: self.path(crate::FileKind::OffsetIndex) };
         let hints = Guard::into_inner(self.offset_hints()?).ok_or_else(gone)?;
         Ok(OffsetIndexView { hints })
     }
 
-    /// The time index, as [`Segment::offset_index`].
+    /// Returns a view of the time index, opening it if necessary.
     ///
     /// # Errors
     ///
-    /// `Index`, `Gone`, `Io`.
+    /// See [`Segment::offset_index`].
     pub fn time_index(&self) -> Result<TimeIndexView, SegmentError> {
         let gone = || SegmentError::Gone { path: self.path(crate::FileKind::TimeIndex) };
         let hints = Guard::into_inner(self.time_hints()?).ok_or_else(gone)?;

@@ -1,4 +1,4 @@
-//! Append, seal, reopen: what lies on disk, and what a reader finds.
+//! Append, seal and reopen, checked on disk and through reads.
 
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_segment::{SegmentConfig, SegmentError};
@@ -20,7 +20,7 @@ fn what_was_appended_is_read_back_from_every_offset() {
     assert_eq!(fixture.bytes("00000000000000000000.log"), [three(), moved(&one(), 9)].concat());
 }
 
-/// FR-032: one append of six batches gets the entries that six appends get.
+/// One append of six batches must produce the same index entries as six appends.
 #[test]
 fn an_append_of_many_batches_gets_the_entries_of_many_appends() {
     let config = SegmentConfig::new().index_interval_bytes(100).max_index_bytes(1024);
@@ -46,7 +46,7 @@ fn an_append_of_many_batches_gets_the_entries_of_many_appends() {
 }
 
 #[test]
-fn a_sealed_segment_goes_on_after_a_reopen() {
+fn a_sealed_segment_continues_after_a_reopen() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     active.append(&three()).unwrap();
@@ -109,7 +109,7 @@ fn the_index_entry_of_an_offset_is_the_one_at_or_below_it() {
 }
 
 #[test]
-fn offsets_in_a_range_of_bytes_lie_below_the_first_entry_behind_it() {
+fn offsets_in_a_range_of_bytes_lie_below_the_first_entry_after_it() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     for batch in three().chunks(118) {

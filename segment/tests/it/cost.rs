@@ -1,4 +1,4 @@
-//! What a read and an idle segment cost, in system calls and bytes.
+//! System call and memory costs of reads and idle segments.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ impl IoHook for Counter {
     }
 }
 
-/// Whatever the size of the batches, from an offset to its slice is one `pread`, or none.
+/// A read costs at most one `pread` for any uniform batch size.
 #[test]
 fn a_read_costs_no_more_than_one_pread() {
     for value_bytes in [100, 1000, 3000, 16 * 1024, 100 * 1024] {
@@ -43,8 +43,7 @@ fn a_read_costs_no_more_than_one_pread() {
     }
 }
 
-/// The index says all of a batch with an entry of its own and one behind it. A cut makes the next
-/// read look again.
+/// A verified index entry saves the `pread` until a truncation invalidates it.
 #[test]
 fn a_read_of_a_batch_that_was_read_before_costs_no_pread() {
     let counter = Arc::new(Counter::default());
@@ -71,7 +70,7 @@ fn a_read_of_a_batch_that_was_read_before_costs_no_pread() {
         counter.0.load(Ordering::Relaxed) - 1
     };
     assert_eq!([30, 31, 32].map(|offset| reads_for(offset, 5000)), [1, 0, 0]);
-    // The first batch has no entry, and the last one no entry behind it.
+    // The first batch has no entry, and the last has no following entry.
     for edge in [1, 58] {
         assert_eq!([edge, edge].map(|offset| reads_for(offset, 5000)), [1, 1]);
     }
@@ -79,13 +78,13 @@ fn a_read_of_a_batch_that_was_read_before_costs_no_pread() {
     for _ in 0..5 {
         append(&mut active, 9000);
     }
-    // The first batch behind a cut has no entry, so there is none below the second one either.
+    // The first batch after a truncation has no entry, so the second has no preceding one.
     assert_eq!([36, 37, 38].map(|offset| reads_for(offset, 9000)), [1, 0, 0]);
-    // Below the cut nothing has changed, but it is not known any more.
+    // Earlier entries are unchanged but must be verified again.
     assert_eq!([9, 10].map(|offset| reads_for(offset, 5000)), [1, 0]);
 }
 
-/// The answer to a time before the segment's is its first record. Once it is found, it is known.
+/// A timestamp before the segment resolves to the first record, which is then cached.
 #[test]
 fn a_time_before_the_first_one_costs_one_pread_and_none_from_then_on() {
     for value_bytes in [100, 6_000] {
@@ -110,7 +109,7 @@ fn a_time_before_the_first_one_costs_one_pread_and_none_from_then_on() {
 }
 
 #[test]
-fn a_first_record_that_was_cut_off_is_not_found() {
+fn a_first_record_that_was_truncated_is_not_found() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, SegmentConfig::new());
     let found = |active: &ActiveSegment| {
@@ -149,7 +148,7 @@ fn a_read_among_batches_of_all_sizes_costs_two_preads_at_most() {
     assert!(all <= 450, "{all} reads for 300 offsets");
 }
 
-/// An open segment that nobody uses: no descriptor, no map, little memory.
+/// An idle segment holds no descriptor, no mapping and little memory.
 #[test]
 fn an_idle_segment_takes_less_than_a_kilobyte() {
     let fixture = Fixture::with_pool(&FilePool::new(10));
@@ -162,9 +161,9 @@ fn an_idle_segment_takes_less_than_a_kilobyte() {
     assert_eq!(segments[7].base_offset(), Offset::new(7));
 }
 
-/// An index above 4 KiB takes a map, of which a process may have 65,530.
+/// An index over 4 KiB needs a mapping, and the default limit is 65,530 per process.
 #[test]
-fn no_more_indexes_are_mapped_than_the_pool_allows_and_look_ups_stay_right() {
+fn no_more_indexes_are_mapped_than_the_pool_allows_and_lookups_stay_right() {
     const BATCHES: i64 = 600;
     let pool = FilePool::with_bounds(1000, 8, Io::new());
     assert_eq!((pool.max_open_files(), pool.max_open_indexes()), (1000, 8));

@@ -1,4 +1,4 @@
-//! Calls that fail, fall short or are interrupted.
+//! Failed, short and interrupted system calls.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use crate::support::{Fixture, every_batch, moved, one, ranges, recover, three};
 
 const LOG: &str = "00000000000000000000.log";
 
-/// A decision on the calls of one test.
+/// A test's fault-injection rule.
 type Decide = Box<dyn FnMut(&IoCall<'_>) -> IoVerdict + Send>;
 
-/// Asks a closure that can be changed while the test runs.
+/// A hook whose rule can change during the test.
 struct Shim(Mutex<Decide>);
 
 impl Shim {
@@ -47,7 +47,7 @@ fn fail(kind: io::ErrorKind) -> IoVerdict {
     IoVerdict::Fail(kind.into())
 }
 
-/// FR-045: seven bytes a call, every third interrupted: the same files and answers.
+/// Seven-byte transfers, with every third interrupted, give the same files and results.
 #[test]
 fn short_and_interrupted_transfers_change_nothing() {
     let shim = Shim::new();
@@ -80,7 +80,7 @@ fn short_and_interrupted_transfers_change_nothing() {
     }
 }
 
-/// FR-045: a write that moves nothing is an error, not a loop.
+/// A zero-length write result is an error rather than an endless loop.
 #[test]
 fn a_write_that_moves_nothing_is_an_error() {
     let shim = Shim::new();
@@ -95,7 +95,7 @@ fn a_write_that_moves_nothing_is_an_error() {
     assert_eq!(source.kind(), io::ErrorKind::WriteZero);
 }
 
-/// Lets the write of `len` bytes stop after 50, once.
+/// Fails one write of `len` bytes after 50 bytes.
 fn torn_write(len: usize) -> impl FnMut(&IoCall<'_>) -> IoVerdict {
     let mut torn = false;
     move |call| match call {
@@ -108,9 +108,9 @@ fn torn_write(len: usize) -> impl FnMut(&IoCall<'_>) -> IoVerdict {
     }
 }
 
-/// FR-046: the append fails after 50 of 118 bytes; nothing has moved, and it can be tried again.
+/// An append that fails after 50 of 118 bytes changes nothing and can be retried.
 #[test]
-fn a_write_that_fails_half_way_is_cut_off_and_can_be_tried_again() {
+fn a_write_that_fails_half_way_is_truncated_and_can_be_tried_again() {
     let shim = Shim::new();
     let fixture = shim.fixture();
     let mut active = fixture.create(0, every_batch());
@@ -132,9 +132,9 @@ fn a_write_that_fails_half_way_is_cut_off_and_can_be_tried_again() {
     assert_eq!(recover(&segment).next_offset, Offset::new(9));
 }
 
-/// FR-046: only if the cut fails too must the directory go offline.
+/// The directory goes offline only if the truncation that undoes a write fails too.
 #[test]
-fn a_failed_write_whose_cut_fails_leaves_the_segment_in_doubt() {
+fn a_failed_write_whose_truncation_fails_leaves_the_segment_in_doubt() {
     let shim = Shim::new();
     let fixture = shim.fixture();
     let mut active = fixture.create(0, every_batch());
@@ -152,13 +152,13 @@ fn a_failed_write_whose_cut_fails_leaves_the_segment_in_doubt() {
     assert!(matches!(active.append(&batches[1]), Err(SegmentError::InDoubt { .. })));
     assert_eq!(fixture.bytes(LOG).len(), 168);
     drop(active);
-    // After the directory came back, recovery cuts what is torn.
+    // Once the directory is back online, recovery truncates the torn write.
     let segment = fixture.open(0);
     assert_eq!(recover(&segment).next_offset, Offset::new(3));
     assert_eq!(fixture.bytes(LOG).len(), 118);
 }
 
-/// FR-046: a preallocated file keeps its length when a write is undone.
+/// A preallocated file keeps its length when a write is undone.
 #[test]
 fn a_failed_write_into_a_preallocated_file_leaves_zeros() {
     let shim = Shim::new();
@@ -172,7 +172,7 @@ fn a_failed_write_into_a_preallocated_file_leaves_zeros() {
     assert_eq!(fixture.bytes(LOG)[..354], three());
 }
 
-/// FR-076: a sync that failed once is never counted as a success later.
+/// A retried `fsync` can succeed after losing data, so a failure must be permanent.
 #[test]
 fn after_a_failed_sync_nothing_is_taken_for_durable() {
     for failing in [LOG, "00000000000000000000.index", "00000000000000000000.timeindex"] {
@@ -193,7 +193,7 @@ fn after_a_failed_sync_nothing_is_taken_for_durable() {
     }
 }
 
-/// FR-077: the bytes, then the names; the names once per new file.
+/// A new file needs a sync of its content and then one sync of its directory.
 #[test]
 fn a_flush_syncs_the_files_and_the_directory_once() {
     let shim = Shim::new();
@@ -222,13 +222,13 @@ fn a_flush_syncs_the_files_and_the_directory_once() {
     assert_eq!(flush(active.segment()), files, "no new name");
 }
 
-/// The index needs room before the log is written.
+/// Index space is reserved before the log file is written.
 #[test]
 fn without_room_for_an_index_entry_nothing_is_appended() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     active.append(&three()[..118]).unwrap();
-    // Somebody takes the index away: the next entry has no place.
+    // Make the index unusable, so that the next entry cannot be stored.
     std::fs::create_dir(fixture.path("00000000000000000000.index")).unwrap();
     assert!(matches!(active.append(&three()[118..236]), Err(SegmentError::Index { .. })));
     assert_eq!(fixture.bytes(LOG).len(), 118);
@@ -306,7 +306,7 @@ fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
 }
 
-/// FR-085 (b): a transaction index that cannot be written leaves the log alone.
+/// A failed transaction index write leaves the log file unchanged.
 #[test]
 fn a_failed_entry_of_an_aborted_transaction_is_not_there() {
     let shim = Shim::new();

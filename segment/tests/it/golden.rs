@@ -1,4 +1,4 @@
-//! Segments that Kafka wrote, read, rebuilt and written again to the same bytes.
+//! Reading, reindexing and rewriting Kafka's segments must reproduce their bytes.
 
 use std::fs;
 use std::path::PathBuf;

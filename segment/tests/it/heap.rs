@@ -6,7 +6,7 @@ use std::cell::Cell;
 #[global_allocator]
 static HEAP: Counting = Counting;
 
-/// The most bytes that were allocated at one time while `run` ran, above what was before.
+/// Returns the peak additional allocation during `run`.
 pub(crate) fn peak_of<T>(run: impl FnOnce() -> T) -> (usize, T) {
     let before = LIVE.get();
     PEAK.set(before);
@@ -30,7 +30,7 @@ struct Counting;
 
 impl Counting {
     fn add(bytes: isize) {
-        // A thread that ends has no cells left, and nobody who asks.
+        // Thread-locals are unavailable during thread exit, when the count no longer matters.
         let _ended = LIVE.try_with(|live| {
             live.set(live.get() + bytes);
             PEAK.with(|peak| peak.set(peak.get().max(live.get())));
@@ -38,29 +38,29 @@ impl Counting {
     }
 }
 
-// SAFETY: every call goes to the system allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         Self::add(layout.size().cast_signed());
-        // SAFETY: our caller promises what the system allocator asks.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         Self::add(layout.size().cast_signed());
-        // SAFETY: our caller promises what the system allocator asks.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         Self::add(-layout.size().cast_signed());
-        // SAFETY: our caller promises what the system allocator asks.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.dealloc(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         Self::add(size.cast_signed() - layout.size().cast_signed());
-        // SAFETY: our caller promises what the system allocator asks.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.realloc(block, layout, size) }
     }
 }

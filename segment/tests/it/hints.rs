@@ -1,4 +1,4 @@
-//! An index is a hint: what a wrong, padded, cut or missing one does to reads.
+//! Reads with a wrong, padded, truncated or missing index.
 
 use std::sync::Barrier;
 use std::thread;
@@ -24,7 +24,7 @@ fn check_three(segment: &Segment) {
     assert_eq!(base_at(segment, 9), None);
 }
 
-/// FR-034: an entry that points past the end, into a batch, or at the end of the file.
+/// Covers entries that point past the end, into a batch, or at the end of the file.
 #[test]
 fn an_entry_at_the_wrong_byte_makes_the_index_be_built_again() {
     for index in ["00000005 7fffffff", "00000005 00000010", "00000008 00000162"] {
@@ -42,9 +42,9 @@ fn an_entry_at_the_wrong_byte_makes_the_index_be_built_again() {
     }
 }
 
-/// FR-034: found by a read, in a segment that is only read.
+/// A read detects the wrong entry in a segment that has no writer.
 #[test]
-fn a_read_that_meets_a_wrong_entry_finds_its_batch_and_mends_the_index() {
+fn a_read_that_meets_a_wrong_entry_finds_its_batch_and_repairs_the_index() {
     for index in ["00000005 7fffffff", "00000003 00000010", "00000004 00000000 00000005 00000010"] {
         let fixture = Fixture::new();
         fixture.put(LOG, &three());
@@ -59,9 +59,9 @@ fn a_read_that_meets_a_wrong_entry_finds_its_batch_and_mends_the_index() {
     }
 }
 
-/// FR-033: padded, cut or misaligned, with and without a clean stop.
+/// Covers padded, truncated and misaligned indexes, after clean and unclean shutdowns.
 #[test]
-fn a_padded_or_cut_index_leaves_every_offset_readable() {
+fn a_padded_or_truncated_index_leaves_every_offset_readable() {
     let padded = vec![0; 1024];
     for index in [&padded[..], &[0; 8], &hex("00000005"), &hex("00000005 00000076 00000000")] {
         let fixture = Fixture::new();
@@ -89,7 +89,7 @@ fn check_three_and_two(segment: &Segment) {
 }
 
 #[test]
-fn a_missing_index_is_made_on_the_first_read() {
+fn a_missing_index_is_rebuilt_on_the_first_read() {
     let fixture = Fixture::new();
     fixture.put(LOG, &three());
     let segment = fixture.open(0);
@@ -99,8 +99,7 @@ fn a_missing_index_is_made_on_the_first_read() {
     assert_eq!(found.unwrap().offset, Offset::new(4));
 }
 
-/// Brokers before 4.0 wrote one entry for an append of several batches: the byte of the first,
-/// the last offset of the last.
+/// Brokers before 4.0 wrote one entry per append: the first batch's position and the last offset.
 #[test]
 fn an_index_of_an_old_broker_is_kept_and_every_offset_found() {
     let batches: Vec<_> = (0..8).map(|base| moved(&one(), base)).collect();
@@ -118,7 +117,7 @@ fn an_index_of_an_old_broker_is_kept_and_every_offset_found() {
     assert_eq!(fixture.bytes(INDEX), index);
 }
 
-/// An index that fits no rule is not taken for one of an old broker.
+/// An inconsistent index is not mistaken for an old broker's.
 #[test]
 fn an_entry_with_an_offset_that_no_batch_ends_at_is_wrong() {
     let fixture = Fixture::new();
@@ -129,10 +128,10 @@ fn an_entry_with_an_offset_that_no_batch_ends_at_is_wrong() {
     assert_eq!(fixture.bytes(INDEX), hex("00000005 00000076 | 00000008 000000ec"));
 }
 
-/// A length that lies in the second of eight batches, and a wrong entry: whether that lies before
-/// the damage, at it or behind, the sound batches that had an entry keep one.
+/// The second of eight batches has a corrupt length. Valid batches keep their entries whether the
+/// wrong entry is before, at or after the corruption.
 #[test]
-fn a_wrong_entry_does_not_cost_what_lies_behind_damage() {
+fn a_wrong_entry_does_not_cost_what_lies_after_damage() {
     let batches: Vec<_> = (0..8).map(|base| moved(&one(), base)).collect();
     let len = u32::try_from(one().len()).unwrap();
     let entry = |offset: u32, at: u32| [offset.to_be_bytes(), at.to_be_bytes()].concat();
@@ -147,7 +146,7 @@ fn a_wrong_entry_does_not_cost_what_lies_behind_damage() {
                 (1..8).map(|it| if it == wrong { entry(it, it * len + 3) } else { sound(it) });
             fixture.put(INDEX, &index.collect::<Vec<_>>().concat());
             fixture.put(TIME_INDEX, b"");
-            // The rule alone would give the first batch behind the damage no entry.
+            // The index interval alone would give no entry to the first batch after the corruption.
             let segment = fixture.open_with(0, SegmentConfig::new());
             let _ = base_at_or_damage(&segment, i64::from(wrong));
             for offset in (2..8).filter(|offset| *offset != i64::from(wrong)) {
@@ -159,7 +158,7 @@ fn a_wrong_entry_does_not_cost_what_lies_behind_damage() {
     }
 }
 
-/// The base offset of the batch at `offset`; `None` where damage is in the way.
+/// Returns the base offset of the batch at `offset`, or `None` if corruption prevents the read.
 fn base_at_or_damage(segment: &Segment, offset: i64) -> Option<i64> {
     let end = Some(Position::new(segment.size_bytes()));
     match segment.read(Offset::new(offset), 1, end, true) {
@@ -168,9 +167,9 @@ fn base_at_or_damage(segment: &Segment, offset: i64) -> Option<i64> {
     }
 }
 
-/// What an append would refuse, in a log that somebody has put together.
+/// Uses a hand-assembled log with an offset order that an append would reject.
 #[test]
-fn a_batch_that_falls_back_gets_no_entry_and_hides_nothing_behind_it() {
+fn a_batch_that_falls_back_gets_no_entry_and_hides_nothing_after_it() {
     let fixture = Fixture::new();
     let parts = [0, 1, 2, 0, 1, 3, 4].map(|base| moved(&one(), base));
     fixture.put(LOG, &parts.concat());
@@ -180,7 +179,7 @@ fn a_batch_that_falls_back_gets_no_entry_and_hides_nothing_behind_it() {
     assert_eq!(fixture.bytes(INDEX).len(), 4 * 8);
 }
 
-/// FR-063: a torn tail under a clean marker is seen when the segment is to be written to.
+/// Reopening for appends detects a torn tail even after a clean shutdown.
 #[test]
 fn a_segment_with_a_torn_tail_is_not_opened_for_writing() {
     let fixture = Fixture::new();
@@ -201,7 +200,7 @@ fn a_segment_with_a_torn_tail_is_not_opened_for_writing() {
     assert_eq!(base_at(active.segment(), 6), Some(6));
 }
 
-/// Without the lock, a wrong index is passed over and nothing is changed.
+/// In a read-only directory, a wrong index is bypassed and left unchanged.
 #[test]
 fn a_directory_that_is_not_ours_is_read_and_left_as_it_is() {
     for index in ["", "00000005 7fffffff", "00000005 00000010", "00000008 00000162", "00000005"] {
@@ -233,7 +232,7 @@ fn a_directory_that_is_not_ours_is_read_and_left_as_it_is() {
     }
 }
 
-/// FR-038: 16 threads open the same lazy indexes at once, while one appends.
+/// Sixteen threads open the same lazy indexes concurrently with an append.
 #[test]
 fn many_threads_open_one_index_once() {
     let fixture = Fixture::new();

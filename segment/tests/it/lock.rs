@@ -1,4 +1,4 @@
-//! The lock of a log directory, against ourselves and against a Java machine.
+//! The log directory lock, within one process and against a JVM.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -85,7 +85,7 @@ fn a_partition_directory_is_opened_for_writing_once_and_under_its_own_lock() {
     assert!(matches!(missing, Err(SegmentError::Gone { .. })));
 }
 
-/// A partition directory gets its name for deletion while it is read and written.
+/// A partition directory is renamed for deletion while it is in use.
 #[test]
 fn a_directory_can_be_renamed_under_its_segments() {
     let fixture = Fixture::new();
@@ -172,7 +172,7 @@ fn a_symlinked_partition_belongs_to_the_directory_that_lists_it() {
     open(&target, &disk_lock).unwrap();
 }
 
-/// Tries for the lock as Kafka does, says what came of it, and holds it until its input ends.
+/// Tries to take the lock as Kafka does, prints the result, and holds it until it reads input.
 const HOLDER: &str = r#"
 import java.nio.channels.*;
 import java.nio.file.*;
@@ -189,7 +189,7 @@ public class Holder {
 }
 "#;
 
-/// A Java machine that tried for the lock.
+/// A JVM that has tried to take the lock.
 struct Java {
     process: Child,
     answer: String,
@@ -218,7 +218,7 @@ impl Java {
 }
 
 #[test]
-fn a_java_machine_and_we_exclude_each_other() {
+fn a_jvm_and_this_process_exclude_each_other() {
     let version = Command::new("java").arg("-version").output();
     if !version.is_ok_and(|output| output.status.success()) {
         println!("skipped: there is no `java` to hold the lock");

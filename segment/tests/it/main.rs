@@ -1,9 +1,8 @@
 //! One binary for all integration tests of the crate.
 
-mod ahead;
 mod append;
+mod corruption;
 mod cost;
-mod damage;
 mod faults;
 mod golden;
 mod heap;
@@ -14,6 +13,7 @@ mod many;
 mod offset_limits;
 mod ownership;
 mod pool_syncing;
+mod preallocation;
 mod prop_model;
 mod reads;
 mod recovery;

@@ -79,7 +79,7 @@ fn readers_find_their_files_while_the_pool_closes_them() {
     });
 }
 
-/// A segment gets another name while it is read: whoever has to open the file again finds it.
+/// A reader that must reopen the file finds it despite concurrent renames.
 #[test]
 fn a_reader_finds_a_renamed_file() {
     let fixture = Fixture::with_pool(&FilePool::new(1));

@@ -22,6 +22,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 /// Sets the mode and, if this process may, the owner. Returns whether the owner was set.
+#[expect(clippy::print_stdout, reason = "reports the reduced coverage of an unprivileged run")]
 fn assign(path: &Path, uid: u32, mode: u32) -> bool {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     let changed = chown(path, Some(uid), Some(4322));

@@ -1,4 +1,4 @@
-//! A pool that syncs a log to close it, beside those who use the log.
+//! Syncs by pool eviction that race with other operations on the file.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,7 +15,7 @@ use crate::support::{Fixture, every_batch, moved, one};
 
 type PoolSync = Box<dyn Fn() -> IoVerdict + Send + Sync>;
 
-/// Decides about the syncs that the pool makes, which name no file, and counts the others.
+/// Intercepts the pool's syncs, which carry an empty path, and counts the others.
 #[derive(Default)]
 struct Beside {
     pool_sync: OnceLock<PoolSync>,
@@ -47,8 +47,7 @@ impl IoHook for Beside {
     }
 }
 
-/// A pool of one file, a segment with unsynced bytes, and another one whose next append takes the
-/// place of the first.
+/// Sets up a one-file pool, an unsynced segment, and a second segment whose next append evicts it.
 fn two_for_one_place(
     beside: &Arc<Beside>,
     config: SegmentConfig,
@@ -64,7 +63,7 @@ fn two_for_one_place(
     (fixture, first, take_place)
 }
 
-/// Waits a while for something that may be kept from happening.
+/// Waits a bounded time for an event that may be blocked.
 fn give_time_for(happened: impl Fn() -> bool) {
     (0..20_000).take_while(|_| !happened()).for_each(|_| thread::yield_now());
 }
@@ -74,10 +73,9 @@ fn signal() -> (Mutex<Sender<()>>, Receiver<()>) {
     (Mutex::new(sender), receiver)
 }
 
-/// The kernel tells one of the two of a failed write: a flush took what the pool was told of for
-/// durable.
+/// The kernel reports a writeback error once. The flush must fail even if the pool received it.
 #[test]
-fn a_flush_fails_where_the_sync_of_the_pool_beside_it_does() {
+fn a_flush_fails_where_a_concurrent_pool_sync_does() {
     let beside = Arc::new(Beside::default());
     let (_fixture, first, take_place) = two_for_one_place(&beside, every_batch());
     let ((begin, begun), flushed) = (signal(), Arc::new(AtomicBool::new(false)));
@@ -100,9 +98,9 @@ fn a_flush_fails_where_the_sync_of_the_pool_beside_it_does() {
     });
 }
 
-/// The pool took the cut of a seal, made while its sync was under way, for durable.
+/// A truncation made during the pool's sync must not count as durable.
 #[test]
-fn a_seal_beside_a_sync_of_the_pool_leaves_its_cut_to_the_next_flush() {
+fn a_seal_during_a_sync_of_the_pool_leaves_its_truncation_to_the_next_flush() {
     let beside = Arc::new(Beside::default());
     let config = every_batch().preallocate_bytes(Some(1 << 16));
     let (_fixture, first, take_place) = two_for_one_place(&beside, config);

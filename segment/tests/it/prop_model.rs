@@ -8,15 +8,15 @@ use crate::support::{Fixture, base_at, batch_at, birth, ranges, read, recover};
 
 #[derive(Clone, Debug)]
 enum Operation {
-    /// Appends batches: offsets to leave out before each, and its record times.
+    /// Appends batches, each with a preceding offset gap and record timestamps.
     Append(Vec<(i64, Vec<i64>)>),
-    /// Truncates to so many thousandths of the way to the end.
+    /// Truncates at this fraction of the segment, in thousandths.
     Truncate(i64),
     /// Seals and opens again, with a fresh object.
     Reopen,
-    /// Is dropped as by a crash, loses bytes at its end, and is recovered.
+    /// Simulates a crash that loses trailing bytes, then recovers.
     Crash(usize),
-    /// Indexes are overwritten with these bytes while nobody has the segment open.
+    /// Overwrites the indexes with these bytes while the segment is closed.
     Spoil(Vec<u8>),
     /// Flushes.
     Flush,
@@ -131,7 +131,7 @@ impl Model {
         self.check_times(segment);
     }
 
-    /// What reads have learned of the index, and what `batch_of` finds without it, are one.
+    /// Reads through verified entries must agree with `batch_of`, which does not use them.
     fn check_reads(&self, segment: &Segment) {
         let mut position = 0;
         for batch in &self.batches {
@@ -173,7 +173,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn a_segment_holds_what_was_appended_and_not_cut_off(
+    fn a_segment_holds_what_was_appended_and_not_truncated(
         interval in prop_oneof![Just(0_u32), Just(1), Just(100), Just(4096)],
         operations in prop::collection::vec(operation(), 1..20),
     ) {

@@ -1,11 +1,11 @@
-//! Reads by offset: which bytes, from which byte on.
+//! Reads by offset.
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{Segment, SegmentConfig};
 
 use crate::support::{Fixture, base_at, batch_at, every_batch, hex, moved, one, three};
 
-/// The read of the worked table: metadata offset, position, bytes, first entry incomplete.
+/// Returns a read's base offset, position, length and `first_entry_incomplete` flag.
 fn answer(
     segment: &Segment,
     start: i64,
@@ -18,7 +18,7 @@ fn answer(
     Some((slice.base_offset().get(), slice.position().get(), slice.len(), incomplete))
 }
 
-/// Five batches of two records, 135 bytes each: the segment of the worked reads.
+/// Builds the documented example: five 135-byte batches of two records.
 fn worked_segment(fixture: &Fixture, config: SegmentConfig) -> std::sync::Arc<Segment> {
     let mut active = fixture.create(0, config);
     for base in [0, 2, 4, 6, 8] {
@@ -57,8 +57,7 @@ fn a_position_beyond_the_end_gives_no_more_than_the_segment_has() {
     assert_eq!(answer(&segment, 8, 10_000, Some(u32::MAX), true), Some((8, 540, 135, false)));
 }
 
-/// FR-050: a read that lands in a gap begins with the next batch; one inside a batch begins with
-/// that batch.
+/// A read in a gap starts at the next batch. A read inside a batch starts at that batch.
 #[test]
 fn a_read_in_a_gap_begins_with_the_next_batch() {
     let fixture = Fixture::new();
@@ -71,7 +70,7 @@ fn a_read_in_a_gap_begins_with_the_next_batch() {
     assert_eq!((base_at(&second, 9), base_at(&second, 10)), (None, None));
 }
 
-/// FR-050: an empty segment answers nothing, so that the caller goes on with the next.
+/// An empty segment returns `None`, so that the caller continues with the next one.
 #[test]
 fn an_empty_segment_answers_no_read() {
     let fixture = Fixture::new();
@@ -81,9 +80,9 @@ fn an_empty_segment_answers_no_read() {
     assert_eq!(segment.next_offset().unwrap(), Offset::new(3));
 }
 
-/// FR-020: a batch keeps its range when its records vanish; a reader can always go on.
+/// A compacted batch keeps its offset range, so a consumer can always advance.
 #[test]
-fn a_read_behind_the_last_record_of_a_batch_gives_that_batch_and_its_end() {
+fn a_read_after_the_last_record_of_a_batch_gives_that_batch_and_its_end() {
     let mut sparse = batch_at(0, &[1000], 10);
     sparse[23..27].copy_from_slice(&9_i32.to_be_bytes());
     let fixture = Fixture::new();
@@ -96,7 +95,7 @@ fn a_read_behind_the_last_record_of_a_batch_gives_that_batch_and_its_end() {
     assert_eq!(base_at(&segment, 10), Some(10));
 }
 
-/// FR-019: a batch without records still has a range of offsets.
+/// An empty batch still has an offset range.
 #[test]
 fn a_batch_without_records_is_read_like_any_other() {
     for batch in [EMPTY, EMPTY_ZSTD] {
@@ -144,7 +143,7 @@ fn a_deleted_segment_says_that_it_is_gone() {
     assert!(matches!(result, Err(alluvium_segment::SegmentError::Gone { .. })), "{result:?}");
 }
 
-/// A segment is removed while somebody reads it, and another one gets its name.
+/// A segment is deleted during a read, and another segment reuses its name.
 #[test]
 fn a_deleted_segment_does_not_read_the_one_that_got_its_name() {
     let fixture = Fixture::new();

@@ -1,4 +1,4 @@
-//! Recovery of one segment: what is kept, what is cut, what the indexes are afterwards.
+//! Recovery of a single segment and its indexes.
 
 use std::ops::ControlFlow;
 
@@ -16,9 +16,9 @@ const INDEX: &str = "00000000000000000000.index";
 const LOG: &str = "00000000000000000000.log";
 const TIME_INDEX: &str = "00000000000000000000.timeindex";
 
-/// FR-062: zeros behind the last batch, or a batch cut short; with index files and without.
+/// Covers trailing zeros and an incomplete batch, with and without index files.
 #[test]
-fn a_torn_tail_is_cut_and_the_indexes_are_made_again() {
+fn a_torn_tail_is_truncated_and_the_indexes_are_rebuilt() {
     let with_zeros = |count| [three(), vec![0; count]].concat();
     let cases = [
         (with_zeros(4096), 354, 3),
@@ -53,9 +53,9 @@ fn a_torn_tail_is_cut_and_the_indexes_are_made_again() {
     }
 }
 
-/// FR-065 (a): damage in the middle; the layer above removes the segments behind.
+/// Corruption in the middle of the file. The loader is responsible for later segments.
 #[test]
-fn everything_behind_a_damaged_batch_goes() {
+fn everything_after_a_damaged_batch_is_truncated() {
     let mut log = three();
     log[234] ^= 1;
     let fixture = Fixture::new();
@@ -68,7 +68,7 @@ fn everything_behind_a_damaged_batch_goes() {
     assert_eq!(fixture.bytes(LOG).len(), 118);
 }
 
-/// FR-067: the magic byte is outside the checksum; one rule for files and buffers.
+/// The checksum does not cover the magic byte. Files and buffers must be judged alike.
 #[test]
 fn a_flipped_magic_byte_is_damage() {
     for magic in [3, 0, 1, 0xff] {
@@ -84,7 +84,7 @@ fn a_flipped_magic_byte_is_damage() {
     }
 }
 
-/// FR-008: the verdicts on a lying length field are those of the memory reader.
+/// A corrupt length gives the same errors as in the in-memory reader.
 #[test]
 fn a_file_and_a_buffer_get_the_same_verdict_on_a_lying_length() {
     for length in [
@@ -119,7 +119,7 @@ fn count_and_damage(mut walker: BatchWalker) -> (u32, Option<CorruptClass>) {
     }
 }
 
-/// FR-019: a segment that holds nothing but a batch without records.
+/// The segment contains only an empty batch.
 #[test]
 fn a_lone_batch_without_records_survives() {
     let fixture = Fixture::new();
@@ -130,7 +130,7 @@ fn a_lone_batch_without_records_survives() {
     assert_eq!((scan.valid_bytes, scan.next_offset.get(), scan.stop), (61, 10, None));
 }
 
-/// FR-032: recovery comes to the entries of the appends.
+/// Recovery produces the same index entries as the original appends.
 #[test]
 fn recovery_makes_the_indexes_that_appends_make() {
     let config = SegmentConfig::new().index_interval_bytes(100).max_index_bytes(1024);
@@ -142,7 +142,7 @@ fn recovery_makes_the_indexes_that_appends_make() {
     assert_eq!(fixture.bytes(TIME_INDEX), hex("00000000000003e8 00000000"));
 }
 
-/// FR-041: leader, follower and recovery write the same time index.
+/// The leader, a follower and recovery write the same time index.
 #[test]
 fn the_largest_timestamp_gets_the_same_entry_on_every_path() {
     let batches = [batch_at(0, &[1, 9, 3], 10), batch_at(3, &[9, 2, 2], 10)];
@@ -172,7 +172,7 @@ fn the_largest_timestamp_gets_the_same_entry_on_every_path() {
 }
 
 #[test]
-fn the_visitor_sees_every_sound_batch_and_can_refuse_one() {
+fn the_visitor_sees_every_valid_batch_and_can_refuse_one() {
     let fixture = Fixture::new();
     fixture.put(LOG, &three());
     let segment = fixture.open(0);
@@ -190,7 +190,7 @@ fn the_visitor_sees_every_sound_batch_and_can_refuse_one() {
     assert_eq!(fixture.names(), [LOG]);
 }
 
-/// Whether the batches have index entries or, as with Kafka's interval, not one of them.
+/// Runs with an index entry per batch, and with none at Kafka's default interval.
 #[test]
 fn offsets_that_go_back_stop_the_scan_at_the_first_batch_that_has_them() {
     for config in [every_batch(), SegmentConfig::new()] {
@@ -230,9 +230,9 @@ fn a_segment_that_is_written_to_is_not_recovered() {
     assert!(matches!(result, Err(SegmentError::Busy { .. })));
 }
 
-/// FR-047: preallocated zeros go at the seal, and in recovery after a crash.
+/// Sealing and recovery both remove preallocated zeros.
 #[test]
-fn a_preallocated_tail_is_cut_when_sealed_or_recovered() {
+fn a_preallocated_tail_is_truncated_when_sealed_or_recovered() {
     let config = every_batch().preallocate_bytes(Some(1024 * 1024));
     let fixture = Fixture::new();
     let mut active = fixture.create(0, config);
@@ -253,9 +253,9 @@ fn a_preallocated_tail_is_cut_when_sealed_or_recovered() {
     assert_eq!(crashed.bytes(TIME_INDEX), fixture.bytes(TIME_INDEX));
 }
 
-/// FR-047: a checksum of 0 is a checksum.
+/// A checksum of 0 must not be mistaken for preallocated space.
 #[test]
-fn a_batch_whose_checksum_is_zero_is_sound() {
+fn a_batch_whose_checksum_is_zero_is_valid() {
     let header = "00000000000000000000003d0000000002 00000000 0000 00000000";
     let times = "00000000000003e8 00000000000003e8";
     let rest = "ffffffffffffffff ffff ffffffff 00000001 16000000026b08606aada300";
@@ -269,7 +269,7 @@ fn a_batch_whose_checksum_is_zero_is_sound() {
 }
 
 #[test]
-fn a_recovered_segment_goes_on() {
+fn a_recovered_segment_continues() {
     let fixture = Fixture::new();
     fixture.put(LOG, &[three(), vec![1; 30]].concat());
     let segment = fixture.open(0);

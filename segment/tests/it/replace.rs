@@ -1,4 +1,4 @@
-//! Segments that take the place of others, and crashes at every step on the way.
+//! Segment replacement, with a crash at every step.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,7 @@ use alluvium_segment::{
 
 use crate::support::{Fixture, batch, batch_at, birth, every_batch, moved, one, ranges, three};
 
-/// What a loader does with a directory before it opens segments, and what it then finds.
+/// Resolves leftover files as the loader does, and returns the resulting segments.
 fn load(fixture: &Fixture) -> Vec<(i64, Vec<(i64, i64)>)> {
     let names: Vec<_> =
         fixture.names().iter().filter_map(|name| SegmentFileName::parse(name)).collect();
@@ -80,7 +80,7 @@ fn new_segments_take_the_place_of_old_ones() {
         assert_eq!(found.timestamp, Timestamp::new(5000));
         assert!(segment.path(FileKind::Log).exists());
     }
-    // Those who still read the old ones go on until the files are removed.
+    // Readers of the old segments continue until the files are deleted.
     assert_eq!(ranges(&replacement.old_segments()[1]), [(3, 5)]);
     for segment in replacement.old_segments() {
         segment.delete_files().unwrap();
@@ -113,8 +113,8 @@ fn a_crash_after_any_step_leaves_all_old_or_all_new_segments() {
         assert!(rest.iter().all(|name| !name.contains("swap") && !name.contains("cleaned")));
         assert_eq!(load(&fixture), expected, "a second start changes nothing");
     }
-    // The last file on its way to `.swap` decides: step 7 of 8, as there is no `.txnindex`. A sync
-    // of the directory comes after the first four.
+    // The last rename to `.swap` commits: step 7 of 8, as there is no `.txnindex`. A directory sync
+    // follows the first four.
     let turn = outcomes.iter().position(|is_new| *is_new).unwrap();
     assert_eq!(turn, 7 + 1);
     assert!(outcomes[turn..].iter().all(|is_new| *is_new));
@@ -139,7 +139,7 @@ impl IoHook for DirSyncs {
     }
 }
 
-/// The sync of the final names waits for the disk, and the caller holds a lock.
+/// The last directory sync is deferred because the caller holds a lock.
 #[test]
 fn old_segments_retire_without_the_last_sync_and_are_done_with_it() {
     let syncs = Arc::new(DirSyncs::default());
@@ -157,8 +157,8 @@ fn old_segments_retire_without_the_last_sync_and_are_done_with_it() {
     assert_eq!(syncs.take(), 0, "nothing is left to do");
 }
 
-/// Found by `cargo xtask crash`: without a sync between them, the new names of old segments could
-/// be durable before those of the segments that take their place, and then neither was there.
+/// Without a sync between the renames, a power failure could persist the deletion of the old
+/// segments but not the creation of their replacements.
 #[test]
 fn no_rename_builds_on_one_that_may_not_be_durable() {
     let (_fixture, replacement) = replacement();
@@ -173,7 +173,7 @@ fn no_rename_builds_on_one_that_may_not_be_durable() {
     assert_eq!(kinds, expected);
 }
 
-/// FR-069: what old crashes left, in the three mixtures of the report and with an index alone.
+/// Covers three mixtures of `.cleaned` and `.swap` leftovers, and an orphaned index.
 #[test]
 fn left_overs_of_a_crash_are_finished_or_undone() {
     let merged = &three()[..236];
@@ -251,7 +251,7 @@ fn overflowed(fixture: &Fixture) -> Arc<Segment> {
     segment
 }
 
-/// FR-075: a segment whose offsets do not fit becomes two, whatever step a crash stops at.
+/// A segment with an offset overflow is split in two, whichever step a crash interrupts.
 #[test]
 fn an_overflowed_segment_is_split_whatever_step_a_crash_stops_at() {
     let expected = [(0, vec![(0, 2)]), (FAR, vec![(FAR, FAR), (FAR + 1, FAR + 2)])];
@@ -286,7 +286,7 @@ fn an_overflowed_segment_is_split_whatever_step_a_crash_stops_at() {
     }
 }
 
-/// A part is gathered up to a MiB at a time.
+/// A split buffers up to 1 MiB at a time.
 #[test]
 fn a_part_that_takes_several_writes_is_whole() {
     let fixture = Fixture::new();
@@ -297,7 +297,7 @@ fn a_part_that_takes_several_writes_is_whole() {
     assert_eq!(new[1].size_bytes() as usize, far.len());
 }
 
-/// FR-075: even the first batch does not fit; then the whole segment gets another name.
+/// If even the first batch overflows, the whole segment gets a new base offset.
 #[test]
 fn a_segment_whose_first_batch_does_not_fit_is_renamed() {
     let fixture = Fixture::new();
@@ -322,7 +322,7 @@ fn a_damaged_segment_is_not_split() {
     assert_eq!(fs::read(fixture.path("00000000000000000000.log")).unwrap(), log);
 }
 
-/// As Kafka does, which copies any magic.
+/// A split copies entries of any magic, as in Kafka.
 #[test]
 fn a_segment_of_an_old_format_is_split_byte_for_byte() {
     let fixture = Fixture::new();

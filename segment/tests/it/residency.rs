@@ -1,5 +1,4 @@
-//! Which pages are in memory. The files lie below the build directory: a file system in memory
-//! lets no page go.
+//! Page cache residency. The files are in the build directory because tmpfs never evicts pages.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -19,7 +18,7 @@ fn page() -> u64 {
     u64::try_from(rustix::param::page_size()).unwrap()
 }
 
-/// A file of whole pages on disk, none of them in memory; the kernel does not read ahead in it.
+/// Creates an uncached file of whole pages with kernel read-ahead disabled.
 fn cold() -> File {
     let file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let bytes = vec![7; usize::try_from(PAGES * page()).unwrap()];
@@ -81,13 +80,13 @@ fn pages_that_wait_for_the_disk_are_dirty_until_they_are_synced() {
 }
 
 #[test]
-fn bytes_behind_the_end_of_the_file_are_not_in_memory() {
+fn bytes_after_the_end_of_the_file_are_not_in_memory() {
     let file = cold();
     assert!(!is_resident(&file, PAGES * page()..(PAGES + 1) * page()).unwrap());
 }
 
 #[test]
-fn what_is_asked_for_ahead_of_a_read_comes() {
+fn will_need_loads_pages() {
     let file = cold();
     will_need(&file, &(0..8 * page())).unwrap();
     file.read_exact_at(&mut vec![0; usize::try_from(8 * page()).unwrap()], 0).unwrap();
@@ -107,7 +106,7 @@ fn an_uncached_read_leaves_the_cache_as_it_was() {
 }
 
 #[test]
-fn an_uncached_write_is_read_back_and_goes_once_it_is_on_disk() {
+fn an_uncached_write_is_read_back_and_evicted_once_it_is_on_disk() {
     let file = cold();
     let bytes = vec![9; usize::try_from(4 * page()).unwrap()];
     assert_eq!(write_uncached(&file, &bytes, 8 * page()).unwrap(), bytes.len());

@@ -1,4 +1,4 @@
-//! When a log should go on in a new segment.
+//! Roll conditions.
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{ActiveSegment, Birth, RollInput, RollReason, SegmentConfig, SegmentError};
@@ -35,7 +35,7 @@ fn a_segment_may_be_filled_exactly() {
     assert_eq!(active.should_roll(&huge).unwrap(), Some(RollReason::Size));
 }
 
-/// FR-051 (1): the time of the first batch counts, not that of the last.
+/// A segment's age is measured from its first batch, not its last.
 #[test]
 fn time_is_that_from_the_first_batch_to_the_append() {
     let fixture = Fixture::new();
@@ -69,7 +69,7 @@ fn time_is_read_from_the_file_after_a_reopen() {
     assert_eq!(active.should_roll(&at(i64::MIN)).unwrap(), None);
 }
 
-/// FR-051 (3): without record times, the age of the segment on the clock.
+/// Without record timestamps, the wall-clock age applies.
 #[test]
 fn without_timestamps_the_age_of_the_segment_counts() {
     let fixture = Fixture::new();
@@ -80,7 +80,7 @@ fn without_timestamps_the_age_of_the_segment_counts() {
     assert_eq!(active.should_roll(&at(1001)).unwrap(), Some(RollReason::Time));
 }
 
-/// As in Kafka, which takes a time below 0 for none.
+/// As in Kafka, a negative timestamp counts as missing.
 #[test]
 fn a_first_batch_from_before_1970_leaves_it_to_the_clock() {
     let fixture = Fixture::new();
@@ -107,7 +107,7 @@ fn jitter_makes_a_segment_roll_early() {
     assert_eq!(active.should_roll(&at(1201)).unwrap(), Some(RollReason::Time));
 }
 
-/// FR-039 (1): an empty segment has no reason to roll but an offset that does not fit.
+/// An empty segment rolls only for an offset that is out of range.
 #[test]
 fn an_empty_segment_that_was_closed_and_truncated_does_not_look_full() {
     let fixture = Fixture::new();
@@ -128,7 +128,7 @@ fn an_empty_segment_that_was_closed_and_truncated_does_not_look_full() {
     assert_eq!(active.should_roll(&far).unwrap(), Some(RollReason::Offset));
 }
 
-/// FR-039 (2): three empty files are an empty segment that can be written to.
+/// Three empty files form a valid, writable segment.
 #[test]
 fn three_empty_files_take_an_append() {
     let fixture = Fixture::new();
@@ -142,7 +142,7 @@ fn three_empty_files_take_an_append() {
     assert_eq!(active.should_roll(&input()).unwrap(), None);
 }
 
-/// FR-039 (3): an empty log without index files opens.
+/// An empty log file opens without index files.
 #[test]
 fn an_empty_log_without_indexes_gets_them() {
     let fixture = Fixture::new();
@@ -170,7 +170,7 @@ fn a_full_index_is_a_reason_to_roll() {
         active.append(&batch(2, 1, 102)).unwrap();
         let found = active.should_roll(&input()).unwrap();
         assert!(found.is_some_and(|found| found == reason || max_index_bytes == 16), "{found:?}");
-        // One who does not listen gets no entry, but no damage either.
+        // Appending instead of rolling adds no entry and corrupts nothing.
         active.append(&batch(3, 1, 103)).unwrap();
         active.append(&batch(4, 1, 104)).unwrap();
         let segment = active.seal().unwrap();
@@ -200,8 +200,7 @@ fn a_segment_with_more_entries_than_an_index_may_hold_now_opens_and_is_due_to_ro
     }
 }
 
-/// FR-030: the last offset that fits is `base + i32::MAX`; the rest makes a roll, never a wrapped
-/// entry.
+/// An offset above `base + i32::MAX` causes a roll, never a wrapped index entry.
 #[test]
 fn an_offset_that_does_not_fit_is_refused_and_a_reason_to_roll() {
     for (base, offset, fits) in [

@@ -1,4 +1,4 @@
-//! What several modules need.
+//! Shared test fixtures.
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -34,7 +34,7 @@ impl Fixture {
         Self::below(tempfile::tempdir().unwrap(), pool)
     }
 
-    /// Below the build directory: on a disk, and not in memory.
+    /// Uses the build directory, which unlike `/tmp` is rarely on tmpfs.
     pub(crate) fn on_disk() -> Self {
         Self::on_disk_with(&FilePool::new(100))
     }
@@ -67,7 +67,7 @@ impl Fixture {
         ActiveSegment::create(&self.dir, Offset::new(base), config, birth()).unwrap()
     }
 
-    /// Opens a segment of which nobody holds an object.
+    /// Opens a segment that is not currently open.
     pub(crate) fn open(&self, base: i64) -> Arc<Segment> {
         self.open_with(base, every_batch())
     }
@@ -90,7 +90,7 @@ impl Fixture {
     }
 }
 
-/// An index entry for each batch but the first, small indexes: as the reports were made.
+/// Returns a config with small indexes and an entry for every batch except the first.
 pub(crate) const fn every_batch() -> SegmentConfig {
     SegmentConfig::new().index_interval_bytes(1).max_index_bytes(1024)
 }
@@ -145,7 +145,7 @@ pub(crate) fn recover(segment: &Segment) -> Scan {
     segment.recover(&mut |_| ControlFlow::Continue(())).unwrap()
 }
 
-/// The bytes of a hexadecimal text; spaces and bars are for the reader.
+/// Decodes hexadecimal text, ignoring separators.
 pub(crate) fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
     let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();

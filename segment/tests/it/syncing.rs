@@ -1,4 +1,4 @@
-//! What makes names durable where others change and sync them at the same time.
+//! Directory syncs that race with other syncs and with file changes.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
@@ -16,7 +16,7 @@ use crate::support::{Fixture, every_batch, three};
 
 type Watch = Box<dyn Fn(&IoCall<'_>) + Send + Sync>;
 
-/// Sees all calls, and may make others.
+/// A hook that observes every call and may make further calls.
 #[derive(Default)]
 struct Watched(OnceLock<Watch>);
 
@@ -39,10 +39,9 @@ impl IoHook for Watched {
     }
 }
 
-/// A flush beside retention took the name of its new segment for durable while the other one's sync
-/// was still under way.
+/// A flush must not treat a new segment as durable while retention's directory sync is running.
 #[test]
-fn a_sync_of_names_waits_for_the_one_that_is_under_way() {
+fn a_directory_sync_waits_for_the_one_that_is_under_way() {
     let watched = Arc::new(Watched::default());
     let fixture = watched.fixture();
     let active = fixture.create(0, every_batch());
@@ -54,7 +53,7 @@ fn a_sync_of_names_waits_for_the_one_that_is_under_way() {
         if matches!(io_call, IoCall::SyncDir { .. }) {
             begin.send(()).unwrap();
             called.lock().unwrap().recv().unwrap();
-            // Time for the other one to come back before it should.
+            // Give the other thread time to return prematurely.
             (0..1000).for_each(|_| thread::yield_now());
             over.store(true, Ordering::Release);
         }
@@ -68,8 +67,7 @@ fn a_sync_of_names_waits_for_the_one_that_is_under_way() {
     });
 }
 
-/// Has the names synced just before each change of one, as a flush beside it may, and counts the
-/// syncs that are made by then.
+/// Syncs the directory just before each change, as a concurrent flush might, and counts the syncs.
 fn synced_before_each_change(dir: &Arc<PartitionDir>, watched: &Watched) -> Arc<AtomicUsize> {
     let (syncs, beside) = (Arc::new(AtomicUsize::new(0)), Arc::downgrade(dir));
     let count = Arc::clone(&syncs);
@@ -93,7 +91,7 @@ fn sync(dir: &Weak<PartitionDir>) {
     }
 }
 
-/// Told of a change before it is made, a sync in between would count for it.
+/// If a change were recorded before it was made, a sync in between would wrongly cover it.
 #[test]
 fn a_change_that_a_sync_has_come_before_is_synced_by_the_next() {
     let watched = Arc::new(Watched::default());

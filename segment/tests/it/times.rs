@@ -1,4 +1,4 @@
-//! From timestamps to records.
+//! Timestamp lookups.
 
 use std::fs::{File, FileTimes};
 use std::time::{Duration, SystemTime};
@@ -54,8 +54,8 @@ fn times_that_go_back_give_the_first_record_by_offset() {
     assert_eq!((largest.offset.get(), largest.timestamp.get()), (8, 410));
 }
 
-/// FR-022: the batch's time counts with `LogAppendTime`, a missing maximum hides the batch's
-/// records, and -1 everywhere means no entry and the age of the file.
+/// `LogAppendTime` uses the batch timestamp, and a missing maximum hides the batch's records. If
+/// every timestamp is -1, there is no index entry and the modification time applies.
 #[test]
 fn append_time_and_missing_times_are_as_the_header_says() {
     let append_time = "00000000000000000000003a0000000002fcfbdb4800080000000000000000000003e8\
@@ -79,7 +79,7 @@ fn append_time_and_missing_times_are_as_the_header_says() {
     assert_eq!(segment.largest_timestamp().unwrap(), Timestamp::new(1_234_567_000));
 }
 
-/// The time of a message of magic 1 lies in its header; -1 there is none.
+/// A magic 1 message has its timestamp in the header, where -1 means none.
 #[test]
 fn messages_of_magic_1_are_found_by_their_times() {
     let times_missing_1000_and_900 = "\
@@ -105,7 +105,7 @@ fn zeros(codec: Codec, len: usize) -> Vec<u8> {
     builder.finish().unwrap().to_vec()
 }
 
-/// FR-018: a bomb is refused at the ceiling, and read under a higher one.
+/// A decompression bomb is rejected at the limit and accepted under a higher one.
 #[test]
 fn a_record_above_the_ceiling_is_damage() {
     let fixture = Fixture::new();
@@ -136,7 +136,7 @@ fn every_codec_is_searched() {
     }
 }
 
-/// An empty time index beside a log with times: Kafka then goes by the age of the file.
+/// The time index is empty but the log has timestamps. Kafka would use the modification time.
 #[test]
 fn a_lost_time_index_does_not_lose_the_largest_timestamp() {
     let fixture = Fixture::new();

@@ -1,4 +1,4 @@
-//! Truncation: whole batches alone, indexes with them.
+//! Truncation of whole batches and their index entries.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,7 +15,7 @@ fn truncate(active: &mut ActiveSegment, offset: i64) -> u32 {
     active.truncate_to(Offset::new(offset), Timestamp::new(7777)).unwrap()
 }
 
-/// FR-049: a target inside a batch removes the whole batch; one in a gap nothing before it.
+/// A target inside a batch removes the whole batch. A target in a gap removes nothing before it.
 #[test]
 fn a_truncation_removes_whole_batches() {
     let gap = [&three()[..118], &three()[236..]].concat();
@@ -46,7 +46,7 @@ fn a_truncation_removes_whole_batches() {
 }
 
 #[test]
-fn entries_behind_the_cut_are_gone() {
+fn entries_after_the_truncation_are_gone() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     active.append(&three()).unwrap();
@@ -57,7 +57,7 @@ fn entries_behind_the_cut_are_gone() {
     assert_eq!(ranges(&segment), [(0, 2), (3, 5)]);
 }
 
-/// FR-049: a segment that was emptied counts as new.
+/// A segment truncated to empty restarts its roll timer.
 #[test]
 fn an_emptied_segment_is_as_old_as_the_truncation() {
     let fixture = Fixture::new();
@@ -78,7 +78,7 @@ fn an_emptied_segment_is_as_old_as_the_truncation() {
 }
 
 #[test]
-fn aborted_transactions_behind_the_cut_are_gone() {
+fn aborted_transactions_after_the_truncation_are_gone() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     active.append(&three()).unwrap();
@@ -99,7 +99,7 @@ fn aborted_transactions_behind_the_cut_are_gone() {
     assert!(active.segment().aborted().unwrap().is_empty());
 }
 
-/// A sealed segment becomes the active one again when those behind it are cut off.
+/// A sealed segment becomes active again when the later segments are truncated away.
 #[test]
 fn a_sealed_segment_can_be_truncated_after_a_reopen() {
     let fixture = Fixture::new();
@@ -115,9 +115,9 @@ fn a_sealed_segment_can_be_truncated_after_a_reopen() {
     assert_eq!(base_at(&segment, 3), Some(3));
 }
 
-/// Readers beside a writer that truncates and appends see whole batches of some state.
+/// Readers see only complete batches during concurrent truncations and appends.
 #[test]
-fn readers_see_sound_batches_while_the_end_is_cut_and_written_again() {
+fn readers_see_valid_batches_while_the_end_is_truncated_and_written_again() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     active.append(&three()).unwrap();

@@ -7,7 +7,7 @@ use crate::support::{Fixture, batch_at, three};
 
 const LOG: &str = "00000000000000000000.log";
 
-/// The entries from here on, and where the walk ended.
+/// Returns the remaining entries and the final position.
 fn entries(mut walker: BatchWalker) -> (Vec<Vec<u8>>, u32) {
     let mut entries = Vec::new();
     while let Some(entry) = walker.next_entry().unwrap() {
@@ -16,7 +16,7 @@ fn entries(mut walker: BatchWalker) -> (Vec<Vec<u8>>, u32) {
     (entries, walker.position().get())
 }
 
-/// A MiB and more, read 256 KiB at a time: most entries cross from one block to the next somewhere.
+/// Reads over 1 MiB in 256 KiB blocks, so that entries span block boundaries.
 #[test]
 fn a_walk_gives_every_entry_of_a_long_log_from_any_of_them_on() {
     let batches: Vec<_> =
@@ -35,7 +35,7 @@ fn a_walk_gives_every_entry_of_a_long_log_from_any_of_them_on() {
 }
 
 #[test]
-fn a_walk_ends_where_an_entry_is_cut_off_and_says_so() {
+fn a_walk_ends_where_an_entry_is_truncated_and_says_so() {
     let fixture = Fixture::new();
     fixture.put(LOG, &three()[..300]);
     let mut walker = fixture.open(0).walk(Position::new(0)).unwrap();

@@ -1,23 +1,23 @@
-//! Keys in the form that Linux takes: `struct tls12_crypto_info_*` of `linux/tls.h`.
+//! Encodes session keys as the `tls12_crypto_info_*` structs of `linux/tls.h`.
 
 use rustls::ConnectionTrafficSecrets;
 
-/// The versions that Linux knows.
+/// The TLS versions that Linux supports.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Version {
     V1_2,
     V1_3,
 }
 
-/// `TLS_CIPHER_AES_GCM_128` and its like.
+/// The `TLS_CIPHER_*` constants.
 const AES_GCM_128: u16 = 51;
 const AES_GCM_256: u16 = 52;
 const CHACHA20_POLY1305: u16 = 54;
 
-/// Bytes of an initialisation vector that the kernel calls the salt.
+/// The length of the IV prefix that the kernel calls the salt.
 const SALT_BYTES: usize = 4;
 
-/// The keys of one direction; `None` for a cipher that the kernel lacks.
+/// Encodes the keys for one direction. Returns `None` for an unsupported cipher.
 pub(super) fn crypto_info(
     version: Version,
     sequence: u64,
@@ -38,7 +38,7 @@ pub(super) fn crypto_info(
     };
     #[expect(clippy::host_endian_bytes, reason = "fields of a struct that the kernel reads")]
     let [version, cipher] = [version.to_ne_bytes(), cipher.to_ne_bytes()];
-    // The record number is bytes on the wire.
+    // The record sequence number is in network byte order.
     Some([&version, &cipher, iv, key.as_ref(), salt, &sequence.to_be_bytes()].concat())
 }
 

@@ -1,4 +1,4 @@
-//! `TCP_CORK`: no packet leaves half full while more of a response follows.
+//! `TCP_CORK` handling, which avoids partial packets between the parts of a response.
 
 use std::os::fd::BorrowedFd;
 
@@ -7,28 +7,28 @@ use rustix::net::sockopt::set_tcp_cork;
 /// Whether the socket is corked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cork {
-    Out,
-    In,
-    /// The socket knows no cork, as one of the Unix domain: nothing is lost.
-    Unknown,
+    Off,
+    On,
+    /// The socket does not support corking, for example a Unix domain socket.
+    Unsupported,
 }
 
 impl Cork {
     pub(crate) const fn new() -> Self {
-        Self::Out
+        Self::Off
     }
 
-    /// Puts it in. A failure is no loss but of speed; a broken socket fails at the next write.
-    pub(crate) fn push(&mut self, socket: BorrowedFd<'_>) {
-        if *self == Self::Out {
-            *self = set_tcp_cork(socket, true).map_or(Self::Unknown, |()| Self::In);
+    /// Corks the socket. Errors are ignored, because a broken socket fails the next write.
+    pub(crate) fn enable(&mut self, socket: BorrowedFd<'_>) {
+        if *self == Self::Off {
+            *self = set_tcp_cork(socket, true).map_or(Self::Unsupported, |()| Self::On);
         }
     }
 
-    /// Pulls it out: what waits is sent.
-    pub(crate) fn pull(&mut self, socket: BorrowedFd<'_>) {
-        if *self == Self::In {
-            *self = set_tcp_cork(socket, false).map_or(Self::Unknown, |()| Self::Out);
+    /// Uncorks the socket, flushing queued data.
+    pub(crate) fn disable(&mut self, socket: BorrowedFd<'_>) {
+        if *self == Self::On {
+            *self = set_tcp_cork(socket, false).map_or(Self::Unsupported, |()| Self::Off);
         }
     }
 }

@@ -1,12 +1,12 @@
-//! Files of which `sendfile` was refused: the file's fault, or that of the socket?
+//! Tracks `sendfile` rejections to tell an unsupported file from an unsupported socket.
 
 use std::fs::File;
 use std::sync::{Arc, Weak};
 
-/// Files in a row after which it is the socket that takes no `sendfile`.
-const SOCKETS_FAULT: u8 = 3;
+/// The number of consecutive rejected files after which the socket counts as unsupported.
+const MAX_CONSECUTIVE: u8 = 3;
 
-/// The last file that was refused, and how many were without one that was not.
+/// The last rejected file and the number of rejections since the last success.
 #[derive(Debug)]
 pub(crate) struct Refusals {
     last: Weak<File>,
@@ -18,20 +18,20 @@ impl Refusals {
         Self { last: Weak::new(), in_a_row: 0 }
     }
 
-    /// Notes that this file was refused. Returns whether the socket is to blame.
+    /// Records a rejection. Returns whether the socket now counts as unsupported.
     pub(crate) fn note(&mut self, file: &Arc<File>) -> bool {
         self.last = Arc::downgrade(file);
         self.in_a_row = self.in_a_row.saturating_add(1);
-        self.in_a_row >= SOCKETS_FAULT
+        self.in_a_row >= MAX_CONSECUTIVE
     }
 
-    /// Notes that the socket took a file.
+    /// Records a successful `sendfile`.
     pub(crate) const fn note_success(&mut self) {
         self.in_a_row = 0;
     }
 
-    /// Whether this file is the last one that was refused.
-    pub(crate) fn stand_for(&self, file: &Arc<File>) -> bool {
+    /// Returns whether this is the last rejected file.
+    pub(crate) fn is_last(&self, file: &Arc<File>) -> bool {
         self.last.as_ptr() == Arc::as_ptr(file)
     }
 }

@@ -1,4 +1,4 @@
-//! Sends from tokio: waits for readiness, takes turns, holds no thread.
+//! Asynchronous sending on tokio.
 
 use std::future::{Future, poll_fn};
 use std::io::{self, IoSlice};
@@ -16,17 +16,19 @@ use crate::metrics;
 use crate::path::CopyReason;
 use crate::response::{MAX_PIECES, Response};
 
-/// A socket that tokio watches: [`TcpStream`] or [`UnixStream`]. Of a split stream, take `as_ref()`
-/// of the writing half.
+/// A tokio socket: [`TcpStream`] or [`UnixStream`].
+///
+/// For a split stream, pass `as_ref()` of the write half.
 pub trait TokioSocket: AsFd + Sync {
-    /// Waits until the socket may take bytes.
+    /// Waits until the socket is writable.
     fn writable(&self) -> impl Future<Output = io::Result<()>> + Send;
 
-    /// Makes a call that may find the socket full after all.
+    /// Runs a write operation, clearing the readiness flag if it returns `WouldBlock`.
     ///
     /// # Errors
     ///
-    /// That of the call; `WouldBlock` also without a call.
+    /// Returns the error from `call`, or `WouldBlock` without calling it if the socket is not
+    /// ready.
     fn try_write_io<T>(&self, call: impl FnOnce() -> io::Result<T>) -> io::Result<T>;
 }
 
@@ -47,14 +49,30 @@ macro_rules! tokio_socket {
 tokio_socket!(TcpStream, UnixStream);
 
 impl SocketSender {
-    /// Sends the response to a socket of tokio, all of it.
+    /// Sends the whole response to a tokio socket, yielding after every [`Self::turn_bytes`].
     ///
-    /// May be dropped at any time: sending the same response again goes on where this stopped.
-    /// After each turn ([`Self::turn_bytes`]) other tasks run.
+    /// Uncached pages are loaded on a blocking thread. This method is cancel safe: sending the same
+    /// response again resumes at the next unsent byte.
     ///
     /// # Errors
     ///
-    /// As [`Self::send`].
+    /// See [`Self::send`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_zerocopy_net::{FileSlice, Response, SocketSender};
+    ///
+    /// # let file = std::sync::Arc::new(tempfile::tempfile()?);
+    /// # file.set_len(4096)?;
+    /// # tokio::runtime::Runtime::new()?.block_on(async {
+    /// let (socket, _peer) = tokio::net::UnixStream::pair()?;
+    /// let mut response = Response::new().slice(FileSlice::new(file, 0, 4096));
+    /// SocketSender::new().send_async(&socket, &mut response).await?;
+    /// assert!(response.is_done());
+    /// # Ok::<(), Box<dyn std::error::Error>>(()) })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub async fn send_async<S: TokioSocket>(
         &mut self,
         socket: &S,
@@ -80,14 +98,13 @@ impl SocketSender {
         }
     }
 
-    /// Sends the response through a wrapped stream, such as one of `tokio-rustls`, all of it, and
-    /// flushes. Slices are copied through a buffer.
+    /// Copies the whole response to an async writer, such as a `tokio-rustls` stream, and flushes.
     ///
-    /// May be dropped at any time, as [`Self::send_async`].
+    /// This method is cancel safe, like [`Self::send_async`].
     ///
     /// # Errors
     ///
-    /// As [`Self::send`].
+    /// See [`Self::send`]. Any write error fails the response permanently.
     pub async fn send_wrapped_async<W: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut W,
@@ -129,14 +146,14 @@ impl SocketSender {
     }
 }
 
-/// Has another thread read the next slice's pages into memory, a window of them.
+/// Loads the next window into the page cache on a blocking thread.
 ///
-/// That thread touches nothing but the file: nothing is lost when this future is dropped.
+/// The thread accesses only the file, so the future is safe to drop.
 async fn warm(response: &mut Response) {
-    let Some(window) = response.unseen_window() else { return };
+    let Some(window) = response.unchecked_window() else { return };
     metrics::read_cold();
     let end = window.end();
-    // A runtime that shuts down refuses; the send then waits for the disk itself.
+    // This fails during runtime shutdown. The send then blocks on the disk itself.
     let _warmed = task::spawn_blocking(move || window.warm()).await;
     response.note_resident(end);
 }

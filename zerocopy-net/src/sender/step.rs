@@ -1,4 +1,4 @@
-//! One system call's worth of progress on a bare socket.
+//! A single send attempt on a plain socket.
 
 use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
@@ -13,11 +13,11 @@ use crate::error::SendError;
 use crate::path::refusal;
 use crate::response::{MAX_PIECES, Response, len_u64};
 
-/// The most that one `sendfile` moves, whatever is asked for.
+/// The maximum number of bytes that one `sendfile` call transfers.
 const MAX_SENDFILE: u64 = 0x7fff_f000;
 
 impl SocketSender {
-    /// Makes calls until one moves bytes or finds that it cannot.
+    /// Retries until a system call sends data or no progress is possible.
     pub(super) fn step(
         &mut self,
         socket: BorrowedFd<'_>,
@@ -45,7 +45,7 @@ impl SocketSender {
         }
     }
 
-    /// Sends from the page cache. `None`: try again, perhaps another way.
+    /// Calls `sendfile`. Returns `None` if the caller should retry, possibly by copying.
     fn send_file(
         &mut self,
         socket: BorrowedFd<'_>,
@@ -53,11 +53,11 @@ impl SocketSender {
         budget: u64,
     ) -> Result<Option<Step>, SendError> {
         if response.piece_count() > 1 {
-            self.cork.push(socket);
+            self.cork.enable(socket);
         }
         let Some(slice) = response.front_file() else { return Ok(None) };
         let mut position = slice.position();
-        // What is left of the slice and never more: behind it lies what was not promised.
+        // Never send past the slice, even if the file is longer.
         let count = slice.len().min(budget).min(MAX_SENDFILE);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         match sendfile(socket, slice.file(), Some(&mut position), count) {
@@ -86,7 +86,7 @@ impl SocketSender {
         }
     }
 
-    /// Sends bytes that are in memory. `None`: try again.
+    /// Sends in-memory bytes. Returns `None` if the caller should retry.
     fn send_bytes(
         &self,
         socket: BorrowedFd<'_>,
@@ -115,10 +115,10 @@ impl SocketSender {
     }
 }
 
-/// Whether the next slice must be read from disk. Looks at its pages once for each window.
+/// Returns whether the next slice must be read from disk. Checks each window once.
 #[cfg(feature = "tokio")]
 pub(super) fn is_cold(response: &mut Response) -> bool {
-    let Some(window) = response.unseen_window() else { return false };
+    let Some(window) = response.unchecked_window() else { return false };
     let resident = window.is_resident();
     if resident {
         response.note_resident(window.end());
@@ -126,7 +126,7 @@ pub(super) fn is_cold(response: &mut Response) -> bool {
     !resident
 }
 
-/// Blocking code may wait.
+/// Returns false, because synchronous sends may block on the disk.
 #[cfg(not(feature = "tokio"))]
 pub(super) const fn is_cold(_response: &mut Response) -> bool {
     false

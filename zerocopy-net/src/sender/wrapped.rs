@@ -1,4 +1,4 @@
-//! Sends to a stream that changes the bytes on their way, as TLS does.
+//! Sending through a stream that transforms the data, such as TLS.
 
 use std::io::{self, IoSlice, Write};
 
@@ -8,12 +8,25 @@ use crate::path::CopyReason;
 use crate::response::{MAX_PIECES, Response, len_u64};
 
 impl SocketSender {
-    /// Sends the response through a blocking writer, such as a TLS stream, all of it, and flushes.
-    /// Slices are copied through a buffer.
+    /// Copies the whole response to a blocking writer, such as a TLS stream, and flushes.
     ///
     /// # Errors
     ///
-    /// As [`Self::send`].
+    /// See [`Self::send`]. Any error, including a timeout, fails the response permanently.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_zerocopy_net::{FileSlice, Response, SocketSender};
+    ///
+    /// # let file = std::sync::Arc::new(tempfile::tempfile()?);
+    /// # file.set_len(4096)?;
+    /// let mut response = Response::new().slice(FileSlice::new(file, 0, 4096));
+    /// let mut stream = Vec::new();
+    /// SocketSender::new().send_wrapped(&mut stream, &mut response)?;
+    /// assert_eq!(stream.len(), 4096);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn send_wrapped(
         &mut self,
         stream: &mut impl Write,
@@ -43,7 +56,7 @@ impl SocketSender {
         stream.flush().map_err(|error| SendError::socket(response.sent(), error))
     }
 
-    /// Notes what a wrapped stream took.
+    /// Records the number of bytes that the stream accepted.
     pub(super) fn note_written(
         &self,
         response: &mut Response,

@@ -1,4 +1,4 @@
-//! Bare sockets: what arrives is what the response holds.
+//! Sending to plain sockets.
 
 use std::io::{Read, Seek};
 use std::os::unix::net::UnixStream;
@@ -56,7 +56,6 @@ fn copying_sends_the_same_bytes() {
     assert_eq!(sender.path(), SendPath::Copy(CopyReason::Asked));
 }
 
-/// FR-101.
 #[test]
 fn a_slice_that_moves_in_small_steps_ends_where_it_was_promised_to() {
     let bytes = pattern(5_000);
@@ -90,7 +89,7 @@ fn a_slice_that_moves_in_small_steps_ends_where_it_was_promised_to() {
 }
 
 #[test]
-fn a_full_socket_blocks_and_goes_on_when_it_is_read() {
+fn a_full_socket_blocks_and_continues_when_it_is_read() {
     let bytes = pattern(4_000_000);
     let file = file_of(&bytes);
     for sender in [SocketSender::new(), SocketSender::new().copying()] {

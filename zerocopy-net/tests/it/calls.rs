@@ -1,4 +1,4 @@
-//! What `strace` wrote, added up; the broker's tests read theirs with it as well.
+//! Sums the bytes per system call in `strace` output. The broker's tests use this too.
 
 use std::collections::BTreeMap;
 

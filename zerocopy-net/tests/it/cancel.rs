@@ -1,4 +1,4 @@
-//! A send that is dropped at any await and begun again: no byte is lost, none comes twice.
+//! Cancel safety: a send dropped at any await point resumes without losing or repeating bytes.
 
 use std::future::{Future, poll_fn};
 use std::io::{self, Read};
@@ -51,7 +51,7 @@ async fn polled<T>(count: u32, future: impl Future<Output = T>) -> Option<T> {
     .await
 }
 
-/// A server's end of tokio, and a client's end that never waits.
+/// Returns a tokio server socket and a non-blocking client socket.
 fn pair() -> (UnixStream, net::UnixStream) {
     let (server, client) = net::UnixStream::pair().unwrap();
     server.set_nonblocking(true).unwrap();
@@ -67,7 +67,7 @@ fn drain(mut client: &net::UnixStream, received: &mut Vec<u8>) {
 }
 
 #[tokio::test]
-async fn a_send_dropped_at_each_await_goes_on_where_it_stopped() {
+async fn a_send_dropped_at_each_await_continues_where_it_stopped() {
     let bytes = pattern(100_000);
     let file = file_of(&bytes);
     for polls in 1..8 {
@@ -99,7 +99,7 @@ async fn a_send_dropped_at_each_await_goes_on_where_it_stopped() {
 }
 
 #[tokio::test]
-async fn a_wrapped_send_dropped_at_each_await_goes_on_where_it_stopped() {
+async fn a_wrapped_send_dropped_at_each_await_continues_where_it_stopped() {
     let bytes = pattern(300_000);
     let file = file_of(&bytes);
     for polls in 1..4 {
@@ -125,7 +125,7 @@ async fn a_wrapped_send_dropped_at_each_await_goes_on_where_it_stopped() {
 }
 
 #[tokio::test]
-async fn a_send_dropped_while_another_thread_reads_goes_on_where_it_stopped() {
+async fn a_send_dropped_while_another_thread_reads_continues_where_it_stopped() {
     let bytes = pattern(3_000_000);
     let file = cold_file_of(&bytes);
     let mut sender = SocketSender::new();

@@ -1,4 +1,4 @@
-//! Pages that are not in memory are read by another thread than the runtime's.
+//! Uncached pages are loaded off the runtime thread.
 
 use alluvium_segment::page_cache::is_resident;
 use alluvium_zerocopy_net::{COLD_READS, Response, SendError, SocketSender};
@@ -41,7 +41,6 @@ async fn send_twice(counts: &Counts) {
     assert!(received == [b"h", &bytes[..], b"h", &bytes[..]].concat());
 }
 
-/// FR-102.
 #[tokio::test]
 async fn a_cold_slice_that_is_short_is_an_error_after_one_read() {
     let file = cold_file_of(&pattern(10_000));

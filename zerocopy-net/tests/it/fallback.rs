@@ -1,4 +1,4 @@
-//! Where zero copy is lost: the same bytes, and it shows.
+//! The fallback to copying delivers the same bytes and is reported.
 
 use std::fs::File;
 use std::io::Read;
@@ -12,7 +12,7 @@ use alluvium_zerocopy_net::{
 use crate::recorder::Counts;
 use crate::support::{file_of, pattern, reader, slice, tcp_pair};
 
-/// The kernel writes these on demand: they have no pages to lend.
+/// The kernel generates these files on demand, so `sendfile` has no pages to send.
 const REFUSED: [&str; 3] = ["/proc/self/limits", "/proc/self/auxv", "/proc/self/uid_map"];
 
 fn refused(path: &str) -> FileSlice {

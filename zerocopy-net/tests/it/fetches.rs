@@ -1,4 +1,4 @@
-//! From an offset to what arrives: segments read and sent.
+//! End-to-end fetches from a segment to a socket.
 
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
@@ -59,7 +59,7 @@ fn read(segment: &Segment, offset: i64, max_bytes: u32) -> Option<SegmentSlice> 
     segment.read(Offset::new(offset), max_bytes, end, false).unwrap()
 }
 
-/// What arrives of a slice.
+/// Sends a slice and returns the received bytes.
 fn sent(slice: SegmentSlice) -> Vec<u8> {
     let (server, client) = UnixStream::pair().unwrap();
     let received = reader(client);
@@ -74,9 +74,8 @@ fn range(bytes: &[u8]) -> (i64, i64) {
     (header.base_offset().get(), header.last_offset().get())
 }
 
-/// FR-020.
 #[test]
-fn a_reader_goes_on_behind_the_range_of_a_batch_whose_last_records_were_compacted_away() {
+fn a_reader_continues_after_the_range_of_a_batch_whose_last_records_were_compacted_away() {
     // Offsets 0 to 9, of which only 3 is left, as compaction leaves it.
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     let record = SimpleRecord::new().key(b"k").value(b"v");
@@ -93,9 +92,8 @@ fn a_reader_goes_on_behind_the_range_of_a_batch_whose_last_records_were_compacte
     assert_eq!(range(&sent(read(&segment, 10, 1_000).unwrap())), (10, 11));
 }
 
-/// FR-025.
 #[test]
-fn a_slice_cut_anywhere_sends_what_it_has_and_nothing_behind_it() {
+fn a_slice_truncated_anywhere_sends_what_it_has_and_nothing_after_it() {
     let batches = [batch(0, 3), batch(3, 3), batch(6, 3)];
     let whole = batches.concat();
     let partition = Partition::new();
@@ -107,9 +105,8 @@ fn a_slice_cut_anywhere_sends_what_it_has_and_nothing_behind_it() {
     }
 }
 
-/// FR-050.
 #[test]
-fn a_read_in_a_gap_sends_the_batch_behind_it() {
+fn a_read_in_a_gap_sends_the_batch_after_it() {
     let partition = Partition::new();
     let segments = [partition.segment(0, &[batch(0, 3)]), partition.segment(6, &[batch(6, 3)])];
     let arrives = |offset| {
@@ -125,7 +122,6 @@ fn a_read_in_a_gap_sends_the_batch_behind_it() {
     assert_eq!(arrives(9), None);
 }
 
-/// FR-104.
 #[test]
 fn a_slow_send_ends_with_the_old_bytes_though_its_segment_is_renamed_and_removed() {
     let batches: Vec<_> = (0..2_000).map(|index| batch(index * 3, 3)).collect();

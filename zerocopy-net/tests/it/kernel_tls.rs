@@ -1,4 +1,4 @@
-//! TLS in the kernel where it has it, and the way back where it has not.
+//! Kernel TLS if it is available, and the fallback to rustls otherwise.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ use crate::tls::{client_config, made_certificate, server_config};
 
 const LEN: u64 = 300_000;
 
-/// Both sides' configuration; the server's keys may be taken.
+/// Returns both configs, with secret extraction enabled on the server.
 fn configs() -> (Arc<ServerConfig>, Arc<ClientConfig>) {
     let (certificate, key) = made_certificate();
     let client = client_config(&certificate);

@@ -1,4 +1,4 @@
-//! Any response, in any steps, by any way: what arrives is what it was made of.
+//! Randomly generated responses arrive intact on every send path and with any turn size.
 
 use std::fs::File;
 use std::io::Read;
@@ -78,7 +78,7 @@ proptest! {
             narrow(&server);
         }
         let mut received = Vec::new();
-        // Each turn by a sender of its own: nothing that counts is kept there.
+        // Use a new sender for each turn, because all progress is in the response.
         for (turn_bytes, copies) in turns.iter().cycle() {
             let sender = SocketSender::new().turn_bytes(*turn_bytes);
             let mut sender = if *copies { sender.copying() } else { sender };
@@ -95,9 +95,8 @@ proptest! {
         prop_assert!(received == expected);
     }
 
-    /// FR-102.
     #[test]
-    fn a_cut_file_ends_the_send_with_a_prefix_of_what_was_promised(
+    fn a_truncated_file_ends_the_send_with_a_prefix_of_what_was_promised(
         pieces in vec(piece(), 1..20),
         cut in 0..LEN,
         copies in any::<bool>(),

@@ -1,4 +1,4 @@
-//! Advice on pages: what it brings in, and what it lets go.
+//! Prefetching and drop-behind.
 
 use alluvium_segment::page_cache::{is_resident, residency};
 use alluvium_zerocopy_net::ReadAhead;
@@ -28,7 +28,7 @@ fn a_reader_counts_as_in_order_from_its_third_slice_in_a_row() {
 }
 
 #[test]
-fn a_reader_that_repeats_the_batch_which_was_cut_goes_in_order() {
+fn a_reader_that_repeats_the_batch_which_was_truncated_is_sequential() {
     let file = cold();
     let mut ahead = ReadAhead::new();
     for index in 0..3 {
@@ -40,12 +40,12 @@ fn a_reader_that_repeats_the_batch_which_was_cut_goes_in_order() {
 }
 
 #[test]
-fn a_reader_that_finds_nothing_at_the_end_goes_on_in_order() {
+fn a_reader_that_finds_nothing_at_the_end_continues_in_order() {
     let file = cold();
     let mut ahead = ReadAhead::new();
     for index in 0..6 {
         ahead.note(&slice(&file, index * 1000, 1000));
-        // All is read; a poll later there is more.
+        // The reader reaches the log end, and the next poll finds more data.
         ahead.note(&slice(&file, (index + 1) * 1000, 0));
     }
     assert!(ahead.is_in_order());
@@ -72,10 +72,10 @@ fn nothing_is_brought_in_for_a_reader_that_jumps() {
 }
 
 #[test]
-fn pages_brought_in_for_a_reader_go_behind_it_and_others_stay() {
+fn pages_brought_in_for_a_reader_are_evicted_and_others_stay() {
     use std::os::unix::fs::FileExt;
     let file = cold();
-    // Somebody else reads the last MiB.
+    // Another reader caches the last MiB.
     file.read_exact_at(&mut vec![0; 1024 * 1024], 11 * MIB).unwrap();
     let mut ahead = ReadAhead::new().dropping_behind();
     let mut buffer = vec![0; 256 * 1024];
@@ -87,13 +87,13 @@ fn pages_brought_in_for_a_reader_go_behind_it_and_others_stay() {
     drop(ahead);
     let left = residency(&file, 0..12 * MIB).unwrap();
     let page = left.page_bytes;
-    // Before it counted as going in order, what it read stays.
+    // Pages read before the reader counted as sequential stay cached.
     let behind = left.resident_in(MIB / page..10 * MIB / page);
     assert!(behind * page <= 2 * MIB, "{behind} pages stay: {left:?}");
 }
 
 #[test]
-fn a_reader_without_the_option_lets_nothing_go() {
+fn a_reader_without_the_option_evicts_nothing() {
     use std::os::unix::fs::FileExt;
     let file = cold();
     let mut ahead = ReadAhead::new();

@@ -1,4 +1,4 @@
-//! From tokio.
+//! Sending on tokio.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -57,7 +57,7 @@ async fn a_stream_that_is_wrapped_gets_the_same_bytes() {
     assert!(received == [b"h", &bytes[..]].concat());
 }
 
-/// A place to send to that is never full, and notes whose turn it is.
+/// A sink that is never full and records which connection wrote.
 struct Bottomless<'a> {
     null: File,
     name: char,

@@ -1,4 +1,4 @@
-//! A file that is shorter than promised fails its connection, at once.
+//! A file that is shorter than its slice fails the send immediately.
 
 use std::io::Read;
 use std::os::unix::net::UnixStream;
@@ -11,7 +11,6 @@ fn senders() -> [SocketSender; 2] {
     [SocketSender::new(), SocketSender::new().copying()]
 }
 
-/// FR-102.
 #[test]
 fn a_slice_past_the_end_of_the_file_sends_what_is_there_and_fails() {
     for mut sender in senders() {
@@ -27,9 +26,8 @@ fn a_slice_past_the_end_of_the_file_sends_what_is_there_and_fails() {
     }
 }
 
-/// FR-102.
 #[test]
-fn a_file_cut_during_the_send_fails_after_its_last_byte() {
+fn a_file_truncated_during_the_send_fails_after_its_last_byte() {
     for sender in senders() {
         let mut sender = sender.turn_bytes(100);
         let bytes = pattern(1_000);
@@ -41,7 +39,7 @@ fn a_file_cut_during_the_send_fails_after_its_last_byte() {
         client.read_exact(&mut received).unwrap();
         file.set_len(400).unwrap();
         match sender.send(&server, &mut response) {
-            // The copy had read all of it before the cut.
+            // The copying path had buffered everything before the truncation.
             Ok(()) => assert_ne!(sender.path(), SendPath::ZeroCopy),
             Err(SendError::Truncated { position: 400, missing: 600, .. }) => {}
             Err(error) => panic!("{error}"),

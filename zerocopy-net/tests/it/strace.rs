@@ -1,7 +1,7 @@
-//! What the kernel saw: the system calls of a server whose consumer fetches a whole log.
+//! Checks the system calls of a server while a consumer fetches a whole log.
 //!
-//! The test starts itself once more under `strace`; that process connects back and serves. 64 MiB
-//! as a rule; `cargo xtask strace` asks for a GiB by `ALLUVIUM_STRACE_MIB`.
+//! The test re-executes itself under `strace` as the server. It transfers 64 MiB by default; `cargo
+//! xtask strace` sets `ALLUVIUM_STRACE_MIB` to transfer 1 GiB.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -25,7 +25,7 @@ const MIB: u64 = 1024 * 1024;
 /// Bytes of one fetch, as a consumer with the default limits asks for.
 const FETCH_BYTES: u64 = MIB;
 
-/// What tells the second process its part: a folder with `log`, and for TLS `cert` and `key`.
+/// Tells the child to serve from a directory that holds `log`, and `cert` and `key` for TLS.
 const SERVE: &str = "ALLUVIUM_STRACE_SERVE";
 
 #[test]

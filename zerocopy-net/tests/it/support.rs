@@ -1,4 +1,4 @@
-//! What several modules need.
+//! Shared test fixtures.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -12,7 +12,7 @@ use alluvium_zerocopy_net::FileSlice;
 use rustix::fs::{Advice, fadvise};
 use rustix::net::sockopt::set_socket_send_buffer_size;
 
-/// Bytes no two places of which look alike for long.
+/// Returns bytes with no short repeating pattern.
 pub(crate) fn pattern(len: usize) -> Vec<u8> {
     let words = (0..=u64::try_from(len).unwrap() / 8).map(|word| {
         word.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23) ^ 0x5bd1_e995_0000_0000
@@ -29,9 +29,9 @@ pub(crate) fn file_of(bytes: &[u8]) -> Arc<File> {
     Arc::new(file)
 }
 
-/// A file on disk with these bytes, none of them in memory; the kernel reads little ahead in it.
+/// Creates an uncached file with this content and minimal kernel read-ahead.
 pub(crate) fn cold_file_of(bytes: &[u8]) -> Arc<File> {
-    // Below the build directory: a file system in memory lets no page go.
+    // Use the build directory, because tmpfs never evicts pages.
     let mut file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     file.write_all(bytes).unwrap();
     file.sync_all().unwrap();
@@ -53,7 +53,7 @@ pub(crate) fn tcp_pair() -> (TcpStream, TcpStream) {
     (server, client)
 }
 
-/// Makes the sender's end take little at a time.
+/// Shrinks the socket's send buffer.
 pub(crate) fn narrow(server: impl AsFd) {
     set_socket_send_buffer_size(server, 4_096).unwrap();
 }

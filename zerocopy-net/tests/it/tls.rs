@@ -1,4 +1,4 @@
-//! Streams that are wrapped by rustls: the bytes arrive, by the other way.
+//! Sending through rustls streams on the copying path.
 
 use std::io::{Read, Write};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Searches batches for the first record with a certain time.
+//! Scans batches for the first record that matches a timestamp.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -15,20 +15,20 @@ use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
 use crate::walk::{LARGE_BYTES, check_large, to_usize};
 
-/// What is searched for.
+/// The parameters of a search.
 pub(super) struct Search<'a, B, R> {
     pub(super) segment: &'a Segment,
     pub(super) max_record_bytes: usize,
     /// Whether a batch with this largest timestamp can hold the record.
-    pub(super) worth: B,
-    /// Whether a record with this offset and timestamp is the one.
+    pub(super) may_match: B,
+    /// Whether a record with this offset and timestamp matches.
     pub(super) wanted: R,
 }
 
-/// What a search found.
+/// A matching record.
 struct Hit {
     record: FoundRecord,
-    /// Whether no record comes before it in the segment; false where that is not known.
+    /// Whether the record is known to be the first in the segment.
     is_first_of_segment: bool,
 }
 
@@ -39,8 +39,7 @@ impl From<FoundRecord> for Hit {
 }
 
 impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R> {
-    /// Searches from the batch that holds `from` on. `after` says that this batch itself cannot
-    /// hold the record.
+    /// Searches from the batch that contains `from`. `after` means that this batch cannot match.
     pub(super) fn run(
         &self,
         from: Offset,
@@ -49,15 +48,15 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         let generation = self.segment.generation();
         let file = self.segment.log_file()?;
         WORK.with_borrow_mut(|work| {
-            // What is left there is of another search.
+            // Discard the previous search's data.
             work.filled = 0;
             let found = self.run_in(&file, work, from, after);
-            if work.buffer.capacity() > LARGE_BYTES || work.inflated.capacity() > LARGE_BYTES {
+            if work.buffer.capacity() > LARGE_BYTES || work.decompressed.capacity() > LARGE_BYTES {
                 *work = Work::default();
             }
             let found = found?;
             if let Some(Hit { record, is_first_of_segment: true }) = found {
-                self.segment.learn_first(record, generation);
+                self.segment.cache_first_record(record, generation);
             }
             Ok(found.map(|hit| hit.record))
         })
@@ -82,19 +81,19 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
                 None => return Ok(None),
             },
         };
-        if let Some(found) = self.look_into(file, work, &first)? {
+        if let Some(found) = self.search_batch(file, work, &first)? {
             return Ok(Some(found));
         }
         let path = || self.path();
         let range = (first.end().get(), self.segment.size_bytes());
-        // Large batches follow large ones.
+        // A large batch is usually followed by another, so read only headers.
         let large = to_usize(first.size_bytes) > SCRATCH_BYTES;
         let block = if large { 0 } else { SCRATCH_BYTES };
         let mut scan = HeaderScan::new(self.segment.dir().io(), file, &path, range, block);
         loop {
             match scan.step()? {
                 Step::Batch(batch) => {
-                    if let Some(found) = self.look_into(file, work, &batch)? {
+                    if let Some(found) = self.search_batch(file, work, &batch)? {
                         return Ok(Some(found));
                     }
                 }
@@ -106,8 +105,7 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         }
     }
 
-    /// The batch that follows the one which ends at `last`, if the index has an entry for each of
-    /// them, and the start of it in memory.
+    /// Reads the start of the batch after the one that ends at `last`, if both have index entries.
     fn batch_after(
         &self,
         file: &File,
@@ -133,9 +131,9 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         Ok(adjoins.then_some(batch))
     }
 
-    /// The first batch of the segment, if `from` lies in it, and the start of it in memory. A
-    /// search that begins there is most often for a time before the segment's, and its first
-    /// record is the answer.
+    /// Reads the start of the first batch, if it contains `from`.
+    ///
+    /// Such a search usually targets a time before the segment, so the first record matches.
     fn batch_at_start(
         &self,
         file: &File,
@@ -155,21 +153,21 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         Ok((is_whole && from <= batch.last_offset).then_some(batch))
     }
 
-    /// The record, if it is in this batch.
-    fn look_into(
+    /// Returns the first matching record in this batch.
+    fn search_batch(
         &self,
         file: &File,
         work: &mut Work,
         batch: &BatchAt,
     ) -> Result<Option<Hit>, SegmentError> {
-        if !batch.max_timestamp.is_some_and(&self.worth) {
+        if !batch.max_timestamp.is_some_and(&self.may_match) {
             return Ok(None);
         }
         let need = to_usize(batch.size_bytes);
         if let Some(header) = &batch.header
             && header.attributes().codec() == Some(Codec::None)
         {
-            // Not compressed: the record may be near the start, in what is in memory already.
+            // In an uncompressed batch, the match may be in the prefix that is already buffered.
             let mut looked_at = BatchHeader::LEN;
             for piece in [work.len_at(batch.position).min(need), need.min(CHUNK_BYTES)] {
                 if piece <= looked_at {
@@ -177,7 +175,7 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
                 }
                 looked_at = piece;
                 self.read(file, work, batch.position, piece)?;
-                // Where these bytes break off, or are damaged, is left to a look at all of them.
+                // Errors in a prefix are ignored. The full read below reports real corruption.
                 if let Ok(Some(found)) = self.find_plain(header, work.bytes(), batch.position) {
                     return Ok(Some(found));
                 }
@@ -198,8 +196,7 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         self.find_whole(work, batch.position).map_err(|damage| self.corrupt(damage))
     }
 
-    /// The record, among those that are whole in the first `bytes` of a batch that is not
-    /// compressed.
+    /// Searches the complete records in `bytes`, a prefix of an uncompressed batch.
     fn find_plain(
         &self,
         header: &BatchHeader,
@@ -222,9 +219,9 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         Ok(None)
     }
 
-    /// The record, in the entry whose bytes were read.
+    /// Searches the fully buffered entry.
     fn find_whole(&self, work: &mut Work, at: Position) -> Result<Option<Hit>, Corruption> {
-        let Work { buffer, filled, inflated, decompressor, .. } = work;
+        let Work { buffer, filled, decompressed, decompressor, .. } = work;
         match Entry::parse(&buffer[..*filled], at)? {
             Entry::Batch(batch) if batch.header().attributes().codec() == Some(Codec::None) => {
                 return self.find_plain(batch.header(), batch.bytes(), batch.payload_position());
@@ -244,7 +241,7 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
             }
             Entry::Legacy(entry) => {
                 let limit = self.max_record_bytes;
-                for record in decompressor.inflate_legacy(&entry, limit, inflated)? {
+                for record in decompressor.inflate_legacy(&entry, limit, decompressed)? {
                     let record = record?;
                     if let Some(timestamp) = record.timestamp()
                         && (self.wanted)(record.offset(), timestamp)
@@ -260,7 +257,7 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         Ok(None)
     }
 
-    /// Makes sure that `work` holds the first `need` bytes of what lies at `at`.
+    /// Ensures that `work` holds `need` bytes starting at position `at`.
     fn read(
         &self,
         file: &File,
@@ -298,24 +295,24 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
     }
 }
 
-/// Memory that the searches of a thread use again and again.
+/// Per-thread buffers that are reused across searches.
 #[derive(Default)]
 struct Work {
-    /// Begins with what was read from byte `at` on; it never becomes shorter.
+    /// Holds `filled` bytes read from position `at`.
     buffer: Vec<u8>,
     filled: usize,
     at: Position,
-    inflated: Vec<u8>,
+    decompressed: Vec<u8>,
     decompressor: Decompressor,
 }
 
 impl Work {
-    /// How many bytes are in memory of what lies at `at`.
+    /// Returns the number of buffered bytes that start at position `at`.
     fn len_at(&self, at: Position) -> usize {
         if self.at == at { self.filled } else { 0 }
     }
 
-    /// What was read from byte `at` on.
+    /// Returns the buffered bytes.
     fn bytes(&self) -> &[u8] {
         &self.buffer[..self.filled]
     }
@@ -325,8 +322,8 @@ thread_local! {
     static WORK: RefCell<Work> = RefCell::default();
 }
 
-/// Bytes of a batch that are read at first.
+/// The size of the first read from a batch.
 const CHUNK_BYTES: usize = 8192;
 
-/// Bytes of a segment that are read at first, where its first record is likely to be the answer.
+/// The size of the first read when the segment's first record is likely to match.
 const FIRST_BYTES: usize = 1024;

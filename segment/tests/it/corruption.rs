@@ -1,4 +1,4 @@
-//! Damaged files: nothing panics, nothing hangs, and memory stays within bounds.
+//! Corrupt files must not cause a panic, a hang or an unbounded allocation.
 
 use std::fs::File;
 use std::ops::ControlFlow;
@@ -15,7 +15,7 @@ use crate::support::{Fixture, birth, every_batch, hex, three};
 const LOG: &str = "00000000000000000000.log";
 const INDEX: &str = "00000000000000000000.index";
 
-/// Uses a segment in every way and shrugs at errors.
+/// Exercises every operation on a segment, ignoring errors.
 fn use_all(segment: &Segment) {
     let _ = segment.tail();
     let _ = segment.max_timestamp();
@@ -32,10 +32,10 @@ fn use_all(segment: &Segment) {
     let _ = segment.scan(&mut |_| ControlFlow::Continue(()));
 }
 
-/// Any byte of a small segment changed, and any prefix of it: reads and recovery come to an end,
-/// and what recovery keeps is a prefix of the old batches or the byte is outside the checksum.
+/// Corrupts each byte and truncates at each length. Recovery must keep a prefix of the original
+/// batches, unless the checksum does not cover the byte.
 #[test]
-fn any_changed_byte_and_any_cut_is_survived() {
+fn any_changed_byte_and_any_truncation_is_survived() {
     let log = three();
     let changes = (0..log.len()).flat_map(|byte| {
         [1 << (byte % 8), 0xff].map(|mask| {
@@ -55,7 +55,7 @@ fn any_changed_byte_and_any_cut_is_survived() {
         use_all(&segment);
         let scan = segment.recover(&mut |_| ControlFlow::Continue(())).unwrap();
         if matches!(scan.stop, Some(ScanStop::OffsetOverflow(_))) {
-            // To be split, not to be cut.
+            // This segment needs a split rather than a truncation.
             assert!(byte.is_some_and(|byte| byte % 118 < 8));
             continue;
         }
@@ -74,7 +74,7 @@ fn any_changed_byte_and_any_cut_is_survived() {
 /// leader epoch.
 const UNPROTECTED: [usize; 12] = [0, 1, 2, 3, 4, 5, 6, 7, 12, 13, 14, 15];
 
-/// Any bytes as an index: every offset is found all the same.
+/// Every offset is found whatever the index contains.
 #[test]
 fn any_bytes_as_an_index_leave_every_offset_readable() {
     let mut state = 12345_u64;
@@ -138,10 +138,9 @@ fn a_length_that_lies_costs_no_memory() {
     }
 }
 
-/// An index of a directory that is not ours may have any length: what is read is bounded by the
-/// log.
+/// In a read-only directory, the log's size bounds how much of an index is read.
 #[test]
-fn a_giant_index_beside_a_small_log_costs_no_memory() {
+fn a_giant_index_for_a_small_log_costs_no_memory() {
     let fixture = Fixture::new();
     fixture.put(LOG, &three());
     for end in ["index", "timeindex"] {
@@ -155,9 +154,9 @@ fn a_giant_index_beside_a_small_log_costs_no_memory() {
     assert_eq!(segment.next_offset().unwrap(), Offset::new(9));
 }
 
-/// The same in a directory that is ours: the index is made again.
+/// In a locked directory, an oversized index is rebuilt.
 #[test]
-fn a_giant_index_of_ours_is_made_again() {
+fn a_giant_index_of_ours_is_rebuilt() {
     let fixture = Fixture::new();
     fixture.put(LOG, &three());
     let file = File::create(fixture.path(INDEX)).unwrap();
@@ -179,7 +178,7 @@ fn a_log_above_two_gigabytes_is_not_opened() {
     assert_eq!(segment.tail().unwrap().end, Position::new(0));
 }
 
-/// FR-071: a directory with the name of a file is an error for this segment alone.
+/// A directory named like a segment file fails only that segment.
 #[test]
 fn a_directory_in_the_place_of_a_file_is_an_error() {
     let fixture = Fixture::new();

@@ -1,10 +1,9 @@
-//! Which entries of an offset index are exact, as far as somebody has seen: a read that needs no
-//! more than these leaves the log alone.
+//! Verified offset index entries, which let a read skip the `pread` of a batch header.
 //!
-//! An entry is exact when one batch begins at its position, has the offsets after the entry
-//! before it up to its own, and ends where the next entry points. The three entries then say all
-//! that the header would. Kafka writes such entries for batches that are larger than
-//! `index.interval.bytes`.
+//! An entry is verified when a read finds that a single batch starts at its position, covers the
+//! offsets from just after the previous entry through its own, and ends at the next entry's
+//! position. These three entries then give everything that a read needs from the header. Kafka
+//! writes such entries for batches larger than `index.interval.bytes`.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering;
@@ -19,23 +18,23 @@ use alluvium_sparse_index::OffsetNeighbours;
 
 use crate::headers::BatchAt;
 
-/// What reads have learned of each entry of one open index, in two bits an entry.
+/// A lock-free set of the verified entries of one open index, using two bits per entry.
 ///
-/// A word is of 32 entries: a bit for each, and as many bits for the generation in which they were
-/// learned: what another generation has learned does not count. An index is changed only at its
-/// end as long as the generation stays, so a bit stays right, and words need no order among each
-/// other. Takes nothing until a read learns something, then 24 bytes for every 8,192 entries that
-/// the index has room for, or part of them, and a word for every 32 of those of which one was
-/// read: a thirtieth of that room, and 32 bytes for the smallest.
+/// Each word holds 32 flags and the generation in which they were set. Flags from another
+/// generation are ignored. Within a generation the index only grows, so a flag stays valid and
+/// relaxed ordering suffices.
+///
+/// Nothing is allocated until the first insertion. The set then takes 24 bytes per block of 8,192
+/// index slots, plus one word per 32 slots in each block that is used.
 #[derive(Debug, Default)]
-pub(crate) struct ExactEntries {
+pub(crate) struct VerifiedEntries {
     blocks: OnceLock<Box<[OnceLock<Box<Block>>]>>,
 }
 
 type Block = [AtomicU64];
 
-impl ExactEntries {
-    /// Whether the entry in `slot` was found to be exact in this generation.
+impl VerifiedEntries {
+    /// Returns whether the entry in `slot` was verified in this generation.
     pub(crate) fn contains(&self, slot: usize, generation: u32) -> bool {
         let block = self.blocks.get().and_then(|blocks| blocks.get(slot / BLOCK_ENTRIES)?.get());
         let Some(block) = block else { return false };
@@ -45,8 +44,7 @@ impl ExactEntries {
         found >> u32::BITS == u64::from(generation) && found & bit != 0
     }
 
-    /// Remembers that the entry in `slot` is exact, of an index with room for `capacity`. What
-    /// two threads learn at once may be learned by one alone.
+    /// Marks the entry in `slot` as verified, in an index with `capacity` slots.
     pub(crate) fn insert(&self, slot: usize, generation: u32, capacity: usize) {
         let make_all = || (0..capacity.div_ceil(BLOCK_ENTRIES)).map(|_| OnceLock::new()).collect();
         let blocks = self.blocks.get_or_init(make_all);
@@ -61,17 +59,17 @@ impl ExactEntries {
         let found = word.load(Ordering::Relaxed);
         let tag = u64::from(generation) << u32::BITS;
         let kept = if found >> u32::BITS == u64::from(generation) { found } else { tag };
-        // Another thread that came between wins.
+        // Losing a race is harmless: a later read verifies the entry again.
         let _won = word.compare_exchange(found, kept | bit, Ordering::Relaxed, Ordering::Relaxed);
     }
 }
 
-/// Whether the entry `near.next` is exact, now that a search for `target` found `batch`.
-pub(crate) fn is_exact(near: &OffsetNeighbours, target: Offset, batch: &BatchAt) -> bool {
+/// Returns whether `batch`, found by a search for `target`, verifies the entry `near.next`.
+pub(crate) fn verifies_entry(near: &OffsetNeighbours, target: Offset, batch: &BatchAt) -> bool {
     let (Some(floor), Some(next), Some(after)) = (near.floor, near.next, near.after) else {
         return false;
     };
-    // A search for the offset of the entry begins at the entry and does not see what lies before.
+    // A search for the entry's own offset starts at the entry and does not see earlier batches.
     let is_first = target < next.offset || batch.base_offset == batch.last_offset;
     is_first
         && batch.magic == 2
@@ -81,7 +79,7 @@ pub(crate) fn is_exact(near: &OffsetNeighbours, target: Offset, batch: &BatchAt)
         && batch.last_offset == next.offset
 }
 
-/// The word of an entry in its block, and its bit.
+/// Returns the index of an entry's word within its block, and its bit mask.
 const fn place(slot: usize) -> (usize, u64) {
     let slot = slot % BLOCK_ENTRIES;
     (slot / WORD_ENTRIES, 1 << (slot % WORD_ENTRIES))
@@ -97,54 +95,54 @@ mod tests {
 
     #[test]
     fn an_entry_is_remembered_in_its_generation_alone() {
-        let exact = ExactEntries::default();
-        assert!(!exact.contains(7, 0));
-        exact.insert(7, 0, 10);
-        assert!(exact.contains(7, 0));
-        assert!(!exact.contains(6, 0) && !exact.contains(7 + 32, 0));
-        assert!(!exact.contains(7, 2));
-        exact.insert(8, 2, 10);
-        assert!(exact.contains(8, 2));
-        assert!(!exact.contains(7, 2) && !exact.contains(7, 0));
+        let verified = VerifiedEntries::default();
+        assert!(!verified.contains(7, 0));
+        verified.insert(7, 0, 10);
+        assert!(verified.contains(7, 0));
+        assert!(!verified.contains(6, 0) && !verified.contains(7 + 32, 0));
+        assert!(!verified.contains(7, 2));
+        verified.insert(8, 2, 10);
+        assert!(verified.contains(8, 2));
+        assert!(!verified.contains(7, 2) && !verified.contains(7, 0));
     }
 
     #[test]
     fn a_slot_that_the_index_had_no_room_for_is_not_remembered() {
-        let exact = ExactEntries::default();
-        exact.insert(1, 0, 100);
-        exact.insert(BLOCK_ENTRIES, 0, 100);
-        assert!(!exact.contains(BLOCK_ENTRIES, 0));
-        exact.insert(128, 0, 100);
-        assert!(!exact.contains(128, 0));
-        exact.insert(99, 0, 100);
-        assert!(exact.contains(99, 0) && exact.contains(1, 0));
+        let verified = VerifiedEntries::default();
+        verified.insert(1, 0, 100);
+        verified.insert(BLOCK_ENTRIES, 0, 100);
+        assert!(!verified.contains(BLOCK_ENTRIES, 0));
+        verified.insert(128, 0, 100);
+        assert!(!verified.contains(128, 0));
+        verified.insert(99, 0, 100);
+        assert!(verified.contains(99, 0) && verified.contains(1, 0));
     }
 
     #[test]
     fn an_index_takes_two_bits_for_each_entry_that_it_has_room_for() {
         let words = |capacity: usize| {
-            let exact = ExactEntries::default();
-            exact.insert(capacity - 1, 0, capacity);
-            assert!(exact.contains(capacity - 1, 0));
-            let blocks = exact.blocks.get().unwrap();
+            let verified = VerifiedEntries::default();
+            verified.insert(capacity - 1, 0, capacity);
+            assert!(verified.contains(capacity - 1, 0));
+            let blocks = verified.blocks.get().unwrap();
             blocks.iter().filter_map(OnceLock::get).map(|block| block.len()).sum::<usize>()
         };
         assert_eq!((words(3), words(32), words(33)), (1, 1, 2));
         assert_eq!((words(BLOCK_ENTRIES), words(BLOCK_ENTRIES + 3)), (256, 1));
     }
 
-    /// The room of an index may have grown since, and shrinks when it is sealed.
+    /// An index's capacity can grow after the first insertion, and shrinks when it is sealed.
     #[test]
     fn room_that_changes_harms_nothing() {
-        let exact = ExactEntries::default();
-        exact.insert(2, 0, 3);
-        exact.insert(9000, 0, 10_000);
-        exact.insert(50, 0, 10_000);
-        exact.insert(1, 0, 2);
-        assert!(exact.contains(1, 0) && exact.contains(2, 0));
-        let grown = ExactEntries::default();
+        let verified = VerifiedEntries::default();
+        verified.insert(2, 0, 3);
+        verified.insert(9000, 0, 10_000);
+        verified.insert(50, 0, 10_000);
+        verified.insert(1, 0, 2);
+        assert!(verified.contains(1, 0) && verified.contains(2, 0));
+        let grown = VerifiedEntries::default();
         grown.insert(32, 0, 32);
         assert!(grown.contains(32, 0));
-        assert!(!exact.contains(50, 0) && !exact.contains(9000, 0));
+        assert!(!verified.contains(50, 0) && !verified.contains(9000, 0));
     }
 }

@@ -1,4 +1,4 @@
-//! Blocks on disk ahead of the writer: no byte and no length shows them.
+//! Block preallocation, which must not affect a file's length or content.
 
 use std::fs::{self, File};
 use std::ops::ControlFlow;
@@ -23,7 +23,7 @@ fn append(active: &mut ActiveSegment, bytes: &mut Vec<u8>) {
     }
 }
 
-/// The writer of a log that has grown so, with its path and bytes.
+/// Returns the writer, path and content of a 4 MB log.
 fn grown(fixture: &Fixture) -> (PathBuf, Vec<u8>, ActiveSegment) {
     let mut bytes = Vec::new();
     let mut active = fixture.create(0, SegmentConfig::new());
@@ -31,13 +31,13 @@ fn grown(fixture: &Fixture) -> (PathBuf, Vec<u8>, ActiveSegment) {
     (fixture.path(LOG), bytes, active)
 }
 
-/// Bytes that a file takes on the disk beyond its length.
+/// Returns the disk space that a file uses beyond its length.
 fn bytes_ahead(path: &Path) -> u64 {
     let metadata = fs::metadata(path).unwrap();
     (metadata.blocks() * 512).saturating_sub(metadata.len())
 }
 
-/// Whether the test says something here. Where it does not, it says why.
+/// Returns whether the test applies to this file system, and prints the reason if not.
 #[expect(clippy::print_stderr, reason = "why nothing is compared")]
 fn is_ext4(path: &Path) -> bool {
     let f_type = rustix::fs::fstatfs(File::open(path).unwrap()).unwrap().f_type;
@@ -53,20 +53,20 @@ fn assert_some_ahead(path: &Path) {
     assert!(!is_ext4(path) || (ahead > FEW && ahead <= MOST), "{ahead}");
 }
 
-/// XFS gives blocks ahead by itself, and takes them back when it likes.
+/// XFS preallocates speculatively and reclaims the blocks at unpredictable times.
 fn assert_none_ahead(path: &Path) {
     let ahead = bytes_ahead(path);
     assert!(!is_ext4(path) || ahead <= FEW, "{ahead}");
 }
 
-/// A block at the end, and those of a tree of extents.
+/// An allowance for the last block and the extent tree.
 const FEW: u64 = 64 << 10;
 
-/// What a log gets at most, and the few beside.
+/// The maximum preallocation plus that allowance.
 const MOST: u64 = (4 << 20) + FEW;
 
 #[test]
-fn a_log_that_grows_has_blocks_ahead_and_a_sealed_one_has_none() {
+fn a_log_that_grows_has_preallocated_blocks_and_a_sealed_one_has_none() {
     let fixture = Fixture::on_disk();
     let (path, bytes, active) = grown(&fixture);
     assert_some_ahead(&path);
@@ -78,7 +78,7 @@ fn a_log_that_grows_has_blocks_ahead_and_a_sealed_one_has_none() {
 }
 
 #[test]
-fn a_writer_that_is_dropped_leaves_blocks_ahead_and_the_next_seal_gives_them_back() {
+fn a_writer_that_is_dropped_leaves_preallocated_blocks_and_the_next_seal_frees_them() {
     let fixture = Fixture::on_disk();
     let (path, mut bytes, active) = grown(&fixture);
     drop(active);
@@ -94,7 +94,7 @@ fn a_writer_that_is_dropped_leaves_blocks_ahead_and_the_next_seal_gives_them_bac
 }
 
 #[test]
-fn a_log_that_was_left_with_blocks_ahead_and_without_a_byte_gives_them_back() {
+fn a_log_that_was_left_with_preallocated_blocks_and_without_a_byte_frees_them() {
     let fixture = Fixture::on_disk();
     let path = fixture.path(LOG);
     drop(fixture.create(0, SegmentConfig::new()));
@@ -109,7 +109,7 @@ fn a_log_that_was_left_with_blocks_ahead_and_without_a_byte_gives_them_back() {
 }
 
 #[test]
-fn recovery_gives_back_what_a_crash_left_ahead() {
+fn recovery_frees_what_a_crash_left_preallocated() {
     let fixture = Fixture::on_disk();
     let (path, bytes, active) = grown(&fixture);
     drop(active);
@@ -120,9 +120,9 @@ fn recovery_gives_back_what_a_crash_left_ahead() {
     assert_eq!(fixture.bytes(LOG), bytes);
 }
 
-/// A cut to the length costs a call for nothing, and a sync after it.
+/// A needless truncation would cost a system call and a sync.
 #[test]
-fn a_log_that_has_no_blocks_ahead_is_not_cut_when_it_is_sealed() {
+fn a_log_that_has_no_preallocated_blocks_is_not_truncated_when_it_is_sealed() {
     let cuts = Arc::new(Cuts::default());
     let io = Io::with_hook(Arc::<Cuts>::clone(&cuts));
     let fixture = Fixture::on_disk_with(&FilePool::with_io(100, io));
@@ -139,7 +139,7 @@ fn a_log_that_has_no_blocks_ahead_is_not_cut_when_it_is_sealed() {
     }
 }
 
-/// Counts cuts of the log.
+/// Counts truncations of the log file.
 #[derive(Default)]
 struct Cuts(AtomicUsize);
 
@@ -157,7 +157,7 @@ fn reopen(fixture: &Fixture) -> ActiveSegment {
 }
 
 #[test]
-fn a_cut_log_goes_on_with_blocks_ahead() {
+fn a_truncated_log_continues_with_preallocated_blocks() {
     let fixture = Fixture::on_disk();
     let (path, mut bytes, mut active) = grown(&fixture);
     active.truncate_to(Offset::new(20), Timestamp::new(0)).unwrap();
@@ -170,7 +170,7 @@ fn a_cut_log_goes_on_with_blocks_ahead() {
 }
 
 #[test]
-fn a_short_log_has_no_blocks_ahead() {
+fn a_short_log_has_no_preallocated_blocks() {
     let fixture = Fixture::on_disk();
     let mut active = fixture.create(0, SegmentConfig::new());
     for base in 0..9 {

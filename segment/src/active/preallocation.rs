@@ -1,0 +1,129 @@
+//! Preallocates disk blocks past the end of the active log file.
+//!
+//! On ext4, reserving blocks one at a time accounts for a seventh of the cost of an extending
+//! write. `fallocate` with `FALLOC_FL_KEEP_SIZE` avoids that. It changes neither the file's length
+//! nor its content, even after a crash.
+
+use std::fs::{File, Metadata};
+use std::os::unix::fs::MetadataExt;
+
+use rustix::fs::{FallocateFlags, fallocate, fstatfs};
+
+use crate::config::SegmentConfig;
+
+/// The preallocation state of a log file.
+#[derive(Debug)]
+pub(super) struct Preallocation {
+    /// A write that ends past this position triggers the next preallocation.
+    enough_until: u32,
+    allocated: Allocated,
+}
+
+/// Whether blocks are allocated past the end of the file.
+#[derive(Clone, Copy, Debug)]
+enum Allocated {
+    No,
+    /// A crash or an unsealed writer may have left some. The file's block count decides.
+    Unknown,
+    /// This writer called `fallocate`.
+    Yes,
+}
+
+impl Preallocation {
+    /// Creates the initial state. A file created at its full length is never extended this way.
+    pub(super) const fn of(config: &SegmentConfig) -> Self {
+        let enough_until =
+            if config.preallocate_bytes.is_some() { u32::MAX } else { MIN_FILE_BYTES };
+        Self { enough_until, allocated: Allocated::No }
+    }
+
+    /// Creates the state for an existing log file.
+    pub(super) const fn of_reopened(config: &SegmentConfig) -> Self {
+        Self { allocated: Allocated::Unknown, ..Self::of(config) }
+    }
+
+    /// Returns whether the file may have preallocated blocks. Truncating to its length frees them.
+    pub(super) fn may_have_blocks(&self, file: &Metadata) -> bool {
+        match self.allocated {
+            Allocated::No => false,
+            Allocated::Unknown => has_blocks_ahead(file),
+            Allocated::Yes => true,
+        }
+    }
+
+    /// Preallocates, if needed, before a write extends the file from `size` to `end`.
+    ///
+    /// Errors are ignored, because the write itself reports a full disk.
+    pub(super) fn before_write(&mut self, file: &File, size: u32, end: u32) {
+        if end > self.enough_until {
+            self.allocate(file, size, end);
+        }
+    }
+
+    #[cold]
+    fn allocate(&mut self, file: &File, size: u32, end: u32) {
+        let until = end.saturating_add((end / STEP_DIVISOR).min(MAX_STEP_BYTES));
+        let len = u64::from(until.saturating_sub(size));
+        self.enough_until = u32::MAX;
+        if is_ext4(file) {
+            // A call that fails on a full disk may still have allocated some blocks.
+            self.allocated = Allocated::Yes;
+            if fallocate(file, FallocateFlags::KEEP_SIZE, size.into(), len).is_ok() {
+                self.enough_until = until;
+            }
+        }
+    }
+}
+
+/// Returns whether a file appears to have blocks allocated past its end.
+pub(crate) fn has_blocks_ahead(file: &Metadata) -> bool {
+    let block = file.blksize().max(1);
+    // Allow one extra block for the extent tree of a fragmented file.
+    let needed = file.len().next_multiple_of(block).saturating_add(block);
+    file.blocks().saturating_mul(STAT_BLOCK_BYTES) > needed
+}
+
+/// Returns whether the file is on ext2, ext3 or ext4. XFS preallocates speculatively by itself, and
+/// other file systems gain nothing.
+fn is_ext4(file: &File) -> bool {
+    fstatfs(file).is_ok_and(|stat| u64::try_from(stat.f_type) == Ok(EXT4_MAGIC))
+}
+
+/// The minimum file size for preallocation, so that many small logs waste no space.
+const MIN_FILE_BYTES: u32 = 1 << 20;
+
+/// Each step preallocates the file's length divided by this.
+const STEP_DIVISOR: u32 = 4;
+
+/// The maximum size of one step.
+const MAX_STEP_BYTES: u32 = 4 << 20;
+
+/// `EXT4_SUPER_MAGIC`.
+const EXT4_MAGIC: u64 = 0xef53;
+
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_count_as_given_where_the_call_for_them_failed() {
+        let program = std::env::current_exe().unwrap();
+        let dir = tempfile::tempdir_in(program.parent().unwrap()).unwrap();
+        let path = dir.path().join("log");
+        std::fs::write(&path, b"").unwrap();
+        // Opened read-only so that `fallocate` fails.
+        let file = File::open(&path).unwrap();
+        let mut preallocation = Preallocation::of(&SegmentConfig::new());
+        let may_have_blocks = |preallocation: &Preallocation| {
+            preallocation.may_have_blocks(&file.metadata().unwrap())
+        };
+        preallocation.before_write(&file, 0, MIN_FILE_BYTES);
+        assert!(!may_have_blocks(&preallocation));
+        preallocation.before_write(&file, 0, MIN_FILE_BYTES + 1);
+        assert_eq!(may_have_blocks(&preallocation), is_ext4(&file));
+        assert_eq!(preallocation.enough_until, u32::MAX, "it is not asked again");
+    }
+}
