@@ -148,7 +148,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_without_a_directory_lies_in_the_current_one() {
+    fn a_replacement_keeps_the_mode_and_ignores_a_leftover_symlink() {
+        use std::fs;
+        use std::os::unix::fs::{PermissionsExt, symlink};
+
+        let dir = tempfile::tempdir().unwrap();
+        let (path, other) = (dir.path().join("checkpoint"), dir.path().join("other"));
+        fs::write(&path, "old").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+        fs::write(&other, "other").unwrap();
+        symlink(&other, temporary_name(&path)).unwrap();
+        replace_file(&Io::new(), &path, b"new").unwrap();
+        assert_eq!(path.symlink_metadata().unwrap().permissions().mode() & 0o777, 0o640);
+        assert_eq!([path, other].map(|file| fs::read_to_string(file).unwrap()), ["new", "other"]);
+    }
+
+    #[test]
+    fn a_file_without_a_directory_is_in_the_current_one() {
         assert_eq!(parent(Path::new("file")), Path::new("."));
         assert_eq!(parent(Path::new("dir/file")), Path::new("dir"));
         assert_eq!(parent(Path::new("/file")), Path::new("/"));
