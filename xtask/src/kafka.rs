@@ -8,6 +8,7 @@ mod tool;
 
 use std::env;
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -27,6 +28,8 @@ pub(crate) const VERSION: &str = "4.4.0";
 #[derive(Debug)]
 pub(crate) struct Kafka {
     class_path: String,
+    /// The user and group ID that the JVMs run as, if not the current ones.
+    user: Option<u32>,
 }
 
 impl Kafka {
@@ -53,7 +56,16 @@ impl Kafka {
         javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "-proc:none"]);
         javac.arg("-d").arg(&classes).args(["-cp", &jars, "-nowarn"]).args(sources()?);
         workspace::run(&mut javac)?;
-        Ok(Self { class_path: format!("{}:{jars}", classes.display()) })
+        Ok(Self { class_path: format!("{}:{jars}", classes.display()), user: None })
+    }
+
+    /// Returns a Kafka that runs as `user` from a copy of the class path in `dir`. Requires root.
+    pub(crate) fn run_as(&self, user: u32, dir: &Path) -> Result<Self> {
+        for (entry, name) in self.class_path.split(':').zip(["classes", "jars"]) {
+            copy_tree(Path::new(entry.trim_end_matches('*')), &dir.join(name))?;
+        }
+        workspace::run(workspace::command("chmod").args(["-R", "a+rX"]).arg(dir))?;
+        Ok(Self { class_path: format!("{0}/classes:{0}/jars/*", dir.display()), user: Some(user) })
     }
 
     /// A JVM that will run `main`; nothing is logged below errors.
@@ -68,6 +80,9 @@ impl Kafka {
 
     fn java_with(&self, options: &[&str], main: &str) -> Command {
         let mut java = workspace::command("java");
+        if let Some(user) = self.user {
+            java.uid(user).gid(user).current_dir(env::temp_dir());
+        }
         java.args(options).args(["-cp", &self.class_path, main]);
         java
     }

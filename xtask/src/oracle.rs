@@ -5,6 +5,7 @@ mod cleaning;
 mod damage;
 mod expected;
 mod fresh;
+mod layouts;
 mod lock;
 mod modes;
 mod ours;
@@ -65,6 +66,9 @@ pub(crate) fn run(flags: &flags::Oracle) -> Result<()> {
     }
     if wanted("salvaged") && !flags.no_broker {
         salvaged::check(&kafka, &work.join("salvaged"), &mut tally)?;
+    }
+    if wanted("layouts") && !flags.no_broker {
+        layouts::check(&kafka, &mut tally)?;
     }
     if wanted("brokers") && !flags.no_broker {
         brokers::check(&kafka, &work.join("brokers"), &mut tally)?;

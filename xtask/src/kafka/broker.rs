@@ -11,10 +11,9 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Kafka;
-use crate::workspace;
 
 /// How long a broker may take to start or to stop.
-const PATIENCE: Duration = Duration::from_mins(2);
+const PATIENCE: Duration = Duration::from_mins(5);
 
 /// It lives for seconds: no time for the better compiler, nor for threads of a collector.
 const JVM_OPTIONS: [&str; 4] = [
@@ -151,9 +150,10 @@ impl Prepared {
         fs::write(&properties, text)
             .with_context(|| format!("cannot write {}", properties.display()))?;
         if !data.join("meta.properties").exists() {
-            let mut format = kafka.java("kafka.tools.StorageTool");
+            let mut format = kafka.java_with(&JVM_OPTIONS, "kafka.tools.StorageTool");
             format.args(["format", "-t", CLUSTER_ID, "-c"]).arg(&properties);
-            workspace::output(&mut format)?;
+            let out = format.output().context("cannot start Kafka's storage tool")?;
+            ensure!(out.status.success(), "cannot format {}: {out:?}", data.display());
         }
         Ok(Self { properties, log: log.to_owned(), port })
     }

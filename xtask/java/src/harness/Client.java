@@ -10,6 +10,7 @@ import java.util.Base64;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
@@ -25,6 +26,7 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.header.internals.RecordHeader;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
@@ -156,11 +158,23 @@ public final class Client {
     TopicPartition partition = new TopicPartition(topic, 0);
     OffsetSpec spec = which.equals("end") ? OffsetSpec.latest() : OffsetSpec.earliestLocal();
     long deadline = System.currentTimeMillis() + 3 * PATIENCE_MS;
-    while (admin.listOffsets(Map.of(partition, spec)).all().get().get(partition).offset() < least) {
+    while (offset(partition, spec) < least) {
       if (System.currentTimeMillis() > deadline) {
         throw new TimeoutException("the offset did not reach " + least);
       }
       Thread.sleep(50);
+    }
+  }
+
+  /** Returns the offset, or -1 while the broker does not know the partition yet. */
+  private long offset(TopicPartition partition, OffsetSpec spec) throws Exception {
+    try {
+      return admin.listOffsets(Map.of(partition, spec)).partitionResult(partition).get().offset();
+    } catch (ExecutionException error) {
+      if (error.getCause() instanceof RetriableException) {
+        return -1;
+      }
+      throw error;
     }
   }
 
