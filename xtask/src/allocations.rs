@@ -8,11 +8,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// How often `work` allocates or reallocates. Other threads count too.
-///
-/// # Errors
-///
-/// Those of `work`.
+/// Returns the number of allocations and reallocations, on any thread, while `work` runs.
 pub(crate) fn during<T>(work: impl FnOnce() -> Result<T>) -> Result<usize> {
     let region = Region::new(ALLOCATOR);
     let result = work();
@@ -20,7 +16,7 @@ pub(crate) fn during<T>(work: impl FnOnce() -> Result<T>) -> Result<usize> {
     result.map(|_| change.allocations + change.reallocations)
 }
 
-/// Bytes that this process has allocated and not given back.
+/// Returns the number of bytes currently allocated.
 pub(crate) fn live_bytes() -> u64 {
     let stats = ALLOCATOR.stats();
     let live = stats.bytes_allocated.saturating_sub(stats.bytes_deallocated);

@@ -1,4 +1,4 @@
-//! `ci`: what every change must pass, stage by stage.
+//! `ci`: the stages that every change must pass.
 
 use anyhow::Result;
 
@@ -10,11 +10,7 @@ use crate::{
     workspace,
 };
 
-/// Runs the stages that the flags ask for, all of them, and prints a table.
-///
-/// # Errors
-///
-/// When a stage failed.
+/// Runs all selected stages, even after a failure, and prints a summary.
 pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     let mut stages = Stages::default();
     form(&mut stages, flags.full);
@@ -40,10 +36,10 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     stages.finish()
 }
 
-/// States after a power cut that Kafka's loader is asked about.
+/// The number of crash states that are also compared with Kafka's loader.
 const BESIDE_KAFKA: u64 = 80;
 
-/// Kills, power cuts, failing calls and bad bytes, each for a bounded time.
+/// Runs the kill, crash, fault injection and fuzz stages, each with a time budget.
 fn break_things(stages: &mut Stages) {
     let kill = flags::Kill { rounds: None, budget: Some(15), seed: None, append_to: None };
     stages.run("kill", "cargo xtask kill --budget 15", || kill::run(&kill));
@@ -61,7 +57,6 @@ fn break_things(stages: &mut Stages) {
             workload: None,
             goes_on: false,
         };
-        // Of these states Kafka's own loader recovers some too.
         let repeat = format!("cargo xtask crash --budget 30 --kafka {BESIDE_KAFKA}");
         stages.run("crash", &repeat, || crash::run(&explore(false, Some(BESIDE_KAFKA))));
         stages.run("mutants", "cargo xtask crash --mutants", || crash::run(&explore(true, None)));
@@ -74,7 +69,7 @@ fn break_things(stages: &mut Stages) {
     }
 }
 
-/// All targets of the fuzzer for a minute together.
+/// Returns the flags for a one-minute run over all fuzz targets.
 fn smoke() -> flags::Fuzz {
     flags::Fuzz { target: None, smoke: true, minutes: None, seed: None, keep: false }
 }
@@ -94,7 +89,7 @@ fn form(stages: &mut Stages, full: bool) {
     stages.run("spec", "cargo xtask spec", spec::run);
 }
 
-/// Runs a stage that needs a tool: without it, it is left out, or fails where everything must run.
+/// Runs a stage that needs `tool`. A missing tool fails the stage with `full`, else skips it.
 fn with_tool(
     stages: &mut Stages,
     tool: Tool,

@@ -1,8 +1,7 @@
-//! `conformance`: what we say of a disk that Kafka wrote, against what Kafka said of it.
+//! `conformance`: compares our output for a Kafka-written disk with Kafka's own.
 //!
-//! A folder may hold any of `clean/`, `dump/`, `view/`, `unclean/`, `recovered/`,
-//! `view-recovered/`, or be a folder of logs of the old formats with the text of Kafka's dump
-//! tool beside each (`NAME.dump.txt` beside `NAME/`).
+//! A fixture holds any of `clean/`, `dump/`, `view/`, `unclean/`, `recovered/` and
+//! `view-recovered/`. A legacy fixture holds logs in `NAME/` and their dumps in `NAME.dump.txt`.
 
 mod binary;
 mod coordinator;
@@ -24,11 +23,7 @@ use self::topics::Topics;
 use crate::golden;
 use crate::tally::Tally;
 
-/// Checks every folder; with none, the repository's own sets.
-///
-/// # Errors
-///
-/// When a check fails, or a folder holds nothing to check.
+/// Checks the given fixtures, or the committed ones if `dirs` is empty.
 pub(crate) fn run(dirs: &[PathBuf]) -> Result<()> {
     let alluvium = Alluvium::build()?;
     let mut tally = Tally::default();
@@ -40,11 +35,7 @@ pub(crate) fn run(dirs: &[PathBuf]) -> Result<()> {
     tally.finish()
 }
 
-/// Checks one folder.
-///
-/// # Errors
-///
-/// When it holds nothing to check, or cannot be read.
+/// Checks one fixture. Fails if it contains nothing to check.
 pub(crate) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Result<()> {
     let has = |name: &str| dir.join(name).is_dir();
     let before = tally.checks();
@@ -71,7 +62,7 @@ pub(crate) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Resul
     }
     legacy::check(alluvium, dir, tally)?;
     if tally.checks() == before {
-        bail!("{} holds nothing that can be checked", dir.display());
+        bail!("{} contains no known fixture", dir.display());
     }
     Ok(())
 }

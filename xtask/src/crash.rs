@@ -1,4 +1,5 @@
-//! `crash`: disk states that a power cut may leave, from a record of real system calls.
+//! `crash`: derives the disk states that a power loss can leave from a system call trace, and
+//! checks that each one recovers.
 
 mod agreed;
 mod clients;
@@ -35,25 +36,23 @@ use self::trace::Event;
 use crate::proof::Dice;
 use crate::{flags, workspace};
 
-/// States that are drawn each time that a record is gone through.
+/// The number of states sampled in each pass over a trace.
 const ROUND: u64 = 64;
 
-/// Longer than any record takes.
+/// A deadline that is never reached.
 const FOREVER: Duration = Duration::from_hours(24);
 
-/// Of so many states, the recovery of one is cut off too.
+/// One state in this many also gets a second power loss during its recovery.
 const NESTED: u64 = 100;
 
-/// Why the record cannot be made here, if it cannot.
+/// Returns the reason why tracing is unavailable, if it is.
 pub(crate) fn missing() -> Option<String> {
     (!workspace::has("strace")).then(|| "needs strace".to_owned())
 }
 
-/// Records a workload and explores what power cuts may leave; or is that workload.
+/// Explores crash states, or acts as one of the traced child processes.
 ///
-/// # Errors
-///
-/// When a state is not recovered as it must be: it is kept in a folder that the text names.
+/// A failing state is saved in a directory that the error names.
 pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
     let seed = flags.seed.unwrap_or(1);
     if let Some(dir) = &flags.workload {
@@ -74,7 +73,7 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
     let start = Instant::now();
     let (mut total, mut record) = (Total::default(), 0);
     while start.elapsed() < budget || third.as_ref().is_some_and(|third| !third.is_done()) {
-        // One record after the other, a quarter of the time for each.
+        // Each trace gets a quarter of the budget.
         let events = recorded(seed + record)?;
         record += 1;
         total.events += events.len();
@@ -91,8 +90,8 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
         }
     }
     println!(
-        "crash: {} states of {} changes in {record} records are all recovered, and {} after a second \
-         power cut during the recovery, in {:.1} s; seed {seed}",
+        "crash: recovered {} states from {} events in {record} traces, and {} more after a power \
+         loss during recovery, in {:.1} s; seed {seed}",
         total.states,
         total.events,
         total.nested,
@@ -108,19 +107,19 @@ struct Total {
     nested: u64,
 }
 
-/// Runs the workload under strace and reads the record.
+/// Runs the workload under strace and parses the trace.
 fn recorded(seed: u64) -> Result<Vec<Event>> {
     let program = env::current_exe().context("cannot find this program")?;
     recorded_by(&program, seed, None)
 }
 
-/// As [`recorded`], by another build, which is told how it is to be wrong.
+/// Like [`recorded`], with another executable and an optional mutant enabled.
 fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Event>> {
     let dir = memory().join(format!("alluvium-crash-{}", std::process::id()));
     workspace::empty_dir(&dir)?;
     let (root, record) = (dir.join("disk"), dir.join("record"));
     for part in ["a", "b"] {
-        fs::create_dir_all(root.join(part)).context("cannot make a log directory")?;
+        fs::create_dir_all(root.join(part)).context("cannot create a log directory")?;
     }
     let mut strace = strace(&record);
     strace.arg(program).args(["crash", "--seed", &seed.to_string(), "--workload"]).arg(&root);
@@ -128,29 +127,30 @@ fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Ev
         strace.env("ALLUVIUM_MUTANT", mutant);
     }
     workspace::run(&mut strace)?;
-    let text = fs::read_to_string(&record).context("cannot read the record")?;
+    let text = fs::read_to_string(&record).context("cannot read the trace")?;
     let mut events: Vec<_> =
         ["a", "b"].map(|part| Event::Mkdir { path: part.into() }).into_iter().collect();
     events.push(Event::Sync { path: PathBuf::new() });
     events.extend(trace::read(&text, &root, MARKS)?);
-    fs::remove_dir_all(&dir).context("cannot remove the record")?;
+    fs::remove_dir_all(&dir).context("cannot remove the trace")?;
     Ok(events)
 }
 
-/// `strace`, so that it records what changes files, with the bytes.
+/// Returns an `strace` command that records file modifications with their data.
 fn strace(record: &Path) -> Command {
     let mut strace = workspace::command("strace");
     strace.args(["-f", "-y", "-xx", "-s", "1000000", "-e", trace::CALLS, "-o"]).arg(record);
     strace
 }
 
-/// A folder in memory where there is one: the disk is a model, and its syncs cost nothing there.
+/// Returns a tmpfs directory if there is one. Durability is modelled, so real fsyncs only cost
+/// time.
 pub(crate) fn memory() -> PathBuf {
     let shared = PathBuf::from("/dev/shm");
     if shared.is_dir() { shared } else { env::temp_dir() }
 }
 
-/// A state that was not recovered as it must be.
+/// A state that did not recover correctly.
 struct Failure {
     at: usize,
     state: State,
@@ -158,16 +158,16 @@ struct Failure {
     error: anyhow::Error,
 }
 
-/// Draws states of one record.
+/// Samples crash states from one trace.
 struct Explorer<'a> {
     events: &'a [Event],
     dice: Dice,
     seed: u64,
     scratch: PathBuf,
     states: u64,
-    /// States that a second power cut left.
+    /// The number of states checked after a second power loss.
     nested: u64,
-    /// Whether the recovery of some states is cut off too.
+    /// Whether to interrupt some recoveries with a second power loss.
     is_nested: bool,
     third: Option<Third>,
     moments: Moments,
@@ -183,7 +183,7 @@ impl<'a> Explorer<'a> {
         Ok(Self { events, dice, seed, scratch, states, nested, is_nested, third, moments })
     }
 
-    /// Goes through the record again and again, and stops at a failure or at the end of the time.
+    /// Repeats passes over the trace until a failure or the deadline.
     fn until(&mut self, end: Instant) -> Result<Option<Failure>> {
         while Instant::now() < end {
             if let Some(failure) = self.round(end)? {
@@ -193,7 +193,7 @@ impl<'a> Explorer<'a> {
         Ok(None)
     }
 
-    /// As [`until`](Self::until), to so many states or a round more.
+    /// Repeats passes until a failure or until at least `states` states are checked.
     fn so_many(&mut self, states: u64) -> Result<Option<Failure>> {
         let end = Instant::now() + FOREVER;
         while self.states < states {
@@ -225,12 +225,12 @@ impl<'a> Explorer<'a> {
         Ok(None)
     }
 
-    /// Has a state judged by all judges; returns the one that is wrong.
+    /// Runs all checkers on a state. Returns the failing state, which may be a nested one.
     fn wrong(&mut self, state: State, history: &History) -> Result<Option<nested::Wrong>> {
         if let Err(error) = self.judge(&state, history) {
             return Ok(Some((state, error)));
         }
-        // Where a log may be in two directories, no start may do anything.
+        // Startup may refuse a partition that is in two log directories.
         if history.is_moving() {
             return Ok(None);
         }
@@ -253,7 +253,7 @@ impl<'a> Explorer<'a> {
         judge::check(state, history, &self.scratch.join("disk"))
     }
 
-    /// Makes a failing state small and keeps it.
+    /// Minimizes and saves a failing state.
     fn keep(&self, failure: Failure) -> anyhow::Error {
         let Failure { at, state, history, error } = failure;
         let small = self.reduced(state, &history);
@@ -270,16 +270,16 @@ impl<'a> Explorer<'a> {
             Err(error) => format!("not kept: {error:#}"),
         };
         error.context(format!(
-            "after event {at} of the record of seed {}: {}\n{place}",
+            "after event {at} of the trace explored with seed {}: {}\n{place}",
             self.seed,
             around.join("\n")
         ))
     }
 
-    /// Leaves out what the failure does not need: whole partitions, then files.
+    /// Removes the partitions, then the index files, that the failure does not depend on.
     fn reduced(&self, mut state: State, history: &History) -> State {
         let parts = state.dirs.iter().filter(|dir| dir.components().count() == 2);
-        // Without a log, a snapshot or a checkpoint the same words would mean something else.
+        // Removing any other file could produce the same error for a different reason.
         let is_index = |path: &&PathBuf| path.extension().is_some_and(|end| end == "index");
         let files = state.files.keys().filter(is_index);
         let parts: Vec<PathBuf> = parts.chain(files).cloned().collect();
@@ -306,6 +306,6 @@ impl Drop for Explorer<'_> {
 }
 
 fn remove(dir: &Path) {
-    // It lies in memory; one that stays is emptied by the next run of this process number.
+    // Best effort: the next run with this process ID clears any leftovers.
     drop(fs::remove_dir_all(dir));
 }

@@ -1,18 +1,11 @@
-//! `deny`: what we depend on has a licence that we may use and comes from where it should.
+//! `deny`: checks the licences and sources of all dependencies.
 
 use anyhow::{Result, bail};
 
 use crate::tools::Tool;
 use crate::workspace;
 
-/// Runs `cargo deny` by the rules in `deny.toml`.
-///
-/// Advisories are looked up where that is asked for: their database is a git repository on the
-/// network.
-///
-/// # Errors
-///
-/// When a rule is broken, and without the tool.
+/// Runs `cargo deny` with `deny.toml`. Advisories are optional because they need network access.
 pub(crate) fn run(advisories: bool) -> Result<()> {
     if let Some(reason) = Tool::Deny.missing() {
         bail!("{reason}");
@@ -23,7 +16,7 @@ pub(crate) fn run(advisories: bool) -> Result<()> {
     if advisories {
         deny.arg("advisories");
     } else {
-        println!("advisories: not looked up, their database is on the network: --advisories");
+        println!("advisories: skipped; pass --advisories to fetch the database");
     }
     workspace::run(&mut deny)
 }

@@ -1,14 +1,10 @@
-//! `docs`: builds the documentation, warnings are errors.
+//! `docs`: builds the documentation and fails on warnings.
 
 use anyhow::Result;
 
 use crate::workspace;
 
 /// Runs rustdoc over our own crates.
-///
-/// # Errors
-///
-/// On any warning, a broken link included.
 pub(crate) fn run() -> Result<()> {
     let mut doc = workspace::cargo();
     doc.args(["doc", "--workspace", "--all-features", "--no-deps", "--quiet"]);

@@ -51,8 +51,8 @@ impl ExampleBroker {
 
     /// Sends SIGTERM and waits for the exit.
     pub(crate) fn stop(mut self) -> Result<()> {
-        let id = i32::try_from(self.child.id()).context("a process id is an i32")?;
-        let pid = Pid::from_raw(id).context("a process id is not 0")?;
+        let id = i32::try_from(self.child.id()).context("process ID out of range")?;
+        let pid = Pid::from_raw(id).context("process ID is 0")?;
         kill_process(pid, Signal::TERM).context("cannot stop alluvium-broker")?;
         let start = Instant::now();
         while self.child.try_wait().context("cannot wait for alluvium-broker")?.is_none() {

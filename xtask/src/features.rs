@@ -1,17 +1,12 @@
-//! `features`: each feature of each crate builds alone, record-format also without `std`.
+//! `features`: checks that each feature builds alone, and record-format without `std`.
 
 use anyhow::{Result, bail};
 
 use crate::tools::Tool;
 use crate::workspace;
 
-/// Checks every crate bare, with its default features, and with each of its features. All of them
-/// together are what `lint` builds.
-///
-/// # Errors
-///
-/// When a combination does not build, when `std` is linked where it must not be, and without
-/// `cargo hack`.
+/// Checks every crate with no features, its defaults and each single feature, using `cargo hack`.
+/// `lint` covers all features together.
 pub(crate) fn run() -> Result<()> {
     if let Some(reason) = Tool::Hack.missing() {
         bail!("{reason}");
@@ -22,8 +17,7 @@ pub(crate) fn run() -> Result<()> {
     without_std()
 }
 
-/// Builds a crate that brings its own panic handler on top of record-format: if anything below
-/// linked `std`, the compiler would find two of them.
+/// Builds a crate with its own panic handler, which conflicts if record-format links `std`.
 fn without_std() -> Result<()> {
     let mut build = workspace::cargo();
     build.args(["build", "--quiet", "--manifest-path", "xtask/no-std/Cargo.toml"]);

@@ -1,43 +1,42 @@
-//! The command line, on one screen. `cargo xtask --help` is made from the doc lines.
+//! The command line. The doc comments are the text of `cargo xtask --help`.
 
 use std::path::PathBuf;
 
 xflags::xflags! {
-    /// Tasks of this repository.
+    /// Repository tasks.
     cmd xtask {
-        /// What every change must pass: form, lints, layers, tests, features, docs, golden sets.
-        /// No network beyond cargo.
+        /// Runs the checks that every change must pass. Needs no network beyond cargo.
         cmd ci {
-            /// Only what takes seconds: form, layers, house rules.
+            /// Runs only the formatting and convention checks, which take seconds.
             optional --quick
-            /// Also everything that needs a real Kafka. `.ci/run` calls this.
+            /// Also runs the slow stages and those that need Kafka, as `.ci/run` does.
             optional --full
         }
-        /// The main job in under a minute: a million records written, read, killed, recovered.
+        /// Writes and reads a million records, then kills a writer and recovers its log.
         cmd demo {
-            /// Appends to this log until killed: the demo starts this itself.
+            /// Internal: appends to this log until killed.
             optional --append-to dir: PathBuf
         }
         /// Formats Rust and TOML, and checks the spelling.
         cmd fmt {
-            /// Changes nothing, fails where something would change.
+            /// Reports differences without changing files.
             optional --check
         }
-        /// Clippy over all targets and features; a warning fails.
+        /// Runs clippy on all targets and features. Warnings fail.
         cmd lint {}
-        /// Builds the documentation of all crates; a warning fails.
+        /// Builds the documentation of all crates. Warnings fail.
         cmd docs {}
-        /// Checks that dependencies point down, and what each manifest must say.
+        /// Checks that dependencies point down and that manifests are complete.
         cmd layers {}
-        /// Checks the house rules that no lint knows: file sizes and names, stray paths.
+        /// Checks repository conventions: file sizes, file names and machine-specific paths.
         cmd house {}
-        /// Checks that every section of the format pages that code cites is there.
+        /// Checks that every format page section cited in the code exists.
         cmd spec {}
         /// Builds every feature of every crate alone, and record-format without `std`.
         cmd features {}
-        /// Checks licences, sources and doubles of what we depend on, by `deny.toml`.
+        /// Checks dependency licences, sources and duplicates against `deny.toml`.
         cmd deny {
-            /// Also known vulnerabilities; their database is on the network.
+            /// Also checks for known vulnerabilities. Needs network access.
             optional --advisories
         }
         /// Checks that the data, flags, metric names and finding codes of release 0.1.0 still work.
@@ -51,156 +50,150 @@ xflags::xflags! {
         cmd semver {
             /// A tag or commit.
             required baseline: String
-            /// One crate; none: all that are published.
+            /// Checks one crate instead of all published libraries.
             optional --package name: String
         }
-        /// Runs what is read without a lock under model checkers, which choose the thread that goes
-        /// on.
+        /// Runs the lock-free code under the shuttle and loom model checkers.
         cmd schedules {
-            /// Schedules of each test; default 1000.
+            /// Schedules per test; default 1000.
             optional --count count: u64
-            /// What they follow from; default 1.
+            /// Random seed; default 1.
             optional --seed seed: u64
-            /// Runs builds that are wrong on purpose instead: each must be found.
+            /// Checks instead that the tests catch each concurrency mutant.
             optional --mutants
         }
-        /// Changes functions of the crates that parse and recover, one at a time: some test must
-        /// notice. Needs `cargo-mutants`; all of it takes hours.
+        /// Runs `cargo-mutants` on the parsing and recovery crates. A full run takes hours.
         cmd mutants {
-            /// `K/N`: every N-th mutant from the K-th on, from 0; default `0/1`, all.
+            /// `K/N` takes every Nth mutant starting at K; default `0/1`, which is all.
             optional --shard shard: String
-            /// One crate; default the four of `docs/mutants.md`.
+            /// Mutates one crate instead of all four.
             optional --package name: String
         }
-        /// Remakes the repository's own fixtures with a real Kafka.
+        /// Regenerates the committed Kafka fixtures with a real Kafka.
         cmd golden {
-            /// Changes nothing: compares what stands in the repository with a fresh run.
+            /// Compares the committed fixtures with regenerated ones without changing them.
             optional --check
         }
-        /// Compares with a live Kafka: what it reads of ours, what we print of a fresh disk.
+        /// Checks our files and our output against a live Kafka.
         cmd oracle {
-            /// What the fresh disk is made of; default 2.
+            /// Seed of the generated disk; default 2.
             optional --seed seed: u64
-            /// Starts no broker: leaves out the parts that need one, takes the repository's own
-            /// disk.
+            /// Skips the parts that need a broker, and uses the committed disk.
             optional --no-broker
-            /// One part: `lock`, `written`, `rounds` (a directory that changes hands between us and
-            /// a broker), `cleaning` (two cleaners in turns), `brokers` (two brokers in turns),
-            /// `salvaged` (a broker serves what was salvaged), `disk`.
+            /// Runs one part: `lock`, `written`, `rounds`, `cleaning`, `salvaged`, `layouts`,
+            /// `brokers` or `disk`. CONTRIBUTING.md describes them.
             optional --only part: String
         }
-        /// Ten thousand partitions, and 100,000 segments in four logs, under 1,024 descriptors:
-        /// time to open, memory, descriptors. Release build.
+        /// Measures startup time, memory and file descriptors with 10,000 partitions, and with
+        /// 100,000 segments in four logs, under a limit of 1,024 descriptors. Release build.
         cmd many-partitions {
             /// Default 10,000.
             optional --partitions count: u32
-            /// Of each partition; default 3.
+            /// Segments per partition; default 3.
             optional --segments count: u32
-            /// Segments of the four logs together; default 100,000.
+            /// Total segments in the four logs; default 100,000.
             optional --one-log count: u32
         }
-        /// Appends, reads, retention, rolls, truncations and deletions at the same time: every
-        /// batch that a reader gets is compared with what was committed. Release build.
+        /// Runs appends, reads, retention, rolls, truncations and deletions concurrently, and
+        /// verifies every batch read. Release build.
         cmd load {
-            /// How long; default 20.
+            /// Duration; default 20.
             optional --seconds seconds: u64
         }
-        /// Measures each path against its bare twin, in turns; release build.
+        /// Benchmarks each path against its baseline, interleaved. Release build.
         cmd bench {
-            /// Against Kafka's own log in one warm JVM instead, over the same sizes and batches.
+            /// Compares with Kafka's log in a warm JVM instead, using the same batches.
             optional --vs-kafka
-            /// One JSON object a line instead of a table.
+            /// Prints one JSON object per line instead of a table.
             optional --json
-            /// Fails when a bar is not reached.
+            /// Fails if a target is missed.
             optional --strict
-            /// Only benches whose name holds this text.
+            /// Runs only the benchmarks whose name contains this text.
             optional --only name: String
-            /// Rounds a bench, at least 501.
+            /// Rounds per benchmark, at least 501.
             optional --slices count: usize
         }
-        /// Shows by `strace` that a GiB is served by `sendfile`, and copied over TLS.
+        /// Checks with `strace` that a 1 GiB fetch uses `sendfile`, and copies only over TLS.
         cmd strace {
-            /// Fetches so many MiB instead.
+            /// MiB to fetch; default 1024.
             optional --mib count: u64
         }
-        /// Runs real Kafka clients against the example broker: every codec, seeks, limits, admin
-        /// calls, hostile frames, a kill. Installs the clients it needs below `target/`.
+        /// Tests the example broker with real Kafka clients: codecs, seeks, limits, admin calls,
+        /// malformed frames and SIGKILL. Installs the clients under `target/`.
         cmd clients {
-            /// Instead, measures it beside a real Kafka with the same clients; release build.
+            /// Benchmarks the broker against Kafka instead. Release build.
             optional --bench
-            /// With `--bench`: one round of an eighth of the load. Shows that it runs, no more.
+            /// With `--bench`: runs one round at an eighth of the load, as a smoke test.
             optional --quick
-            /// Instead, for so many seconds: 50 clients, kills, deletions; what was acknowledged
-            /// must be there in the end.
+            /// Runs a soak test for this many seconds instead: 50 clients, kills and deletions.
             optional --soak seconds: u64
         }
-        /// Puts a log of ours through what Kafka's own log went through: same results, same files.
+        /// Replays operations recorded on Kafka's log, and compares results and files.
         cmd replay {
-            /// Folders with a `trace.jsonl` and its `final/`; none: the repository's own.
+            /// Directories with `trace.jsonl` and `final/`; default: the committed fixtures.
             repeated dirs: PathBuf
         }
-        /// Cleans logs that Kafka's own cleaner cleaned: same files, same numbers.
+        /// Runs our cleaner on the inputs of Kafka's, and compares files and statistics.
         cmd replay-compaction {
-            /// Folders with a folder for each kind: `params.json`, `pass-N/before`, `pass-N/after`;
-            /// none: the repository's own.
+            /// Directories of scenarios, each with `params.json`, `pass-N/before` and
+            /// `pass-N/after`; default: the committed fixtures.
             repeated dirs: PathBuf
         }
-        /// Records the system calls of a workload, builds the disk states that a power cut may
-        /// leave, and has each recovered.
+        /// Traces a workload's system calls, and checks recovery from the disk states that a power
+        /// loss can leave.
         cmd crash {
             /// Seconds; default 60.
             optional --budget seconds: u64
-            /// What the workload and the states follow from; default 1.
+            /// Random seed; default 1.
             optional --seed seed: u64
-            /// Explores builds that are wrong on purpose instead: each must be found.
+            /// Checks instead that the explorer catches each durability mutant.
             optional --mutants
-            /// Has Kafka's own loader recover so many of the states too: both keep the same
-            /// batches, or the difference stands in SHORTCOMINGS.md.
+            /// Also compares this many states with Kafka's loader.
             optional --kafka states: u64
-            /// Is the recovery of this folder: the stage starts this itself.
+            /// Internal: recovers the logs in this directory.
             optional --recover dir: PathBuf
-            /// Is the workload, in this folder: the stage starts this itself.
+            /// Internal: runs the workload in this directory.
             optional --workload dir: PathBuf
-            /// The workload looks around where a call fails: `inject` starts this.
+            /// Internal: makes the workload handle injected faults.
             optional --goes-on
         }
-        /// Has every system call of a workload fail once: errors are typed, nothing is lost.
+        /// Fails each system call of a workload once, and checks that no acknowledged record is
+        /// lost.
         cmd inject {
-            /// Seconds after which no further call fails; without it, all do.
+            /// Time limit in seconds; by default every fault is injected.
             optional --budget seconds: u64
-            /// What the workload and the order follow from; default 1.
+            /// Random seed; default 1.
             optional --seed seed: u64
         }
-        /// Fuzzes the parsers, the builder, the loader and the log; without more, all targets for a
-        /// minute together.
+        /// Fuzzes the parsers, the batch builder, the loader and the log.
         cmd fuzz {
-            /// The one to run; the file names in `xtask/fuzz/fuzz_targets`.
+            /// A file name in `xtask/fuzz/fuzz_targets`, without `.rs`.
             optional target: String
-            /// All targets for a minute together: what is done without a target, too.
+            /// Runs all targets for one minute in total. This is the default without a target.
             optional --smoke
-            /// How long each target runs.
+            /// Duration per target.
             optional --minutes minutes: u64
-            /// What the inputs follow from; default 1.
+            /// Random seed; default 1.
             optional --seed seed: u64
-            /// Makes the corpus small afterwards and keeps it in the repository.
+            /// Minimizes the corpus afterwards and updates the committed archive.
             optional --keep
         }
-        /// Kills a process that appends from several threads, again and again: the next start finds
-        /// every record that was acknowledged.
+        /// Repeatedly kills a multi-threaded writer, and checks that no acknowledged record is
+        /// lost.
         cmd kill {
-            /// How often; default 20, without end where a budget is given.
+            /// Number of kills; default 20, or unlimited with `--budget`.
             optional --rounds rounds: u64
-            /// Seconds after which no round begins.
+            /// Time limit in seconds.
             optional --budget seconds: u64
-            /// What the choices follow from; default 1.
+            /// Random seed; default 1.
             optional --seed seed: u64
-            /// Appends in this folder until killed: the stage starts this itself.
+            /// Internal: appends in this directory until killed.
             optional --append-to dir: PathBuf
         }
-        /// Compares what we say of disks that Kafka wrote with what Kafka said of them.
+        /// Compares our output for Kafka-written disks with Kafka's own.
         cmd conformance {
-            /// Folders with `clean/`, `dump/`, `view/` and so on, or with logs of old formats;
-            /// none: the repository's own.
+            /// Directories with `clean/`, `dump/`, `view/` and so on, or with legacy logs; default:
+            /// the committed fixtures.
             repeated dirs: PathBuf
         }
     }

@@ -1,15 +1,11 @@
-//! `fmt`: the form of Rust and TOML files, and the spelling.
+//! `fmt`: formats Rust and TOML files and checks spelling.
 
 use anyhow::Result;
 
 use crate::tools::Tool;
 use crate::workspace;
 
-/// Formats, or with `check` only looks.
-///
-/// # Errors
-///
-/// When something is, or with `check` would be, wrong.
+/// Formats the repository. With `check`, only reports differences.
 pub(crate) fn run(check: bool) -> Result<()> {
     let mut fmt = workspace::cargo();
     fmt.args(["fmt", "--all"]);
@@ -27,11 +23,7 @@ pub(crate) fn run(check: bool) -> Result<()> {
     Ok(())
 }
 
-/// Runs one of the two checkers over the repository.
-///
-/// # Errors
-///
-/// When it finds something.
+/// Runs taplo or typos on the repository.
 pub(crate) fn check_with(tool: Tool, check: bool) -> Result<()> {
     let mut command = workspace::command(tool.name());
     match (tool, check) {

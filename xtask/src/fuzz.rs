@@ -1,8 +1,7 @@
-//! `fuzz`: libFuzzer with the address sanitizer over the targets of `xtask/fuzz`.
+//! `fuzz`: runs the targets in `xtask/fuzz` with libFuzzer and the address sanitizer.
 //!
-//! The layout is cargo-fuzz's, and `cargo fuzz run TARGET --fuzz-dir xtask/fuzz` works too. We
-//! build by ourselves, with the flags that it uses: a bare machine then needs no tool but the
-//! compiler.
+//! `cargo fuzz run TARGET --fuzz-dir xtask/fuzz` also works. This task passes the same compiler
+//! flags itself, so cargo-fuzz need not be installed.
 
 mod seeds;
 
@@ -16,13 +15,13 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::golden::pack::{pack, unpack};
 use crate::{flags, workspace};
 
-/// How long all targets together run in a smoke test.
+/// The total duration of a smoke test.
 const SMOKE: Duration = Duration::from_mins(1);
 
-/// The compiler's own target: with one named, build scripts are built without a sanitizer.
+/// The host target. Naming it keeps the sanitizer out of build scripts.
 const TRIPLE: &str = "x86_64-unknown-linux-gnu";
 
-/// What cargo-fuzz hands to rustc.
+/// The flags that cargo-fuzz passes to rustc.
 const RUSTFLAGS: &str = "-Cpasses=sancov-module \
     -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
@@ -31,7 +30,7 @@ const RUSTFLAGS: &str = "-Cpasses=sancov-module \
     -Cllvm-args=-simplifycfg-branch-fold-threshold=0 \
     -Zsanitizer=address --cfg fuzzing -Ccodegen-units=1";
 
-/// Why the targets cannot be built here, if they cannot.
+/// Returns the reason why the targets cannot be built, if any.
 pub(crate) fn missing() -> Option<String> {
     if !cfg!(all(target_arch = "x86_64", target_os = "linux")) {
         return Some(format!("needs {TRIPLE}, for the sanitizer"));
@@ -40,11 +39,7 @@ pub(crate) fn missing() -> Option<String> {
         .then(|| "needs a C++ compiler: libFuzzer is built from source".to_owned())
 }
 
-/// Runs all targets for a minute, or one of them for as long as it is told.
-///
-/// # Errors
-///
-/// When a target fails: the input is kept, and the text names it.
+/// Runs the selected targets. A failing input is saved in a file that the error names.
 pub(crate) fn run(flags: &flags::Fuzz) -> Result<()> {
     if let Some(reason) = missing() {
         bail!("{reason}");
@@ -54,7 +49,7 @@ pub(crate) fn run(flags: &flags::Fuzz) -> Result<()> {
     let every = targets()?;
     let chosen = match &flags.target {
         Some(name) => {
-            ensure!(every.contains(name), "no target `{name}`; there are {}", every.join(", "));
+            ensure!(every.contains(name), "unknown target `{name}`; available: {}", every.join(", "));
             vec![name.clone()]
         }
         None => every,
@@ -80,23 +75,23 @@ pub(crate) fn run(flags: &flags::Fuzz) -> Result<()> {
     Ok(())
 }
 
-/// The names of the targets.
+/// Returns the target names.
 fn targets() -> Result<Vec<String>> {
     let files = workspace::entries(&home().join("fuzz_targets"))?;
     Ok(files.iter().map(|path| workspace::name(path).replace(".rs", "")).collect())
 }
 
-/// Where the targets lie.
+/// Returns the directory of the fuzz crate.
 fn home() -> PathBuf {
     workspace::root().join("xtask/fuzz")
 }
 
-/// The corpus that the repository keeps.
+/// Returns the path of the committed corpus.
 fn packed() -> PathBuf {
     home().join("corpus.tar.zst")
 }
 
-/// Built targets, and the inputs to begin with.
+/// The built targets and their corpus.
 #[derive(Debug)]
 struct Fuzzer {
     work: PathBuf,
@@ -108,7 +103,7 @@ impl Fuzzer {
         let work = workspace::scratch().join("fuzz");
         let build = workspace::target().join("fuzz");
         let mut cargo = workspace::cargo();
-        // The sanitizer's flag is not stable yet; the compiler is that of the workspace.
+        // The sanitizer flag is unstable, so it must be unlocked on the stable toolchain.
         cargo
             .env("RUSTC_BOOTSTRAP", "1")
             .env("RUSTFLAGS", RUSTFLAGS)
@@ -125,7 +120,7 @@ impl Fuzzer {
         Ok(fuzzer)
     }
 
-    /// What the repository keeps, what its golden files give, and what earlier runs found.
+    /// Adds the committed corpus and the seeds from golden files to the inputs of earlier runs.
     fn fill_corpus(&self) -> Result<()> {
         let corpus = self.corpus();
         if packed().is_file() {
@@ -145,11 +140,11 @@ impl Fuzzer {
         self.work.join("corpus")
     }
 
-    /// Runs one target and returns how many inputs it was given.
+    /// Runs one target and returns the number of executions.
     fn run(&self, target: &str, time: Duration, seed: u64) -> Result<u64> {
         let (corpus, found) = (self.corpus().join(target), self.work.join("failing").join(target));
         for dir in [&corpus, &found] {
-            fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         }
         let mut program = self.program(target);
         program.arg(format!("-max_total_time={}", time.as_secs().max(1)));
@@ -164,12 +159,12 @@ impl Fuzzer {
             let tail: Vec<_> = tail.into_iter().rev().collect();
             bail!("{target} failed, the input is in {}:\n{}", found.display(), tail.join("\n"));
         }
-        let inputs = stat(&said, "number_of_executed_units").context("libFuzzer gave no count")?;
+        let inputs = stat(&said, "number_of_executed_units").context("libFuzzer printed no execution count")?;
         println!("  {target:<18} {inputs:>9} inputs");
         Ok(inputs)
     }
 
-    /// Keeps, of the corpus of a target, what reaches something that nothing else reaches.
+    /// Reduces a target's corpus to the inputs that add coverage.
     fn minimise(&self, target: &str) -> Result<()> {
         let (corpus, small) = (self.corpus().join(target), self.work.join("small").join(target));
         workspace::empty_dir(&small)?;
@@ -186,15 +181,14 @@ impl Fuzzer {
 
     fn program(&self, target: &str) -> Command {
         let mut program = workspace::command(self.programs.join(target));
-        // Leaks are none of a library that forbids unsafe code; the check costs a second a run.
+        // Leak detection costs a second per run and finds little in safe Rust.
         program.env("ASAN_OPTIONS", "detect_leaks=0");
         program
     }
 }
 
-/// How long inputs are. Bytes of a file grow as the fuzzer learns its form; lists of things to do
-/// are worth little while they are short, and what finds rare features in them costs as much as
-/// they.
+/// Returns the input length options. File inputs grow gradually. Operation lists start long,
+/// because short ones find little, and skip the costly search for rare features.
 fn lengths(target: &str) -> &'static [&'static str] {
     match target {
         "log" => &["-max_len=512", "-len_control=0", "-entropic=0"],
@@ -210,7 +204,7 @@ fn stat(said: &str, name: &str) -> Option<u64> {
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
     if let Some(parent) = to.parent() {
-        fs::create_dir_all(parent).with_context(|| format!("cannot make {}", parent.display()))?;
+        fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
     }
     fs::copy(from, to).with_context(|| format!("cannot copy {}", from.display()))?;
     Ok(())

@@ -1,4 +1,4 @@
-//! `golden`: remakes the repository's own fixtures with a real Kafka.
+//! `golden`: regenerates the committed fixtures with a real Kafka.
 
 mod check;
 mod disk;
@@ -14,24 +14,19 @@ pub(crate) use self::disk::make as make_disk;
 use crate::kafka::{self, Kafka};
 use crate::workspace;
 
-/// The seed of the disk in the repository.
+/// The seed of the committed disk.
 const SEED: u64 = 1;
 
-/// The sets that `conformance` takes: the name of each file without its `.tar.zst`.
+/// The archives that `conformance` reads, without `.tar.zst`.
 const DISKS: [&str; 2] = ["disk", "legacy"];
 
 /// All sets.
 const SETS: [&str; 4] = ["disk", "legacy", "traces", "compaction"];
 
-/// What Kafka takes and refuses: a table that is asked about anew.
+/// The table of config values that Kafka accepts and rejects.
 const SETTINGS: &str = "log-manager/tests/golden/4.4.0/settings.tsv";
 
-/// Makes everything anew, and puts it in the place of what stands in the repository; with
-/// `check`, compares the two instead, as far as two makings are alike.
-///
-/// # Errors
-///
-/// When Kafka is not to be had, or something goes wrong in it; when what stands differs.
+/// Regenerates and replaces all fixtures. With `check`, compares their deterministic parts instead.
 pub(crate) fn run(check: bool) -> Result<()> {
     let kafka = Kafka::ready()?;
     let work = workspace::scratch().join("golden");
@@ -57,17 +52,13 @@ pub(crate) fn run(check: bool) -> Result<()> {
     Ok(())
 }
 
-/// A set that one of our programs makes with Kafka's classes, without a broker.
+/// Generates a fixture with a harness class that needs no broker.
 fn driven(kafka: &Kafka, main: &str, out: &Path) -> Result<()> {
     println!("golden: {main}");
     workspace::run(kafka.java(main).arg(SEED.to_string()).arg(out))
 }
 
-/// Unpacks the disks and returns their folders, in the form that `conformance` takes.
-///
-/// # Errors
-///
-/// When a set cannot be unpacked.
+/// Unpacks the fixtures for `conformance` and returns their directories.
 pub(crate) fn unpacked() -> Result<Vec<PathBuf>> {
     let dir = workspace::scratch().join("golden-unpacked");
     let unpack = |set: &str| {
@@ -78,11 +69,7 @@ pub(crate) fn unpacked() -> Result<Vec<PathBuf>> {
     DISKS.into_iter().map(unpack).collect()
 }
 
-/// Unpacks the traces and returns their folders, in the form that `replay` takes.
-///
-/// # Errors
-///
-/// When they cannot be unpacked.
+/// Unpacks the fixtures for `replay` and returns their directories.
 pub(crate) fn traces() -> Result<Vec<PathBuf>> {
     let dir = workspace::scratch().join("golden-unpacked").join("traces");
     pack::unpack(&packed("traces"), &dir)?;
@@ -94,11 +81,7 @@ pub(crate) fn traces() -> Result<Vec<PathBuf>> {
     Ok(traces)
 }
 
-/// Unpacks the logs that Kafka's cleaner cleaned, in the form that `replay-compaction` takes.
-///
-/// # Errors
-///
-/// When they cannot be unpacked.
+/// Unpacks the fixtures for `replay-compaction` and returns their directory.
 pub(crate) fn compaction() -> Result<PathBuf> {
     let dir = workspace::scratch().join("golden-unpacked").join("compaction");
     pack::unpack(&packed("compaction"), &dir)?;

@@ -1,4 +1,4 @@
-//! `house`: rules of the house that no lint knows.
+//! `house`: checks the repository conventions that no lint covers.
 
 use std::fs;
 use std::path::Path;
@@ -7,28 +7,24 @@ use anyhow::{Result, bail};
 
 use crate::workspace;
 
-/// The most lines of a Rust file.
+/// The line limit for a Rust file.
 const MAX_LINES: usize = 500;
 
-/// Columns of a line. Code has them from rustfmt, which leaves comments alone.
+/// The column limit for comments, which rustfmt does not wrap.
 const MAX_COLUMNS: usize = 100;
 
-/// Names that say nothing of what is in the file.
+/// File names that do not describe their contents.
 const EMPTY_NAMES: [&str; 5] = ["mod.rs", "util.rs", "utils.rs", "common.rs", "helpers.rs"];
 
-/// The files outside of tests that may hold unsafe code; ARCHITECTURE.md says what for.
+/// The non-test files that may contain unsafe code. ARCHITECTURE.md gives the reasons.
 const UNSAFE_FILES: [&str; 3] =
     ["segment/src/dir_lock.rs", "segment/src/sys.rs", "sparse-index/src/map.rs"];
 
-/// Where only one machine looks. Written in two parts, so that this file keeps its own rule.
+/// Machine-specific path prefixes, split so that this file passes its own check.
 const MACHINE_PATHS: [&str; 4] =
     [concat!("/ro", "ot/"), concat!("/ho", "me/"), concat!("/wo", "rk/"), concat!("/Us", "ers/")];
 
-/// Checks every file that git knows and prints each finding.
-///
-/// # Errors
-///
-/// When there is a finding.
+/// Checks every file that git does not ignore, and prints each violation.
 pub(crate) fn run() -> Result<()> {
     let files = workspace::files()?;
     let index = fs::read_to_string(workspace::root().join("docs/README.md")).unwrap_or_default();
@@ -45,24 +41,24 @@ pub(crate) fn run() -> Result<()> {
         println!("{finding}");
     }
     if !findings.is_empty() {
-        bail!("{} findings; the rules stand in CONTRIBUTING.md", findings.len());
+        bail!("{} violations; see CONTRIBUTING.md for the rules", findings.len());
     }
-    println!("house: {} files keep the rules", files.len());
+    println!("house: {} files checked", files.len());
     Ok(())
 }
 
-/// Every page on a format stands in the index of the documentation.
+/// Checks that each format page is listed in the documentation index.
 fn check_index(path: &Path, index: &str, findings: &mut Vec<String>) {
     let page = path.strip_prefix("docs").ok().filter(|page| page.starts_with("format"));
     if page.is_some_and(|page| !index.contains(&format!("({})", page.display()))) {
-        findings.push(format!("{}: has no line in docs/README.md", path.display()));
+        findings.push(format!("{}: not listed in docs/README.md", path.display()));
     }
 }
 
 fn check_paths(path: &Path, text: &str, findings: &mut Vec<String>) {
     for (index, line) in text.lines().enumerate() {
         if MACHINE_PATHS.iter().any(|machine| line.contains(machine)) {
-            findings.push(format!("{}:{}: a path of one machine", path.display(), index + 1));
+            findings.push(format!("{}:{}: machine-specific path", path.display(), index + 1));
         }
     }
 }
@@ -71,11 +67,11 @@ fn check_rust(path: &Path, text: &str, findings: &mut Vec<String>) {
     let shown = path.display();
     let lines = text.lines().count();
     if lines > MAX_LINES {
-        findings.push(format!("{shown}: {lines} lines, at most {MAX_LINES}: a file per role"));
+        findings.push(format!("{shown}: {lines} lines exceed the limit of {MAX_LINES}"));
     }
     let name = workspace::name(path);
     if EMPTY_NAMES.contains(&&*name) {
-        findings.push(format!("{shown}: name the file after what is in it"));
+        findings.push(format!("{shown}: name the file after its contents"));
     }
     if !text.starts_with("//!") && !text.starts_with("#![doc = include_str!") {
         findings.push(format!("{shown}: opens without `//!`"));
@@ -83,17 +79,17 @@ fn check_rust(path: &Path, text: &str, findings: &mut Vec<String>) {
     check_unsafe(path, text, findings);
     for (index, line) in text.lines().enumerate() {
         if line.trim_start().starts_with(concat!("#[", "ignore")) {
-            findings.push(format!("{shown}:{}: an ignored test tests nothing", index + 1));
+            findings.push(format!("{shown}:{}: ignored test", index + 1));
         }
         let is_comment = line.trim_start().starts_with("//") && !line.contains("https://");
         if is_comment && line.chars().count() > MAX_COLUMNS {
             findings
-                .push(format!("{shown}:{}: a comment of over {MAX_COLUMNS} columns", index + 1));
+                .push(format!("{shown}:{}: comment exceeds {MAX_COLUMNS} columns", index + 1));
         }
     }
 }
 
-/// Unsafe code outside of tests stands in a few files that somebody has read with care.
+/// Checks that unsafe code outside tests is confined to [`UNSAFE_FILES`].
 fn check_unsafe(path: &Path, text: &str, findings: &mut Vec<String>) {
     let in_crate = path.components().any(|part| part.as_os_str() == "src");
     if !in_crate || UNSAFE_FILES.iter().any(|allowed| path == Path::new(allowed)) {

@@ -1,4 +1,5 @@
-//! `inject`: every system call of a workload fails once, and nothing that was acknowledged is lost.
+//! `inject`: fails each system call of a workload once and checks that no acknowledged record is
+//! lost.
 
 use std::env;
 use std::fs;
@@ -12,22 +13,18 @@ use crate::crash::{History, MARKS, judge_disk, memory};
 use crate::proof::Dice;
 use crate::{flags, workspace};
 
-/// The calls that fail, and how.
+/// The system calls to fail.
 const CALLS: [&str; 7] =
     ["pwrite64", "fdatasync", "fsync", "ftruncate", "fallocate", "rename", "openat"];
 const ERRORS: [&str; 3] = ["ENOSPC", "EIO", "EINTR"];
 
-/// What the workload says where it has begun: failures before are the system's.
+/// Printed when the workload starts. Earlier failures happen in process startup.
 pub(crate) const BEGUN: &str = "begun";
 
-/// What it says where a call failed and it has dealt with that.
+/// Printed before an error that the workload handled.
 pub(crate) const REFUSED: &str = "refused: ";
 
-/// Fails call after call, in an order that follows from the seed.
-///
-/// # Errors
-///
-/// When the process panics or dies of a signal, or a start afterwards misses something.
+/// Injects the faults in seeded random order. Fails on a panic, a fatal signal or a lost record.
 pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
     if let Some(reason) = crate::crash::missing() {
         bail!("{reason}");
@@ -37,7 +34,7 @@ pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
     let mut faults = faults(seed, &disk)?;
     let count = faults.len();
     shuffle(&mut faults, &mut Dice::new(seed));
-    // The few that are not calls come first: a budget leaves none of them out.
+    // The few other faults run first, so that a time budget does not skip them.
     faults.sort_by_key(|fault| matches!(fault, Fault::Call { .. }));
     let start = Instant::now();
     let budget = flags.budget.map(Duration::from_secs);
@@ -47,11 +44,11 @@ pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
             break;
         }
         one(fault, seed, &disk, &mut total)
-            .with_context(|| format!("{fault:?} of seed {seed}; the disk is {}", disk.display()))?;
+            .with_context(|| format!("{fault:?} with seed {seed}; files kept in {}", disk.display()))?;
     }
     println!(
-        "inject: {} of {count} faults: {} were refused with an error, {} did no harm, {} came before \
-         the logs were started; every start found what was acknowledged, in {:.1} s; seed {seed}",
+        "inject: {} of {count} faults: {} returned an error, {} had no effect, {} preceded the \
+         workload; no acknowledged record was lost, in {:.1} s; seed {seed}",
         total.runs,
         total.refused,
         total.harmless,
@@ -69,16 +66,16 @@ struct Total {
     early: usize,
 }
 
-/// One thing that fails.
+/// A fault to inject.
 #[derive(Clone, Debug)]
 enum Fault {
-    /// The call of this number, of one thread.
+    /// The nth such call on a thread fails.
     Call { name: &'static str, error: &'static str, number: usize },
-    /// The mapping of this file.
+    /// The nth `mmap` of this file fails.
     Map { file: PathBuf, number: usize },
-    /// No file grows beyond so many blocks of 512 bytes: writes come up short.
+    /// A file size limit, in 512-byte blocks, causes short writes.
     Limit { blocks: usize },
-    /// The disk has so many pages of 4 KiB and no more.
+    /// The file system has only this many 4 KiB pages.
     Full { pages: usize },
 }
 
@@ -88,8 +85,8 @@ fn faults(seed: u64, disk: &Path) -> Result<Vec<Fault>> {
     let mut strace = workspace::command("strace");
     strace.args(["-f", "-qq", "-e", &format!("trace={}", CALLS.join(",")), "-o"]).arg(&record);
     workspace::run(workload(&mut strace, seed, disk)?.stdout(Stdio::null()))?;
-    let text = fs::read_to_string(&record).context("cannot read the record")?;
-    fs::remove_file(&record).context("cannot remove the record")?;
+    let text = fs::read_to_string(&record).context("cannot read the trace")?;
+    fs::remove_file(&record).context("cannot remove the trace")?;
     let mut faults = Vec::new();
     for name in CALLS {
         let begin = format!(" {name}(");
@@ -106,7 +103,7 @@ fn faults(seed: u64, disk: &Path) -> Result<Vec<Fault>> {
     if can_mount(disk) {
         faults.extend((4..=100).step_by(4).map(|pages| Fault::Full { pages }));
     } else {
-        println!("  no file system can be mounted here: no full disk");
+        println!("  skipped the full-disk faults: cannot mount a tmpfs");
     }
     Ok(faults)
 }
@@ -120,7 +117,7 @@ fn shuffle(faults: &mut [Fault], dice: &mut Dice) {
 fn prepare(disk: &Path) -> Result<()> {
     workspace::empty_dir(disk)?;
     for part in ["a", "b"] {
-        fs::create_dir_all(disk.join(part)).context("cannot make a log directory")?;
+        fs::create_dir_all(disk.join(part)).context("cannot create a log directory")?;
     }
     Ok(())
 }
@@ -148,7 +145,7 @@ fn one(fault: &Fault, seed: u64, disk: &Path, total: &mut Total) -> Result<()> {
         }
         Fault::Limit { blocks } => {
             let mut shell = workspace::command("sh");
-            // An ignored signal stays ignored in what the shell becomes.
+            // An ignored signal stays ignored across `exec`.
             shell.args(["-c", &format!("trap '' XFSZ; ulimit -f {blocks}; exec \"$0\" \"$@\"")]);
             shell
         }
@@ -172,28 +169,28 @@ fn one(fault: &Fault, seed: u64, disk: &Path, total: &mut Total) -> Result<()> {
     let is_over = out.status.success() || (!said.contains(BEGUN) && out.status.code().is_some());
     let is_sound = is_over && !complained.contains("panicked");
     ensure!(is_sound, "{}: {said}{complained}", out.status);
-    // A start needs some room.
+    // Recovery needs free space.
     full.as_ref().map_or(Ok(()), Mounted::extend)?;
     let Ok(marks) = fs::read_to_string(disk.join(MARKS)) else { return Ok(()) };
     let mut history = History::default();
-    // On a full disk the last word may be cut off.
+    // On a full disk the last mark may be incomplete.
     for mark in marks.split_inclusive('\n').filter_map(|mark| mark.strip_suffix('\n')) {
         history.take(mark).with_context(|| mark.to_owned())?;
     }
-    // No power was cut: what was acknowledged is in the page cache.
+    // Without a power loss, every acknowledged record is in the page cache.
     history.keep_all();
     judge_disk(disk, &history).with_context(|| said.into_owned())
 }
 
-/// `strace` that says nothing, and stops the process at the calls that it is told of alone: without
-/// the filter it stops at every call, and a run takes four times as long.
+/// Returns a silent `strace` with a seccomp filter. Without the filter it stops at every system
+/// call, which takes four times as long.
 fn quiet_strace() -> Command {
     let mut strace = workspace::command("strace");
     strace.args(["-f", "--seccomp-bpf", "-qq", "-o", "/dev/null"]);
     strace
 }
 
-/// A small file system in memory, at the place of the disk while it lives.
+/// A small tmpfs, unmounted on drop.
 struct Mounted<'a>(&'a Path);
 
 impl<'a> Mounted<'a> {
@@ -203,7 +200,7 @@ impl<'a> Mounted<'a> {
         workspace::run(mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(disk))?;
         let mounted = Self(disk);
         for part in ["a", "b"] {
-            fs::create_dir(disk.join(part)).context("cannot make a log directory")?;
+            fs::create_dir(disk.join(part)).context("cannot create a log directory")?;
         }
         Ok(mounted)
     }
@@ -216,7 +213,7 @@ impl<'a> Mounted<'a> {
 
 impl Drop for Mounted<'_> {
     fn drop(&mut self) {
-        // A failure shows when the folder is made empty for the next one.
+        // A failure surfaces when the next run clears the directory.
         drop(workspace::run(workspace::command("umount").arg(self.0)));
     }
 }

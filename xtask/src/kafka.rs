@@ -1,4 +1,4 @@
-//! A real Kafka 4.4.0: its jars, our small Java programs beside them, and a broker.
+//! Runs Kafka 4.4.0 and the Java harness.
 
 mod broker;
 mod client;
@@ -21,7 +21,7 @@ pub(crate) use self::storage::Storage;
 pub(crate) use self::tool::{DumpTool, Printed};
 use crate::workspace;
 
-/// The version that everything is compared with; `xtask/java/pom.xml` says the same.
+/// The reference version. Must match `xtask/java/pom.xml`.
 pub(crate) const VERSION: &str = "4.4.0";
 
 /// Jars and compiled harness, ready to run.
@@ -33,16 +33,11 @@ pub(crate) struct Kafka {
 }
 
 impl Kafka {
-    /// Fetches the jars with Maven (once) and compiles `xtask/java` (always: two seconds).
-    ///
-    /// A folder of jars in `KAFKA_LIBS` is taken instead of Maven's.
-    ///
-    /// # Errors
-    ///
-    /// When Java or Maven is not here or fails.
+    /// Compiles `xtask/java` against the jars in `KAFKA_LIBS`, or against jars fetched once by
+    /// Maven.
     pub(crate) fn ready() -> Result<Self> {
         if !workspace::has("javac") {
-            bail!("no javac here; install a JDK, version 17 or later");
+            bail!("javac not found; install JDK 17 or later");
         }
         let jars = match env::var_os("KAFKA_LIBS") {
             Some(folder) => PathBuf::from(folder),
@@ -50,7 +45,7 @@ impl Kafka {
         };
         let classes = workspace::scratch().join("classes");
         fs::create_dir_all(&classes)
-            .with_context(|| format!("cannot make {}", classes.display()))?;
+            .with_context(|| format!("cannot create {}", classes.display()))?;
         let jars = format!("{}/*", jars.display());
         let mut javac = workspace::command("javac");
         javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "-proc:none"]);
@@ -68,12 +63,12 @@ impl Kafka {
         Ok(Self { class_path: format!("{0}/classes:{0}/jars/*", dir.display()), user: Some(user) })
     }
 
-    /// A JVM that will run `main`; nothing is logged below errors.
+    /// Returns a command that runs the class `main` and logs only errors.
     pub(crate) fn java(&self, main: &str) -> Command {
         self.java_with(&["-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"], main)
     }
 
-    /// The jars and the compiled harness, as Java wants them.
+    /// Returns the class path of the jars and the harness.
     pub(crate) fn class_path(&self) -> &str {
         &self.class_path
     }
@@ -90,13 +85,13 @@ impl Kafka {
 
 fn fetch() -> Result<PathBuf> {
     let jars = workspace::scratch().join(format!("kafka-{VERSION}"));
-    // The marker is written last: a folder that a stopped run left half full does not count.
+    // The marker is written last, so an interrupted download is repeated.
     let complete = jars.join(".complete");
     if complete.is_file() {
         return Ok(jars);
     }
     if !workspace::has("mvn") {
-        bail!("no mvn here to fetch Kafka's jars; install Maven, or name a folder in KAFKA_LIBS");
+        bail!("mvn not found; install Maven, or set KAFKA_LIBS to a directory of Kafka's jars");
     }
     let mut mvn = workspace::command("mvn");
     mvn.args(["-q", "-B", "-f", "xtask/java/pom.xml", "dependency:copy-dependencies"]);
@@ -110,13 +105,9 @@ fn sources() -> Result<Vec<PathBuf>> {
     workspace::entries(&dir)
 }
 
-/// Copies a folder with everything in it, times of change included.
-///
-/// # Errors
-///
-/// When something cannot be read or written.
+/// Copies a directory recursively and preserves the files' modification times.
 pub(crate) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
+    fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
     for path in workspace::entries(from)? {
         let target = to.join(workspace::name(&path));
         if path.is_dir() {

@@ -1,4 +1,4 @@
-//! `kill`: a process appends from several threads, dies of SIGKILL, and the next one finds all.
+//! `kill`: sends SIGKILL to a multi-threaded writer and checks that no acknowledged record is lost.
 
 mod child;
 mod judge;
@@ -17,14 +17,10 @@ use self::judge::{Acknowledged, Opened};
 use crate::proof::Dice;
 use crate::{flags, workspace};
 
-/// Rounds on one disk; then a new one begins, so that each round stays short.
+/// The number of rounds before switching to an empty disk, which keeps rounds short.
 const ROUNDS_A_DISK: u64 = 12;
 
-/// Runs the rounds, or, as the process that is to be killed, appends without end.
-///
-/// # Errors
-///
-/// When a record is lost, changed, doubled, or a start fails.
+/// Runs the rounds, or acts as the child that appends until it is killed.
 pub(crate) fn run(flags: &flags::Kill) -> Result<()> {
     let seed = flags.seed.unwrap_or(1);
     if let Some(dir) = &flags.append_to {
@@ -41,8 +37,8 @@ pub(crate) fn run(flags: &flags::Kill) -> Result<()> {
         let mut acknowledged = Acknowledged::default();
         for _ in 0..ROUNDS_A_DISK.min(rounds - total.kills) {
             round(&dir, &mut dice, &mut acknowledged, &mut total)
-                .with_context(|| format!("kill {} of seed {seed}", total.kills + 1))
-                .with_context(|| format!("the disk is left in {}", dir.display()))?;
+                .with_context(|| format!("kill {} with seed {seed}", total.kills + 1))
+                .with_context(|| format!("files kept in {}", dir.display()))?;
             if start.elapsed() >= budget {
                 break;
             }
@@ -50,8 +46,8 @@ pub(crate) fn run(flags: &flags::Kill) -> Result<()> {
     }
     ensure!(total.records > 0, "no process lived long enough to append");
     println!(
-        "kill: {} kills, {} before the start was done; {} appends with {} records were \
-         acknowledged, {} as flushed; {} starts found every one, in {:.1} s; seed {seed}",
+        "kill: {} kills, {} during startup; {} appends with {} records acknowledged, {} as \
+         flushed; {} recoveries lost none, in {:.1} s; seed {seed}",
         total.kills,
         total.in_start,
         total.appends,
@@ -63,7 +59,7 @@ pub(crate) fn run(flags: &flags::Kill) -> Result<()> {
     fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))
 }
 
-/// What all rounds came to.
+/// The totals over all rounds.
 #[derive(Debug, Default)]
 struct Total {
     kills: u64,
@@ -88,7 +84,7 @@ fn round(
     total.appends += new.appends;
     total.records += new.records;
     total.flushed += new.flushed;
-    // In most rounds we look; in the others the next process starts on what the kill left.
+    // Some rounds skip the check, so that the next child has to recover the disk itself.
     if dice.one_in(4) {
         return Ok(());
     }
@@ -98,7 +94,7 @@ fn round(
     opened.stop()
 }
 
-/// Starts a process that appends and kills it after this time. Returns whether its start was done.
+/// Spawns a writer and kills it after the delay. Returns whether it had finished startup.
 fn killed_after(dir: &Path, seed: u64, patience: Duration) -> Result<bool> {
     let program = env::current_exe().context("cannot find this program")?;
     let mut command = Command::new(program);
@@ -107,7 +103,7 @@ fn killed_after(dir: &Path, seed: u64, patience: Duration) -> Result<bool> {
         command.stdout(Stdio::piped()).spawn().context("cannot start the process that appends")?;
     thread::sleep(patience);
     let ended = child.try_wait().context("cannot look at it")?;
-    ensure!(ended.is_none(), "the process ended by itself: {ended:?}");
+    ensure!(ended.is_none(), "the writer exited before the kill: {ended:?}");
     child.kill().context("cannot kill it")?;
     let ready = said_ready(&mut child)?;
     child.wait().context("cannot wait for it")?;

@@ -1,11 +1,11 @@
-//! `layers`: dependencies between our crates point down, and manifests say what they must.
+//! `layers`: checks that dependencies point down and that manifests are complete.
 
 use anyhow::{Result, bail};
 
 use crate::workspace::{self, Package};
 
-/// Each of our crates, low to high, with the crates of ours that it may use: all of the stack
-/// below it. `zerocopy-net` stands beside `recovery`, so that nothing of the stack may use it.
+/// Each crate, lowest first, with the workspace crates that it may depend on. No storage crate may
+/// depend on `zerocopy-net`.
 const MAY_USE: [(&str, &[&str]); 11] = [
     (RECORD_FORMAT, &[]),
     (METADATA, &[RECORD_FORMAT]),
@@ -29,14 +29,14 @@ const RECOVERY: &str = "alluvium-recovery";
 const LOG_MANAGER: &str = "alluvium-log-manager";
 const CLEANER: &str = "alluvium-cleaner";
 
-/// The program; its library is there for its own tests.
+/// The CLI. Its library target exists for tests and tools.
 const PROGRAM: &str = "alluvium";
 
-/// What the program may use.
+/// The crates that the executables may use.
 const LIBRARIES: &[&str] =
     &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, ZEROCOPY_NET, RECOVERY, LOG_MANAGER, CLEANER];
 
-/// What the tasks may use.
+/// The crates that xtask may use.
 const ALL: &[&str] = &[
     RECORD_FORMAT,
     METADATA,
@@ -49,14 +49,10 @@ const ALL: &[&str] = &[
     PROGRAM,
 ];
 
-/// The most external, non-optional dependencies of a library crate.
+/// The limit on a library's required third-party dependencies.
 const MAX_EXTERNAL: usize = 10;
 
-/// Checks every crate of the workspace and prints each finding.
-///
-/// # Errors
-///
-/// When there is a finding.
+/// Checks every crate and prints each violation.
 pub(crate) fn run() -> Result<()> {
     let packages = workspace::packages()?;
     let mut findings = Vec::new();
@@ -70,9 +66,9 @@ pub(crate) fn run() -> Result<()> {
         println!("{finding}");
     }
     if !findings.is_empty() {
-        bail!("{} findings in the manifests; the layers stand in ARCHITECTURE.md", findings.len());
+        bail!("{} manifest violations; see ARCHITECTURE.md for the layers", findings.len());
     }
-    println!("layers: {} crates, every arrow points down", packages.len());
+    println!("layers: {} crates, all dependencies point down", packages.len());
     Ok(())
 }
 

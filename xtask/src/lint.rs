@@ -1,14 +1,10 @@
-//! `lint`: clippy over everything, warnings are errors.
+//! `lint`: runs clippy on all targets and fails on warnings.
 
 use anyhow::Result;
 
 use crate::workspace;
 
 /// Runs clippy.
-///
-/// # Errors
-///
-/// On any warning.
 pub(crate) fn run() -> Result<()> {
     let mut clippy = workspace::cargo();
     clippy.args(["clippy", "--workspace", "--all-targets", "--all-features", "--quiet"]);

@@ -1,6 +1,6 @@
-//! Tasks of the repository: `cargo xtask --help`. One file per subcommand.
+//! Repository tasks, one module per subcommand. See `cargo xtask --help`.
 #![forbid(unsafe_code)]
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a tool talks on its terminal")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool")]
 
 use std::process::ExitCode;
 

@@ -1,9 +1,8 @@
-//! `mutants`: `cargo-mutants` over the crates that parse and recover, a shard at a time.
+//! `mutants`: runs `cargo-mutants` on the parsing and recovery crates.
 //!
-//! A mutant is a change to one function that some test should notice. All of them take hours; shard
-//! `K/N` is every N-th mutant from the K-th on, so that a small one has some of every file. Each
-//! meets the quick integration tests first, and all tests if it survives them. What survives for a
-//! reason stands in `docs/mutants.md`.
+//! A full run takes hours. Shard `K/N` takes every Nth mutant starting at K, so even a small shard
+//! covers every file. Each mutant runs against the fast integration tests first, and against all
+//! tests if it survives. `docs/mutants.md` explains the known survivors.
 
 use std::fmt;
 use std::fs;
@@ -15,23 +14,20 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::tools::Tool;
 use crate::{flags, workspace};
 
-/// The crates whose tests are put to this test.
+/// The crates to mutate.
 const CRATES: [&str; 4] =
     ["alluvium-sparse-index", "alluvium-record-format", "alluvium-segment", "alluvium-recovery"];
 
-/// Seconds after which a test run of a mutant counts as endless: ten times what the slowest crate
-/// takes on a quiet machine.
+/// The test timeout in seconds: ten times the slowest crate's run on an idle machine.
 const TIMEOUT: &str = "60";
 
-/// Lets the test harness stop at the first test that fails: one is enough. It asks for a switch,
-/// as the option is not stable.
+/// Stops the test harness at the first failure. The option is unstable and must be unlocked.
 const RUNNER: &str = "--cargo-arg=--config=target.'cfg(unix)'.runner=['env','RUSTC_BOOTSTRAP=1']";
 
-/// Cases of a property that names no number of its own.
+/// The default number of cases per property test.
 const CASES: &str = "16";
 
-/// Parts of the names of those few tests that take most of a crate's time, and are seldom the
-/// first to notice a mutant: the first pass leaves them out.
+/// Name filters for slow tests that rarely catch a mutant first. The first pass skips them.
 const SLOW: [(&str, &[&str]); 3] = [
     ("alluvium-record-format", &["limits::", "cuts::", "levels::", "pieces::"]),
     (
@@ -41,11 +37,7 @@ const SLOW: [(&str, &[&str]); 3] = [
     ("alluvium-recovery", &["an_overflow", "an_interrupted_replacement"]),
 ];
 
-/// Runs one shard of each crate, or of the one that is named, and prints the counts.
-///
-/// # Errors
-///
-/// When the tool is not there, or when the tests fail without a mutant.
+/// Runs one shard for the selected crates and prints the counts.
 pub(crate) fn run(flags: &flags::Mutants) -> Result<()> {
     if let Some(reason) = Tool::Mutants.missing() {
         bail!("{reason}");
@@ -64,14 +56,13 @@ pub(crate) fn run(flags: &flags::Mutants) -> Result<()> {
         }
         let mut ends = pass(quick, &out.join("quick"))?;
         if !ends.missed.is_empty() {
-            // All tests, for the few that are left: a build with the unit tests takes twice as
-            // long.
+            // Only survivors run against all tests, because unit tests double the build time.
             let mut all = mutants(package);
             all.args(["--cargo-arg=--lib", "--baseline=skip"]);
             for name in &ends.missed {
                 all.arg("--re").arg(format!("^{}$", escaped(name)));
             }
-            // The patterns hold for all mutants but for fields that are left out of a struct.
+            // The name filter does not apply to mutants that delete a struct field.
             let asked = std::mem::take(&mut ends.missed);
             let mut last = pass(all, &out.join("all"))?;
             last.keep(&asked);
@@ -87,21 +78,21 @@ pub(crate) fn run(flags: &flags::Mutants) -> Result<()> {
     Ok(())
 }
 
-/// What both passes have in common.
+/// Returns the command that both passes share.
 fn mutants(package: &str) -> Command {
     let mut mutants = workspace::cargo();
     mutants.args(["mutants", "--package", package, "--test-package", package, "--jobs", "1"]);
     mutants.args(["--timeout", TIMEOUT, "--profile", "mutants", "--all-features"]);
-    // Documentation tests are one program each: hours.
+    // Each doctest is a separate executable, which would add hours.
     mutants.args(["--colors", "never", RUNNER, "--cargo-arg=--test=it", "--cargo-test-arg=--"]);
     mutants.args(["--cargo-test-arg=-Zunstable-options", "--cargo-test-arg=--fail-fast"]);
-    // The sources are a copy under another name each time; what they depend on stays built.
+    // The sources are copied to a new path each time. A fixed target directory reuses dependencies.
     mutants.env("CARGO_TARGET_DIR", workspace::scratch().join("mutants/target"));
     mutants.env("PROPTEST_CASES", CASES).env("PROPTEST_MAX_SHRINK_ITERS", "0");
     mutants
 }
 
-/// The names of the mutants that met each end.
+/// The mutant names by outcome.
 struct Ends {
     caught: Vec<String>,
     timeout: Vec<String>,
@@ -110,7 +101,7 @@ struct Ends {
 }
 
 impl Ends {
-    /// Forgets all others.
+    /// Retains only the named mutants.
     fn keep(&mut self, names: &[String]) {
         let Self { caught, timeout, unviable, missed } = self;
         for end in [caught, timeout, unviable, missed] {
@@ -128,9 +119,9 @@ impl fmt::Display for Ends {
 }
 
 fn pass(mut mutants: Command, out: &Path) -> Result<Ends> {
-    fs::create_dir_all(out).with_context(|| format!("cannot make {}", out.display()))?;
+    fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     mutants.arg("--output").arg(out);
-    // 2: some mutants survived. 3: some ran out of time.
+    // Exit code 2 means survivors, and 3 means timeouts.
     let status = mutants.status().context("cannot start cargo mutants")?;
     ensure!(matches!(status.code(), Some(0 | 2 | 3)), "`{}` failed", workspace::shown(&mutants));
     let lines = |end: &str| -> Result<Vec<String>> {
@@ -146,7 +137,7 @@ fn pass(mut mutants: Command, out: &Path) -> Result<Ends> {
     })
 }
 
-/// A pattern of this text and no other.
+/// Returns a regular expression that matches `text` literally.
 fn escaped(text: &str) -> String {
     let mut pattern = String::new();
     for character in text.chars() {

@@ -1,4 +1,4 @@
-//! `oracle`: a real Kafka judges what we print and what we write, live.
+//! `oracle`: checks our output and our files against a live Kafka.
 
 mod brokers;
 mod cleaning;
@@ -26,26 +26,18 @@ use crate::kafka::Kafka;
 use crate::tally::Tally;
 use crate::workspace;
 
-/// Fewer checks than this is a failure: something was left out unseen.
+/// The minimum number of checks in a full run, which guards against silent skips.
 const LEAST: usize = 2_000;
 
-/// The seed of the fresh disk; that of the repository's own is another.
+/// The seed of the generated disk. It differs from the committed fixture's seed.
 const SEED: u64 = 2;
 
-/// Every part, with the disk of every run in CI.
-///
-/// # Errors
-///
-/// As [`run`].
+/// Runs every part with the default seed.
 pub(crate) fn run_whole() -> Result<()> {
     run(&flags::Oracle { seed: None, no_broker: false, only: None })
 }
 
-/// Runs the comparisons with a live Kafka that the flags ask for.
-///
-/// # Errors
-///
-/// When a check fails, too few ran, or Kafka is not to be had.
+/// Runs the selected parts.
 pub(crate) fn run(flags: &flags::Oracle) -> Result<()> {
     let kafka = Kafka::ready()?;
     let work = workspace::scratch().join("oracle");
@@ -84,8 +76,8 @@ pub(crate) fn run(flags: &flags::Oracle) -> Result<()> {
     Ok(())
 }
 
-/// What we print of a disk, sound and damaged, against Kafka's dump tool. `seed` makes a fresh
-/// one; with none, the repository's own takes its place.
+/// Compares our dumps of valid and corrupt files with Kafka's dump tool. Generates a disk from
+/// `seed`, or uses the committed one.
 fn disk(kafka: &Kafka, seed: Option<u64>, work: &Path, tally: &mut Tally) -> Result<()> {
     let alluvium = Alluvium::build()?;
     let disk = match seed {

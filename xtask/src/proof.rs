@@ -1,4 +1,4 @@
-//! What the stages share that break things on purpose: `kill`, `crash`, `inject`.
+//! Test data and randomness shared by `kill`, `crash`, `inject` and `compat`.
 
 mod dice;
 mod stamped;

@@ -1,8 +1,8 @@
-//! `replay`: operations that Kafka's own log went through, on ours, with the same results.
+//! `replay`: replays operations recorded on Kafka's `UnifiedLog` and compares the results.
 //!
-//! A folder holds `trace.jsonl`, a line an operation with its result and the state after it, and
-//! `final/`, the directory after the last one. Where the log is stopped in between, there is
-//! `stop-N` with what Kafka left; where it was killed, `found-N` with what it started with.
+//! Each line of a fixture's `trace.jsonl` has an operation, its result and the resulting state.
+//! `final/` is the directory at the end. `stop-N` is the directory after a clean shutdown, and
+//! `found-N` is the directory that Kafka started from after a kill.
 
 mod errors;
 mod files;
@@ -20,11 +20,7 @@ use self::trace::Trace;
 use crate::golden;
 use crate::tally::Tally;
 
-/// Replays every folder; with none, the repository's own traces.
-///
-/// # Errors
-///
-/// When a line or a file differs, or a folder cannot be read.
+/// Replays the given fixtures, or the committed ones if `dirs` is empty.
 pub(crate) fn run(dirs: &[PathBuf]) -> Result<()> {
     let mut tally = Tally::default();
     let own = if dirs.is_empty() { golden::traces()? } else { Vec::new() };
@@ -38,7 +34,7 @@ fn replay(dir: &Path, tally: &mut Tally) -> Result<()> {
     let text = fs::read_to_string(dir.join("trace.jsonl")).context("cannot read the trace")?;
     let trace = Trace::parse(&text)?;
     let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let work = tempfile::tempdir().context("cannot make a directory to work in")?;
+    let work = tempfile::tempdir().context("cannot create a directory to work in")?;
     let ours = work.path().join(&trace.head.directory);
     let mut player = Player::open(&trace.head, dir, &ours)?;
     for line in &trace.lines {

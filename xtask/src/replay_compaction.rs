@@ -1,7 +1,7 @@
-//! `replay-compaction`: logs that Kafka's cleaner cleaned, cleaned by ours, with the same result.
+//! `replay-compaction`: runs our cleaner on the inputs of Kafka's cleaner and compares the results.
 //!
-//! A folder holds one folder for each kind: `params.json` with what the cleaner was given and
-//! what it reported, and `pass-N/before` and `pass-N/after` with the directory of the log.
+//! A fixture has one directory per scenario. `params.json` holds the cleaner's parameters and
+//! statistics, and `pass-N/before` and `pass-N/after` hold the partition.
 
 mod compare;
 mod params;
@@ -24,11 +24,7 @@ use self::params::{Params, Pass};
 use crate::golden;
 use crate::tally::Tally;
 
-/// Cleans every log of every folder; with none, the repository's own.
-///
-/// # Errors
-///
-/// When a file or a number differs, or a folder cannot be read.
+/// Replays the given fixtures, or the committed ones if `dirs` is empty.
 pub(crate) fn run(dirs: &[PathBuf]) -> Result<()> {
     let mut tally = Tally::default();
     let own = if dirs.is_empty() { vec![golden::compaction()?] } else { Vec::new() };
@@ -41,14 +37,14 @@ pub(crate) fn run(dirs: &[PathBuf]) -> Result<()> {
     tally.finish()
 }
 
-/// All passes of one kind.
+/// Replays all passes of one scenario.
 fn replay(kind: &Path, tally: &mut Tally) -> Result<()> {
     let params = Params::read(&kind.join("params.json"))?;
     let name = kind.file_name().unwrap_or_default().to_string_lossy().into_owned();
     for pass in &params.passes {
         let folder = kind.join(format!("pass-{}", pass.number));
         let partition = format!("{name}-0");
-        let work = tempfile::tempdir().context("cannot make a directory to work in")?;
+        let work = tempfile::tempdir().context("cannot create a directory to work in")?;
         let ours = work.path().join(&partition);
         copy(&folder.join("before").join(&partition), &ours)?;
         let (report, active) = clean(&ours, &params, pass)?;
@@ -60,9 +56,9 @@ fn replay(kind: &Path, tally: &mut Tally) -> Result<()> {
     Ok(())
 }
 
-/// Cleans the log in `dir`. Also the base offset of its active segment.
+/// Cleans the log in `dir`. Returns the report and the active segment's base offset.
 fn clean(dir: &Path, params: &Params, pass: &Pass) -> Result<(CleanReport, Offset)> {
-    let parent = dir.parent().context("the log lies in no directory")?;
+    let parent = dir.parent().context("the partition has no parent directory")?;
     let lock = DirLock::acquire(parent)?;
     let pool = FilePool::for_this_process();
     let partition = PartitionDir::open(dir, &lock, &pool)?;
@@ -114,7 +110,7 @@ fn clean_segments(
     Ok(Cleaner::new(memory).clean(segments, &options, &mut Offline)?)
 }
 
-/// Compares what the cleaners say of a pass. Bytes written depend on the compressor.
+/// Compares the statistics of a pass. The bytes written depend on the compressor.
 fn same_numbers(report: &CleanReport, pass: &Pass, same_logs: bool) -> Result<()> {
     let counts = report.counts;
     let ours = [
@@ -142,7 +138,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir(to)?;
     for path in sorted(from)? {
         let name = path.file_name().unwrap_or_default();
-        // Not `fs::copy`, which would copy the write protection too.
+        // `fs::copy` would also copy read-only permissions.
         fs::write(to.join(name), fs::read(&path)?)?;
     }
     Ok(())

@@ -1,11 +1,9 @@
-//! `schedules`: the parts without a lock under model checkers, which choose the thread that goes
-//! on.
+//! `schedules`: runs the lock-free code under model checkers.
 //!
-//! `shuttle` runs a whole log, its files included, under schedules drawn by a seed; `loom` goes
-//! through every order that the memory model allows for the words of an index, and for what a
-//! segment shows beside its writer. Both live in unit tests that a plain build leaves out: they are
-//! built with a `cfg` for the crate under test alone, so that all below it is what the other tests
-//! have built.
+//! `shuttle` runs a whole log, including its files, under seeded random schedules. `loom` explores
+//! every ordering that the memory model allows for index entries and a segment's published state.
+//! The tests are enabled by a `cfg` that is set only for the crate under test, so its dependencies
+//! are not rebuilt.
 
 mod mutants;
 
@@ -18,14 +16,10 @@ use serde::Deserialize;
 
 use crate::{flags, workspace};
 
-/// How many schedules of each test run, if nothing else is asked for.
+/// The default number of schedules per test.
 const SCHEDULES: u64 = 1000;
 
-/// Runs the tests under their checkers; or those of wrong builds, which must fail.
-///
-/// # Errors
-///
-/// When a test fails: its text names the schedule. When a wrong build passes.
+/// Runs the model-checked tests, or their mutants. A failing test prints its schedule.
 pub(crate) fn run(flags: &flags::Schedules) -> Result<()> {
     if flags.mutants {
         return mutants::run();
@@ -55,7 +49,7 @@ const LOG: Checked = Checked { package: "alluvium-log-manager", checker: "shuttl
 const CHECKED: [Checked; 3] = [INDEX, SEGMENT, LOG];
 
 impl Checked {
-    /// Builds the unit tests of the crate in the workspace at `root`, and returns the program.
+    /// Builds the crate's unit tests in the workspace at `root` and returns the executable.
     fn build(self, root: &Path, target: &Path) -> Result<PathBuf> {
         let mut build = workspace::cargo();
         build.current_dir(root).env("CARGO_TARGET_DIR", target);
@@ -67,8 +61,7 @@ impl Checked {
         program.with_context(|| format!("cargo built no tests of {}", self.package))
     }
 
-    /// Whether the test of a program that is for a fault finds it; and that there are tests. That
-    /// another one fails, or the program dies, does not count.
+    /// Returns whether the named test fails. A crash or another test's failure does not count.
     fn finds(self, program: &Path, test: &str, count: u64, seed: u64) -> Result<bool> {
         let mut command = command(program, count, seed);
         let out =
@@ -79,7 +72,7 @@ impl Checked {
     }
 }
 
-/// The tests that failed, by what the program said at its end.
+/// Returns the failed tests from the harness's summary.
 fn failed(said: &str) -> impl Iterator<Item = &str> {
     let (_, list) = said.rsplit_once("\nfailures:\n").unwrap_or_default();
     list.lines().map_while(|line| line.strip_prefix("    "))
@@ -92,7 +85,7 @@ fn command(program: &Path, count: u64, seed: u64) -> Command {
     command
 }
 
-/// The program that a line of cargo's output names.
+/// Returns the executable that a cargo JSON message names.
 fn executable(line: &[u8]) -> Option<PathBuf> {
     #[derive(Deserialize)]
     struct Line {

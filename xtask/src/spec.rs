@@ -1,9 +1,8 @@
-//! `spec`: every section of the format pages that code cites is there.
+//! `spec`: checks the code's citations of the format pages.
 //!
-//! Two forms of citation: page and `#section` anywhere in a Rust file, and the form of
-//! the duvet tool, where `//=` names the section and the `//#` lines after it quote a sentence,
-//! which must stand in that page word for word. A quoted sentence needs a citation with
-//! `type=test` as well.
+//! A citation is either a page and `#section` anywhere in a Rust file, or a duvet annotation. In
+//! the latter, `//=` names the section and the following `//#` lines quote it verbatim. Each
+//! quotation also needs a citation with `type=test`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,11 +13,7 @@ use crate::workspace;
 
 const PAGES: &str = "docs/format/";
 
-/// Checks every citation and prints each that leads nowhere.
-///
-/// # Errors
-///
-/// When one does, or a quoted sentence has no test.
+/// Checks every citation, and prints those that are broken or lack a test.
 pub(crate) fn run() -> Result<()> {
     let pages = pages()?;
     let mut found = Citations::default();
@@ -35,9 +30,9 @@ pub(crate) fn run() -> Result<()> {
         println!("{fault}");
     }
     if !found.faults.is_empty() {
-        bail!("{} citations lead nowhere; the pages are under {PAGES}", found.faults.len());
+        bail!("{} broken citations; the pages are in {PAGES}", found.faults.len());
     }
-    println!("spec: {} citations lead to a section that is there", found.count);
+    println!("spec: {} citations checked", found.count);
     Ok(())
 }
 
@@ -61,14 +56,14 @@ fn pages() -> Result<BTreeMap<String, Page>> {
     Ok(pages)
 }
 
-/// The anchor that a host of Markdown makes of a heading.
+/// Returns the anchor that a Markdown renderer generates for a heading.
 fn anchor(heading: &str) -> String {
     let text = heading.trim_start_matches('#').trim().to_lowercase();
     let kept = text.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
     kept.map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
-/// `<a id="…">`.
+/// Returns the IDs of `<a id="…">` elements.
 fn explicit_anchors(text: &str) -> impl Iterator<Item = &str> {
     text.split("<a id=\"").skip(1).filter_map(|rest| rest.split_once('"')).map(|(id, _)| id)
 }
@@ -77,7 +72,7 @@ fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// What was cited so far.
+/// The citations found so far.
 #[derive(Default)]
 struct Citations {
     count: usize,
@@ -111,7 +106,7 @@ impl Citations {
         self.close(quote.take(), pages);
     }
 
-    /// A page, and perhaps a section of it.
+    /// Checks a link to a page and an optional section.
     fn link(&mut self, place: &str, rest: &str, pages: &BTreeMap<String, Page>) {
         let is_part = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.' | '#');
         let end = rest.find(|c| !is_part(c)).unwrap_or(rest.len());
@@ -130,7 +125,7 @@ impl Citations {
         }
     }
 
-    /// A quoted sentence must stand in its page.
+    /// Checks that a quotation appears in its page.
     fn close(&mut self, quote: Option<Quote>, pages: &BTreeMap<String, Page>) {
         let Some(quote) = quote else { return };
         let sentence = one_line(&quote.words);
@@ -151,7 +146,7 @@ struct Quote {
     is_test: bool,
 }
 
-/// The file name of the page in a citation.
+/// Returns the file name of the cited page.
 fn page_of(target: &str) -> String {
     let page = target.trim().trim_start_matches(PAGES);
     page.split_once('#').map_or(page, |(page, _)| page).to_owned()

@@ -1,4 +1,4 @@
-//! A list of named stages that all run, each with its time and the command that repeats it.
+//! Runs named CI stages and reports each one's duration and command.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// Runs stages one after the other and keeps count.
+/// The results of the stages so far.
 #[derive(Debug, Default)]
 pub(crate) struct Stages {
     lines: Vec<String>,
@@ -18,7 +18,7 @@ pub(crate) struct Stages {
 }
 
 impl Stages {
-    /// Runs one stage. A failure is kept, and the next stage runs all the same.
+    /// Runs one stage. A failure is recorded and does not stop later stages.
     pub(crate) fn run(&mut self, name: &str, repeat: &str, stage: impl FnOnce() -> Result<()>) {
         println!("== {name}: {repeat}");
         self.names.insert(name.to_owned());
@@ -38,7 +38,7 @@ impl Stages {
         }
     }
 
-    /// Notes a stage that cannot run here, and why.
+    /// Records a skipped stage and the reason.
     pub(crate) fn skip(&mut self, name: &str, reason: &str) {
         println!("== {name}: skipped, {reason}");
         self.names.insert(name.to_owned());
@@ -46,7 +46,7 @@ impl Stages {
         self.lines.push(format!("skipped {name:<12} {:>6}    {reason}", "-"));
     }
 
-    /// Is itself a stage: a table of that file says what each stage so far proves.
+    /// Runs a stage which checks that `file` has a table row for every earlier stage.
     pub(crate) fn check_rows_in(&mut self, file: &Path) {
         let names = std::mem::take(&mut self.names);
         self.run("stages", "cargo xtask ci", || {
@@ -55,16 +55,12 @@ impl Stages {
             let told: BTreeSet<&str> = text.lines().flat_map(first_cell).collect();
             let untold: Vec<_> =
                 names.iter().filter(|name| !told.contains(name.as_str())).collect();
-            ensure!(untold.is_empty(), "{} does not say what {untold:?} prove", file.display());
+            ensure!(untold.is_empty(), "{} has no row for the stages {untold:?}", file.display());
             Ok(())
         });
     }
 
-    /// Prints the table and the closing line.
-    ///
-    /// # Errors
-    ///
-    /// When a stage failed.
+    /// Prints the summary, and fails if any stage failed.
     pub(crate) fn finish(self) -> Result<()> {
         println!();
         for line in &self.lines {
@@ -78,7 +74,7 @@ impl Stages {
     }
 }
 
-/// The names in the first cell of a row: `| one, two (remark) | ...`.
+/// Returns the names in a row's first cell: `| one, two (remark) | ...`.
 fn first_cell(row: &str) -> impl Iterator<Item = &str> {
     let cell = row.strip_prefix("| ").and_then(|row| row.split('|').next()).unwrap_or_default();
     cell.split('(').next().unwrap_or_default().split(',').map(str::trim)

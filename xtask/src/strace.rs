@@ -1,18 +1,13 @@
-//! `strace`: the system calls of a server whose consumer fetches a GiB.
+//! `strace`: checks the system calls that serve a 1 GiB fetch.
 
 use anyhow::Result;
 
 use crate::workspace;
 
-/// MiB that are fetched where nobody says otherwise.
+/// The default fetch volume in MiB.
 const MIB: u64 = 1024;
 
-/// Runs the tests that look at system calls, over a whole GiB: of `zerocopy-net` by itself, and of
-/// the broker with a consumer.
-///
-/// # Errors
-///
-/// When one fails.
+/// Runs the system call tests of `zerocopy-net` and of the broker at full volume.
 pub(crate) fn run(mib: Option<u64>) -> Result<()> {
     let mib = mib.unwrap_or(MIB).to_string();
     for (package, tests) in

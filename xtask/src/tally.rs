@@ -1,8 +1,8 @@
-//! Counts checks, names those that fail, and prints the closing line.
+//! Counts checks, reports failures and prints a summary.
 
 use anyhow::{Result, bail};
 
-/// The count of one run.
+/// The check counts of one run.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     passed: usize,
@@ -11,7 +11,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Counts one check; a failure is printed at once, on one line.
+    /// Counts one check, and prints it immediately if it failed.
     pub(crate) fn check(&mut self, name: &str, result: Result<()>) {
         match result {
             Ok(()) => self.passed += 1,
@@ -22,27 +22,23 @@ impl Tally {
         }
     }
 
-    /// Counts a check that cannot be made, and says why.
+    /// Counts a skipped check and prints the reason.
     pub(crate) fn skip(&mut self, name: &str, reason: &str) {
         self.skipped += 1;
         println!("skipped {name}: {reason}");
     }
 
-    /// How many checks were made so far, whatever came of them.
+    /// Returns the number of checks that passed or failed.
     pub(crate) const fn checks(&self) -> usize {
         self.passed + self.failed
     }
 
-    /// How many checks passed so far.
+    /// Returns the number of checks that passed.
     pub(crate) const fn passed(&self) -> usize {
         self.passed
     }
 
-    /// Prints `N passed, M failed`.
-    ///
-    /// # Errors
-    ///
-    /// When a check failed, or none was made.
+    /// Prints `N passed, M failed`. Fails if a check failed or none ran.
     pub(crate) fn finish(self) -> Result<()> {
         let Self { passed, failed, skipped } = self;
         let tail = if skipped > 0 { format!(", {skipped} skipped") } else { String::new() };
@@ -57,11 +53,7 @@ impl Tally {
     }
 }
 
-/// Compares two texts.
-///
-/// # Errors
-///
-/// Names the first line that differs.
+/// Compares two texts and reports the first differing line.
 pub(crate) fn same_text(ours: &[u8], theirs: &[u8]) -> Result<()> {
     if ours == theirs {
         return Ok(());
@@ -80,11 +72,7 @@ pub(crate) fn same_text(ours: &[u8], theirs: &[u8]) -> Result<()> {
     bail!("texts differ")
 }
 
-/// Compares two files.
-///
-/// # Errors
-///
-/// Names the first byte that differs.
+/// Compares two byte strings and reports the first differing position.
 pub(crate) fn same_bytes(ours: &[u8], theirs: &[u8]) -> Result<()> {
     if ours == theirs {
         return Ok(());
@@ -93,7 +81,7 @@ pub(crate) fn same_bytes(ours: &[u8], theirs: &[u8]) -> Result<()> {
     bail!("differs from byte {at}; ours {} bytes, Kafka's {}", ours.len(), theirs.len())
 }
 
-/// A line, cut to what lies around the first difference.
+/// Returns the part of a line around the first difference.
 fn shown(line: Option<&[u8]>, other: Option<&[u8]>) -> String {
     let Some(line) = line else { return "ends".to_owned() };
     let other = other.unwrap_or_default();

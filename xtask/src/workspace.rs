@@ -1,4 +1,4 @@
-//! Where the repository is, what is in it, and how its tools are called.
+//! Repository paths, file listings and process helpers.
 
 use std::env;
 use std::ffi::OsStr;
@@ -9,38 +9,34 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
-/// The root of the repository.
+/// Returns the repository root.
 pub(crate) fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask lies one folder below the root")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the repository root")
 }
 
-/// Where cargo builds.
+/// Returns cargo's target directory.
 pub(crate) fn target() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
-/// Where tasks leave what they make.
+/// Returns the directory for task output.
 pub(crate) fn scratch() -> PathBuf {
     target().join("xtask")
 }
 
-/// The cargo that runs us.
+/// Returns a command for the cargo that started this process.
 pub(crate) fn cargo() -> Command {
     command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
-/// A command in the root of the repository.
+/// Returns a command that runs in the repository root.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root()).stdin(Stdio::null());
     command
 }
 
-/// Runs a command to its end, output passed through.
-///
-/// # Errors
-///
-/// When it does not start, and when it fails: the text is the command to repeat.
+/// Runs a command with inherited output. The error includes the command line.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot start `{}`", shown(command)))?;
     if !status.success() {
@@ -49,11 +45,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs a command and returns what it wrote on stdout.
-///
-/// # Errors
-///
-/// As [`run`].
+/// Runs a command and returns its stdout.
 pub(crate) fn output(command: &mut Command) -> Result<Vec<u8>> {
     let shown = shown(command);
     let out = command
@@ -66,8 +58,8 @@ pub(crate) fn output(command: &mut Command) -> Result<Vec<u8>> {
     Ok(out.stdout)
 }
 
-/// Whether a program can be started at all. What it says of `--version` does not count: some have
-/// another word for that.
+/// Returns whether a program can be started. The exit code is ignored, because not every program
+/// accepts `--version`.
 pub(crate) fn has(program: &str) -> bool {
     Command::new(program)
         .arg("--version")
@@ -78,18 +70,14 @@ pub(crate) fn has(program: &str) -> bool {
         .is_ok()
 }
 
-/// The command as a person would type it.
+/// Formats a command line for display.
 pub(crate) fn shown(command: &Command) -> String {
     let program = Path::new(command.get_program()).file_name().unwrap_or_default();
     let words = std::iter::once(program).chain(command.get_args());
     words.map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ")
 }
 
-/// Every file that git knows or would add, relative to the root.
-///
-/// # Errors
-///
-/// When git fails.
+/// Returns all tracked and unignored files, relative to the root.
 pub(crate) fn files() -> Result<Vec<PathBuf>> {
     let mut git = command("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
@@ -98,11 +86,7 @@ pub(crate) fn files() -> Result<Vec<PathBuf>> {
     Ok(listed.filter(|path| root().join(path).is_file()).collect())
 }
 
-/// The entries of a folder, in order of name.
-///
-/// # Errors
-///
-/// When it cannot be read.
+/// Returns a directory's entries, sorted by name.
 pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     let read = fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))?;
     let mut paths = Vec::new();
@@ -120,28 +104,20 @@ pub(crate) fn segments(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Makes a folder, or empties the one that is there.
-///
-/// # Errors
-///
-/// When that is refused.
+/// Creates a directory, or empties it if it exists.
 pub(crate) fn empty_dir(dir: &Path) -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     }
-    fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))
 }
 
-/// The last part of a path as text.
+/// Returns the last component of a path.
 pub(crate) fn name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// What `cargo metadata` says of our own crates.
-///
-/// # Errors
-///
-/// When cargo fails or prints what we cannot read.
+/// Returns the members of this workspace.
 pub(crate) fn packages() -> Result<Vec<Package>> {
     packages_in(root())
 }
@@ -176,12 +152,12 @@ pub(crate) struct Package {
 }
 
 impl Package {
-    /// The folder of the crate.
+    /// Returns the crate's directory.
     pub(crate) fn dir(&self) -> &Path {
         self.manifest_path.parent().unwrap_or(&self.manifest_path)
     }
 
-    /// Whether the crate goes to a registry.
+    /// Returns whether the crate is published to a registry.
     pub(crate) fn is_published(&self) -> bool {
         self.publish.as_ref().is_none_or(|to| !to.is_empty())
     }

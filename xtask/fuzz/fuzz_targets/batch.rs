@@ -1,4 +1,4 @@
-//! A log file of batches and old messages.
+//! Parses a log file of batches and legacy messages.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

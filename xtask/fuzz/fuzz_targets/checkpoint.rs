@@ -1,4 +1,4 @@
-//! A checkpoint of offsets.
+//! Parses an offset checkpoint file.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Key and value of a control record.
+//! Parses the key and value of a control record.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! A file of leader epochs.
+//! Parses a leader epoch checkpoint file.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

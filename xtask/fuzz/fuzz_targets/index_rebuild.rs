@@ -1,4 +1,4 @@
-//! Indexes that grew beside those that are rebuilt.
+//! Compares incrementally built indexes with rebuilt ones.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! The loader on any directory.
+//! Runs the loader on an arbitrary partition directory.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Operations on a log beside a model.
+//! Checks log operations against a model.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

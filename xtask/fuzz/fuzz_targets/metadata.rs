@@ -1,4 +1,4 @@
-//! `partition.metadata`, `meta.properties`, the marker of a clean stop.
+//! Parses `partition.metadata`, `meta.properties` and the clean-shutdown marker.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Records of a batch that is not compressed.
+//! Records of an uncompressed batch.
 #![no_main]
 
 use alluvium_record_format::Codec;

@@ -1,21 +1,21 @@
-//! Parsers of batches, records, control records and old messages.
+//! Fuzzes the parsers for batches, records, control records and legacy messages.
 
 use alluvium_record_format::{
     Batch, BatchHeader, BatchMut, Codec, ControlRecord, Decompressor, Entries, Entry, LegacyEntry,
     Position, Record, Walker, compress,
 };
 
-/// No payload of a fuzzed input inflates to more.
+/// The decompression limit in bytes.
 const LIMIT: usize = 1 << 20;
 
-/// Walks the bytes as a log file: batches and old messages, one after the other.
+/// Parses the bytes as a log file of batches and legacy messages.
 pub fn batch(data: &[u8]) {
     let start = Position::new(0);
     let mut at = 0;
     let mut decompressor = Decompressor::new();
     for entry in Entries::new(data, start) {
         let Ok(entry) = entry else { break };
-        assert_eq!(entry.position().get() as usize, at, "entries lie one behind the other");
+        assert_eq!(entry.position().get() as usize, at, "entries are contiguous");
         assert_eq!(entry.bytes(), &data[at..at + entry.bytes().len()]);
         at += entry.bytes().len();
         let _magic = (entry.magic(), entry.last_offset(), entry.verify_crc().is_ok());
@@ -33,11 +33,11 @@ pub fn batch(data: &[u8]) {
     } {
         assert!(prefix.size_bytes() > 0);
         steps += 1;
-        assert!(steps <= data.len(), "the walk ends");
+        assert!(steps <= data.len(), "iteration terminates");
     }
 }
 
-/// Every way to read one batch must say the same.
+/// Checks that all ways of reading a batch agree.
 fn read_batch(batch: &Batch<'_>, decompressor: &mut Decompressor) {
     let header = batch.header();
     let _fields = (header.next_offset(), header.last_sequence(), header.delete_horizon());
@@ -62,7 +62,8 @@ fn read_batch(batch: &Batch<'_>, decompressor: &mut Decompressor) {
             }
         }
     }
-    // The two differ in what they bound: all of it, or each record. What both take is the same.
+    // One reader limits the whole payload, the other each record. They must agree when both accept
+    // the input.
     if let (Some(whole), Some(streamed)) = (&whole, &streamed) {
         assert_eq!(whole, streamed, "the stream and the whole payload hold the same records");
     }
@@ -71,7 +72,7 @@ fn read_batch(batch: &Batch<'_>, decompressor: &mut Decompressor) {
         && let Ok(records) = decompressor.inflate(batch, LIMIT, &mut buffer)
     {
         let keys = records.keys().filter(Result::is_ok).count();
-        assert_eq!(keys, whole.len(), "keys alone are as many as records");
+        assert_eq!(keys, whole.len(), "the key count equals the record count");
     }
 }
 
@@ -86,7 +87,7 @@ fn shown(record: &Record<'_>) -> String {
     )
 }
 
-/// A batch of this codec with `data` for its payload, read with a checksum that fits.
+/// Reads `data` as the payload of a batch with this codec and a valid CRC.
 pub fn records(codec: Codec, data: &[u8]) {
     let Some((&[count, attributes, delta], payload)) = data.split_first_chunk::<3>() else {
         return;
@@ -108,7 +109,7 @@ pub fn records(codec: Codec, data: &[u8]) {
     payload_both_ways(codec, payload, &mut decompressor);
 }
 
-/// A payload as a whole and piece by piece; what came out goes in again.
+/// Decompresses a payload at once and as a stream, then round-trips the result.
 fn payload_both_ways(codec: Codec, payload: &[u8], decompressor: &mut Decompressor) {
     let mut whole = Vec::new();
     let is_whole = decompressor.decompress(codec, payload, LIMIT, &mut whole).is_ok();
@@ -124,7 +125,7 @@ fn payload_both_ways(codec: Codec, payload: &[u8], decompressor: &mut Decompress
             }
         };
     }
-    assert_eq!(is_whole, is_read, "a stream is sound as a whole where it is sound in pieces");
+    assert_eq!(is_whole, is_read, "a payload that streams also decompresses at once");
     if !is_whole {
         assert!(whole.is_empty());
         return;
@@ -134,10 +135,10 @@ fn payload_both_ways(codec: Codec, payload: &[u8], decompressor: &mut Decompress
     compress(codec, None, &whole, &mut again).unwrap();
     let mut back = Vec::new();
     decompressor.decompress(codec, &again, LIMIT, &mut back).unwrap();
-    assert_eq!(back, whole, "what is written is read");
+    assert_eq!(back, whole, "the value round-trips");
 }
 
-/// Key and value of a control record: what is read is written and read again.
+/// Round-trips the key and value of a control record.
 pub fn control(data: &[u8]) {
     let Some((&cut, rest)) = data.split_first() else { return };
     let (key, value) = rest.split_at(usize::from(cut).min(rest.len()));
@@ -148,10 +149,10 @@ pub fn control(data: &[u8]) {
     let mut written = Vec::new();
     record.write_value(&mut written);
     let again = ControlRecord::parse(Some(&record.key()), Some(&written)).unwrap();
-    assert_eq!(again, record, "what is written is read");
+    assert_eq!(again, record, "the value round-trips");
 }
 
-/// One message of magic 0 or 1.
+/// Parses one message with magic 0 or 1.
 pub fn legacy(data: &[u8]) {
     if let Ok(entry) = LegacyEntry::parse(data, Position::new(0)) {
         read_legacy(&entry);

@@ -1,4 +1,4 @@
-//! Parsers of small files: what is read is written and read again as the same.
+//! Fuzzes the parsers for state files. Anything that parses must round-trip.
 
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::{
@@ -6,7 +6,7 @@ use alluvium_recovery::{
     ProducerSnapshot, Properties, encode_epochs, encode_snapshot, parse_epochs,
 };
 
-/// A producer snapshot.
+/// Round-trips a producer snapshot.
 pub fn snapshot(data: &[u8]) {
     let Ok(snapshot) = ProducerSnapshot::parse(data) else { return };
     let _sound = snapshot.verify_crc().is_ok();
@@ -18,14 +18,14 @@ pub fn snapshot(data: &[u8]) {
     assert_eq!(back, entries);
 }
 
-/// A checkpoint of offsets.
+/// Round-trips an offset checkpoint file.
 pub fn checkpoint(data: &[u8]) {
     let Ok(checkpoint) = OffsetCheckpoint::parse(data) else { return };
     let again = OffsetCheckpoint::parse(checkpoint.to_text().as_bytes()).unwrap();
     assert!(again.iter().eq(checkpoint.iter()));
 }
 
-/// A file of leader epochs, and the cache made of it.
+/// Round-trips a leader epoch checkpoint file and builds the cache from it.
 pub fn epochs(data: &[u8]) {
     let Ok(entries) = parse_epochs(data) else { return };
     assert_eq!(parse_epochs(encode_epochs(&entries).as_bytes()).unwrap(), entries);
@@ -34,7 +34,7 @@ pub fn epochs(data: &[u8]) {
         .entries()
         .windows(2)
         .all(|pair| pair[0].epoch < pair[1].epoch && pair[0].start_offset <= pair[1].start_offset);
-    assert!(rising, "epochs and offsets rise: {:?}", cache.entries());
+    assert!(rising, "epochs and offsets increase: {:?}", cache.entries());
     for entry in &entries {
         let _answers = (cache.epoch_for_offset(entry.start_offset), cache.previous(entry.epoch));
         let _answer = cache.end_offset_for(entry.epoch, Offset::MAX);
@@ -45,7 +45,7 @@ pub fn epochs(data: &[u8]) {
     cache.assign(LeaderEpoch::new(7), Offset::new(9));
 }
 
-/// `partition.metadata`, `meta.properties` and the marker of a clean stop.
+/// Parses `partition.metadata`, `meta.properties` and the clean-shutdown marker.
 pub fn metadata(data: &[u8]) {
     if let Ok(metadata) = PartitionMetadata::parse(data) {
         assert_eq!(PartitionMetadata::parse(metadata.to_text().as_bytes()).unwrap(), metadata);

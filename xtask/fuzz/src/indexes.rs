@@ -1,9 +1,9 @@
-//! Parsers of index files, each look-up beside a slow one.
+//! Fuzzes the index parsers and compares each lookup with a linear search.
 
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::{AbortedTxn, OffsetEntry, OffsetIndex, TimeIndex, TransactionIndex};
 
-/// An offset index.
+/// Parses and searches an offset index.
 pub fn offset(data: &[u8]) {
     let Some((base, target, bytes)) = two_numbers(data) else { return };
     let (base, target) = (Offset::new(base), Offset::new(target));
@@ -22,7 +22,7 @@ pub fn offset(data: &[u8]) {
     }
 }
 
-/// A time index.
+/// Parses and searches a time index.
 pub fn time(data: &[u8]) {
     let Some((base, target, bytes)) = two_numbers(data) else { return };
     let (base, target) = (Offset::new(base), Timestamp::new(target));
@@ -37,7 +37,7 @@ pub fn time(data: &[u8]) {
     }
 }
 
-/// A transaction index; its entries are written and read again.
+/// Parses a transaction index and round-trips its entries.
 pub fn transaction(data: &[u8]) {
     let Some((base, target, bytes)) = two_numbers(data) else { return };
     let index = TransactionIndex::new(Offset::new(base), bytes);
@@ -49,7 +49,7 @@ pub fn transaction(data: &[u8]) {
     assert_eq!(written, bytes[..written.len()]);
 }
 
-/// Two numbers and the rest.
+/// Splits two integers off the front of the input.
 fn two_numbers(data: &[u8]) -> Option<(i64, i64, &[u8])> {
     let (first, rest) = data.split_first_chunk()?;
     let (second, rest) = rest.split_first_chunk()?;

@@ -1,4 +1,4 @@
-//! What each fuzz target does with its bytes. A file per layer; `fuzz_targets/` holds the mains.
+//! The bodies of the fuzz targets, one module per layer. The entry points are in `fuzz_targets/`.
 #![forbid(unsafe_code)]
 
 pub mod batches;

@@ -1,4 +1,4 @@
-//! The loader on any directory.
+//! Fuzzes the loader with arbitrary partition directories.
 
 use std::ops::ControlFlow;
 
@@ -8,7 +8,7 @@ use alluvium_segment::{DirLock, FilePool, PartitionDir, SegmentConfig};
 use arbitrary::Arbitrary;
 use tempfile::TempDir;
 
-/// What lies in the directory, and what the checkpoints say.
+/// The directory's files and its checkpointed offsets.
 #[derive(Arbitrary, Debug)]
 pub struct Directory {
     files: Vec<File>,
@@ -56,7 +56,7 @@ enum Suffix {
 enum Piece {
     Bytes(Vec<u8>),
     Zeros(u8),
-    /// A batch that is sound but for its content.
+    /// A well-formed batch with arbitrary contents.
     Batch {
         base: u8,
         delta: u8,
@@ -67,7 +67,8 @@ enum Piece {
     },
 }
 
-/// A plan changes nothing, a load does what was planned, and a second load finds order.
+/// Checks that planning writes nothing, loading follows the plan, and a second load repairs
+/// nothing.
 pub fn loader(directory: &Directory) {
     let root = in_memory();
     let path = root.path().join("t-0");
@@ -96,7 +97,7 @@ pub fn loader(directory: &Directory) {
     let (start, end) = (log.log_start_offset, log.log_end_offset);
     drop((log, planned, dir));
     let dir = PartitionDir::open(&path, &lock, &pool).unwrap();
-    let again = load(&dir, &config, &mut go_on).expect("what was loaded is loaded again");
+    let again = load(&dir, &config, &mut go_on).expect("a recovered log loads again");
     assert_eq!((again.log_start_offset, again.log_end_offset), (start, end));
 }
 
@@ -147,7 +148,7 @@ fn bytes_of(piece: &Piece) -> Vec<u8> {
     }
 }
 
-/// A directory in memory, where there is one.
+/// Creates a temporary directory, on tmpfs if available.
 pub(crate) fn in_memory() -> TempDir {
     TempDir::new_in("/dev/shm").unwrap_or_else(|_| TempDir::new().unwrap())
 }

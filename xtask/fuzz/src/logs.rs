@@ -1,4 +1,4 @@
-//! Operations on a log beside a list of batches.
+//! Checks log operations against a model that is a list of batches.
 
 use std::sync::Arc;
 
@@ -14,30 +14,30 @@ use arbitrary::Arbitrary;
 
 use crate::loading::in_memory;
 
-/// One thing that is done to a log.
+/// An operation on the log.
 #[derive(Arbitrary, Debug)]
 pub enum Operation {
     /// Appends a batch.
     Append { records: u8, value_len: u16, codec: u8, epoch_up: bool },
-    /// Appends what may be a batch.
+    /// Appends arbitrary bytes.
     AppendBytes(Vec<u8>),
-    /// Begins a new segment.
+    /// Rolls a new segment.
     Roll,
-    /// Cuts the end.
+    /// Truncates the log.
     Truncate(u8),
-    /// Moves the log start.
+    /// Advances the log start offset.
     DeleteRecords(u8),
-    /// Deletes what may go.
+    /// Applies retention.
     Retain,
     /// Flushes.
     Flush,
-    /// Time passes.
+    /// Advances the clock.
     Wait(u16),
-    /// Closes and opens.
+    /// Closes and reopens the log.
     Reopen,
-    /// Opens without a close.
+    /// Reopens the log without closing it.
     Crash,
-    /// All is cut.
+    /// Truncates the whole log.
     TruncateFully(u8),
 }
 
@@ -50,13 +50,13 @@ struct Model {
 }
 
 impl Model {
-    /// The batches that a reader sees from an offset on.
+    /// Returns the batches that a read at `from` sees.
     fn visible(&self, from: i64) -> Vec<(i64, i64)> {
         let from = from.max(self.start);
         self.batches.iter().copied().filter(|(_, last)| *last >= from).collect()
     }
 
-    /// The gap that a truncation inside a batch leaves at the end is not on the disk.
+    /// Drops the trailing offset gap that a mid-batch truncation leaves, which is not persisted.
     fn reopened_at(&mut self, end: i64) {
         let least = self.batches.last().map_or(0, |(_, last)| last + 1);
         assert!((least..=self.end).contains(&end), "{end} is not within {least} to {}", self.end);
@@ -64,10 +64,10 @@ impl Model {
     }
 }
 
-/// After every operation the log holds what the list holds.
+/// Applies the operations and compares the log with the model after each one.
 pub fn operations(operations: &[Operation]) {
     let root = in_memory();
-    // Held here: deletions that wait keep the lock of a log that was not closed.
+    // The lock is shared because pending deletions keep an unclosed log's lock alive.
     let lock = DirLock::acquire(root.path()).unwrap();
     let dir = root.path().join("orders-0");
     let clock = Arc::new(ManualClock::new(Timestamp::new(1_760_000_000_000)));
@@ -109,8 +109,7 @@ pub fn operations(operations: &[Operation]) {
         tasks.run_due();
         assert_eq!(log.log_start_offset().get(), model.start, "{operation:?}");
         assert_eq!(log.log_end_offset().get(), model.end, "{operation:?}");
-        // An append changes nothing before itself: then the end alone is read. To read everything
-        // each time costs the square of what is written.
+        // After an append only the tail is read. Reading everything each time would be quadratic.
         let is_append = matches!(operation, Operation::Append { .. });
         let from = if is_append { model.batches.last().map_or(0, |last| last.0) } else { 0 };
         assert_eq!(read_from(&log, from.max(model.start)), model.visible(from), "{operation:?}");
@@ -123,7 +122,7 @@ fn perform(log: &Log, model: &mut Model, operation: &Operation) {
     match *operation {
         Operation::Append { records, value_len, codec, epoch_up } => {
             model.epoch += i32::from(epoch_up);
-            // Compressing costs more than all else, and other targets are for it.
+            // Compression is rare here: it dominates the run time and has its own targets.
             let codec = Codec::from_id(codec.saturating_sub(251)).unwrap();
             let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)).codec(codec));
             let value = vec![b'v'; usize::from(value_len % 360)];
@@ -140,7 +139,7 @@ fn perform(log: &Log, model: &mut Model, operation: &Operation) {
             model.end = last + 1;
         }
         Operation::AppendBytes(ref bytes) => {
-            // A batch that is sound by chance is no use to the model.
+            // The model cannot track a batch that happens to be valid.
             let before = log.log_end_offset();
             let request = LeaderRequest::new(LeaderEpoch::new(model.epoch));
             let done = log.append_as_leader(&mut bytes.clone(), request);
@@ -177,7 +176,7 @@ fn perform(log: &Log, model: &mut Model, operation: &Operation) {
     }
 }
 
-/// All batches from an offset on, read in small pieces.
+/// Reads all batches at or after `from` in small fetches.
 fn read_from(log: &Log, from: i64) -> Vec<(i64, i64)> {
     let mut next = Offset::new(from);
     let mut seen = Vec::new();
@@ -187,7 +186,7 @@ fn read_from(log: &Log, from: i64) -> Vec<(i64, i64)> {
         let mut bytes = Vec::new();
         slice.read_to(&mut bytes).unwrap();
         for entry in Entries::new(&bytes, Position::new(0)).map_while(Result::ok) {
-            let Entry::Batch(batch) = entry else { panic!("an old format") };
+            let Entry::Batch(batch) = entry else { panic!("unexpected legacy message") };
             batch.verify_crc().unwrap();
             let header = batch.header();
             seen.push((header.base_offset().get(), header.last_offset().get()));

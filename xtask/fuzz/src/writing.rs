@@ -1,4 +1,4 @@
-//! Builders and rebuilds: our reader against our writer.
+//! Checks the batch builder and the index writers against the readers.
 
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, Codec, Decompressor, Header, LeaderEpoch, Offset, Position,
@@ -25,7 +25,7 @@ pub struct Wanted {
     records: Vec<WantedRecord>,
 }
 
-/// A record of it.
+/// A record to append to the batch.
 #[derive(Arbitrary, Debug)]
 pub struct WantedRecord {
     time: i64,
@@ -34,7 +34,7 @@ pub struct WantedRecord {
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
-/// What the builder takes, the reader gives back.
+/// Checks that the reader returns every record that the builder accepted.
 pub fn builder(wanted: &Wanted) {
     let codec = Codec::from_id(wanted.codec % 5).unwrap();
     let mut settings = BatchSettings::new(Offset::new(wanted.base))
@@ -96,20 +96,20 @@ pub fn builder(wanted: &Wanted) {
             assert_eq!(record.timestamp(), Some(Timestamp::new(wanted_record.time)));
         }
     }
-    assert_eq!(count, taken.len(), "every record that was taken is read");
+    assert_eq!(count, taken.len(), "every appended record is read back");
 }
 
-/// A batch that is sound is built again from what was read: the same records, and the same bytes
-/// where it is not compressed and written in the shortest form.
+/// Rebuilds a valid batch from its records and compares them. An uncompressed batch with minimal
+/// encodings must also have the same bytes.
 pub fn reader_writer(data: &[u8]) {
     let Ok(batch) = Batch::parse(data, Position::new(0)) else { return };
     let mut decompressor = Decompressor::new();
     let (mut first, mut second, mut third) = (Vec::new(), Vec::new(), Vec::new());
     let Some(once) = rebuilt(&batch, &mut decompressor, &mut first) else { return };
-    let batch = Batch::parse(&once, Position::new(0)).expect("what the writer wrote is a batch");
-    batch.verify_crc().expect("the writer's checksum fits");
-    let twice = rebuilt(&batch, &mut decompressor, &mut second).expect("the reader takes it");
-    assert_eq!(once, twice, "written again, it is the same");
+    let batch = Batch::parse(&once, Position::new(0)).expect("the builder's output is a batch");
+    batch.verify_crc().expect("the builder's CRC is valid");
+    let twice = rebuilt(&batch, &mut decompressor, &mut second).expect("the reader accepts the batch");
+    assert_eq!(once, twice, "rebuilding is idempotent");
     let batch = Batch::parse(&twice, Position::new(0)).unwrap();
     assert!(
         decompressor.inflate(&batch, 1 << 22, &mut third).unwrap().all(|record| record.is_ok())
@@ -129,14 +129,14 @@ fn rebuilt(
     builder.finish().ok().filter(|bytes| !bytes.is_empty()).map(<[u8]>::to_vec)
 }
 
-/// Batches of these sizes and times.
+/// The sizes and timestamps of the batches to append.
 #[derive(Arbitrary, Debug)]
 pub struct Appends {
     interval: u16,
     batches: Vec<(u8, u16, u16)>,
 }
 
-/// Indexes that grew with the appends are those that are built from the log afterwards.
+/// Checks that indexes built during appends equal those rebuilt from the log.
 pub fn index_rebuild(wanted: &Appends) {
     let root = in_memory();
     let path = root.path().join("t-0");
@@ -167,8 +167,8 @@ pub fn index_rebuild(wanted: &Appends) {
     let read = |kind| std::fs::read(segment.path(kind)).unwrap_or_default();
     let appended = (read(FileKind::OffsetIndex), read(FileKind::TimeIndex));
     let built = builder.finish().unwrap();
-    assert_eq!(appended, (built.offset_index, built.time_index), "as the builder says");
+    assert_eq!(appended, (built.offset_index, built.time_index), "matches the index builder");
     assert!(segment.rebuild_indexes().unwrap());
     let rebuilt = (read(FileKind::OffsetIndex), read(FileKind::TimeIndex));
-    assert_eq!(appended, rebuilt, "as a rebuild says");
+    assert_eq!(appended, rebuilt, "matches a rebuild");
 }

@@ -1,4 +1,4 @@
-//! Builds only while nothing below it links `std`: a second panic handler is an error.
+//! Compiles only if no dependency links `std`, because a second panic handler is an error.
 #![no_std]
 
 use core::panic::PanicInfo;

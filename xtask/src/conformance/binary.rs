@@ -1,4 +1,4 @@
-//! The `alluvium` program, called as an operator would.
+//! Runs the `alluvium` executable.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -8,29 +8,21 @@ use anyhow::{Context, Result, bail};
 
 use crate::workspace;
 
-/// The built program.
+/// The built executable.
 #[derive(Debug)]
 pub(crate) struct Alluvium {
     path: PathBuf,
 }
 
 impl Alluvium {
-    /// Builds it, in the profile of the tests.
-    ///
-    /// # Errors
-    ///
-    /// When it does not build.
+    /// Builds the executable with the dev profile.
     pub(crate) fn build() -> Result<Self> {
         let mut build = workspace::cargo();
         workspace::run(build.args(["build", "--quiet", "--package", "alluvium"]))?;
         Ok(Self { path: workspace::target().join("debug/alluvium") })
     }
 
-    /// Runs it in `dir` and returns its stdout.
-    ///
-    /// # Errors
-    ///
-    /// When its exit code is not 0: the error holds the last line of its stderr.
+    /// Runs it in `dir` and returns stdout. A non-zero exit fails with the last line of stderr.
     pub(crate) fn stdout<S: AsRef<OsStr>>(&self, dir: &Path, args: &[S]) -> Result<Vec<u8>> {
         let out = self.output(dir, args)?;
         if out.status.success() {
@@ -41,11 +33,7 @@ impl Alluvium {
         bail!("{}, {last}", out.status)
     }
 
-    /// Runs it in `dir` to its end, whatever that is.
-    ///
-    /// # Errors
-    ///
-    /// When it does not start.
+    /// Runs it in `dir` and returns its output, regardless of the exit code.
     pub(crate) fn output<S: AsRef<OsStr>>(&self, dir: &Path, args: &[S]) -> Result<Output> {
         let mut command = Command::new(&self.path);
         command.current_dir(dir).args(args).stdin(Stdio::null());

@@ -1,15 +1,14 @@
-//! What a transaction coordinator appended to a log between Kafka's recovery of it and its stop.
+//! Finds the markers that Kafka's transaction coordinator appended between recovery and shutdown.
 
 use alluvium_record_format::{
     Batch, ControlRecord, Decompressor, Entries, Entry, LeaderEpoch, Offset, Position,
 };
 
-/// The bytes of Kafka's file that follow ours, if a coordinator has appended them: ours stand
-/// before them unchanged, and they are markers alone, of one record each, in a later leader epoch
-/// than
-/// `latest` and at the offsets from `end` on. Else nothing: then the files differ. Nothing either
-/// where the first of them follows ours in the file as it was before both recoveries: Kafka's has
-/// kept it, and ours has cut it off.
+/// Returns the suffix of Kafka's segment that the coordinator appended, or an empty slice.
+///
+/// Our segment must be a prefix of Kafka's. The suffix must consist of single-record markers that
+/// start at offset `end` and have a leader epoch above `latest`. A marker that was there before
+/// recovery does not qualify: Kafka kept it and we truncated it, which is a real difference.
 pub(super) fn appended<'k>(
     ours: &[u8],
     kafkas: &'k [u8],
@@ -33,7 +32,7 @@ pub(super) fn appended<'k>(
     if are_markers { later } else { &[] }
 }
 
-/// Whether both begin with the same entry.
+/// Returns whether both start with the same entry.
 fn begins_alike(later: &[u8], cut: &[u8]) -> bool {
     let Some(Ok(Entry::Batch(first))) = Entries::new(later, Position::new(0)).next() else {
         return false;
@@ -71,7 +70,7 @@ mod tests {
 
     const OURS: &[u8] = b"what both recovered";
 
-    /// A batch of one record at an offset, in this epoch.
+    /// Builds a batch with one record.
     fn batch(offset: i64, epoch: i32, is_marker: bool) -> Vec<u8> {
         let (base, now) = (Offset::new(offset), Timestamp::new(1));
         let (id, term) = (ProducerId::new(1), ProducerEpoch::new(0));
@@ -94,7 +93,7 @@ mod tests {
         taken_from(kafkas, OURS)
     }
 
-    /// As [`taken`], where the file was like this before it was recovered.
+    /// Like [`taken`], given the file's contents before recovery.
     fn taken_from(kafkas: &[u8], before: &[u8]) -> usize {
         appended(OURS, kafkas, before, Some(LeaderEpoch::new(3)), Offset::new(7)).len()
     }
@@ -126,7 +125,7 @@ mod tests {
         for cut in [&first[..], &kafkas[OURS.len()..], &[&first, &second[..20]].concat()] {
             assert_eq!(taken_from(&kafkas, &[OURS, cut].concat()), 0);
         }
-        // A torn end, another batch, or another file is what Kafka's recovery cuts off too.
+        // Kafka's recovery also removes a torn tail, a different batch or different contents.
         let torn = [OURS, &first[..first.len() - 1]].concat();
         for before in [&torn, &[OURS, &second].concat(), &first, &Vec::new()] {
             assert_eq!(taken_from(&kafkas, before), first.len() + second.len());

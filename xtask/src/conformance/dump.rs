@@ -1,4 +1,4 @@
-//! `dump --format kafka --deep-iteration` against the text of Kafka's own tool.
+//! Compares `dump --format kafka --deep-iteration` with Kafka's dump tool.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,8 +10,7 @@ use super::binary::Alluvium;
 use crate::tally::{Tally, same_text};
 use crate::workspace::{entries, name};
 
-/// Compares every file of `clean/` that has a text in `dump/`, and demands that every text has
-/// its file.
+/// Compares each dump in `dump/` with ours for the file in `clean/`, which must exist.
 pub(super) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Result<()> {
     let clean = dir.join("clean");
     let mut texts: BTreeSet<String> =

@@ -1,4 +1,4 @@
-//! Logs of magic 0 and 1: `dump` with everything printed against the text beside each folder.
+//! Compares `dump` with Kafka's dump tool for logs with magic 0 and 1.
 
 use std::fs;
 use std::path::Path;

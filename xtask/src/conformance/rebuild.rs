@@ -1,4 +1,4 @@
-//! Indexes rebuilt from their log, against the files that Kafka left.
+//! Compares rebuilt indexes with the files that Kafka wrote.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,10 +16,9 @@ use crate::workspace::{entries, name};
 
 /// Compares both indexes of every segment in `disk`.
 ///
-/// A segment that went on growing after a restart of the broker has indexes that no rebuild
-/// gives: the broker counts the interval from zero again, and the clean stop before has added a
-/// time entry. Unless recovery rebuilt it: that is so from the recovery point on, of which
-/// `unclean` has the checkpoint.
+/// A rebuild cannot reproduce the indexes of a segment that grew across a broker restart: shutdown
+/// adds a time index entry and startup resets the index interval. The exception is a segment that
+/// Kafka recovered, which the recovery point checkpoint in `unclean` identifies.
 pub(super) fn check(
     disk: &Path,
     unclean: Option<&Path>,
@@ -35,7 +34,7 @@ pub(super) fn check(
     for partition in entries(disk)?.into_iter().filter(|path| path.is_dir()) {
         let text = name(&partition);
         let interval = topics.get(&text, "index.interval.bytes").unwrap_or("4096");
-        let interval = interval.parse().context("index.interval.bytes is no number")?;
+        let interval = interval.parse().context("index.interval.bytes is not a number")?;
         let recovered_from = partition_key(&text).and_then(|key| recovered_from.offset(&key));
         for log in entries(&partition)? {
             if log.extension().is_none_or(|extension| extension != "log") {
@@ -58,7 +57,7 @@ fn compare_both(log: &Path, what: &str, built: &BuiltIndexes, may_differ: bool, 
     for (kind, ours) in [("index", &built.offset_index), ("timeindex", &built.time_index)] {
         let what = format!("{kind} rebuilt from {what}");
         match compare(log, kind, ours) {
-            Err(_) if may_differ => tally.skip(&what, "it grew after a restart, unrecovered"),
+            Err(_) if may_differ => tally.skip(&what, "the segment grew after a restart and was not recovered"),
             result => tally.check(&what, result),
         }
     }
@@ -69,7 +68,7 @@ fn partition_key(text: &str) -> Option<TopicPartition> {
     Some(TopicPartition::new(topic, number.parse().ok()?))
 }
 
-/// What came of one log.
+/// The indexes rebuilt from one segment.
 struct Rebuilt {
     indexes: BuiltIndexes,
     next_offset: Offset,
@@ -77,7 +76,7 @@ struct Rebuilt {
 }
 
 impl Rebuilt {
-    /// Whether recovery from `point` on looked at the segment.
+    /// Returns whether recovery from `point` scanned the segment.
     fn ends_above(&self, point: Option<Offset>) -> bool {
         point.is_some_and(|point| self.next_offset > point)
     }
@@ -85,7 +84,7 @@ impl Rebuilt {
 
 fn rebuild(log: &Path, interval_bytes: u32) -> Result<Rebuilt> {
     let bytes = fs::read(log).with_context(|| format!("cannot read {}", log.display()))?;
-    let base = name(log).trim_end_matches(".log").parse().context("a log is named by an offset")?;
+    let base = name(log).trim_end_matches(".log").parse().context("the segment name is not an offset")?;
     let mut next_offset = Offset::new(base);
     let mut builder = IndexBuilder::new(next_offset, interval_bytes);
     let mut epochs = BTreeSet::new();
@@ -93,7 +92,7 @@ fn rebuild(log: &Path, interval_bytes: u32) -> Result<Rebuilt> {
         if let Entry::Batch(batch) = entry? {
             builder.push(BatchInfo::from_header(batch.header(), batch.position()))?;
             next_offset = batch.header().next_offset();
-            // A broker that starts again leads in a new epoch.
+            // A restarted broker has a new leader epoch.
             epochs.insert(batch.header().leader_epoch());
         }
     }
@@ -107,8 +106,8 @@ fn compare(log: &Path, kind: &str, ours: &[u8]) -> Result<()> {
     let entry = if kind == "index" { OFFSET_ENTRY } else { TIME_ENTRY };
     let mut ours = ours;
     if let Some(used) = before_padding(&theirs, entry) {
-        // The file was never trimmed, so its segment was never closed: the last entry of the
-        // time index, which closing adds, may be missing.
+        // An untrimmed index means that the segment was never closed, so the final time index entry
+        // may be missing.
         theirs.truncate(used);
         if kind == "timeindex" && ours.len() == used + entry {
             ours = &ours[..used];
@@ -120,8 +119,7 @@ fn compare(log: &Path, kind: &str, ours: &[u8]) -> Result<()> {
 const OFFSET_ENTRY: usize = 8;
 const TIME_ENTRY: usize = 12;
 
-/// Where the zeros begin that fill a file up, if they do: no entry of an index is all zeros but
-/// those.
+/// Returns the length before the zero padding, if any. No real entry is all zeros.
 fn before_padding(bytes: &[u8], entry: usize) -> Option<usize> {
     let used = bytes.chunks_exact(entry).position(|entry| entry.iter().all(|&byte| byte == 0))?;
     let used = used * entry;

@@ -1,5 +1,4 @@
-//! A disk after a kill: opened, recovered and closed by our log, it holds what Kafka left when it
-//! did the same, and a consumer sees the same.
+//! Recovers a killed broker's disk and compares the files and records with Kafka's recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -45,9 +44,10 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Opens every partition of a copy of `unclean` as after a crash, appends what a coordinator of
-/// Kafka's did then, and closes it cleanly. The clock stands where the last record was written:
-/// producers whose last record is older than a day are forgotten.
+/// Recovers every partition in a copy of `unclean`, appends the markers that Kafka's coordinator
+/// added, and closes the logs.
+///
+/// The clock is set to the last write, because producers expire after a day.
 fn recover_all(
     disk: &Path,
     unclean: &Path,
@@ -63,7 +63,7 @@ fn recover_all(
     for partition in entries(disk)?.into_iter().filter(|path| path.is_dir()) {
         let text = name(&partition);
         let Some((topic, number)) = text.rsplit_once('-') else { continue };
-        let key = TopicPartition::new(topic, number.parse().context("a partition is a number")?);
+        let key = TopicPartition::new(topic, number.parse().context("invalid partition number")?);
         let start = Offset::new(0);
         let options = Log::options()
             .config(LogConfig::from_properties(topics.of(&text))?)
@@ -83,8 +83,7 @@ fn recover_all(
     Ok(())
 }
 
-/// Appends the markers that a coordinator of Kafka's appended after its recovery, where that is all
-/// that its active segment holds more than ours.
+/// Appends the coordinator's markers if they are the only difference in the active segment.
 fn go_on(log: &Log, ours: &Path, theirs: &Path, unclean: &Path) -> Result<()> {
     let Some((base, _)) = log.segments().last().copied() else { return Ok(()) };
     let read = |dir: &Path| fs::read(dir.join(format!("{base:020}.log", base = base.get())));
@@ -95,13 +94,13 @@ fn go_on(log: &Log, ours: &Path, theirs: &Path, unclean: &Path) -> Result<()> {
     let markers = coordinator::appended(&our, &their, &before, latest, end);
     for entry in Entries::new(markers, Position::new(0)) {
         let Entry::Batch(batch) = entry? else { continue };
-        let epoch = batch.header().leader_epoch().context("a marker has an epoch")?;
+        let epoch = batch.header().leader_epoch().context("the marker has no leader epoch")?;
         log.append_as_follower(batch.bytes(), epoch)?;
     }
     Ok(())
 }
 
-/// The largest timestamp of any batch.
+/// Returns the largest timestamp of any batch.
 fn last_written(disk: &Path) -> Result<Timestamp> {
     let mut last = Timestamp::new(0);
     for partition in entries(disk)?.into_iter().filter(|path| path.is_dir()) {
@@ -118,8 +117,7 @@ fn last_written(disk: &Path) -> Result<Timestamp> {
     Ok(last)
 }
 
-/// Logs and indexes are the same bytes, and so is the newest snapshot, whose entries may stand in
-/// another order.
+/// Compares segments and indexes byte for byte, and the latest producer snapshot in any order.
 fn compare_files(ours: &Path, theirs: &Path, tally: &mut Tally) -> Result<()> {
     let (our_files, their_files) = (kept(ours)?, kept(theirs)?);
     let names: BTreeSet<&String> = our_files.keys().chain(their_files.keys()).collect();
@@ -135,7 +133,7 @@ fn compare_files(ours: &Path, theirs: &Path, tally: &mut Tally) -> Result<()> {
     Ok(())
 }
 
-/// The files to compare, by name: logs, indexes, and of the snapshots the newest.
+/// Returns the segments, indexes and latest producer snapshot by file name.
 fn kept(dir: &Path) -> Result<BTreeMap<String, PathBuf>> {
     let mut files = BTreeMap::new();
     let mut newest = None;
@@ -144,7 +142,7 @@ fn kept(dir: &Path) -> Result<BTreeMap<String, PathBuf>> {
             "log" | "index" | "timeindex" | "txnindex" => {
                 files.insert(name(&path), path);
             }
-            // In order of name, which is the order of offsets.
+            // Name order is offset order.
             "snapshot" => newest = Some(path),
             _ => {}
         }
@@ -179,7 +177,7 @@ fn compare_file(ours: &Path, theirs: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Kafka's file may have one line more: the broker became leader again.
+/// Compares leader epoch checkpoints. Kafka's may have one more entry, from its re-election.
 fn compare_epochs(ours: &Path, theirs: &Path) -> Result<()> {
     let (our, their) = (
         alluvium_recovery::read_epochs(&Io::new(), ours)?,

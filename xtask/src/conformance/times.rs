@@ -1,4 +1,4 @@
-//! `lookup --timestamp` against what the broker answered to a consumer.
+//! Compares `lookup --timestamp` with the broker's `offsetsForTimes` responses.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +18,7 @@ struct Answer {
     found_timestamp: Option<i64>,
 }
 
-/// Asks every question of every `PARTITION.offsets-for-times.jsonl`; each answer is a check.
+/// Repeats every lookup in each `PARTITION.offsets-for-times.jsonl`.
 pub(super) fn check(
     alluvium: &Alluvium,
     disk: &Path,
@@ -48,7 +48,7 @@ fn compare(partition: &str, ours: Result<Vec<Answer>>, theirs: &[Answer], tally:
                 tally.check(&what, same());
             }
         }
-        Err(error) => tally.check(&format!("look-ups by time in {partition}"), Err(error)),
+        Err(error) => tally.check(&format!("timestamp lookups in {partition}"), Err(error)),
     }
 }
 
@@ -70,5 +70,5 @@ fn parse(lines: &[u8]) -> Result<Vec<Answer>> {
     serde_json::Deserializer::from_slice(lines)
         .into_iter()
         .collect::<Result<_, _>>()
-        .context("a line is no answer")
+        .context("invalid lookup result")
 }

@@ -1,4 +1,4 @@
-//! The settings of topics, as the broker's own metadata log has them.
+//! Reads topic configs from a fixture's metadata log.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,22 +9,18 @@ use anyhow::{Context, Result};
 
 use crate::workspace::entries;
 
-/// Settings by topic: what was set at the topic itself, in the order of the log.
+/// The config overrides of each topic.
 #[derive(Debug, Default)]
 pub(crate) struct Topics(BTreeMap<String, BTreeMap<String, String>>);
 
-/// The record of the metadata log that sets one key of one resource.
+/// The record type of `ConfigRecord`.
 const CONFIG_RECORD: u8 = 4;
 
-/// The kind of resource that is a topic.
+/// The resource type of a topic.
 const TOPIC: u8 = 2;
 
 impl Topics {
-    /// Reads `__cluster_metadata-0` of a log directory; nothing is set where it is missing.
-    ///
-    /// # Errors
-    ///
-    /// When a log is there and cannot be read.
+    /// Reads `__cluster_metadata-0` in a log directory. Without it there are no overrides.
     pub(crate) fn read(disk: &Path) -> Result<Self> {
         let mut topics = Self::default();
         let metadata = disk.join("__cluster_metadata-0");
@@ -40,13 +36,13 @@ impl Topics {
         Ok(topics)
     }
 
-    /// The value of a key at the topic of this partition, if it was set there.
+    /// Returns one override of the partition's topic.
     pub(crate) fn get(&self, partition: &str, key: &str) -> Option<&str> {
         let (topic, _number) = partition.rsplit_once('-')?;
         Some(self.0.get(topic)?.get(key)?.as_str())
     }
 
-    /// All that was set at the topic of this partition.
+    /// Returns all overrides of the partition's topic.
     pub(crate) fn of(&self, partition: &str) -> impl Iterator<Item = (&str, &str)> {
         let topic = partition.rsplit_once('-').map_or(partition, |(topic, _number)| topic);
         let keys = self.0.get(topic).into_iter().flatten();
@@ -68,8 +64,7 @@ impl Topics {
         Ok(())
     }
 
-    /// A record is: version of the frame, kind of record, version of the record, fields. Other
-    /// kinds are none of ours.
+    /// Applies a `ConfigRecord` (frame version, type, version, fields) and ignores other types.
     fn read_record(&mut self, value: &[u8]) -> Option<()> {
         let [_frame, CONFIG_RECORD, _version, TOPIC, fields @ ..] = value else { return None };
         let (topic, rest) = compact_string(fields)?;
@@ -84,7 +79,7 @@ impl Topics {
     }
 }
 
-/// A length, one too large and below 128 in all that we look for, and so many bytes; 0 is null.
+/// Reads a compact nullable string whose length prefix is one byte.
 fn compact_string(bytes: &[u8]) -> Option<(Option<String>, Option<&[u8]>)> {
     let (&length, rest) = bytes.split_first()?;
     let Some(length) = usize::from(length).checked_sub(1) else { return Some((None, Some(rest))) };

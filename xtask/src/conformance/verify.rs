@@ -1,4 +1,4 @@
-//! `verify` finds nothing wrong on a disk that Kafka closed cleanly.
+//! Checks that `verify` reports nothing on a disk that Kafka shut down cleanly.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `dump --format jsonl` against what a consumer saw, in both isolation levels.
+//! Compares `dump --format jsonl` with a consumer's view, at both isolation levels.
 
 use std::fs;
 use std::path::Path;

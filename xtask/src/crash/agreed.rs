@@ -1,5 +1,4 @@
-//! Whether an opened log knows of producers, transactions and leader epochs what the slow model
-//! says of the batches that it is made of.
+//! Checks a recovered log's producer state, transactions and leader epochs against the model.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,12 +13,8 @@ use super::producers::{self, Last, Producer};
 use super::workload::NOW;
 use crate::proof::{Contents, Found, FoundBatch, Kind, Writer, read_committed, stamped_batch_as};
 
-/// Compares producers, last stable offset, committed records and epochs with the model. Returns
-/// the producers that it must know.
-///
-/// # Errors
-///
-/// What does not agree.
+/// Compares producers, the last stable offset, committed records and epochs with the model. Returns
+/// the producers whose full state the log has.
 pub(super) fn check(
     log: &Log,
     model: &LogHistory,
@@ -31,15 +26,15 @@ pub(super) fn check(
     view.check_all(contents).with_context(|| view.told())
 }
 
-/// Every batch is in the epoch that it says, those that are deleted excepted, and no epoch begins
-/// at the end or above.
+/// Checks that the epoch cache matches every retained batch and has no entry at or past the log
+/// end.
 fn check_epochs(log: &Log, batches: &[FoundBatch], start: i64) -> Result<()> {
     for batch in batches.iter().filter(|batch| batch.last >= start) {
         let at = batch.first.max(start);
         let epoch = log.epoch_for_offset(Offset::new(at)).map(LeaderEpoch::get);
         ensure!(
             epoch == Some(batch.leader_epoch),
-            "offset {at} is of leader epoch {}, and is said to be of {epoch:?}",
+            "offset {at} has leader epoch {}, but the epoch cache returns {epoch:?}",
             batch.leader_epoch
         );
     }
@@ -47,22 +42,22 @@ fn check_epochs(log: &Log, batches: &[FoundBatch], start: i64) -> Result<()> {
         return Ok(());
     };
     let (latest, of_last) = (log.latest_epoch(), log.epoch_for_offset(Offset::new(last)));
-    ensure!(latest == of_last, "epoch {latest:?} begins at the end, {of_last:?} is before it");
+    ensure!(latest == of_last, "epoch {latest:?} starts at the log end; the last record has {of_last:?}");
     Ok(())
 }
 
-/// A log beside the batches that it is made of.
+/// A log and all batches that were written to it.
 struct View<'a> {
     log: &'a Log,
     all: &'a [FoundBatch],
-    /// A start may know nothing of the batches below: their records are deleted.
+    /// Batches below this offset are deleted, so recovery need not know them.
     forgotten: i64,
 }
 
 impl View<'_> {
     fn check_all(&self, contents: &Contents) -> Result<BTreeMap<i64, Producer>> {
         check_epochs(self.log, &contents.batches, self.forgotten)?;
-        // What follows the last marker is open by itself alone, not by the high watermark.
+        // With the high watermark at the end, only open transactions limit the last stable offset.
         self.log.update_high_watermark(self.log.log_end_offset())?;
         let known = self.check_producers()?;
         self.check_last_stable()?;
@@ -70,7 +65,7 @@ impl View<'_> {
         Ok(known)
     }
 
-    /// The view, for a person.
+    /// Formats the batches for an error message.
     fn told(&self) -> String {
         let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
         let batch = |batch: &FoundBatch| {
@@ -78,22 +73,22 @@ impl View<'_> {
             let by = writer.map(|Writer { id, epoch, sequence, kind }| {
                 format!(", {kind:?} of {id} in {epoch}, {sequence}")
             });
-            format!("\n  {first}..={last} of leader {leader_epoch}{}", by.unwrap_or_default())
+            format!("\n  {first}..={last} in leader epoch {leader_epoch}{}", by.unwrap_or_default())
         };
         let batches: Vec<_> = self.all.iter().map(batch).collect();
         let forgotten = self.forgotten;
         format!("from {start} to {end}, below {forgotten} deleted:{}", batches.concat())
     }
 
-    /// Each producer is as after all batches, or, where some are deleted, as after the later ones.
-    /// Returns those that are as after all.
+    /// Checks that each producer's state follows from all batches, or from those after a deleted
+    /// prefix. Returns the producers of the first kind.
     fn check_producers(&self) -> Result<BTreeMap<i64, Producer>> {
         let entries = self.log.active_producers()?;
         let entries: BTreeMap<_, _> =
             entries.iter().map(|entry| (entry.producer_id.get(), entry)).collect();
         let expected = producers::after(self.all);
         for id in entries.keys() {
-            ensure!(expected.contains_key(id), "nobody knows producer {id}");
+            ensure!(expected.contains_key(id), "unexpected producer {id}");
         }
         let mut known = BTreeMap::new();
         for (id, producer) in expected {
@@ -103,18 +98,19 @@ impl View<'_> {
                 continue;
             }
             let is_right = self.later(id).any(|later| later == there);
-            ensure!(is_right, "producer {id} is {producer:?}, and is said to be {there:?}");
+            ensure!(is_right, "producer {id} is {there:?}, expected {producer:?}");
         }
         Ok(known)
     }
 
-    /// What a producer is after all batches but some of the first ones, which are deleted.
+    /// Returns the producer's state for each possible deleted prefix.
     fn later(&self, id: i64) -> impl Iterator<Item = Option<Producer>> {
         let deleted = self.all.iter().filter(|batch| batch.first < self.forgotten).count();
         (1..=deleted).map(move |from| producers::after(&self.all[from..]).get(&id).copied())
     }
 
-    /// The last stable offset is where the first open transaction begins, or the end.
+    /// Checks that the last stable offset is the start of the first open transaction, or the log
+    /// end.
     fn check_last_stable(&self) -> Result<()> {
         let (start, end) = (self.log.log_start_offset().get(), self.log.log_end_offset().get());
         let stable = self.log.last_stable_offset().get();
@@ -125,13 +121,13 @@ impl View<'_> {
                 let is_its = batch.writer.is_some_and(|writer| writer.id == id);
                 is_its && batch.first >= first && batch.last >= self.forgotten
             });
-            // Where all of it is deleted, nothing need be held back.
+            // A fully deleted transaction need not hold anything back.
             let latest = surviving.map_or(end, |batch| batch.first.max(start));
             ensure!(
                 stable <= latest,
-                "the last stable offset is {stable}, a transaction of {id} began at {first}"
+                "the last stable offset is {stable}, but producer {id} is open since {first}"
             );
-            // As in Kafka, where the log starts inside a batch: where that begins.
+            // As in Kafka, a log start offset inside a batch resolves to the batch's base offset.
             let earliest = first.max(start);
             let holding = self.all.iter().find(|batch| batch.last >= earliest);
             is_right |= stable >= holding.map_or(earliest, |batch| batch.first.min(earliest));
@@ -140,20 +136,21 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Below the last stable offset a reader of committed records sees these and no other.
+    /// Checks that `read_committed` returns exactly the committed records below the last stable
+    /// offset.
     fn check_committed(&self, contents: &Contents) -> Result<()> {
         let stable = self.log.last_stable_offset().get();
-        let read = read_committed(self.log).context("the committed records")?;
+        let read = read_committed(self.log).context("cannot read the committed records")?;
         let mut read = read.into_iter().filter(|record| record.stamp != 0);
         for record in contents.records.iter().filter(|record| record.offset < stable) {
             if !self.is_committed(record)? {
                 continue;
             }
             let next = read.next();
-            ensure!(next == Some(*record), "{record:?} is committed, {next:?} is read");
+            ensure!(next == Some(*record), "read {next:?}, expected committed {record:?}");
         }
         let more = read.next();
-        ensure!(more.is_none(), "{more:?} is read, and not committed");
+        ensure!(more.is_none(), "read uncommitted {more:?}");
         Ok(())
     }
 
@@ -166,7 +163,7 @@ impl View<'_> {
             Some((id, Kind::Transactional)) => {
                 match producers::outcome(self.all, id, record.offset) {
                     Some(kind) => kind == Kind::Commit,
-                    None => bail!("the open record at {} is below the last stable", record.offset),
+                    None => bail!("undecided offset {} is below the last stable offset", record.offset),
                 }
             }
         })
@@ -183,12 +180,7 @@ fn seen(entry: &ProducerEntry) -> Producer {
     Producer { epoch: entry.producer_epoch.get(), last, open }
 }
 
-/// Appends as each of these producers: its last batch again, one behind a gap, one of an epoch
-/// that is over, and the next one.
-///
-/// # Errors
-///
-/// When one of these is not answered as it must be.
+/// Checks each producer with a duplicate, a sequence gap, a fenced epoch and a valid next batch.
 pub(super) fn go_on(log: &Log, known: &BTreeMap<i64, Producer>, stamps: Range<u64>) -> Result<()> {
     for ((id, producer), stamp) in known.iter().zip(stamps) {
         let (id, kind) = (*id, producer.kind_of_records());
@@ -205,16 +197,12 @@ pub(super) fn go_on(log: &Log, known: &BTreeMap<i64, Producer>, stamps: Range<u6
         let (end, next) = (log.log_end_offset(), Writer { id, epoch, sequence, kind });
         let appended = append(log, next, stamp..stamp + 1).with_context(|| format!("{next:?}"))?;
         let is_new = !appended.is_duplicate && appended.first_offset == Some(end);
-        ensure!(is_new, "{next:?} is taken for {:?}", appended.first_offset);
+        ensure!(is_new, "{next:?} was not appended at the end: {:?}", appended.first_offset);
     }
     Ok(())
 }
 
-/// The last batch of a producer once more is recognized.
-///
-/// # Errors
-///
-/// When it is not.
+/// Checks that a retry of the producer's last batch is detected as a duplicate.
 pub(super) fn check_again(log: &Log, id: i64, producer: &Producer, last: Last) -> Result<()> {
     let count = last.count();
     let sequence = last.sequence - i32::try_from(count - 1)?;
@@ -225,40 +213,36 @@ pub(super) fn check_again(log: &Log, id: i64, producer: &Producer, last: Last) -
     let at = again.first_offset.map(Offset::get);
     ensure!(
         again.is_duplicate && at == Some(last.from),
-        "{writer:?} at {} is written again, to {at:?}",
+        "the duplicate of {writer:?} at {} was appended at {at:?}",
         last.from
     );
     Ok(())
 }
 
-/// A batch that must be refused so.
-///
-/// # Errors
-///
-/// When it is not.
+/// Checks that an append fails with `code`.
 pub(super) fn refused(log: &Log, writer: Writer, code: ErrorCode) -> Result<()> {
     match append(log, writer, 1..2) {
-        Ok(appended) => bail!("{writer:?} is not refused but {appended:?}"),
+        Ok(appended) => bail!("{writer:?} was accepted: {appended:?}"),
         Err(error) if error.code() == code => Ok(()),
-        Err(error) => Err(error).with_context(|| format!("{writer:?} is not refused by {code:?}")),
+        Err(error) => Err(error).with_context(|| format!("{writer:?}: expected {code:?}")),
     }
 }
 
 fn append(log: &Log, writer: Writer, stamps: Range<u64>) -> Result<Appended, AppendError> {
     let settings = writer.settings().codec(Codec::None);
-    // Nothing of ours is too large for a batch.
+    // These records always fit in a batch.
     let mut batch = stamped_batch_as(settings, stamps, 8, NOW).unwrap_or_default();
     let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::new(0));
     log.append_as_leader(&mut batch, LeaderRequest::new(epoch))
 }
 
 impl Producer {
-    /// What its next records are.
+    /// Returns whether the producer's next batch is transactional or plain.
     pub(super) fn kind_of_records(&self) -> Kind {
         if self.open.is_some() { Kind::Transactional } else { Kind::Plain }
     }
 
-    /// Its next records, a transaction or not.
+    /// Returns the producer fields of the next batch.
     pub(super) fn next(&self, id: i64, kind: Kind) -> Writer {
         let sequence = if kind.is_marker() { -1 } else { self.next_sequence() };
         Writer { id, epoch: self.epoch, sequence, kind }

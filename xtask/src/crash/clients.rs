@@ -1,7 +1,7 @@
-//! Who appends in the workload: plain producers, idempotent ones with their transactions, the
-//! coordinator of these, followers, and elections between them.
+//! The workload's writers: plain, idempotent and transactional producers, the transaction
+//! coordinator and followers.
 //!
-//! What a producer has written, and so what it sends next, it knows from the slow model.
+//! Producers take their next sequence number from the model.
 
 use std::fmt::Write as _;
 
@@ -15,11 +15,11 @@ use super::producers::Producer;
 use super::workload::{NOW, Workload};
 use crate::proof::{Kind, Writer, marker_batch, stamped_batch_as};
 
-/// The producers of each log.
+/// The number of producers per log.
 const PRODUCERS: u64 = 3;
 
 impl Workload {
-    /// One append of somebody.
+    /// Appends one batch from a random writer.
     pub(super) fn append(&mut self, log: &Log) -> Result<()> {
         if self.dice.one_in(8) {
             self.elect(log)?;
@@ -36,7 +36,7 @@ impl Workload {
             return self.end_transaction(log, id, &producer);
         }
         if producer.open.is_none() && self.dice.one_in(6) {
-            // It has begun anew: who has the old epoch is fenced.
+            // The producer restarts, which fences its old epoch.
             (producer.epoch, producer.last) = (producer.epoch + 1, None);
         }
         let kind = if producer.open.is_some() || self.dice.one_in(2) {
@@ -53,12 +53,12 @@ impl Workload {
         producers.get(&id).copied().unwrap_or_default()
     }
 
-    /// Where the slow model has the end of a log.
+    /// Returns the log end offset according to the model.
     pub(super) fn end_of(&self, log: &Log) -> Option<i64> {
         self.history.log(log.name()).map(LogHistory::end)
     }
 
-    /// Appends records of this producer, or of one that is not idempotent.
+    /// Appends a batch from `writer`, or from a non-idempotent producer.
     pub(super) fn append_by(&mut self, log: &Log, writer: Option<Writer>) -> Result<()> {
         let (count, padding) = (1 + self.dice.below(3), self.dice.index(500));
         let codec = if self.dice.one_in(4) { Codec::Lz4 } else { Codec::None };
@@ -85,10 +85,10 @@ impl Workload {
         self.mark(&text)
     }
 
-    /// What a producer may send by mistake, or twice.
+    /// Sends a duplicate, out-of-order or fenced batch.
     fn try_what_is_refused(&mut self, log: &Log, id: i64, producer: &Producer) -> Result<()> {
         let next = producer.next(id, producer.kind_of_records());
-        // It may begin a segment all the same.
+        // Even a rejected append may roll a segment.
         let Some(last) = producer.last else { return Ok(()) };
         self.mark(&format!("attempt {}", log.name()))?;
         match self.dice.below(3) {
@@ -105,8 +105,7 @@ impl Workload {
         }
     }
 
-    /// The coordinator ends a transaction, by the older protocol or by the newer one, after which
-    /// the producer has another epoch.
+    /// Ends a transaction with transaction version 1, or version 2, which bumps the producer epoch.
     fn end_transaction(&mut self, log: &Log, id: i64, producer: &Producer) -> Result<()> {
         let kind = if self.dice.one_in(2) { Kind::Commit } else { Kind::Abort };
         let version = if self.dice.one_in(2) { 1 } else { 2 };
@@ -119,7 +118,7 @@ impl Workload {
         self.mark(&format!("acked {}", log.name()))
     }
 
-    /// All transactions that are open.
+    /// Ends all open transactions.
     pub(super) fn end_transactions(&mut self, log: &Log) -> Result<()> {
         for id in (1..).take(usize::try_from(PRODUCERS)?) {
             let producer = self.producer(log, id);
@@ -130,7 +129,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Another leader, which may note its epoch before it appends.
+    /// Starts a new leader epoch, and sometimes assigns it before the first append.
     fn elect(&mut self, log: &Log) -> Result<()> {
         self.epoch += 1;
         if self.dice.one_in(2) {
@@ -139,11 +138,10 @@ impl Workload {
         Ok(())
     }
 
-    /// A follower takes what its leader wrote in the epoch of what is left here, which may be older
-    /// than what was cut off.
+    /// Appends as a follower in the last remaining epoch, which may be older than a truncated one.
     pub(super) fn follow(&mut self, log: &Log) -> Result<()> {
         let epoch = self.history.log(log.name()).and_then(LogHistory::last_epoch);
-        // No leader ends inside a batch.
+        // A leader's log never ends inside a batch.
         let Some(epoch) = epoch else { return self.append(log) };
         let count = 1 + self.dice.below(3);
         let settings =
@@ -152,7 +150,7 @@ impl Workload {
         self.say_append(log, (self.stamp, count), epoch, None)?;
         self.stamp += count;
         let appended = log.append_as_follower(&batch, LeaderEpoch::new(self.epoch))?;
-        ensure!(appended.first_offset.is_some(), "a follower took nothing");
+        ensure!(appended.first_offset.is_some(), "the follower append wrote nothing");
         self.mark(&format!("acked {}", log.name()))
     }
 }

@@ -1,6 +1,6 @@
-//! The model of a disk: what is durable, and what is not yet.
+//! A disk model that separates durable changes from pending ones.
 //!
-//! ARCHITECTURE.md, "Crash model", says the same in words.
+//! The crash model is documented in ARCHITECTURE.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,13 +10,13 @@ use anyhow::{Context, Result};
 
 use super::trace::Event;
 
-/// A disk while its events happen.
+/// The disk at one point of a trace.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) nodes: Vec<Node>,
-    /// Changes of names that no sync of their directory has followed.
+    /// Directory entry changes that no directory fsync has covered yet.
     pub(super) names: Vec<NameChange>,
-    /// The file whose bytes have changed last.
+    /// The most recently modified file.
     pub(super) last_changed: Option<usize>,
 }
 
@@ -33,7 +33,7 @@ pub(super) enum DataChange {
     Mapped(Vec<u8>),
 }
 
-/// In `dir`, the name `gone` disappears and `node` appears as `new`: both for a rename.
+/// In `dir`, the entry `gone` is removed and `node` is linked as `new`. A rename does both.
 #[derive(Clone, Debug)]
 pub(super) struct NameChange {
     pub(super) dir: usize,
@@ -43,7 +43,7 @@ pub(super) struct NameChange {
 }
 
 impl NameChange {
-    /// Whether the order of the two is certain: they are about the same name or the same file.
+    /// Returns whether the two changes are ordered, because they affect the same name or file.
     pub(super) fn is_tied_to(&self, earlier: &Self) -> bool {
         let names = |change: &Self| [change.gone.clone(), change.new.clone()];
         let same_name = names(self)
@@ -69,7 +69,7 @@ impl Disk {
         Self { nodes: vec![root], names: Vec::new(), last_changed: None }
     }
 
-    /// One that holds this, all of it durable.
+    /// Creates a disk on which all of `state` is durable.
     pub(super) fn holding(state: &State) -> Self {
         let mut disk = Self::new();
         for path in state.dirs.iter().filter(|path| !path.as_os_str().is_empty()) {
@@ -93,11 +93,8 @@ impl Disk {
         }
     }
 
-    /// Makes a change, which is durable only after a sync.
-    ///
-    /// # Errors
-    ///
-    /// When it does not fit what is there: then the record is not complete.
+    /// Applies an event. Fails if it contradicts the disk, which means that the trace is
+    /// incomplete.
     pub(super) fn apply(&mut self, event: &Event) -> Result<()> {
         match event {
             Event::Mark(_) => {}
@@ -118,7 +115,7 @@ impl Disk {
             }
             Event::SetLen { path, len } => self.change(path, DataChange::SetLen(*len))?,
             Event::Mapped { path, bytes } => {
-                // A file may be gone by the time it is shown.
+                // The file may have been deleted before its contents were reported.
                 if self.find(path).is_some() {
                     self.change(path, DataChange::Mapped(bytes.clone()))?;
                 }
@@ -157,15 +154,15 @@ impl Disk {
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> Result<()> {
-        let node = self.find(from).with_context(|| format!("{} is not there", from.display()))?;
+        let node = self.find(from).with_context(|| format!("{} does not exist", from.display()))?;
         let ((dir, gone), (to_dir, new)) = (self.parent(from)?, self.parent(to)?);
-        anyhow::ensure!(dir == to_dir, "a rename into another directory is not expected");
+        anyhow::ensure!(dir == to_dir, "renames between directories are not modelled");
         self.note(NameChange { dir, gone: Some(gone), new: Some(new), node });
         Ok(())
     }
 
     fn unlink(&mut self, path: &Path) -> Result<()> {
-        let node = self.find(path).with_context(|| format!("{} is not there", path.display()))?;
+        let node = self.find(path).with_context(|| format!("{} does not exist", path.display()))?;
         let (dir, gone) = self.parent(path)?;
         self.note(NameChange { dir, gone: Some(gone), new: None, node });
         Ok(())
@@ -179,13 +176,13 @@ impl Disk {
     }
 
     fn change(&mut self, path: &Path, change: DataChange) -> Result<()> {
-        let node = self.find(path).with_context(|| format!("{} is not there", path.display()))?;
+        let node = self.find(path).with_context(|| format!("{} does not exist", path.display()))?;
         let Node::File { now, pending, .. } = &mut self.nodes[node] else {
             anyhow::bail!("{} is a directory", path.display());
         };
         let change = match change {
             DataChange::Write(usize::MAX, bytes) => DataChange::Write(now.len(), bytes),
-            // What is behind the end by now was cut off later.
+            // Bytes past the current length were truncated later.
             DataChange::Mapped(mut bytes) => {
                 bytes.resize(now.len(), 0);
                 DataChange::Mapped(bytes)
@@ -199,7 +196,7 @@ impl Disk {
     }
 
     fn sync(&mut self, path: &Path) {
-        // One that was opened under a name that it has no more is found by no path: not synced.
+        // A file renamed since it was opened cannot be found by path, and counts as not synced.
         let Some(node) = self.find(path) else { return };
         match &mut self.nodes[node] {
             Node::File { now, durable, pending } => {
@@ -232,7 +229,7 @@ pub(super) fn put(bytes: &mut Vec<u8>, change: &DataChange) {
     }
 }
 
-/// What a power cut leaves: folders and files by their path.
+/// The directories and files that survive a power loss.
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
     pub(super) dirs: BTreeSet<PathBuf>,
@@ -240,11 +237,11 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Puts it into a folder of the real disk.
+    /// Writes the state into a real directory.
     pub(super) fn write(&self, root: &Path) -> Result<()> {
         for dir in &self.dirs {
             let dir = root.join(dir);
-            fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+            fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         }
         for (path, bytes) in &self.files {
             let path = root.join(path);

@@ -1,4 +1,4 @@
-//! Which row of SHORTCOMINGS.md, "Deliberately different", a difference from Kafka's loader is.
+//! Recognizes the deliberate differences from Kafka's loader that SHORTCOMINGS.md documents.
 
 use std::path::PathBuf;
 
@@ -6,12 +6,12 @@ use alluvium_record_format::{Entries, Entry, Position};
 
 use super::third::Case;
 
-/// A row by its first column, and whether it explains a difference.
+/// A description of a known difference, and its predicate.
 type Row = (&'static str, fn(&Case<'_>, &[Segment]) -> bool);
 
-/// The rows that a start may show.
+/// The known differences in startup recovery.
 const ROWS: [Row; 2] = [
-    ("an unclean start, a segment lacks its index, an earlier one is damaged", |case, segments| {
+    ("unclean shutdown: a segment after a corrupt one has no index", |case, segments| {
         let refused = case.kafka.as_ref().is_err_and(|why| {
             why.contains("CorruptRecordException") || why.contains("InvalidRecordException")
         });
@@ -19,8 +19,8 @@ const ROWS: [Row; 2] = [
         let is_later = |damaged: usize| segments[damaged + 1..].iter().any(|it| it.lacks_index);
         !case.is_clean && refused && damaged.is_some_and(is_later)
     }),
-    ("an unclean start, a segment with damage lacks its index", |case, segments| {
-        // Kafka has what we have, and what comes later.
+    ("unclean shutdown: a corrupt segment has no index", |case, segments| {
+        // Kafka keeps our batches and also later ones.
         let more = case.kafka.as_ref().is_ok_and(|kafka| {
             kafka.batches.starts_with(&case.ours.batches) && kafka.end > case.ours.end
         });
@@ -30,23 +30,23 @@ const ROWS: [Row; 2] = [
     }),
 ];
 
-/// The row that explains a difference, if one does.
+/// Returns the known difference that matches, if any.
 pub(super) fn row(case: &Case<'_>) -> Option<&'static str> {
     let segments = case.segments();
     ROWS.iter().find(|(_, explains)| explains(case, &segments)).map(|(row, _)| *row)
 }
 
-/// A segment before the start.
+/// A segment before recovery.
 #[derive(Debug)]
 struct Segment {
     bytes: usize,
-    /// Bytes of whole batches with the right checksum, from the first on.
+    /// The length of the prefix of complete batches with valid CRCs.
     sound: usize,
     lacks_index: bool,
 }
 
 impl Case<'_> {
-    /// The segments in use, in order.
+    /// Returns the live segments in offset order.
     fn segments(&self) -> Vec<Segment> {
         let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
         let here = self.state.files.iter().filter(|(path, _)| path.starts_with(self.dir));
@@ -61,7 +61,7 @@ impl Case<'_> {
             .collect()
     }
 
-    /// The difference, for a person.
+    /// Formats the difference for an error message.
     pub(super) fn told(&self) -> String {
         format!(
             "clean {}, recovery point {}, log start {}\n  ours    {:?}\n  Kafka's {:?}\n  {:?}",

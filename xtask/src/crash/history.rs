@@ -1,4 +1,4 @@
-//! The slow model: what each log may hold after a power cut, and what it must hold.
+//! The reference model: the records that each log may and must contain after a power loss.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -8,63 +8,58 @@ use super::producers::{self, Producer};
 use super::trace::DONE;
 use crate::proof::{Found, FoundBatch, Kind, Writer};
 
-/// What the workload has said of its logs up to some moment.
+/// The operations that the workload has reported so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     logs: BTreeMap<String, LogHistory>,
 }
 
-/// What it has said of one log.
+/// The model of one log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogHistory {
-    /// The record at each offset, as a reader sees it, those of an append under way included.
+    /// The stamp at each offset, including those of an append in progress.
     live: BTreeMap<i64, u64>,
-    /// What else may be found at an offset: what was cut off, while the cut may not be durable, and
-    /// what an append that failed may have left. Neither outlives the next thing acknowledged.
+    /// Other stamps allowed at an offset, from a failed append or a truncation that may not be
+    /// durable. The next acknowledgement clears them.
     ghosts: HashMap<i64, Vec<u64>>,
     /// The batches of the live records.
     batches: Vec<FoundBatch>,
     end: i64,
-    /// Where the last batch ends that a truncation has left, where that is below the cut, until
-    /// something is appended or the log is opened anew: the cut has halved a batch, or lies in the
-    /// gap that an earlier one left by that.
+    /// The end of the last remaining batch, if the truncation offset was past it: inside a batch,
+    /// or in the gap that such a truncation left. Applies until the next append or reopen.
     halved: Option<i64>,
-    /// Where a segment may begin.
+    /// The possible segment base offsets.
     bases: BTreeSet<i64>,
-    /// Whether a segment begins at the end.
+    /// Whether a segment's base offset equals the log end offset.
     named_end: NamedEnd,
     /// Appended and not acknowledged yet.
     pending: Vec<(i64, u64)>,
-    /// Everything below is durable.
+    /// Records below this offset are durable.
     flushed: i64,
-    /// Records below may be gone.
+    /// Records below this offset may be deleted.
     start: i64,
-    /// Records below are gone for good.
+    /// Records below this offset must stay deleted.
     gone: i64,
-    /// Records below may be gone if their key comes again.
+    /// Records below this offset may be removed by compaction.
     compacted: i64,
-    /// A truncation is under way.
+    /// A truncation is in progress.
     is_cutting: bool,
-    /// It is on its way to another log directory, and may be in both.
+    /// The log is being moved between log directories and may be in both.
     is_moving: bool,
 }
 
-/// Whether the name of a segment tells where a log ends.
+/// Whether a segment's file name records the log end offset.
 #[derive(Clone, Copy, Debug, Default)]
 enum NamedEnd {
     #[default]
     No,
-    /// A roll or an append, which may roll, has failed or is under way.
+    /// A roll, or an append that may roll, failed or is in progress.
     Perhaps,
     Yes,
 }
 
 impl History {
-    /// Takes in one word of the workload.
-    ///
-    /// # Errors
-    ///
-    /// When it makes no sense.
+    /// Applies one mark from the workload. Fails if it is malformed or contradicts the model.
     pub(crate) fn take(&mut self, mark: &str) -> Result<()> {
         let mut words = mark.split(' ');
         let verb = words.next().unwrap_or_default();
@@ -95,7 +90,7 @@ impl History {
             ("acked", []) => log.acknowledge(),
             ("failed", []) => log.fail_append(),
             ("flushed", &[end]) => {
-                ensure!(end == log.end, "flushed to {end}, and {name} ends at {}", log.end);
+                ensure!(end == log.end, "flushed to {end}, but {name} ends at {}", log.end);
                 log.flush();
             }
             ("truncate", &[to]) => {
@@ -115,12 +110,12 @@ impl History {
             ("moving", []) => log.is_moving = true,
             ("moved", []) => log.is_moving = false,
             ("compact", &[to]) => log.compacted = log.compacted.max(to),
-            _ => bail!("`{mark}` is no mark"),
+            _ => bail!("invalid mark `{mark}`"),
         }
         Ok(())
     }
 
-    /// All that was acknowledged must be there, flushed or not: no power was cut.
+    /// Requires all acknowledged records, flushed or not, for runs without a power loss.
     pub(crate) fn keep_all(&mut self) {
         for log in self.logs.values_mut().filter(|log| !log.is_cutting) {
             log.fail_append();
@@ -128,7 +123,7 @@ impl History {
         }
     }
 
-    /// Whether a log may be in two directories: no two renames on two disks are one.
+    /// Returns whether a log may be in two directories. Renames on two disks are not atomic.
     pub(crate) fn is_moving(&self) -> bool {
         self.logs.values().any(|log| log.is_moving)
     }
@@ -139,33 +134,30 @@ impl History {
 }
 
 impl LogHistory {
-    /// Where the next record goes, an append under way counted as done.
+    /// Returns the log end offset, including an append in progress.
     pub(super) const fn end(&self) -> i64 {
         self.end
     }
 
-    /// The leader epoch of the last batch, where that is whole.
+    /// Returns the leader epoch of the last batch, if the log ends exactly there.
     pub(super) fn last_epoch(&self) -> Option<i32> {
         let last = self.batches.last().filter(|batch| batch.last + 1 == self.end);
         last.map(|batch| batch.leader_epoch)
     }
 
-    /// The producers as they are while the process lives.
+    /// Returns the producer state of the running process.
     pub(super) fn producers(&self) -> BTreeMap<i64, Producer> {
         producers::after(&self.batches)
     }
 
-    /// Records below may be gone.
+    /// Returns the offset below which records may be deleted.
     pub(super) const fn start(&self) -> i64 {
         self.start
     }
 
-    /// All batches that a log which holds these was made of: those that were flushed, here or not,
-    /// and behind them what is here.
+    /// Returns all flushed batches, deleted or not, followed by the unflushed ones in `found`.
     ///
-    /// # Errors
-    ///
-    /// When a batch among the flushed ones was never written so.
+    /// Fails if `found` has a batch in the flushed range that was never written.
     pub(super) fn made_of(&self, found: &[FoundBatch]) -> Result<Vec<FoundBatch>> {
         let flushed = self.batches.iter().filter(|batch| batch.last < self.flushed);
         let mut all: Vec<_> = flushed.copied().collect();
@@ -176,12 +168,12 @@ impl LogHistory {
                 continue;
             }
             let is_known = all.iter().any(|known| {
-                // A cleaning may leave out the first records.
+                // Compaction may remove a batch's first records.
                 let is_inside = known.first <= batch.first && known.last == batch.last;
                 is_inside
                     && (known.leader_epoch, known.writer) == (batch.leader_epoch, batch.writer)
             });
-            ensure!(is_known, "{batch:?} was never written so");
+            ensure!(is_known, "{batch:?} was never written");
         }
         Ok(all)
     }
@@ -200,7 +192,7 @@ impl LogHistory {
         self.end += count;
     }
 
-    /// The append under way was refused: it may be there, or not.
+    /// Records that the pending append failed. Its batch may or may not be on disk.
     fn fail_append(&mut self) {
         for (offset, stamp) in std::mem::take(&mut self.pending) {
             self.live.remove(&offset);
@@ -221,17 +213,17 @@ impl LogHistory {
         self.ghosts.clear();
     }
 
-    /// Where a start finds the end, if nothing is lost. After a truncation to an offset inside a
-    /// batch that is below the end: Kafka cuts whole batches, and gives the offset that was asked
-    /// for to the next record. Only that record, or the name of a segment, would tell a start of
-    /// the gap, so there is nothing in it that a flush could keep: no record was ever acknowledged
-    /// there and is still live.
+    /// Returns the log end offset that startup finds if nothing is lost.
+    ///
+    /// Kafka truncates whole batches but assigns the requested offset to the next record. A
+    /// mid-batch truncation therefore leaves a gap that only a later record or segment name
+    /// persists. The gap has no live records, so a flush has nothing to preserve there.
     fn durable_end(&self) -> i64 {
         self.halved.unwrap_or(self.end)
     }
 
-    /// The process has opened the log, and found this end. The gap behind a halved batch remains
-    /// where a segment was begun behind it, whose name tells the end.
+    /// Checks the end offset of a reopened log. A trailing gap survives only if a segment starts
+    /// after it.
     fn open(&mut self, end: i64) -> Result<()> {
         let (least, most) = (self.durable_end(), self.end);
         let is_named = (least..most).contains(&end) && self.bases.contains(&end);
@@ -240,19 +232,19 @@ impl LogHistory {
             NamedEnd::Perhaps => end == least || is_named || end == most,
             NamedEnd::Yes => end == most,
         };
-        ensure!(is_right, "opened with the end {end}, not {least} or where a roll began, {most}");
+        ensure!(is_right, "the log reopened with end {end}, expected {least} or a roll at {most}");
         (self.end, self.halved) = (end, self.halved.filter(|_| end == most));
         Ok(())
     }
 
-    /// Where the last batch ends that is wholly below this offset.
+    /// Returns the end of the last batch that is entirely below `offset`.
     fn kept_end(&self, offset: i64) -> i64 {
         let kept = self.batches.iter().map(|batch| batch.last + 1).filter(|end| *end <= offset);
         kept.max().unwrap_or(0)
     }
 
     fn truncate(&mut self, to: i64) {
-        // A batch that the cut would halve goes as a whole.
+        // A batch that contains the offset is removed entirely.
         let from = self.kept_end(to);
         self.halved = (from < to).then_some(from);
         self.batches.retain(|batch| batch.last < to);
@@ -267,23 +259,19 @@ impl LogHistory {
         self.is_cutting = false;
     }
 
-    /// Whether the log may have holes.
+    /// Returns whether compaction may have left offset gaps.
     const fn has_holes(&self) -> bool {
         self.compacted > 0
     }
 
-    /// Compares what a log holds after the power cut.
-    ///
-    /// # Errors
-    ///
-    /// The first record that is wrong, or missing.
+    /// Compares a recovered log with the model, and reports the first wrong or missing record.
     pub(crate) fn check(&self, start: i64, end: i64, found: &[Found]) -> Result<()> {
         ensure!(
             start <= self.start,
-            "the log starts at {start}, nobody went beyond {}",
+            "the log starts at {start}, expected at most {}",
             self.start
         );
-        ensure!(start >= self.gone, "the log starts at {start}, below {} is gone", self.gone);
+        ensure!(start >= self.gone, "the log starts at {start}, expected at least {}", self.gone);
         for record in found {
             let Found { offset, stamp } = *record;
             let is_live = self.live.get(&offset) == Some(&stamp);
@@ -294,7 +282,7 @@ impl LogHistory {
             );
         }
         self.check_holes(found)?;
-        ensure!(end >= self.flushed, "the log ends at {end}, {} was flushed", self.flushed);
+        ensure!(end >= self.flushed, "the log ends at {end}, but {} was flushed", self.flushed);
         let found: HashMap<i64, u64> =
             found.iter().map(|record| (record.offset, record.stamp)).collect();
         for (offset, stamp) in self.live.range(self.start..self.flushed.max(self.start)) {
@@ -303,27 +291,28 @@ impl LogHistory {
                 Some(there) => bail!("offset {offset} holds {there}, {stamp} was flushed"),
                 None if *offset < self.compacted
                     && self.may_be_cleaned(*offset, *stamp, &found) => {}
-                None => bail!("offset {offset} is gone, and was acknowledged as flushed"),
+                None => bail!("flushed offset {offset} is missing"),
             }
         }
         Ok(())
     }
 
-    /// A hole is right where it was before, in what was compacted, and above what was flushed:
-    /// there a segment may be lost that the next one has outlived. As in Kafka, what is left stays.
+    /// Checks that each offset gap existed before, is due to compaction, or is past the flushed
+    /// offset. An unflushed segment can be lost while the next survives, and Kafka keeps that one
+    /// too.
     fn check_holes(&self, found: &[Found]) -> Result<()> {
         for pair in found.windows(2) {
             let (before, next) = (pair[0].offset + 1, pair[1].offset);
             ensure!(before <= next, "offset {next} comes after {}", before - 1);
             let was_there = self.live.range(before..next).next().is_none();
             let is_right = was_there || self.has_holes() || before >= self.flushed;
-            ensure!(before == next || is_right, "a hole from {before} to {next}");
+            ensure!(before == next || is_right, "offset gap from {before} to {next}");
         }
         Ok(())
     }
 
-    /// Whether a cleaning may leave out this record: its key comes again, and that is there, or its
-    /// transaction was aborted.
+    /// Returns whether compaction may remove the record: it is aborted, or a later record with its
+    /// key is present.
     fn may_be_cleaned(&self, offset: i64, stamp: u64, found: &HashMap<i64, u64>) -> bool {
         let mut later = self.live.range(offset + 1..self.compacted);
         let is_again = |(at, other): (&i64, &u64)| {
@@ -337,7 +326,7 @@ impl LogHistory {
         }
     }
 
-    /// What a record is for those who read committed ones.
+    /// Classifies a record for `read_committed`.
     fn fate(&self, offset: i64) -> Fate {
         let at = self.batches.partition_point(|batch| batch.last < offset);
         let Some(writer) = self.batches.get(at).and_then(|batch| batch.writer) else {
@@ -379,7 +368,7 @@ mod tests {
         records.into_iter().map(|(offset, stamp)| Found { offset, stamp }).collect()
     }
 
-    /// Batches of offsets 0 to 2 and 3 to 7, cut at 5, which halves the second one.
+    /// Batches with offsets 0 to 2 and 3 to 7, truncated to 5, inside the second batch.
     const HALVED: [&str; 8] = [
         "append t-0 1 3",
         "acked t-0",
@@ -396,7 +385,7 @@ mod tests {
         let history = told(&HALVED);
         let log = history.log("t-0").unwrap();
         log.check(0, 3, &found([(0, 1), (1, 2), (2, 3)])).unwrap();
-        assert!(log.check(0, 2, &found([(0, 1), (1, 2)])).is_err(), "a flushed record is gone");
+        assert!(log.check(0, 2, &found([(0, 1), (1, 2)])).is_err(), "a flushed record is lost");
         told(&[&HALVED[..], &["end t-0 3"]].concat());
         for end in ["end t-0 4", "end t-0 5"] {
             assert!(told(&HALVED).take(end).is_err(), "{end}");
@@ -412,7 +401,7 @@ mod tests {
         for end in ["end t-0 3", "end t-0 5"] {
             told(&[&HALVED[..], &["roll t-0", end]].concat());
         }
-        // The segment goes with what is cut off before it.
+        // Truncating below the segment deletes it.
         let cut = [&rolled[..], &["truncate t-0 4", "truncated t-0 4"]].concat();
         told(&[&cut[..], &["end t-0 3"]].concat());
         assert!(told(&cut).take("end t-0 4").is_err());
@@ -424,7 +413,7 @@ mod tests {
         let cut = ["truncate t-0 7", "truncated t-0 7"];
         let history = told(&[&HALVED[..], &behind, &cut].concat());
         history.log("t-0").unwrap().check(0, 3, &found([(0, 1), (1, 2), (2, 3)])).unwrap();
-        // The batch may have begun a segment, whose name is left.
+        // The batch may have rolled a segment, which remains.
         for end in ["end t-0 3", "end t-0 5"] {
             history.clone().take(end).unwrap();
         }

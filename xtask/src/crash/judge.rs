@@ -1,4 +1,4 @@
-//! The judges: our recovery beside the slow model, and a second start.
+//! Checks recovery against the model, and checks that a second startup changes nothing.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,60 +18,52 @@ use super::workload::{self, NOW, TOPICS};
 use crate::proof::{Found, read_all, read_contents, stamped_batch};
 use crate::workspace;
 
-/// The stamp of the record that is appended at the end; no workload comes so far.
+/// The stamp of the checker's own append, above any that the workload uses.
 const APPENDED: u64 = 1 << 40;
 
-/// Of so many disks, one is stopped cleanly after the second start, and started a third time.
+/// One state in this many also gets a clean shutdown and a third startup.
 const STOPPED: usize = 3;
 
-/// Opens a state, and checks everything that must hold.
-///
-/// # Errors
-///
-/// What does not hold.
+/// Writes `state` into `dir`, recovers it and checks all invariants.
 pub(super) fn check(state: &State, history: &History, dir: &Path) -> Result<()> {
     workspace::empty_dir(dir)?;
     state.write(dir)?;
     check_disk(dir, history)
 }
 
-/// As [`check`], of a disk as it lies there.
-///
-/// # Errors
-///
-/// As [`check`].
+/// Recovers the logs in `dir` and checks all invariants.
 pub(crate) fn check_disk(dir: &Path, history: &History) -> Result<()> {
     let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
     let (manager, tasks) = match workload::start(dir, &clock) {
         Ok(started) => started,
-        // As in Kafka: where a log lies in two directories, a person has to choose.
+        // As in Kafka, the operator must resolve a partition that is in two log directories.
         Err(error) if history.is_moving() && is_same_partition(&error) => return Ok(()),
-        Err(error) => return Err(error.context("the first start")),
+        Err(error) => return Err(error.context("first startup")),
     };
-    let first = contents(&manager, history, true).context("after the first start")?;
+    let first = contents(&manager, history, true).context("after the first startup")?;
     drop((manager, tasks));
     let files = log_files(dir)?;
 
-    // Without a shutdown: nothing is left to mend.
-    let (mut manager, mut tasks) = workload::start(dir, &clock).context("the second start")?;
-    let mut second = contents(&manager, history, false).context("after the second start")?;
+    // A second unclean startup must find nothing to repair.
+    let (mut manager, mut tasks) = workload::start(dir, &clock).context("second startup")?;
+    let mut second = contents(&manager, history, false).context("after the second startup")?;
     ensure!(
         is_same(&first, &second),
-        "a second start changed what the logs hold: {first:?} {second:?}"
+        "the second startup changed the records: {first:?} {second:?}"
     );
-    ensure!(files == log_files(dir)?, "a second start changed the bytes of a log");
+    ensure!(files == log_files(dir)?, "the second startup modified a segment");
     if files.values().map(Vec::len).sum::<usize>() % STOPPED == 0 {
-        manager.stop(None).context("the first shutdown")?;
+        manager.stop(None).context("first shutdown")?;
         drop((manager, tasks));
-        (manager, tasks) = workload::start(dir, &clock).context("the third start")?;
-        second = contents(&manager, history, false).context("after the third start")?;
-        ensure!(is_same(&first, &second), "a shutdown changed what the logs hold: {second:?}");
+        (manager, tasks) = workload::start(dir, &clock).context("third startup")?;
+        second = contents(&manager, history, false).context("after the third startup")?;
+        ensure!(is_same(&first, &second), "a clean restart changed the records: {second:?}");
     }
     for (name, content) in second {
         let log = manager.log(&TopicPartition::new(topic_of(&name), 0))?;
         agreed::go_on(&log, &content.producers, APPENDED + 1..APPENDED + 100)
             .and_then(|()| append_and_read(&log))
-            .with_context(|| format!("an append to {name}"))?;
+            .with_context(|| format!("cannot append to {name}"))?;
     }
     manager.stop(None).context("the shutdown")?;
     drop(tasks);
@@ -82,12 +74,12 @@ fn is_same_partition(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(ManagerError::SamePartition { .. }))
 }
 
-/// What a log holds.
+/// The contents of a recovered log.
 #[derive(Debug)]
 struct Content {
     start: i64,
     records: Vec<Found>,
-    /// Those whose next batch it must know.
+    /// The producers whose next sequence number the log must know.
     producers: BTreeMap<i64, Producer>,
 }
 
@@ -137,13 +129,13 @@ fn append_and_read(log: &Log) -> Result<()> {
     let end = log.log_end_offset().get();
     let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::new(0));
     let appended = log.append_as_leader(&mut batch, LeaderRequest::new(epoch))?;
-    ensure!(appended.first_offset.is_some_and(|offset| offset.get() == end), "not at the end");
+    ensure!(appended.first_offset.is_some_and(|offset| offset.get() == end), "wrong offset");
     let last = read_all(log, false)?.last().copied();
-    ensure!(last == Some(Found { offset: end, stamp: APPENDED }), "it is not read: {last:?}");
+    ensure!(last == Some(Found { offset: end, stamp: APPENDED }), "read back {last:?}");
     Ok(())
 }
 
-/// The bytes of every log file that is in use.
+/// Returns the contents of every live `.log` file.
 fn log_files(root: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut files = BTreeMap::new();
     for dir in ["a", "b"] {
@@ -154,7 +146,7 @@ fn log_files(root: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
         for partition in workspace::entries(&dir)?.into_iter().filter(|path| path.is_dir()) {
             for path in workspace::entries(&partition)? {
                 if path.extension().is_some_and(|extension| extension == "log") {
-                    let bytes = fs::read(&path).context("cannot read a log")?;
+                    let bytes = fs::read(&path).context("cannot read a segment")?;
                     files.insert(path, bytes);
                 }
             }

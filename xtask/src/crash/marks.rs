@@ -1,4 +1,4 @@
-//! What a recorded process says beside its system calls.
+//! Marks: annotations that the traced process writes between its system calls.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,32 +11,32 @@ use anyhow::{Context, Result};
 use super::trace::DONE;
 use crate::workspace;
 
-/// The file that says what the process is about to do, and what it has acknowledged.
+/// The file in which the process announces and acknowledges its operations.
 pub(crate) const MARKS: &str = "marks";
 
-/// The words of a process about the logs below a folder.
+/// Writes the marks for the logs under one root directory.
 #[derive(Debug)]
 pub(super) struct Marks {
     file: File,
     root: PathBuf,
-    /// The bytes of each index file that were shown last.
+    /// The last reported contents of each index file.
     shown: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 impl Marks {
     pub(super) fn new(root: &Path) -> Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(root.join(MARKS));
-        let file = file.context("cannot open the file of marks")?;
+        let file = file.context("cannot open the marks file")?;
         Ok(Self { file, root: root.to_path_buf(), shown: BTreeMap::new() })
     }
 
-    /// One call a mark: the record of system calls shows it whole.
+    /// Writes a mark with a single system call, so that the trace has it in one piece.
     pub(super) fn say(&mut self, text: &str) -> Result<()> {
         let line = format!("{text}\n");
         self.file.write_all(line.as_bytes()).context("cannot write a mark")
     }
 
-    /// Shows what stores into mapped pages have made of the index files: no system call does.
+    /// Reports changed index files, because stores to mapped pages do not appear in the trace.
     pub(super) fn show_indexes(&mut self) -> Result<()> {
         for dir in ["a", "b"].map(|dir| self.root.join(dir)) {
             if !dir.is_dir() {

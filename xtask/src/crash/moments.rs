@@ -1,5 +1,4 @@
-//! At which moments of a record the power is cut: at each now and then, and oftener where more may
-//! go wrong.
+//! Chooses crash points in a trace. Any event can be one, and risky events are weighted higher.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -9,17 +8,17 @@ use alluvium_recovery::{CheckpointKind, CleanShutdown};
 use super::trace::Event;
 use crate::proof::Dice;
 
-/// What the workload says before it does something rare.
+/// The marks that announce a rare operation.
 const RARE: [&str; 4] = ["truncate ", "compact ", "moving ", "delete "];
 
-/// So many changes after something rare are near to it.
+/// The number of events after a rare operation that get a higher weight.
 const NEAR: u64 = 60;
 
-/// What it says when it owes more than before.
+/// The marks that add a guarantee.
 const OWED: [&str; 7] =
     ["flushed ", "acked ", "truncated ", "deleted ", "gone ", "moved ", "rolled "];
 
-/// How much each moment counts beside the others.
+/// The relative weight of a crash after each event.
 #[derive(Debug)]
 pub(super) struct Moments {
     weights: Vec<u64>,
@@ -27,7 +26,7 @@ pub(super) struct Moments {
 }
 
 impl Moments {
-    /// Those after each of these events.
+    /// Computes the weights for a trace.
     pub(super) fn of(events: &[Event]) -> Self {
         let (mut near, mut factor, mut unsynced) = (0, 1, HashSet::new());
         let next = events.iter().skip(1).map(Some).chain([None]);
@@ -51,7 +50,7 @@ impl Moments {
                     _ if names.is_some() => 2,
                     _ => 0,
                 };
-                // All that a sync is about to make durable is still open.
+                // The most changes are pending just before an fsync.
                 let before_sync = if matches!(next, Some(Event::Sync { .. })) { 3 } else { 0 };
                 let names_are_open = if unsynced.is_empty() { 0 } else { 2 };
                 (1 + own + before_sync + names_are_open) * factor
@@ -61,18 +60,18 @@ impl Moments {
         Self { weights, total }
     }
 
-    /// How many states of one moment are looked at, of so many of all moments.
+    /// Returns how many of `of` samples to take after event `at`.
     pub(super) fn draws(&self, at: usize, of: u64, dice: &mut Dice) -> u64 {
         let share = self.weights.get(at).copied().unwrap_or(0) * of;
         share / self.total + u64::from(dice.below(self.total) < share % self.total)
     }
 }
 
-/// How much more the moments after something rare count.
+/// Returns the weight factor for the events after a rare one.
 fn rarity(event: &Event) -> Option<u64> {
     match event {
         Event::Mark(mark) if RARE.iter().any(|rare| mark.starts_with(rare)) => Some(3),
-        // No start looks below them.
+        // Startup trusts these files and skips recovery.
         Event::Rename { to, .. } if to.ends_with(CleanShutdown::FILE_NAME) => Some(9),
         Event::Rename { to, .. } if to.ends_with(CheckpointKind::RecoveryPoint.file_name()) => {
             Some(3)
@@ -82,12 +81,12 @@ fn rarity(event: &Event) -> Option<u64> {
     }
 }
 
-/// Whether it is the file of records of a segment in use.
+/// Returns whether `path` is a live segment's `.log` file.
 pub(super) fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|end| end == "log")
 }
 
-/// The directory in which a name changes; an opened file may be there already.
+/// Returns the directory whose entries change. Opens are ignored because the file may exist.
 fn names_in(event: &Event) -> Option<&Path> {
     match event {
         Event::Mkdir { path } | Event::Unlink { path } => path.parent(),

@@ -1,4 +1,4 @@
-//! A power cut during the recovery from a power cut.
+//! Simulates a second power loss during recovery.
 
 use std::fs;
 use std::path::Path;
@@ -18,14 +18,14 @@ use super::{memory, strace};
 use crate::proof::Dice;
 use crate::workspace;
 
-/// Second power cuts that are drawn for each recovery.
+/// The number of crash points sampled per recovery.
 const CUTS: u64 = 24;
 
-/// What a second power cut left, and why it is wrong.
+/// A failing state and its error.
 pub(super) type Wrong = (State, anyhow::Error);
 
-/// Has a process of its own recover this state, records what that changes, cuts the power in the
-/// middle of it, and judges what is left. Returns how many states that were.
+/// Traces the recovery of `state` in a child process and checks crash states of that trace. Returns
+/// the number of states and the first failure.
 pub(super) fn explore(
     state: &State,
     history: &History,
@@ -34,20 +34,20 @@ pub(super) fn explore(
 ) -> Result<(u64, Option<Wrong>)> {
     let events = recorded(state)?;
     let mut states = 0;
-    // Each draw has a moment of its own; near the end all is done.
+    // Each sample has its own crash point.
     let mut moments: Vec<usize> = (0..CUTS).map(|_| dice.index(events.len() + 1)).collect();
     moments.sort_unstable();
     let mut disk = Disk::holding(state);
     let mut done = 0;
     for moment in moments {
         for event in &events[done..moment] {
-            disk.apply(event).with_context(|| format!("in the recovery: {event:.200?}"))?;
+            disk.apply(event).with_context(|| format!("during recovery: {event:.200?}"))?;
         }
         done = moment;
         let left = disk.after_power_cut(dice);
         states += 1;
         if let Err(error) = judge(&left, history) {
-            let error = error.context(format!("a power cut after {moment} changes of a recovery"));
+            let error = error.context(format!("power loss after {moment} events of recovery"));
             return Ok((states, Some((left, error))));
         }
     }
@@ -58,22 +58,18 @@ fn recorded(state: &State) -> Result<Vec<Event>> {
     let dir = memory().join(format!("alluvium-recovery-{}", std::process::id()));
     workspace::empty_dir(&dir)?;
     let (root, record) = (dir.join("disk"), dir.join("record"));
-    fs::create_dir_all(&root).context("cannot make a folder")?;
+    fs::create_dir_all(&root).context("cannot create a directory")?;
     state.write(&root)?;
     let program = std::env::current_exe().context("cannot find this program")?;
     let mut strace = strace(&record);
     workspace::run(strace.arg(program).args(["crash", "--recover"]).arg(&root))?;
-    let text = fs::read_to_string(&record).context("cannot read the record")?;
+    let text = fs::read_to_string(&record).context("cannot read the trace")?;
     let events = trace::read(&text, &root, MARKS)?;
-    fs::remove_dir_all(&dir).context("cannot remove the record")?;
+    fs::remove_dir_all(&dir).context("cannot remove the trace")?;
     Ok(events)
 }
 
-/// Is the process that recovers: a start, everything made durable, the checkpoints.
-///
-/// # Errors
-///
-/// When the start fails; one that a person has to help with is no failure here.
+/// Runs the traced child: recovers the logs, flushes them and writes the checkpoints.
 pub(super) fn recover(root: &Path) -> Result<()> {
     let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
     let (manager, tasks) = workload::start(root, &clock)?;

@@ -1,8 +1,8 @@
-//! What a power cut may leave of a disk: one of many states, drawn.
+//! Samples one of the states that a power loss can leave.
 //!
-//! A third of the draws lets chance decide of everything. The others are about one thing that goes
-//! astray while all the rest arrives, or that arrives alone: one change of a name, or the bytes of
-//! one file. Most faults need no more than that, and chance alone seldom comes to it.
+//! A third of the samples are fully random. The others lose, or keep, exactly one thing: a
+//! directory entry change or one file's data. Most bugs need no more, and uniform sampling rarely
+//! produces such states.
 
 use std::path::{Path, PathBuf};
 
@@ -10,14 +10,14 @@ use super::disk::{DataChange, Disk, NameChange, Node, State, put};
 use super::moments::is_log;
 use crate::proof::Dice;
 
-/// The unit that is old or new as a whole.
+/// The unit of atomic writes.
 const SECTOR: usize = 512;
 
-/// The unit that a file system allots, and clears behind the end of a file.
+/// The file system's allocation unit, which it zeroes past the end of a file.
 const BLOCK: usize = 4096;
 
 impl Disk {
-    /// One of the states that a power cut at this moment may leave.
+    /// Returns a random state that a power loss at this point can leave.
     pub(super) fn after_power_cut(&self, dice: &mut Dice) -> State {
         let mut cut = match dice.below(3) {
             0 => PowerCut::by_chance(self, dice),
@@ -29,7 +29,7 @@ impl Disk {
         state
     }
 
-    /// A file with bytes that no sync has followed: that which has changed last, a log, or any.
+    /// Picks a file with unsynced data: the last one modified, a segment, or any.
     fn some_dirty_file(&self, dice: &mut Dice) -> Option<usize> {
         let last = self.last_changed.filter(|last| self.nodes[*last].is_dirty());
         if last.is_some() && dice.one_in(3) {
@@ -60,24 +60,24 @@ impl Node {
     }
 }
 
-/// A power cut on its way through the tree.
+/// The random choices for one sample.
 struct PowerCut<'d> {
     disk: &'d Disk,
     dice: &'d mut Dice,
-    /// Which changes of names have reached the disk.
+    /// Which directory entry changes reached the disk.
     chosen: Vec<bool>,
-    /// What becomes of most files.
+    /// The outcome for most files.
     most: Tear,
-    /// Whether some file fares otherwise.
+    /// The files with a different outcome.
     other: Other,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Other {
     None,
-    /// This one, by its node.
+    /// The file with this node number.
     One(usize, Tear),
-    /// One in three.
+    /// One file in three.
     Some,
 }
 
@@ -98,7 +98,7 @@ impl<'d> PowerCut<'d> {
         Self { disk, dice, chosen, most, other: Other::Some }
     }
 
-    /// Everything is kept but one thing, or everything is lost but one thing.
+    /// Keeps everything except one change, or loses everything except one.
     fn but_one(disk: &'d Disk, most: Tear, dice: &'d mut Dice) -> Self {
         let is_kept = matches!(most, Tear::Kept);
         let mut chosen = vec![is_kept; disk.names.len()];
@@ -108,7 +108,7 @@ impl<'d> PowerCut<'d> {
             Some(file) if chosen.is_empty() || dice.one_in(2) => {
                 let tear = if dice.one_in(3) { most.opposite() } else { Tear::any(dice) };
                 other = Other::One(file, tear);
-                // It may show only if the names fare otherwise than the bytes.
+                // Some bugs appear only if directory entries and data have opposite outcomes.
                 chosen.fill(if dice.one_in(4) { !is_kept } else { is_kept });
             }
             _ if chosen.is_empty() => {}
@@ -153,7 +153,7 @@ impl<'d> PowerCut<'d> {
     }
 }
 
-/// What is tied to a change that has reached the disk, and came before it, has reached it too.
+/// Keeps every earlier change that a kept change is ordered after.
 fn choose_tied(names: &[NameChange], chosen: &mut [bool]) {
     for later in (0..chosen.len()).rev() {
         if chosen[later] {
@@ -164,7 +164,7 @@ fn choose_tied(names: &[NameChange], chosen: &mut [bool]) {
     }
 }
 
-/// What is tied to a change that is lost, and came after it, is lost too.
+/// Drops every later change that is ordered after a lost change.
 fn lose_tied(names: &[NameChange], chosen: &mut [bool]) {
     for earlier in 0..chosen.len() {
         if !chosen[earlier] {
@@ -175,16 +175,16 @@ fn lose_tied(names: &[NameChange], chosen: &mut [bool]) {
     }
 }
 
-/// What becomes of the bytes that were not synced.
+/// The outcome for a file's unsynced data.
 #[derive(Clone, Copy, Debug)]
 enum Tear {
     Lost,
     Kept,
-    /// The first changes are there, and the next one up to some byte.
+    /// A prefix of the writes survives, ending at any byte.
     Cut,
-    /// All is there but one sector.
+    /// Everything survives except one sector.
     Hole,
-    /// Each sector is old, new or zeros; the file ends anywhere between its lengths.
+    /// Each sector is old, new or zeroed. The length is anywhere between the old and the new one.
     Sectors,
 }
 
@@ -214,7 +214,7 @@ impl Tear {
             _ if pending.is_empty() => durable.to_vec(),
             Self::Lost => durable.to_vec(),
             Self::Kept => now.to_vec(),
-            // The rest of the block behind a cut is zeroed before the new length is written down.
+            // Truncation zeroes the rest of the block before the new length is persisted.
             _ if dice.one_in(3)
                 && let Some(cut) = shortened(pending, durable.len()) =>
             {
@@ -227,7 +227,7 @@ impl Tear {
     }
 }
 
-/// The shortest length that the file was cut to, where that is inside of what was synced.
+/// Returns the shortest pending truncation, if it is within the synced data.
 fn shortened(pending: &[DataChange], len: usize) -> Option<usize> {
     let cut = |change: &DataChange| match change {
         DataChange::SetLen(new) if *new < len => Some(*new),
@@ -236,7 +236,7 @@ fn shortened(pending: &[DataChange], len: usize) -> Option<usize> {
     pending.iter().filter_map(cut).min()
 }
 
-/// The file has its old length, and zeros from the cut to the end of a block.
+/// Returns the file at its old length, zeroed from the truncation point to the block's end.
 fn zeroed_behind(durable: &[u8], cut: usize) -> Vec<u8> {
     let mut bytes = durable.to_vec();
     let end = (cut + 1).next_multiple_of(BLOCK).min(bytes.len());
@@ -287,7 +287,7 @@ fn sectors(durable: &[u8], now: &[u8], pending: &[DataChange], dice: &mut Dice) 
         let target = &mut bytes[start..end];
         match if is_dirty(pending, start, end, durable) { dice.below(5) } else { 0 } {
             0 | 1 => copy_padded(durable, start, target),
-            // Zeros are what a new block held before; one with synced bytes never becomes zeros.
+            // Only new blocks can read as zeros. Synced bytes never do.
             2 if start < durable.len() => copy_padded(durable, start, target),
             2 => {}
             _ => copy_padded(now, start, target),
@@ -296,7 +296,7 @@ fn sectors(durable: &[u8], now: &[u8], pending: &[DataChange], dice: &mut Dice) 
     bytes
 }
 
-/// What lies from `start` on; zeros behind the end.
+/// Copies from `start`, padding with zeros past the end of `source`.
 fn copy_padded(source: &[u8], start: usize, target: &mut [u8]) {
     for (at, byte) in target.iter_mut().enumerate() {
         *byte = source.get(start + at).copied().unwrap_or(0);
@@ -318,7 +318,7 @@ mod tests {
     use super::super::trace::Event;
     use super::*;
 
-    /// A log with a durable sector, and two sectors and a folder that are not.
+    /// Returns a disk with one durable sector, two pending sectors and a pending directory.
     fn disk() -> Disk {
         let mut disk = Disk::new();
         let (dir, log) = (PathBuf::from("a"), PathBuf::from("a/0.log"));
@@ -363,8 +363,8 @@ mod tests {
         let (old, new) = (vec![1; SECTOR], vec![1; 3 * SECTOR]);
         let mut hole = new.clone();
         hole[SECTOR..2 * SECTOR].fill(0);
-        assert!(seen(false, &new), "the folder alone is lost");
-        assert!(seen(true, &old), "the folder alone is kept");
-        assert!(seen(true, &hole), "one sector alone is lost");
+        assert!(seen(false, &new), "only the directory is lost");
+        assert!(seen(true, &old), "only the directory is kept");
+        assert!(seen(true, &hole), "only one sector is lost");
     }
 }

@@ -1,16 +1,16 @@
-//! The slow model of producers: what the batches of a log, one behind the other, say of them.
+//! The reference model for producer state, computed by replaying batches.
 
 use std::collections::BTreeMap;
 
 use crate::proof::{FoundBatch, Kind};
 
-/// What a log is to know about a producer.
+/// The state that a log must have for one producer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Producer {
     pub(super) epoch: i16,
-    /// Its last batch of records of this epoch.
+    /// The last data batch in the current epoch.
     pub(super) last: Option<Last>,
-    /// Where its open transaction began.
+    /// The first offset of the open transaction.
     pub(super) open: Option<i64>,
 }
 
@@ -19,7 +19,7 @@ pub(super) struct Producer {
 pub(super) struct Last {
     /// The sequence of its last record.
     pub(super) sequence: i32,
-    /// The offsets of its first and its last one.
+    /// The offsets of its first and last records.
     pub(super) from: i64,
     pub(super) to: i64,
 }
@@ -31,7 +31,7 @@ impl Last {
 }
 
 impl Producer {
-    /// The number that its next record has.
+    /// Returns the sequence number of the next record.
     pub(super) fn next_sequence(&self) -> i32 {
         self.last.map_or(0, |last| last.sequence + 1)
     }
@@ -50,7 +50,7 @@ impl Producer {
     }
 }
 
-/// The producers after these batches.
+/// Returns the producer state after these batches.
 pub(super) fn after<'b>(
     batches: impl IntoIterator<Item = &'b FoundBatch>,
 ) -> BTreeMap<i64, Producer> {
@@ -59,7 +59,8 @@ pub(super) fn after<'b>(
         let Some(writer) = batch.writer else { continue };
         let producer = producers.entry(writer.id).or_default();
         if producer.open.is_some() && writer.kind == Kind::Plain {
-            // The marker between is lost: no leader would take it, and a replay passes over it.
+            // The marker in between was lost. A leader would reject this batch, and replay skips
+            // it.
             continue;
         }
         if producer.epoch != writer.epoch {
@@ -70,7 +71,7 @@ pub(super) fn after<'b>(
     producers
 }
 
-/// How the transaction of a record ended, if it did.
+/// Returns the outcome of the transaction that contains `offset`, if it has ended.
 pub(super) fn outcome(batches: &[FoundBatch], id: i64, offset: i64) -> Option<Kind> {
     let behind = batches.partition_point(|batch| batch.last < offset);
     let mut writers = batches[behind..].iter().filter_map(|batch| batch.writer);

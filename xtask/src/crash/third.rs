@@ -1,8 +1,7 @@
-//! The third judge: Kafka's own loader, on a copy of the same directory.
+//! Compares our recovery with Kafka's `LogLoader` on a copy of the same state.
 //!
-//! Both must keep the same batches and say the same of the log's start and end. A difference that
-//! stands in SHORTCOMINGS.md under "Deliberately different" is recognised by a rule that names its
-//! row; any other one fails.
+//! Both must keep the same batches and report the same start and end offsets. Only the deliberate
+//! differences in SHORTCOMINGS.md are accepted.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,49 +19,49 @@ use super::workload::{self, NOW, TOPICS};
 use crate::kafka::{Kafka, Storage};
 use crate::workspace;
 
-/// So many differences without a row are enough.
+/// The comparison stops after this many unexplained differences.
 const MOST: usize = 20;
 
-/// Kafka's loader in a warm JVM, and what came of it so far.
+/// Kafka's loader in a long-running JVM, and the results so far.
 pub(super) struct Third {
     loader: Storage,
     wanted: u64,
     states: u64,
     logs: u64,
     same: u64,
-    /// How often each row explained a difference.
+    /// How often each known difference occurred.
     explained: BTreeMap<&'static str, u64>,
-    /// What no row explains, with the place where the state is kept.
+    /// The other differences, each with the path of its saved state.
     unexplained: Vec<String>,
 }
 
-/// What a loader made of a partition.
+/// A partition after recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Kept {
     pub(super) start: i64,
     pub(super) end: i64,
     /// Base offset, last offset and checksum of each batch.
     pub(super) batches: Vec<(i64, i64, u32)>,
-    /// Bytes of log files behind what can be read as batches.
+    /// The number of trailing bytes that do not parse as batches.
     pub(super) rest: usize,
 }
 
-/// One partition before the two starts, and after.
+/// One partition before and after both recoveries.
 #[derive(Debug)]
 pub(super) struct Case<'a> {
     pub(super) state: &'a State,
-    /// The partition in the state.
+    /// The partition's path within the state.
     pub(super) dir: &'a Path,
     pub(super) is_clean: bool,
     pub(super) recovery_point: i64,
     pub(super) log_start: i64,
     pub(super) ours: Kept,
-    /// Or why the start failed.
+    /// Kafka's result, or its exception.
     pub(super) kafka: Result<Kept, String>,
 }
 
 impl Third {
-    /// Starts the JVM; it is to look at so many states.
+    /// Starts the JVM to compare `wanted` states.
     pub(super) fn start(wanted: u64) -> Result<Self> {
         let loader = Storage::start_as(&Kafka::ready()?, "harness.Loader")?;
         let (explained, unexplained) = (BTreeMap::new(), Vec::new());
@@ -73,7 +72,7 @@ impl Third {
         self.states >= self.wanted || self.unexplained.len() >= MOST
     }
 
-    /// Compares both loads of one state, until all that were asked for are done.
+    /// Compares both recoveries of a state, unless enough states are done.
     pub(super) fn check(&mut self, state: &State, scratch: &Path) -> Result<()> {
         if self.is_done() {
             return Ok(());
@@ -94,7 +93,7 @@ impl Third {
             let ours =
                 Kept::below(&path, log.log_start_offset().get(), log.log_end_offset().get())?;
             self.one(state, &partition, &dir, &kafkas, ours)
-                .with_context(|| format!("{} beside Kafka's loader", dir.display()))?;
+                .with_context(|| format!("comparing {} with Kafka's loader", dir.display()))?;
         }
         Ok(())
     }
@@ -137,17 +136,17 @@ impl Third {
         Ok(())
     }
 
-    /// Says what came of it.
+    /// Prints the summary, and fails on any unexplained difference.
     pub(super) fn finish(self) -> Result<()> {
         let Self { states, logs, same, explained, unexplained, .. } = self;
-        println!("  beside Kafka's loader: {states} states with {logs} logs, {same} the same");
+        println!("  compared with Kafka's loader: {states} states, {logs} logs, {same} identical");
         for (row, count) in &explained {
             println!("  {count:>6} by \"{row}\"");
         }
         let count = unexplained.len();
         ensure!(
             count == 0,
-            "{count} differences that no row explains:\n{}",
+            "{count} unexplained differences:\n{}",
             unexplained.join("\n")
         );
         Ok(())
@@ -155,12 +154,12 @@ impl Third {
 }
 
 impl Kept {
-    /// Reads the log files in use.
+    /// Reads the live segments in `dir`.
     fn below(dir: &Path, start: i64, end: i64) -> Result<Self> {
         let mut kept = Self { start, end, batches: Vec::new(), rest: 0 };
         for path in workspace::entries(dir)? {
             if path.extension().is_some_and(|extension| extension == "log") {
-                let bytes = fs::read(&path).context("cannot read a log")?;
+                let bytes = fs::read(&path).context("cannot read a segment")?;
                 kept.rest += add_batches(&bytes, &mut kept.batches);
             }
         }
@@ -168,7 +167,7 @@ impl Kept {
     }
 }
 
-/// Adds the batches of a log file; returns how many bytes are left behind them.
+/// Collects the batches of a segment and returns the number of trailing bytes.
 pub(super) fn add_batches(bytes: &[u8], batches: &mut Vec<(i64, i64, u32)>) -> usize {
     let mut read = 0;
     for entry in Entries::new(bytes, Position::new(0)) {
@@ -183,7 +182,7 @@ pub(super) fn add_batches(bytes: &[u8], batches: &mut Vec<(i64, i64, u32)>) -> u
 fn offset(state: &State, log_dir: &Path, kind: CheckpointKind, partition: &TopicPartition) -> i64 {
     let path: PathBuf = kind.path(log_dir);
     let bytes = state.files.get(&path).map_or(&[][..], Vec::as_slice);
-    // One that cannot be read says nothing.
+    // A corrupt checkpoint counts as empty.
     let checkpoint = OffsetCheckpoint::parse(bytes).unwrap_or_default();
     checkpoint.offset(partition).map_or(0, Offset::get)
 }

@@ -1,14 +1,14 @@
-//! The record of system calls: what strace wrote, as changes of a disk.
+//! Parses strace output into disk events.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// One change of the disk, or a word of the workload.
+/// A change to the disk, or a mark from the workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// A file was opened; it is made where it is not there.
+    /// A file was opened, and created if it did not exist.
     Open {
         path: PathBuf,
         cut: bool,
@@ -25,7 +25,7 @@ pub(super) enum Event {
         path: PathBuf,
         len: usize,
     },
-    /// Of a file or a directory.
+    /// A file or directory was synced.
     Sync {
         path: PathBuf,
     },
@@ -36,7 +36,7 @@ pub(super) enum Event {
     Unlink {
         path: PathBuf,
     },
-    /// Stores into mapped pages have made this of a file, at some time since the last mark.
+    /// A mapped file took on these contents at some time since the last mark.
     Mapped {
         path: PathBuf,
         bytes: Vec<u8>,
@@ -47,15 +47,11 @@ pub(super) enum Event {
 /// The mark at the end of an operation.
 pub(super) const DONE: &str = "done";
 
-/// The calls that are asked for.
+/// The system calls to trace.
 pub(super) const CALLS: &str = "trace=openat,write,pwrite64,pwritev,lseek,ftruncate,truncate,\
     fsync,fdatasync,rename,renameat,renameat2,unlink,unlinkat,mkdir,mkdirat,rmdir,close";
 
-/// Reads the record. Paths outside `root` are left out; those inside become relative.
-///
-/// # Errors
-///
-/// When a line is not understood.
+/// Parses a trace. Paths inside `root` become relative, and all others are ignored.
 pub(super) fn read(text: &str, root: &Path, marks: &str) -> Result<Vec<Event>> {
     let mut reader = Reader { root, marks, unfinished: HashMap::new(), at: HashMap::new() };
     let mut events = Vec::new();
@@ -69,9 +65,9 @@ pub(super) fn read(text: &str, root: &Path, marks: &str) -> Result<Vec<Event>> {
 struct Reader<'a> {
     root: &'a Path,
     marks: &'a str,
-    /// Calls that another thread's came in between of.
+    /// Calls whose trace line was interrupted by another thread.
     unfinished: HashMap<String, String>,
-    /// Where the next `write` of a descriptor goes; none where it appends.
+    /// The file position of each descriptor, or `None` in append mode.
     at: HashMap<String, Option<usize>>,
 }
 
@@ -88,8 +84,8 @@ impl Reader<'_> {
         }
         let whole = match rest.strip_prefix("<... ") {
             Some(resumed) => {
-                let (_, end) = resumed.split_once(" resumed>").context("no end of a call")?;
-                let begun = self.unfinished.remove(pid).context("no begin of a call")?;
+                let (_, end) = resumed.split_once(" resumed>").context("malformed end of a system call")?;
+                let begun = self.unfinished.remove(pid).context("missing start of a system call")?;
                 format!("{begun}{end}")
             }
             None => rest.to_owned(),
@@ -145,7 +141,7 @@ impl Reader<'_> {
                 };
                 Ok(path.map(|path| Event::Unlink { path }))
             }
-            "pwritev" | "truncate" => anyhow::bail!("`{name}` is not expected"),
+            "pwritev" | "truncate" => anyhow::bail!("unexpected system call `{name}`"),
             _ => Ok(None),
         }
     }
@@ -168,7 +164,7 @@ impl Reader<'_> {
                 return Ok(Some(Event::Mark(text)));
             };
             let (path, hex) = rest.split_once(' ').context("no bytes")?;
-            let path = self.inside(Path::new(path)).context("not a path of the workload")?;
+            let path = self.inside(Path::new(path)).context("the path is outside the workload")?;
             return Ok(Some(Event::Mapped { path, bytes: from_digits(hex)? }));
         }
         let place = self.at.entry(number(file).to_owned()).or_insert(Some(0));
@@ -190,13 +186,13 @@ impl Reader<'_> {
         }
     }
 
-    /// The path in an argument like `"\x2f\x74"`.
+    /// Decodes a path argument such as `"\x2f\x74"`.
     fn named(&self, argument: &str) -> Result<Option<PathBuf>> {
         let path = unhex(argument.trim_matches('"'))?;
         Ok(self.inside(Path::new(&path)))
     }
 
-    /// The path of a descriptor like `3<\x2f\x74>`; none where it is not in the workload's folder.
+    /// Decodes the path of a descriptor such as `3<\x2f\x74>`, if it is inside the root.
     fn of_descriptor(&self, argument: &str) -> Result<Option<PathBuf>> {
         let Some((_, path)) = argument.split_once('<') else { return Ok(None) };
         if path.contains("(deleted)") {
@@ -211,12 +207,12 @@ impl Reader<'_> {
     }
 }
 
-/// The number of a descriptor like `3<\x2f\x74>`.
+/// Returns the number of a descriptor such as `3<\x2f\x74>`.
 fn number(argument: &str) -> &str {
     argument.split('<').next().unwrap_or(argument)
 }
 
-/// The bytes that a call wrote of those it was given.
+/// Returns the part of the buffer that the call wrote.
 fn written(argument: &str, result: i64) -> Result<Vec<u8>> {
     let digits = argument.trim_matches('"').replace("\\x", "");
     let mut bytes = from_digits(&digits)?;
@@ -236,8 +232,7 @@ fn from_digits(digits: &str) -> Result<Vec<u8>> {
     pairs.map(|pair| Ok(u8::from_str_radix(std::str::from_utf8(pair)?, 16)?)).collect()
 }
 
-/// Puts what was stored into mapped pages before the first sync of its file since the operation
-/// began: that sync made it durable.
+/// Moves each mapped write before the operation's first fsync of that file, which made it durable.
 fn place_mapped(events: Vec<Event>) -> Vec<Event> {
     let mut placed: Vec<Event> = Vec::with_capacity(events.len());
     let mut since = 0;
@@ -258,7 +253,7 @@ fn place_mapped(events: Vec<Event>) -> Vec<Event> {
     placed
 }
 
-/// What the file that is called `path` in the end was called at each of these events.
+/// Returns the name, at each event, of the file whose final name is `path`.
 fn names_before(events: &[Event], path: &Path) -> Vec<PathBuf> {
     let mut name = path.to_path_buf();
     let mut names = vec![PathBuf::new(); events.len()];

@@ -1,4 +1,4 @@
-//! The process whose system calls are recorded: every kind of change that a log sees.
+//! The traced workload, which applies every kind of modification to its logs.
 
 use std::iter;
 use std::path::{Path, PathBuf};
@@ -21,17 +21,16 @@ use super::marks::Marks;
 use crate::inject::{BEGUN, REFUSED};
 use crate::proof::Dice;
 
-/// The time at which the workload begins.
+/// The initial time on the workload's clock.
 pub(super) const NOW: i64 = 1_700_000_000_000;
 
-/// The logs: one of each kind of life.
+/// One topic each for truncation, compaction, retention and a move between log directories.
 pub(super) const TOPICS: [&str; 4] = ["plain", "compacted", "trimmed", "moved"];
 
-/// Lives of the process: each but the last ends with a controlled shutdown or without one.
+/// The number of startups. The last run ends with a clean shutdown, the others at random.
 const LIVES: usize = 3;
 
-/// What is done in a life, and how often, in an order that is drawn: none of the rare things is
-/// left out.
+/// The actions of one run and their counts. Shuffling a fixed list ensures that rare ones occur.
 const DEEDS: [(Deed, usize); 9] = [
     (Deed::Append, 10),
     (Deed::Burst, 2),
@@ -47,7 +46,7 @@ const DEEDS: [(Deed, usize); 9] = [
 #[derive(Clone, Copy, Debug)]
 enum Deed {
     Append,
-    /// Some appends to one log, after which the checkpoints are written.
+    /// Several appends to one log, followed by a checkpoint.
     Burst,
     Flush,
     Roll,
@@ -58,13 +57,12 @@ enum Deed {
     Tick,
 }
 
-/// Runs the workload in this folder.
+/// Runs the workload in `root`.
 pub(super) fn run(root: &Path, seed: u64) -> Result<()> {
     lives(&mut Workload::new(root, seed)?, root)
 }
 
-/// Runs the workload, and where a call fails, looks at what still works: whatever happens is an
-/// error that says what it is.
+/// Runs the workload under fault injection. After an error, checks which operations still work.
 pub(super) fn run_on(root: &Path, seed: u64) -> Result<()> {
     let mut workload = Workload::new(root, seed)?;
     workload.goes_on = true;
@@ -99,7 +97,7 @@ fn lives(workload: &mut Workload, root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The settings of the broker; `root` holds two log directories.
+/// Returns the broker config, with two log directories under `root`.
 pub(super) fn broker(root: &Path) -> Result<BrokerConfig> {
     let dirs = format!("{0}/a,{0}/b", root.display());
     let properties = [
@@ -110,13 +108,13 @@ pub(super) fn broker(root: &Path) -> Result<BrokerConfig> {
         ("log.initial.task.delay.ms", "100"),
         ("log.cleaner.enable", "false"),
         ("num.recovery.threads.per.data.dir", "1"),
-        // There is no coordinator here to verify them with.
+        // There is no coordinator to verify transactions with.
         ("transaction.partition.verification.enable", "false"),
     ];
     Ok(BrokerConfig::from_properties(properties)?.0)
 }
 
-/// The settings of the topics: small segments, small indexes, an entry every few batches.
+/// Returns the topic config: small segments, small indexes and an index entry every few batches.
 fn topic(retention_bytes: Option<u64>) -> Result<LogConfig> {
     let config = LogConfig::builder()
         .internal_segment_bytes(Some(2500))
@@ -128,7 +126,7 @@ fn topic(retention_bytes: Option<u64>) -> Result<LogConfig> {
     Ok(config.build()?)
 }
 
-/// Starts the logs of a folder at the time of this clock.
+/// Opens the logs under `root`.
 pub(super) fn start(root: &Path, clock: &Arc<ManualClock>) -> Result<(LogManager, Arc<TaskQueue>)> {
     let tasks = Arc::new(TaskQueue::new(Arc::<ManualClock>::clone(clock)));
     let mut options = LogManager::options(broker(root)?)
@@ -143,7 +141,7 @@ pub(super) fn start(root: &Path, clock: &Arc<ManualClock>) -> Result<(LogManager
     Ok((manager, tasks))
 }
 
-/// One life of the process.
+/// The logs between a startup and a shutdown.
 struct Live {
     manager: LogManager,
     tasks: Arc<TaskQueue>,
@@ -156,29 +154,29 @@ impl Live {
         Ok(Self { manager, tasks, root: root.to_path_buf() })
     }
 
-    /// A log that was made before.
+    /// Returns a log if it exists.
     fn known(&self, name: &str) -> Option<Log> {
         self.manager.log(&TopicPartition::new(name, 0)).ok()
     }
 
-    /// A log, which is made where it is not there.
+    /// Returns a log, creating it if necessary.
     fn log(&self, name: &str) -> Result<Log> {
         let new = NewLog::new().dir(self.root.join("a"));
         Ok(self.manager.get_or_create(&TopicPartition::new(name, 0), &new)?)
     }
 }
 
-/// What goes on from one life to the next.
+/// The state that outlasts a restart.
 pub(super) struct Workload {
     pub(super) dice: Dice,
     clock: Arc<ManualClock>,
     marks: Marks,
-    /// What was said so far: what the clients know.
+    /// The model built from the marks so far.
     pub(super) history: History,
     root: PathBuf,
     pub(super) stamp: u64,
     pub(super) epoch: i32,
-    /// Whether a failure is looked at, and no record of system calls is made.
+    /// Whether the run is under fault injection and not traced.
     goes_on: bool,
 }
 
@@ -205,8 +203,7 @@ impl Workload {
         if self.goes_on { Ok(()) } else { self.marks.show_indexes() }
     }
 
-    /// After a failure: appends succeed or are refused, and where the directory is said to be
-    /// offline, they are refused.
+    /// Tries an append to each log after a failure. An offline log directory must reject it.
     fn look_around(&mut self, live: &Live, error: &anyhow::Error) -> Result<()> {
         if !self.goes_on {
             return Ok(());
@@ -216,17 +213,17 @@ impl Workload {
             _ => None,
         };
         let of_ours = |path: &Path| ["a", "b"].iter().any(|dir| self.root.join(dir) == path);
-        anyhow::ensure!(offline.is_none_or(of_ours), "{offline:?} is no log directory of ours");
+        anyhow::ensure!(offline.is_none_or(of_ours), "{offline:?} is not a configured log directory");
         for name in TOPICS {
             let Some(log) = live.known(name) else { continue };
             let end = log.log_end_offset();
-            // Readers see it, although something behind the bytes failed.
+            // The batch may be visible although a step after the write failed.
             let is_there = self.end_of(&log).is_some_and(|expected| expected == end.get());
             let word = if is_there { "acked" } else { "failed" };
             self.mark(&format!("{word} {}", log.name()))?;
             match self.append_by(&log, None) {
                 Ok(()) => {
-                    anyhow::ensure!(log.log_end_offset() > end, "an append did nothing");
+                    anyhow::ensure!(log.log_end_offset() > end, "the append did not advance the log");
                     let path = log.dir().path();
                     let is_offline = offline.is_some_and(|offline| path.starts_with(offline));
                     assert!(!is_offline, "appended to an offline directory");
@@ -238,7 +235,7 @@ impl Workload {
         Ok(())
     }
 
-    /// The gap that a truncation inside a batch leaves at the end is gone after a start.
+    /// Reports each log end offset, because a restart drops the gap left by a mid-batch truncation.
     fn note_ends(&mut self, live: &Live) -> Result<()> {
         for log in TOPICS.iter().filter_map(|name| live.known(name)) {
             self.mark(&format!("end {} {}", log.name(), log.log_end_offset()))?;
@@ -267,7 +264,7 @@ impl Workload {
         let is_new = live.known(name).is_none();
         let log = live.log(name)?;
         if is_new {
-            // What is flushed must not go with the name of the log.
+            // Flushed records must not be lost with the new directory's entry.
             self.append(&log)?;
             self.flush(&log)?;
         }
@@ -293,7 +290,7 @@ impl Workload {
         }
     }
 
-    /// More than one entry of an index covers.
+    /// Appends more than one index interval.
     fn burst(&mut self, log: &Log) -> Result<()> {
         iter::repeat_n((), 4).try_for_each(|()| self.append(log))
     }
@@ -316,7 +313,7 @@ impl Workload {
 
     fn truncate(&mut self, live: &Live, log: &Log) -> Result<()> {
         if !self.dice.one_in(3) {
-            // The checkpoint calls everything durable that is about to be cut.
+            // Checkpoint a recovery point above the truncation offset.
             self.burst(log)?;
             let end = log.log_end_offset();
             log.flush(false)?;
@@ -328,7 +325,7 @@ impl Workload {
         let back = i64::try_from(1 + self.dice.below(6))?;
         let mut to = (end - back).max(start);
         if self.dice.one_in(2) {
-            // Several segments go at once.
+            // Make the truncation delete several segments.
             for _ in 0..3 {
                 self.roll(log)?;
                 self.append(log)?;
@@ -340,7 +337,7 @@ impl Workload {
         log.truncate_to(Offset::new(to))?;
         self.epoch += 1;
         self.mark(&format!("truncated {} {to}", log.name()))?;
-        // What was cut off must not come back beside what takes its place.
+        // Truncated records must not reappear next to their replacements.
         match self.dice.below(4) {
             0 => self.append(log),
             1 => self.follow(log),
@@ -360,7 +357,7 @@ impl Workload {
     fn retain(&mut self, log: &Log) -> Result<()> {
         let mut keep = 6000;
         if self.dice.one_in(2) {
-            // Many go at once.
+            // Make retention delete many segments at once.
             for _ in 0..4 {
                 self.append(log)?;
                 self.roll(log)?;
@@ -368,7 +365,7 @@ impl Workload {
             self.flush(log)?;
             keep = 600;
         }
-        // Any of it may go, the last record excepted.
+        // Until retention returns, any prefix may be deleted.
         self.mark(&format!("delete {} {}", log.name(), log.log_end_offset()))?;
         log.update_high_watermark(log.log_end_offset())?;
         log.set_config(topic(Some(keep))?);
@@ -383,7 +380,7 @@ impl Workload {
 
     fn compact(&mut self, log: &Log) -> Result<()> {
         if self.dice.one_in(2) {
-            // An open transaction holds back the cleaning.
+            // An open transaction would block compaction.
             self.end_transactions(log)?;
             self.roll(log)?;
         }
@@ -409,7 +406,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Moves a log to the other directory, as a change of its log directory does.
+    /// Moves a log to the other log directory through a future replica.
     fn move_directory(&mut self, live: &Live) -> Result<()> {
         let partition = TopicPartition::new("moved", 0);
         let log = live.log("moved")?;
@@ -419,7 +416,7 @@ impl Workload {
             let isolation = alluvium_log_manager::Isolation::LogEnd;
             let fetched = log.read(from, 2000, isolation, true)?;
             let mut bytes = Vec::new();
-            fetched.slice.context("there is more to read")?.read_to(&mut bytes)?;
+            fetched.slice.context("the read returned no data")?.read_to(&mut bytes)?;
             future.append_as_follower(&bytes, LeaderEpoch::new(self.epoch))?;
         }
         self.show_indexes()?;
@@ -445,7 +442,7 @@ impl Workload {
     }
 }
 
-/// Puts the new segments in their place in the log.
+/// Swaps cleaned segments into the log.
 struct Host<'a> {
     log: &'a Log,
     refused: Option<LogError>,

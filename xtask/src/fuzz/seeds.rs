@@ -1,4 +1,4 @@
-//! Inputs to begin with, from what Kafka wrote: the golden files of the repository.
+//! Builds seed inputs from the golden files that Kafka wrote.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,13 +8,13 @@ use anyhow::{Context, Result};
 
 use crate::workspace;
 
-/// Larger inputs make a fuzzer slow.
+/// The largest seed. Larger inputs slow the fuzzer down.
 const MAX_BYTES: usize = 16_000;
 
-/// Entries of one log that become inputs of their own.
+/// The number of entries per segment that become separate seeds.
 const ENTRIES_A_FILE: usize = 12;
 
-/// Puts inputs into a folder for each target.
+/// Writes the seeds into one directory per target.
 pub(super) fn put(corpus: &Path) -> Result<()> {
     let seeds = Seeds { corpus };
     for (number, path) in golden_files()?.iter().enumerate() {
@@ -23,7 +23,7 @@ pub(super) fn put(corpus: &Path) -> Result<()> {
         let name = format!("golden-{number}");
         match target_of(path) {
             Some("batch") => seeds.log(&name, &bytes)?,
-            // These take two numbers first.
+            // These targets read two integers first.
             Some(target @ ("offset_index" | "time_index" | "transaction_index")) => {
                 seeds.put(target, &name, &[&[0; 16], &bytes[..]].concat())?;
             }
@@ -61,7 +61,7 @@ struct Seeds<'a> {
 }
 
 impl Seeds<'_> {
-    /// A log as a whole, and its entries for the targets that take one.
+    /// Adds a whole segment, and its entries for the targets that take a single entry.
     fn log(&self, name: &str, bytes: &[u8]) -> Result<()> {
         self.put("batch", name, &bytes[..bytes.len().min(MAX_BYTES)])?;
         let entries = Entries::new(bytes, Position::new(0)).map_while(Result::ok);
@@ -110,7 +110,7 @@ impl Seeds<'_> {
             return Ok(());
         }
         let dir = self.corpus.join(target);
-        fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let path = dir.join(name);
         fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))
     }

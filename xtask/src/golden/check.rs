@@ -1,4 +1,4 @@
-//! Whether what stands in the repository is what a fresh run gives.
+//! Compares the committed fixtures with regenerated ones.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +10,7 @@ use super::{SETS, SETTINGS, pack, packed};
 use crate::tally::{Tally, same_bytes};
 use crate::workspace::{self, entries, name};
 
-/// Topics of the disk that come out the same: one producer, no clock, no coordinator, no cleaner.
+/// The deterministic topics: one producer, and no clock, coordinator or cleaner involved.
 const STEADY: [&str; 8] = [
     "by-time",
     "codec-gzip",
@@ -22,11 +22,7 @@ const STEADY: [&str; 8] = [
     "trimmed",
 ];
 
-/// Compares every set with what `work` holds of it.
-///
-/// # Errors
-///
-/// When one differs, or cannot be unpacked.
+/// Compares every committed fixture with its counterpart in `work`.
 pub(super) fn compare(work: &Path) -> Result<()> {
     let mut tally = Tally::default();
     for set in SETS {
@@ -40,7 +36,7 @@ pub(super) fn compare(work: &Path) -> Result<()> {
                     tally.check(&file.display().to_string(), same(&stands, &fresh, &file));
                 }
             }
-            tally.skip("all else of disk", "ids, times and background work differ each time");
+            tally.skip("the rest of the disk", "ids, times and background work differ each time");
             continue;
         }
         let files = |root: &Path| -> Result<BTreeSet<PathBuf>> {
@@ -56,11 +52,11 @@ pub(super) fn compare(work: &Path) -> Result<()> {
     let read = |path: &Path| fs::read(path).with_context(|| format!("no {}", path.display()));
     let stands = read(&workspace::root().join(table))?;
     let fresh = read(&work.join("settings.tsv"))?;
-    tally.check(SETTINGS, same_bytes(&stands, &fresh).context("Kafka says otherwise"));
+    tally.check(SETTINGS, same_bytes(&stands, &fresh).context("differs from Kafka's results"));
     tally.finish()
 }
 
-/// Every file below `root`, by its path from there.
+/// Collects all file paths relative to `root`.
 fn list(root: &Path, at: &Path, found: &mut BTreeSet<PathBuf>) -> Result<()> {
     for path in entries(&root.join(at))? {
         let below = at.join(name(&path));
@@ -79,6 +75,6 @@ fn same(stands: &Path, fresh: &Path, file: &Path) -> Result<()> {
         fs::read(&path).with_context(|| format!("cannot read {}", path.display()))
     };
     let (stands, fresh) = (read(stands)?, read(fresh)?);
-    ensure!(!fresh.is_empty() || stands.is_empty(), "a fresh run leaves it empty");
-    same_bytes(&stands, &fresh).context("what stands in the repository is another")
+    ensure!(!fresh.is_empty() || stands.is_empty(), "the regenerated fixture is empty");
+    same_bytes(&stands, &fresh).context("differs from the committed fixture")
 }

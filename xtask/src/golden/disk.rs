@@ -1,4 +1,4 @@
-//! A whole log directory: written through real clients, stopped, killed, recovered.
+//! Generates a log directory with real clients, then shuts down, kills and restarts the broker.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -10,23 +10,19 @@ use anyhow::{Context, Result, ensure};
 use crate::kafka::{Broker, DumpTool, Kafka, copy_tree};
 use crate::workspace::{self, entries, name};
 
-/// The partitions that are written to once more before the broker is killed.
+/// The partitions that get more records just before the kill.
 const KILLED: [&str; 5] =
     ["append-time-0", "by-time-0", "codec-zstd-0", "plain-0", "transactions-0"];
 
-/// What a crash in the middle of a write takes off the last log of these.
+/// The partitions whose active segment gets a torn tail.
 const TORN: [&str; 2] = ["plain-0", "transactions-0"];
 const TORN_BYTES: u64 = 17;
 
-/// Makes a disk under `work/disk`: `clean/`, `dump/`, `view/`, `unclean/`, `recovered/`,
-/// `view-recovered/`.
-///
-/// # Errors
-///
-/// When a broker or a client fails.
+/// Generates `clean/`, `dump/`, `view/`, `unclean/`, `recovered/` and `view-recovered/` under
+/// `work/disk`.
 pub(crate) fn make(kafka: &Kafka, seed: u64, work: &Path) -> Result<()> {
     let (data, disk) = (work.join("data"), work.join("disk"));
-    fs::create_dir_all(&disk).with_context(|| format!("cannot make {}", disk.display()))?;
+    fs::create_dir_all(&disk).with_context(|| format!("cannot create {}", disk.display()))?;
 
     let broker = Broker::start(kafka, &data, &work.join("broker-1.log"), "")?;
     write(kafka, &broker, seed, "first")?;
@@ -61,7 +57,7 @@ fn view(kafka: &Kafka, broker: &Broker, out: &Path) -> Result<()> {
     workspace::run(kafka.java("harness.View").arg(broker.bootstrap()).arg(out))
 }
 
-/// The cleaner works in the background; it has been there once its checkpoint names the topic.
+/// Waits until the cleaner checkpoint lists the compacted topic.
 fn wait_for_the_cleaner(data: &Path) -> Result<()> {
     let checkpoint = data.join("cleaner-offset-checkpoint");
     let start = Instant::now();
@@ -71,15 +67,15 @@ fn wait_for_the_cleaner(data: &Path) -> Result<()> {
         if text.lines().any(cleaned) {
             return Ok(());
         }
-        ensure!(start.elapsed() < Duration::from_mins(1), "the cleaner has not come by");
+        ensure!(start.elapsed() < Duration::from_mins(1), "timed out waiting for Kafka's cleaner");
         thread::sleep(Duration::from_millis(200));
     }
 }
 
-/// Cuts the last log of a partition short.
+/// Truncates the active segment inside its last batch.
 fn tear(partition: &Path) -> Result<()> {
     let mut logs = entries(partition)?.into_iter().filter(|path| has_extension(path, &["log"]));
-    let last = logs.next_back().context("the partition has a log")?;
+    let last = logs.next_back().context("the partition has no segment")?;
     let file = File::options().write(true).open(&last);
     let file = file.with_context(|| format!("cannot open {}", last.display()))?;
     let bytes = file.metadata().context("cannot see the size of a log")?.len();
@@ -100,7 +96,7 @@ fn keep_some(data: &Path, to: &Path) -> Result<()> {
 }
 
 fn keep_views(all: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
+    fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
     for path in entries(all)? {
         let file = name(&path);
         if KILLED.iter().any(|partition| file.starts_with(&format!("{partition}."))) {
@@ -113,7 +109,7 @@ fn keep_views(all: &Path, to: &Path) -> Result<()> {
 /// Writes what Kafka's dump tool prints for every file of `clean/`.
 fn dump(kafka: &Kafka, disk: &Path) -> Result<()> {
     let (clean, texts) = (disk.join("clean"), disk.join("dump"));
-    fs::create_dir_all(&texts).with_context(|| format!("cannot make {}", texts.display()))?;
+    fs::create_dir_all(&texts).with_context(|| format!("cannot create {}", texts.display()))?;
     let mut tool = DumpTool::start(kafka, &clean)?;
     for partition in entries(&clean)?.into_iter().filter(|path| path.is_dir()) {
         for path in entries(&partition)? {

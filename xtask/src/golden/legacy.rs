@@ -1,4 +1,4 @@
-//! Logs of magic 0 and 1, written with Kafka's record classes, and what its dump tool prints.
+//! Generates logs with magic 0 and 1 using Kafka's record classes.
 
 use std::fs;
 use std::path::Path;
@@ -8,11 +8,7 @@ use anyhow::{Context, Result};
 use crate::kafka::{DumpTool, Kafka};
 use crate::workspace::{self, entries, name};
 
-/// Makes `NAME/` and `NAME.dump.txt` for each magic under `dir`.
-///
-/// # Errors
-///
-/// When Java fails.
+/// Writes `NAME/` and `NAME.dump.txt` under `dir` for each magic value.
 pub(crate) fn make(kafka: &Kafka, dir: &Path) -> Result<()> {
     workspace::empty_dir(dir)?;
     workspace::run(kafka.java("harness.LegacyLogs").arg(dir))?;

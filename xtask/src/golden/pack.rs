@@ -1,4 +1,4 @@
-//! A folder in one compressed file: index files are mostly zeros, texts mostly the same.
+//! Packs fixtures as `.tar.zst`. Padded indexes and dumps compress very well.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,20 +9,16 @@ use anyhow::{Context, Result, ensure};
 
 use crate::workspace;
 
-/// Packs the folder `dir` into `file`.
-///
-/// # Errors
-///
-/// When `tar` fails or a file cannot be read or written.
+/// Packs `dir` into `file`.
 pub(crate) fn pack(dir: &Path, file: &Path) -> Result<()> {
     let mut tar = workspace::command("tar");
     tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    // Times stay: Kafka takes the age of an empty segment from its file.
+    // Modification times are kept because Kafka uses them as the age of empty segments.
     tar.arg("--directory").arg(dir).arg(".");
     let mut child = tar.stdout(Stdio::piped()).spawn().context("cannot start tar")?;
     let from = child.stdout.take().context("stdout is piped")?;
     if let Some(parent) = file.parent() {
-        fs::create_dir_all(parent).with_context(|| format!("cannot make {}", parent.display()))?;
+        fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
     }
     let to = File::create(file).with_context(|| format!("cannot write {}", file.display()))?;
     zstd::stream::copy_encode(from, to, 19).context("cannot compress")?;
@@ -30,11 +26,7 @@ pub(crate) fn pack(dir: &Path, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Unpacks `file` into the folder `dir`, which is emptied first.
-///
-/// # Errors
-///
-/// When `tar` fails or a file cannot be read or written.
+/// Empties `dir` and unpacks `file` into it.
 pub(crate) fn unpack(file: &Path, dir: &Path) -> Result<()> {
     workspace::empty_dir(dir)?;
     let from = File::open(file).with_context(|| format!("cannot open {}", file.display()))?;

@@ -1,4 +1,4 @@
-//! A single-node broker on ports that were free, in a directory of its own.
+//! Runs a single-node Kafka broker on free ports.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -12,10 +12,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::Kafka;
 
-/// How long a broker may take to start or to stop.
+/// The time limit for startup and for shutdown.
 const PATIENCE: Duration = Duration::from_mins(5);
 
-/// It lives for seconds: no time for the better compiler, nor for threads of a collector.
+/// A short-lived JVM starts faster with only the C1 compiler and the serial collector.
 const JVM_OPTIONS: [&str; 4] = [
     "-Xmx512m",
     "-XX:+UseSerialGC",
@@ -23,7 +23,7 @@ const JVM_OPTIONS: [&str; 4] = [
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=info",
 ];
 
-/// As `kafka-server-start.sh` and `kafka-run-class.sh` have it.
+/// The options of `kafka-server-start.sh` and `kafka-run-class.sh`.
 const SHIPPED_OPTIONS: [&str; 7] = [
     "-Xmx1G",
     "-Xms1G",
@@ -34,7 +34,7 @@ const SHIPPED_OPTIONS: [&str; 7] = [
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=info",
 ];
 
-/// Any id does: it only has to be the same at every start.
+/// An arbitrary ID that stays the same across restarts.
 const CLUSTER_ID: &str = "QWxsdXZpdW1PcmFjbGUwMA";
 
 /// A running broker; killed when dropped.
@@ -46,12 +46,9 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    /// Starts a broker on `data`, formatting it first where it is new, and waits until it serves.
-    /// What it logs goes to `log`. `extra` are further lines of its properties.
+    /// Starts a broker on `data`, formatting it if necessary, and waits until it is ready.
     ///
-    /// # Errors
-    ///
-    /// When it does not come up in two minutes.
+    /// Output goes to `log`. The property lines in `extra` override the defaults.
     pub(crate) fn start(kafka: &Kafka, data: &Path, log: &Path, extra: &str) -> Result<Self> {
         let lines = format!("{IMPATIENT}{extra}");
         let mut broker = Prepared::new(kafka, data, log, &lines)?.spawn(kafka, &JVM_OPTIONS)?;
@@ -59,12 +56,8 @@ impl Broker {
         Ok(broker)
     }
 
-    /// Formats `data`, then starts a broker with Kafka's defaults, and the heap and the collector
-    /// of its scripts, and does not wait for it; also returns when that was.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started.
+    /// Formats `data` and spawns a broker with Kafka's default config and JVM options. Returns
+    /// immediately, with the spawn time.
     pub(crate) fn spawn_as_shipped(
         kafka: &Kafka,
         data: &Path,
@@ -75,43 +68,35 @@ impl Broker {
         Ok((prepared.spawn(kafka, &SHIPPED_OPTIONS)?, began))
     }
 
-    /// What clients connect to.
+    /// Returns the bootstrap address.
     pub(crate) fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Where it listens.
+    /// Returns the client port.
     pub(crate) const fn port(&self) -> u16 {
         self.port
     }
 
-    /// The process.
+    /// Returns the process ID.
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// A controlled shutdown.
-    ///
-    /// # Errors
-    ///
-    /// When it takes more than two minutes.
+    /// Performs a controlled shutdown.
     pub(crate) fn stop(mut self) -> Result<()> {
-        let id = i32::try_from(self.child.id()).context("a process id is an i32")?;
-        let pid = Pid::from_raw(id).context("a process id is not 0")?;
+        let id = i32::try_from(self.child.id()).context("process ID out of range")?;
+        let pid = Pid::from_raw(id).context("process ID is 0")?;
         kill_process(pid, Signal::TERM).context("cannot stop the broker")?;
         let start = Instant::now();
         while self.child.try_wait().context("cannot wait for the broker")?.is_none() {
-            ensure!(start.elapsed() < PATIENCE, "the broker does not stop: {}", self.log.display());
+            ensure!(start.elapsed() < PATIENCE, "shutdown timed out; see {}", self.log.display());
             thread::sleep(Duration::from_millis(50));
         }
         Ok(())
     }
 
-    /// A SIGKILL, as a power cut for the process alone.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be sent.
+    /// Sends SIGKILL and waits for the exit.
     pub(crate) fn kill(mut self) -> Result<()> {
         self.child.kill().context("cannot kill the broker")?;
         self.child.wait().context("cannot wait for the broker")?;
@@ -122,7 +107,7 @@ impl Broker {
         let start = Instant::now();
         while start.elapsed() < PATIENCE {
             if let Some(status) = self.child.try_wait().context("cannot wait for the broker")? {
-                bail!("the broker ended ({status}): {}", self.log.display());
+                bail!("the broker exited ({status}); see {}", self.log.display());
             }
             let text = fs::read_to_string(&self.log).unwrap_or_default();
             if text.contains("Kafka Server started") {
@@ -130,11 +115,11 @@ impl Broker {
             }
             thread::sleep(Duration::from_millis(100));
         }
-        bail!("the broker does not come up: {}", self.log.display())
+        bail!("broker startup timed out; see {}", self.log.display())
     }
 }
 
-/// What a broker is started with.
+/// A configured broker that has not been started.
 struct Prepared {
     properties: PathBuf,
     log: PathBuf,
@@ -142,7 +127,7 @@ struct Prepared {
 }
 
 impl Prepared {
-    /// Writes the properties, and formats `data` where it is new.
+    /// Writes the properties, and formats `data` if it is new.
     fn new(kafka: &Kafka, data: &Path, log: &Path, extra: &str) -> Result<Self> {
         let [port, controller] = free_ports()?;
         let properties = log.with_extension("properties");
@@ -171,17 +156,13 @@ impl Prepared {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // It may have ended already: then there is nothing to do.
+        // The process may have exited already.
         let _ended = self.child.kill();
         let _reaped = self.child.wait();
     }
 }
 
-/// A port that was free just now.
-///
-/// # Errors
-///
-/// When there is none.
+/// Returns a port that is currently free.
 pub(crate) fn free_port() -> Result<u16> {
     free_ports().map(|[port, _]| port)
 }
@@ -216,7 +197,7 @@ share.coordinator.state.topic.min.isr=1
     )
 }
 
-/// What a test does not wait for.
+/// Short delays and small indexes for tests.
 const IMPATIENT: &str = "group.initial.rebalance.delay.ms=0
 log.index.size.max.bytes=4096
 log.retention.ms=-1

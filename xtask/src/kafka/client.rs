@@ -1,4 +1,4 @@
-//! Real clients in one JVM, which live on while the broker is killed and started again.
+//! Runs Kafka's Java clients in one JVM that outlives broker restarts.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
@@ -44,11 +44,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Starts the JVM; nothing is connected yet.
-    ///
-    /// # Errors
-    ///
-    /// When it does not start.
+    /// Starts the JVM.
     pub(crate) fn start(kafka: &Kafka, bootstrap: &str) -> Result<Self> {
         let options = [
             "-Xmx512m",
@@ -64,27 +60,19 @@ impl Client {
         Ok(Self { child, commands, answers })
     }
 
-    /// Has the clients do one thing; the harness says what there is, and what the answer holds.
-    ///
-    /// # Errors
-    ///
-    /// When they cannot, with the text of Kafka's exception.
+    /// Runs a command documented in `Client.java` and returns the response lines.
     pub(crate) fn run(&mut self, words: &[&str]) -> Result<Vec<String>> {
         let what = || words.iter().take(3).copied().collect::<Vec<_>>().join(" ");
         let line = format!("{}\n", words.join("\t"));
         let commands = self.commands.as_mut().context("stdin is piped")?;
-        commands.write_all(line.as_bytes()).context("the clients are gone")?;
+        commands.write_all(line.as_bytes()).context("lost the pipe to the client JVM")?;
         let first = self.answer()?;
         let Some(count) = first.strip_prefix("ok ") else { bail!("`{}`: {first}", what()) };
-        let count: usize = count.parse().context("the clients count their lines")?;
+        let count: usize = count.parse().context("invalid line count in the response")?;
         (0..count).map(|_| self.answer()).collect()
     }
 
-    /// Sends records, all at once, and returns the offset and the time of each.
-    ///
-    /// # Errors
-    ///
-    /// As [`run`](Self::run).
+    /// Sends the records together and returns the offset and timestamp of each.
     pub(crate) fn send(
         &mut self,
         producer: &str,
@@ -99,12 +87,7 @@ impl Client {
         answers.iter().map(|line| pair(line)).collect()
     }
 
-    /// Reads a topic from its beginning: the first offset, the end, and all records between.
-    /// Waits a little where the log does not end at `end` yet.
-    ///
-    /// # Errors
-    ///
-    /// As [`run`](Self::run).
+    /// Returns a topic's start offset, end offset and records. Waits briefly for it to reach `end`.
     pub(crate) fn read(
         &mut self,
         topic: &str,
@@ -112,7 +95,7 @@ impl Client {
         end: i64,
     ) -> Result<(i64, i64, Vec<Seen>)> {
         let answers = self.run(&["read", topic, isolation, &end.to_string()])?;
-        let (head, lines) = answers.split_first().context("the range comes first")?;
+        let (head, lines) = answers.split_first().context("the response has no offset range")?;
         let (begin, end) = pair(head)?;
         let records = lines.iter().map(|line| parse(line)).collect::<Result<Vec<Seen>>>()?;
         Ok((begin, end, records))
@@ -120,15 +103,15 @@ impl Client {
 
     fn answer(&mut self) -> Result<String> {
         let mut line = String::new();
-        let bytes = self.answers.read_line(&mut line).context("the clients are gone")?;
-        ensure!(bytes > 0, "the clients have ended");
+        let bytes = self.answers.read_line(&mut line).context("lost the pipe to the client JVM")?;
+        ensure!(bytes > 0, "the client JVM exited");
         Ok(line.trim_end_matches('\n').to_owned())
     }
 }
 
 impl Drop for Client {
     fn drop(&mut self) {
-        // The end of its stdin ends it.
+        // The JVM exits when its stdin is closed.
         drop(self.commands.take());
         let _status = self.child.wait();
     }
@@ -150,14 +133,14 @@ fn text(record: &Seen) -> String {
 
 fn parse(line: &str) -> Result<Seen> {
     let mut words = line.split('\t');
-    let mut word = || words.next().with_context(|| format!("`{line}` is no record"));
+    let mut word = || words.next().with_context(|| format!("invalid record `{line}`"));
     let (offset, kind, record) = (word()?.parse()?, word()?, word()?);
     let bytes = |text: &str| match text {
         "*" => Ok(None),
         text => BASE64.decode(text).map(Some),
     };
     let parts: Vec<&str> = record.split(',').collect();
-    let [time, key, value, headers @ ..] = &*parts else { bail!("`{line}` is no record") };
+    let [time, key, value, headers @ ..] = &*parts else { bail!("invalid record `{line}`") };
     let header = |pair: &[&str]| {
         Ok((bytes(pair[0])?.unwrap_or_default(), bytes(pair.get(1).copied().unwrap_or("*"))?))
     };

@@ -1,4 +1,4 @@
-//! One address for a broker that comes back on another port: clients stay what they are.
+//! A TCP relay that gives clients a stable address across broker restarts.
 
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -8,7 +8,7 @@ use std::thread;
 
 use anyhow::{Context, Result};
 
-/// Forwards connections to wherever the broker is now; while it is nowhere, they end at once.
+/// Forwards connections to the broker's current port, or closes them if there is none.
 #[derive(Debug)]
 pub(crate) struct Relay {
     port: u16,
@@ -17,11 +17,7 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    /// Listens on a port that was free.
-    ///
-    /// # Errors
-    ///
-    /// When there is none.
+    /// Listens on a free port.
     pub(crate) fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").context("no free port")?;
         let port = listener.local_addr().context("no port")?.port();
@@ -34,7 +30,7 @@ impl Relay {
                     break;
                 }
                 if let (Ok(client), port @ 1..) = (client, target.load(Ordering::Acquire)) {
-                    // A broker that is just gone refuses: the client tries again.
+                    // If the broker has just exited, the client retries.
                     let _refused = forward(client, port);
                 }
             }
@@ -42,12 +38,12 @@ impl Relay {
         Ok(relay)
     }
 
-    /// What clients connect to.
+    /// Returns the address for clients.
     pub(crate) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// The broker is here from now on; 0 for nowhere.
+    /// Sets the broker's port. Zero means that there is no broker.
     pub(crate) fn point_at(&self, port: u16) {
         self.target.store(port, Ordering::Release);
     }
@@ -56,7 +52,7 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.closed.store(true, Ordering::Release);
-        // Wakes the listener, which then sees that it is done.
+        // Wakes the listener so that it sees the flag.
         let _woken = TcpStream::connect(("127.0.0.1", self.port));
     }
 }
@@ -72,7 +68,7 @@ fn forward(client: TcpStream, port: u16) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies until one side ends, then ends the other.
+/// Copies until either side closes, then closes both.
 fn pump(mut from: TcpStream, mut to: TcpStream) {
     let _ended = io::copy(&mut from, &mut to);
     for stream in [from, to] {

@@ -1,4 +1,4 @@
-//! Kafka's own log in one warm JVM, timed on demand.
+//! Drives Kafka's storage classes in a long-running JVM.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::Kafka;
 
-/// A JVM that times what Kafka's log does: see `Storage.java` for the commands.
+/// A JVM that times log operations. The commands are documented in `Storage.java`.
 #[derive(Debug)]
 pub(crate) struct Storage {
     child: Child,
@@ -17,19 +17,11 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Starts the JVM.
-    ///
-    /// # Errors
-    ///
-    /// When it does not start.
     pub(crate) fn start(kafka: &Kafka) -> Result<Self> {
         Self::start_as(kafka, "harness.Storage")
     }
 
-    /// Starts a JVM that answers other commands: see the class.
-    ///
-    /// # Errors
-    ///
-    /// When it does not start.
+    /// Starts a JVM with another harness class that uses the same line protocol.
     pub(crate) fn start_as(kafka: &Kafka, main: &str) -> Result<Self> {
         let mut java = kafka.java(main);
         java.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -39,34 +31,26 @@ impl Storage {
         Ok(Self { child, commands, answers })
     }
 
-    /// Runs a command and returns the figure that it answers with.
-    ///
-    /// # Errors
-    ///
-    /// When the JVM is gone: what went wrong is on stderr.
+    /// Runs a command and returns its numeric result. Exceptions are printed on stderr.
     pub(crate) fn run(&mut self, command: &str) -> Result<f64> {
         let figure = self.ask(command)?;
         figure.parse().with_context(|| format!("`{command}` answered {figure:?}"))
     }
 
-    /// Runs a command and returns the line that it answers with.
-    ///
-    /// # Errors
-    ///
-    /// As [`run`](Self::run).
+    /// Runs a command and returns its response line.
     pub(crate) fn ask(&mut self, command: &str) -> Result<String> {
         let commands = self.commands.as_mut().context("stdin is piped")?;
-        writeln!(commands, "{command}").context("Kafka's log is gone")?;
+        writeln!(commands, "{command}").context("lost the pipe to the JVM")?;
         let mut line = String::new();
-        self.answers.read_line(&mut line).context("Kafka's log is gone")?;
-        ensure!(!line.is_empty(), "Kafka's log ended at `{command}`");
+        self.answers.read_line(&mut line).context("lost the pipe to the JVM")?;
+        ensure!(!line.is_empty(), "the JVM exited during `{command}`");
         Ok(line.trim_end().to_owned())
     }
 }
 
 impl Drop for Storage {
     fn drop(&mut self) {
-        // The end of its stdin ends it.
+        // The JVM exits when its stdin is closed.
         drop(self.commands.take());
         let _status = self.child.wait();
     }

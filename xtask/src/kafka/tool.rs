@@ -1,4 +1,4 @@
-//! Kafka's dump tool in one JVM for many runs.
+//! Runs Kafka's dump tool repeatedly in one JVM.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use super::Kafka;
 use crate::workspace;
 
-/// What one run printed.
+/// The output of one run.
 #[derive(Debug)]
 pub(crate) struct Printed {
     pub(crate) code: i32,
@@ -30,10 +30,6 @@ pub(crate) struct DumpTool {
 
 impl DumpTool {
     /// Starts the JVM.
-    ///
-    /// # Errors
-    ///
-    /// When it does not start.
     pub(crate) fn start(kafka: &Kafka, dir: &Path) -> Result<Self> {
         let mut java = kafka.java("harness.Dump");
         java.current_dir(dir).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -46,20 +42,16 @@ impl DumpTool {
     }
 
     /// Runs the tool with these flags over these files.
-    ///
-    /// # Errors
-    ///
-    /// When the JVM is gone.
     pub(crate) fn run(&mut self, flags: &[&str], files: &str) -> Result<Printed> {
         let (out, err) = (self.out.to_string_lossy(), self.err.to_string_lossy());
         let words = [&*out, &*err].into_iter().chain(flags.iter().copied());
         let words: Vec<&str> = words.chain(["--files", files]).collect();
         let line = format!("{}\n", words.join("\t"));
         let runs = self.runs.as_mut().context("stdin is piped")?;
-        runs.write_all(line.as_bytes()).context("the dump tool is gone")?;
+        runs.write_all(line.as_bytes()).context("lost the pipe to the dump tool")?;
         let mut code = String::new();
-        self.codes.read_line(&mut code).context("the dump tool is gone")?;
-        let code = code.trim().parse().context("the dump tool ended")?;
+        self.codes.read_line(&mut code).context("lost the pipe to the dump tool")?;
+        let code = code.trim().parse().context("the dump tool exited")?;
         let stdout = fs::read(&self.out).context("cannot read what the dump tool printed")?;
         let stderr = fs::read(&self.err).context("cannot read what the dump tool printed")?;
         Ok(Printed { code, stdout, stderr: String::from_utf8_lossy(&stderr).into_owned() })
@@ -68,7 +60,7 @@ impl DumpTool {
 
 impl Drop for DumpTool {
     fn drop(&mut self) {
-        // The end of its stdin ends it.
+        // The JVM exits when its stdin is closed.
         drop(self.runs.take());
         let _status = self.child.wait();
     }

@@ -1,4 +1,4 @@
-//! The process that is killed.
+//! The writer process that gets killed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -12,16 +12,16 @@ use anyhow::{Context, Result};
 
 use crate::proof::{Dice, stamped_batch};
 
-/// The folder of the logs, in the folder of the run.
+/// The log directory, relative to the run's directory.
 pub(super) const DISK: &str = "disk";
 
-/// The folder of what was acknowledged.
+/// The directory of acknowledgement files.
 pub(super) const ACKS: &str = "acks";
 
-/// What the process says once its start is done.
+/// Printed when startup is complete.
 pub(super) const READY: &str = "ready";
 
-/// Threads that append, on as many partitions and one: two share the first.
+/// The number of writer threads. Two of them share the first partition.
 const THREADS: u64 = 3;
 
 /// Starts the logs and appends until the process dies.
@@ -29,7 +29,7 @@ pub(super) fn append_until_killed(dir: &Path, seed: u64) -> Result<()> {
     let manager = LogManager::start(broker(&dir.join(DISK))?)?;
     manager.tick_in_background(3);
     let acks = dir.join(ACKS);
-    fs::create_dir_all(&acks).context("cannot make the folder of acknowledgements")?;
+    fs::create_dir_all(&acks).context("cannot create the folder of acknowledgements")?;
     let mut logs = Vec::new();
     for partition in partitions() {
         manager.set_topic_config(partition.topic(), topic(partition.topic())?);
@@ -42,7 +42,7 @@ pub(super) fn append_until_killed(dir: &Path, seed: u64) -> Result<()> {
                 let number = usize::try_from(thread.saturating_sub(1)).unwrap_or(0);
                 let (log, acks) = (&logs[number], &acks);
                 let name = format!("{seed:016x}-{thread}");
-                // Stamps of one process and thread are its own.
+                // Each process and thread has its own stamp range.
                 let stamps = (seed << 40) | (thread << 36);
                 scope.spawn(move || append(log, acks, &name, Dice::new(stamps), stamps))
             })
@@ -60,13 +60,13 @@ fn append(log: &Log, acks: &Path, name: &str, mut dice: Dice, mut stamp: u64) ->
         let mut batch = stamped_batch(stamp, count, dice.index(400), codec, 1_700_000_000_000)?;
         let request = LeaderRequest::new(LeaderEpoch::new(0));
         let appended = log.append_as_leader(&mut batch, request)?;
-        let last = appended.last_offset.context("a batch was appended")?.get();
+        let last = appended.last_offset.context("the append returned no offset")?.get();
         let is_flushed = dice.one_in(64);
         if is_flushed {
             log.flush(false)?;
         }
         let line = format!("{} {last} {stamp} {count} {}\n", log.name(), u8::from(is_flushed));
-        // One call a line: it is in the page cache as a whole, or not at all.
+        // One `write` per line, so that a kill cannot tear it.
         acknowledged.write_all(line.as_bytes()).context("cannot acknowledge")?;
         stamp += count;
     }
@@ -77,12 +77,12 @@ fn ack_file(acks: &Path, name: &str) -> Result<File> {
     options.context("cannot open the file of acknowledgements")
 }
 
-/// The partitions that are written to.
+/// Returns the partitions to write to.
 pub(super) fn partitions() -> [TopicPartition; 2] {
     [TopicPartition::new("shared", 0), TopicPartition::new("flushed", 0)]
 }
 
-/// How both processes see the disk.
+/// Returns the broker config for the writer and the checker.
 pub(super) fn broker(disk: &Path) -> Result<BrokerConfig> {
     let dirs = disk.display().to_string();
     let properties = [
@@ -95,7 +95,7 @@ pub(super) fn broker(disk: &Path) -> Result<BrokerConfig> {
     Ok(BrokerConfig::from_properties(properties)?.0)
 }
 
-/// Small segments, so that kills hit rolls; one of the topics flushes by itself.
+/// Returns a config with small segments, so that kills hit rolls. One topic flushes automatically.
 fn topic(name: &str) -> Result<LogConfig> {
     let config = LogConfig::builder()
         .internal_segment_bytes(Some(200_000))

@@ -1,4 +1,4 @@
-//! What was acknowledged, and whether it is there.
+//! Checks that every acknowledged record survived.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -12,16 +12,16 @@ use super::child;
 use crate::proof::read_all;
 use crate::workspace;
 
-/// What the processes of one disk have acknowledged.
+/// The records acknowledged by all writers of one disk.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledged {
     /// The stamp at each offset of a log.
     logs: BTreeMap<String, BTreeMap<i64, u64>>,
-    /// Bytes that were taken from each file.
+    /// The number of bytes already read from each acknowledgement file.
     taken: HashMap<String, usize>,
 }
 
-/// What one process added.
+/// The acknowledgements of one process.
 #[derive(Debug, Default)]
 pub(super) struct New {
     pub(super) appends: usize,
@@ -30,7 +30,7 @@ pub(super) struct New {
 }
 
 impl Acknowledged {
-    /// Reads what was added since the last time.
+    /// Reads the acknowledgements added since the last call.
     pub(super) fn take(&mut self, acks: &Path) -> Result<New> {
         let mut new = New::default();
         if !acks.exists() {
@@ -49,7 +49,7 @@ impl Acknowledged {
         Ok(new)
     }
 
-    /// Reads every log and compares.
+    /// Compares every log with the acknowledgements.
     pub(super) fn check(&self, opened: &Opened) -> Result<()> {
         for partition in child::partitions() {
             let name = partition.to_string();
@@ -65,11 +65,11 @@ fn add(logs: &mut BTreeMap<String, BTreeMap<i64, u64>>, line: &str, new: &mut Ne
     let name = words.next().context("no name")?.to_owned();
     let last: i64 = words.next().context("no offset")?.parse()?;
     let numbers: Result<Vec<u64>, _> = words.map(str::parse).collect();
-    let [stamp, count, flushed] = numbers?[..] else { anyhow::bail!("not an acknowledgement") };
+    let [stamp, count, flushed] = numbers?[..] else { anyhow::bail!("malformed acknowledgement") };
     let log = logs.entry(name).or_default();
     let first = last + 1 - i64::try_from(count)?;
     for (offset, stamp) in (first..=last).zip(stamp..) {
-        ensure!(log.insert(offset, stamp).is_none(), "offset {offset} was given out twice");
+        ensure!(log.insert(offset, stamp).is_none(), "offset {offset} was assigned twice");
     }
     new.appends += 1;
     new.records += count;
@@ -99,14 +99,14 @@ impl Opened {
             ensure!(there == Some(stamp), "{offset} holds {there:?}, {stamp} was acknowledged");
         }
         let stamps: HashSet<_> = found.values().collect();
-        ensure!(stamps.len() == found.len(), "a record is there twice");
+        ensure!(stamps.len() == found.len(), "duplicate record");
         Ok(())
     }
 
-    /// A controlled shutdown: the next process starts without recovery.
+    /// Shuts down cleanly, so that the next process starts without recovery.
     pub(super) fn stop(self) -> Result<()> {
         let stopped = self.manager.stop(None)?;
-        ensure!(stopped.dirs.iter().all(|dir| dir.is_clean), "not stopped cleanly: {stopped:?}");
+        ensure!(stopped.dirs.iter().all(|dir| dir.is_clean), "unclean shutdown: {stopped:?}");
         Ok(())
     }
 }

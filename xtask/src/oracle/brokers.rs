@@ -1,5 +1,5 @@
-//! One directory under two brokers in turns, Kafka's and ours (`examples/broker`): each serves what
-//! the other took, and takes more. Two of the turns end by SIGKILL.
+//! Alternates Kafka and `alluvium-broker` on one directory. Each serves the other's records and
+//! appends more. Two turns end with SIGKILL.
 
 use std::path::Path;
 
@@ -15,14 +15,10 @@ use crate::workspace;
 
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-/// Records that each topic gets in a turn.
+/// The number of records per topic and turn.
 const RECORDS: usize = 40;
 
-/// Runs five turns, the first and the last Kafka's.
-///
-/// # Errors
-///
-/// When a broker or a client cannot go on.
+/// Runs five turns, starting and ending with Kafka.
 pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()> {
     workspace::empty_dir(work)?;
     let data = work.join("data");
@@ -44,7 +40,7 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
     Ok(())
 }
 
-/// Reads what is there, sends more, reads all.
+/// Checks the existing records, appends more and checks again.
 fn serve(
     kafka: &Kafka,
     address: &str,
@@ -59,13 +55,13 @@ fn serve(
             let settings = ["internal.segment.bytes=6000", "index.interval.bytes=300"];
             client.run(&[&["create", &*name], &settings[..]].concat())?;
         } else {
-            topic.read(&mut client, &format!("turn {turn}, as the other left it"), tally);
+            topic.read(&mut client, &format!("turn {turn}, after startup"), tally);
         }
         let codec = format!("compression.type={}", topic.codec.name());
         client.run(&["open", &name, &codec, "linger.ms=5"])?;
         topic.send(&mut client, turn)?;
         client.run(&["close", &name])?;
-        topic.read(&mut client, &format!("turn {turn}, with more"), tally);
+        topic.read(&mut client, &format!("turn {turn}, after producing"), tally);
     }
     Ok(())
 }
@@ -88,7 +84,7 @@ impl Topic {
         let sent = client.send(&name, &name, &to_send)?;
         for (record, (offset, _time)) in planned.iter().zip(sent) {
             let expected = self.end();
-            ensure!(offset == expected, "{name}: sent to {offset}, not to {expected}");
+            ensure!(offset == expected, "{name}: appended at {offset}, expected {expected}");
             self.records.push(PlannedRecord::seen(record, offset, None));
         }
         Ok(())

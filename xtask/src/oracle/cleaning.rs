@@ -1,6 +1,7 @@
-//! Two cleaners in turns on one directory, ours and a real broker's, with appends between. Whoever
-//! replays a topic gets the last value of every key each time, and no key twice where a cleaner
-//! says that it has been.
+//! Alternates our cleaner and Kafka's on one directory, with appends in between.
+//!
+//! A consumer must always get the latest value of every key, and no duplicate key below the cleaner
+//! checkpoint.
 
 mod history;
 
@@ -21,17 +22,13 @@ use crate::kafka::{Broker, Client, Kafka, Relay};
 use crate::tally::Tally;
 use crate::workspace;
 
-/// Three of each side.
+/// Three turns for each side.
 const TURNS: i64 = 6;
 
-/// How long a cleaner in the background may take.
+/// The time limit for background compaction.
 const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Runs all turns.
-///
-/// # Errors
-///
-/// When the broker, a client or a cleaner cannot go on.
 pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()> {
     workspace::empty_dir(work)?;
     let data = work.join("data");
@@ -52,41 +49,41 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
                 topic.create(&mut client)?;
             }
         } else {
-            replay(&mut client, &data, &topics, &format!("turn {turn}, before it"), tally);
+            replay(&mut client, &data, &topics, &format!("turn {turn}, before appending"), tally);
         }
         if turn <= TURNS {
             their_turn(&mut client, &data, turn, &mut topics)?;
             replay(&mut client, &data, &topics, &format!("turn {turn}, Kafka's"), tally);
         }
         relay.point_at(0);
-        // A cleaner is killed as well.
+        // One turn ends with SIGKILL.
         if turn == 3 { broker.kill()? } else { broker.stop()? }
     }
     for topic in &topics {
-        tally.check(&format!("the judge of {} can say no", topic.name), topic.is_a_judge());
+        tally.check(&format!("the checker for {} detects errors", topic.name), topic.is_a_judge());
     }
     Ok(())
 }
 
-/// More records through real clients, then Kafka's cleaner.
+/// Produces records through Kafka and waits for its cleaner.
 fn their_turn(client: &mut Client, data: &Path, turn: i64, topics: &mut [History]) -> Result<()> {
     for topic in &mut *topics {
         topic.send(client, turn).with_context(|| format!("cannot send to {}", topic.name))?;
     }
     let start = Instant::now();
     while topics.iter().any(|topic| cleaned_to(data, topic) <= topic.turn_began) {
-        ensure!(start.elapsed() < PATIENCE, "Kafka's cleaner does not come by");
+        ensure!(start.elapsed() < PATIENCE, "timed out waiting for Kafka's cleaner");
         thread::sleep(Duration::from_millis(100));
     }
     Ok(())
 }
 
-/// More records by ourselves, then our cleaner.
+/// Appends records through our log and runs our cleaner.
 fn our_turn(data: &Path, turn: i64, topics: &mut [History], tally: &mut Tally) -> Result<()> {
     let gate = CleanerGate::new();
     let settings = topics.iter().map(|topic| (topic.name, topic.settings));
     let (manager, _report) = ours::open(data, settings, Some(gate.clone()))?;
-    read(&manager, data, topics, &format!("turn {turn}, before it"), tally);
+    read(&manager, data, topics, &format!("turn {turn}, before appending"), tally);
     for topic in &mut *topics {
         let log = ours::log(&manager, topic.name)?;
         topic.append(&log, turn).with_context(|| format!("cannot append to {}", topic.name))?;
@@ -95,9 +92,9 @@ fn our_turn(data: &Path, turn: i64, topics: &mut [History], tally: &mut Tally) -
     clean_all(&cleaner)?;
     drop(cleaner);
     for topic in &*topics {
-        let what = format!("turn {turn}: our cleaner has been over {}", topic.name);
+        let what = format!("turn {turn}: our cleaner compacted {}", topic.name);
         let moved = cleaned_to(data, topic) > topic.turn_began;
-        let report = || if moved { Ok(()) } else { bail!("its checkpoint has not moved") };
+        let report = || if moved { Ok(()) } else { bail!("the cleaner checkpoint did not advance") };
         tally.check(&what, report());
     }
     read(&manager, data, topics, &format!("turn {turn}, ours"), tally);
@@ -105,7 +102,7 @@ fn our_turn(data: &Path, turn: i64, topics: &mut [History], tally: &mut Tally) -
 }
 
 fn clean_all(cleaner: &LogCleaner) -> Result<()> {
-    // Far more than there are logs: it must come to an end.
+    // The bound is far above the number of logs. Reaching it means that cleaning never finishes.
     for _ in 0..100 {
         let round = cleaner.tick();
         if round.is_idle() {
@@ -113,10 +110,10 @@ fn clean_all(cleaner: &LogCleaner) -> Result<()> {
         }
         let Outcome::Cleaned(_) = round.outcome else { bail!("{:?}", round.outcome) };
     }
-    bail!("our cleaner finds no end")
+    bail!("our cleaner never finishes")
 }
 
-/// What our logs hold.
+/// Checks the contents of our logs.
 fn read(manager: &LogManager, data: &Path, topics: &[History], when: &str, tally: &mut Tally) {
     for topic in topics {
         let seen = ours::log(manager, topic.name)
@@ -126,10 +123,10 @@ fn read(manager: &LogManager, data: &Path, topics: &[History], when: &str, tally
     }
 }
 
-/// What a consumer gets from the broker.
+/// Checks the records that Kafka serves.
 fn replay(client: &mut Client, data: &Path, topics: &[History], when: &str, tally: &mut Tally) {
     for topic in topics {
-        // Before the records are read: the cleaner may go on meanwhile.
+        // Read the checkpoint first, because the cleaner runs concurrently.
         let cleaned = cleaned_to(data, topic);
         let seen = client.read(topic.name, "read_committed", topic.end);
         let view = seen.map(|(begin, end, records)| ours::View { begin, end, records });
@@ -138,11 +135,10 @@ fn replay(client: &mut Client, data: &Path, topics: &[History], when: &str, tall
     }
 }
 
-/// The offset below which a cleaner has been, 0 where none was.
+/// Returns the cleaner checkpoint, or 0 if there is none.
 fn cleaned_to(data: &Path, topic: &History) -> i64 {
     let offsets = OffsetCheckpoint::read(&Io::default(), CheckpointKind::Cleaner, data);
     let partition = TopicPartition::new(topic.name, 0);
-    // A file that is being replaced is there before and after: an error has no other cause than
-    // that it has not been written yet.
+    // The file is replaced atomically, so an error means that it does not exist yet.
     offsets.ok().and_then(|offsets| offsets.offset(&partition)).map_or(0, Offset::get)
 }

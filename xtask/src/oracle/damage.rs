@@ -1,4 +1,4 @@
-//! Copies of partitions, each damaged in one way that a disk knows.
+//! Creates copies of partitions, each with one kind of corruption.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use crate::kafka::copy_tree;
 use crate::workspace::{entries, name};
 
-/// One way to damage a log: where, as a share of its bytes, and how.
+/// The name of a corruption and the function that applies it to a segment.
 type Damage = (&'static str, fn(&mut Vec<u8>));
 
 const DAMAGES: [Damage; 6] = [
@@ -20,11 +20,7 @@ const DAMAGES: [Damage; 6] = [
     ("noise-tail", |log| log.extend((0..999_u16).map(|at| at.wrapping_mul(193).to_be_bytes()[1]))),
 ];
 
-/// Writes `to/PARTITION.DAMAGE-0/` for the partitions whose files are few.
-///
-/// # Errors
-///
-/// When a file cannot be read or written.
+/// Writes `to/PARTITION.DAMAGE-0/` for the partitions that have few files.
 pub(super) fn make(disk: &Path, to: &Path) -> Result<()> {
     for partition in entries(disk)?.into_iter().filter(|path| path.is_dir()) {
         for (damage, apply) in DAMAGES {
@@ -46,7 +42,7 @@ pub(super) fn make(disk: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Flips the lowest bit of the byte `share / of` of the way in.
+/// Flips the lowest bit of the byte at the fraction `share / of` of the file.
 fn flip(log: &mut [u8], of: usize, share: usize) {
     let at = log.len() / of * share;
     if let Some(byte) = log.get_mut(at) {

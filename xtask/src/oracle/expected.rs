@@ -1,4 +1,4 @@
-//! What Kafka's dump tool must print for a whole partition, from the plan alone.
+//! Derives the expected output of Kafka's dump tool from the planned batches.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,17 +9,13 @@ use anyhow::{Context, Result, ensure};
 use super::plan::{Content, Planned, Producer};
 use crate::workspace::{entries, name};
 
-/// The text for each log of a partition, by path from the folder above. How the batches spread
-/// over the logs is taken from the names of the files, everything else from the plan.
-///
-/// # Errors
-///
-/// When a batch cannot be built, or belongs to no log.
+/// Returns the expected dump of each segment, keyed by its path in the log directory. Only the
+/// segment boundaries come from the disk.
 pub(super) fn logs(partition: &Path, batches: &[Planned]) -> Result<BTreeMap<String, String>> {
     let mut bases = Vec::new();
     for path in entries(partition)? {
         if let Some(base) = name(&path).strip_suffix(".log") {
-            bases.push(base.parse::<i64>().context("a log is named by an offset")?);
+            bases.push(base.parse::<i64>().context("the segment name is not an offset")?);
         }
     }
     let mut texts = BTreeMap::new();
@@ -42,7 +38,7 @@ pub(super) fn logs(partition: &Path, batches: &[Planned]) -> Result<BTreeMap<Str
     Ok(texts)
 }
 
-/// The lines of all transaction indexes, in order.
+/// Returns the expected lines for all transaction indexes, in order.
 pub(super) fn aborted(batches: &[Planned]) -> String {
     let mut open: BTreeMap<i64, i64> = BTreeMap::new();
     let mut lines = Vec::new();
@@ -65,7 +61,7 @@ pub(super) fn aborted(batches: &[Planned]) -> String {
     lines.concat()
 }
 
-/// The lines of the newest snapshot, in any order.
+/// Returns the expected lines for the latest producer snapshot, in any order.
 pub(super) fn producers(batches: &[Planned]) -> String {
     let mut lines: BTreeMap<i64, Line> = BTreeMap::new();
     for batch in batches {
@@ -76,7 +72,7 @@ pub(super) fn producers(batches: &[Planned]) -> String {
     lines.into_iter().map(|(id, line)| line.text(id)).collect()
 }
 
-/// What a snapshot holds of one producer.
+/// One producer's snapshot entry.
 #[derive(Debug)]
 struct Line {
     epoch: i16,
@@ -118,7 +114,7 @@ impl Line {
         let Self { epoch, coordinator_epoch, open_from, last_time, last_batch } = self;
         let open =
             open_from.map_or("OptionalLong.empty".to_owned(), |at| format!("OptionalLong[{at}]"));
-        // The file has one time a producer, of batch or marker, and the tool prints it twice.
+        // The snapshot stores one timestamp per producer, which the tool prints twice.
         let last_batch = last_batch.as_ref().map_or(String::new(), |it| format!("{it}{last_time}"));
         format!(
             "producerId: {id} producerEpoch: {epoch} coordinatorEpoch: {coordinator_epoch} \

@@ -1,4 +1,4 @@
-//! A disk that Kafka writes now, with another seed than the repository's.
+//! Runs the conformance checks on a disk that Kafka generates with a new seed.
 
 use std::path::{Path, PathBuf};
 
@@ -9,11 +9,7 @@ use crate::golden;
 use crate::kafka::Kafka;
 use crate::tally::Tally;
 
-/// Makes the disk, checks everything that `conformance` knows, and returns its folder.
-///
-/// # Errors
-///
-/// When Kafka fails.
+/// Generates and checks the disk, and returns its directory.
 pub(super) fn check(
     kafka: &Kafka,
     alluvium: &Alluvium,

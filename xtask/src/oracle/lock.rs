@@ -1,4 +1,4 @@
-//! The lock of a log directory excludes a JVM, and a JVM excludes us.
+//! Checks that our log directory lock and a JVM's exclude each other.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -11,15 +11,11 @@ use crate::kafka::Kafka;
 use crate::tally::Tally;
 use crate::workspace;
 
-/// Tries both orders, and once more after each has let go.
-///
-/// # Errors
-///
-/// When the folder cannot be made.
+/// Locks in both orders, and again after each release.
 pub(super) fn check(kafka: &Kafka, dir: &Path, tally: &mut Tally) -> Result<()> {
     workspace::empty_dir(dir)?;
-    tally.check("a JVM is refused what we have locked", jvm_is_refused(kafka, dir));
-    tally.check("we are refused what a JVM has locked", we_are_refused(kafka, dir));
+    tally.check("our lock excludes a JVM", jvm_is_refused(kafka, dir));
+    tally.check("a JVM's lock excludes us", we_are_refused(kafka, dir));
     Ok(())
 }
 
@@ -29,29 +25,29 @@ fn jvm_is_refused(kafka: &Kafka, dir: &Path) -> Result<()> {
     drop(probe.stdin.take());
     probe.wait().context("cannot wait for the JVM")?;
     drop(lock);
-    ensure!(answer == "refused", "the JVM says it has {answer} the directory");
+    ensure!(answer == "refused", "the JVM's lock attempt returned `{answer}`");
     Ok(())
 }
 
 fn we_are_refused(kafka: &Kafka, dir: &Path) -> Result<()> {
     let (mut probe, answer) = probe(kafka, dir)?;
     let ours = DirLock::acquire(dir);
-    // The JVM lets go when its stdin ends.
+    // The JVM releases the lock when its stdin is closed.
     drop(probe.stdin.take());
     probe.wait().context("cannot wait for the JVM")?;
-    ensure!(answer == "locked", "the JVM was {answer} though nobody held the lock");
+    ensure!(answer == "locked", "the JVM returned `{answer}` for a free lock");
     ensure!(ours.is_err(), "we got a lock that a JVM holds");
-    DirLock::acquire(dir).context("the JVM has let go, and we are still refused")?;
+    DirLock::acquire(dir).context("cannot lock after the JVM released the lock")?;
     Ok(())
 }
 
-/// Starts a JVM that tries to lock the directory, and returns what it says.
+/// Starts a JVM that tries to lock the directory, and returns its response.
 fn probe(kafka: &Kafka, dir: &Path) -> Result<(Child, String)> {
     let mut java = kafka.java("harness.LockProbe");
     java.arg(dir.join(".lock")).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = java.spawn().context("cannot start a JVM")?;
     let mut answer = String::new();
     let stdout = child.stdout.take().context("stdout is piped")?;
-    BufReader::new(stdout).read_line(&mut answer).context("the JVM says nothing")?;
+    BufReader::new(stdout).read_line(&mut answer).context("no response from the JVM")?;
     Ok((child, answer.trim().to_owned()))
 }

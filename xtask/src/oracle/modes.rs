@@ -1,4 +1,4 @@
-//! Our `dump --format kafka` against the live tool, file by file and mode by mode.
+//! Compares `dump --format kafka` with Kafka's dump tool for every file and mode.
 
 use std::path::Path;
 
@@ -9,14 +9,14 @@ use crate::kafka::{DumpTool, Kafka, Printed};
 use crate::tally::{Tally, same_text};
 use crate::workspace::{entries, name};
 
-/// Flags, and the kinds of file that they matter for.
+/// A set of flags and the file extensions that they apply to.
 type Mode = (&'static [&'static str], &'static [&'static str]);
 
 const LOGS: &[&str] = &["log", "checkpoint"];
 const INDEXES: &[&str] = &["index", "timeindex"];
 const OTHERS: &[&str] = &["txnindex", "snapshot"];
 
-/// Every mode of ours.
+/// All supported modes.
 pub(super) const EVERY: [Mode; 8] = [
     (&[], LOGS),
     (&["--print-data-log"], LOGS),
@@ -28,14 +28,10 @@ pub(super) const EVERY: [Mode; 8] = [
     (&["--print-data-log"], OTHERS),
 ];
 
-/// What shows damage best.
+/// The modes that best expose corruption.
 pub(super) const DEEP: [Mode; 2] = [(&["--deep-iteration"], LOGS), (&[], INDEXES)];
 
 /// Compares what both print for every file of every partition in `disk`.
-///
-/// # Errors
-///
-/// When the live tool is gone.
 pub(super) fn check(
     kafka: &Kafka,
     alluvium: &Alluvium,
@@ -58,8 +54,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Where Kafka's tool ends well, both texts are the same. Where it dies, ours says at least as
-/// much, and exits with 1.
+/// Requires identical output if Kafka's tool succeeds. If it fails, ours must print at least as
+/// much and exit with 1.
 fn compare(
     alluvium: &Alluvium,
     disk: &Path,
@@ -75,7 +71,7 @@ fn compare(
         return same_text(&ours.stdout, &theirs.stdout);
     }
     let death = theirs.stderr.lines().next().unwrap_or_default();
-    ensure!(ours.status.code() == Some(1), "{}, but Kafka's tool dies: {death}", ours.status);
+    ensure!(ours.status.code() == Some(1), "{}, but Kafka's tool failed: {death}", ours.status);
     ensure!(!ours.stderr.is_empty(), "nothing on stderr");
     let shared = ours.stdout.len().min(theirs.stdout.len());
     same_text(&ours.stdout[..shared], &theirs.stdout)

@@ -1,4 +1,4 @@
-//! Our side of a directory that changes hands: our logs on it, and what they hold.
+//! Opens and reads a directory shared with Kafka through our `LogManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,13 +15,13 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::kafka::Seen;
 
-/// Bytes of a fetch: a few batches.
+/// The fetch size, which covers a few batches.
 const FETCH_BYTES: u32 = 2_000;
 
-/// No batch of ours inflates to more.
+/// The decompression limit in bytes.
 const INFLATED_BYTES: usize = 1 << 20;
 
-/// What somebody saw of a partition.
+/// A consumer's view of a partition.
 #[derive(Clone, Debug, Default)]
 pub(super) struct View {
     pub(super) begin: i64,
@@ -29,14 +29,10 @@ pub(super) struct View {
     pub(super) records: Vec<Seen>,
 }
 
-/// A topic of one partition and its settings, in Kafka's keys.
+/// A single-partition topic and its config overrides.
 pub(super) type Settings<'a> = (&'a str, &'a [(&'static str, &'static str)]);
 
-/// Starts our logs on `data`, with a cleaner where there is a gate for it.
-///
-/// # Errors
-///
-/// When they do not start, or the directory is not sound.
+/// Starts a manager on `data`, with the cleaning gate if one is given.
 pub(super) fn open<'a>(
     data: &Path,
     topics: impl Iterator<Item = Settings<'a>>,
@@ -47,7 +43,7 @@ pub(super) fn open<'a>(
         ("log.dirs", &*dir),
         ("log.index.size.max.bytes", "4096"),
         ("log.retention.ms", "-1"),
-        // There is no coordinator here to verify them with.
+        // There is no coordinator to verify transactions with.
         ("transaction.partition.verification.enable", "false"),
     ];
     let (config, _unknown) = BrokerConfig::from_properties(properties)?;
@@ -69,36 +65,24 @@ pub(super) fn open<'a>(
     Ok((manager, report))
 }
 
-/// The log of a topic.
-///
-/// # Errors
-///
-/// When it is not here.
+/// Returns the topic's log.
 pub(super) fn log(manager: &LogManager, topic: &str) -> Result<Log> {
     let log = manager.log(&TopicPartition::new(topic, 0))?;
-    // One replica: whatever is in the log is committed.
+    // With a single replica, every record is committed.
     log.update_high_watermark(log.log_end_offset())?;
     Ok(log)
 }
 
-/// Stops our logs.
-///
-/// # Errors
-///
-/// When one of them cannot be closed properly.
+/// Stops the manager, and fails unless the shutdown is clean.
 pub(super) fn stop(manager: &LogManager) -> Result<()> {
     let report = manager.stop(None)?;
     for dir in report.dirs {
-        ensure!(dir.is_clean, "not stopped properly: {:?}", dir.failed);
+        ensure!(dir.is_clean, "unclean shutdown: {:?}", dir.failed);
     }
     Ok(())
 }
 
 /// Reads a log as a consumer does.
-///
-/// # Errors
-///
-/// When a batch is damaged or a read yields nothing.
 pub(super) fn view(log: &Log, isolation: Isolation) -> Result<View> {
     let begin = log.log_start_offset();
     let end = match isolation {
@@ -109,7 +93,7 @@ pub(super) fn view(log: &Log, isolation: Isolation) -> Result<View> {
     let (mut next, mut bytes) = (begin, Vec::new());
     while next < end {
         let fetched = log.read(next, FETCH_BYTES, isolation, true)?;
-        let slice = fetched.slice.as_ref().context("nothing to read below the end")?;
+        let slice = fetched.slice.as_ref().context("empty read below the log end")?;
         bytes.clear();
         slice.read_to(&mut bytes).context("cannot read a slice")?;
         let before = next;
@@ -121,24 +105,24 @@ pub(super) fn view(log: &Log, isolation: Isolation) -> Result<View> {
         for entry in Entries::new(&bytes, Position::new(0)) {
             // A fetch may end inside a batch: the next one begins with it.
             let Ok(entry) = entry else { break };
-            let Entry::Batch(batch) = entry else { bail!("a message of an old format") };
+            let Entry::Batch(batch) = entry else { bail!("unexpected legacy message") };
             reader.take(&batch)?;
             next = batch.header().next_offset();
         }
-        ensure!(next > before, "no whole batch at {before}");
+        ensure!(next > before, "no complete batch at {before}");
     }
     Ok(View { begin: begin.get(), end: end.get(), records: reader.records })
 }
 
-/// Takes batches apart, and leaves out what was aborted.
+/// Decodes batches and filters out aborted records.
 #[derive(Default)]
 struct Reader {
     begin: i64,
     decompressor: Decompressor,
     inflated: Vec<u8>,
-    /// Producers by the first offset of their transaction.
+    /// The producers of aborted transactions, by first offset.
     aborted: BTreeMap<i64, BTreeSet<ProducerId>>,
-    /// Producers inside a transaction that was aborted.
+    /// The producers currently inside an aborted transaction.
     dropping: BTreeSet<ProducerId>,
     records: Vec<Seen>,
 }
@@ -157,7 +141,7 @@ impl Reader {
             let record = record?;
             if attributes.is_control() {
                 let marker = ControlRecord::parse(record.key(), record.value());
-                ensure!(marker.is_ok(), "a control record that is none at {}", record.offset());
+                ensure!(marker.is_ok(), "invalid control record at {}", record.offset());
                 producer.map(|producer| self.dropping.remove(&producer));
                 continue;
             }

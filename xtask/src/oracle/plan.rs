@@ -1,5 +1,4 @@
-//! Batches to write, and the text that Kafka's dump tool must print for them: both are made from
-//! the plan, neither from the other.
+//! Planned batches. The bytes and the expected dump are derived from a plan independently.
 
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, Codec, EndTxnMarker, Header, LeaderEpoch, Offset, Position,
@@ -22,7 +21,7 @@ pub(super) struct Planned {
     pub(super) content: Content,
 }
 
-/// Who wrote a batch.
+/// The producer fields of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Producer {
     pub(super) id: i64,
@@ -30,7 +29,7 @@ pub(super) struct Producer {
     pub(super) sequence: i32,
 }
 
-/// What is in a batch.
+/// The contents of a batch.
 #[derive(Clone, Debug)]
 pub(super) enum Content {
     /// Records, one offset each.
@@ -39,7 +38,7 @@ pub(super) enum Content {
     Marker { outcome: TxnOutcome, coordinator_epoch: i32, timestamp: i64 },
 }
 
-/// One record as planned: texts, so that the dump shows them.
+/// A planned record. It holds strings so that the dump can show them.
 #[derive(Clone, Debug)]
 pub(super) struct PlannedRecord {
     pub(super) timestamp: i64,
@@ -49,7 +48,7 @@ pub(super) struct PlannedRecord {
 }
 
 impl Planned {
-    /// A plain batch of these records.
+    /// Plans a plain batch.
     pub(super) const fn new(base_offset: i64, records: Vec<PlannedRecord>) -> Self {
         Self {
             base_offset,
@@ -63,7 +62,7 @@ impl Planned {
         }
     }
 
-    /// The offset after the batch.
+    /// Returns the offset after the batch.
     pub(super) fn next_offset(&self) -> i64 {
         let count = match &self.content {
             Content::Records(records) => records.len(),
@@ -72,17 +71,13 @@ impl Planned {
         self.base_offset + i64::try_from(count).unwrap_or(i64::MAX)
     }
 
-    /// The sequence of the last record, -1 without a producer.
+    /// Returns the last sequence number, or -1 without a producer.
     pub(super) fn last_sequence(&self) -> i32 {
         let base = self.producer.map_or(-1, |producer| producer.sequence);
         after(base, self.next_offset() - 1 - self.base_offset)
     }
 
     /// Builds the batch with our writer.
-    ///
-    /// # Errors
-    ///
-    /// When it refuses.
     pub(super) fn build(&self) -> Result<Vec<u8>> {
         let mut builder = BatchBuilder::new(self.settings());
         match &self.content {
@@ -122,11 +117,7 @@ impl Planned {
         settings
     }
 
-    /// The lines of Kafka's tool for this batch, built as `bytes`, at byte `position`.
-    ///
-    /// # Errors
-    ///
-    /// When `bytes` are no batch.
+    /// Returns the expected dump of this batch, given its `bytes` and file `position`.
     pub(super) fn expected(&self, bytes: &[u8], position: usize) -> Result<Vec<String>> {
         let crc = Batch::parse(bytes, Position::new(0))?.header().crc();
         let is_control = matches!(self.content, Content::Marker { .. });
@@ -172,7 +163,7 @@ impl Planned {
         Ok(lines)
     }
 
-    /// The label and the time of the batch line.
+    /// Returns the timestamp label and value for the batch line.
     pub(super) fn time(&self) -> (&'static str, i64) {
         let largest = match &self.content {
             Content::Records(records) => records.iter().map(|record| record.timestamp).max(),
@@ -186,7 +177,7 @@ impl Planned {
 }
 
 impl PlannedRecord {
-    /// The record as a consumer must see it at `offset`.
+    /// Returns the record as a consumer must see it at `offset`.
     pub(super) fn seen(&self, offset: i64, append_time: Option<i64>) -> Seen {
         let bytes = |text: &str| text.as_bytes().to_vec();
         let header = |(name, value): &(&str, Option<&str>)| (bytes(name), value.map(bytes));
@@ -217,7 +208,7 @@ impl PlannedRecord {
         Ok(())
     }
 
-    /// The line of the record from its key size on.
+    /// Returns the record's dump line, starting at the key size.
     fn expected(&self, sequence: i32) -> String {
         let size = |text: &Option<String>| {
             text.as_ref().map_or("-1".to_owned(), |text| text.len().to_string())
@@ -234,7 +225,7 @@ impl PlannedRecord {
     }
 }
 
-/// The sequence `steps` after `base`; -1 stays, and the largest is followed by 0.
+/// Advances a sequence number, wrapping to 0. The value -1 is unchanged.
 pub(super) fn after(base: i32, steps: i64) -> i32 {
     if base == -1 {
         return -1;

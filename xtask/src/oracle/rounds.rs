@@ -1,5 +1,7 @@
-//! One directory in turns: we write it, a real broker serves it to real clients and takes more,
-//! is killed, and we go on. Every record is compared by value, on both sides, in every round.
+//! Alternates our `LogManager` and Kafka on one directory.
+//!
+//! In each round we write, then Kafka serves the records, appends more and is killed. Both sides
+//! compare every record by value.
 
 mod appends;
 mod model;
@@ -21,21 +23,17 @@ use crate::kafka::{Broker, Kafka, Relay};
 use crate::tally::Tally;
 use crate::workspace;
 
-/// Turns of each side.
+/// The number of turns for each side.
 const ROUNDS: i64 = 3;
 
-/// What consumers can ask for.
+/// The isolation levels, with their consumer config values.
 const ISOLATIONS: [(Isolation, &str); 2] =
     [(Isolation::HighWatermark, "read_uncommitted"), (Isolation::TxnCommitted, "read_committed")];
 
-/// Logs that are left with half a batch at their end by each kill.
+/// The topics that get a torn tail after each kill.
 const TORN: [&str; 3] = ["codec-zstd", "transactions", "live"];
 
 /// Runs all rounds.
-///
-/// # Errors
-///
-/// When the broker or the clients cannot go on.
 pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()> {
     workspace::empty_dir(work)?;
     let data = work.join("data");
@@ -55,9 +53,9 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
     rounds.write_first(&data, tally)?;
     for round in 1..=ROUNDS {
         let broker = start(round)?;
-        rounds.serves(&mut clients, &format!("round {round}, as we left it"), tally);
+        rounds.serves(&mut clients, &format!("round {round}, after Kafka's startup"), tally);
         clients.produce(&mut rounds.topics, round, now())?;
-        rounds.serves(&mut clients, &format!("round {round}, with more"), tally);
+        rounds.serves(&mut clients, &format!("round {round}, after producing"), tally);
         clients.delete(&mut rounds.topics, &data, round)?;
         relay.point_at(0);
         broker.kill()?;
@@ -67,7 +65,7 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
     rounds.serves(&mut clients, "at the end", tally);
     broker.stop()?;
     for topic in &rounds.topics {
-        tally.check(&format!("the judge of {} can say no", topic.name), topic.model.is_a_judge());
+        tally.check(&format!("the checker for {} detects errors", topic.name), topic.model.is_a_judge());
     }
     println!("oracle: {} records compared by value in {ROUNDS} rounds", rounds.compared);
     Ok(())
@@ -77,24 +75,24 @@ fn now() -> i64 {
     SystemClock::default().now().get()
 }
 
-/// The topics and how much was compared.
+/// The topics and the comparison count.
 struct Rounds {
     topics: Vec<Topic>,
     compared: usize,
 }
 
 impl Rounds {
-    /// Puts directories of ours in the place of the empty ones that Kafka made.
+    /// Replaces the empty partitions that Kafka created with ones that we write.
     fn write_first(&mut self, data: &Path, tally: &mut Tally) -> Result<()> {
         let mut ids = Vec::new();
         for topic in &self.topics {
             let dir = data.join(format!("{}-0", topic.name));
             let metadata = PartitionMetadata::read(&Io::default(), &dir)?;
-            ids.push(metadata.context("Kafka gives each topic an id")?.topic_id);
+            ids.push(metadata.context("the topic has no ID")?.topic_id);
             fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
         }
         let (manager, report) = self.open(data)?;
-        tally.check("Kafka's clean stop is one for us", was_clean(&report, true));
+        tally.check("we recognize Kafka's clean shutdown", was_clean(&report, true));
         for (topic, id) in self.topics.iter_mut().zip(ids) {
             appends::create(&manager, topic, id)
                 .with_context(|| format!("cannot write {}", topic.name))?;
@@ -109,7 +107,7 @@ impl Rounds {
         ours::stop(&manager)
     }
 
-    /// Our turn after a kill: recover, read all, append, read all, stop or crash.
+    /// Runs our turn: recovers, reads, appends, reads again, then shuts down or crashes.
     fn go_on(&mut self, data: &Path, round: i64, tally: &mut Tally) -> Result<()> {
         for topic in self.topics.iter().filter(|topic| TORN.contains(&&*topic.name)) {
             appends::tear(data, topic)?;
@@ -129,9 +127,9 @@ impl Rounds {
                 topic.model.delete_before(middle);
             }
         }
-        self.reads(&manager, &format!("round {round}, with ours"), tally)?;
+        self.reads(&manager, &format!("round {round}, after our appends"), tally)?;
         if round == 2 {
-            // As a crash of ours: the broker has to recover what we wrote.
+            // Simulate a crash, so that Kafka has to recover our writes.
             manager.write_checkpoints();
             return Ok(());
         }
@@ -143,7 +141,7 @@ impl Rounds {
         ours::open(data, topics, None)
     }
 
-    /// What our logs hold, in both isolation levels.
+    /// Checks our logs at both isolation levels.
     fn reads(&mut self, manager: &LogManager, when: &str, tally: &mut Tally) -> Result<()> {
         for topic in &self.topics {
             let log = ours::log(manager, &topic.name)?;
@@ -158,7 +156,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// What the broker gives a consumer, in both isolation levels.
+    /// Checks the records that Kafka serves at both isolation levels.
     fn serves(&mut self, clients: &mut Clients, when: &str, tally: &mut Tally) {
         for topic in &self.topics {
             for (isolation, name) in ISOLATIONS {

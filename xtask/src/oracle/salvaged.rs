@@ -1,5 +1,5 @@
-//! What `alluvium salvage` makes of damaged topics, served by a real broker: every record but those
-//! of the damaged batches, by value, in both isolation levels.
+//! Checks that Kafka serves the output of `alluvium salvage`: every record outside the corrupt
+//! batches, at both isolation levels.
 
 use std::fs;
 use std::ops::RangeInclusive;
@@ -16,14 +16,10 @@ use crate::workspace;
 
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-/// Transactions of each topic: one in three is aborted.
+/// The number of transactions per topic. One in three is aborted.
 const TRANSACTIONS: i64 = 12;
 
-/// Has a broker take transactions, damages them, and has another serve what was salvaged.
-///
-/// # Errors
-///
-/// When a broker, a client or the tool cannot go on.
+/// Produces transactions through Kafka, corrupts and salvages them, and restarts Kafka.
 pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()> {
     workspace::empty_dir(work)?;
     let alluvium = Alluvium::build()?;
@@ -51,10 +47,10 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
 /// A topic and every record that was acknowledged.
 struct Topic {
     name: String,
-    /// Each with whether its transaction was aborted.
+    /// Each record, and whether its transaction was aborted.
     records: Vec<(Seen, bool)>,
     end: i64,
-    /// The offsets of the batches that were damaged.
+    /// The offset ranges of the corrupted batches.
     lost: Vec<RangeInclusive<i64>>,
 }
 
@@ -81,7 +77,7 @@ impl Topic {
                 topic.end = offset + 1;
             }
             client.run(&["end", name, if is_aborted { "abort" } else { "commit" }])?;
-            // The marker.
+            // The transaction marker takes an offset.
             topic.end += 1;
         }
         client.run(&["close", name])?;
@@ -92,21 +88,21 @@ impl Topic {
         data.join(format!("{}-0", self.name))
     }
 
-    /// Flips a bit of a record in the middle of the first segment and in that of a later one.
+    /// Flips a bit in the middle of the first segment and of a later one.
     fn damage(&mut self, data: &Path) -> Result<()> {
         let logs = workspace::segments(&self.dir(data))?;
         ensure!(logs.len() > 2, "{} has {} segments", self.name, logs.len());
         for path in [&logs[0], &logs[logs.len() / 2]] {
-            let mut bytes = fs::read(path).context("cannot read a log")?;
+            let mut bytes = fs::read(path).context("cannot read a segment")?;
             let (at, offsets) = middle(&bytes).context("a segment has no records")?;
             bytes[at] ^= 4;
-            fs::write(path, bytes).context("cannot write a log")?;
+            fs::write(path, bytes).context("cannot write a segment")?;
             self.lost.push(offsets);
         }
         Ok(())
     }
 
-    /// Puts what is salvaged in the place of the damaged partition.
+    /// Replaces the corrupt partition with its salvaged copy.
     fn salvage(&self, alluvium: &Alluvium, data: &Path, work: &Path) -> Result<()> {
         let (dir, out) = (self.dir(data), work.join("rescue").join(format!("{}-0", self.name)));
         let args = ["salvage".as_ref(), dir.as_os_str(), out.as_os_str()];
@@ -117,7 +113,7 @@ impl Topic {
         workspace::run(workspace::command("mv").arg(&out).arg(&dir))
     }
 
-    /// What a consumer must see.
+    /// Returns the records that a consumer must see.
     fn expected(&self, isolation: &str) -> Vec<&Seen> {
         let is_kept = |offset| !self.lost.iter().any(|lost| lost.contains(&offset));
         let is_seen = |aborted: bool| isolation == "read_uncommitted" || !aborted;
@@ -130,7 +126,7 @@ impl Topic {
         for isolation in ["read_uncommitted", "read_committed"] {
             let seen = client.read(&self.name, isolation, self.end);
             let same = seen.and_then(|(begin, end, records)| {
-                // Where the first batch is lost, the log begins behind it.
+                // If the first batch is lost, the log starts after it.
                 let first = self.lost.iter().find(|lost| lost.contains(&0));
                 let first = first.map_or(0, |lost| lost.end() + 1);
                 ensure!((begin, end) == (first, self.end), "offsets {begin}..{end}");
@@ -143,19 +139,19 @@ impl Topic {
         }
     }
 
-    /// The broker goes on at the end of what was there.
+    /// Checks that Kafka appends at the previous log end offset.
     fn more(&self, client: &mut Client) -> Result<()> {
         let name = format!("{}-more", self.name);
         client.run(&["open", &name])?;
         let record = scenarios::records(3, 1)[0].seen(0, None);
         let sent = client.send(&name, &self.name, &[record])?;
         let offsets: Vec<i64> = sent.iter().map(|(offset, _)| *offset).collect();
-        ensure!(offsets == [self.end], "sent to {offsets:?}, not to {}", self.end);
+        ensure!(offsets == [self.end], "appended at {offsets:?}, expected {}", self.end);
         Ok(())
     }
 }
 
-/// The last byte of the middle batch with records, and its offsets.
+/// Returns the position of the middle data batch's last byte, and the batch's offsets.
 fn middle(log: &[u8]) -> Option<(usize, RangeInclusive<i64>)> {
     let mut batches = Vec::new();
     let mut at = 0;

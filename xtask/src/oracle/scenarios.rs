@@ -1,13 +1,13 @@
-//! Kinds of batches that a log must be able to hold.
+//! Scenarios that cover every kind of batch.
 
 use alluvium_record_format::{Codec, TxnOutcome};
 
 use super::plan::{Content, Planned, PlannedRecord, Producer};
 
-/// Some day in 2025.
+/// A timestamp in 2025.
 pub(super) const DAY_ONE: i64 = 1_750_000_000_000;
 
-/// Every kind, by name.
+/// Returns all scenarios by name.
 pub(super) fn all() -> Vec<(String, Vec<Planned>)> {
     let mut scenarios = Vec::new();
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
@@ -27,7 +27,7 @@ pub(super) fn all() -> Vec<(String, Vec<Planned>)> {
     scenarios
 }
 
-/// So many batches, offsets without a gap, each changed by `adjust`.
+/// Returns `count` batches with consecutive offsets, each modified by `adjust`.
 pub(super) fn chain(count: usize, mut adjust: impl FnMut(&mut Planned)) -> Vec<Planned> {
     let mut batches: Vec<Planned> = Vec::new();
     for index in 0..count {
@@ -39,7 +39,7 @@ pub(super) fn chain(count: usize, mut adjust: impl FnMut(&mut Planned)) -> Vec<P
     batches
 }
 
-/// Every shape of key, value and headers.
+/// Returns records with every shape of key, value and headers.
 pub(super) fn records(base: i64, count: usize) -> Vec<PlannedRecord> {
     let record = |offset: i64| PlannedRecord {
         timestamp: DAY_ONE + offset * 40 - if offset % 9 == 8 { 3_000 } else { 0 },
@@ -65,7 +65,7 @@ pub(super) fn records(base: i64, count: usize) -> Vec<PlannedRecord> {
     (base..).take(count).map(record).collect()
 }
 
-/// One producer whose sequence passes the largest number.
+/// Plans one producer whose sequence number wraps around.
 fn idempotent() -> Vec<Planned> {
     let mut sequence = i64::from(i32::MAX) - 60;
     chain(30, |batch| {
@@ -75,7 +75,7 @@ fn idempotent() -> Vec<Planned> {
     })
 }
 
-/// Two producers that interleave, markers of both kinds, the last transaction left open.
+/// Plans two interleaved producers that commit and abort, and leave the last transaction open.
 fn transactions() -> Vec<Planned> {
     let mut batches: Vec<Planned> = Vec::new();
     let mut sequences = [0, 0];

@@ -1,5 +1,4 @@
-//! Logs that we write, read by Kafka's dump tool: it finds nothing wrong in any file, and prints
-//! the values that we put in.
+//! Checks that Kafka's dump tool accepts every file that we write and prints the expected values.
 
 use std::fs;
 use std::path::Path;
@@ -16,11 +15,7 @@ use crate::kafka::{DumpTool, Kafka};
 use crate::tally::{Tally, same_text};
 use crate::workspace::{self, entries, name};
 
-/// Writes a partition for every kind of batch and has the tool read each file of it.
-///
-/// # Errors
-///
-/// When a file cannot be written or the tool is gone.
+/// Writes a partition for each scenario and dumps all of its files.
 pub(super) fn check(kafka: &Kafka, dir: &Path, tally: &mut Tally) -> Result<()> {
     workspace::empty_dir(dir)?;
     let mut tool = DumpTool::start(kafka, dir)?;
@@ -38,7 +33,7 @@ pub(super) fn check(kafka: &Kafka, dir: &Path, tally: &mut Tally) -> Result<()> 
     Ok(())
 }
 
-/// Appends every batch as a follower does, which leaves it as it is, and closes the log.
+/// Appends the batches as a follower, which preserves their bytes, and closes the log.
 fn write(partition: &Path, batches: &[Planned]) -> Result<()> {
     fs::create_dir_all(partition)?;
     let config = LogConfig::builder()
@@ -46,7 +41,7 @@ fn write(partition: &Path, batches: &[Planned]) -> Result<()> {
         .index_interval_bytes(300)
         .segment_ms(u64::MAX >> 1)
         .build()?;
-    // A day after the first records, so that no producer is forgotten.
+    // Keep the clock near the records, so that no producer expires.
     let clock = ManualClock::new(Timestamp::new(scenarios::DAY_ONE));
     let log = Log::options()
         .config(config)
@@ -60,8 +55,7 @@ fn write(partition: &Path, batches: &[Planned]) -> Result<()> {
     Ok(())
 }
 
-/// Indexes pass the sanity check and agree with the log; aborted transactions and producers are
-/// the planned ones.
+/// Checks the indexes against the log, and aborted transactions and producers against the plan.
 fn check_others(
     tool: &mut DumpTool,
     partition: &Path,
@@ -101,14 +95,14 @@ fn check_others(
     Ok(())
 }
 
-/// Has the tool print a file; it must not complain, and print `text` where one is given.
+/// Dumps a file. The tool must report no error, and must print `text` if it is given.
 fn read_back(tool: &mut DumpTool, flags: &[&str], file: &str, text: Option<&str>) -> Result<()> {
     let printed = tool.run(flags, file)?;
-    ensure!(printed.code == 0, "the tool dies: {}", printed.stderr);
+    ensure!(printed.code == 0, "the dump tool failed: {}", printed.stderr);
     let complaints = ["Mismatches", "not found", "timestamp", "invalid"];
     for line in printed.stderr.lines() {
         let complains = complaints.iter().any(|complaint| line.contains(complaint));
-        ensure!(!complains, "the tool complains: {line}");
+        ensure!(!complains, "the dump tool reported: {line}");
     }
     match text {
         Some(text) => same_text(&printed.stdout, text.as_bytes()),
@@ -118,7 +112,7 @@ fn read_back(tool: &mut DumpTool, flags: &[&str], file: &str, text: Option<&str>
 
 fn without_head(tool: &mut DumpTool, file: &str) -> Result<String> {
     let printed = tool.run(&[], file)?;
-    ensure!(printed.code == 0, "the tool dies: {}", printed.stderr);
-    let text = String::from_utf8(printed.stdout).context("the tool prints UTF-8")?;
+    ensure!(printed.code == 0, "the dump tool failed: {}", printed.stderr);
+    let text = String::from_utf8(printed.stdout).context("the dump is not UTF-8")?;
     Ok(text.split_once('\n').map_or(String::new(), |(_head, rest)| rest.to_owned()))
 }

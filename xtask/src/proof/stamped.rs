@@ -1,4 +1,4 @@
-//! Records that say who wrote them, so that each can be told from every other.
+//! Self-verifying records, each identified by a unique stamp.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,14 +15,13 @@ use super::{Kind, Writer};
 /// A record as it was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// Its offset.
     pub(crate) offset: i64,
-    /// Who wrote it; 0 for records that no stamp is in.
+    /// The record's stamp, or 0 for a control record.
     pub(crate) stamp: u64,
 }
 
-/// A batch of `count` records with the stamps `first`, `first + 1` and so on, at the time that
-/// is given. The value is the stamp and `padding` bytes that follow from it.
+/// Builds a batch of `count` records with consecutive stamps from `first`. Each value is the stamp
+/// followed by `padding` bytes derived from it.
 pub(crate) fn stamped_batch(
     first: u64,
     count: u64,
@@ -34,7 +33,7 @@ pub(crate) fn stamped_batch(
     stamped_batch_as(settings, first..first + count, padding, time)
 }
 
-/// As [`stamped_batch`], with these settings and stamps.
+/// Like [`stamped_batch`], with explicit batch settings.
 pub(crate) fn stamped_batch_as(
     settings: BatchSettings,
     stamps: Range<u64>,
@@ -51,7 +50,7 @@ pub(crate) fn stamped_batch_as(
     Ok(builder.finish()?.to_vec())
 }
 
-/// The batch that ends a transaction of this writer.
+/// Builds the marker that ends this writer's transaction.
 pub(crate) fn marker_batch(writer: Writer, time: i64) -> Result<Vec<u8>> {
     let outcome = if writer.kind == Kind::Commit { TxnOutcome::Commit } else { TxnOutcome::Abort };
     let mut builder = BatchBuilder::new(writer.settings());
@@ -80,63 +79,51 @@ pub(crate) struct FoundBatch {
     pub(crate) writer: Option<Writer>,
 }
 
-/// What a log holds.
+/// The records and batches of a log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) records: Vec<Found>,
     pub(crate) batches: Vec<FoundBatch>,
 }
 
-/// Reads a log from its start to its end: checksums, rising offsets, the bytes of every stamped
-/// record. With `dense`, an offset that is left out is an error.
-///
-/// # Errors
-///
-/// When something is not as it was written.
+/// Reads the whole log and verifies CRCs, offset order and record values. With `dense`, an offset
+/// gap is an error.
 pub(crate) fn read_all(log: &Log, dense: bool) -> Result<Vec<Found>> {
     Ok(read_contents(log, dense)?.records)
 }
 
-/// As [`read_all`], with the batches.
-///
-/// # Errors
-///
-/// As [`read_all`].
+/// Like [`read_all`], and also returns the batches.
 pub(crate) fn read_contents(log: &Log, dense: bool) -> Result<Contents> {
     let mut reader = Reader { dense, ..Reader::default() };
     let end = log.log_end_offset();
     let next = reader.read(log, Isolation::LogEnd, end)?;
-    // Nothing behind it: a truncation inside a batch, or compaction, left the end free.
-    ensure!(next == end || !dense, "nothing is read at {next}, the log ends at {end}");
+    // A mid-batch truncation or compaction can leave a gap before the log end offset.
+    ensure!(next == end || !dense, "empty read at {next}, but the log ends at {end}");
     Ok(reader.contents)
 }
 
-/// As [`read_all`], the records that a reader of committed ones sees.
-///
-/// # Errors
-///
-/// As [`read_all`].
+/// Like [`read_all`], at the `read_committed` isolation level.
 pub(crate) fn read_committed(log: &Log) -> Result<Vec<Found>> {
     let mut reader = Reader::default();
     reader.read(log, Isolation::TxnCommitted, log.last_stable_offset())?;
     Ok(reader.contents.records)
 }
 
-/// Takes batches apart, and leaves out what was aborted.
+/// Decodes batches and filters out aborted records.
 #[derive(Default)]
 struct Reader {
     dense: bool,
     decompressor: Decompressor,
     buffer: Vec<u8>,
-    /// Producers by the first offset of their transaction.
+    /// The producers of aborted transactions, by first offset.
     aborted: BTreeMap<i64, BTreeSet<i64>>,
-    /// Producers inside a transaction that was aborted.
+    /// The producers currently inside an aborted transaction.
     dropping: BTreeSet<i64>,
     contents: Contents,
 }
 
 impl Reader {
-    /// Reads up to `end`, or to where nothing more comes; returns that.
+    /// Reads until `end` or an empty fetch, and returns the offset reached.
     fn read(&mut self, log: &Log, isolation: Isolation, end: Offset) -> Result<Offset> {
         let mut next = log.log_start_offset();
         let mut bytes = Vec::new();
@@ -158,9 +145,9 @@ impl Reader {
                 // A fetch may end inside a batch: the next one begins with it.
                 let Ok(Entry::Batch(batch)) = entry else { break };
                 let base = batch.header().base_offset();
-                ensure!(!self.dense || base <= next, "a hole from {next} to {base}");
+                ensure!(!self.dense || base <= next, "offset gap from {next} to {base}");
                 self.take(&batch)?;
-                ensure!(batch.header().next_offset() > next, "offset {next} comes twice");
+                ensure!(batch.header().next_offset() > next, "duplicate offset {next}");
                 next = batch.header().next_offset();
             }
             if next == before {
@@ -210,6 +197,6 @@ fn stamped(record: &Record<'_>) -> Result<Found> {
     };
     let stamp = u64::from_be_bytes(*stamp);
     let is_sound = padding.iter().enumerate().all(|(at, byte)| *byte == filler(stamp, at));
-    ensure!(is_sound, "the record at {offset} is not as it was written");
+    ensure!(is_sound, "the record at {offset} has a corrupt value");
     Ok(Found { offset, stamp })
 }

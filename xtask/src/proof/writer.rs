@@ -1,35 +1,35 @@
-//! Who wrote a batch, where it was an idempotent producer or the coordinator of its transactions.
+//! The producer fields of a batch from an idempotent producer or its coordinator.
 
 use alluvium_record_format::{
     Batch, BatchHeader, BatchSettings, ControlRecord, Offset, ProducerEpoch, ProducerId, Sequence,
 };
 use anyhow::{Result, bail};
 
-/// A producer with the epoch and the number that it gave a batch.
+/// A batch's producer ID, producer epoch, base sequence and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Writer {
     pub(crate) id: i64,
     pub(crate) epoch: i16,
-    /// Of the first record; -1 in a marker.
+    /// The base sequence, or -1 for a marker.
     pub(crate) sequence: i32,
     pub(crate) kind: Kind,
 }
 
-/// What a batch of a producer is.
+/// The role of a batch in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Records outside of transactions.
     Plain,
     /// Records of a transaction.
     Transactional,
-    /// The end of one whose records count.
+    /// A commit marker.
     Commit,
-    /// The end of one whose records do not.
+    /// An abort marker.
     Abort,
 }
 
 impl Kind {
-    /// All of them, each at the place that is its number.
+    /// All kinds, indexed by their encoding.
     const ALL: [Self; 4] = [Self::Plain, Self::Transactional, Self::Commit, Self::Abort];
 
     pub(crate) const fn is_marker(self) -> bool {
@@ -38,26 +38,22 @@ impl Kind {
 }
 
 impl Writer {
-    /// The writer as four numbers.
+    /// Encodes the writer as four integers.
     pub(crate) fn to_numbers(self) -> [i64; 4] {
         let kind = Kind::ALL.iter().position(|kind| *kind == self.kind).unwrap_or(0);
         let kind = i64::try_from(kind).unwrap_or(0);
         [self.id, self.epoch.into(), self.sequence.into(), kind]
     }
 
-    /// A writer from [four numbers](Self::to_numbers).
-    ///
-    /// # Errors
-    ///
-    /// When they are not those of a writer.
+    /// Decodes the output of [`to_numbers`](Self::to_numbers).
     pub(crate) fn from_numbers([id, epoch, sequence, kind]: [i64; 4]) -> Result<Self> {
         let Some(kind) = usize::try_from(kind).ok().and_then(|kind| Kind::ALL.get(kind)) else {
-            bail!("{kind} is no kind of batch");
+            bail!("invalid batch kind {kind}");
         };
         Ok(Self { id, epoch: epoch.try_into()?, sequence: sequence.try_into()?, kind: *kind })
     }
 
-    /// Who wrote a batch; `key` is that of its first record, where it is a control batch.
+    /// Returns the batch's writer. For a control batch, `key` is its first record's key.
     pub(crate) fn of(batch: &Batch<'_>, key: Option<&[u8]>) -> Result<Option<Self>> {
         let header: &BatchHeader = batch.header();
         let Some(id) = header.producer_id() else { return Ok(None) };
@@ -73,7 +69,7 @@ impl Writer {
         Ok(Some(Self { id, epoch, sequence, kind }))
     }
 
-    /// The settings of a batch of this writer.
+    /// Returns the batch settings for this writer.
     pub(crate) fn settings(self) -> BatchSettings {
         let (id, epoch) = (ProducerId::new(self.id), ProducerEpoch::new(self.epoch));
         if self.kind.is_marker() {

@@ -1,19 +1,19 @@
-//! Which error of ours stands for which exception of Kafka's.
+//! Maps Kafka's exceptions to our errors.
 
 use alluvium_log_manager::{AppendError, LogError, ValidationError};
 use alluvium_recovery::ProducerError;
 
-/// An operation of ours that failed.
+/// The error from one of our operations.
 #[derive(Debug)]
 pub(super) enum Failure {
     Append(AppendError),
     Log(LogError),
 }
 
-/// Whether an error of ours is of one kind.
+/// A predicate on our errors.
 type Test = fn(&Failure) -> bool;
 
-/// The one table: simple names of Kafka's exception classes beside our errors.
+/// The simple name of each exception class, and the errors that match it.
 const TABLE: &[(&str, Test)] = &[
     ("CorruptRecordException", |it| {
         matches!(it.validation(), Some(ValidationError::Corrupt { .. }))
@@ -53,7 +53,7 @@ const TABLE: &[(&str, Test)] = &[
         matches!(it.log(), Some(LogError::IllegalOffset { .. } | LogError::NegativeEpoch { .. }))
             || matches!(it.producer(), Some(ProducerError::MissingTransactionVersion { .. }))
     }),
-    // A roll that an append without room has begun stands in the way of the next.
+    // A failed append can leave a rolled segment that blocks the next roll.
     ("KafkaException", |it| matches!(it.log(), Some(LogError::SegmentExists { .. }))),
     ("OffsetOutOfRangeException", |it| {
         matches!(it, Failure::Log(LogError::OffsetOutOfRange { .. }))
@@ -65,7 +65,7 @@ const TABLE: &[(&str, Test)] = &[
 ];
 
 impl Failure {
-    /// Whether this is the kind of error that Kafka's class stands for.
+    /// Returns whether the error matches Kafka's exception class.
     pub(super) fn is(&self, class: &str) -> bool {
         TABLE.iter().any(|(name, matches)| *name == class && matches(self))
     }

@@ -9,22 +9,21 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::tally::Tally;
 
-/// The most that a batch may inflate to.
+/// The decompression limit in bytes.
 const LIMIT: usize = 64 << 20;
 
-/// What may differ in a trace.
+/// The differences that a trace allows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Allowed {
-    /// The bytes of batches, and with them where segments end.
+    /// Batch bytes, and therefore segment boundaries, may differ.
     pub(super) recompressed: bool,
-    /// The largest time of a segment: see [`FORGOTTEN`].
+    /// A segment's largest timestamp may differ. See [`FORGOTTEN`].
     pub(super) forgotten: bool,
 }
 
-/// Why a difference is no fault of ours, where a truncation follows a start. `SHORTCOMINGS.md`
-/// has it.
+/// The known difference after a restart followed by a truncation. See SHORTCOMINGS.md.
 pub(super) const FORGOTTEN: &str =
-    "Kafka forgets the largest time of a segment whose time index a truncation empties";
+    "Kafka loses a segment's largest timestamp when truncation empties its time index";
 
 /// Checks that both hold the same files with the same content.
 pub(super) fn compare(
@@ -47,9 +46,9 @@ pub(super) fn compare(
             continue;
         }
         let result = if !our_names.contains(file) {
-            Err(anyhow::anyhow!("Kafka has it, we do not"))
+            Err(anyhow::anyhow!("missing from our directory"))
         } else if !their_names.contains(file) {
-            Err(anyhow::anyhow!("we have it, Kafka does not"))
+            Err(anyhow::anyhow!("missing from Kafka's directory"))
         } else {
             same_file(&ours.join(file), &theirs.join(file))
         };
@@ -58,7 +57,7 @@ pub(super) fn compare(
     Ok(())
 }
 
-/// Puts copies of other files in the place of all that are in `dir`.
+/// Replaces the contents of `dir` with a copy of `with`.
 pub(super) fn replace(dir: &Path, with: &Path) -> Result<()> {
     for name in names(dir)? {
         fs::remove_file(dir.join(&name)).with_context(|| format!("cannot remove {name}"))?;
@@ -78,7 +77,7 @@ fn names(dir: &Path) -> Result<BTreeSet<String>> {
     Ok(names)
 }
 
-/// Whether ours is a time index with its final entry, and Kafka's the same without any.
+/// Returns whether our time index has only its final entry and Kafka's is empty.
 fn is_forgotten(ours: &Path, theirs: &Path) -> bool {
     const ENTRY: u64 = 12;
     let is_index = ours.extension().is_some_and(|it| it == "timeindex");
@@ -121,7 +120,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
-/// The entries of a producer snapshot, whose order is not defined.
+/// Returns the entries of a producer snapshot as a set, because their order is unspecified.
 fn snapshot_entries(bytes: &[u8]) -> BTreeSet<&[u8]> {
     const HEADER: usize = 10;
     const ENTRY: usize = 46;
@@ -130,8 +129,7 @@ fn snapshot_entries(bytes: &[u8]) -> BTreeSet<&[u8]> {
 
 fn same_records(ours: &Path, theirs: &Path) -> Result<()> {
     let (our_records, their_records) = (records(ours)?, records(theirs)?);
-    // Segments end elsewhere where batches have other sizes, so each may have dropped another
-    // number of old ones: what both still have is compared.
+    // With different segment boundaries, retention deletes different prefixes. Compare the overlap.
     let from = our_records.first().map(|(offset, _)| *offset);
     let from = from.max(their_records.first().map(|(offset, _)| *offset));
     let kept = |records: Vec<(i64, String)>| {
@@ -151,14 +149,14 @@ fn same_records(ours: &Path, theirs: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Offset and content of every record, with what its batch says of the producer and the codec.
+/// Returns each record's offset and contents, including its batch's producer and codec.
 fn records(dir: &Path) -> Result<Vec<(i64, String)>> {
     let mut records = Vec::new();
     let is_log = |name: &String| Path::new(name).extension().is_some_and(|it| it == "log");
     for name in names(dir)?.into_iter().filter(is_log) {
         let bytes = read(&dir.join(name))?;
         for entry in Entries::new(&bytes, Position::new(0)) {
-            let Entry::Batch(batch) = entry? else { bail!("a message of an old format") };
+            let Entry::Batch(batch) = entry? else { bail!("unexpected legacy message") };
             batch.verify_crc()?;
             batch_records(&batch, &mut records)?;
         }
@@ -187,11 +185,11 @@ fn batch_records(batch: &Batch<'_>, records: &mut Vec<(i64, String)>) -> Result<
     Ok(())
 }
 
-/// Offset and time of every record of some batches, and the offset behind them.
+/// Returns the offset and timestamp of every record, and the next offset.
 pub(super) fn times(bytes: &[u8]) -> Result<(Vec<(Offset, Timestamp)>, Offset)> {
     let (mut times, mut end) = (Vec::new(), Offset::new(0));
     for entry in Entries::new(bytes, Position::new(0)) {
-        let Entry::Batch(batch) = entry? else { bail!("a message of an old format") };
+        let Entry::Batch(batch) = entry? else { bail!("unexpected legacy message") };
         end = Offset::new(batch.header().last_offset().get() + 1);
         let mut buffer = Vec::new();
         for record in Decompressor::new().inflate(&batch, LIMIT, &mut buffer)? {

@@ -1,4 +1,4 @@
-//! What a line asks for.
+//! The operations in a trace.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(super) enum Operation {
         origin: Origin,
         leader_epoch: i32,
         batches: String,
-        /// Of a coordinator's markers; the first version where it is not told.
+        /// Applies to a coordinator's markers. Defaults to the first version.
         transaction_version: Option<i16>,
     },
     Read {
@@ -53,7 +53,7 @@ pub(super) enum Operation {
         leader_epoch: i32,
         offset: i64,
     },
-    /// What the log remembers of each producer.
+    /// Lists the producer state.
     Producers,
     RemoveExpiredProducers,
     SetConfig {
@@ -64,23 +64,22 @@ pub(super) enum Operation {
     Close,
 }
 
-/// The end of a process, what happens to its files, and the start of the next.
+/// A shutdown or kill, followed by a restart.
 #[derive(Debug, Deserialize)]
 pub(super) struct Stop {
-    /// Whether the log is closed before.
+    /// Whether the log is closed first.
     pub(super) clean: bool,
-    /// The folder with what Kafka left at a clean stop, beside the trace.
+    /// The fixture directory with Kafka's files after a clean shutdown.
     pub(super) left: Option<String>,
-    /// As the checkpoint would say to the start.
+    /// The checkpointed recovery point.
     pub(super) recovery_point: i64,
-    /// As the checkpoint would say to the start.
+    /// The checkpointed log start offset.
     pub(super) log_start_offset: i64,
-    /// The folder, beside the trace, with the files that the next start finds, where they are not
-    /// those that the stop left.
+    /// The fixture directory to restart from, if the files were changed after the shutdown.
     pub(super) found: Option<String>,
 }
 
-/// Who appends.
+/// The origin of an append.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Origin {
@@ -90,7 +89,7 @@ pub(super) enum Origin {
     Raft,
 }
 
-/// How far a read sees.
+/// The upper bound of a read.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(super) enum Isolation {

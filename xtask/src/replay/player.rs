@@ -1,4 +1,4 @@
-//! Plays a trace on a log of ours.
+//! Replays a trace on our log.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,25 +22,25 @@ use super::operation::{self, Operation, Origin, Stop};
 use super::trace::{Head, Line, State};
 use crate::tally::Tally;
 
-/// A log that goes through a trace.
+/// The state of one replay.
 pub(super) struct Player {
-    /// `None` while it is opened again: no handle of the old one may be left.
+    /// `None` during a restart, when no handle to the old log may remain.
     log: Option<Log>,
     dir: PathBuf,
-    /// The folder of the trace.
+    /// The fixture directory.
     trace: PathBuf,
     clock: Arc<ManualClock>,
     config: LogConfig,
     producers: ProducerStateConfig,
     lock: DirLock,
     recompresses: bool,
-    /// Whether the log was started again, and cut since.
+    /// Whether the log was truncated since a restart, or `None` before the first restart.
     cut_since_start: Option<bool>,
 }
 
 impl Player {
     pub(super) fn open(head: &Head, trace: &Path, dir: &Path) -> Result<Self> {
-        fs::create_dir(dir).context("cannot make the partition's directory")?;
+        fs::create_dir(dir).context("cannot create the partition's directory")?;
         let settings = head.config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let config = LogConfig::from_properties(settings)?;
         let expiration_ms = i64::try_from(head.producer_id_expiration_ms)?;
@@ -65,8 +65,8 @@ impl Player {
         })
     }
 
-    /// Does what the line says, and compares the result and the state after it. Says why where
-    /// the results may differ.
+    /// Runs one line and compares the result and state. Returns the reason for an allowed
+    /// difference.
     pub(super) fn play(&mut self, line: &Line, tally: &mut Tally) -> Result<Option<&'static str>> {
         self.clock.set(Timestamp::new(line.now_ms));
         let ours = self.perform(&line.operation, tally)?;
@@ -94,13 +94,13 @@ impl Player {
         result.and_then(|()| self.same_state(&line.state)).map(|()| None)
     }
 
-    /// What may differ so far.
+    /// Returns the differences allowed so far.
     pub(super) fn allowed(&self) -> Allowed {
         let forgotten = self.cut_since_start == Some(true);
         Allowed { recompressed: self.recompresses, forgotten }
     }
 
-    /// Checks by all records that the one found is the first that is not before `timestamp`.
+    /// Checks by a full scan that `found` is the first record at or after `timestamp`.
     fn is_first_from(&self, timestamp: i64, found: &Value) -> Result<()> {
         let log = self.log()?;
         let mut next = log.log_start_offset();
@@ -155,7 +155,7 @@ impl Player {
             Operation::OffsetForTimestamp { timestamp } => {
                 match OffsetQuery::from_kafka(*timestamp) {
                     Some(query) => log.offset_for(query).map(found_json).map_err(Failure::Log),
-                    // What only a tiered log knows.
+                    // This query applies only to tiered logs.
                     None => Ok(json!({"offset": -1, "timestamp": -1, "leader_epoch": -1})),
                 }
             }
@@ -187,9 +187,9 @@ impl Player {
         })
     }
 
-    /// A stop, what happens to the files, and the start after it.
+    /// Stops the log, replaces its files if the trace says so, and reopens it.
     fn restart(&mut self, stop: &Stop, tally: &mut Tally) -> Result<Result<Value, Failure>> {
-        let log = self.log.take().context("the log could not be opened again")?;
+        let log = self.log.take().context("the log could not be reopened")?;
         if stop.clean {
             match log.close() {
                 Ok(closed) => ensure!(closed.clean, "the close was not clean"),
@@ -224,13 +224,13 @@ impl Player {
     }
 
     fn log(&self) -> Result<&Log> {
-        self.log.as_ref().context("the log could not be opened again")
+        self.log.as_ref().context("the log could not be reopened")
     }
 
     fn same_result(&self, operation: &Operation, ours: &Value, theirs: &Value) -> Result<()> {
         if self.recompresses {
             match operation {
-                // Sizes follow the compressor, and where segments end follows sizes.
+                // Sizes depend on the compressor, and segment boundaries depend on sizes.
                 Operation::Read { .. } => {
                     for key in ["offset", "aborted"] {
                         ensure!(ours[key] == theirs[key], "{key}: {ours}, Kafka's {theirs}");
@@ -265,7 +265,7 @@ impl Player {
     }
 }
 
-/// How a log is started.
+/// The checkpointed state that a log is opened with.
 #[derive(Clone, Copy, Debug)]
 struct Start {
     clean: bool,
@@ -349,7 +349,7 @@ fn appended_json(appended: &Appended) -> Value {
 }
 
 fn fetched_json(fetched: &Fetched) -> Result<Value> {
-    let place = fetched.position.place.context("a read without a place")?;
+    let place = fetched.position.place.context("the read has no position")?;
     let mut bytes = Vec::new();
     if let Some(slice) = &fetched.slice {
         slice.read_to(&mut bytes).context("cannot read the slice")?;

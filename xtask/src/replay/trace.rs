@@ -1,4 +1,4 @@
-//! The form of a trace.
+//! The trace file format.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub(super) struct Trace {
 /// The first line: how the log was opened.
 #[derive(Debug, Deserialize)]
 pub(super) struct Head {
-    /// Kafka's keys.
+    /// The topic config.
     pub(super) config: BTreeMap<String, String>,
     /// The name of the partition's directory.
     pub(super) directory: String,
@@ -34,7 +34,7 @@ pub(super) struct Line {
     #[serde(flatten)]
     pub(super) operation: Operation,
     pub(super) now_ms: i64,
-    /// What came back; no key at all after an error.
+    /// The result, absent after an error.
     #[serde(default)]
     pub(super) ok: Value,
     /// The simple name of the exception's class.
@@ -50,7 +50,7 @@ pub(super) struct State {
     pub(super) log_end_offset: i64,
     pub(super) high_watermark: i64,
     pub(super) last_stable_offset: i64,
-    /// Base offset and bytes of each.
+    /// The base offset and size of each segment.
     pub(super) segments: Vec<(i64, u64)>,
 }
 
@@ -58,22 +58,21 @@ impl Trace {
     pub(super) fn parse(text: &str) -> Result<Self> {
         let mut texts = text.lines();
         let head = texts.next().context("the trace is empty")?;
-        let head = serde_json::from_str(head).context("line 1 is no configuration")?;
+        let head = serde_json::from_str(head).context("line 1 is not a valid config")?;
         let mut lines = Vec::new();
         for (index, text) in texts.enumerate() {
             let number = index + 2;
             let line: Line = serde_json::from_str(text)
-                .with_context(|| format!("line {number} is no operation"))?;
+                .with_context(|| format!("line {number} is not a valid operation"))?;
             lines.push(Line { number, ..line });
         }
-        ensure!(!lines.is_empty(), "the trace holds no operation");
+        ensure!(!lines.is_empty(), "the trace has no operations");
         Ok(Self { head, lines })
     }
 }
 
 impl Head {
-    /// Whether the leader compressed: then bytes may differ, as the output of a compressor is
-    /// its own affair.
+    /// Returns whether the leader compresses. Compressors may produce different bytes.
     pub(super) fn recompresses(&self) -> bool {
         let codec = self.config.get("compression.type").map_or("producer", String::as_str);
         !matches!(codec, "producer" | "uncompressed")

@@ -13,8 +13,8 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::tally::{Tally, same_bytes};
 
-/// Compares all files but the indexes of the active segment. Returns whether all logs are the
-/// same bytes.
+/// Compares all files except the active segment's indexes. Returns whether all segments are
+/// byte-identical.
 pub(super) fn directories(
     at: &str,
     ours: &Path,
@@ -92,7 +92,7 @@ fn batches(log: &[u8]) -> Result<Vec<Batch<'_>>> {
     Entries::new(log, Position::new(0))
         .map(|entry| match entry? {
             Entry::Batch(batch) => Ok(batch),
-            _ => bail!("a message of an old format"),
+            _ => bail!("unexpected legacy message"),
         })
         .collect()
 }
@@ -107,7 +107,7 @@ fn same_batch(ours: &Batch<'_>, theirs: &Batch<'_>) -> Result<()> {
     same_bytes(&inflate(ours)?, &inflate(theirs)?)
 }
 
-/// A header without length and checksum.
+/// Returns the header without its length and CRC.
 fn without_size(header: &BatchHeader) -> Vec<u8> {
     let bytes = header.as_bytes();
     [&bytes[..8], &bytes[12..17], &bytes[21..]].concat()
@@ -120,14 +120,14 @@ fn inflate(batch: &Batch<'_>) -> Result<Vec<u8>> {
     Ok(inflated)
 }
 
-/// Checks that every entry of an offset index names the last offset and the place of a batch.
+/// Checks that every offset index entry has the last offset and position of a batch.
 fn fits(base: Offset, index: &[u8], log: &[u8]) -> Result<()> {
     let batches = batches(log)?;
     for entry in &OffsetIndex::new(base, index) {
         let found = batches.iter().any(|batch| {
             batch.position() == entry.position && batch.header().last_offset() == entry.offset
         });
-        ensure!(found, "no batch ends at offset {} from {} on", entry.offset, entry.position);
+        ensure!(found, "no batch ends at offset {} at or after position {}", entry.offset, entry.position);
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What Kafka's cleaner was given, and what it reported.
+//! The parameters and statistics of Kafka's cleaner.
 
 use std::collections::HashMap;
 use std::fs;
@@ -40,12 +40,12 @@ impl Params {
         serde_json::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))
     }
 
-    /// A setting of the log that is a number.
+    /// Returns a numeric topic config value.
     pub(super) fn number<T: FromStr>(&self, key: &str) -> Result<T>
     where
         T::Err: std::error::Error + Send + Sync + 'static,
     {
         let text = self.config.get(key).with_context(|| format!("{key} is not set"))?;
-        text.parse().with_context(|| format!("{key} is no number"))
+        text.parse().with_context(|| format!("{key} is not a number"))
     }
 }

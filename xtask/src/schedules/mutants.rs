@@ -1,5 +1,5 @@
-//! Builds that are wrong on purpose: an order turned round, a fence left out. On each, the test
-//! under a model checker that is for it must fail, or it proves nothing.
+//! Concurrency mutants, such as reordered stores or a missing fence. Each must fail its
+//! model-checked test, which shows that the test is effective.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use super::{Checked, INDEX, LOG, SEGMENT};
 use crate::workspace;
 
-/// One wrong build: what stands in a file, and what is put in its place.
+/// A text replacement in one source file.
 struct Mutant {
     name: &'static str,
     checked: Checked,
@@ -31,7 +31,7 @@ const SIZES: &str = "published::schedules::\
 
 const MUTANTS: [Mutant; 13] = [
     Mutant {
-        name: "a look-up does not see that words were taken back",
+        name: "a lookup misses a concurrent index truncation",
         checked: INDEX,
         file: "sparse-index/src/published.rs",
         right: "times_taken_back: state.times_taken_back.wrapping_add(1)",
@@ -39,7 +39,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: LOOK_UPS,
     },
     Mutant {
-        name: "freed words may be seen anew before the new state",
+        name: "reused index words become visible before the new state",
         checked: INDEX,
         file: "sparse-index/src/published.rs",
         right: "        fence(Ordering::Release);\n",
@@ -47,7 +47,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: LOOK_UPS,
     },
     Mutant {
-        name: "words may be seen after their number",
+        name: "index words become visible after their count",
         checked: INDEX,
         file: "sparse-index/src/published.rs",
         right: "self.0.store(next.pack(), Ordering::Release);\n    }\n\n    /// Takes",
@@ -55,7 +55,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: LOOK_UPS,
     },
     Mutant {
-        name: "what was read of an index may have been read after the generation",
+        name: "an index read is reordered after the generation check",
         checked: SEGMENT,
         file: "segment/src/published.rs",
         right: "        fence(Ordering::Acquire);\n",
@@ -63,7 +63,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: ENTRIES,
     },
     Mutant {
-        name: "what a truncation changes may be seen before the new generation",
+        name: "a truncation becomes visible before the new generation",
         checked: SEGMENT,
         file: "segment/src/published.rs",
         right: "        fence(Ordering::Release);\n",
@@ -71,7 +71,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: ENTRIES,
     },
     Mutant {
-        name: "what was learned of an entry is believed in every generation",
+        name: "a verified entry stays verified in later generations",
         checked: SEGMENT,
         file: "segment/src/exact.rs",
         right: "found >> u32::BITS == u64::from(generation) && found & bit != 0",
@@ -79,7 +79,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: ENTRIES,
     },
     Mutant {
-        name: "what one generation learned is kept under the name of the next",
+        name: "verified entries carry over into the next generation",
         checked: SEGMENT,
         file: "segment/src/exact.rs",
         right: "{ found } else { tag };",
@@ -87,7 +87,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: ENTRIES,
     },
     Mutant {
-        name: "a size may be seen before the bytes that it counts",
+        name: "the size becomes visible before the data",
         checked: SEGMENT,
         file: "segment/src/published.rs",
         right: "self.size.store(size, Ordering::Release);",
@@ -95,7 +95,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: SIZES,
     },
     Mutant {
-        name: "readers see bytes before the log end comes to them",
+        name: "readers see data past the log end offset",
         checked: LOG,
         file: "log-manager/src/log/read.rs",
         right: "let position = segments.end();",
@@ -105,7 +105,7 @@ const MUTANTS: [Mutant; 13] = [
                    a_reader_beside_appends_and_rolls_sees_every_record_once_and_in_order",
     },
     Mutant {
-        name: "a waiter looks at the version before it counts itself",
+        name: "a waiter checks the version before registering",
         checked: LOG,
         file: "log-manager/src/notify.rs",
         right: "        self.waiter_count.fetch_add(1, Ordering::SeqCst);\n        let mut guard",
@@ -113,7 +113,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: "schedules::waiting::a_change_wakes_every_thread_that_waits_for_it",
     },
     Mutant {
-        name: "a sync counts although a truncation ran beside it",
+        name: "an fsync counts despite a concurrent truncation",
         checked: LOG,
         file: "log-manager/src/log/truncate.rs",
         right: "shared.recovery_point.fetch_min(offset.get(), Ordering::AcqRel);\n        \
@@ -123,7 +123,7 @@ const MUTANTS: [Mutant; 13] = [
                    the_recovery_point_never_goes_beyond_the_end_beside_a_truncation",
     },
     Mutant {
-        name: "a close does not wait for the work in the background",
+        name: "close does not wait for background tasks",
         checked: LOG,
         file: "log-manager/src/log/in_flight.rs",
         right: "while state.running > 0 {",
@@ -131,7 +131,7 @@ const MUTANTS: [Mutant; 13] = [
         found_by: "schedules::waiting::a_close_is_over_only_when_the_work_beside_it_is",
     },
     Mutant {
-        name: "a read gives up where the files it looked for were removed",
+        name: "a read does not retry after its segment is deleted",
         checked: LOG,
         file: "log-manager/src/log/read.rs",
         right: "if !is_gone || Arc::ptr_eq",
@@ -141,14 +141,10 @@ const MUTANTS: [Mutant; 13] = [
     },
 ];
 
-/// More than a plain run: each wrong build must be found, for every seed that we give.
+/// More schedules than a normal run, so that every seed in use catches every mutant.
 const COUNT: u64 = 4000;
 
-/// Builds every mutant in a copy of the sources, and runs the tests on it.
-///
-/// # Errors
-///
-/// When the test that is for one passes.
+/// Builds each mutant in a copy of the sources, and fails if one survives.
 pub(super) fn run() -> Result<()> {
     let home = workspace::scratch().join("schedules");
     let (tree, target) = (home.join("tree"), home.join("target"));
@@ -158,7 +154,7 @@ pub(super) fn run() -> Result<()> {
         let path = tree.join(mutant.file);
         let right = fs::read_to_string(&path).with_context(|| mutant.file.to_owned())?;
         let count = right.matches(mutant.right).count();
-        ensure!(count == 1, "{}: the place to change stands {count} times", mutant.file);
+        ensure!(count == 1, "{}: the text to replace occurs {count} times", mutant.file);
         fs::write(&path, right.replace(mutant.right, mutant.wrong))?;
         let found = mutant
             .checked
@@ -172,11 +168,11 @@ pub(super) fn run() -> Result<()> {
         }
     }
     ensure!(missed.is_empty(), "not found: {}", missed.join("; "));
-    println!("schedules: {} wrong builds, each found", MUTANTS.len());
+    println!("schedules: all {} mutants caught", MUTANTS.len());
     Ok(())
 }
 
-/// Copies what git keeps, but for the golden files.
+/// Copies the tracked files, except golden files.
 fn copy_sources(tree: &Path) -> Result<()> {
     workspace::empty_dir(tree)?;
     for path in workspace::files()? {

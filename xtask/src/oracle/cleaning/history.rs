@@ -1,4 +1,4 @@
-//! Topics to clean, and what was ever acknowledged in them.
+//! The compacted topics and a model of their acknowledged records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ const PLAIN: &[(&str, &str)] = &[
     ("min.cleanable.dirty.ratio", "0.01"),
 ];
 
-/// Tombstones, markers and empty batches go as soon as they may.
+/// Removes tombstones, markers and empty batches as early as possible.
 const IMPATIENT: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("internal.segment.bytes", "2500"),
@@ -35,7 +35,7 @@ const IMPATIENT: &[(&str, &str)] = &[
     ("delete.retention.ms", "0"),
 ];
 
-/// A topic and all that happened to it.
+/// A topic and its expected contents.
 #[derive(Debug)]
 pub(super) struct History {
     pub(super) name: &'static str,
@@ -44,7 +44,7 @@ pub(super) struct History {
     transactional: bool,
     /// The offset after the last record or marker.
     pub(super) end: i64,
-    /// Where the log ended when the turn began.
+    /// The log end offset at the start of the turn.
     pub(super) turn_began: i64,
     /// The last committed value of every key.
     values: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -53,7 +53,7 @@ pub(super) struct History {
     is_open: bool,
 }
 
-/// Every kind.
+/// Returns all topics.
 pub(super) fn all() -> Vec<History> {
     let topic = |name, settings, codec, transactional| History {
         name,
@@ -77,11 +77,7 @@ pub(super) fn all() -> Vec<History> {
 }
 
 impl History {
-    /// Makes the topic.
-    ///
-    /// # Errors
-    ///
-    /// When the broker refuses.
+    /// Creates the topic.
     pub(super) fn create(&self, client: &mut Client) -> Result<()> {
         let settings: Vec<String> =
             self.settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -92,10 +88,6 @@ impl History {
     }
 
     /// Sends the records of a turn through a real producer.
-    ///
-    /// # Errors
-    ///
-    /// When the broker refuses.
     pub(super) fn send(&mut self, client: &mut Client, turn: i64) -> Result<()> {
         self.turn_began = self.end;
         if !self.is_open {
@@ -112,7 +104,7 @@ impl History {
             for records in &part.batches {
                 let to_send: Vec<Seen> = records.iter().map(|it| it.seen(0, None)).collect();
                 let sent = client.send(self.name, self.name, &to_send)?;
-                ensure!(sent[0].0 >= self.end, "sent to {}, before {}", sent[0].0, self.end);
+                ensure!(sent[0].0 >= self.end, "appended at {}, below {}", sent[0].0, self.end);
                 self.end = sent[sent.len() - 1].0 + 1;
             }
             if self.transactional {
@@ -126,10 +118,6 @@ impl History {
     }
 
     /// Appends the records of a turn to our log.
-    ///
-    /// # Errors
-    ///
-    /// When it refuses.
     pub(super) fn append(&mut self, log: &Log, turn: i64) -> Result<()> {
         self.turn_began = self.end;
         let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::new(0));
@@ -164,25 +152,20 @@ impl History {
         Ok(())
     }
 
-    /// Compares what a replay gives with the history, and looks for keys that stand twice below
-    /// `cleaned`, where a cleaner has been.
-    ///
-    /// # Errors
-    ///
-    /// Names what differs.
+    /// Compares a consumer's view with the model, and rejects duplicate keys below `cleaned`.
     pub(super) fn compare(&self, view: &View, cleaned: i64) -> Result<()> {
         ensure!(view.end == self.end, "the log ends at {}, not at {}", view.end, self.end);
         let mut found: BTreeMap<&[u8], &[u8]> = BTreeMap::new();
         let mut below = BTreeSet::new();
         for record in &view.records {
-            let key = record.key.as_deref().context("every record has a key")?;
+            let key = record.key.as_deref().context("a record has no key")?;
             match &record.value {
                 Some(value) => found.insert(key, value),
                 None => found.remove(key),
             };
             let is_new = record.offset >= cleaned || below.insert(key);
             let text = String::from_utf8_lossy(key);
-            ensure!(is_new, "{text} stands twice below {cleaned}, the second at {}", record.offset);
+            ensure!(is_new, "duplicate key {text} below {cleaned}, at offset {}", record.offset);
         }
         for (key, value) in &self.values {
             let text = |it: &[u8]| String::from_utf8_lossy(it).into_owned();
@@ -196,18 +179,13 @@ impl History {
             );
         }
         let more = found.into_keys().next().map(String::from_utf8_lossy);
-        ensure!(more.is_none(), "{more:?} was deleted and is there");
+        ensure!(more.is_none(), "deleted key {more:?} is present");
         let (seen, of) = (view.records.len(), self.acknowledged);
-        ensure!(cleaned == 0 || seen < of, "all {of} records are still there");
+        ensure!(cleaned == 0 || seen < of, "none of the {of} records was removed");
         Ok(())
     }
 
-    /// Fails unless it notices a changed value, a lost key, a key too many, and one that stands
-    /// twice.
-    ///
-    /// # Errors
-    ///
-    /// When it is blind.
+    /// Checks that the comparison detects a changed value and a missing, extra or duplicate key.
     pub(super) fn is_a_judge(&self) -> Result<()> {
         let record = |(offset, (key, value)): (i64, (&Vec<u8>, &Vec<u8>))| Seen {
             offset,
@@ -229,7 +207,7 @@ impl History {
         for (which, spoil) in spoil.iter().enumerate() {
             let mut spoilt = view.clone();
             spoil(&mut spoilt.records);
-            ensure!(self.compare(&spoilt, self.end).is_err(), "change {which} is not noticed");
+            ensure!(self.compare(&spoilt, self.end).is_err(), "change {which} was not detected");
         }
         Ok(())
     }
@@ -245,7 +223,7 @@ impl History {
         }
     }
 
-    /// The batches of a turn, parted into transactions of which every third is aborted.
+    /// Returns a turn's batches grouped into transactions. Every third one is aborted.
     fn parts(&self, turn: i64) -> Vec<Part> {
         let batches: Vec<_> = (0..BATCHES).map(|batch| records(turn, batch)).collect();
         let per_part = if self.transactional { 3 } else { batches.len() };
@@ -264,7 +242,7 @@ struct Part {
     is_aborted: bool,
 }
 
-/// Keys that come again, keys that never do, tombstones.
+/// Returns a mix of repeated keys, unique keys and tombstones.
 fn records(turn: i64, batch: i64) -> Vec<PlannedRecord> {
     let record = |index: i64| {
         let at = batch * RECORDS + index;
@@ -283,7 +261,7 @@ fn records(turn: i64, batch: i64) -> Vec<PlannedRecord> {
     (0..RECORDS).map(record).collect()
 }
 
-/// Some day in 2025; later turns are later.
+/// Returns a timestamp in 2025 that increases with each turn.
 const fn time(turn: i64, record: i64) -> i64 {
     1_750_000_000_000 + turn * 1_000_000 + record
 }

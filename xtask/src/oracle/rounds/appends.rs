@@ -1,4 +1,4 @@
-//! What we do to the topics of the rounds.
+//! Our operations on the shared topics.
 
 use std::fs;
 use std::path::Path;
@@ -11,11 +11,7 @@ use anyhow::{Context, Result, ensure};
 use super::topics::Topic;
 use crate::oracle::plan::{Content, Planned};
 
-/// Makes the log of a topic that Kafka knows, by this id, and fills it.
-///
-/// # Errors
-///
-/// When a batch is refused.
+/// Creates and fills a log with the topic ID that Kafka assigned.
 pub(super) fn create(manager: &LogManager, topic: &mut Topic, topic_id: Uuid) -> Result<()> {
     let partition = TopicPartition::new(topic.name.as_str(), 0);
     let log = manager.get_or_create(&partition, &NewLog::new().is_new().topic_id(topic_id))?;
@@ -27,11 +23,7 @@ pub(super) fn create(manager: &LogManager, topic: &mut Topic, topic_id: Uuid) ->
     Ok(())
 }
 
-/// Appends as a leader, and each batch of an idempotent producer twice: the second must be known.
-///
-/// # Errors
-///
-/// When an append is refused, or gets another offset than it must.
+/// Appends as leader. Each idempotent batch is sent twice and must be deduplicated.
 pub(super) fn append(log: &Log, topic: &mut Topic, batches: &[Planned]) -> Result<()> {
     for batch in batches {
         let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::new(0));
@@ -46,23 +38,19 @@ pub(super) fn append(log: &Log, topic: &mut Topic, batches: &[Planned]) -> Resul
         if batch.producer.is_some() && !is_marker {
             let again = log.append_as_leader(&mut batch.build()?, request)?;
             let is_known = again.is_duplicate && again.first_offset == appended.first_offset;
-            ensure!(is_known, "a repetition was appended: {again:?}");
+            ensure!(is_known, "a duplicate was appended: {again:?}");
         }
     }
     log.update_high_watermark(log.log_end_offset())?;
     Ok(())
 }
 
-/// Leaves half a batch at the end of a log, as a kill in the middle of a write does.
-///
-/// # Errors
-///
-/// When there is no log.
+/// Appends half a batch to the active segment, as an interrupted write would.
 pub(super) fn tear(data: &Path, topic: &Topic) -> Result<()> {
     let dir = data.join(format!("{}-0", topic.name));
     let mut logs = crate::workspace::entries(&dir)?;
     logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
-    let last = logs.pop().context("a partition has a log")?;
+    let last = logs.pop().context("the partition has no segment")?;
     let mut bytes = fs::read(&last).with_context(|| format!("cannot read {}", last.display()))?;
     let mut batch = Planned::new(topic.model.end(), super::topics::records(0, 4, 0)).build()?;
     batch.truncate(batch.len() - 9);
@@ -70,11 +58,7 @@ pub(super) fn tear(data: &Path, topic: &Topic) -> Result<()> {
     fs::write(&last, bytes).with_context(|| format!("cannot write {}", last.display()))
 }
 
-/// Where `log` begins after everything below `offset` is deleted.
-///
-/// # Errors
-///
-/// When that is refused.
+/// Deletes the records below `offset`.
 pub(super) fn delete_before(log: &Log, offset: i64) -> Result<()> {
     let start = log.delete_records(Some(Offset::new(offset)))?;
     ensure!(start.get() == offset, "the log starts at {start}, not at {offset}");

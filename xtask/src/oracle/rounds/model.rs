@@ -1,4 +1,4 @@
-//! What a partition must hold, by what was acknowledged: the judge of both sides.
+//! The reference model for both sides, built from acknowledged writes.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::kafka::Seen;
 use crate::oracle::ours::View;
 use crate::oracle::plan::{Content, Planned};
 
-/// A partition as it must be.
+/// The expected contents of a partition.
 #[derive(Debug, Default)]
 pub(super) struct Model {
     start: i64,
@@ -28,17 +28,17 @@ struct Transaction {
 }
 
 impl Model {
-    /// The offset after the last record or marker.
+    /// Returns the log end offset.
     pub(super) const fn end(&self) -> i64 {
         self.end
     }
 
-    /// Records below `offset` are deleted.
+    /// Advances the log start offset.
     pub(super) fn delete_before(&mut self, offset: i64) {
         self.start = self.start.max(offset);
     }
 
-    /// A record has been acknowledged; `producer` names the one whose transaction it is part of.
+    /// Adds an acknowledged record, within `producer`'s transaction if given.
     pub(super) fn record(&mut self, seen: Seen, producer: Option<&str>) {
         let offset = seen.offset;
         let transaction = producer.map(|producer| self.transaction(producer, offset));
@@ -46,7 +46,7 @@ impl Model {
         self.records.push((seen, transaction));
     }
 
-    /// A batch of ours has been appended at `base`, with this time if the log sets it.
+    /// Adds a batch that we appended at `base`, with its log append time if any.
     pub(super) fn batch(&mut self, batch: &Planned, base: i64, append_time: Option<i64>) {
         let producer = batch.producer.filter(|_| batch.transactional).map(|it| it.id.to_string());
         match &batch.content {
@@ -61,7 +61,7 @@ impl Model {
         }
     }
 
-    /// A marker stands at the end of the log.
+    /// Adds a transaction marker.
     pub(super) fn end_transaction(&mut self, producer: &str, outcome: TxnOutcome) {
         self.end += 1;
         if let Some(open) = self.open(producer) {
@@ -69,7 +69,7 @@ impl Model {
         }
     }
 
-    /// What a consumer must see.
+    /// Returns the view that a consumer must get.
     pub(super) fn expected(&self, isolation: Isolation) -> View {
         let (records, end) = if isolation == Isolation::TxnCommitted {
             let undecided = self.transactions.iter().filter(|txn| txn.outcome.is_none());
@@ -85,11 +85,7 @@ impl Model {
         View { begin: self.start, end, records: within.cloned().collect() }
     }
 
-    /// Compares what was seen with what must be, record by record, and returns their number.
-    ///
-    /// # Errors
-    ///
-    /// Names the first difference.
+    /// Compares a view with the model and returns the number of records.
     pub(super) fn compare(&self, isolation: Isolation, seen: &View) -> Result<usize> {
         let expected = self.expected(isolation);
         ensure!(
@@ -107,7 +103,7 @@ impl Model {
         let (ours, theirs): (BTreeSet<i64>, BTreeSet<i64>) = (offsets(&expected), offsets(seen));
         ensure!(
             ours == theirs && expected.records.len() == seen.records.len(),
-            "{} records, expected {}: missing {:?}, too many {:?}",
+            "{} records, expected {}: missing {:?}, unexpected {:?}",
             seen.records.len(),
             expected.records.len(),
             ours.difference(&theirs).collect::<Vec<_>>(),
@@ -116,27 +112,22 @@ impl Model {
         Ok(seen.records.len())
     }
 
-    /// Fails unless a view with one bit of one value changed, and one that lacks a record, are
-    /// both told from the right one: the judge must be able to say no.
-    ///
-    /// # Errors
-    ///
-    /// When it is blind, or when no record has a value.
+    /// Checks that the comparison detects a flipped bit and a missing record.
     pub(super) fn is_a_judge(&self) -> Result<()> {
         let mut changed = self.expected(Isolation::HighWatermark);
         let values = changed.records.iter_mut().filter_map(|seen| seen.value.as_mut());
         let byte = values.flat_map(|value| value.iter_mut()).next_back();
         *byte.context("no record has a value")? ^= 1;
         let refused = self.compare(Isolation::HighWatermark, &changed).is_err();
-        ensure!(refused, "a changed value is not noticed");
+        ensure!(refused, "a changed value was not detected");
         let mut short = self.expected(Isolation::HighWatermark);
         short.records.pop();
         let refused = self.compare(Isolation::HighWatermark, &short).is_err();
-        ensure!(refused, "a lost record is not noticed");
+        ensure!(refused, "a lost record was not detected");
         Ok(())
     }
 
-    /// Whether a producer has begun what it has not ended.
+    /// Returns whether the producer has an open transaction.
     pub(super) fn has_open(&self, producer: &str) -> bool {
         self.open(producer).is_some()
     }

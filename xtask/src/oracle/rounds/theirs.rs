@@ -1,4 +1,4 @@
-//! The other side: real clients of a real broker.
+//! Kafka's side of the rounds, driven through its Java clients.
 
 use std::fs;
 use std::path::Path;
@@ -12,34 +12,25 @@ use super::topics::{LIVE, LOG_START, Topic, records};
 use crate::kafka::{Client, Kafka, Seen};
 use crate::oracle::ours::View;
 
-/// Whose open transaction lives through every kill.
+/// The producer whose open transaction spans every kill.
 const LIVE_PRODUCER: &str = "live";
 
-/// Whose transactions end within the round, by a new client each time.
+/// The transactional ID that a new client reuses in each round.
 const AGAIN_PRODUCER: &str = "again";
 
-/// Real clients. The producers live on from round to round: what they knew of their sequences,
-/// the broker must still know.
+/// The clients. Producers outlive each round, so the broker must recover their sequence numbers.
 pub(super) struct Clients {
     client: Client,
     open: Vec<String>,
 }
 
 impl Clients {
-    /// Starts them.
-    ///
-    /// # Errors
-    ///
-    /// When there is no JVM.
+    /// Starts the clients.
     pub(super) fn start(kafka: &Kafka, bootstrap: &str) -> Result<Self> {
         Ok(Self { client: Client::start(kafka, bootstrap)?, open: Vec::new() })
     }
 
-    /// Makes the topics.
-    ///
-    /// # Errors
-    ///
-    /// When the broker refuses.
+    /// Creates the topics.
     pub(super) fn create(&mut self, topics: &[Topic]) -> Result<()> {
         for topic in topics {
             let mut words = vec!["create".to_owned(), topic.name.clone()];
@@ -49,22 +40,13 @@ impl Clients {
         Ok(())
     }
 
-    /// What a consumer sees.
-    ///
-    /// # Errors
-    ///
-    /// When it does not get to the end.
+    /// Returns a consumer's view of the topic.
     pub(super) fn read(&mut self, topic: &str, isolation: &str, end: i64) -> Result<View> {
         let (begin, end, records) = self.client.read(topic, isolation, end)?;
         Ok(View { begin, end, records })
     }
 
-    /// Sends more to every topic: plain records by an idempotent producer of its codec; two
-    /// transactions to one; to another the end of an open transaction and a new one.
-    ///
-    /// # Errors
-    ///
-    /// When the broker refuses.
+    /// Produces idempotent records to every topic, and transactions to two of them.
     pub(super) fn produce(&mut self, topics: &mut [Topic], round: i64, now: i64) -> Result<()> {
         for topic in topics {
             match &*topic.name {
@@ -81,7 +63,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Ends the transaction of the round before, and begins one that the kill will find open.
+    /// Ends the previous round's transaction and begins one that stays open across the kill.
     fn live(&mut self, topic: &mut Topic, round: i64, now: i64) -> Result<()> {
         self.ready(LIVE_PRODUCER, &["transactional.id=live", "transaction.timeout.ms=900000"])?;
         if topic.model.has_open(LIVE_PRODUCER) {
@@ -92,7 +74,7 @@ impl Clients {
         self.send(LIVE_PRODUCER, topic, true, round, now)
     }
 
-    /// Two transactions of a producer that comes back under its old name.
+    /// Runs two transactions from a new producer with the same transactional ID.
     fn again(&mut self, topic: &mut Topic, round: i64, now: i64) -> Result<()> {
         if self.open.iter().any(|open| open == AGAIN_PRODUCER) {
             self.run(&["close", AGAIN_PRODUCER])?;
@@ -107,15 +89,11 @@ impl Clients {
         Ok(())
     }
 
-    /// Moves the log start of one topic, and waits until that is on disk: a kill forgets what
-    /// stands in memory alone.
-    ///
-    /// # Errors
-    ///
-    /// When the broker refuses or forgets.
+    /// Advances one topic's log start offset and waits for the checkpoint, so that it survives the
+    /// kill.
     pub(super) fn delete(&mut self, topics: &mut [Topic], data: &Path, round: i64) -> Result<()> {
         let topic = topics.iter_mut().find(|topic| topic.name == LOG_START);
-        let topic = topic.context("the topic is there")?;
+        let topic = topic.context("the topic is missing")?;
         let offset = topic.model.end() - 3 - round;
         let answer = self.run(&["delete", LOG_START, &offset.to_string()])?;
         ensure!(answer == [offset.to_string()], "the log starts at {answer:?}, not {offset}");
@@ -144,7 +122,7 @@ impl Clients {
         let sent = self.client.send(producer, &topic.name, &to_send)?;
         for (record, (offset, time)) in planned.iter().zip(sent) {
             let expected = topic.model.end();
-            ensure!(offset == expected, "{}: sent to {offset}, not to {expected}", topic.name);
+            ensure!(offset == expected, "{}: appended at {offset}, expected {expected}", topic.name);
             let record = record.seen(offset, append_time.then_some(time));
             topic.model.record(record, in_transaction.then_some(producer));
         }

@@ -11,10 +11,10 @@ use crate::oracle::scenarios;
 /// The topic whose log start moves.
 pub(super) const LOG_START: &str = "log-start";
 
-/// The topic with a transaction that lives through every kill.
+/// The topic whose open transaction spans every kill.
 pub(super) const LIVE: &str = "live";
 
-/// Above those of the plans, or the markers would come from a coordinator that is no more.
+/// Higher than the planned markers' epochs, so that later markers are not fenced.
 const COORDINATOR_EPOCH: i32 = 1_000;
 
 /// A topic of one partition.
@@ -22,16 +22,16 @@ const COORDINATOR_EPOCH: i32 = 1_000;
 pub(super) struct Topic {
     pub(super) name: String,
     pub(super) codec: Codec,
-    /// Kafka's keys, for Kafka and for us.
+    /// The config overrides for both sides.
     pub(super) settings: Vec<(&'static str, &'static str)>,
-    /// What its log holds before Kafka sees it.
+    /// The batches written before Kafka first opens the log.
     pub(super) plan: Vec<Planned>,
     pub(super) model: Model,
-    /// The next sequence of each producer of ours.
+    /// The next sequence number of each of our producers.
     sequences: BTreeMap<i64, i32>,
 }
 
-/// Every kind.
+/// Returns all topics.
 pub(super) fn all() -> Vec<Topic> {
     let mut plans = scenarios::all();
     for name in [LOG_START, LIVE] {
@@ -47,7 +47,7 @@ impl Topic {
         if name.starts_with("append-time") {
             settings.push(("message.timestamp.type", "LogAppendTime"));
         }
-        // Below that of any leader to come.
+        // Use a leader epoch below any that Kafka will assign.
         for batch in &mut plan {
             batch.leader_epoch = 0;
         }
@@ -56,7 +56,7 @@ impl Topic {
         Self { name, codec, settings, plan, model, sequences }
     }
 
-    /// Notes that a batch of ours is in the log.
+    /// Records a batch that we appended.
     pub(super) fn appended(&mut self, batch: &Planned, base: i64, append_time: Option<i64>) {
         self.model.batch(batch, base, append_time);
         if let (Some(producer), Content::Records(_)) = (batch.producer, &batch.content) {
@@ -64,7 +64,7 @@ impl Topic {
         }
     }
 
-    /// What we append in a later round, offsets from 0 in each batch: the log assigns them.
+    /// Returns the batches for a later round. The log assigns their offsets.
     pub(super) fn later(&self, round: i64, now: i64) -> Vec<Planned> {
         match &*self.name {
             "transactions" => self.transactions(round, now),
@@ -80,7 +80,7 @@ impl Topic {
         batch
     }
 
-    /// The next batch of one producer: five records, `turn` batches after what is in the log.
+    /// Returns a five-record idempotent batch, `turn` batches after the producer's last one.
     fn idempotent(&self, turn: i64, now: i64) -> Planned {
         let mut batch = self.plain(turn * 11, now);
         let (id, first) =
@@ -89,7 +89,7 @@ impl Topic {
         batch
     }
 
-    /// Ends what is open, begins anew, and ends one of the new ones.
+    /// Ends the open transactions, begins new ones and ends one of those.
     fn transactions(&self, round: i64, now: i64) -> Vec<Planned> {
         let mut batches = Vec::new();
         let outcome = |is_abort| if is_abort { TxnOutcome::Abort } else { TxnOutcome::Commit };
@@ -119,7 +119,7 @@ fn marker(producer: Producer, outcome: TxnOutcome, timestamp: i64) -> Planned {
     marker
 }
 
-/// Records of every shape at the present time.
+/// Returns records of every shape with current timestamps.
 pub(super) fn records(from: i64, count: usize, now: i64) -> Vec<PlannedRecord> {
     let mut records = scenarios::records(from, count);
     for (record, step) in records.iter_mut().zip(0..) {
