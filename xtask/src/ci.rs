@@ -13,7 +13,7 @@ use crate::{
 /// Runs all selected stages, even after a failure, and prints a summary.
 pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     let mut stages = Stages::default();
-    form(&mut stages, flags.full);
+    style_stages(&mut stages, flags.full);
     if !flags.quick {
         build_and_test(&mut stages, flags.full);
     }
@@ -24,7 +24,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         stages.run("strace", "cargo xtask strace", || strace::run(None));
         stages.run("clients", "cargo xtask clients", clients::run_cases);
         stages.run("soak", "cargo xtask clients --soak 20", || clients::soak(20));
-        break_things(&mut stages);
+        fault_stages(&mut stages);
     } else {
         stages.skip("semver", "builds two commits: cargo xtask ci --full");
         stages.skip("oracle", "needs a real Kafka: cargo xtask ci --full");
@@ -37,10 +37,10 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
 }
 
 /// The number of crash states that are also compared with Kafka's loader.
-const BESIDE_KAFKA: u64 = 80;
+const KAFKA_STATES: u64 = 80;
 
 /// Runs the kill, crash, fault injection and fuzz stages, each with a time budget.
-fn break_things(stages: &mut Stages) {
+fn fault_stages(stages: &mut Stages) {
     let kill = flags::Kill { rounds: None, budget: Some(15), seed: None, append_to: None };
     stages.run("kill", "cargo xtask kill --budget 15", || kill::run(&kill));
     if let Some(reason) = crash::missing() {
@@ -57,8 +57,8 @@ fn break_things(stages: &mut Stages) {
             workload: None,
             goes_on: false,
         };
-        let repeat = format!("cargo xtask crash --budget 30 --kafka {BESIDE_KAFKA}");
-        stages.run("crash", &repeat, || crash::run(&explore(false, Some(BESIDE_KAFKA))));
+        let repeat = format!("cargo xtask crash --budget 30 --kafka {KAFKA_STATES}");
+        stages.run("crash", &repeat, || crash::run(&explore(false, Some(KAFKA_STATES))));
         stages.run("mutants", "cargo xtask crash --mutants", || crash::run(&explore(true, None)));
         let calls = flags::Inject { budget: Some(30), seed: None };
         stages.run("inject", "cargo xtask inject --budget 30", || inject::run(&calls));
@@ -74,7 +74,7 @@ fn smoke() -> flags::Fuzz {
     flags::Fuzz { target: None, smoke: true, minutes: None, seed: None, keep: false }
 }
 
-fn form(stages: &mut Stages, full: bool) {
+fn style_stages(stages: &mut Stages, full: bool) {
     let mut fmt = workspace::cargo();
     fmt.args(["fmt", "--all", "--check"]);
     stages.run("fmt", "cargo xtask fmt", || workspace::run(&mut fmt));

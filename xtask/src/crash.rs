@@ -1,19 +1,19 @@
 //! `crash`: derives the disk states that a power loss can leave from a system call trace, and
 //! checks that each one recovers.
 
-mod agreed;
+mod checker;
 mod clients;
+mod crash_points;
 mod disk;
-mod explained;
 mod history;
-mod judge;
+mod invariants;
+mod kafka_loader;
+mod known_differences;
 mod marks;
-mod moments;
 mod mutants;
 mod nested;
 mod power_cut;
 mod producers;
-mod third;
 mod trace;
 mod workload;
 
@@ -25,19 +25,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+pub(crate) use self::checker::check_disk;
+use self::crash_points::CrashPoints;
 use self::disk::{Disk, State};
 pub(crate) use self::history::History;
-pub(crate) use self::judge::check_disk as judge_disk;
+use self::kafka_loader::KafkaLoader;
 pub(crate) use self::marks::MARKS;
-use self::moments::Moments;
-use self::third::Third;
 use self::trace::Event;
 
-use crate::proof::Dice;
+use crate::proof::Rng;
 use crate::{flags, workspace};
 
 /// The number of states sampled in each pass over a trace.
-const ROUND: u64 = 64;
+const STATES_PER_PASS: u64 = 64;
 
 /// A deadline that is never reached.
 const FOREVER: Duration = Duration::from_hours(24);
@@ -56,7 +56,7 @@ pub(crate) fn missing() -> Option<String> {
 pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
     let seed = flags.seed.unwrap_or(1);
     if let Some(dir) = &flags.workload {
-        let run = if flags.goes_on { workload::run_on } else { workload::run };
+        let run = if flags.goes_on { workload::run_with_faults } else { workload::run };
         return run(dir, seed);
     }
     if let Some(dir) = &flags.recover {
@@ -69,10 +69,12 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
     if flags.mutants {
         return mutants::explore(seed);
     }
-    let mut third = flags.kafka.map(Third::start).transpose()?;
+    let mut kafka_loader = flags.kafka.map(KafkaLoader::start).transpose()?;
     let start = Instant::now();
     let (mut total, mut record) = (Total::default(), 0);
-    while start.elapsed() < budget || third.as_ref().is_some_and(|third| !third.is_done()) {
+    while start.elapsed() < budget
+        || kafka_loader.as_ref().is_some_and(|kafka_loader| !kafka_loader.is_done())
+    {
         // Each trace gets a quarter of the budget.
         let events = recorded(seed + record)?;
         record += 1;
@@ -80,11 +82,11 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
         let end = Instant::now() + (budget / 4).max(Duration::from_secs(5));
         let mut explorer = Explorer::new(&events, seed + record)?;
         explorer.is_nested = true;
-        explorer.third = third.take();
+        explorer.kafka_loader = kafka_loader.take();
         let outcome = explorer.until(end);
         total.states += explorer.states;
         total.nested += explorer.nested;
-        third = explorer.third.take();
+        kafka_loader = explorer.kafka_loader.take();
         if let Some(failure) = outcome? {
             return Err(explorer.keep(failure));
         }
@@ -97,7 +99,7 @@ pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
         total.nested,
         start.elapsed().as_secs_f64()
     );
-    third.map_or(Ok(()), Third::finish)
+    kafka_loader.map_or(Ok(()), KafkaLoader::finish)
 }
 
 #[derive(Debug, Default)]
@@ -115,7 +117,7 @@ fn recorded(seed: u64) -> Result<Vec<Event>> {
 
 /// Like [`recorded`], with another executable and an optional mutant enabled.
 fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Event>> {
-    let dir = memory().join(format!("alluvium-crash-{}", std::process::id()));
+    let dir = tmpfs().join(format!("alluvium-crash-{}", std::process::id()));
     workspace::empty_dir(&dir)?;
     let (root, record) = (dir.join("disk"), dir.join("record"));
     for part in ["a", "b"] {
@@ -145,7 +147,7 @@ fn strace(record: &Path) -> Command {
 
 /// Returns a tmpfs directory if there is one. Durability is modelled, so real fsyncs only cost
 /// time.
-pub(crate) fn memory() -> PathBuf {
+pub(crate) fn tmpfs() -> PathBuf {
     let shared = PathBuf::from("/dev/shm");
     if shared.is_dir() { shared } else { env::temp_dir() }
 }
@@ -161,7 +163,7 @@ struct Failure {
 /// Samples crash states from one trace.
 struct Explorer<'a> {
     events: &'a [Event],
-    dice: Dice,
+    rng: Rng,
     seed: u64,
     scratch: PathBuf,
     states: u64,
@@ -169,18 +171,28 @@ struct Explorer<'a> {
     nested: u64,
     /// Whether to interrupt some recoveries with a second power loss.
     is_nested: bool,
-    third: Option<Third>,
-    moments: Moments,
+    kafka_loader: Option<KafkaLoader>,
+    crash_points: CrashPoints,
 }
 
 impl<'a> Explorer<'a> {
     fn new(events: &'a [Event], seed: u64) -> Result<Self> {
-        let scratch = memory().join(format!("alluvium-state-{}", std::process::id()));
+        let scratch = tmpfs().join(format!("alluvium-state-{}", std::process::id()));
         workspace::empty_dir(&scratch)?;
-        let dice = Dice::new(seed);
-        let (states, nested, is_nested, third) = (0, 0, false, None);
-        let moments = Moments::of(events);
-        Ok(Self { events, dice, seed, scratch, states, nested, is_nested, third, moments })
+        let rng = Rng::new(seed);
+        let (states, nested, is_nested, kafka_loader) = (0, 0, false, None);
+        let crash_points = CrashPoints::of(events);
+        Ok(Self {
+            events,
+            rng,
+            seed,
+            scratch,
+            states,
+            nested,
+            is_nested,
+            kafka_loader,
+            crash_points,
+        })
     }
 
     /// Repeats passes over the trace until a failure or the deadline.
@@ -194,7 +206,7 @@ impl<'a> Explorer<'a> {
     }
 
     /// Repeats passes until a failure or until at least `states` states are checked.
-    fn so_many(&mut self, states: u64) -> Result<Option<Failure>> {
+    fn check_at_least(&mut self, states: u64) -> Result<Option<Failure>> {
         let end = Instant::now() + FOREVER;
         while self.states < states {
             if let Some(failure) = self.round(end)? {
@@ -211,10 +223,10 @@ impl<'a> Explorer<'a> {
             if let Event::Mark(mark) = event {
                 history.take(mark)?;
             }
-            for _ in 0..self.moments.draws(at, ROUND, &mut self.dice) {
-                let state = disk.after_power_cut(&mut self.dice);
+            for _ in 0..self.crash_points.samples(at, STATES_PER_PASS, &mut self.rng) {
+                let state = disk.after_power_cut(&mut self.rng);
                 self.states += 1;
-                if let Some((state, error)) = self.wrong(state, &history)? {
+                if let Some((state, error)) = self.failed_state(state, &history)? {
                     return Ok(Some(Failure { at, state, history, error }));
                 }
             }
@@ -226,31 +238,36 @@ impl<'a> Explorer<'a> {
     }
 
     /// Runs all checkers on a state. Returns the failing state, which may be a nested one.
-    fn wrong(&mut self, state: State, history: &History) -> Result<Option<nested::Wrong>> {
-        if let Err(error) = self.judge(&state, history) {
+    fn failed_state(
+        &mut self,
+        state: State,
+        history: &History,
+    ) -> Result<Option<nested::FailedState>> {
+        if let Err(error) = self.check_state(&state, history) {
             return Ok(Some((state, error)));
         }
         // Startup may refuse a partition that is in two log directories.
         if history.is_moving() {
             return Ok(None);
         }
-        if let Some(third) = &mut self.third
-            && let Err(error) = third.check(&state, &self.scratch)
+        if let Some(kafka_loader) = &mut self.kafka_loader
+            && let Err(error) = kafka_loader.check(&state, &self.scratch)
         {
             return Ok(Some((state, error)));
         }
-        if !self.is_nested || !self.dice.one_in(NESTED) {
+        if !self.is_nested || !self.rng.one_in(NESTED) {
             return Ok(None);
         }
         let scratch = self.scratch.join("disk");
-        let judge = |state: &State, history: &History| judge::check(state, history, &scratch);
-        let (states, wrong) = nested::explore(&state, history, &mut self.dice, judge)?;
+        let check_state =
+            |state: &State, history: &History| checker::check(state, history, &scratch);
+        let (states, failed_state) = nested::explore(&state, history, &mut self.rng, check_state)?;
         self.nested += states;
-        Ok(wrong)
+        Ok(failed_state)
     }
 
-    fn judge(&self, state: &State, history: &History) -> Result<()> {
-        judge::check(state, history, &self.scratch.join("disk"))
+    fn check_state(&self, state: &State, history: &History) -> Result<()> {
+        checker::check(state, history, &self.scratch.join("disk"))
     }
 
     /// Minimizes and saves a failing state.
@@ -284,14 +301,14 @@ impl<'a> Explorer<'a> {
         let files = state.files.keys().filter(is_index);
         let parts: Vec<PathBuf> = parts.chain(files).cloned().collect();
         let text = |error: &anyhow::Error| error.root_cause().to_string();
-        let Err(wanted) = self.judge(&state, history).map_err(|error| text(&error)) else {
+        let Err(wanted) = self.check_state(&state, history).map_err(|error| text(&error)) else {
             return state;
         };
         for part in parts {
             let mut smaller = state.clone();
             smaller.files.retain(|path, _| !path.starts_with(&part));
             smaller.dirs.retain(|dir| !dir.starts_with(&part));
-            if self.judge(&smaller, history).is_err_and(|error| text(&error) == wanted) {
+            if self.check_state(&smaller, history).is_err_and(|error| text(&error) == wanted) {
                 state = smaller;
             }
         }

@@ -49,7 +49,11 @@ pub(crate) fn run(flags: &flags::Fuzz) -> Result<()> {
     let every = targets()?;
     let chosen = match &flags.target {
         Some(name) => {
-            ensure!(every.contains(name), "unknown target `{name}`; available: {}", every.join(", "));
+            ensure!(
+                every.contains(name),
+                "unknown target `{name}`; available: {}",
+                every.join(", ")
+            );
             vec![name.clone()]
         }
         None => every,
@@ -159,7 +163,8 @@ impl Fuzzer {
             let tail: Vec<_> = tail.into_iter().rev().collect();
             bail!("{target} failed, the input is in {}:\n{}", found.display(), tail.join("\n"));
         }
-        let inputs = stat(&said, "number_of_executed_units").context("libFuzzer printed no execution count")?;
+        let inputs = stat(&said, "number_of_executed_units")
+            .context("libFuzzer printed no execution count")?;
         println!("  {target:<18} {inputs:>9} inputs");
         Ok(inputs)
     }
@@ -204,7 +209,8 @@ fn stat(said: &str, name: &str) -> Option<u64> {
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
     if let Some(parent) = to.parent() {
-        fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
+        fs::create_dir_all(parent)
+            .with_context(|| format!("cannot create {}", parent.display()))?;
     }
     fs::copy(from, to).with_context(|| format!("cannot copy {}", from.display()))?;
     Ok(())

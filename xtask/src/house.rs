@@ -14,7 +14,7 @@ const MAX_LINES: usize = 500;
 const MAX_COLUMNS: usize = 100;
 
 /// File names that do not describe their contents.
-const EMPTY_NAMES: [&str; 5] = ["mod.rs", "util.rs", "utils.rs", "common.rs", "helpers.rs"];
+const VAGUE_NAMES: [&str; 5] = ["mod.rs", "util.rs", "utils.rs", "common.rs", "helpers.rs"];
 
 /// The non-test files that may contain unsafe code. ARCHITECTURE.md gives the reasons.
 const UNSAFE_FILES: [&str; 3] =
@@ -70,7 +70,7 @@ fn check_rust(path: &Path, text: &str, findings: &mut Vec<String>) {
         findings.push(format!("{shown}: {lines} lines exceed the limit of {MAX_LINES}"));
     }
     let name = workspace::name(path);
-    if EMPTY_NAMES.contains(&&*name) {
+    if VAGUE_NAMES.contains(&&*name) {
         findings.push(format!("{shown}: name the file after its contents"));
     }
     if !text.starts_with("//!") && !text.starts_with("#![doc = include_str!") {
@@ -83,8 +83,7 @@ fn check_rust(path: &Path, text: &str, findings: &mut Vec<String>) {
         }
         let is_comment = line.trim_start().starts_with("//") && !line.contains("https://");
         if is_comment && line.chars().count() > MAX_COLUMNS {
-            findings
-                .push(format!("{shown}:{}: comment exceeds {MAX_COLUMNS} columns", index + 1));
+            findings.push(format!("{shown}:{}: comment exceeds {MAX_COLUMNS} columns", index + 1));
         }
     }
 }

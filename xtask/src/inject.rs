@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::crash::{History, MARKS, judge_disk, memory};
-use crate::proof::Dice;
+use crate::crash::{History, MARKS, check_disk, tmpfs};
+use crate::proof::Rng;
 use crate::{flags, workspace};
 
 /// The system calls to fail.
@@ -30,10 +30,10 @@ pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
         bail!("{reason}");
     }
     let seed = flags.seed.unwrap_or(1);
-    let disk = memory().join(format!("alluvium-inject-{}", std::process::id()));
+    let disk = tmpfs().join(format!("alluvium-inject-{}", std::process::id()));
     let mut faults = faults(seed, &disk)?;
     let count = faults.len();
-    shuffle(&mut faults, &mut Dice::new(seed));
+    shuffle(&mut faults, &mut Rng::new(seed));
     // The few other faults run first, so that a time budget does not skip them.
     faults.sort_by_key(|fault| matches!(fault, Fault::Call { .. }));
     let start = Instant::now();
@@ -43,8 +43,9 @@ pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
         if budget.is_some_and(|budget| start.elapsed() >= budget) {
             break;
         }
-        one(fault, seed, &disk, &mut total)
-            .with_context(|| format!("{fault:?} with seed {seed}; files kept in {}", disk.display()))?;
+        one(fault, seed, &disk, &mut total).with_context(|| {
+            format!("{fault:?} with seed {seed}; files kept in {}", disk.display())
+        })?;
     }
     println!(
         "inject: {} of {count} faults: {} returned an error, {} had no effect, {} preceded the \
@@ -108,9 +109,9 @@ fn faults(seed: u64, disk: &Path) -> Result<Vec<Fault>> {
     Ok(faults)
 }
 
-fn shuffle(faults: &mut [Fault], dice: &mut Dice) {
+fn shuffle(faults: &mut [Fault], rng: &mut Rng) {
     for last in (1..faults.len()).rev() {
-        faults.swap(last, dice.index(last + 1));
+        faults.swap(last, rng.index(last + 1));
     }
 }
 
@@ -156,19 +157,19 @@ fn one(fault: &Fault, seed: u64, disk: &Path, total: &mut Total) -> Result<()> {
         _ => None,
     };
     let out = workload(&mut command, seed, disk)?.output().context("cannot start the workload")?;
-    let (said, complained) =
+    let (stdout, stderr) =
         (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
     total.runs += 1;
-    if !said.contains(BEGUN) {
+    if !stdout.contains(BEGUN) {
         total.early += 1;
-    } else if said.contains(REFUSED) {
+    } else if stdout.contains(REFUSED) {
         total.refused += 1;
     } else {
         total.harmless += 1;
     }
-    let is_over = out.status.success() || (!said.contains(BEGUN) && out.status.code().is_some());
-    let is_sound = is_over && !complained.contains("panicked");
-    ensure!(is_sound, "{}: {said}{complained}", out.status);
+    let is_over = out.status.success() || (!stdout.contains(BEGUN) && out.status.code().is_some());
+    let is_valid = is_over && !stderr.contains("panicked");
+    ensure!(is_valid, "{}: {stdout}{stderr}", out.status);
     // Recovery needs free space.
     full.as_ref().map_or(Ok(()), Mounted::extend)?;
     let Ok(marks) = fs::read_to_string(disk.join(MARKS)) else { return Ok(()) };
@@ -179,7 +180,7 @@ fn one(fault: &Fault, seed: u64, disk: &Path, total: &mut Total) -> Result<()> {
     }
     // Without a power loss, every acknowledged record is in the page cache.
     history.keep_all();
-    judge_disk(disk, &history).with_context(|| said.into_owned())
+    check_disk(disk, &history).with_context(|| stdout.into_owned())
 }
 
 /// Returns a silent `strace` with a seccomp filter. Without the filter it stops at every system

@@ -1,7 +1,7 @@
 //! `kill`: sends SIGKILL to a multi-threaded writer and checks that no acknowledged record is lost.
 
+mod checker;
 mod child;
-mod judge;
 
 use std::env;
 use std::fs;
@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use self::judge::{Acknowledged, Opened};
-use crate::proof::Dice;
+use self::checker::{Acknowledged, Opened};
+use crate::proof::Rng;
 use crate::{flags, workspace};
 
 /// The number of rounds before switching to an empty disk, which keeps rounds short.
-const ROUNDS_A_DISK: u64 = 12;
+const ROUNDS_PER_DISK: u64 = 12;
 
 /// Runs the rounds, or acts as the child that appends until it is killed.
 pub(crate) fn run(flags: &flags::Kill) -> Result<()> {
@@ -29,14 +29,14 @@ pub(crate) fn run(flags: &flags::Kill) -> Result<()> {
     let budget = Duration::from_secs(flags.budget.unwrap_or(u64::MAX / 4));
     let rounds = flags.rounds.unwrap_or(if flags.budget.is_some() { u64::MAX } else { 20 });
     let start = Instant::now();
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng::new(seed);
     let mut total = Total::default();
     let dir = workspace::scratch().join(format!("kill-{seed}"));
     while total.kills < rounds && start.elapsed() < budget {
         workspace::empty_dir(&dir)?;
         let mut acknowledged = Acknowledged::default();
-        for _ in 0..ROUNDS_A_DISK.min(rounds - total.kills) {
-            round(&dir, &mut dice, &mut acknowledged, &mut total)
+        for _ in 0..ROUNDS_PER_DISK.min(rounds - total.kills) {
+            round(&dir, &mut rng, &mut acknowledged, &mut total)
                 .with_context(|| format!("kill {} with seed {seed}", total.kills + 1))
                 .with_context(|| format!("files kept in {}", dir.display()))?;
             if start.elapsed() >= budget {
@@ -72,12 +72,12 @@ struct Total {
 
 fn round(
     dir: &Path,
-    dice: &mut Dice,
+    rng: &mut Rng,
     acknowledged: &mut Acknowledged,
     total: &mut Total,
 ) -> Result<()> {
-    let patience = Duration::from_millis(1 + dice.below(350));
-    let was_ready = killed_after(dir, dice.next(), patience)?;
+    let delay = Duration::from_millis(1 + rng.below(350));
+    let was_ready = killed_after(dir, rng.next(), delay)?;
     total.kills += 1;
     total.in_start += u64::from(!was_ready);
     let new = acknowledged.take(&dir.join(child::ACKS))?;
@@ -85,7 +85,7 @@ fn round(
     total.records += new.records;
     total.flushed += new.flushed;
     // Some rounds skip the check, so that the next child has to recover the disk itself.
-    if dice.one_in(4) {
+    if rng.one_in(4) {
         return Ok(());
     }
     let opened = Opened::start(&dir.join(child::DISK))?;
@@ -95,13 +95,13 @@ fn round(
 }
 
 /// Spawns a writer and kills it after the delay. Returns whether it had finished startup.
-fn killed_after(dir: &Path, seed: u64, patience: Duration) -> Result<bool> {
+fn killed_after(dir: &Path, seed: u64, delay: Duration) -> Result<bool> {
     let program = env::current_exe().context("cannot find this program")?;
     let mut command = Command::new(program);
     command.args(["kill", "--seed", &seed.to_string(), "--append-to"]).arg(dir);
     let mut child =
         command.stdout(Stdio::piped()).spawn().context("cannot start the process that appends")?;
-    thread::sleep(patience);
+    thread::sleep(delay);
     let ended = child.try_wait().context("cannot look at it")?;
     ensure!(ended.is_none(), "the writer exited before the kill: {ended:?}");
     child.kill().context("cannot kill it")?;

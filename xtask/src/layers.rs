@@ -57,7 +57,7 @@ pub(crate) fn run() -> Result<()> {
     let packages = workspace::packages()?;
     let mut findings = Vec::new();
     for package in &packages {
-        check_arrows(package, &mut findings);
+        check_dependencies(package, &mut findings);
         if package.is_published() {
             check_manifest(package, &mut findings);
         }
@@ -72,7 +72,7 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-fn check_arrows(package: &Package, findings: &mut Vec<String>) {
+fn check_dependencies(package: &Package, findings: &mut Vec<String>) {
     let name = &package.name;
     let Some((_, may_use)) = MAY_USE.iter().find(|(of, _)| of == name) else {
         findings.push(format!("{name}: has no layer; give it one in xtask/src/layers.rs"));

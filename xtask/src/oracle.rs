@@ -2,7 +2,7 @@
 
 mod brokers;
 mod cleaning;
-mod damage;
+mod corruption;
 mod expected;
 mod fresh;
 mod layouts;
@@ -27,7 +27,7 @@ use crate::tally::Tally;
 use crate::workspace;
 
 /// The minimum number of checks in a full run, which guards against silent skips.
-const LEAST: usize = 2_000;
+const MIN_CHECKS: usize = 2_000;
 
 /// The seed of the generated disk. It differs from the committed fixture's seed.
 const SEED: u64 = 2;
@@ -72,7 +72,10 @@ pub(crate) fn run(flags: &flags::Oracle) -> Result<()> {
     let checks = tally.checks();
     tally.finish()?;
     let is_whole = !flags.no_broker && flags.only.is_none();
-    ensure!(!is_whole || checks >= LEAST, "{checks} checks ran, expected at least {LEAST}");
+    ensure!(
+        !is_whole || checks >= MIN_CHECKS,
+        "{checks} checks ran, expected at least {MIN_CHECKS}"
+    );
     Ok(())
 }
 
@@ -87,6 +90,6 @@ fn disk(kafka: &Kafka, seed: Option<u64>, work: &Path, tally: &mut Tally) -> Res
     modes::check(kafka, &alluvium, &disk.join("clean"), &modes::EVERY, tally)?;
     modes::check(kafka, &alluvium, &disk.join("unclean"), &modes::EVERY, tally)?;
     let damaged = work.join("damaged");
-    damage::make(&disk.join("clean"), &damaged)?;
+    corruption::make(&disk.join("clean"), &damaged)?;
     modes::check(kafka, &alluvium, &damaged, &modes::DEEP, tally)
 }

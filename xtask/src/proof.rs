@@ -1,10 +1,10 @@
 //! Test data and randomness shared by `kill`, `crash`, `inject` and `compat`.
 
-mod dice;
+mod rng;
 mod stamped;
 mod writer;
 
-pub(crate) use self::dice::Dice;
+pub(crate) use self::rng::Rng;
 pub(crate) use self::stamped::{
     Contents, Found, FoundBatch, marker_batch, read_all, read_committed, read_contents,
     stamped_batch, stamped_batch_as,

@@ -66,15 +66,15 @@ impl Checked {
         let mut command = command(program, count, seed);
         let out =
             command.output().with_context(|| format!("cannot start {}", program.display()))?;
-        let said = String::from_utf8_lossy(&out.stdout);
-        ensure!(!said.contains("running 0 tests"), "no test of {} ran", self.package);
-        Ok(!out.status.success() && failed(&said).any(|name| name == test))
+        let printed = String::from_utf8_lossy(&out.stdout);
+        ensure!(!printed.contains("running 0 tests"), "no test of {} ran", self.package);
+        Ok(!out.status.success() && failed(&printed).any(|name| name == test))
     }
 }
 
 /// Returns the failed tests from the harness's summary.
-fn failed(said: &str) -> impl Iterator<Item = &str> {
-    let (_, list) = said.rsplit_once("\nfailures:\n").unwrap_or_default();
+fn failed(printed: &str) -> impl Iterator<Item = &str> {
+    let (_, list) = printed.rsplit_once("\nfailures:\n").unwrap_or_default();
     list.lines().map_while(|line| line.strip_prefix("    "))
 }
 
@@ -99,11 +99,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tests_that_failed_are_those_of_the_list_at_the_end() {
-        let said = "\nrunning 2 tests\n.F\nfailures:\n\n---- schedules::a stdout ----\n    \
+    fn failed_tests_are_read_from_the_summary() {
+        let printed = "\nrunning 2 tests\n.F\nfailures:\n\n---- schedules::a stdout ----\n    \
                     schedules::c\n\n\nfailures:\n    schedules::a\n    schedules::b\n\n\
                     test result: FAILED. 0 passed\n";
-        assert_eq!(failed(said).collect::<Vec<_>>(), ["schedules::a", "schedules::b"]);
+        assert_eq!(failed(printed).collect::<Vec<_>>(), ["schedules::a", "schedules::b"]);
         assert_eq!(failed("\nrunning 1 test\nthread panicked, aborting\n").count(), 0);
     }
 }

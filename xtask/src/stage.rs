@@ -52,10 +52,14 @@ impl Stages {
         self.run("stages", "cargo xtask ci", || {
             let text = fs::read_to_string(file)
                 .with_context(|| format!("cannot read {}", file.display()))?;
-            let told: BTreeSet<&str> = text.lines().flat_map(first_cell).collect();
-            let untold: Vec<_> =
-                names.iter().filter(|name| !told.contains(name.as_str())).collect();
-            ensure!(untold.is_empty(), "{} has no row for the stages {untold:?}", file.display());
+            let documented: BTreeSet<&str> = text.lines().flat_map(first_cell).collect();
+            let undocumented: Vec<_> =
+                names.iter().filter(|name| !documented.contains(name.as_str())).collect();
+            ensure!(
+                undocumented.is_empty(),
+                "{} has no row for the stages {undocumented:?}",
+                file.display()
+            );
             Ok(())
         });
     }

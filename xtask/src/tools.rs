@@ -43,6 +43,7 @@ impl Tool {
     /// Returns installation advice if the tool is missing.
     pub(crate) fn missing(self) -> Option<String> {
         let name = self.name();
-        (!workspace::has(name)).then(|| format!("{name} not found; install it with `{}`", self.install()))
+        (!workspace::has(name))
+            .then(|| format!("{name} not found; install it with `{}`", self.install()))
     }
 }

@@ -108,7 +108,8 @@ pub fn reader_writer(data: &[u8]) {
     let Some(once) = rebuilt(&batch, &mut decompressor, &mut first) else { return };
     let batch = Batch::parse(&once, Position::new(0)).expect("the builder's output is a batch");
     batch.verify_crc().expect("the builder's CRC is valid");
-    let twice = rebuilt(&batch, &mut decompressor, &mut second).expect("the reader accepts the batch");
+    let twice =
+        rebuilt(&batch, &mut decompressor, &mut second).expect("the reader accepts the batch");
     assert_eq!(once, twice, "rebuilding is idempotent");
     let batch = Batch::parse(&twice, Position::new(0)).unwrap();
     assert!(

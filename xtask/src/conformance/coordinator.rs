@@ -17,7 +17,7 @@ pub(super) fn appended<'k>(
     end: Offset,
 ) -> &'k [u8] {
     let Some(later) = kafkas.strip_prefix(ours) else { return &[] };
-    if before.strip_prefix(ours).is_some_and(|cut| begins_alike(later, cut)) {
+    if before.strip_prefix(ours).is_some_and(|cut| same_first_entry(later, cut)) {
         return &[];
     }
     let mut next = end;
@@ -33,7 +33,7 @@ pub(super) fn appended<'k>(
 }
 
 /// Returns whether both start with the same entry.
-fn begins_alike(later: &[u8], cut: &[u8]) -> bool {
+fn same_first_entry(later: &[u8], cut: &[u8]) -> bool {
     let Some(Ok(Entry::Batch(first))) = Entries::new(later, Position::new(0)).next() else {
         return false;
     };
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn markers_of_a_later_epoch_are_taken_behind_what_is_ours() {
+    fn trailing_markers_of_a_later_epoch_are_accepted() {
         let (first, second) = (batch(7, 4, true), batch(8, 4, true));
         assert_eq!(taken(OURS), 0);
         assert_eq!(taken(&[OURS, &first].concat()), first.len());
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_taken_behind_a_byte_that_differs() {
+    fn a_differing_prefix_is_rejected() {
         let marker = batch(7, 4, true);
         for byte in 0..OURS.len() {
             let mut other = [OURS, &marker].concat();
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_taken_that_our_recovery_has_cut_off() {
+    fn markers_that_our_recovery_truncated_are_rejected() {
         let (first, second) = (batch(7, 4, true), batch(8, 4, true));
         let kafkas = [OURS, &first, &second].concat();
         for cut in [&first[..], &kafkas[OURS.len()..], &[&first, &second[..20]].concat()] {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_taken_that_no_coordinator_appends() {
+    fn batches_not_from_a_coordinator_are_rejected() {
         let marker = batch(7, 4, true);
         let mut flipped = marker.clone();
         *flipped.last_mut().unwrap() ^= 1;

@@ -57,7 +57,9 @@ fn compare_both(log: &Path, what: &str, built: &BuiltIndexes, may_differ: bool, 
     for (kind, ours) in [("index", &built.offset_index), ("timeindex", &built.time_index)] {
         let what = format!("{kind} rebuilt from {what}");
         match compare(log, kind, ours) {
-            Err(_) if may_differ => tally.skip(&what, "the segment grew after a restart and was not recovered"),
+            Err(_) if may_differ => {
+                tally.skip(&what, "the segment grew after a restart and was not recovered")
+            }
             result => tally.check(&what, result),
         }
     }
@@ -84,7 +86,8 @@ impl Rebuilt {
 
 fn rebuild(log: &Path, interval_bytes: u32) -> Result<Rebuilt> {
     let bytes = fs::read(log).with_context(|| format!("cannot read {}", log.display()))?;
-    let base = name(log).trim_end_matches(".log").parse().context("the segment name is not an offset")?;
+    let base =
+        name(log).trim_end_matches(".log").parse().context("the segment name is not an offset")?;
     let mut next_offset = Offset::new(base);
     let mut builder = IndexBuilder::new(next_offset, interval_bytes);
     let mut epochs = BTreeSet::new();

@@ -75,7 +75,7 @@ fn recover_all(
             .lock(lock.clone())
             .pool(Arc::clone(&pool));
         let recovered = options.open(&partition).map_err(anyhow::Error::from).and_then(|log| {
-            go_on(&log, &partition, &theirs.join(&text), &unclean.join(&text))?;
+            resume(&log, &partition, &theirs.join(&text), &unclean.join(&text))?;
             Ok(log.close()?)
         });
         tally.check(&format!("recovery of {text}"), recovered.map(drop));
@@ -84,7 +84,7 @@ fn recover_all(
 }
 
 /// Appends the coordinator's markers if they are the only difference in the active segment.
-fn go_on(log: &Log, ours: &Path, theirs: &Path, unclean: &Path) -> Result<()> {
+fn resume(log: &Log, ours: &Path, theirs: &Path, unclean: &Path) -> Result<()> {
     let Some((base, _)) = log.segments().last().copied() else { return Ok(()) };
     let read = |dir: &Path| fs::read(dir.join(format!("{base:020}.log", base = base.get())));
     let (Ok(our), Ok(their)) = (read(ours), read(theirs)) else { return Ok(()) };

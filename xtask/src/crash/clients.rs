@@ -9,8 +9,8 @@ use alluvium_log_manager::{ErrorCode, LeaderRequest, Log};
 use alluvium_record_format::{BatchSettings, Codec, LeaderEpoch, Offset};
 use anyhow::{Result, ensure};
 
-use super::agreed;
 use super::history::LogHistory;
+use super::invariants;
 use super::producers::Producer;
 use super::workload::{NOW, Workload};
 use crate::proof::{Kind, Writer, marker_batch, stamped_batch_as};
@@ -21,25 +21,25 @@ const PRODUCERS: u64 = 3;
 impl Workload {
     /// Appends one batch from a random writer.
     pub(super) fn append(&mut self, log: &Log) -> Result<()> {
-        if self.dice.one_in(8) {
+        if self.rng.one_in(8) {
             self.elect(log)?;
         }
-        if self.dice.one_in(3) {
+        if self.rng.one_in(3) {
             return self.append_by(log, None);
         }
-        let id = i64::try_from(1 + self.dice.below(PRODUCERS))?;
+        let id = i64::try_from(1 + self.rng.below(PRODUCERS))?;
         let mut producer = self.producer(log, id);
-        if self.dice.one_in(4) {
-            self.try_what_is_refused(log, id, &producer)?;
+        if self.rng.one_in(4) {
+            self.send_invalid_batch(log, id, &producer)?;
         }
-        if producer.open.is_some() && self.dice.one_in(3) {
+        if producer.open.is_some() && self.rng.one_in(3) {
             return self.end_transaction(log, id, &producer);
         }
-        if producer.open.is_none() && self.dice.one_in(6) {
+        if producer.open.is_none() && self.rng.one_in(6) {
             // The producer restarts, which fences its old epoch.
             (producer.epoch, producer.last) = (producer.epoch + 1, None);
         }
-        let kind = if producer.open.is_some() || self.dice.one_in(2) {
+        let kind = if producer.open.is_some() || self.rng.one_in(2) {
             Kind::Transactional
         } else {
             Kind::Plain
@@ -60,18 +60,18 @@ impl Workload {
 
     /// Appends a batch from `writer`, or from a non-idempotent producer.
     pub(super) fn append_by(&mut self, log: &Log, writer: Option<Writer>) -> Result<()> {
-        let (count, padding) = (1 + self.dice.below(3), self.dice.index(500));
-        let codec = if self.dice.one_in(4) { Codec::Lz4 } else { Codec::None };
+        let (count, padding) = (1 + self.rng.below(3), self.rng.index(500));
+        let codec = if self.rng.one_in(4) { Codec::Lz4 } else { Codec::None };
         let settings = writer.map_or(BatchSettings::new(Offset::new(0)), Writer::settings);
         let stamps = self.stamp..self.stamp + count;
         let mut batch = stamped_batch_as(settings.codec(codec), stamps, padding, NOW)?;
-        self.say_append(log, (self.stamp, count), self.epoch, writer)?;
+        self.announce_append(log, (self.stamp, count), self.epoch, writer)?;
         self.stamp += count;
         log.append_as_leader(&mut batch, LeaderRequest::new(LeaderEpoch::new(self.epoch)))?;
         self.mark(&format!("acked {}", log.name()))
     }
 
-    fn say_append(
+    fn announce_append(
         &mut self,
         log: &Log,
         (stamp, count): (u64, u64),
@@ -86,20 +86,20 @@ impl Workload {
     }
 
     /// Sends a duplicate, out-of-order or fenced batch.
-    fn try_what_is_refused(&mut self, log: &Log, id: i64, producer: &Producer) -> Result<()> {
+    fn send_invalid_batch(&mut self, log: &Log, id: i64, producer: &Producer) -> Result<()> {
         let next = producer.next(id, producer.kind_of_records());
         // Even a rejected append may roll a segment.
         let Some(last) = producer.last else { return Ok(()) };
         self.mark(&format!("attempt {}", log.name()))?;
-        match self.dice.below(3) {
-            0 => agreed::check_again(log, id, producer, last),
+        match self.rng.below(3) {
+            0 => invariants::check_duplicate(log, id, producer, last),
             1 => {
                 let gap = Writer { sequence: next.sequence + 1, ..next };
-                agreed::refused(log, gap, ErrorCode::OutOfOrderSequenceNumber)
+                invariants::refused(log, gap, ErrorCode::OutOfOrderSequenceNumber)
             }
             _ if producer.epoch > 0 => {
                 let fenced = Writer { epoch: next.epoch - 1, ..next };
-                agreed::refused(log, fenced, ErrorCode::InvalidProducerEpoch)
+                invariants::refused(log, fenced, ErrorCode::InvalidProducerEpoch)
             }
             _ => Ok(()),
         }
@@ -107,12 +107,12 @@ impl Workload {
 
     /// Ends a transaction with transaction version 1, or version 2, which bumps the producer epoch.
     fn end_transaction(&mut self, log: &Log, id: i64, producer: &Producer) -> Result<()> {
-        let kind = if self.dice.one_in(2) { Kind::Commit } else { Kind::Abort };
-        let version = if self.dice.one_in(2) { 1 } else { 2 };
+        let kind = if self.rng.one_in(2) { Kind::Commit } else { Kind::Abort };
+        let version = if self.rng.one_in(2) { 1 } else { 2 };
         let mut writer = producer.next(id, kind);
         writer.epoch += version - 1;
         let mut batch = marker_batch(writer, NOW)?;
-        self.say_append(log, (0, 1), self.epoch, Some(writer))?;
+        self.announce_append(log, (0, 1), self.epoch, Some(writer))?;
         let request = LeaderRequest::new(LeaderEpoch::new(self.epoch)).coordinator(version);
         log.append_as_leader(&mut batch, request)?;
         self.mark(&format!("acked {}", log.name()))
@@ -132,7 +132,7 @@ impl Workload {
     /// Starts a new leader epoch, and sometimes assigns it before the first append.
     fn elect(&mut self, log: &Log) -> Result<()> {
         self.epoch += 1;
-        if self.dice.one_in(2) {
+        if self.rng.one_in(2) {
             log.assign_epoch(LeaderEpoch::new(self.epoch), log.log_end_offset())?;
         }
         Ok(())
@@ -143,11 +143,11 @@ impl Workload {
         let epoch = self.history.log(log.name()).and_then(LogHistory::last_epoch);
         // A leader's log never ends inside a batch.
         let Some(epoch) = epoch else { return self.append(log) };
-        let count = 1 + self.dice.below(3);
+        let count = 1 + self.rng.below(3);
         let settings =
             BatchSettings::new(log.log_end_offset()).leader_epoch(LeaderEpoch::new(epoch));
         let batch = stamped_batch_as(settings, self.stamp..self.stamp + count, 100, NOW)?;
-        self.say_append(log, (self.stamp, count), epoch, None)?;
+        self.announce_append(log, (self.stamp, count), epoch, None)?;
         self.stamp += count;
         let appended = log.append_as_follower(&batch, LeaderEpoch::new(self.epoch))?;
         ensure!(appended.first_offset.is_some(), "the follower append wrote nothing");

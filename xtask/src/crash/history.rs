@@ -21,13 +21,13 @@ pub(crate) struct LogHistory {
     live: BTreeMap<i64, u64>,
     /// Other stamps allowed at an offset, from a failed append or a truncation that may not be
     /// durable. The next acknowledgement clears them.
-    ghosts: HashMap<i64, Vec<u64>>,
+    stale: HashMap<i64, Vec<u64>>,
     /// The batches of the live records.
     batches: Vec<FoundBatch>,
     end: i64,
     /// The end of the last remaining batch, if the truncation offset was past it: inside a batch,
     /// or in the gap that such a truncation left. Applies until the next append or reopen.
-    halved: Option<i64>,
+    gap_start: Option<i64>,
     /// The possible segment base offsets.
     bases: BTreeSet<i64>,
     /// Whether a segment's base offset equals the log end offset.
@@ -43,7 +43,7 @@ pub(crate) struct LogHistory {
     /// Records below this offset may be removed by compaction.
     compacted: i64,
     /// A truncation is in progress.
-    is_cutting: bool,
+    is_truncating: bool,
     /// The log is being moved between log directories and may be in both.
     is_moving: bool,
 }
@@ -54,7 +54,7 @@ enum NamedEnd {
     #[default]
     No,
     /// A roll, or an append that may roll, failed or is in progress.
-    Perhaps,
+    Unknown,
     Yes,
 }
 
@@ -84,7 +84,7 @@ impl History {
             ("attempt", []) => {
                 log.bases.insert(log.end);
                 if matches!(log.named_end, NamedEnd::No) {
-                    log.named_end = NamedEnd::Perhaps;
+                    log.named_end = NamedEnd::Unknown;
                 }
             }
             ("acked", []) => log.acknowledge(),
@@ -95,12 +95,12 @@ impl History {
             }
             ("truncate", &[to]) => {
                 log.flushed = log.flushed.min(log.kept_end(to));
-                log.is_cutting = true;
+                log.is_truncating = true;
             }
             ("truncated", &[to]) => log.truncate(to),
             ("roll", []) => {
                 log.bases.insert(log.end);
-                log.named_end = NamedEnd::Perhaps;
+                log.named_end = NamedEnd::Unknown;
             }
             ("rolled", []) => log.named_end = NamedEnd::Yes,
             ("delete", &[to]) => log.start = log.start.max(to),
@@ -117,7 +117,7 @@ impl History {
 
     /// Requires all acknowledged records, flushed or not, for runs without a power loss.
     pub(crate) fn keep_all(&mut self) {
-        for log in self.logs.values_mut().filter(|log| !log.is_cutting) {
+        for log in self.logs.values_mut().filter(|log| !log.is_truncating) {
             log.fail_append();
             log.flushed = log.durable_end();
         }
@@ -158,7 +158,7 @@ impl LogHistory {
     /// Returns all flushed batches, deleted or not, followed by the unflushed ones in `found`.
     ///
     /// Fails if `found` has a batch in the flushed range that was never written.
-    pub(super) fn made_of(&self, found: &[FoundBatch]) -> Result<Vec<FoundBatch>> {
+    pub(super) fn written_batches(&self, found: &[FoundBatch]) -> Result<Vec<FoundBatch>> {
         let flushed = self.batches.iter().filter(|batch| batch.last < self.flushed);
         let mut all: Vec<_> = flushed.copied().collect();
         let end = all.last().map_or(0, |batch| batch.last + 1);
@@ -183,7 +183,7 @@ impl LogHistory {
         self.batches.push(FoundBatch { first, last, leader_epoch: by.0, writer: by.1 });
         self.bases.insert(self.end);
         if matches!(self.named_end, NamedEnd::No) {
-            self.named_end = NamedEnd::Perhaps;
+            self.named_end = NamedEnd::Unknown;
         }
         for (offset, stamp) in (self.end..self.end + count).zip(stamp..) {
             self.pending.push((offset, stamp));
@@ -196,7 +196,7 @@ impl LogHistory {
     fn fail_append(&mut self) {
         for (offset, stamp) in std::mem::take(&mut self.pending) {
             self.live.remove(&offset);
-            self.ghosts.entry(offset).or_default().push(stamp);
+            self.stale.entry(offset).or_default().push(stamp);
             self.end = self.end.min(offset);
         }
         self.batches.retain(|batch| batch.last < self.end);
@@ -204,13 +204,13 @@ impl LogHistory {
 
     fn acknowledge(&mut self) {
         self.pending.clear();
-        self.ghosts.clear();
-        (self.halved, self.named_end) = (None, NamedEnd::No);
+        self.stale.clear();
+        (self.gap_start, self.named_end) = (None, NamedEnd::No);
     }
 
     fn flush(&mut self) {
         self.flushed = self.flushed.max(self.durable_end());
-        self.ghosts.clear();
+        self.stale.clear();
     }
 
     /// Returns the log end offset that startup finds if nothing is lost.
@@ -219,7 +219,7 @@ impl LogHistory {
     /// mid-batch truncation therefore leaves a gap that only a later record or segment name
     /// persists. The gap has no live records, so a flush has nothing to preserve there.
     fn durable_end(&self) -> i64 {
-        self.halved.unwrap_or(self.end)
+        self.gap_start.unwrap_or(self.end)
     }
 
     /// Checks the end offset of a reopened log. A trailing gap survives only if a segment starts
@@ -229,11 +229,11 @@ impl LogHistory {
         let is_named = (least..most).contains(&end) && self.bases.contains(&end);
         let is_right = match self.named_end {
             NamedEnd::No => end == least || is_named,
-            NamedEnd::Perhaps => end == least || is_named || end == most,
+            NamedEnd::Unknown => end == least || is_named || end == most,
             NamedEnd::Yes => end == most,
         };
         ensure!(is_right, "the log reopened with end {end}, expected {least} or a roll at {most}");
-        (self.end, self.halved) = (end, self.halved.filter(|_| end == most));
+        (self.end, self.gap_start) = (end, self.gap_start.filter(|_| end == most));
         Ok(())
     }
 
@@ -246,17 +246,17 @@ impl LogHistory {
     fn truncate(&mut self, to: i64) {
         // A batch that contains the offset is removed entirely.
         let from = self.kept_end(to);
-        self.halved = (from < to).then_some(from);
+        self.gap_start = (from < to).then_some(from);
         self.batches.retain(|batch| batch.last < to);
         self.bases.retain(|base| *base < to);
         if to < self.end {
             self.named_end = NamedEnd::No;
         }
         for (offset, stamp) in self.live.split_off(&from) {
-            self.ghosts.entry(offset).or_default().push(stamp);
+            self.stale.entry(offset).or_default().push(stamp);
         }
         self.end = to;
-        self.is_cutting = false;
+        self.is_truncating = false;
     }
 
     /// Returns whether compaction may have left offset gaps.
@@ -266,18 +266,14 @@ impl LogHistory {
 
     /// Compares a recovered log with the model, and reports the first wrong or missing record.
     pub(crate) fn check(&self, start: i64, end: i64, found: &[Found]) -> Result<()> {
-        ensure!(
-            start <= self.start,
-            "the log starts at {start}, expected at most {}",
-            self.start
-        );
+        ensure!(start <= self.start, "the log starts at {start}, expected at most {}", self.start);
         ensure!(start >= self.gone, "the log starts at {start}, expected at least {}", self.gone);
         for record in found {
             let Found { offset, stamp } = *record;
             let is_live = self.live.get(&offset) == Some(&stamp);
-            let ghosts = self.ghosts.get(&offset).map_or(&[][..], Vec::as_slice);
+            let stale = self.stale.get(&offset).map_or(&[][..], Vec::as_slice);
             ensure!(
-                is_live || ghosts.contains(&stamp),
+                is_live || stale.contains(&stamp),
                 "offset {offset} holds record {stamp}, never written there"
             );
         }
@@ -317,36 +313,36 @@ impl LogHistory {
         let mut later = self.live.range(offset + 1..self.compacted);
         let is_again = |(at, other): (&i64, &u64)| {
             let is_there = found.get(at) == Some(other);
-            other % 7 == stamp % 7 && is_there && self.fate(*at) == Fate::Counts
+            other % 7 == stamp % 7 && is_there && self.visibility(*at) == Visibility::Committed
         };
-        match self.fate(offset) {
-            Fate::Counts => later.any(is_again),
-            Fate::Aborted => true,
-            Fate::Open | Fate::Marker => false,
+        match self.visibility(offset) {
+            Visibility::Committed => later.any(is_again),
+            Visibility::Aborted => true,
+            Visibility::Open | Visibility::Marker => false,
         }
     }
 
     /// Classifies a record for `read_committed`.
-    fn fate(&self, offset: i64) -> Fate {
+    fn visibility(&self, offset: i64) -> Visibility {
         let at = self.batches.partition_point(|batch| batch.last < offset);
         let Some(writer) = self.batches.get(at).and_then(|batch| batch.writer) else {
-            return Fate::Counts;
+            return Visibility::Committed;
         };
         match writer.kind {
-            Kind::Plain => Fate::Counts,
-            Kind::Commit | Kind::Abort => Fate::Marker,
+            Kind::Plain => Visibility::Committed,
+            Kind::Commit | Kind::Abort => Visibility::Marker,
             Kind::Transactional => match producers::outcome(&self.batches, writer.id, offset) {
-                Some(Kind::Abort) => Fate::Aborted,
-                Some(_) => Fate::Counts,
-                None => Fate::Open,
+                Some(Kind::Abort) => Visibility::Aborted,
+                Some(_) => Visibility::Committed,
+                None => Visibility::Open,
             },
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    Counts,
+enum Visibility {
+    Committed,
     Aborted,
     Open,
     Marker,
@@ -356,7 +352,7 @@ enum Fate {
 mod tests {
     use super::*;
 
-    fn told(marks: &[&str]) -> History {
+    fn history_of(marks: &[&str]) -> History {
         let mut history = History::default();
         for mark in marks {
             history.take(mark).unwrap();
@@ -369,7 +365,7 @@ mod tests {
     }
 
     /// Batches with offsets 0 to 2 and 3 to 7, truncated to 5, inside the second batch.
-    const HALVED: [&str; 8] = [
+    const MID_BATCH: [&str; 8] = [
         "append t-0 1 3",
         "acked t-0",
         "append t-0 4 5",
@@ -381,37 +377,37 @@ mod tests {
     ];
 
     #[test]
-    fn a_log_that_was_cut_inside_a_batch_ends_where_that_batch_began() {
-        let history = told(&HALVED);
+    fn mid_batch_truncation_ends_the_log_at_the_batch_start() {
+        let history = history_of(&MID_BATCH);
         let log = history.log("t-0").unwrap();
         log.check(0, 3, &found([(0, 1), (1, 2), (2, 3)])).unwrap();
         assert!(log.check(0, 2, &found([(0, 1), (1, 2)])).is_err(), "a flushed record is lost");
-        told(&[&HALVED[..], &["end t-0 3"]].concat());
+        history_of(&[&MID_BATCH[..], &["end t-0 3"]].concat());
         for end in ["end t-0 4", "end t-0 5"] {
-            assert!(told(&HALVED).take(end).is_err(), "{end}");
+            assert!(history_of(&MID_BATCH).take(end).is_err(), "{end}");
         }
     }
 
     #[test]
-    fn a_segment_that_was_begun_behind_the_gap_tells_where_the_log_ends() {
-        let rolled = [&HALVED[..], &["roll t-0", "rolled t-0"]].concat();
-        told(&[&rolled[..], &["end t-0 5", "flushed t-0 5"]].concat());
-        assert!(told(&rolled).take("end t-0 3").is_err());
+    fn a_segment_rolled_after_the_gap_preserves_the_log_end() {
+        let rolled = [&MID_BATCH[..], &["roll t-0", "rolled t-0"]].concat();
+        history_of(&[&rolled[..], &["end t-0 5", "flushed t-0 5"]].concat());
+        assert!(history_of(&rolled).take("end t-0 3").is_err());
         // A roll that failed may have left its segment.
         for end in ["end t-0 3", "end t-0 5"] {
-            told(&[&HALVED[..], &["roll t-0", end]].concat());
+            history_of(&[&MID_BATCH[..], &["roll t-0", end]].concat());
         }
         // Truncating below the segment deletes it.
         let cut = [&rolled[..], &["truncate t-0 4", "truncated t-0 4"]].concat();
-        told(&[&cut[..], &["end t-0 3"]].concat());
-        assert!(told(&cut).take("end t-0 4").is_err());
+        history_of(&[&cut[..], &["end t-0 3"]].concat());
+        assert!(history_of(&cut).take("end t-0 4").is_err());
     }
 
     #[test]
-    fn a_gap_goes_with_the_only_batch_behind_it() {
+    fn truncating_the_only_batch_after_a_gap_removes_the_gap() {
         let behind = ["append t-0 9 3", "acked t-0", "flushed t-0 8"];
         let cut = ["truncate t-0 7", "truncated t-0 7"];
-        let history = told(&[&HALVED[..], &behind, &cut].concat());
+        let history = history_of(&[&MID_BATCH[..], &behind, &cut].concat());
         history.log("t-0").unwrap().check(0, 3, &found([(0, 1), (1, 2), (2, 3)])).unwrap();
         // The batch may have rolled a segment, which remains.
         for end in ["end t-0 3", "end t-0 5"] {
@@ -423,9 +419,9 @@ mod tests {
     }
 
     #[test]
-    fn a_record_behind_the_gap_is_kept_like_any_other() {
+    fn a_flushed_record_after_the_gap_must_survive() {
         let after = ["append t-0 9 1", "acked t-0", "flushed t-0 6"];
-        let history = told(&[&HALVED[..], &after].concat());
+        let history = history_of(&[&MID_BATCH[..], &after].concat());
         let log = history.log("t-0").unwrap();
         log.check(0, 6, &found([(0, 1), (1, 2), (2, 3), (5, 9)])).unwrap();
         assert!(log.check(0, 3, &found([(0, 1), (1, 2), (2, 3)])).is_err());
@@ -433,23 +429,23 @@ mod tests {
     }
 
     #[test]
-    fn what_retention_has_dropped_does_not_come_back() {
+    fn records_deleted_by_retention_must_not_reappear() {
         let dropped =
             ["append t-0 1 3", "acked t-0", "flushed t-0 3", "delete t-0 2", "deleted t-0 2"];
         let back = found([(1, 2), (2, 3)]);
-        told(&dropped).log("t-0").unwrap().check(1, 3, &back).unwrap();
-        let gone = told(&[&dropped[..], &["gone t-0 2"]].concat());
+        history_of(&dropped).log("t-0").unwrap().check(1, 3, &back).unwrap();
+        let gone = history_of(&[&dropped[..], &["gone t-0 2"]].concat());
         gone.log("t-0").unwrap().check(2, 3, &back[1..]).unwrap();
         assert!(gone.log("t-0").unwrap().check(1, 3, &back).is_err());
     }
 
     #[test]
-    fn what_was_cut_off_may_come_back_until_something_else_is_acknowledged() {
+    fn truncated_records_may_reappear_until_the_next_acknowledgement() {
         let back = found((0..8).zip(1..));
-        let cut = told(&HALVED[..7]);
+        let cut = history_of(&MID_BATCH[..7]);
         cut.log("t-0").unwrap().check(0, 8, &back).unwrap();
         for after in [&["flushed t-0 5"][..], &["append t-0 9 1", "acked t-0"]] {
-            let history = told(&[&HALVED[..7], after].concat());
+            let history = history_of(&[&MID_BATCH[..7], after].concat());
             assert!(history.log("t-0").unwrap().check(0, 8, &back).is_err(), "{after:?}");
         }
     }

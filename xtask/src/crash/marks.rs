@@ -31,27 +31,27 @@ impl Marks {
     }
 
     /// Writes a mark with a single system call, so that the trace has it in one piece.
-    pub(super) fn say(&mut self, text: &str) -> Result<()> {
+    pub(super) fn emit(&mut self, text: &str) -> Result<()> {
         let line = format!("{text}\n");
         self.file.write_all(line.as_bytes()).context("cannot write a mark")
     }
 
     /// Reports changed index files, because stores to mapped pages do not appear in the trace.
-    pub(super) fn show_indexes(&mut self) -> Result<()> {
+    pub(super) fn report_indexes(&mut self) -> Result<()> {
         for dir in ["a", "b"].map(|dir| self.root.join(dir)) {
             if !dir.is_dir() {
                 continue;
             }
             for partition in workspace::entries(&dir)? {
                 if partition.is_dir() {
-                    self.show_indexes_of(&partition)?;
+                    self.report_indexes_of(&partition)?;
                 }
             }
         }
-        self.say(DONE)
+        self.emit(DONE)
     }
 
-    fn show_indexes_of(&mut self, partition: &Path) -> Result<()> {
+    fn report_indexes_of(&mut self, partition: &Path) -> Result<()> {
         for path in workspace::entries(partition)? {
             let name = workspace::name(&path);
             if !name.contains(".index") && !name.contains(".timeindex") {
@@ -63,7 +63,7 @@ impl Marks {
                 for byte in &bytes {
                     write!(hex, "{byte:02x}")?;
                 }
-                self.say(&format!("mapped {} {hex}", path.display()))?;
+                self.emit(&format!("mapped {} {hex}", path.display()))?;
                 self.shown.insert(path, bytes);
             }
         }

@@ -1,7 +1,7 @@
-//! Builds that are wrong on purpose: the explorer must find each of them.
+//! Durability mutants, each of which the crash explorer must catch.
 //!
-//! One build with `--cfg alluvium_mutant`, for our own crates alone; which fault it has, an
-//! environment variable says. It runs the workload; this process, which is right, judges.
+//! The workspace crates are built once with `--cfg alluvium_mutant`, and an environment variable
+//! selects the fault. The mutant runs the workload, and this process checks the crash states.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,44 +12,39 @@ use super::trace::Event;
 use super::{Explorer, Failure, recorded_by};
 use crate::workspace;
 
-/// Each mutant by the name that the code asks for (`alluvium_segment::mutant`), and what is wrong
-/// with it.
-const EVERY: [(&str, &str); 11] = [
+/// The name (see `alluvium_segment::mutant`) and fault of each mutant in the write path.
+const WRITE_MUTANTS: [(&str, &str); 11] = [
     ("no-directory-sync", "no directory is synced"),
     ("no-log-sync", "no log file is synced"),
     ("swapped-rename", "old segments are renamed before the new ones have `.swap`"),
-    ("early-marker", "the marker of a clean stop is written before the logs are closed"),
+    ("early-marker", "the clean-shutdown marker is written before the logs are closed"),
     ("early-recovery-point", "the checkpoint has the log end for the recovery point"),
-    ("late-recovery-point", "a truncation cuts before the checkpoint is lowered"),
-    ("forgotten-log-start", "retention drops many segments by one sync, the log start not kept"),
+    ("late-recovery-point", "a truncation runs before the checkpoint is lowered"),
+    ("forgotten-log-start", "retention deletes segments without persisting the log start"),
     ("unsynced-cut", "a truncation is not synced"),
-    ("unsynced-name", "a new log is used before its name is durable"),
-    ("unsynced-snapshots", "the snapshot of producers that a roll writes is not synced"),
+    ("unsynced-name", "a new log is used before its directory entry is durable"),
+    ("unsynced-snapshots", "the producer snapshot that a roll writes is not synced"),
     ("unsynced-leftovers", "indexes that a killed process has written are not synced"),
 ];
 
-/// Those that are wrong in a start: they judge themselves.
-const IN_A_START: [(&str, &str); 1] =
-    [("trusted-snapshot", "a snapshot of producers from beyond the log end is taken")];
+/// Mutants in recovery. They run the explorer themselves.
+const RECOVERY_MUTANTS: [(&str, &str); 1] =
+    [("trusted-snapshot", "a producer snapshot past the log end is loaded")];
 
-/// Seconds in which such a one is looked for.
+/// The time budget in seconds for each recovery mutant.
 const SECONDS: &str = "60";
 
-/// States of one record in which a mutant is looked for: the same on any machine.
+/// The number of states per trace. A fixed count gives the same result on any machine.
 const STATES: u64 = 512;
 
-/// Records in which a mutant is looked for: the rarest fault shows itself in one of three or four.
-const RECORDS: u64 = 24;
+/// The number of traces per mutant. The rarest fault appears in one of three or four.
+const TRACES: u64 = 24;
 
-/// Every mutant must be found, in one of some records.
-///
-/// # Errors
-///
-/// When one is not found, or the build fails.
+/// Runs every mutant, and fails if one survives.
 pub(super) fn explore(seed: u64) -> Result<()> {
     let program = build()?;
     let mut missed = Vec::new();
-    for (name, what) in EVERY {
+    for (name, what) in WRITE_MUTANTS {
         match found(&program, name, seed)? {
             (states, Some(failure)) => {
                 println!("  {name} ({what}): found after {states} states");
@@ -58,24 +53,24 @@ pub(super) fn explore(seed: u64) -> Result<()> {
             (states, None) => missed.push(format!("{name} ({states} states)")),
         }
     }
-    for (name, what) in IN_A_START {
+    for (name, what) in RECOVERY_MUTANTS {
         match found_by_itself(&program, name, seed)? {
             Some(error) => println!("  {name} ({what}): found\n      {error}"),
             None => missed.push(format!("{name} ({SECONDS} s)")),
         }
     }
-    ensure!(missed.is_empty(), "not found: {}", missed.join("; "));
-    let count = EVERY.len() + IN_A_START.len();
-    println!("crash: all {count} mutants are found; seed {seed}");
+    ensure!(missed.is_empty(), "surviving mutants: {}", missed.join("; "));
+    let count = WRITE_MUTANTS.len() + RECOVERY_MUTANTS.len();
+    println!("crash: all {count} mutants caught; seed {seed}");
     Ok(())
 }
 
 fn found(program: &Path, name: &str, seed: u64) -> Result<(u64, Option<Failure>)> {
     let mut states = 0;
-    for seed in seed..seed + RECORDS {
+    for seed in seed..seed + TRACES {
         let events: Vec<Event> = recorded_by(program, seed, Some(name))?;
         let mut explorer = Explorer::new(&events, seed)?;
-        let failure = explorer.so_many(STATES)?;
+        let failure = explorer.check_at_least(STATES)?;
         states += explorer.states;
         if failure.is_some() {
             return Ok((states, failure));
@@ -84,17 +79,16 @@ fn found(program: &Path, name: &str, seed: u64) -> Result<(u64, Option<Failure>)
     Ok((states, None))
 }
 
-/// What a wrong program says of the states that it has recovered itself, if it finds one wrong; its
-/// own workload is one of them.
+/// Runs the explorer inside the mutant and returns its error, if any.
 fn found_by_itself(program: &Path, name: &str, seed: u64) -> Result<Option<String>> {
     let mut command = Command::new(program);
     command.args(["crash", "--budget", SECONDS, "--seed", &seed.to_string()]);
-    let out = command.env("ALLUVIUM_MUTANT", name).output().context("cannot start it")?;
-    let said = String::from_utf8_lossy(&out.stderr);
-    Ok((!out.status.success()).then(|| said.trim_end().to_owned()))
+    let out = command.env("ALLUVIUM_MUTANT", name).output().context("cannot start the mutant")?;
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    Ok((!out.status.success()).then(|| stderr.trim_end().to_owned()))
 }
 
-/// Builds the wrong program beside the right one; what others wrote is not compiled again.
+/// Builds the mutant executable, reusing the compiled third-party crates.
 fn build() -> Result<PathBuf> {
     let target = workspace::target();
     let out = target.join("mutant");

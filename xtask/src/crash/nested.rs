@@ -14,40 +14,40 @@ use super::history::History;
 use super::marks::{MARKS, Marks};
 use super::trace::{self, Event};
 use super::workload::{self, NOW, TOPICS};
-use super::{memory, strace};
-use crate::proof::Dice;
+use super::{strace, tmpfs};
+use crate::proof::Rng;
 use crate::workspace;
 
 /// The number of crash points sampled per recovery.
 const CUTS: u64 = 24;
 
 /// A failing state and its error.
-pub(super) type Wrong = (State, anyhow::Error);
+pub(super) type FailedState = (State, anyhow::Error);
 
 /// Traces the recovery of `state` in a child process and checks crash states of that trace. Returns
 /// the number of states and the first failure.
 pub(super) fn explore(
     state: &State,
     history: &History,
-    dice: &mut Dice,
-    judge: impl Fn(&State, &History) -> Result<()>,
-) -> Result<(u64, Option<Wrong>)> {
+    rng: &mut Rng,
+    check_state: impl Fn(&State, &History) -> Result<()>,
+) -> Result<(u64, Option<FailedState>)> {
     let events = recorded(state)?;
     let mut states = 0;
     // Each sample has its own crash point.
-    let mut moments: Vec<usize> = (0..CUTS).map(|_| dice.index(events.len() + 1)).collect();
-    moments.sort_unstable();
+    let mut crash_points: Vec<usize> = (0..CUTS).map(|_| rng.index(events.len() + 1)).collect();
+    crash_points.sort_unstable();
     let mut disk = Disk::holding(state);
     let mut done = 0;
-    for moment in moments {
-        for event in &events[done..moment] {
+    for point in crash_points {
+        for event in &events[done..point] {
             disk.apply(event).with_context(|| format!("during recovery: {event:.200?}"))?;
         }
-        done = moment;
-        let left = disk.after_power_cut(dice);
+        done = point;
+        let left = disk.after_power_cut(rng);
         states += 1;
-        if let Err(error) = judge(&left, history) {
-            let error = error.context(format!("power loss after {moment} events of recovery"));
+        if let Err(error) = check_state(&left, history) {
+            let error = error.context(format!("power loss after {point} events of recovery"));
             return Ok((states, Some((left, error))));
         }
     }
@@ -55,7 +55,7 @@ pub(super) fn explore(
 }
 
 fn recorded(state: &State) -> Result<Vec<Event>> {
-    let dir = memory().join(format!("alluvium-recovery-{}", std::process::id()));
+    let dir = tmpfs().join(format!("alluvium-recovery-{}", std::process::id()));
     workspace::empty_dir(&dir)?;
     let (root, record) = (dir.join("disk"), dir.join("record"));
     fs::create_dir_all(&root).context("cannot create a directory")?;
@@ -74,7 +74,7 @@ pub(super) fn recover(root: &Path) -> Result<()> {
     let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
     let (manager, tasks) = workload::start(root, &clock)?;
     let mut marks = Marks::new(root)?;
-    marks.show_indexes()?;
+    marks.report_indexes()?;
     tasks.run_due();
     for name in TOPICS {
         if let Ok(log) = manager.log(&TopicPartition::new(name, 0)) {
@@ -82,5 +82,5 @@ pub(super) fn recover(root: &Path) -> Result<()> {
         }
     }
     manager.write_checkpoints();
-    marks.show_indexes()
+    marks.report_indexes()
 }

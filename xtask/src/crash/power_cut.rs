@@ -6,9 +6,9 @@
 
 use std::path::{Path, PathBuf};
 
+use super::crash_points::is_log;
 use super::disk::{DataChange, Disk, NameChange, Node, State, put};
-use super::moments::is_log;
-use crate::proof::Dice;
+use crate::proof::Rng;
 
 /// The unit of atomic writes.
 const SECTOR: usize = 512;
@@ -18,11 +18,11 @@ const BLOCK: usize = 4096;
 
 impl Disk {
     /// Returns a random state that a power loss at this point can leave.
-    pub(super) fn after_power_cut(&self, dice: &mut Dice) -> State {
-        let mut cut = match dice.below(3) {
-            0 => PowerCut::by_chance(self, dice),
-            1 => PowerCut::but_one(self, Tear::Kept, dice),
-            _ => PowerCut::but_one(self, Tear::Lost, dice),
+    pub(super) fn after_power_cut(&self, rng: &mut Rng) -> State {
+        let mut cut = match rng.below(3) {
+            0 => PowerCut::by_chance(self, rng),
+            1 => PowerCut::but_one(self, Tear::Kept, rng),
+            _ => PowerCut::but_one(self, Tear::Lost, rng),
         };
         let mut state = State::default();
         cut.collect(0, Path::new(""), &mut state);
@@ -30,9 +30,9 @@ impl Disk {
     }
 
     /// Picks a file with unsynced data: the last one modified, a segment, or any.
-    fn some_dirty_file(&self, dice: &mut Dice) -> Option<usize> {
+    fn some_dirty_file(&self, rng: &mut Rng) -> Option<usize> {
         let last = self.last_changed.filter(|last| self.nodes[*last].is_dirty());
-        if last.is_some() && dice.one_in(3) {
+        if last.is_some() && rng.one_in(3) {
             return last;
         }
         let (mut dirty, mut logs) = (Vec::new(), Vec::new());
@@ -47,10 +47,10 @@ impl Disk {
                 }
             }
         }
-        if logs.is_empty() || (!dirty.is_empty() && dice.one_in(2)) {
+        if logs.is_empty() || (!dirty.is_empty() && rng.one_in(2)) {
             logs = dirty;
         }
-        (!logs.is_empty()).then(|| logs[dice.index(logs.len())])
+        (!logs.is_empty()).then(|| logs[rng.index(logs.len())])
     }
 }
 
@@ -63,7 +63,7 @@ impl Node {
 /// The random choices for one sample.
 struct PowerCut<'d> {
     disk: &'d Disk,
-    dice: &'d mut Dice,
+    rng: &'d mut Rng,
     /// Which directory entry changes reached the disk.
     chosen: Vec<bool>,
     /// The outcome for most files.
@@ -82,38 +82,38 @@ enum Other {
 }
 
 impl<'d> PowerCut<'d> {
-    fn by_chance(disk: &'d Disk, dice: &'d mut Dice) -> Self {
+    fn by_chance(disk: &'d Disk, rng: &'d mut Rng) -> Self {
         let count = disk.names.len();
-        let mut chosen = match dice.below(4) {
+        let mut chosen = match rng.below(4) {
             0 => vec![false; count],
             1 => vec![true; count],
             2 => {
-                let cut = dice.index(count + 1);
+                let cut = rng.index(count + 1);
                 (0..count).map(|at| at < cut).collect()
             }
-            _ => (0..count).map(|_| dice.one_in(2)).collect(),
+            _ => (0..count).map(|_| rng.one_in(2)).collect(),
         };
         choose_tied(&disk.names, &mut chosen);
-        let most = Tear::any(dice);
-        Self { disk, dice, chosen, most, other: Other::Some }
+        let most = Tear::any(rng);
+        Self { disk, rng, chosen, most, other: Other::Some }
     }
 
     /// Keeps everything except one change, or loses everything except one.
-    fn but_one(disk: &'d Disk, most: Tear, dice: &'d mut Dice) -> Self {
+    fn but_one(disk: &'d Disk, most: Tear, rng: &'d mut Rng) -> Self {
         let is_kept = matches!(most, Tear::Kept);
         let mut chosen = vec![is_kept; disk.names.len()];
-        let file = disk.some_dirty_file(dice);
+        let file = disk.some_dirty_file(rng);
         let mut other = Other::None;
         match file {
-            Some(file) if chosen.is_empty() || dice.one_in(2) => {
-                let tear = if dice.one_in(3) { most.opposite() } else { Tear::any(dice) };
+            Some(file) if chosen.is_empty() || rng.one_in(2) => {
+                let tear = if rng.one_in(3) { most.opposite() } else { Tear::any(rng) };
                 other = Other::One(file, tear);
                 // Some bugs appear only if directory entries and data have opposite outcomes.
-                chosen.fill(if dice.one_in(4) { !is_kept } else { is_kept });
+                chosen.fill(if rng.one_in(4) { !is_kept } else { is_kept });
             }
             _ if chosen.is_empty() => {}
             _ => {
-                let one = dice.index(chosen.len());
+                let one = rng.index(chosen.len());
                 chosen[one] = !is_kept;
                 if is_kept {
                     lose_tied(&disk.names, &mut chosen);
@@ -122,7 +122,7 @@ impl<'d> PowerCut<'d> {
                 }
             }
         }
-        Self { disk, dice, chosen, most, other }
+        Self { disk, rng, chosen, most, other }
     }
 
     fn collect(&mut self, node: usize, path: &Path, state: &mut State) {
@@ -130,10 +130,10 @@ impl<'d> PowerCut<'d> {
             Node::File { now, durable, pending } => {
                 let how = match self.other {
                     Other::One(other, tear) if other == node => tear,
-                    Other::Some if self.dice.one_in(3) => Tear::any(self.dice),
+                    Other::Some if self.rng.one_in(3) => Tear::any(self.rng),
                     _ => self.most,
                 };
-                let bytes = how.leaves(durable, now, pending, self.dice);
+                let bytes = how.leaves(durable, now, pending, self.rng);
                 state.files.insert(path.to_path_buf(), bytes);
             }
             Node::Dir { durable, .. } => {
@@ -189,8 +189,8 @@ enum Tear {
 }
 
 impl Tear {
-    const fn any(dice: &mut Dice) -> Self {
-        match dice.below(8) {
+    const fn any(rng: &mut Rng) -> Self {
+        match rng.below(8) {
             0 => Self::Lost,
             1 => Self::Kept,
             2 | 3 => Self::Cut,
@@ -203,26 +203,20 @@ impl Tear {
         if matches!(self, Self::Lost) { Self::Kept } else { Self::Lost }
     }
 
-    fn leaves(
-        self,
-        durable: &[u8],
-        now: &[u8],
-        pending: &[DataChange],
-        dice: &mut Dice,
-    ) -> Vec<u8> {
+    fn leaves(self, durable: &[u8], now: &[u8], pending: &[DataChange], rng: &mut Rng) -> Vec<u8> {
         match self {
             _ if pending.is_empty() => durable.to_vec(),
             Self::Lost => durable.to_vec(),
             Self::Kept => now.to_vec(),
             // Truncation zeroes the rest of the block before the new length is persisted.
-            _ if dice.one_in(3)
+            _ if rng.one_in(3)
                 && let Some(cut) = shortened(pending, durable.len()) =>
             {
-                zeroed_behind(durable, cut)
+                zeroed_after(durable, cut)
             }
-            Self::Cut => cut(durable, pending, dice),
-            Self::Hole => hole(durable, now, pending, dice),
-            Self::Sectors => sectors(durable, now, pending, dice),
+            Self::Cut => cut(durable, pending, rng),
+            Self::Hole => hole(durable, now, pending, rng),
+            Self::Sectors => sectors(durable, now, pending, rng),
         }
     }
 }
@@ -237,22 +231,22 @@ fn shortened(pending: &[DataChange], len: usize) -> Option<usize> {
 }
 
 /// Returns the file at its old length, zeroed from the truncation point to the block's end.
-fn zeroed_behind(durable: &[u8], cut: usize) -> Vec<u8> {
+fn zeroed_after(durable: &[u8], cut: usize) -> Vec<u8> {
     let mut bytes = durable.to_vec();
     let end = (cut + 1).next_multiple_of(BLOCK).min(bytes.len());
     bytes[cut..end].fill(0);
     bytes
 }
 
-fn cut(durable: &[u8], pending: &[DataChange], dice: &mut Dice) -> Vec<u8> {
+fn cut(durable: &[u8], pending: &[DataChange], rng: &mut Rng) -> Vec<u8> {
     let mut bytes = durable.to_vec();
-    let whole = dice.index(pending.len());
+    let whole = rng.index(pending.len());
     for change in &pending[..whole] {
         put(&mut bytes, change);
     }
     match &pending[whole] {
         DataChange::Write(at, new) => {
-            let part = new[..dice.index(new.len() + 1)].to_vec();
+            let part = new[..rng.index(new.len() + 1)].to_vec();
             put(&mut bytes, &DataChange::Write(*at, part));
         }
         change => put(&mut bytes, change),
@@ -260,32 +254,32 @@ fn cut(durable: &[u8], pending: &[DataChange], dice: &mut Dice) -> Vec<u8> {
     bytes
 }
 
-fn hole(durable: &[u8], now: &[u8], pending: &[DataChange], dice: &mut Dice) -> Vec<u8> {
+fn hole(durable: &[u8], now: &[u8], pending: &[DataChange], rng: &mut Rng) -> Vec<u8> {
     let mut bytes = now.to_vec();
     let dirty: Vec<usize> = (0..bytes.len())
         .step_by(SECTOR)
         .filter(|start| is_dirty(pending, *start, (start + SECTOR).min(now.len()), durable))
         .collect();
     if !dirty.is_empty() {
-        let start = dirty[dice.index(dirty.len())];
+        let start = dirty[rng.index(dirty.len())];
         let end = (start + SECTOR).min(bytes.len());
         copy_padded(durable, start, &mut bytes[start..end]);
     }
     bytes
 }
 
-fn sectors(durable: &[u8], now: &[u8], pending: &[DataChange], dice: &mut Dice) -> Vec<u8> {
+fn sectors(durable: &[u8], now: &[u8], pending: &[DataChange], rng: &mut Rng) -> Vec<u8> {
     let (short, long) = (durable.len().min(now.len()), durable.len().max(now.len()));
-    let len = match dice.below(3) {
+    let len = match rng.below(3) {
         0 => now.len(),
         1 => long,
-        _ => short + dice.index(long - short + 1),
+        _ => short + rng.index(long - short + 1),
     };
     let mut bytes = vec![0; len];
     for start in (0..len).step_by(SECTOR) {
         let end = (start + SECTOR).min(len);
         let target = &mut bytes[start..end];
-        match if is_dirty(pending, start, end, durable) { dice.below(5) } else { 0 } {
+        match if is_dirty(pending, start, end, durable) { rng.below(5) } else { 0 } {
             0 | 1 => copy_padded(durable, start, target),
             // Only new blocks can read as zeros. Synced bytes never do.
             2 if start < durable.len() => copy_padded(durable, start, target),
@@ -340,19 +334,19 @@ mod tests {
     }
 
     #[test]
-    fn no_power_cut_takes_what_was_synced() {
-        let (disk, mut dice) = (disk(), Dice::new(1));
+    fn synced_data_survives_every_power_loss() {
+        let (disk, mut rng) = (disk(), Rng::new(1));
         for _ in 0..500 {
-            let state = disk.after_power_cut(&mut dice);
+            let state = disk.after_power_cut(&mut rng);
             let log = &state.files[Path::new("a/0.log")];
             assert_eq!(log[..SECTOR], [1; SECTOR]);
         }
     }
 
     #[test]
-    fn each_single_thing_goes_astray_before_long() {
-        let (disk, mut dice) = (disk(), Dice::new(1));
-        let states: Vec<_> = (0..100).map(|_| disk.after_power_cut(&mut dice)).collect();
+    fn each_single_change_is_lost_in_some_sample() {
+        let (disk, mut rng) = (disk(), Rng::new(1));
+        let states: Vec<_> = (0..100).map(|_| disk.after_power_cut(&mut rng)).collect();
         let seen = |has_folder: bool, log: &[u8]| {
             let is_so = |state: &State| {
                 state.dirs.contains(Path::new("b")) == has_folder

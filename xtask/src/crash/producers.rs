@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_ends_what_is_open_and_a_new_epoch_begins_to_count_at_0() {
+    fn a_marker_ends_the_transaction_and_a_new_epoch_resets_the_sequence() {
         let mut batches = vec![
             batch(0, 2, (0, 0, Kind::Plain)),
             batch(3, 4, (0, 3, Kind::Transactional)),

@@ -84,8 +84,10 @@ impl Reader<'_> {
         }
         let whole = match rest.strip_prefix("<... ") {
             Some(resumed) => {
-                let (_, end) = resumed.split_once(" resumed>").context("malformed end of a system call")?;
-                let begun = self.unfinished.remove(pid).context("missing start of a system call")?;
+                let (_, end) =
+                    resumed.split_once(" resumed>").context("malformed end of a system call")?;
+                let begun =
+                    self.unfinished.remove(pid).context("missing start of a system call")?;
                 format!("{begun}{end}")
             }
             None => rest.to_owned(),

@@ -19,7 +19,7 @@ use anyhow::{Context, Result};
 use super::history::History;
 use super::marks::Marks;
 use crate::inject::{BEGUN, REFUSED};
-use crate::proof::Dice;
+use crate::proof::Rng;
 
 /// The initial time on the workload's clock.
 pub(super) const NOW: i64 = 1_700_000_000_000;
@@ -28,23 +28,23 @@ pub(super) const NOW: i64 = 1_700_000_000_000;
 pub(super) const TOPICS: [&str; 4] = ["plain", "compacted", "trimmed", "moved"];
 
 /// The number of startups. The last run ends with a clean shutdown, the others at random.
-const LIVES: usize = 3;
+const RUNS: usize = 3;
 
 /// The actions of one run and their counts. Shuffling a fixed list ensures that rare ones occur.
-const DEEDS: [(Deed, usize); 9] = [
-    (Deed::Append, 10),
-    (Deed::Burst, 2),
-    (Deed::Flush, 4),
-    (Deed::Roll, 2),
-    (Deed::Truncate, 3),
-    (Deed::DeleteRecords, 1),
-    (Deed::Retain, 2),
-    (Deed::Compact, 3),
-    (Deed::Tick, 4),
+const ACTIONS: [(Action, usize); 9] = [
+    (Action::Append, 10),
+    (Action::Burst, 2),
+    (Action::Flush, 4),
+    (Action::Roll, 2),
+    (Action::Truncate, 3),
+    (Action::DeleteRecords, 1),
+    (Action::Retain, 2),
+    (Action::Compact, 3),
+    (Action::Tick, 4),
 ];
 
 #[derive(Clone, Copy, Debug)]
-enum Deed {
+enum Action {
     Append,
     /// Several appends to one log, followed by a checkpoint.
     Burst,
@@ -59,40 +59,40 @@ enum Deed {
 
 /// Runs the workload in `root`.
 pub(super) fn run(root: &Path, seed: u64) -> Result<()> {
-    lives(&mut Workload::new(root, seed)?, root)
+    run_all(&mut Workload::new(root, seed)?, root)
 }
 
 /// Runs the workload under fault injection. After an error, checks which operations still work.
-pub(super) fn run_on(root: &Path, seed: u64) -> Result<()> {
+pub(super) fn run_with_faults(root: &Path, seed: u64) -> Result<()> {
     let mut workload = Workload::new(root, seed)?;
     workload.goes_on = true;
     println!("{BEGUN}");
-    if let Err(error) = lives(&mut workload, root) {
+    if let Err(error) = run_all(&mut workload, root) {
         println!("{REFUSED}{error:#}");
     }
     Ok(())
 }
 
-fn lives(workload: &mut Workload, root: &Path) -> Result<()> {
-    for life in 0..LIVES {
+fn run_all(workload: &mut Workload, root: &Path) -> Result<()> {
+    for run_index in 0..RUNS {
         let mut live = Live::start(root, &workload.clock)?;
-        workload.note_ends(&live)?;
-        for deed in workload.shuffled_deeds() {
-            if let Err(error) = workload.perform(deed, &mut live) {
-                workload.look_around(&live, &error)?;
+        workload.report_end_offsets(&live)?;
+        for action in workload.shuffled_actions() {
+            if let Err(error) = workload.perform(action, &mut live) {
+                workload.probe_after_failure(&live, &error)?;
                 return Err(error);
             }
             live.tasks.run_due();
-            workload.show_indexes()?;
+            workload.report_indexes()?;
         }
-        if life == 0 {
+        if run_index == 0 {
             workload.move_directory(&live)?;
         }
-        if life + 1 == LIVES || workload.dice.one_in(2) {
+        if run_index + 1 == RUNS || workload.rng.one_in(2) {
             workload.stop(&live)?;
         }
         drop(live);
-        workload.show_indexes()?;
+        workload.report_indexes()?;
     }
     Ok(())
 }
@@ -168,7 +168,7 @@ impl Live {
 
 /// The state that outlasts a restart.
 pub(super) struct Workload {
-    pub(super) dice: Dice,
+    pub(super) rng: Rng,
     clock: Arc<ManualClock>,
     marks: Marks,
     /// The model built from the marks so far.
@@ -183,7 +183,7 @@ pub(super) struct Workload {
 impl Workload {
     fn new(root: &Path, seed: u64) -> Result<Self> {
         Ok(Self {
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             clock: Arc::new(ManualClock::new(Timestamp::new(NOW))),
             marks: Marks::new(root)?,
             history: History::default(),
@@ -195,16 +195,16 @@ impl Workload {
     }
 
     pub(super) fn mark(&mut self, text: &str) -> Result<()> {
-        self.marks.say(text)?;
+        self.marks.emit(text)?;
         self.history.take(text)
     }
 
-    fn show_indexes(&mut self) -> Result<()> {
-        if self.goes_on { Ok(()) } else { self.marks.show_indexes() }
+    fn report_indexes(&mut self) -> Result<()> {
+        if self.goes_on { Ok(()) } else { self.marks.report_indexes() }
     }
 
     /// Tries an append to each log after a failure. An offline log directory must reject it.
-    fn look_around(&mut self, live: &Live, error: &anyhow::Error) -> Result<()> {
+    fn probe_after_failure(&mut self, live: &Live, error: &anyhow::Error) -> Result<()> {
         if !self.goes_on {
             return Ok(());
         }
@@ -213,7 +213,10 @@ impl Workload {
             _ => None,
         };
         let of_ours = |path: &Path| ["a", "b"].iter().any(|dir| self.root.join(dir) == path);
-        anyhow::ensure!(offline.is_none_or(of_ours), "{offline:?} is not a configured log directory");
+        anyhow::ensure!(
+            offline.is_none_or(of_ours),
+            "{offline:?} is not a configured log directory"
+        );
         for name in TOPICS {
             let Some(log) = live.known(name) else { continue };
             let end = log.log_end_offset();
@@ -223,7 +226,10 @@ impl Workload {
             self.mark(&format!("{word} {}", log.name()))?;
             match self.append_by(&log, None) {
                 Ok(()) => {
-                    anyhow::ensure!(log.log_end_offset() > end, "the append did not advance the log");
+                    anyhow::ensure!(
+                        log.log_end_offset() > end,
+                        "the append did not advance the log"
+                    );
                     let path = log.dir().path();
                     let is_offline = offline.is_some_and(|offline| path.starts_with(offline));
                     assert!(!is_offline, "appended to an offline directory");
@@ -236,29 +242,29 @@ impl Workload {
     }
 
     /// Reports each log end offset, because a restart drops the gap left by a mid-batch truncation.
-    fn note_ends(&mut self, live: &Live) -> Result<()> {
+    fn report_end_offsets(&mut self, live: &Live) -> Result<()> {
         for log in TOPICS.iter().filter_map(|name| live.known(name)) {
             self.mark(&format!("end {} {}", log.name(), log.log_end_offset()))?;
         }
         Ok(())
     }
 
-    fn shuffled_deeds(&mut self) -> Vec<Deed> {
-        let deeds = DEEDS.iter().flat_map(|(deed, times)| iter::repeat_n(*deed, *times));
-        let mut deeds: Vec<Deed> = deeds.collect();
-        for at in (1..deeds.len()).rev() {
-            deeds.swap(at, self.dice.index(at + 1));
+    fn shuffled_actions(&mut self) -> Vec<Action> {
+        let actions = ACTIONS.iter().flat_map(|(action, times)| iter::repeat_n(*action, *times));
+        let mut actions: Vec<Action> = actions.collect();
+        for at in (1..actions.len()).rev() {
+            actions.swap(at, self.rng.index(at + 1));
         }
-        deeds
+        actions
     }
 
-    fn perform(&mut self, deed: Deed, live: &mut Live) -> Result<()> {
-        let name = match deed {
-            Deed::Truncate => "plain",
-            Deed::DeleteRecords | Deed::Retain => "trimmed",
-            Deed::Compact => "compacted",
-            Deed::Append | Deed::Burst | Deed::Flush | Deed::Roll | Deed::Tick => {
-                TOPICS[self.dice.index(TOPICS.len())]
+    fn perform(&mut self, action: Action, live: &mut Live) -> Result<()> {
+        let name = match action {
+            Action::Truncate => "plain",
+            Action::DeleteRecords | Action::Retain => "trimmed",
+            Action::Compact => "compacted",
+            Action::Append | Action::Burst | Action::Flush | Action::Roll | Action::Tick => {
+                TOPICS[self.rng.index(TOPICS.len())]
             }
         };
         let is_new = live.known(name).is_none();
@@ -268,21 +274,21 @@ impl Workload {
             self.append(&log)?;
             self.flush(&log)?;
         }
-        match deed {
-            Deed::Append => self.append(&log),
-            Deed::Burst => {
+        match action {
+            Action::Append => self.append(&log),
+            Action::Burst => {
                 self.burst(&log)?;
                 self.clock.advance_ms(1000);
                 live.manager.tick();
                 Ok(())
             }
-            Deed::Flush => self.flush(&log),
-            Deed::Roll => self.roll(&log),
-            Deed::Truncate => self.truncate(live, &log),
-            Deed::DeleteRecords => self.delete_records(&log),
-            Deed::Retain => self.retain(&log),
-            Deed::Compact => self.compact(&log),
-            Deed::Tick => {
+            Action::Flush => self.flush(&log),
+            Action::Roll => self.roll(&log),
+            Action::Truncate => self.truncate(live, &log),
+            Action::DeleteRecords => self.delete_records(&log),
+            Action::Retain => self.retain(&log),
+            Action::Compact => self.compact(&log),
+            Action::Tick => {
                 self.clock.advance_ms(400);
                 live.manager.tick();
                 Ok(())
@@ -297,7 +303,7 @@ impl Workload {
 
     fn flush(&mut self, log: &Log) -> Result<()> {
         let end = log.log_end_offset();
-        if self.dice.one_in(2) {
+        if self.rng.one_in(2) {
             log.flush(false)?;
         } else {
             log.commit(end)?;
@@ -312,7 +318,7 @@ impl Workload {
     }
 
     fn truncate(&mut self, live: &Live, log: &Log) -> Result<()> {
-        if !self.dice.one_in(3) {
+        if !self.rng.one_in(3) {
             // Checkpoint a recovery point above the truncation offset.
             self.burst(log)?;
             let end = log.log_end_offset();
@@ -322,9 +328,9 @@ impl Workload {
             live.manager.tick();
         }
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
-        let back = i64::try_from(1 + self.dice.below(6))?;
+        let back = i64::try_from(1 + self.rng.below(6))?;
         let mut to = (end - back).max(start);
-        if self.dice.one_in(2) {
+        if self.rng.one_in(2) {
             // Make the truncation delete several segments.
             for _ in 0..3 {
                 self.roll(log)?;
@@ -338,7 +344,7 @@ impl Workload {
         self.epoch += 1;
         self.mark(&format!("truncated {} {to}", log.name()))?;
         // Truncated records must not reappear next to their replacements.
-        match self.dice.below(4) {
+        match self.rng.below(4) {
             0 => self.append(log),
             1 => self.follow(log),
             _ => Ok(()),
@@ -356,7 +362,7 @@ impl Workload {
 
     fn retain(&mut self, log: &Log) -> Result<()> {
         let mut keep = 6000;
-        if self.dice.one_in(2) {
+        if self.rng.one_in(2) {
             // Make retention delete many segments at once.
             for _ in 0..4 {
                 self.append(log)?;
@@ -379,7 +385,7 @@ impl Workload {
     }
 
     fn compact(&mut self, log: &Log) -> Result<()> {
-        if self.dice.one_in(2) {
+        if self.rng.one_in(2) {
             // An open transaction would block compaction.
             self.end_transactions(log)?;
             self.roll(log)?;
@@ -419,15 +425,15 @@ impl Workload {
             fetched.slice.context("the read returned no data")?.read_to(&mut bytes)?;
             future.append_as_follower(&bytes, LeaderEpoch::new(self.epoch))?;
         }
-        self.show_indexes()?;
+        self.report_indexes()?;
         self.mark("moving moved-0")?;
         live.manager.promote_future(&partition)?;
         self.mark("moved moved-0")?;
-        self.show_indexes()
+        self.report_indexes()
     }
 
     fn stop(&mut self, live: &Live) -> Result<()> {
-        let log = live.log(TOPICS[self.dice.index(TOPICS.len())])?;
+        let log = live.log(TOPICS[self.rng.index(TOPICS.len())])?;
         self.burst(&log)?;
         let ends: Vec<_> = TOPICS
             .iter()

@@ -12,7 +12,7 @@ use crate::workspace;
 const MAX_BYTES: usize = 16_000;
 
 /// The number of entries per segment that become separate seeds.
-const ENTRIES_A_FILE: usize = 12;
+const ENTRIES_PER_FILE: usize = 12;
 
 /// Writes the seeds into one directory per target.
 pub(super) fn put(corpus: &Path) -> Result<()> {
@@ -65,7 +65,7 @@ impl Seeds<'_> {
     fn log(&self, name: &str, bytes: &[u8]) -> Result<()> {
         self.put("batch", name, &bytes[..bytes.len().min(MAX_BYTES)])?;
         let entries = Entries::new(bytes, Position::new(0)).map_while(Result::ok);
-        for (number, entry) in entries.take(ENTRIES_A_FILE).enumerate() {
+        for (number, entry) in entries.take(ENTRIES_PER_FILE).enumerate() {
             let name = format!("{name}-{number}");
             match entry {
                 Entry::Batch(batch) => self.batch(&name, &batch)?,

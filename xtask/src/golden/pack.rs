@@ -18,7 +18,8 @@ pub(crate) fn pack(dir: &Path, file: &Path) -> Result<()> {
     let mut child = tar.stdout(Stdio::piped()).spawn().context("cannot start tar")?;
     let from = child.stdout.take().context("stdout is piped")?;
     if let Some(parent) = file.parent() {
-        fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
+        fs::create_dir_all(parent)
+            .with_context(|| format!("cannot create {}", parent.display()))?;
     }
     let to = File::create(file).with_context(|| format!("cannot write {}", file.display()))?;
     zstd::stream::copy_encode(from, to, 19).context("cannot compress")?;

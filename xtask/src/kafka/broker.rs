@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::Kafka;
 
 /// The time limit for startup and for shutdown.
-const PATIENCE: Duration = Duration::from_mins(5);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// A short-lived JVM starts faster with only the C1 compiler and the serial collector.
 const JVM_OPTIONS: [&str; 4] = [
@@ -50,7 +50,7 @@ impl Broker {
     ///
     /// Output goes to `log`. The property lines in `extra` override the defaults.
     pub(crate) fn start(kafka: &Kafka, data: &Path, log: &Path, extra: &str) -> Result<Self> {
-        let lines = format!("{IMPATIENT}{extra}");
+        let lines = format!("{SHORT_DELAYS}{extra}");
         let mut broker = Prepared::new(kafka, data, log, &lines)?.spawn(kafka, &JVM_OPTIONS)?;
         broker.wait_until_it_serves()?;
         Ok(broker)
@@ -90,7 +90,7 @@ impl Broker {
         kill_process(pid, Signal::TERM).context("cannot stop the broker")?;
         let start = Instant::now();
         while self.child.try_wait().context("cannot wait for the broker")?.is_none() {
-            ensure!(start.elapsed() < PATIENCE, "shutdown timed out; see {}", self.log.display());
+            ensure!(start.elapsed() < TIMEOUT, "shutdown timed out; see {}", self.log.display());
             thread::sleep(Duration::from_millis(50));
         }
         Ok(())
@@ -105,7 +105,7 @@ impl Broker {
 
     fn wait_until_it_serves(&mut self) -> Result<()> {
         let start = Instant::now();
-        while start.elapsed() < PATIENCE {
+        while start.elapsed() < TIMEOUT {
             if let Some(status) = self.child.try_wait().context("cannot wait for the broker")? {
                 bail!("the broker exited ({status}); see {}", self.log.display());
             }
@@ -198,7 +198,7 @@ share.coordinator.state.topic.min.isr=1
 }
 
 /// Short delays and small indexes for tests.
-const IMPATIENT: &str = "group.initial.rebalance.delay.ms=0
+const SHORT_DELAYS: &str = "group.initial.rebalance.delay.ms=0
 log.index.size.max.bytes=4096
 log.retention.ms=-1
 log.initial.task.delay.ms=500

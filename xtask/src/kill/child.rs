@@ -10,7 +10,7 @@ use alluvium_record_format::{Codec, LeaderEpoch};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result};
 
-use crate::proof::{Dice, stamped_batch};
+use crate::proof::{Rng, stamped_batch};
 
 /// The log directory, relative to the run's directory.
 pub(super) const DISK: &str = "disk";
@@ -44,24 +44,24 @@ pub(super) fn append_until_killed(dir: &Path, seed: u64) -> Result<()> {
                 let name = format!("{seed:016x}-{thread}");
                 // Each process and thread has its own stamp range.
                 let stamps = (seed << 40) | (thread << 36);
-                scope.spawn(move || append(log, acks, &name, Dice::new(stamps), stamps))
+                scope.spawn(move || append(log, acks, &name, Rng::new(stamps), stamps))
             })
             .collect();
         threads.into_iter().try_for_each(|thread| thread.join().expect("no panic"))
     })
 }
 
-fn append(log: &Log, acks: &Path, name: &str, mut dice: Dice, mut stamp: u64) -> Result<()> {
+fn append(log: &Log, acks: &Path, name: &str, mut rng: Rng, mut stamp: u64) -> Result<()> {
     let mut acknowledged = ack_file(acks, name)?;
     let codecs = [Codec::None, Codec::Lz4, Codec::Zstd, Codec::None];
     loop {
-        let count = 1 + dice.below(5);
-        let codec = codecs[dice.index(codecs.len())];
-        let mut batch = stamped_batch(stamp, count, dice.index(400), codec, 1_700_000_000_000)?;
+        let count = 1 + rng.below(5);
+        let codec = codecs[rng.index(codecs.len())];
+        let mut batch = stamped_batch(stamp, count, rng.index(400), codec, 1_700_000_000_000)?;
         let request = LeaderRequest::new(LeaderEpoch::new(0));
         let appended = log.append_as_leader(&mut batch, request)?;
         let last = appended.last_offset.context("the append returned no offset")?.get();
-        let is_flushed = dice.one_in(64);
+        let is_flushed = rng.one_in(64);
         if is_flushed {
             log.flush(false)?;
         }

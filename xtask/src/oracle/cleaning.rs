@@ -26,7 +26,7 @@ use crate::workspace;
 const TURNS: i64 = 6;
 
 /// The time limit for background compaction.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Runs all turns.
 pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()> {
@@ -60,7 +60,10 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
         if turn == 3 { broker.kill()? } else { broker.stop()? }
     }
     for topic in &topics {
-        tally.check(&format!("the checker for {} detects errors", topic.name), topic.is_a_judge());
+        tally.check(
+            &format!("the checker for {} detects errors", topic.name),
+            topic.check_detects_errors(),
+        );
     }
     Ok(())
 }
@@ -72,7 +75,7 @@ fn their_turn(client: &mut Client, data: &Path, turn: i64, topics: &mut [History
     }
     let start = Instant::now();
     while topics.iter().any(|topic| cleaned_to(data, topic) <= topic.turn_began) {
-        ensure!(start.elapsed() < PATIENCE, "timed out waiting for Kafka's cleaner");
+        ensure!(start.elapsed() < TIMEOUT, "timed out waiting for Kafka's cleaner");
         thread::sleep(Duration::from_millis(100));
     }
     Ok(())
@@ -94,7 +97,8 @@ fn our_turn(data: &Path, turn: i64, topics: &mut [History], tally: &mut Tally) -
     for topic in &*topics {
         let what = format!("turn {turn}: our cleaner compacted {}", topic.name);
         let moved = cleaned_to(data, topic) > topic.turn_began;
-        let report = || if moved { Ok(()) } else { bail!("the cleaner checkpoint did not advance") };
+        let report =
+            || if moved { Ok(()) } else { bail!("the cleaner checkpoint did not advance") };
         tally.check(&what, report());
     }
     read(&manager, data, topics, &format!("turn {turn}, ours"), tally);

@@ -19,7 +19,7 @@ use crate::kafka::Seen;
 const FETCH_BYTES: u32 = 2_000;
 
 /// The decompression limit in bytes.
-const INFLATED_BYTES: usize = 1 << 20;
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 20;
 
 /// A consumer's view of a partition.
 #[derive(Clone, Debug, Default)]
@@ -136,7 +136,8 @@ impl Reader {
         let attributes = header.attributes();
         let producer = header.producer_id();
         let append_time = attributes.timestamp_type() == TimestampType::LogAppendTime;
-        let records = self.decompressor.inflate(batch, INFLATED_BYTES, &mut self.inflated)?;
+        let records =
+            self.decompressor.inflate(batch, MAX_DECOMPRESSED_BYTES, &mut self.inflated)?;
         for record in records {
             let record = record?;
             if attributes.is_control() {

@@ -59,13 +59,16 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
         clients.delete(&mut rounds.topics, &data, round)?;
         relay.point_at(0);
         broker.kill()?;
-        rounds.go_on(&data, round, tally)?;
+        rounds.resume(&data, round, tally)?;
     }
     let broker = start(ROUNDS + 1)?;
     rounds.serves(&mut clients, "at the end", tally);
     broker.stop()?;
     for topic in &rounds.topics {
-        tally.check(&format!("the checker for {} detects errors", topic.name), topic.model.is_a_judge());
+        tally.check(
+            &format!("the checker for {} detects errors", topic.name),
+            topic.model.check_detects_errors(),
+        );
     }
     println!("oracle: {} records compared by value in {ROUNDS} rounds", rounds.compared);
     Ok(())
@@ -108,7 +111,7 @@ impl Rounds {
     }
 
     /// Runs our turn: recovers, reads, appends, reads again, then shuts down or crashes.
-    fn go_on(&mut self, data: &Path, round: i64, tally: &mut Tally) -> Result<()> {
+    fn resume(&mut self, data: &Path, round: i64, tally: &mut Tally) -> Result<()> {
         for topic in self.topics.iter().filter(|topic| TORN.contains(&&*topic.name)) {
             appends::tear(data, topic)?;
         }

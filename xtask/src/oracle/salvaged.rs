@@ -107,8 +107,8 @@ impl Topic {
         let (dir, out) = (self.dir(data), work.join("rescue").join(format!("{}-0", self.name)));
         let args = ["salvage".as_ref(), dir.as_os_str(), out.as_os_str()];
         let run = alluvium.output(work, &args)?;
-        let said = String::from_utf8_lossy(&run.stdout);
-        ensure!(run.status.code() == Some(1), "{}, {said}", run.status);
+        let printed = String::from_utf8_lossy(&run.stdout);
+        ensure!(run.status.code() == Some(1), "{}, {printed}", run.status);
         fs::remove_dir_all(&dir).context("cannot remove the damaged partition")?;
         workspace::run(workspace::command("mv").arg(&out).arg(&dir))
     }

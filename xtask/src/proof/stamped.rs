@@ -196,7 +196,7 @@ fn stamped(record: &Record<'_>) -> Result<Found> {
         bail!("the record at {offset} has no stamp");
     };
     let stamp = u64::from_be_bytes(*stamp);
-    let is_sound = padding.iter().enumerate().all(|(at, byte)| *byte == filler(stamp, at));
-    ensure!(is_sound, "the record at {offset} has a corrupt value");
+    let is_valid = padding.iter().enumerate().all(|(at, byte)| *byte == filler(stamp, at));
+    ensure!(is_valid, "the record at {offset} has a corrupt value");
     Ok(Found { offset, stamp })
 }

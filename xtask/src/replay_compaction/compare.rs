@@ -127,7 +127,12 @@ fn fits(base: Offset, index: &[u8], log: &[u8]) -> Result<()> {
         let found = batches.iter().any(|batch| {
             batch.position() == entry.position && batch.header().last_offset() == entry.offset
         });
-        ensure!(found, "no batch ends at offset {} at or after position {}", entry.offset, entry.position);
+        ensure!(
+            found,
+            "no batch ends at offset {} at or after position {}",
+            entry.offset,
+            entry.position
+        );
     }
     Ok(())
 }

@@ -27,7 +27,7 @@ const PLAIN: &[(&str, &str)] = &[
 ];
 
 /// Removes tombstones, markers and empty batches as early as possible.
-const IMPATIENT: &[(&str, &str)] = &[
+const SHORT_DELAYS: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("internal.segment.bytes", "2500"),
     ("index.interval.bytes", "512"),
@@ -70,9 +70,9 @@ pub(super) fn all() -> Vec<History> {
     vec![
         topic("keyed", PLAIN, Codec::None, false),
         topic("keyed-zstd", PLAIN, Codec::Zstd, false),
-        topic("keyed-lz4-impatient", IMPATIENT, Codec::Lz4, false),
+        topic("keyed-lz4-impatient", SHORT_DELAYS, Codec::Lz4, false),
         topic("keyed-txn", PLAIN, Codec::None, true),
-        topic("keyed-txn-impatient", IMPATIENT, Codec::None, true),
+        topic("keyed-txn-impatient", SHORT_DELAYS, Codec::None, true),
     ]
 }
 
@@ -186,7 +186,7 @@ impl History {
     }
 
     /// Checks that the comparison detects a changed value and a missing, extra or duplicate key.
-    pub(super) fn is_a_judge(&self) -> Result<()> {
+    pub(super) fn check_detects_errors(&self) -> Result<()> {
         let record = |(offset, (key, value)): (i64, (&Vec<u8>, &Vec<u8>))| Seen {
             offset,
             append_time: false,

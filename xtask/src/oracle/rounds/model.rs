@@ -113,7 +113,7 @@ impl Model {
     }
 
     /// Checks that the comparison detects a flipped bit and a missing record.
-    pub(super) fn is_a_judge(&self) -> Result<()> {
+    pub(super) fn check_detects_errors(&self) -> Result<()> {
         let mut changed = self.expected(Isolation::HighWatermark);
         let values = changed.records.iter_mut().filter_map(|seen| seen.value.as_mut());
         let byte = values.flat_map(|value| value.iter_mut()).next_back();

@@ -122,7 +122,11 @@ impl Clients {
         let sent = self.client.send(producer, &topic.name, &to_send)?;
         for (record, (offset, time)) in planned.iter().zip(sent) {
             let expected = topic.model.end();
-            ensure!(offset == expected, "{}: appended at {offset}, expected {expected}", topic.name);
+            ensure!(
+                offset == expected,
+                "{}: appended at {offset}, expected {expected}",
+                topic.name
+            );
             let record = record.seen(offset, append_time.then_some(time));
             topic.model.record(record, in_transaction.then_some(producer));
         }

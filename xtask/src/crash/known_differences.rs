@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use alluvium_record_format::{Entries, Entry, Position};
 
-use super::third::Case;
+use super::kafka_loader::Case;
 
 /// A description of a known difference, and its predicate.
 type Row = (&'static str, fn(&Case<'_>, &[Segment]) -> bool);
@@ -15,7 +15,7 @@ const ROWS: [Row; 2] = [
         let refused = case.kafka.as_ref().is_err_and(|why| {
             why.contains("CorruptRecordException") || why.contains("InvalidRecordException")
         });
-        let damaged = segments.iter().position(|segment| segment.bytes > segment.sound);
+        let damaged = segments.iter().position(|segment| segment.bytes > segment.valid);
         let is_later = |damaged: usize| segments[damaged + 1..].iter().any(|it| it.lacks_index);
         !case.is_clean && refused && damaged.is_some_and(is_later)
     }),
@@ -24,7 +24,7 @@ const ROWS: [Row; 2] = [
         let more = case.kafka.as_ref().is_ok_and(|kafka| {
             kafka.batches.starts_with(&case.ours.batches) && kafka.end > case.ours.end
         });
-        let is_it = |segment: &Segment| segment.bytes > segment.sound && segment.lacks_index;
+        let is_it = |segment: &Segment| segment.bytes > segment.valid && segment.lacks_index;
         let found = segments.iter().position(is_it);
         !case.is_clean && more && found.is_some_and(|found| found + 1 < segments.len())
     }),
@@ -41,7 +41,7 @@ pub(super) fn row(case: &Case<'_>) -> Option<&'static str> {
 struct Segment {
     bytes: usize,
     /// The length of the prefix of complete batches with valid CRCs.
-    sound: usize,
+    valid: usize,
     lacks_index: bool,
 }
 
@@ -53,7 +53,7 @@ impl Case<'_> {
         here.filter(|(path, _)| is_log(path))
             .map(|(path, bytes)| Segment {
                 bytes: bytes.len(),
-                sound: sound_bytes(bytes),
+                valid: valid_bytes(bytes),
                 lacks_index: ["index", "timeindex"]
                     .iter()
                     .any(|kind| !self.state.files.contains_key(&path.with_extension(kind))),
@@ -62,7 +62,7 @@ impl Case<'_> {
     }
 
     /// Formats the difference for an error message.
-    pub(super) fn told(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         format!(
             "clean {}, recovery point {}, log start {}\n  ours    {:?}\n  Kafka's {:?}\n  {:?}",
             self.is_clean,
@@ -75,15 +75,15 @@ impl Case<'_> {
     }
 }
 
-fn sound_bytes(bytes: &[u8]) -> usize {
-    let mut sound = 0;
+fn valid_bytes(bytes: &[u8]) -> usize {
+    let mut valid = 0;
     for entry in Entries::new(bytes, Position::new(0)) {
         match entry {
             Ok(Entry::Batch(batch)) if batch.verify_crc().is_ok() => {
-                sound += usize::try_from(batch.header().size_bytes()).unwrap_or(0);
+                valid += usize::try_from(batch.header().size_bytes()).unwrap_or(0);
             }
             _ => break,
         }
     }
-    sound
+    valid
 }

@@ -20,10 +20,10 @@ pub(super) fn check(
     model: &LogHistory,
     contents: &Contents,
 ) -> Result<BTreeMap<i64, Producer>> {
-    let all = model.made_of(&contents.batches)?;
+    let all = model.written_batches(&contents.batches)?;
     let forgotten = model.start().max(log.log_start_offset().get());
     let view = View { log, all: &all, forgotten };
-    view.check_all(contents).with_context(|| view.told())
+    view.check_all(contents).with_context(|| view.describe())
 }
 
 /// Checks that the epoch cache matches every retained batch and has no entry at or past the log
@@ -42,7 +42,10 @@ fn check_epochs(log: &Log, batches: &[FoundBatch], start: i64) -> Result<()> {
         return Ok(());
     };
     let (latest, of_last) = (log.latest_epoch(), log.epoch_for_offset(Offset::new(last)));
-    ensure!(latest == of_last, "epoch {latest:?} starts at the log end; the last record has {of_last:?}");
+    ensure!(
+        latest == of_last,
+        "epoch {latest:?} starts at the log end; the last record has {of_last:?}"
+    );
     Ok(())
 }
 
@@ -66,7 +69,7 @@ impl View<'_> {
     }
 
     /// Formats the batches for an error message.
-    fn told(&self) -> String {
+    fn describe(&self) -> String {
         let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
         let batch = |batch: &FoundBatch| {
             let FoundBatch { first, last, leader_epoch, writer } = batch;
@@ -163,7 +166,9 @@ impl View<'_> {
             Some((id, Kind::Transactional)) => {
                 match producers::outcome(self.all, id, record.offset) {
                     Some(kind) => kind == Kind::Commit,
-                    None => bail!("undecided offset {} is below the last stable offset", record.offset),
+                    None => {
+                        bail!("undecided offset {} is below the last stable offset", record.offset)
+                    }
                 }
             }
         })
@@ -181,11 +186,15 @@ fn seen(entry: &ProducerEntry) -> Producer {
 }
 
 /// Checks each producer with a duplicate, a sequence gap, a fenced epoch and a valid next batch.
-pub(super) fn go_on(log: &Log, known: &BTreeMap<i64, Producer>, stamps: Range<u64>) -> Result<()> {
+pub(super) fn check_producer_appends(
+    log: &Log,
+    known: &BTreeMap<i64, Producer>,
+    stamps: Range<u64>,
+) -> Result<()> {
     for ((id, producer), stamp) in known.iter().zip(stamps) {
         let (id, kind) = (*id, producer.kind_of_records());
         if let Some(last) = producer.last {
-            check_again(log, id, producer, last)?;
+            check_duplicate(log, id, producer, last)?;
         }
         let (epoch, sequence) = (producer.epoch, producer.next_sequence());
         let gap = Writer { id, epoch, sequence: sequence + 1, kind };
@@ -203,7 +212,7 @@ pub(super) fn go_on(log: &Log, known: &BTreeMap<i64, Producer>, stamps: Range<u6
 }
 
 /// Checks that a retry of the producer's last batch is detected as a duplicate.
-pub(super) fn check_again(log: &Log, id: i64, producer: &Producer, last: Last) -> Result<()> {
+pub(super) fn check_duplicate(log: &Log, id: i64, producer: &Producer, last: Last) -> Result<()> {
     let count = last.count();
     let sequence = last.sequence - i32::try_from(count - 1)?;
     let kind = producer.kind_of_records();

@@ -6,7 +6,7 @@ use std::path::Path;
 use alluvium_recovery::{CheckpointKind, CleanShutdown};
 
 use super::trace::Event;
-use crate::proof::Dice;
+use crate::proof::Rng;
 
 /// The marks that announce a rare operation.
 const RARE: [&str; 4] = ["truncate ", "compact ", "moving ", "delete "];
@@ -15,17 +15,17 @@ const RARE: [&str; 4] = ["truncate ", "compact ", "moving ", "delete "];
 const NEAR: u64 = 60;
 
 /// The marks that add a guarantee.
-const OWED: [&str; 7] =
+const GUARANTEES: [&str; 7] =
     ["flushed ", "acked ", "truncated ", "deleted ", "gone ", "moved ", "rolled "];
 
 /// The relative weight of a crash after each event.
 #[derive(Debug)]
-pub(super) struct Moments {
+pub(super) struct CrashPoints {
     weights: Vec<u64>,
     total: u64,
 }
 
-impl Moments {
+impl CrashPoints {
     /// Computes the weights for a trace.
     pub(super) fn of(events: &[Event]) -> Self {
         let (mut near, mut factor, mut unsynced) = (0, 1, HashSet::new());
@@ -45,7 +45,11 @@ impl Moments {
                     unsynced.remove(path.as_path());
                 }
                 let own = match event {
-                    Event::Mark(mark) if OWED.iter().any(|owed| mark.starts_with(owed)) => 3,
+                    Event::Mark(mark)
+                        if GUARANTEES.iter().any(|prefix| mark.starts_with(prefix)) =>
+                    {
+                        3
+                    }
                     Event::SetLen { path, .. } if is_log(path) => 40,
                     _ if names.is_some() => 2,
                     _ => 0,
@@ -61,9 +65,9 @@ impl Moments {
     }
 
     /// Returns how many of `of` samples to take after event `at`.
-    pub(super) fn draws(&self, at: usize, of: u64, dice: &mut Dice) -> u64 {
+    pub(super) fn samples(&self, at: usize, of: u64, rng: &mut Rng) -> u64 {
         let share = self.weights.get(at).copied().unwrap_or(0) * of;
-        share / self.total + u64::from(dice.below(self.total) < share % self.total)
+        share / self.total + u64::from(rng.below(self.total) < share % self.total)
     }
 }
 
@@ -104,19 +108,19 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_before_a_sync_or_after_a_promise_counts_more_than_others() {
+    fn points_before_an_fsync_or_after_a_guarantee_weigh_more() {
         let path = Path::new("a/t-0/0.log").to_path_buf();
         let write = Event::Write { path: path.clone(), at: 0, bytes: vec![1] };
         let events = [write.clone(), write, Event::Sync { path }, mark("flushed t-0 1")];
-        let weights = Moments::of(&events).weights;
+        let weights = CrashPoints::of(&events).weights;
         assert!(weights[1] > weights[0] && weights[3] > weights[0], "{weights:?}");
     }
 
     #[test]
-    fn so_many_states_are_drawn_as_were_asked_for() {
+    fn the_sample_count_is_close_to_the_requested_one() {
         let events: Vec<_> = (0..1000).map(|at| mark(&format!("acked t-{at}"))).collect();
-        let (moments, mut dice) = (Moments::of(&events), Dice::new(1));
-        let drawn: u64 = (0..1000).map(|at| moments.draws(at, 2500, &mut dice)).sum();
-        assert!((2300..2700).contains(&drawn), "{drawn}");
+        let (crash_points, mut rng) = (CrashPoints::of(&events), Rng::new(1));
+        let sampled: u64 = (0..1000).map(|at| crash_points.samples(at, 2500, &mut rng)).sum();
+        assert!((2300..2700).contains(&sampled), "{sampled}");
     }
 }

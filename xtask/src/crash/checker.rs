@@ -10,9 +10,9 @@ use alluvium_record_format::{Codec, LeaderEpoch, Timestamp};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result, ensure};
 
-use super::agreed;
 use super::disk::State;
 use super::history::History;
+use super::invariants;
 use super::producers::Producer;
 use super::workload::{self, NOW, TOPICS};
 use crate::proof::{Found, read_all, read_contents, stamped_batch};
@@ -61,7 +61,7 @@ pub(crate) fn check_disk(dir: &Path, history: &History) -> Result<()> {
     }
     for (name, content) in second {
         let log = manager.log(&TopicPartition::new(topic_of(&name), 0))?;
-        agreed::go_on(&log, &content.producers, APPENDED + 1..APPENDED + 100)
+        invariants::check_producer_appends(&log, &content.producers, APPENDED + 1..APPENDED + 100)
             .and_then(|()| append_and_read(&log))
             .with_context(|| format!("cannot append to {name}"))?;
     }
@@ -93,7 +93,7 @@ fn is_same(one: &Contents, other: &Contents) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(same)
 }
 
-fn contents(manager: &LogManager, history: &History, is_judged: bool) -> Result<Contents> {
+fn contents(manager: &LogManager, history: &History, check_records: bool) -> Result<Contents> {
     let mut contents = BTreeMap::new();
     for name in TOPICS {
         let partition = TopicPartition::new(name, 0);
@@ -108,11 +108,11 @@ fn contents(manager: &LogManager, history: &History, is_judged: bool) -> Result<
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let mut producers = BTreeMap::new();
         if let Some(model) = model {
-            if is_judged {
+            if check_records {
                 model.check(start, end, &found.records).with_context(|| partition.to_string())?;
             }
             producers =
-                agreed::check(&log, model, &found).with_context(|| partition.to_string())?;
+                invariants::check(&log, model, &found).with_context(|| partition.to_string())?;
         }
         let content = Content { start, records: found.records, producers };
         contents.insert(partition.to_string(), content);

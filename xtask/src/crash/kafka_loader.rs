@@ -14,16 +14,16 @@ use alluvium_recovery::{CheckpointKind, CleanShutdown, OffsetCheckpoint, TopicPa
 use anyhow::{Context, Result, ensure};
 
 use super::disk::State;
-use super::explained;
+use super::known_differences;
 use super::workload::{self, NOW, TOPICS};
 use crate::kafka::{Kafka, Storage};
 use crate::workspace;
 
 /// The comparison stops after this many unexplained differences.
-const MOST: usize = 20;
+const MAX_UNEXPLAINED: usize = 20;
 
 /// Kafka's loader in a long-running JVM, and the results so far.
-pub(super) struct Third {
+pub(super) struct KafkaLoader {
     loader: Storage,
     wanted: u64,
     states: u64,
@@ -60,7 +60,7 @@ pub(super) struct Case<'a> {
     pub(super) kafka: Result<Kept, String>,
 }
 
-impl Third {
+impl KafkaLoader {
     /// Starts the JVM to compare `wanted` states.
     pub(super) fn start(wanted: u64) -> Result<Self> {
         let loader = Storage::start_as(&Kafka::ready()?, "harness.Loader")?;
@@ -69,7 +69,7 @@ impl Third {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.states >= self.wanted || self.unexplained.len() >= MOST
+        self.states >= self.wanted || self.unexplained.len() >= MAX_UNEXPLAINED
     }
 
     /// Compares both recoveries of a state, unless enough states are done.
@@ -125,14 +125,14 @@ impl Third {
             return Ok(());
         }
         let case = Case { state, dir, is_clean, recovery_point, log_start, ours, kafka };
-        if let Some(row) = explained::row(&case) {
+        if let Some(row) = known_differences::row(&case) {
             *self.explained.entry(row).or_default() += 1;
             return Ok(());
         }
         let kept = workspace::scratch().join(format!("kafka-{}", self.unexplained.len()));
         workspace::empty_dir(&kept)?;
         state.write(&kept)?;
-        self.unexplained.push(format!("{}: {}", kept.display(), case.told()));
+        self.unexplained.push(format!("{}: {}", kept.display(), case.describe()));
         Ok(())
     }
 
@@ -144,11 +144,7 @@ impl Third {
             println!("  {count:>6} by \"{row}\"");
         }
         let count = unexplained.len();
-        ensure!(
-            count == 0,
-            "{count} unexplained differences:\n{}",
-            unexplained.join("\n")
-        );
+        ensure!(count == 0, "{count} unexplained differences:\n{}", unexplained.join("\n"));
         Ok(())
     }
 }
