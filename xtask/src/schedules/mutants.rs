@@ -73,7 +73,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "a verified entry stays verified in later generations",
         checked: SEGMENT,
-        file: "segment/src/exact.rs",
+        file: "segment/src/verified_entries.rs",
         right: "found >> u32::BITS == u64::from(generation) && found & bit != 0",
         wrong: "found & bit != 0",
         found_by: ENTRIES,
@@ -81,7 +81,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "verified entries carry over into the next generation",
         checked: SEGMENT,
-        file: "segment/src/exact.rs",
+        file: "segment/src/verified_entries.rs",
         right: "{ found } else { tag };",
         wrong: "{ found } else { found & u64::from(u32::MAX) | tag };",
         found_by: ENTRIES,
