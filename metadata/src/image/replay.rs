@@ -20,7 +20,7 @@ impl MetadataImage {
             "PartitionChangeRecord" => self.change_partition(record)?,
             "ConfigRecord" => self.set_config(record)?,
             "FeatureLevelRecord" => {
-                self.set_feature(record.get("Name")?, record.get("FeatureLevel")?)
+                self.set_feature(record.get("Name")?, record.get("FeatureLevel")?);
             }
             "RegisterBrokerRecord" => {
                 self.brokers.insert(record.get("BrokerId")?, BrokerImage::new(record)?);
