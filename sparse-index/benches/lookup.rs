@@ -1,4 +1,4 @@
-//! Look-ups among 1.3 million entries, beside a binary search in a `Vec` of the same entries.
+//! Lookups among 1.3 million entries, compared with a binary search in a `Vec`.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use criterion::{Criterion, criterion_group, criterion_main};
 
 const ENTRIES: u32 = 1_300_000;
 
-/// Offsets that rise by 1 to 8, as batches of different sizes bring about.
+/// Returns offsets that increase by 1 to 8, simulating batches of different sizes.
 fn offsets() -> Vec<u32> {
     let mut random = Random(7);
     let mut offset = 0;
@@ -25,7 +25,7 @@ fn offsets() -> Vec<u32> {
 
 fn lookups(criterion: &mut Criterion) {
     let dir = tempfile::tempdir().unwrap();
-    // SAFETY: the directory is this process's own, and nothing else touches its files.
+    // SAFETY: only this benchmark accesses the temporary directory.
     let permit = unsafe { MapPermit::new(Arc::new(())) };
     let base = Offset::new(0);
     let max_bytes = ENTRIES * 12 + 12;
@@ -79,7 +79,7 @@ fn lookups(criterion: &mut Criterion) {
     });
 }
 
-/// A small generator (xorshift), so that all contenders look up the same targets.
+/// A xorshift generator, so that every benchmark looks up the same targets.
 struct Random(u64);
 
 impl Random {

@@ -1,9 +1,7 @@
-//! The first offset of every block of a large index, close at hand.
+//! A cache of the first offset in each block of a large offset index.
 //!
-//! A binary search in a large mapped file waits for memory at nearly every probe: its pages lie
-//! scattered, and most of its lines are in no cache. With the first offset of each block in an
-//! array of a 64th of the size, a look-up goes to one block alone, and reads that with probes
-//! that do not wait for one another.
+//! A binary search over a large mapped file misses the CPU cache on nearly every probe. This array
+//! is 1/64 of the index size and narrows a lookup to one block, whose probes are independent loads.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use std::ops::Range;
@@ -13,16 +11,16 @@ use zerocopy::FromZeros;
 
 use crate::map::View;
 
-/// Entries of a block: 512 bytes, eight cache lines.
+/// Entries per block: 512 bytes, or eight cache lines.
 const BLOCK_ENTRIES: usize = 1 << BLOCK_SHIFT;
 
 const BLOCK_SHIFT: u32 = 6;
 
-/// The keys of blocks that look-ups have met so far. Takes no memory before the first of them.
+/// The first key of each block that a lookup has probed. Allocated on first use.
 ///
-/// A slot holds the relative offset of the first entry of a block, and in the high half how
-/// often entries had been taken back when it was read. A slot of another time counts as empty,
-/// so that the writer need not know of all this.
+/// A slot holds the block's first relative offset in its low half and the truncation generation in
+/// its high half. A slot from another generation counts as empty, so the writer never has to
+/// invalidate the cache.
 #[derive(Debug)]
 pub(crate) struct BlockKeys {
     slots: OnceLock<Box<[AtomicU64]>>,
@@ -30,13 +28,13 @@ pub(crate) struct BlockKeys {
 }
 
 impl BlockKeys {
-    /// Keys for an index of at most `max_entries`.
+    /// Creates an empty cache for an index of at most `max_entries`.
     pub(crate) const fn new(max_entries: usize) -> Self {
         Self { slots: OnceLock::new(), blocks: max_entries.div_ceil(BLOCK_ENTRIES) }
     }
 
-    /// The block with the last of the entries whose relative offset is not above `target`; the
-    /// first block where there is none.
+    /// Returns the block containing the last relative offset at or below `target`, or else the
+    /// first block.
     pub(crate) fn find(&self, view: &View<'_>, target: i64) -> Range<usize> {
         let entries = view.words64().len();
         let slots = self.slots.get_or_init(|| zeros(self.blocks));
@@ -54,8 +52,9 @@ impl BlockKeys {
     }
 }
 
-/// How many of the words of one block are not above `target`: `is_not_above` holds for those in
-/// front. Looks at each eighth word first, then at the eight behind: no probe waits for another.
+/// Returns the length of the prefix of `block` that satisfies `is_not_above`.
+///
+/// Probes every eighth word, then one group of eight, so that the CPU can overlap the loads.
 pub(crate) fn count_in_block(
     block: &[AtomicU64],
     is_not_above: impl Fn(&AtomicU64) -> bool,
@@ -67,10 +66,10 @@ pub(crate) fn count_in_block(
     full.saturating_mul(8).saturating_add(in_line)
 }
 
-/// The relative offset of the first entry of block `block`, whose slot is `slot`.
+/// Returns the first relative offset in `block`, using `slot` as its cache.
 fn first_key(view: &View<'_>, slot: &AtomicU64, block: usize) -> i64 {
-    let (times_taken_back, key) = halves(slot.load(Ordering::Relaxed));
-    if times_taken_back == view.times_taken_back() && key != 0 {
+    let (generation, key) = halves(slot.load(Ordering::Relaxed));
+    if generation == view.generation() && key != 0 {
         return i64::from(key.cast_signed());
     }
     read_key(view, slot, block)
@@ -80,9 +79,9 @@ fn first_key(view: &View<'_>, slot: &AtomicU64, block: usize) -> i64 {
 fn read_key(view: &View<'_>, slot: &AtomicU64, block: usize) -> i64 {
     let Some(word) = view.words64().get(block << BLOCK_SHIFT) else { return i64::MAX };
     let (key, _position) = halves(u64::from_be(word.load(Ordering::Relaxed)));
-    // Else the word may be of a later time than the view.
+    // After a truncation, the word may belong to a later generation than the view.
     if view.is_unchanged() {
-        let high = u64::from(view.times_taken_back()) << u32::BITS;
+        let high = u64::from(view.generation()) << u32::BITS;
         slot.store(high | u64::from(key), Ordering::Relaxed);
     }
     i64::from(key.cast_signed())
@@ -93,7 +92,7 @@ const fn halves(word: u64) -> (u32, u32) {
     (u32::from_be_bytes([h0, h1, h2, h3]), u32::from_be_bytes([l0, l1, l2, l3]))
 }
 
-/// Memory that the system hands out page by page, as it is used.
+/// Allocates zeroed memory, which the kernel commits only as pages are touched.
 fn zeros(len: usize) -> Box<[AtomicU64]> {
     <[AtomicU64]>::new_box_zeroed_with_elems(len).unwrap_or_default()
 }

@@ -4,7 +4,7 @@ use alluvium_record_format::{Offset, Timestamp};
 
 use crate::{BatchInfo, IndexRule, OffsetEntry, Refusal, TimeEntry};
 
-/// Builds both indexes of a segment in memory: what recovery writes, for tools that compare.
+/// Builds a segment's offset and time indexes in memory, exactly as recovery writes them.
 ///
 /// # Examples
 ///
@@ -31,7 +31,7 @@ pub struct IndexBuilder {
     built: BuiltIndexes,
 }
 
-/// The bytes of both indexes of a segment, trimmed.
+/// The contents of a segment's offset and time index files, without padding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BuiltIndexes {
@@ -42,8 +42,7 @@ pub struct BuiltIndexes {
 }
 
 impl IndexBuilder {
-    /// A builder for the segment with base offset `base`, with an entry every `interval_bytes`
-    /// (`index.interval.bytes`).
+    /// Creates a builder for the segment at `base`. `interval_bytes` is `index.interval.bytes`.
     #[must_use]
     pub const fn new(base: Offset, interval_bytes: u32) -> Self {
         let built = BuiltIndexes { offset_index: Vec::new(), time_index: Vec::new() };
@@ -51,12 +50,12 @@ impl IndexBuilder {
         Self { base, rule, last_offset: None, last_time: None, built }
     }
 
-    /// Takes the next batch of the file.
+    /// Adds the segment's next batch.
     ///
     /// # Errors
     ///
-    /// As the append functions of the index files: Kafka's recovery empties the segment for
-    /// `OutOfOrder`, and splits it for `OffsetOverflow`.
+    /// Fails if an entry is out of order or does not fit. Kafka's recovery empties the segment on
+    /// [`Refusal::OutOfOrder`] and splits it on [`Refusal::OffsetOverflow`].
     pub fn push(&mut self, batch: BatchInfo) -> Result<(), Refusal> {
         if batch.last_offset.relative_to(self.base).is_none() {
             return Err(Refusal::OffsetOverflow { base: self.base, offset: batch.last_offset });
@@ -69,17 +68,18 @@ impl IndexBuilder {
         due.time.map_or(Ok(()), |time| self.push_time(time))
     }
 
-    /// Gives the next batch an entry, however near the last one is: one behind bytes that are no
-    /// batch, where no walk from an entry before arrives.
+    /// Forces an entry for the next batch, regardless of the interval.
+    ///
+    /// Call this after skipping corrupt bytes, which a scan from an earlier entry cannot cross.
     pub const fn make_next_due(&mut self) {
         self.rule.make_next_due();
     }
 
-    /// Appends the final entry of the time index, and returns the bytes.
+    /// Appends the final time index entry and returns both indexes.
     ///
     /// # Errors
     ///
-    /// `OutOfOrder`, `TimestampOutOfOrder` for the final entry.
+    /// Fails if the final entry's offset or timestamp is out of order.
     pub fn finish(mut self) -> Result<BuiltIndexes, Refusal> {
         if let Some(time) = self.rule.max_timestamp() {
             self.push_time(time)?;
@@ -99,7 +99,7 @@ impl IndexBuilder {
     }
 }
 
-/// Refuses an offset that is not above that of the last entry, if there is one.
+/// Checks that `entry` has a higher offset than the last entry.
 pub(crate) fn check_offset(last: Option<Offset>, entry: OffsetEntry) -> Result<(), Refusal> {
     match last {
         Some(last) if entry.offset <= last => {
@@ -109,8 +109,9 @@ pub(crate) fn check_offset(last: Option<Offset>, entry: OffsetEntry) -> Result<(
     }
 }
 
-/// Refuses an entry below the last one in offset or time. Returns whether it adds anything:
-/// a timestamp that is not above the last is passed over, and -1 always is.
+/// Checks that neither offset nor timestamp decreases, and returns whether to store `entry`.
+///
+/// An entry is stored only if its timestamp exceeds the last one, or -1 in an empty index.
 pub(crate) fn check_time(last: Option<TimeEntry>, entry: TimeEntry) -> Result<bool, Refusal> {
     let Some(last) = last else { return Ok(entry.timestamp > NO_TIMESTAMP) };
     if entry.offset < last.offset {
@@ -123,5 +124,5 @@ pub(crate) fn check_time(last: Option<TimeEntry>, entry: TimeEntry) -> Result<bo
     Ok(entry.timestamp > last.timestamp)
 }
 
-/// The last timestamp of an empty index, in Kafka.
+/// The last timestamp that Kafka reports for an empty index.
 const NO_TIMESTAMP: Timestamp = Timestamp::new(-1);

@@ -1,4 +1,4 @@
-//! The entries of the three index files, and how they are stored.
+//! Index entry types and their on-disk encoding.
 
 use core::mem::size_of;
 
@@ -8,28 +8,30 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::Refusal;
 
-/// Bytes of one entry of an offset index.
+/// The size of an offset index entry in bytes.
 pub(crate) const OFFSET_ENTRY_LEN: usize = 8;
 
-/// Bytes of one entry of a time index.
+/// The size of a time index entry in bytes.
 pub(crate) const TIME_ENTRY_LEN: usize = 12;
 
-/// Bytes of one entry of a transaction index.
+/// The size of a transaction index entry in bytes.
 pub(crate) const TXN_ENTRY_LEN: usize = 34;
 
-/// Where a batch lies: its last offset, and its first byte in the `.log` file.
+/// An offset index entry, which maps a batch's last offset to its position in the `.log` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "OffsetPosition")]
 pub struct OffsetEntry {
     /// The last offset of the batch.
     pub offset: Offset,
-    /// The first byte of the batch. Above `i32::MAX` only in a damaged file.
+    /// The position of the batch's first byte. Exceeds `i32::MAX` only in a corrupt file.
     pub position: Position,
 }
 
-/// The largest timestamp of a segment up to a batch, and the batch that reached it first.
+/// A time index entry: the segment's maximum timestamp so far and the batch that first reached it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "TimestampOffset")]
 pub struct TimeEntry {
     /// The largest batch timestamp so far.
     pub timestamp: Timestamp,
@@ -37,11 +39,11 @@ pub struct TimeEntry {
     pub offset: Offset,
 }
 
-/// A transaction that was aborted: what a `read_committed` reader must leave out.
+/// An aborted transaction, whose records a `read_committed` consumer must skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct AbortedTxn {
-    /// Whose transaction it was.
+    /// The producer that ran the transaction.
     pub producer_id: ProducerId,
     /// The offset of its first record.
     pub first_offset: Offset,
@@ -52,13 +54,13 @@ pub struct AbortedTxn {
 }
 
 impl OffsetEntry {
-    /// An entry of these values.
+    /// Creates an entry.
     #[must_use]
     pub const fn new(offset: Offset, position: Position) -> Self {
         Self { offset, position }
     }
 
-    /// Reads the 64 bits of a stored entry, in the order of the machine.
+    /// Decodes an entry from a native-endian word.
     pub(crate) const fn unpack(base: Offset, packed: u64) -> Self {
         let [r0, r1, r2, r3, p0, p1, p2, p3] = packed.to_be_bytes();
         Self {
@@ -67,7 +69,7 @@ impl OffsetEntry {
         }
     }
 
-    /// The 64 bits to store, in the order of the machine.
+    /// Encodes the entry as a native-endian word.
     pub(crate) fn pack(self, base: Offset) -> Result<u64, Refusal> {
         let relative = relative(base, self.offset)?;
         let position = self.position;
@@ -81,13 +83,13 @@ impl OffsetEntry {
 }
 
 impl TimeEntry {
-    /// An entry of these values.
+    /// Creates an entry.
     #[must_use]
     pub const fn new(timestamp: Timestamp, offset: Offset) -> Self {
         Self { timestamp, offset }
     }
 
-    /// Reads the three words of a stored entry, in the order of the machine.
+    /// Decodes an entry from three native-endian words.
     pub(crate) fn unpack(base: Offset, words: [u32; 3]) -> Self {
         let [high, low, relative] = words;
         Self {
@@ -96,7 +98,7 @@ impl TimeEntry {
         }
     }
 
-    /// The three words to store, in the order of the machine.
+    /// Encodes the entry as three native-endian words.
     pub(crate) fn pack(self, base: Offset) -> Result<[u32; 3], Refusal> {
         let relative = relative(base, self.offset)?;
         let [h0, h1, h2, h3, l0, l1, l2, l3] = self.timestamp.get().to_be_bytes();
@@ -107,7 +109,7 @@ impl TimeEntry {
 }
 
 impl AbortedTxn {
-    /// A transaction of these values.
+    /// Creates an entry.
     #[must_use]
     pub const fn new(
         producer_id: ProducerId,
@@ -118,7 +120,7 @@ impl AbortedTxn {
         Self { producer_id, first_offset, last_offset, last_stable_offset }
     }
 
-    /// The entry as a transaction index stores it.
+    /// Returns the entry's on-disk encoding.
     ///
     /// # Examples
     ///
@@ -138,7 +140,7 @@ impl AbortedTxn {
     }
 }
 
-/// One entry of a transaction index, byte for byte as stored.
+/// The on-disk layout of a transaction index entry.
 ///
 /// Source: `AbortedTxn` in Kafka; `docs/format/transaction-index.md#entry`.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
@@ -180,20 +182,20 @@ impl From<AbortedTxn> for StoredTxn {
     }
 }
 
-/// The two words of a timestamp as one number.
+/// Joins the two halves of a timestamp.
 pub(crate) fn timestamp_of(high: u32, low: u32) -> i64 {
     let [h0, h1, h2, h3] = high.to_be_bytes();
     let [l0, l1, l2, l3] = low.to_be_bytes();
     i64::from_be_bytes([h0, h1, h2, h3, l0, l1, l2, l3])
 }
 
-/// An offset that a file states relative to `base`. Wraps where `base` itself is nonsense.
+/// Converts a relative offset to an absolute one, wrapping on overflow.
 #[expect(clippy::as_conversions, reason = "widening, in a const function")]
 const fn absolute(base: Offset, relative: i32) -> Offset {
     Offset::new(base.get().wrapping_add(relative as i64))
 }
 
-/// What an entry stores for `offset`. The difference is taken in 64 bits, so it cannot wrap.
+/// Converts `offset` to a relative offset. Subtracts in 64 bits to detect overflow.
 fn relative(base: Offset, offset: Offset) -> Result<u32, Refusal> {
     match offset.relative_to(base) {
         Some(relative) => Ok(relative.get()),

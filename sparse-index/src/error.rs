@@ -1,77 +1,77 @@
-//! Why an index could not be read or changed.
+//! Error types.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{Corruption, Offset, Position, Timestamp};
 
-/// Why an index file could not be read or changed.
+/// An error from reading or modifying an index file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IndexError {
-    /// The bytes arrived but break the format. A retry cannot help; a rebuild can.
+    /// The file is corrupt. Rebuild the index from the log.
     #[error("{} is corrupt", path.display())]
     #[non_exhaustive]
     Corrupt {
-        /// The index file.
+        /// The path of the index file.
         path: PathBuf,
-        /// What is wrong, and at which byte.
+        /// The kind and position of the corruption.
         source: Corruption,
     },
-    /// The operating system failed. The bytes may be fine; a retry can help.
+    /// A system call failed. The file may be intact, and a retry may succeed.
     #[error("cannot {action} {} at byte {position}", path.display())]
     #[non_exhaustive]
     Io {
-        /// What was tried: `create`, `open`, `map`, `read`, `write`, `extend`, `resize`, `flush`.
+        /// The operation: `create`, `open`, `map`, `read`, `write`, `extend`, `resize` or `flush`.
         action: &'static str,
-        /// The index file.
+        /// The path of the index file.
         path: PathBuf,
         /// The byte at which the operation began.
         position: Position,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The disk or quota is used up. Nothing was stored.
+    /// The disk is full or the quota is exhausted. The entry was not added.
     #[error("no space to extend {} at byte {position}", path.display())]
     #[non_exhaustive]
     DiskFull {
-        /// The index file.
+        /// The path of the index file.
         path: PathBuf,
-        /// The byte from which blocks were asked for.
+        /// The position at which allocation failed.
         position: Position,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Somebody changed the length of the file while it was open.
-    #[error("{} has {found} bytes, {expected} were left there", path.display())]
+    /// The file was resized externally while the index was open.
+    #[error("{} was resized externally from {expected} to {found} bytes", path.display())]
     #[non_exhaustive]
     Changed {
-        /// The index file.
+        /// The path of the index file.
         path: PathBuf,
-        /// Bytes that the file had when this process last set or read its length.
+        /// The length in bytes that this index last set or observed.
         expected: u64,
-        /// Bytes that it has now.
+        /// The current length in bytes.
         found: u64,
     },
-    /// Somebody put another file in its place while it was open.
-    #[error("{} is not the file that was opened there", path.display())]
+    /// The file was replaced while the index was open.
+    #[error("{} was replaced while the index was open", path.display())]
     #[non_exhaustive]
     Replaced {
-        /// The index file.
+        /// The path of the index file.
         path: PathBuf,
     },
-    /// The entry or length breaks a rule of the index. Nothing was changed.
+    /// The operation would violate an index invariant. The index is unchanged.
     #[error("cannot change {}", path.display())]
     #[non_exhaustive]
     Refused {
-        /// The index file.
+        /// The path of the index file.
         path: PathBuf,
-        /// The rule.
+        /// The violated invariant.
         source: Refusal,
     },
 }
 
-/// The rule that an entry or a new length breaks.
+/// The reason that an index rejected an entry or a new length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -82,22 +82,22 @@ pub enum Refusal {
         /// Entries in the index.
         entries: usize,
     },
-    /// The offset does not follow the last one (`InvalidOffsetException` in Kafka).
-    #[error("offset {found} does not follow {last}")]
+    /// The offset is out of order (`InvalidOffsetException` in Kafka).
+    #[error("offset {found} is out of order: the last indexed offset is {last}")]
     #[non_exhaustive]
     OutOfOrder {
         /// The offset of the last entry.
         last: Offset,
-        /// The offset of the new one.
+        /// The offset of the rejected entry.
         found: Offset,
     },
     /// The timestamp is below the last one (`IllegalStateException` in Kafka).
-    #[error("timestamp {found} is below {last}")]
+    #[error("timestamp {found} is below the last indexed timestamp {last}")]
     #[non_exhaustive]
     TimestampOutOfOrder {
         /// The timestamp of the last entry.
         last: Timestamp,
-        /// The timestamp of the new one.
+        /// The timestamp of the rejected entry.
         found: Timestamp,
     },
     /// The offset is below the base offset, or more than `i32::MAX` above it
@@ -105,7 +105,7 @@ pub enum Refusal {
     #[error("offset {offset} does not fit an index of base offset {base}")]
     #[non_exhaustive]
     OffsetOverflow {
-        /// The base offset of the segment.
+        /// The segment's base offset.
         base: Offset,
         /// The offset of the new entry.
         offset: Offset,
@@ -117,24 +117,24 @@ pub enum Refusal {
         /// The position of the new entry.
         position: Position,
     },
-    /// The length is outside what the index was opened for.
-    #[error("{bytes} bytes are outside {min} to {max}")]
+    /// The requested file length is out of range.
+    #[error("index size of {bytes} bytes is out of range ({min}..={max})")]
     #[non_exhaustive]
     Length {
-        /// The length asked for, in bytes.
+        /// The requested length in bytes.
         bytes: u64,
-        /// The smallest length possible.
+        /// The minimum length in bytes.
         min: u64,
-        /// The largest length possible: what was set as maximum when the index was opened.
+        /// The maximum length in bytes, fixed when the index was opened.
         max: u64,
     },
-    /// The index was opened as that of a sealed segment: it can be read and trimmed alone.
-    #[error("the index is open for reading")]
+    /// The index is a read-only, in-memory copy made by `open_sealed`.
+    #[error("the index is sealed and read-only")]
     Sealed,
 }
 
 impl IndexError {
-    /// The rule that was broken, where that is the reason.
+    /// Returns the reason if this is [`IndexError::Refused`].
     #[must_use]
     pub const fn refusal(&self) -> Option<Refusal> {
         match self {
@@ -143,7 +143,7 @@ impl IndexError {
         }
     }
 
-    /// The index file.
+    /// Returns the path of the index file.
     #[must_use]
     pub fn path(&self) -> &Path {
         match self {
@@ -164,7 +164,7 @@ impl IndexError {
         Self::Refused { path: path.to_path_buf(), source }
     }
 
-    /// An I/O error; one about space is told apart, as only the operator can help there.
+    /// Wraps an I/O error. A full disk gets its own variant because it needs operator action.
     pub(crate) fn io(action: &'static str, path: &Path, at: u64, source: io::Error) -> Self {
         let position = Position::new(u32::try_from(at).unwrap_or(u32::MAX));
         let path = path.to_path_buf();

@@ -1,4 +1,4 @@
-//! What the offset and the time index file share: one mapped file of entries of a fixed size.
+//! A memory-mapped file of fixed-size entries, used by the offset and time indexes.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,10 +16,10 @@ use crate::map::{Map, MapPermit, View};
 use crate::offset_index::check_length;
 use crate::{IndexError, Refusal};
 
-/// A mapped index file. One writer at a time, kept apart by a lock; readers take none.
+/// A mapped index file. A mutex serializes writers; readers take no lock.
 ///
-/// No descriptor stays open: what needs one opens the file by its path again, and checks that
-/// it is still the same file with the length that it was left with.
+/// Holds no file descriptor. An operation that needs one reopens the path and checks that the inode
+/// and length are unchanged.
 #[derive(Debug)]
 pub(crate) struct IndexFile {
     map: Map,
@@ -27,18 +27,18 @@ pub(crate) struct IndexFile {
     writer: Mutex<Writer>,
 }
 
-/// What only the writer needs.
+/// State guarded by the writer lock.
 #[derive(Debug)]
 pub(crate) struct Writer {
     path: PathBuf,
     /// Device and inode.
     identity: (u64, u64),
-    /// Bytes that certainly have blocks on disk.
+    /// The byte range known to have disk blocks allocated.
     reserved: Range<u64>,
 }
 
 impl IndexFile {
-    /// Creates the file with as many whole entries as fit `max_bytes`.
+    /// Creates a sparse file of `max_bytes`, rounded down to whole entries.
     pub(crate) fn create(
         path: &Path,
         entry_len: usize,
@@ -54,11 +54,11 @@ impl IndexFile {
         let file = crate::ownership::create_new(path)
             .map_err(|source| IndexError::io("create", path, 0, source))?;
         file.set_len(len).map_err(|source| IndexError::io("resize", path, 0, source))?;
-        Self::over(path, &file, len, entry_len, len, permit)
+        Self::from_file(path, &file, len, entry_len, len, permit)
     }
 
-    /// Opens the file as long as it is, with room to grow to `max_bytes`. No entry is valid
-    /// until it is published.
+    /// Opens the file at its current length, with address space to grow to `max_bytes`. Entries are
+    /// invisible until published.
     pub(crate) fn open(
         path: &Path,
         entry_len: usize,
@@ -67,10 +67,10 @@ impl IndexFile {
     ) -> Result<Self, IndexError> {
         let file = open_existing(path)?;
         let len = checked_len(path, &file, entry_len)?;
-        Self::over(path, &file, len, entry_len, whole_entries(max_bytes, entry_len), permit)
+        Self::from_file(path, &file, len, entry_len, whole_entries(max_bytes, entry_len), permit)
     }
 
-    fn over(
+    fn from_file(
         path: &Path,
         file: &File,
         len: u64,
@@ -86,7 +86,7 @@ impl IndexFile {
         Ok(Self { map, entry_len, writer: Mutex::new(writer) })
     }
 
-    /// Opens the file of a sealed segment: reads a small one into memory, maps a larger one.
+    /// Opens a sealed segment's index, reading it into memory if it is small.
     pub(crate) fn open_sealed(
         path: &Path,
         entry_len: usize,
@@ -109,62 +109,63 @@ impl IndexFile {
         Ok(Self { map, entry_len, writer: Mutex::new(writer) })
     }
 
-    /// The entries as they are now.
+    /// Returns a view of the published entries.
     pub(crate) fn view(&self) -> View<'_> {
         self.map.view()
     }
 
-    /// Number of valid entries.
+    /// Returns the number of published entries.
     pub(crate) fn len(&self) -> usize {
         self.entries_in(self.map.view().valid_bytes())
     }
 
-    /// Entries for which the file has room.
+    /// Returns the number of entries that fit in the file's current length.
     pub(crate) fn capacity(&self) -> usize {
         self.entries_in(self.map.file_bytes())
     }
 
-    /// Entries for which the file can ever be given room.
+    /// Returns the number of entries that fit in the reserved address space.
     pub(crate) const fn max_capacity(&self) -> usize {
         self.entries_in(self.map.reserved_bytes())
     }
 
-    /// Bytes of the file.
+    /// Returns the file length in bytes.
     pub(crate) fn file_bytes(&self) -> u64 {
         u64_of(self.map.file_bytes())
     }
 
-    /// Sets the number of valid entries of a file that was just opened.
+    /// Makes the first `entries` entries visible to readers.
     pub(crate) fn publish(&self, entries: usize) {
         let bytes = entries.saturating_mul(self.entry_len);
         self.map.publish(u32::try_from(bytes).unwrap_or(u32::MAX));
     }
 
-    /// The entries that whole slots of the file could hold.
+    /// Publishes and returns every slot, including padding. Used only while opening the index.
     pub(crate) fn slots(&self) -> View<'_> {
         self.publish(self.capacity());
         self.map.view()
     }
 
-    /// Shuts other writers out.
+    /// Acquires the writer lock.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Writer> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shuts other writers out, to change the entries: not in an index that is only read.
+    /// Acquires the writer lock for a modification. Fails for an in-memory index.
     pub(crate) fn writer(&self) -> Result<MutexGuard<'_, Writer>, IndexError> {
         let writer = self.lock();
         if self.map.is_in_memory() { Err(writer.refused(Refusal::Sealed)) } else { Ok(writer) }
     }
 
-    /// Notes that the file was renamed.
+    /// Updates the path after a rename.
     pub(crate) fn set_path(&self, path: PathBuf) {
         self.lock().path = path;
     }
 
-    /// Makes sure that blocks stand ready for one more entry, so that no store can fail.
-    /// Returns the byte where it goes, or `None` where the file has no room. Where it needs new
-    /// blocks, it finds out whether the file was shortened: call it before any look at the map.
+    /// Allocates disk blocks for the next entry and returns its position, or `None` if the index is
+    /// full.
+    ///
+    /// Call this before accessing the mapping: allocation also detects external truncation.
     pub(crate) fn reserve_slot(&self, writer: &mut Writer) -> Result<Option<usize>, IndexError> {
         let at = self.map.view().valid_bytes();
         let end = at.saturating_add(self.entry_len);
@@ -175,7 +176,7 @@ impl IndexFile {
         Ok(Some(at))
     }
 
-    /// Makes sure that blocks stand ready for `entries` more, as many as the file has room for.
+    /// Allocates disk blocks for `entries` more entries, up to the end of the file.
     pub(crate) fn reserve_slots(
         &self,
         writer: &mut Writer,
@@ -194,7 +195,7 @@ impl IndexFile {
         Ok(())
     }
 
-    /// Stores an 8-byte entry in a reserved slot and shows it to readers.
+    /// Stores an 8-byte entry in a reserved slot and publishes it.
     pub(crate) fn push64(&self, at: usize, word: u64) {
         if let Some(slot) = self.map.slot64(at) {
             slot.store(word.to_be(), core::sync::atomic::Ordering::Relaxed);
@@ -202,7 +203,7 @@ impl IndexFile {
         }
     }
 
-    /// Stores a 12-byte entry in a reserved slot and shows it to readers.
+    /// Stores a 12-byte entry in a reserved slot and publishes it.
     pub(crate) fn push32(&self, at: usize, words: [u32; 3]) {
         if let Some(slot) = self.map.slot32::<3>(at) {
             for (slot, word) in slot.iter().zip(words) {
@@ -212,14 +213,14 @@ impl IndexFile {
         }
     }
 
-    /// Keeps the first `entries`. The length of the file stays.
-    pub(crate) fn take_back(&self, entries: usize) {
+    /// Keeps only the first `entries` entries, without changing the file length.
+    pub(crate) fn truncate(&self, entries: usize) {
         let bytes = entries.saturating_mul(self.entry_len);
-        self.map.take_back(u32::try_from(bytes).unwrap_or(u32::MAX));
+        self.map.truncate(u32::try_from(bytes).unwrap_or(u32::MAX));
     }
 
-    /// Makes the file as long as the whole entries in `bytes`; never shorter than its entries.
-    /// Returns whether the length changed.
+    /// Sets the file length to `bytes`, rounded down to whole entries, and returns whether it
+    /// changed. Fails if entries would be lost.
     pub(crate) fn resize(&self, writer: &mut Writer, bytes: u32) -> Result<bool, IndexError> {
         let min = u64_of(self.map.view().valid_bytes());
         let max = u64_of(self.map.reserved_bytes());
@@ -236,40 +237,39 @@ impl IndexFile {
         Ok(true)
     }
 
-    /// Cuts the file behind its last entry.
+    /// Truncates the file after its last entry.
     pub(crate) fn trim(&self, writer: &mut Writer) -> Result<bool, IndexError> {
         let valid_bytes = self.map.view().valid_bytes();
         self.resize(writer, u32::try_from(valid_bytes).unwrap_or(u32::MAX))
     }
 
-    /// Makes the entries and the length durable. Other writers go on meanwhile.
+    /// Syncs the entries and file length without holding the writer lock during `fsync`.
     pub(crate) fn flush(&self) -> Result<(), IndexError> {
         let writer = self.lock();
         let (file, path) = (self.reopen(&writer)?, writer.path.clone());
         drop(writer);
-        // On Linux this writes back pages that were changed through a map as well.
+        // On Linux, `fsync` also writes back pages dirtied through a mapping.
         file.sync_all().map_err(|source| IndexError::io("flush", &path, 0, source))
     }
 
-    /// Checks that the file is the one that was opened, with the length that it was left with.
+    /// Checks that the file has not been replaced or resized externally.
     pub(crate) fn check_backing(&self, writer: &Writer) -> Result<(), IndexError> {
         self.reopen(writer).map(drop)
     }
 
-    /// Checks that the file holds whole entries alone.
+    /// Checks that the file length is a multiple of the entry size.
     pub(crate) fn check_whole(&self) -> Result<(), Corruption> {
         let bytes = self.map.file_bytes();
         let spare = bytes.checked_rem(self.entry_len).unwrap_or(0);
         check_length(bytes.saturating_sub(spare), spare, self.entry_len)
     }
 
-    /// Adds the path to damage that was found.
+    /// Adds the file's path to a corruption error.
     pub(crate) fn corrupt_if_err(&self, found: Result<(), Corruption>) -> Result<(), IndexError> {
         found.map_err(|source| IndexError::corrupt(&self.lock().path, source))
     }
 
-    /// Reserves blocks for the entries from byte `from` to `until` at least, more of them the
-    /// fuller the index.
+    /// Allocates disk blocks for at least `from..until`. Preallocation grows with the index.
     fn reserve_blocks(&self, writer: &mut Writer, from: u64, until: u64) -> Result<(), IndexError> {
         let step = from.clamp(MIN_RESERVED_BYTES, MAX_RESERVED_BYTES);
         let end = from.saturating_add(step).max(until).next_multiple_of(MIN_RESERVED_BYTES);
@@ -313,13 +313,13 @@ impl Writer {
     }
 }
 
-/// `max_bytes` rounded down to whole entries.
+/// Rounds `max_bytes` down to a multiple of `entry_len`.
 pub(crate) fn whole_entries(max_bytes: u32, entry_len: usize) -> u64 {
     let (max_bytes, entry_len) = (u64::from(max_bytes).min(MAX_FILE_BYTES), u64_of(entry_len));
     max_bytes.saturating_sub(max_bytes.checked_rem(entry_len).unwrap_or(0))
 }
 
-/// Gives bytes `from` to `from + len` blocks on disk. Does not change the length of the file.
+/// Allocates disk blocks for `from..from + len` without changing the file length.
 fn reserve(file: &File, from: u64, len: u64) -> io::Result<()> {
     if len == 0 {
         return Ok(());
@@ -328,8 +328,7 @@ fn reserve(file: &File, from: u64, len: u64) -> io::Result<()> {
         match fallocate(file, FallocateFlags::KEEP_SIZE, from, len) {
             Ok(()) => return Ok(()),
             Err(Errno::INTR) => {}
-            // The file system cannot: make it find blocks by writing. The bytes from here on
-            // hold no valid entry.
+            // Without `fallocate`, allocate by writing zeros. The range holds no valid entry.
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
                 return file.write_all_at(&vec![0; usize_of(len)], from);
             }
@@ -346,7 +345,7 @@ fn open_existing(path: &Path) -> Result<File, IndexError> {
         .map_err(|source| IndexError::io("open", path, 0, source))
 }
 
-/// Opens a file to read it; does not wait where it is a pipe.
+/// Opens a file read-only, without blocking if it is a FIFO.
 pub(crate) fn open_to_read(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(path)
 }
@@ -356,7 +355,7 @@ fn identity_of(path: &Path, file: &File) -> Result<(u64, u64), IndexError> {
     Ok((metadata.dev(), metadata.ino()))
 }
 
-/// The length of the file, if an index can have it.
+/// Returns the file length, or an error if it exceeds the maximum index size.
 pub(crate) fn checked_len(path: &Path, file: &File, entry_len: usize) -> Result<u64, IndexError> {
     let metadata = file.metadata().map_err(|source| IndexError::io("open", path, 0, source))?;
     let len = metadata.len();
@@ -376,14 +375,14 @@ pub(crate) fn usize_of(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// Kafka's limit: the length is a signed 32-bit number there.
+/// The maximum index size. Kafka holds the length in a signed 32-bit integer.
 const MAX_FILE_BYTES: u64 = 0x7fff_ffff;
 
-/// Up to this length a sealed index is read into memory: a map would take as much.
+/// The largest sealed index that is read into memory. A mapping would use a full page anyway.
 const SEALED_IN_MEMORY_BYTES: u64 = 4 << 10;
 
-/// The least that is reserved ahead of the write cursor: a page.
+/// The minimum preallocation: one page.
 const MIN_RESERVED_BYTES: u64 = 4 << 10;
 
-/// The most that is reserved ahead of the write cursor.
+/// The maximum preallocation step.
 const MAX_RESERVED_BYTES: u64 = 64 << 10;

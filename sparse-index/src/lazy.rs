@@ -1,15 +1,27 @@
-//! An index that is opened on first use, by exactly one of the threads that ask for it.
+//! Deferred opening of an index.
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// A value that is made on first use: Kafka opens indexes so, because most segments of a large
-/// log are never read after a start.
+/// An index that is opened on first use, because most segments are never read after startup.
 ///
-/// However many threads ask at once, one runs the opener and the others wait for it; two index
-/// objects over one file never exist. Once open, a call costs one atomic load. An opener that
-/// fails leaves nothing behind: the next caller tries again.
+/// One thread opens the index while concurrent callers wait, so a file is never opened twice. Later
+/// calls cost one atomic load. If opening fails, the next caller retries.
 ///
-/// Source: `LazyIndex` in Kafka.
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::Offset;
+/// use alluvium_sparse_index::{LazyIndex, TransactionIndexFile};
+///
+/// let dir = tempfile::tempdir()?;
+/// let path = dir.path().join("00000000000000000000.txnindex");
+/// let lazy = LazyIndex::new();
+/// assert!(lazy.opened_ref().is_none());
+///
+/// let index = lazy.get_or_open(|| TransactionIndexFile::open(&path, Offset::new(0)))?;
+/// assert!(index.is_empty());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
 pub struct LazyIndex<T> {
     value: OnceLock<T>,
@@ -17,34 +29,34 @@ pub struct LazyIndex<T> {
 }
 
 impl<T> LazyIndex<T> {
-    /// An index that is not open yet.
+    /// Creates an unopened index.
     #[must_use]
     pub const fn new() -> Self {
         Self { value: OnceLock::new(), opening: Mutex::new(()) }
     }
 
-    /// An index that is open.
+    /// Wraps an index that is already open.
     #[must_use]
     pub fn opened(value: T) -> Self {
         Self { value: OnceLock::from(value), opening: Mutex::new(()) }
     }
 
-    /// The index, if it is open.
+    /// Returns the index if it is open.
     #[must_use]
     pub fn opened_ref(&self) -> Option<&T> {
         self.value.get()
     }
 
-    /// The index, opened by `open` unless it is already.
+    /// Returns the index, calling `open` first if necessary.
     ///
     /// # Errors
     ///
-    /// What `open` returns.
+    /// Returns the error from `open`.
     pub fn get_or_open<E>(&self, open: impl FnOnce() -> Result<T, E>) -> Result<&T, E> {
         if let Some(value) = self.value.get() {
             return Ok(value);
         }
-        let _alone = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(value) = self.value.get() {
             return Ok(value);
         }
@@ -52,7 +64,7 @@ impl<T> LazyIndex<T> {
         Ok(self.value.get_or_init(|| value))
     }
 
-    /// Closes the index: takes it out, so that the next use opens it again.
+    /// Removes and returns the open index. The next use reopens it.
     pub fn take(&mut self) -> Option<T> {
         self.value.take()
     }

@@ -10,7 +10,7 @@
 )]
 
 #[cfg(not(target_os = "linux"))]
-compile_error!("index files are mapped by Linux's rules: other systems are not supported");
+compile_error!("alluvium-sparse-index requires Linux mmap semantics");
 
 mod block_keys;
 mod builder;

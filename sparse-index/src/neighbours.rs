@@ -1,14 +1,14 @@
-//! The entries around a place in an offset index.
+//! The result of a lookup that includes adjacent entries.
 
 use crate::OffsetEntry;
 
-/// What lies around an offset that was looked up, in an index whose offsets rise.
+/// The entries surrounding a target offset in a sorted offset index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OffsetNeighbours {
-    /// How many entries are not above the offset: the slot of [`next`](Self::next).
+    /// The number of entries at or below the target, which is the slot of [`next`](Self::next).
     pub slot: usize,
-    /// The last entry that is not above the offset.
+    /// The last entry at or below the target.
     pub floor: Option<OffsetEntry>,
     /// The entry after `floor`.
     pub next: Option<OffsetEntry>,
@@ -17,7 +17,7 @@ pub struct OffsetNeighbours {
 }
 
 impl OffsetNeighbours {
-    /// The neighbours where `slot` entries are not above the offset.
+    /// Reads the entries around `slot`, the first slot above the target.
     pub(crate) fn at(slot: usize, entry: impl Fn(usize) -> Option<OffsetEntry>) -> Self {
         Self {
             slot,

@@ -5,14 +5,15 @@ use alluvium_record_format::{CorruptKind, Corruption, Offset, Position};
 use crate::entry::OFFSET_ENTRY_LEN;
 use crate::{OffsetEntry, OffsetNeighbours, search};
 
-/// The entries that Kafka's search takes for warm: those of 8 KiB.
+/// The size of the warm section that Kafka searches first: the last 8 KiB.
 const WARM_ENTRIES: usize = 8192 / OFFSET_ENTRY_LEN;
 
-/// An offset index in memory, borrowed: for tools, which never map a file that they do not own.
+/// A read-only view of the bytes of an `.index` file, for tools that do not own the file.
 ///
-/// Every whole slot counts as an entry, as in Kafka; zero padding of an index that was not
-/// trimmed is found by [`padding_start`](Self::padding_start). Look-ups probe the same slots
-/// as Kafka's, so that they give Kafka's answer on a damaged index too.
+/// As in Kafka, every complete slot counts as an entry. Use
+/// [`without_padding`](Self::without_padding) for an untrimmed file. [`lookup`](Self::lookup),
+/// which has an example, probes the same slots as Kafka and so agrees with it even on a corrupt
+/// index.
 #[derive(Clone, Copy, Debug)]
 pub struct OffsetIndex<'a> {
     base: Offset,
@@ -21,54 +22,55 @@ pub struct OffsetIndex<'a> {
 }
 
 impl<'a> OffsetIndex<'a> {
-    /// Bytes of one entry.
+    /// The size of an entry in bytes.
     pub const ENTRY_LEN: usize = OFFSET_ENTRY_LEN;
 
-    /// A view over the whole file of the segment with base offset `base`. Bytes behind the last
-    /// whole entry are left out; see [`sanity_check`](Self::sanity_check).
+    /// Creates a view of the index of the segment at `base`.
+    ///
+    /// Ignores a partial trailing entry, which [`sanity_check`](Self::sanity_check) reports.
     #[must_use]
     pub const fn new(base: Offset, bytes: &'a [u8]) -> Self {
         let (entries, spare) = bytes.as_chunks();
         Self { base, entries, spare_bytes: spare.len() }
     }
 
-    /// The base offset of the segment.
+    /// Returns the segment's base offset.
     #[must_use]
     pub const fn base_offset(&self) -> Offset {
         self.base
     }
 
-    /// Number of entries, padding included.
+    /// Returns the number of entries, including padding.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is no entry.
+    /// Returns whether the index has no entries.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The bytes behind the last whole entry, 0 to 7.
+    /// Returns the number of bytes after the last complete entry (0 to 7).
     #[must_use]
     pub const fn spare_bytes(&self) -> usize {
         self.spare_bytes
     }
 
-    /// The entry in slot `index`, from 0.
+    /// Returns the entry in the zero-based slot `index`.
     #[must_use]
     pub fn entry(&self, index: usize) -> Option<OffsetEntry> {
         self.entries.get(index).map(|bytes| self.unpack(*bytes))
     }
 
-    /// The last entry.
+    /// Returns the last entry.
     #[must_use]
     pub fn last_entry(&self) -> Option<OffsetEntry> {
         self.entries.last().map(|bytes| self.unpack(*bytes))
     }
 
-    /// The offset of the last entry, or the base offset of an empty index.
+    /// Returns the offset of the last entry, or the base offset if the index is empty.
     #[must_use]
     pub fn last_offset(&self) -> Offset {
         self.last_entry().map_or(self.base, |entry| entry.offset)
@@ -80,17 +82,17 @@ impl<'a> OffsetIndex<'a> {
         OffsetEntries { base: self.base, entries: self.entries.iter() }
     }
 
-    /// The first slot after slot 0 whose offset is the base offset: there begins the zero
-    /// padding of an index that was not trimmed. Kafka's dump tool stops at it. Cost: O(n).
+    /// Returns the slot at which the zero padding of an untrimmed index starts, in O(n) time.
+    ///
+    /// This is the first slot after slot 0 with relative offset 0. Kafka's dump tool stops there.
     #[must_use]
     pub fn padding_start(&self) -> Option<usize> {
         self.iter().skip(1).position(|entry| entry.offset == self.base)?.checked_add(1)
     }
 
-    /// This view without padding.
+    /// Returns a view that excludes the zero padding.
     ///
-    /// Slot 0 is padding too when it is all zeros: the first batch of a segment never gets an
-    /// entry, so no writer stores offset 0 at byte 0.
+    /// An all-zero slot 0 is also padding, because a segment's first batch is never indexed.
     #[must_use]
     pub fn without_padding(&self) -> Self {
         let count = match self.padding_start() {
@@ -101,11 +103,10 @@ impl<'a> OffsetIndex<'a> {
         Self { entries: self.entries.get(..count).unwrap_or_default(), ..*self }
     }
 
-    /// Returns the entry with the largest offset that is not above `target`.
+    /// Returns the entry with the largest offset at or below `target`.
     ///
-    /// The record itself lies at or after the entry's [`Position`], so scan the `.log` file
-    /// from there. Below the first entry, the answer is the segment's base offset at byte 0.
-    /// Binary search: O(log n), no allocation.
+    /// Scan the `.log` file from the entry's [`Position`] to find the record. If there is no such
+    /// entry, returns the base offset at position 0. Takes O(log n) time and does not allocate.
     ///
     /// Source: `OffsetIndex.lookup` in Kafka; `docs/format/offset-index.md#lookup`.
     ///
@@ -130,28 +131,28 @@ impl<'a> OffsetIndex<'a> {
         .unwrap_or(OffsetEntry::new(self.base, Position::new(0)))
     }
 
-    /// Returns the entry at or below `target`, if there is one, and the entry after it, in an
-    /// index whose offsets rise: the batch that holds `target` begins between the two, or at the
-    /// second. Cost: as [`lookup`](Self::lookup).
+    /// Returns the last entry at or below `target` and the entry after it, in O(log n) time.
+    ///
+    /// If the index is sorted, the batch containing `target` starts between their positions,
+    /// inclusive.
     #[must_use]
     pub fn lookup_pair(&self, target: Offset) -> (Option<OffsetEntry>, Option<OffsetEntry>) {
         let near = self.lookup_near(target);
         (near.floor, near.next)
     }
 
-    /// As [`lookup_pair`](Self::lookup_pair), with the slot and one entry more.
+    /// Returns the result of [`lookup_pair`](Self::lookup_pair), its slot and one more entry.
     #[must_use]
     pub fn lookup_near(&self, target: Offset) -> OffsetNeighbours {
         let above = self.entries.partition_point(|bytes| self.unpack(*bytes).offset <= target);
         OffsetNeighbours::at(above, |slot| self.entry(slot))
     }
 
-    /// Returns the offset of the first entry that begins `size_bytes` or more after
-    /// `position`: an upper bound of the offsets that a read of that slice returns.
+    /// Returns an upper bound on the offsets in a read of `size_bytes` from `position`.
     ///
-    /// `None` where no entry lies so far on. As in Kafka, the sum is one of 32 bits, and where it
-    /// wraps below 0 the answer is the first entry; and where the first entry begins exactly
-    /// there, the answer is the second.
+    /// The bound is the offset of the first entry at or after `position + size_bytes`, if any. Two
+    /// edge cases follow Kafka: a sum that overflows `i32` selects the first entry, and an exact
+    /// match on the first entry selects the second.
     ///
     /// Source: `OffsetIndex.fetchUpperBoundOffset` in Kafka;
     /// `docs/format/offset-index.md#upper-bound`.
@@ -165,12 +166,12 @@ impl<'a> OffsetIndex<'a> {
         .map(|entry| entry.offset)
     }
 
-    /// Kafka's check: whole entries alone, and the last one not below the base offset. Says
-    /// nothing about entries before the last, nor about the log.
+    /// Runs Kafka's sanity check, which inspects only the length and the last entry.
     ///
     /// # Errors
     ///
-    /// `IndexOrder` at the last entry, `IndexLength` at the spare bytes.
+    /// Returns `IndexOrder` if the last offset is below the base offset, or `IndexLength` if the
+    /// file ends with a partial entry.
     pub fn sanity_check(&self) -> Result<(), Corruption> {
         let whole_bytes = self.entries.as_flattened().len();
         if let Some(last) = self.last_entry().filter(|last| last.offset < self.base) {
@@ -216,12 +217,12 @@ impl Iterator for OffsetEntries<'_> {
 
 impl ExactSizeIterator for OffsetEntries<'_> {}
 
-/// A stored position as Kafka reads it: with a sign.
+/// Reinterprets a stored position as signed, as Kafka reads it.
 pub(crate) const fn signed(position: Position) -> i32 {
     i32::from_be_bytes(position.get().to_be_bytes())
 }
 
-/// Refuses bytes behind the last whole entry.
+/// Checks that the file does not end with a partial entry.
 pub(crate) fn check_length(
     whole_bytes: usize,
     spare_bytes: usize,
@@ -234,7 +235,7 @@ pub(crate) fn check_length(
     Err(CorruptKind::index_length(found, entry_bytes).at(position_of(whole_bytes)))
 }
 
-/// A length as a position: for errors.
+/// Converts a length to a position for error reporting.
 pub(crate) fn position_of(len: usize) -> Position {
     Position::saturating_from_len(len)
 }

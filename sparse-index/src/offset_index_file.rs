@@ -1,4 +1,4 @@
-//! The offset index of a segment as a file. Format: `docs/format/offset-index.md`.
+//! The file-backed offset index. Format: `docs/format/offset-index.md`.
 
 use core::convert::Infallible;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -17,18 +17,41 @@ use crate::shared_methods::shared_methods;
 use crate::slot_reader::SlotReader;
 use crate::{IndexError, MapPermit, OffsetEntry, OffsetNeighbours, Refusal};
 
-/// The offset index of one segment: for every few kilobytes of log, where a batch begins.
+/// A segment's memory-mapped `.index` file: a sparse map from offsets to `.log` positions.
 ///
-/// All methods take `&self`: any number of threads look things up while one appends. A look-up
-/// takes no lock and makes no system call; methods that change the file keep each other out.
+/// Lookups take no lock, make no system call and run concurrently with writes. An internal mutex
+/// serializes writers.
 ///
-/// An entry is a hint. The file holds no checksum, and a crash can leave anything in it: look
-/// at the batch header at [`OffsetEntry::position`] before you believe it, and where it does
-/// not fit call [`reset`](Self::reset) and append the entries of the log again.
+/// Entries are hints: the file has no checksum, and a crash can corrupt it. Check the batch header
+/// at [`OffsetEntry::position`]. If it does not match, [`reset`](Self::reset) the index and rebuild
+/// it from the log.
 ///
-/// No descriptor stays open. The file is found again by its path where a call needs it, so say
-/// when it is renamed: [`set_path`](Self::set_path).
+/// The index holds no file descriptor and reopens its path when necessary. Call
+/// [`set_path`](Self::set_path) after a rename.
+///
+/// # Examples
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use alluvium_record_format::{Offset, Position};
+/// use alluvium_sparse_index::{MapPermit, OffsetEntry, OffsetIndexFile};
+///
+/// let dir = tempfile::tempdir()?;
+/// // SAFETY: only this index accesses the temporary directory.
+/// let permit = unsafe { MapPermit::new(Arc::new(())) };
+/// let path = dir.path().join("00000000000000000100.index");
+/// let index = OffsetIndexFile::create(&path, Offset::new(100), 10 << 20, &permit)?;
+///
+/// index.append(OffsetEntry::new(Offset::new(110), Position::new(4096)))?;
+/// assert_eq!(index.lookup(Offset::new(124)).position, Position::new(4096));
+///
+/// index.truncate_to(Offset::new(110))?;
+/// assert_eq!(index.lookup(Offset::new(124)).position, Position::new(0));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
+#[doc(alias = "OffsetIndex")]
 pub struct OffsetIndexFile {
     base: Offset,
     file: IndexFile,
@@ -36,13 +59,14 @@ pub struct OffsetIndexFile {
 }
 
 impl OffsetIndexFile {
-    /// Creates the file, full length and empty: `max_bytes` (`segment.index.bytes`, Kafka's
-    /// default is 10 MiB) rounded down to whole entries. Takes no blocks on disk until the
-    /// first append.
+    /// Creates an empty index as a sparse file of `max_bytes`, rounded down to whole entries.
+    ///
+    /// `max_bytes` is `segment.index.bytes`, 10 MiB by default in Kafka.
     ///
     /// # Errors
     ///
-    /// `Io` where the file exists; `Refused` with `Length` where no entry fits.
+    /// Returns [`IndexError::Io`] if the file exists or cannot be created. Fails with
+    /// [`Refusal::Length`] if `max_bytes` is smaller than one entry.
     pub fn create(
         path: &Path,
         base: Offset,
@@ -50,18 +74,18 @@ impl OffsetIndexFile {
         permit: &MapPermit,
     ) -> Result<Self, IndexError> {
         let file = IndexFile::create(path, OFFSET_ENTRY_LEN, max_bytes, permit)?;
-        Ok(Self::over(base, file))
+        Ok(Self::from_file(base, file))
     }
 
-    /// Opens the file of an active segment, with all entries that are in it and as long as it
-    /// is. Call [`resize`](Self::resize) to make room for more, up to `max_bytes`.
+    /// Opens an active segment's index at its current length.
     ///
-    /// Kafka takes every slot of the file for an entry. Here the zeros that a crash leaves
-    /// behind the last entry do not count, nor does a torn entry at the end.
+    /// Call [`resize`](Self::resize) to make room for appends, up to `max_bytes`. Unlike Kafka,
+    /// this ignores the zero padding left by a crash. A partial trailing entry is also ignored.
     ///
     /// # Errors
     ///
-    /// `Io`, also where there is no file; `Corrupt` for a file of 2 GiB or more.
+    /// Returns [`IndexError::Io`] if the file is missing or cannot be mapped, and
+    /// [`IndexError::Corrupt`] if it is 2 GiB or larger.
     pub fn open(
         path: &Path,
         base: Offset,
@@ -71,23 +95,25 @@ impl OffsetIndexFile {
         Ok(Self::opened(base, IndexFile::open(path, OFFSET_ENTRY_LEN, max_bytes, permit)?))
     }
 
-    /// Opens the file of a sealed segment for reading. A small one, up to 4 KiB, is read into
-    /// memory; a larger one is mapped.
+    /// Opens a sealed segment's index for reading.
+    ///
+    /// A file of up to 4 KiB is read into memory. A larger file is mapped.
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open).
+    /// See [`open`](Self::open).
     pub fn open_sealed(path: &Path, base: Offset, permit: &MapPermit) -> Result<Self, IndexError> {
         Ok(Self::opened(base, IndexFile::open_sealed(path, OFFSET_ENTRY_LEN, permit)?))
     }
 
-    /// Reads the last entry of a file without opening the index: one small read, and about
-    /// twenty where the file ends in zeros. `None` for an index without entries. Makes a start
-    /// over many segments cheap, each of which needs this entry alone.
+    /// Reads the last entry without mapping the file, or returns `None` if the index is empty.
+    ///
+    /// Takes two small reads, or about twenty for a padded file. This keeps startup fast when many
+    /// segments need only their last entry.
     ///
     /// # Errors
     ///
-    /// `Io`, also where there is no file; `Corrupt` for a file of 2 GiB or more.
+    /// See [`open`](Self::open).
     pub fn peek_last_entry(path: &Path, base: Offset) -> Result<Option<OffsetEntry>, IndexError> {
         let file = SlotReader::open(path, OFFSET_ENTRY_LEN)?;
         let word = |slot| file.read(slot).map(|bytes| u64::from_be_bytes(bytes).cast_signed());
@@ -96,13 +122,15 @@ impl OffsetIndexFile {
         Ok(Some(OffsetEntry::unpack(base, word(last)?.cast_unsigned())))
     }
 
-    /// Appends an entry. Reserves blocks on disk first where it must, so that a full disk is an
-    /// error, and the entry is there as a whole or not at all.
+    /// Appends an entry atomically.
+    ///
+    /// Allocates disk blocks first, so a full disk causes an error rather than `SIGBUS`.
     ///
     /// # Errors
     ///
-    /// `Refused` with `Full`, `OutOfOrder`, `OffsetOverflow`, `PositionOverflow` or `Sealed`;
-    /// `DiskFull`, `Io`, `Changed`. The index is as before.
+    /// Returns [`IndexError::Refused`] if the index is full or sealed, the offset does not
+    /// increase, or the offset or position overflows. Also fails as [`reserve`](Self::reserve)
+    /// does. The index is unchanged on error.
     pub fn append(&self, entry: OffsetEntry) -> Result<(), IndexError> {
         let mut writer = self.file.writer()?;
         let full = Refusal::Full { entries: self.len() };
@@ -112,25 +140,26 @@ impl OffsetIndexFile {
         Ok(())
     }
 
-    /// Drops the entries with an offset of `offset` or above. The length of the file stays.
+    /// Removes the entries at or after `offset`, without changing the file length.
     ///
     /// # Errors
     ///
-    /// `Refused` with `Sealed`.
+    /// Fails with [`Refusal::Sealed`] if the index is read-only.
     pub fn truncate_to(&self, offset: Offset) -> Result<(), IndexError> {
         let _writer = self.file.writer()?;
         let first_dropped = sort_key(self.base, offset, 0);
         let words = self.file.view().words64();
-        self.file.take_back(words.partition_point(|word| load(word) < first_dropped));
+        self.file.truncate(words.partition_point(|word| load(word) < first_dropped));
         Ok(())
     }
 
-    /// Returns the entry with the largest offset that is not above `target`.
+    /// Returns the entry with the largest offset at or below `target`.
     ///
-    /// The record itself lies at or after the entry's [`Position`], so scan the `.log` file
-    /// from there. Below the first entry, the answer is the segment's base offset at byte 0.
-    /// O(log n), no lock, no I/O beyond page faults. Looks among the newest 1024 entries first.
-    /// The first look-up before them in a large index allocates a 64th of its size.
+    /// Scan the `.log` file from the entry's [`Position`] to find the record. If there is no such
+    /// entry, returns the base offset at position 0.
+    ///
+    /// Takes O(log n) time and searches the newest 1,024 entries first. The first lookup of an
+    /// older entry in a large index allocates a cache of 1/64 of the index size.
     ///
     /// Source: `OffsetIndex.lookup` in Kafka; `docs/format/offset-index.md#lookup`.
     #[must_use]
@@ -143,17 +172,17 @@ impl OffsetIndexFile {
         found.map_or(OffsetEntry::new(self.base, Position::new(0)), |word| self.unpack(word))
     }
 
-    /// Returns the entry that [`lookup`](Self::lookup) finds, if there is one, and the entry
-    /// after it: the batch that holds `target` begins between the two, or at the second. Costs
-    /// what a look-up costs.
+    /// Returns the last entry at or below `target` and the entry after it, in O(log n) time.
+    ///
+    /// The batch containing `target` starts between their positions, inclusive.
     #[must_use]
     pub fn lookup_pair(&self, target: Offset) -> (Option<OffsetEntry>, Option<OffsetEntry>) {
         let near = self.lookup_near(target);
         (near.floor, near.next)
     }
 
-    /// As [`lookup_pair`](Self::lookup_pair), with the slot and one entry more: all four are of
-    /// one state of the index.
+    /// Returns the result of [`lookup_pair`](Self::lookup_pair), its slot and one more entry, all
+    /// from one consistent state of the index.
     #[must_use]
     pub fn lookup_near(&self, target: Offset) -> OffsetNeighbours {
         let target = sort_key(self.base, target, u32::MAX);
@@ -164,8 +193,9 @@ impl OffsetIndexFile {
         })
     }
 
-    /// Returns the offset of the first entry that begins `size_bytes` or more after
-    /// `position`; see [`OffsetIndex::upper_bound_offset`](crate::OffsetIndex::upper_bound_offset).
+    /// Returns an upper bound on the offsets in a read of `size_bytes` from `position`.
+    ///
+    /// See [`OffsetIndex::upper_bound_offset`](crate::OffsetIndex::upper_bound_offset).
     #[must_use]
     pub fn upper_bound_offset(&self, position: Position, size_bytes: u32) -> Option<Offset> {
         let target = signed(Position::new(position.get().wrapping_add(size_bytes)));
@@ -182,30 +212,30 @@ impl OffsetIndexFile {
         found.map(|word| self.unpack(word).offset)
     }
 
-    /// The entry in slot `index`, from 0.
+    /// Returns the entry in the zero-based slot `index`.
     #[must_use]
     pub fn entry(&self, index: usize) -> Option<OffsetEntry> {
         self.read(|view| view.words64().get(index).map(load)).map(|word| self.unpack(word))
     }
 
-    /// The last entry.
+    /// Returns the last entry.
     #[must_use]
     pub fn last_entry(&self) -> Option<OffsetEntry> {
         self.read(|view| view.words64().last().map(load)).map(|word| self.unpack(word))
     }
 
-    /// The offset of the last entry, or the base offset of an empty index.
+    /// Returns the offset of the last entry, or the base offset if the index is empty.
     #[must_use]
     pub fn last_offset(&self) -> Offset {
         self.last_entry().map_or(self.base, |entry| entry.offset)
     }
 
-    /// Iterates over the entries, with those that are appended meanwhile.
+    /// Iterates over the entries, including any appended during iteration.
     pub fn iter(&self) -> impl Iterator<Item = OffsetEntry> {
         (0..).map_while(|index| self.entry(index))
     }
 
-    /// Whether there is no room for another entry. A log rolls then.
+    /// Returns whether the index has no free slot, in which case the log must roll.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.len() >= self.max_entries()
@@ -214,15 +244,15 @@ impl OffsetIndexFile {
     fn opened(base: Offset, file: IndexFile) -> Self {
         let entries = count_entries(file.slots().words64());
         file.publish(entries);
-        Self::over(base, file)
+        Self::from_file(base, file)
     }
 
-    fn over(base: Offset, file: IndexFile) -> Self {
+    fn from_file(base: Offset, file: IndexFile) -> Self {
         let block_keys = BlockKeys::new(file.max_capacity());
         Self { base, file, block_keys }
     }
 
-    /// Runs `find` over the entries, again where entries were taken back meanwhile.
+    /// Runs `find`, retrying after a concurrent truncation.
     fn read<T>(&self, find: impl Fn(&View<'_>) -> T) -> T {
         loop {
             let view = self.file.view();
@@ -233,12 +263,12 @@ impl OffsetIndexFile {
         }
     }
 
-    /// How many entries are not above `target`.
+    /// Returns the number of entries at or below `target`.
     fn count_not_above(&self, view: &View<'_>, target: i64) -> usize {
         let words = view.words64();
         let is_not_above = |word: &AtomicU64| load(word) <= target;
         let range = likely_range(words, is_not_above);
-        if range.start > 0 || range.end < FEW {
+        if range.start > 0 || range.end < MIN_ENTRIES_FOR_BLOCK_KEYS {
             let part = words.get(range.clone()).unwrap_or_default();
             return range.start.saturating_add(part.partition_point(is_not_above));
         }
@@ -268,36 +298,37 @@ impl OffsetIndexFile {
 
 shared_methods!(OffsetIndexFile);
 
-/// A stored entry as one number that sorts by offset, then by position.
+/// Loads an entry as a key that sorts by offset, then position.
 fn load(word: &AtomicU64) -> i64 {
     u64::from_be(word.load(Ordering::Relaxed)).cast_signed()
 }
 
-/// The number that `offset` at byte `position` would sort by.
+/// Returns the sort key for `offset` and `position`.
 fn sort_key(base: Offset, offset: Offset, position: u32) -> i64 {
     let relative = offset.get().saturating_sub(base.get());
     let relative = relative.clamp(i32::MIN.into(), i32::MAX.into());
     relative << u32::BITS | i64::from(position)
 }
 
-/// Where the end of the words in front lies, for which `is_in_front` holds: among the newest or
-/// before them. Most readers are near the end of the log, and its entries are in the cache.
+/// Returns the section, warm or cold, that contains the partition point of `is_in_front`.
+///
+/// Most consumers read near the log end, so the warm section stays cached.
 fn likely_range(words: &[AtomicU64], is_in_front: impl Fn(&AtomicU64) -> bool) -> Range<usize> {
-    let old = words.len().saturating_sub(NEWEST);
+    let old = words.len().saturating_sub(WARM_ENTRIES);
     let last_old = old.checked_sub(1).and_then(|last| words.get(last));
     if last_old.is_none_or(is_in_front) { old..words.len() } else { 0..old }
 }
 
-/// The entries of a file that was just opened: its whole slots without the zeros at the end.
+/// Counts the entries before the zero padding.
 fn count_entries(slots: &[AtomicU64]) -> usize {
     let word = |slot| Ok::<_, Infallible>(slots.get(slot).map_or(0, load));
     count_entries_by(slots.len(), word).unwrap_or_else(|never| match never {})
 }
 
-/// The same, with `word` to read a slot: O(1) for a trimmed file, O(log n) for one with zeros.
+/// Counts entries using `word` to read slots: O(1) for a trimmed file, O(log n) for a padded one.
 fn count_entries_by<E>(slots: usize, word: impl Fn(usize) -> Result<i64, E>) -> Result<usize, E> {
-    // Offsets rise and are above the base from slot 1 on, so an offset equal to the base there
-    // is padding. So are zeros in slot 0: the first batch never gets an entry.
+    // Offsets increase, so relative offset 0 after slot 0 is padding. An all-zero slot 0 is also
+    // padding, because the first batch is never indexed.
     let is_padding = |word: i64| u32::try_from(word).is_ok();
     let Some(last) = slots.checked_sub(1) else { return Ok(0) };
     if !is_padding(word(last)?) {
@@ -319,8 +350,8 @@ fn count_entries_by<E>(slots: usize, word: impl Fn(usize) -> Result<i64, E>) -> 
     Ok(entries)
 }
 
-/// How many entries at the end are searched first: those of 8 KiB, as in Kafka.
-const NEWEST: usize = 1024;
+/// The size of the warm section that is searched first: the last 8 KiB, as in Kafka.
+const WARM_ENTRIES: usize = 1024;
 
-/// Below this number of old entries a plain search is as good: 64 KiB stay in the cache.
-const FEW: usize = 8192;
+/// The smallest cold section that uses [`BlockKeys`]. Less than 64 KiB stays in the CPU cache.
+const MIN_ENTRIES_FOR_BLOCK_KEYS: usize = 8192;

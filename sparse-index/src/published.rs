@@ -1,7 +1,6 @@
-//! How much of an index readers may look at, and whether any of it was taken back meanwhile: one
-//! atomic number, and the order in which it and the words change.
+//! The seqlock-style protocol that lets readers search an index during appends and truncation.
 //!
-//! `cargo xtask schedules` tries every order that the memory model allows (the test below).
+//! `cargo xtask schedules` model-checks the memory orderings with loom.
 
 use core::sync::atomic::Ordering;
 
@@ -10,59 +9,57 @@ use core::sync::atomic::{AtomicU64, fence};
 #[cfg(all(test, loom))]
 use loom::sync::atomic::{AtomicU64, fence};
 
-/// Valid bytes in the low half; in the high half how often bytes were taken back. One writer.
+/// The valid length (low half) and the truncation generation (high half). Single writer only.
 pub(crate) struct Published(AtomicU64);
 
-/// What was published at one moment.
+/// A snapshot of [`Published`]. Each truncation increments `generation`.
 #[derive(Clone, Copy)]
 pub(crate) struct State {
     pub(crate) valid_bytes: u32,
-    pub(crate) times_taken_back: u32,
+    pub(crate) generation: u32,
 }
 
 impl Published {
-    /// Nothing yet.
+    /// Creates the state of an empty index.
     pub(crate) fn new() -> Self {
         Self(AtomicU64::new(0))
     }
 
-    /// Shows the first `valid_bytes` to readers, as many as were stored by now.
+    /// Makes the first `valid_bytes` visible to readers. The caller must have stored them.
     pub(crate) fn publish(&self, valid_bytes: u32) {
         let next = State { valid_bytes, ..self.latest() };
-        // Release: who sees the new number sees the words that were stored before.
+        // Release: a reader that sees the new length also sees the preceding stores.
         self.0.store(next.pack(), Ordering::Release);
     }
 
-    /// Takes bytes back: readers see `valid_bytes` from now on, and those that still look at
-    /// more find out.
-    pub(crate) fn take_back(&self, valid_bytes: u32) {
+    /// Reduces the valid length and increments the generation, so that concurrent readers retry.
+    pub(crate) fn truncate(&self, valid_bytes: u32) {
         let state = self.latest();
         let next = State {
             valid_bytes: valid_bytes.min(state.valid_bytes),
-            times_taken_back: state.times_taken_back.wrapping_add(1),
+            generation: state.generation.wrapping_add(1),
         };
         self.0.store(next.pack(), Ordering::Release);
-        // A store to the freed words that follows is not seen before the new state: a reader
-        // that reads one finds the state changed. Pairs with the fence in `is_unchanged`.
+        // Orders the new state before later stores to the freed slots: a reader that sees such a
+        // store also sees the new generation. Pairs with the fence in `is_unchanged`.
         fence(Ordering::Release);
     }
 
-    /// What the writer published last. For the writer.
+    /// Loads the state without synchronization, which suffices for the writer.
     pub(crate) fn latest(&self) -> State {
         State::unpack(self.0.load(Ordering::Relaxed))
     }
 
-    /// What a reader may look at.
+    /// Loads the state for a reader.
     pub(crate) fn seen(&self) -> State {
         State::unpack(self.0.load(Ordering::Acquire))
     }
 
-    /// Whether no byte was taken back since `seen`: then all words that were read meanwhile belong
-    /// together.
+    /// Returns whether no truncation has occurred since `seen`, so the words read are consistent.
     pub(crate) fn is_unchanged(&self, seen: State) -> bool {
-        // The words that were read come before the state that is read now.
+        // Orders the caller's entry loads before the state load.
         fence(Ordering::Acquire);
-        self.latest().times_taken_back == seen.times_taken_back
+        self.latest().generation == seen.generation
     }
 }
 
@@ -71,12 +68,12 @@ impl State {
         let [t0, t1, t2, t3, v0, v1, v2, v3] = packed.to_be_bytes();
         Self {
             valid_bytes: u32::from_be_bytes([v0, v1, v2, v3]),
-            times_taken_back: u32::from_be_bytes([t0, t1, t2, t3]),
+            generation: u32::from_be_bytes([t0, t1, t2, t3]),
         }
     }
 
     const fn pack(self) -> u64 {
-        let [t0, t1, t2, t3] = self.times_taken_back.to_be_bytes();
+        let [t0, t1, t2, t3] = self.generation.to_be_bytes();
         let [v0, v1, v2, v3] = self.valid_bytes.to_be_bytes();
         u64::from_be_bytes([t0, t1, t2, t3, v0, v1, v2, v3])
     }
@@ -89,7 +86,7 @@ mod schedules {
 
     use super::*;
 
-    /// An index of two words, which hold the same number wherever they belong together.
+    /// A two-word index. A consistent read finds the same number in both words.
     struct Index {
         published: Published,
         words: [AtomicU64; 2],
@@ -103,8 +100,8 @@ mod schedules {
             self.published.publish(16);
         }
 
-        /// The number, if there is one and nothing was taken back while it was read.
-        fn look(&self) -> Option<[u64; 2]> {
+        /// Returns the words, unless the index is empty or was truncated during the read.
+        fn read(&self) -> Option<[u64; 2]> {
             let seen = self.published.seen();
             if seen.valid_bytes < 16 {
                 return None;
@@ -115,7 +112,7 @@ mod schedules {
     }
 
     #[test]
-    fn words_that_a_reader_takes_belong_together_whatever_the_writer_takes_back() {
+    fn reads_are_consistent_across_truncation() {
         loom::model(|| {
             let words = [AtomicU64::new(0), AtomicU64::new(0)];
             let index = Arc::new(Index { published: Published::new(), words });
@@ -123,14 +120,14 @@ mod schedules {
                 let index = Arc::clone(&index);
                 move || {
                     for _ in 0..2 {
-                        if let Some(found) = index.look() {
+                        if let Some(found) = index.read() {
                             assert!(found == [1, 1] || found == [2, 2], "{found:?}");
                         }
                     }
                 }
             });
             index.store(1);
-            index.published.take_back(0);
+            index.published.truncate(0);
             index.store(2);
             reader.join().unwrap();
         });

@@ -1,25 +1,25 @@
-//! When a batch gets an index entry: the one place that decides, for append, recovery and tools.
+//! Decides which batches are indexed. Appends, recovery and tools all use this rule.
 
 use alluvium_record_format::{BatchHeader, Offset, Position, Timestamp};
 
 use crate::{OffsetEntry, TimeEntry};
 
-/// What the rule needs to know of a batch.
+/// The properties of a batch that indexing depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BatchInfo {
-    /// Its last offset.
+    /// The batch's last offset.
     pub last_offset: Offset,
-    /// Its first byte in the `.log` file.
+    /// The batch's position in the `.log` file.
     pub position: Position,
-    /// Its size in bytes, header included.
+    /// The batch's size, including the header.
     pub size_bytes: u32,
-    /// Its largest timestamp; `None` where it has none (-1).
+    /// The batch's maximum timestamp, or `None` if it is stored as -1.
     pub max_timestamp: Option<Timestamp>,
 }
 
 impl BatchInfo {
-    /// A batch of these values.
+    /// Creates a batch description.
     #[must_use]
     pub const fn new(
         last_offset: Offset,
@@ -30,7 +30,7 @@ impl BatchInfo {
         Self { last_offset, position, size_bytes, max_timestamp }
     }
 
-    /// The batch with this header, which begins at byte `position` of its file.
+    /// Describes the batch that has `header` and starts at `position`.
     #[must_use]
     pub fn from_header(header: &BatchHeader, position: Position) -> Self {
         Self {
@@ -42,24 +42,23 @@ impl BatchInfo {
     }
 }
 
-/// The entries that a batch brings about.
+/// The index entries to append for a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DueEntries {
-    /// For the offset index: the batch itself.
+    /// The offset index entry.
     pub offset: OffsetEntry,
-    /// For the time index: the running maximum, which may be an earlier batch. `None` while no
-    /// batch had a timestamp. The index ignores it where it is not above its last entry.
+    /// The running maximum timestamp, which may belong to an earlier batch, or `None` if no batch
+    /// has a timestamp. The time index ignores it unless it exceeds the last entry.
     pub time: Option<TimeEntry>,
 }
 
-/// Kafka's rule for index entries: an entry for the first batch that starts more than the
-/// interval after the start of the last batch with an entry.
+/// Kafka's indexing rule: index a batch that starts more than `index.interval.bytes` after the
+/// start of the last indexed batch.
 ///
-/// Feed it every batch in file order. The bytes are compared before the batch is counted, so
-/// the first batch after [`new`](Self::new) never gets an entry. Kafka's recovery counts from
-/// file positions and comes to the same entries, as long as one object saw all batches: use
-/// this type for both. A log that is reopened counts from 0 again, wherever the last entry lies.
+/// Pass every batch to [`on_batch`](Self::on_batch) in file order. The first batch is never
+/// indexed. Appends and recovery produce the same entries unless the segment was reopened or
+/// truncated, which resets the byte count.
 ///
 /// Source: `LogSegment.append`, `LogSegment.recover` in Kafka;
 /// `docs/format/offset-index.md#interval`.
@@ -85,15 +84,14 @@ pub struct IndexRule {
 }
 
 impl IndexRule {
-    /// A rule for an empty segment. `interval_bytes` is `index.interval.bytes`; Kafka's default
-    /// is 4096.
+    /// Creates the rule for an empty segment. Kafka's default `interval_bytes` is 4096.
     #[must_use]
     pub const fn new(interval_bytes: u32) -> Self {
         Self::resume(interval_bytes, None)
     }
 
-    /// A rule for a segment that holds data. `max_timestamp` is what is known of that data, most
-    /// often the last entry of the time index.
+    /// Creates the rule for a non-empty segment. `max_timestamp` is usually the last time index
+    /// entry.
     #[must_use]
     pub const fn resume(interval_bytes: u32, max_timestamp: Option<TimeEntry>) -> Self {
         Self { interval_bytes, bytes_since_last_entry: 0, max_timestamp }
@@ -114,33 +112,33 @@ impl IndexRule {
         })
     }
 
-    /// Starts to count from 0 again, as Kafka does after a truncation, with what is now known of
-    /// the largest timestamp.
+    /// Resets the byte count and replaces the maximum timestamp, as Kafka does after truncation.
     pub const fn restart(&mut self, max_timestamp: Option<TimeEntry>) {
         self.bytes_since_last_entry = 0;
         self.max_timestamp = max_timestamp;
     }
 
-    /// Gives the next batch an entry, however near the last one is: one behind bytes that are no
-    /// batch, where no walk from an entry before arrives.
+    /// Forces an entry for the next batch, regardless of the interval.
+    ///
+    /// Call this after skipping corrupt bytes, which a scan from an earlier entry cannot cross.
     pub const fn make_next_due(&mut self) {
         self.bytes_since_last_entry = u64::MAX;
     }
 
-    /// The largest timestamp so far, with the last offset of the first batch that had it:
-    /// the final entry of the time index. `None` while no batch had a timestamp.
+    /// Returns the running maximum timestamp, which becomes the final time index entry, or `None`
+    /// if no batch has a timestamp.
     #[must_use]
     pub const fn max_timestamp(&self) -> Option<TimeEntry> {
         self.max_timestamp
     }
 
-    /// Bytes from the start of the last batch with an entry to the end of the last batch.
+    /// Returns the number of bytes appended since the start of the last indexed batch.
     #[must_use]
     pub const fn bytes_since_last_entry(&self) -> u64 {
         self.bytes_since_last_entry
     }
 
-    /// Strictly larger alone counts: of batches with the same maximum, the first stays.
+    /// Updates the running maximum. The earlier batch wins a tie.
     fn note_timestamp(&mut self, batch: BatchInfo) {
         let Some(timestamp) = batch.max_timestamp else { return };
         let known = self.max_timestamp.map_or(NO_TIMESTAMP, |entry| entry.timestamp);
@@ -150,5 +148,5 @@ impl IndexRule {
     }
 }
 
-/// Kafka starts from -1, so a timestamp below 0 is never the largest.
+/// Kafka's initial maximum, so a negative timestamp never becomes the maximum.
 const NO_TIMESTAMP: Timestamp = Timestamp::new(-1);

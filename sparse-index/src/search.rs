@@ -1,13 +1,13 @@
-//! Kafka's binary search, slot for slot, for the views that tools use.
+//! A binary search that probes the same slots as Kafka's, used by the read-only views.
 //!
-//! On a sound index any search gives the same answer, and the file-backed indexes use a faster
-//! one. On a damaged or padded index the answer depends on the slots that are probed, and a
-//! tool that compares itself with Kafka's own must probe the same ones.
+//! On a corrupt or padded index the result depends on the probe order, and tools must agree with
+//! Kafka's. The file-backed indexes use a faster search that gives the same result on valid data.
 
 use core::cmp::Ordering;
 
-/// Finds the last of `count` slots whose key is not above the target. `order` compares the key
-/// of a slot with the target. A slot that is equal ends the search at once.
+/// Returns the last of `count` slots whose key is at or below the target.
+///
+/// `order` compares a slot's key with the target. An exact match ends the search.
 ///
 /// Source: `AbstractIndex.indexSlotRangeFor` in Kafka.
 pub(crate) fn lower_bound(
@@ -21,8 +21,8 @@ pub(crate) fn lower_bound(
     }
 }
 
-/// Finds the first of `count` slots whose key is not below the target, or the slot behind them;
-/// but where the key of slot 0 is equal to the target, slot 1.
+/// Returns the first slot whose key is at or above the target, or `count` if every key is below it.
+/// An exact match on slot 0 returns slot 1, as in Kafka.
 pub(crate) fn upper_bound(
     count: usize,
     warm_entries: usize,
@@ -55,7 +55,7 @@ fn range(count: usize, warm_entries: usize, order: impl Fn(usize) -> Ordering) -
     between(0, first_hot, order)
 }
 
-/// Halves `low..=high`, taking the upper of two middle slots.
+/// Bisects `low..=high`, rounding the midpoint up.
 fn between(mut low: usize, mut high: usize, order: impl Fn(usize) -> Ordering) -> Range {
     while low < high {
         let middle = low.midpoint(high).saturating_add(low.abs_diff(high) % 2);
@@ -65,7 +65,6 @@ fn between(mut low: usize, mut high: usize, order: impl Fn(usize) -> Ordering) -
             Ordering::Equal => return Range::Exact(middle),
         }
     }
-    // A range that shrinks to its first slot never compared it: equal or not, it counts as
-    // below the target.
+    // The initial `low` is never probed, so it counts as below the target even if it is equal.
     Range::After(low)
 }

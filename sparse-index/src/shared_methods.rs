@@ -1,131 +1,132 @@
-//! The public methods that both mapped index files have, written once.
+//! Public methods common to the offset and time index files.
 
-/// Gives an index file the methods that do not look into entries.
+/// Implements the methods that do not depend on the entry format.
 macro_rules! shared_methods {
     ($index:ident) => {
         impl $index {
-            /// Drops all entries. The length of the file stays.
+            /// Removes all entries, without changing the file length.
             ///
             /// # Errors
             ///
-            /// `Refused` with `Sealed`.
+            /// Fails with [`Refusal::Sealed`] if the index is read-only.
             pub fn truncate(&self) -> Result<(), IndexError> {
                 let _writer = self.file.writer()?;
-                self.file.take_back(0);
+                self.file.truncate(0);
                 Ok(())
             }
 
-            /// Drops all entries and gives the file the length of the whole entries in
-            /// `max_bytes`.
+            /// Removes all entries and resizes the file to `max_bytes`.
             ///
             /// # Errors
             ///
-            /// As [`resize`](Self::resize).
+            /// See [`resize`](Self::resize).
             pub fn reset(&self, max_bytes: u32) -> Result<(), IndexError> {
                 let mut writer = self.file.writer()?;
-                self.file.take_back(0);
+                self.file.truncate(0);
                 self.file.resize(&mut writer, max_bytes).map(drop)
             }
 
-            /// Gives the file the length of the whole entries in `bytes`. Returns whether the
-            /// length changed.
+            /// Sets the file length to `bytes`, rounded down to whole entries, and returns whether
+            /// it changed.
             ///
             /// # Errors
             ///
-            /// `Refused` with `Length` below the entries, or above the maximum that was set when
-            /// the index was opened, or with `Sealed`; `Io`, `DiskFull`, `Changed`.
+            /// Returns [`IndexError::Refused`] if the index is sealed, entries would be lost, or
+            /// `bytes` exceeds the maximum set at opening. Also fails on an I/O error or if the
+            /// file was changed externally.
             pub fn resize(&self, bytes: u32) -> Result<bool, IndexError> {
                 self.file.resize(&mut *self.file.writer()?, bytes)
             }
 
-            /// Cuts the file behind its last entry, as is done when a segment is sealed. An
-            /// empty index becomes a file of 0 bytes. Returns whether the length changed.
+            /// Truncates the file after its last entry and returns whether the length changed.
+            ///
+            /// Call this when sealing a segment. An empty index becomes an empty file.
             ///
             /// # Errors
             ///
-            /// `Io`, `Changed`; `Refused` with `Sealed`.
+            /// See [`resize`](Self::resize).
             pub fn trim_to_valid_size(&self) -> Result<bool, IndexError> {
                 self.file.trim(&mut *self.file.writer()?)
             }
 
-            /// Reserves blocks on disk for the next `entries` appends, as many as the index has
-            /// room for, so that none of them fails for want of space.
+            /// Preallocates disk blocks for the next `entries` appends, up to the index's capacity.
             ///
             /// # Errors
             ///
-            /// `DiskFull`, `Io`, `Changed`; `Refused` with `Sealed`.
+            /// Returns [`IndexError::DiskFull`] if there is no space. Also fails on an I/O error,
+            /// if the index is sealed, or if the file was changed externally.
             pub fn reserve(&self, entries: usize) -> Result<(), IndexError> {
                 self.file.reserve_slots(&mut *self.file.writer()?, entries)
             }
 
-            /// Makes the entries so far and the length of the file durable. Nobody waits for it.
+            /// Syncs the entries and file length to disk. Appends and lookups continue
+            /// concurrently.
             ///
             /// # Errors
             ///
-            /// `Io`, `Changed`.
+            /// Fails if `fsync` fails or the file was changed externally.
             pub fn flush(&self) -> Result<(), IndexError> {
                 self.file.flush()
             }
 
-            /// Notes that the file was renamed, or its directory.
+            /// Updates the path after the file or its directory has been renamed.
             pub fn set_path(&self, path: std::path::PathBuf) {
                 self.file.set_path(path);
             }
 
-            /// Checks that the file still has the length that it was left with. A shorter one
-            /// turns the next look-up into a signal. Costs three system calls; appends do the
-            /// same whenever they reserve blocks.
+            /// Checks that the file has not been resized or replaced externally.
+            ///
+            /// A lookup in a truncated file raises `SIGBUS`. The check costs three system calls,
+            /// and appends run it whenever they allocate blocks.
             ///
             /// # Errors
             ///
-            /// `Changed`, `Io`.
+            /// Returns [`IndexError::Changed`], [`IndexError::Replaced`] or [`IndexError::Io`].
             pub fn check_backing(&self) -> Result<(), IndexError> {
                 self.file.check_backing(&self.file.lock())
             }
 
-            /// Kafka's check: whole entries alone, and a last entry that can be. Says nothing
-            /// about the entries before it, nor about the log.
+            /// Runs Kafka's sanity check, which validates only the length and the last entry.
             ///
             /// # Errors
             ///
-            /// `Corrupt`.
+            /// Returns [`IndexError::Corrupt`] if the last entry is partial or out of range.
             pub fn sanity_check(&self) -> Result<(), IndexError> {
                 self.file.corrupt_if_err(self.check_last())?;
                 self.file.corrupt_if_err(self.file.check_whole())
             }
 
-            /// The base offset of the segment.
+            /// Returns the segment's base offset.
             #[must_use]
             pub const fn base_offset(&self) -> Offset {
                 self.base
             }
 
-            /// Whether an entry can hold `offset`: not below the base offset, and at most
-            /// `i32::MAX` above it.
+            /// Returns whether `offset` is within `base..=base + i32::MAX`.
             #[must_use]
             pub fn can_append_offset(&self, offset: Offset) -> bool {
                 offset.relative_to(self.base).is_some()
             }
 
-            /// Number of entries.
+            /// Returns the number of entries.
             #[must_use]
             pub fn len(&self) -> usize {
                 self.file.len()
             }
 
-            /// Whether there is no entry.
+            /// Returns whether the index has no entries.
             #[must_use]
             pub fn is_empty(&self) -> bool {
                 self.file.len() == 0
             }
 
-            /// Entries for which the file has room at its present length.
+            /// Returns the number of entries that fit in the file's current length.
             #[must_use]
             pub fn max_entries(&self) -> usize {
                 self.file.capacity()
             }
 
-            /// Bytes of the file.
+            /// Returns the file length in bytes.
             #[must_use]
             pub fn size_bytes(&self) -> u64 {
                 self.file.file_bytes()

@@ -1,4 +1,4 @@
-//! Reads single entries of an index file that is not open.
+//! Reads individual index entries without mapping the file.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::IndexError;
 use crate::index_file::{checked_len, open_to_read, u64_of, usize_of};
 
-/// Reads single slots of an index file that is not open.
+/// Reads slots with `pread`.
 pub(crate) struct SlotReader<'a> {
     path: &'a Path,
     file: File,
@@ -21,12 +21,12 @@ impl<'a> SlotReader<'a> {
         Ok(Self { path, file, slots: len.checked_div(entry_len).unwrap_or(0) })
     }
 
-    /// Whole slots of the file.
+    /// Returns the number of complete slots.
     pub(crate) const fn slots(&self) -> usize {
         self.slots
     }
 
-    /// The bytes of slot `slot`.
+    /// Reads one slot.
     pub(crate) fn read<const N: usize>(&self, slot: usize) -> Result<[u8; N], IndexError> {
         let mut bytes = [0; N];
         let at = u64_of(slot.saturating_mul(N));

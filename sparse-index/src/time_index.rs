@@ -6,14 +6,15 @@ use crate::entry::TIME_ENTRY_LEN;
 use crate::offset_index::{check_length, position_of};
 use crate::{TimeEntry, search};
 
-/// The entries that Kafka's search takes for warm: those of 8 KiB.
+/// The size of the warm section that Kafka searches first: the last 8 KiB.
 const WARM_ENTRIES: usize = 8192 / TIME_ENTRY_LEN;
 
-/// A time index in memory, borrowed: for tools, which never map a file that they do not own.
+/// A read-only view of the bytes of a `.timeindex` file, for tools that do not own the file.
 ///
-/// Every whole slot counts as an entry, as in Kafka; zero padding of an index that was not
-/// trimmed is found by [`padding_start`](Self::padding_start). Look-ups probe the same slots
-/// as Kafka's, so that they give Kafka's answer on a damaged index too.
+/// As in Kafka, every complete slot counts as an entry. Use
+/// [`without_padding`](Self::without_padding) for an untrimmed file. [`lookup`](Self::lookup),
+/// which has an example, probes the same slots as Kafka and so agrees with it even on a corrupt
+/// index.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeIndex<'a> {
     base: Offset,
@@ -22,48 +23,49 @@ pub struct TimeIndex<'a> {
 }
 
 impl<'a> TimeIndex<'a> {
-    /// Bytes of one entry.
+    /// The size of an entry in bytes.
     pub const ENTRY_LEN: usize = TIME_ENTRY_LEN;
 
-    /// A view over the whole file of the segment with base offset `base`. Bytes behind the last
-    /// whole entry are left out; see [`sanity_check`](Self::sanity_check).
+    /// Creates a view of the index of the segment at `base`.
+    ///
+    /// Ignores a partial trailing entry, which [`sanity_check`](Self::sanity_check) reports.
     #[must_use]
     pub const fn new(base: Offset, bytes: &'a [u8]) -> Self {
         let (entries, spare) = bytes.as_chunks();
         Self { base, entries, spare_bytes: spare.len() }
     }
 
-    /// The base offset of the segment.
+    /// Returns the segment's base offset.
     #[must_use]
     pub const fn base_offset(&self) -> Offset {
         self.base
     }
 
-    /// Number of entries, padding included.
+    /// Returns the number of entries, including padding.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is no entry.
+    /// Returns whether the index has no entries.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The bytes behind the last whole entry, 0 to 11.
+    /// Returns the number of bytes after the last complete entry (0 to 11).
     #[must_use]
     pub const fn spare_bytes(&self) -> usize {
         self.spare_bytes
     }
 
-    /// The entry in slot `index`, from 0.
+    /// Returns the entry in the zero-based slot `index`.
     #[must_use]
     pub fn entry(&self, index: usize) -> Option<TimeEntry> {
         self.entries.get(index).map(|bytes| unpack(self.base, bytes))
     }
 
-    /// The last entry: the largest timestamp of the segment, as far as the index knows.
+    /// Returns the last entry, which holds the largest indexed timestamp.
     #[must_use]
     pub fn last_entry(&self) -> Option<TimeEntry> {
         self.entries.last().map(|bytes| unpack(self.base, bytes))
@@ -75,17 +77,18 @@ impl<'a> TimeIndex<'a> {
         TimeEntries { base: self.base, entries: self.entries.iter() }
     }
 
-    /// The first slot after slot 0 whose offset is the base offset: there begins the zero
-    /// padding of an index that was not trimmed. Kafka's dump tool stops at it. Cost: O(n).
+    /// Returns the slot at which the zero padding of an untrimmed index starts, in O(n) time.
+    ///
+    /// This is the first slot after slot 0 with relative offset 0. Kafka's dump tool stops there.
     #[must_use]
     pub fn padding_start(&self) -> Option<usize> {
         self.iter().skip(1).position(|entry| entry.offset == self.base)?.checked_add(1)
     }
 
-    /// This view without padding.
+    /// Returns a view that excludes the zero padding.
     ///
-    /// A slot 0 of zeros is padding where more padding follows. Alone it is an entry: a segment
-    /// with one record of timestamp 0 has this index.
+    /// An all-zero slot 0 is padding only if more padding follows. On its own it is the valid index
+    /// of a segment whose only record has timestamp 0.
     #[must_use]
     pub fn without_padding(&self) -> Self {
         let count = match self.padding_start() {
@@ -96,11 +99,11 @@ impl<'a> TimeIndex<'a> {
         Self { entries: self.entries.get(..count).unwrap_or_default(), ..*self }
     }
 
-    /// Returns the entry with the largest timestamp that is not above `target`.
+    /// Returns the entry with the largest timestamp at or below `target`.
     ///
-    /// Every record with a later timestamp lies behind the entry's offset. `None` below the
-    /// first entry: search from the start of the segment (Kafka answers timestamp -1 at the
-    /// base offset). Binary search: O(log n), no allocation.
+    /// Every record with a later timestamp comes after the entry's offset. On `None`, scan from the
+    /// start of the segment; Kafka returns timestamp -1 at the base offset instead. Takes O(log n)
+    /// time and does not allocate.
     ///
     /// Source: `TimeIndex.lookup` in Kafka; `docs/format/time-index.md#lookup`.
     ///
@@ -124,12 +127,12 @@ impl<'a> TimeIndex<'a> {
         self.entry(slot)
     }
 
-    /// Kafka's check: whole entries alone, the last timestamp not below the first, the last
-    /// offset not below the base. Says nothing about entries between, nor about the log.
+    /// Runs Kafka's sanity check, which inspects only the length and the first and last entries.
     ///
     /// # Errors
     ///
-    /// `IndexOrder` at the last entry, `IndexLength` at the spare bytes.
+    /// Returns `IndexOrder` if the last timestamp is below the first or the last offset is below
+    /// the base offset. Returns `IndexLength` if the file ends with a partial entry.
     pub fn sanity_check(&self) -> Result<(), Corruption> {
         let whole_bytes = self.entries.as_flattened().len();
         if let (Some(first), Some(last)) = (self.entry(0), self.last_entry()) {
@@ -148,7 +151,7 @@ impl<'a> IntoIterator for &TimeIndex<'a> {
     }
 }
 
-/// The last of `whole_bytes` of entries is neither earlier than the first nor below `base`.
+/// Checks that `last` is neither earlier than `first` nor below `base`.
 pub(crate) fn check_ends(
     base: Offset,
     first: TimeEntry,

@@ -1,4 +1,4 @@
-//! The time index of a segment as a file. Format: `docs/format/time-index.md`.
+//! The file-backed time index. Format: `docs/format/time-index.md`.
 
 use core::ops::Range;
 use core::sync::atomic::{AtomicU32, Ordering};
@@ -13,29 +13,47 @@ use crate::shared_methods::shared_methods;
 use crate::time_index::check_ends;
 use crate::{IndexError, MapPermit, Refusal, TimeEntry};
 
-/// The time index of one segment: how far timestamps had risen by which offset.
+/// A segment's memory-mapped `.timeindex` file: a sparse map from timestamps to offsets.
 ///
-/// All methods take `&self`: any number of threads look things up while one appends. A look-up
-/// takes no lock and makes no system call; methods that change the file keep each other out.
+/// As in [`OffsetIndexFile`](crate::OffsetIndexFile), lookups are lock-free, writers are
+/// serialized, and entries are only hints. Call [`set_path`](Self::set_path) after a rename.
 ///
-/// An entry is a hint, as in [`OffsetIndexFile`](crate::OffsetIndexFile).
+/// # Examples
 ///
-/// No descriptor stays open. The file is found again by its path where a call needs it, so say
-/// when it is renamed: [`set_path`](Self::set_path).
+/// ```
+/// use std::sync::Arc;
+///
+/// use alluvium_record_format::{Offset, Timestamp};
+/// use alluvium_sparse_index::{MapPermit, TimeEntry, TimeIndexFile};
+///
+/// let dir = tempfile::tempdir()?;
+/// // SAFETY: only this index accesses the temporary directory.
+/// let permit = unsafe { MapPermit::new(Arc::new(())) };
+/// let path = dir.path().join("00000000000000000100.timeindex");
+/// let index = TimeIndexFile::create(&path, Offset::new(100), 10 << 20, &permit)?;
+///
+/// let entry = TimeEntry::new(Timestamp::new(5_000), Offset::new(110));
+/// assert!(index.maybe_append(entry)?);
+/// assert_eq!(index.lookup(Timestamp::new(6_000)), Some(entry));
+/// assert_eq!(index.lookup(Timestamp::new(4_000)), None);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
+#[doc(alias = "TimeIndex")]
 pub struct TimeIndexFile {
     base: Offset,
     file: IndexFile,
 }
 
 impl TimeIndexFile {
-    /// Creates the file, full length and empty: `max_bytes` (`segment.index.bytes`, Kafka's
-    /// default is 10 MiB) rounded down to whole entries. Takes no blocks on disk until the
-    /// first append.
+    /// Creates an empty index as a sparse file of `max_bytes`, rounded down to whole entries.
+    ///
+    /// `max_bytes` is `segment.index.bytes`, 10 MiB by default in Kafka.
     ///
     /// # Errors
     ///
-    /// `Io` where the file exists; `Refused` with `Length` where no entry fits.
+    /// Returns [`IndexError::Io`] if the file exists or cannot be created. Fails with
+    /// [`Refusal::Length`] if `max_bytes` is smaller than one entry.
     pub fn create(
         path: &Path,
         base: Offset,
@@ -46,75 +64,77 @@ impl TimeIndexFile {
         Ok(Self { base, file })
     }
 
-    /// Opens the file of an active segment, with all entries that are in it and as long as it
-    /// is. Call [`resize`](Self::resize) to make room for more, up to `max_bytes`.
+    /// Opens an active segment's index at its current length.
     ///
-    /// Kafka takes every slot of the file for an entry. Here the zeros that a crash leaves
-    /// behind the last entry do not count, nor does a torn entry at the end.
+    /// Call [`resize`](Self::resize) to make room for appends, up to `max_bytes`. Unlike Kafka,
+    /// this ignores the zero padding left by a crash. A partial trailing entry is also ignored.
     ///
     /// # Errors
     ///
-    /// `Io`, also where there is no file; `Corrupt` for a file of 2 GiB or more.
+    /// Returns [`IndexError::Io`] if the file is missing or cannot be mapped, and
+    /// [`IndexError::Corrupt`] if it is 2 GiB or larger.
     pub fn open(
         path: &Path,
         base: Offset,
         max_bytes: u32,
         permit: &MapPermit,
     ) -> Result<Self, IndexError> {
-        Ok(Self::over(base, IndexFile::open(path, TIME_ENTRY_LEN, max_bytes, permit)?))
+        Ok(Self::from_file(base, IndexFile::open(path, TIME_ENTRY_LEN, max_bytes, permit)?))
     }
 
-    /// Opens the file of a sealed segment for reading. A small one, up to 4 KiB, is read into
-    /// memory; a larger one is mapped.
+    /// Opens a sealed segment's index for reading.
+    ///
+    /// A file of up to 4 KiB is read into memory. A larger file is mapped.
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open).
+    /// See [`open`](Self::open).
     pub fn open_sealed(path: &Path, base: Offset, permit: &MapPermit) -> Result<Self, IndexError> {
-        Ok(Self::over(base, IndexFile::open_sealed(path, TIME_ENTRY_LEN, permit)?))
+        Ok(Self::from_file(base, IndexFile::open_sealed(path, TIME_ENTRY_LEN, permit)?))
     }
 
-    /// Appends an entry if its timestamp is above the last one, and returns whether it did. The
-    /// first entry needs a timestamp of 0 or more. The last slot is kept for
+    /// Appends `entry` if its timestamp exceeds the last one, and returns whether it did.
+    ///
+    /// The first entry needs a non-negative timestamp. The last slot is reserved for
     /// [`append_final`](Self::append_final).
     ///
     /// # Errors
     ///
-    /// `Refused` with `Full`, `OutOfOrder` for an offset below the last one,
-    /// `TimestampOutOfOrder`, `OffsetOverflow` or `Sealed`; `DiskFull`, `Io`, `Changed`. The
-    /// index is as before.
+    /// Returns [`IndexError::Refused`] if the index is full or sealed, the offset or timestamp
+    /// decreases, or the offset overflows. Also fails as [`reserve`](Self::reserve) does. The index
+    /// is unchanged on error.
     pub fn maybe_append(&self, entry: TimeEntry) -> Result<bool, IndexError> {
         self.append_below(entry, self.max_entries().saturating_sub(1))
     }
 
-    /// Appends the entry with which a segment ends, as [`maybe_append`](Self::maybe_append)
-    /// does, but into the last slot too.
+    /// Appends a segment's final entry, which may use the reserved last slot.
     ///
     /// # Errors
     ///
-    /// As [`maybe_append`](Self::maybe_append); `Full` only where an entry would be added.
+    /// See [`maybe_append`](Self::maybe_append). A full index is an error only if the entry would
+    /// be stored.
     pub fn append_final(&self, entry: TimeEntry) -> Result<bool, IndexError> {
         self.append_below(entry, usize::MAX)
     }
 
-    /// Drops the entries with an offset of `offset` or above. The length of the file stays.
+    /// Removes the entries at or after `offset`, without changing the file length.
     ///
     /// # Errors
     ///
-    /// `Refused` with `Sealed`.
+    /// Fails with [`Refusal::Sealed`] if the index is read-only.
     pub fn truncate_to(&self, offset: Offset) -> Result<(), IndexError> {
         let _writer = self.file.writer()?;
         let (entries, _) = self.file.view().words32().as_chunks();
         let kept = entries.partition_point(|words| self.unpack(load(words)).offset < offset);
-        self.file.take_back(kept);
+        self.file.truncate(kept);
         Ok(())
     }
 
-    /// Returns the entry with the largest timestamp that is not above `target`.
+    /// Returns the entry with the largest timestamp at or below `target`.
     ///
-    /// Every record with a later timestamp lies behind the entry's offset. `None` below the
-    /// first entry: search from the start of the segment. O(log n), and a few probes beside one
-    /// another where time passes evenly; no lock, no allocation, no I/O beyond page faults.
+    /// Every record with a later timestamp comes after the entry's offset. On `None`, scan from the
+    /// start of the segment. Takes O(log n) time, or a few adjacent probes if timestamps are evenly
+    /// spaced, and does not allocate.
     ///
     /// Source: `TimeIndex.lookup` in Kafka; `docs/format/time-index.md#lookup`.
     #[must_use]
@@ -126,31 +146,32 @@ impl TimeIndexFile {
         })
     }
 
-    /// The entry in slot `index`, from 0.
+    /// Returns the entry in the zero-based slot `index`.
     #[must_use]
     pub fn entry(&self, index: usize) -> Option<TimeEntry> {
         self.read(|entries| entries.get(index).map(load))
     }
 
-    /// The last entry: the largest timestamp of the segment, as far as the index knows. `None`
-    /// where Kafka answers timestamp -1 at the base offset.
+    /// Returns the last entry, which holds the largest indexed timestamp.
+    ///
+    /// Returns `None` for an empty index, where Kafka returns timestamp -1 at the base offset.
     #[must_use]
     pub fn last_entry(&self) -> Option<TimeEntry> {
         self.read(|entries| entries.last().map(load))
     }
 
-    /// Iterates over the entries, with those that are appended meanwhile.
+    /// Iterates over the entries, including any appended during iteration.
     pub fn iter(&self) -> impl Iterator<Item = TimeEntry> {
         (0..).map_while(|index| self.entry(index))
     }
 
-    /// Whether there is no room for another entry but the final one. A log rolls then.
+    /// Returns whether at most the reserved last slot is free, in which case the log must roll.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.len() >= self.max_entries().saturating_sub(1)
     }
 
-    fn over(base: Offset, file: IndexFile) -> Self {
+    fn from_file(base: Offset, file: IndexFile) -> Self {
         let entries = count_entries(file.slots().words32());
         file.publish(entries);
         Self { base, file }
@@ -170,13 +191,13 @@ impl TimeIndexFile {
         Ok(true)
     }
 
-    /// The words to store, if the entry adds anything.
+    /// Validates and encodes `entry`. Returns `None` if it does not raise the timestamp.
     fn check(&self, entry: TimeEntry) -> Result<Option<[u32; 3]>, Refusal> {
         let adds = check_time(self.last_entry(), entry)?;
         adds.then(|| entry.pack(self.base)).transpose()
     }
 
-    /// Reads an entry through `find`, again where entries were taken back meanwhile.
+    /// Runs `find`, retrying after a concurrent truncation.
     fn read(&self, find: impl Fn(&[Stored]) -> Option<[u32; 3]>) -> Option<TimeEntry> {
         loop {
             let view = self.file.view();
@@ -200,7 +221,7 @@ impl TimeIndexFile {
 
 shared_methods!(TimeIndexFile);
 
-/// An entry in the file: two words of timestamp, one of relative offset, all big-endian.
+/// A stored entry: two timestamp words and one relative offset word, all big-endian.
 type Stored = [AtomicU32; 3];
 
 fn load(words: &Stored) -> [u32; 3] {
@@ -212,10 +233,10 @@ fn load_timestamp(words: &Stored) -> i64 {
     timestamp_of(high, low)
 }
 
-/// How many entries are not above `target`.
+/// Returns the number of entries at or below `target`.
 ///
-/// Time mostly passes evenly, so the search begins where `target` lies between the first entry
-/// and the last, and widens from there: in memory that it has just met, not all over the file.
+/// Timestamps are usually evenly spaced, so interpolation followed by a galloping search touches
+/// far fewer cache lines than a binary search.
 fn count_not_above(entries: &[Stored], target: i64) -> usize {
     let is_above = |words: &Stored| load_timestamp(words) > target;
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return 0 };
@@ -225,16 +246,16 @@ fn count_not_above(entries: &[Stored], target: i64) -> usize {
     if !is_above(last) {
         return entries.len();
     }
-    let range = widen(entries.len(), guess(entries.len(), first, last, target), |slot| {
+    let range = gallop(entries.len(), interpolate(entries.len(), first, last, target), |slot| {
         entries.get(slot).is_none_or(is_above)
     });
     let part = entries.get(range.clone()).unwrap_or_default();
     range.start.saturating_add(part.partition_point(|words| !is_above(words)))
 }
 
-/// The slots among which the first that `is_above` is, or before which it ends: from `guess` on in
-/// steps that grow.
-fn widen(count: usize, guess: usize, is_above: impl Fn(usize) -> bool) -> Range<usize> {
+/// Gallops outward from `guess` and returns a range that brackets the partition point of
+/// `is_above`.
+fn gallop(count: usize, guess: usize, is_above: impl Fn(usize) -> bool) -> Range<usize> {
     let (mut near, mut step) = (guess, FIRST_STEP);
     if is_above(near) {
         loop {
@@ -254,8 +275,8 @@ fn widen(count: usize, guess: usize, is_above: impl Fn(usize) -> bool) -> Range<
     }
 }
 
-/// The slot of `target` among `count`, if time passed evenly between the first and the last.
-fn guess(count: usize, first: &Stored, last: &Stored, target: i64) -> usize {
+/// Estimates the slot of `target` by linear interpolation.
+fn interpolate(count: usize, first: &Stored, last: &Stored, target: i64) -> usize {
     let first = load_timestamp(first);
     let distance = |to: i64| u128::from(to.abs_diff(first));
     let slots = u128::try_from(count).unwrap_or(0);
@@ -264,18 +285,18 @@ fn guess(count: usize, first: &Stored, last: &Stored, target: i64) -> usize {
     slot.min(count.saturating_sub(1))
 }
 
-/// Entries between the guess and the first probe beside it.
+/// The initial step of the galloping search, in entries.
 const FIRST_STEP: usize = 8;
 
-/// The entries of a file that was just opened: its whole slots without the zeros at the end.
+/// Counts the entries before the zero padding.
 fn count_entries(slots: &[AtomicU32]) -> usize {
     let (slots, _) = slots.as_chunks::<3>();
     let is_padding = |words: &Stored| matches!(load(words), [_, _, 0]);
     match slots {
-        // One slot of zeros is an entry: a segment with one record of timestamp 0 has it.
+        // A single all-zero slot is valid: the segment's only record has timestamp 0.
         [] | [_] => slots.len(),
         [.., last] if !is_padding(last) => slots.len(),
-        // Offsets rise, so one equal to the base behind slot 0 is padding.
+        // Offsets increase, so relative offset 0 after slot 0 is padding.
         [first, rest @ ..] => match rest.partition_point(|words| !is_padding(words)) {
             0 if load(first) == [0; 3] => 0,
             others => others.saturating_add(1),
@@ -297,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn every_time_is_found_however_unevenly_times_lie() {
+    fn lookup_handles_unevenly_spaced_timestamps() {
         let even: Vec<i64> = (0..500).map(|slot| 1_000 + slot * 10).collect();
         let late: Vec<i64> = (0..500).map(|slot| slot * slot * slot).collect();
         let early: Vec<i64> = (0..500)

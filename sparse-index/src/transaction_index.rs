@@ -7,10 +7,10 @@ use crate::AbortedTxn;
 use crate::entry::{StoredTxn, TXN_ENTRY_LEN};
 use crate::offset_index::position_of;
 
-/// A transaction index in memory, borrowed.
+/// A read-only view of the bytes of a `.txnindex` file.
 ///
-/// A tail shorter than an entry, as a torn write leaves it, is left out:
-/// [`spare_bytes`](Self::spare_bytes) tells.
+/// Ignores a partial trailing entry left by a torn write. [`spare_bytes`](Self::spare_bytes)
+/// reports it. See [`AbortedTxn::to_bytes`] for an example.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionIndex<'a> {
     base: Offset,
@@ -19,56 +19,56 @@ pub struct TransactionIndex<'a> {
 }
 
 impl<'a> TransactionIndex<'a> {
-    /// Bytes of one entry.
+    /// The size of an entry in bytes.
     pub const ENTRY_LEN: usize = TXN_ENTRY_LEN;
 
-    /// A view over the whole file of the segment with base offset `base`.
+    /// Creates a view of the index of the segment at `base`.
     #[must_use]
     pub const fn new(base: Offset, bytes: &'a [u8]) -> Self {
         let (entries, spare) = bytes.as_chunks();
         Self { base, entries, spare_bytes: spare.len() }
     }
 
-    /// The base offset of the segment.
+    /// Returns the segment's base offset.
     #[must_use]
     pub const fn base_offset(&self) -> Offset {
         self.base
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is no entry.
+    /// Returns whether the index has no entries.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The bytes behind the last whole entry, 0 to 33.
+    /// Returns the number of bytes after the last complete entry (0 to 33).
     #[must_use]
     pub const fn spare_bytes(&self) -> usize {
         self.spare_bytes
     }
 
-    /// The entry in slot `index`, from 0; `None` behind the last.
+    /// Returns the entry in the zero-based slot `index`.
     ///
     /// # Errors
     ///
-    /// `IndexVersion` where the entry is not of version 0.
+    /// Returns `IndexVersion` if the entry's version is not 0.
     pub fn entry(&self, index: usize) -> Result<Option<AbortedTxn>, Corruption> {
         let Some(bytes) = self.entries.get(index) else { return Ok(None) };
         let at = position_of(index.saturating_mul(TXN_ENTRY_LEN));
         parse(bytes, at).map(Some)
     }
 
-    /// The last entry.
+    /// Returns the last entry.
     ///
     /// # Errors
     ///
-    /// `IndexVersion` where it is not of version 0.
+    /// Returns `IndexVersion` if the entry's version is not 0.
     pub fn last_entry(&self) -> Result<Option<AbortedTxn>, Corruption> {
         self.len().checked_sub(1).map_or(Ok(None), |last| self.entry(last))
     }
@@ -79,18 +79,18 @@ impl<'a> TransactionIndex<'a> {
         AbortedTxns { entries: self.entries, position: Position::new(0) }
     }
 
-    /// Collects the aborted transactions that touch the offsets `fetch_offset..upper_bound`.
+    /// Collects the aborted transactions that overlap `fetch_offset..upper_bound`, in O(n) time.
     ///
-    /// The list holds more than is needed: a reader drops what a listed producer wrote from the
-    /// first offset until its ABORT marker. Where [`CollectedTxns::is_complete`] is false, go on
-    /// with the index of the next segment. Cost: O(n).
+    /// A listed transaction may have no records in the range. The consumer skips each listed
+    /// producer's records from the first offset to the ABORT marker. If
+    /// [`CollectedTxns::is_complete`] is false, continue with the next segment's index.
     ///
     /// Source: `TransactionIndex.collectAbortedTxns` in Kafka;
     /// `docs/format/transaction-index.md#collect`.
     ///
     /// # Errors
     ///
-    /// `IndexVersion` where an entry that is looked at is not of version 0.
+    /// Returns `IndexVersion` if a scanned entry's version is not 0.
     pub fn collect(
         &self,
         fetch_offset: Offset,
@@ -105,12 +105,12 @@ impl<'a> TransactionIndex<'a> {
         Ok(collected)
     }
 
-    /// Kafka's check, which it runs whenever it opens a segment: no entry ends below the base
-    /// offset. Cost: O(n).
+    /// Runs the O(n) check that Kafka applies whenever it opens a segment.
     ///
     /// # Errors
     ///
-    /// `IndexOrder` or `IndexVersion` at the first bad entry.
+    /// Returns `IndexOrder` if an entry ends below the base offset, or `IndexVersion` if its
+    /// version is not 0.
     pub fn sanity_check(&self) -> Result<(), Corruption> {
         for (index, txn) in self.iter().enumerate() {
             let found = txn?.last_offset;
@@ -151,18 +151,19 @@ impl Iterator for AbortedTxns<'_> {
     }
 }
 
-/// What a transaction index knows of a range of offsets.
+/// The aborted transactions in one index that overlap an offset range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "TxnIndexSearchResult")]
 pub struct CollectedTxns {
     /// The transactions, in the order of their markers.
     pub txns: Vec<AbortedTxn>,
-    /// Whether no later segment can hold more of the range.
+    /// Whether the search is finished. If false, later segments may hold more matches.
     pub is_complete: bool,
 }
 
 impl CollectedTxns {
-    /// Takes `txn` in where it touches the range. Returns whether the search ends with it.
+    /// Adds `txn` if it overlaps the range, and returns whether the search is finished.
     pub(crate) fn add(
         &mut self,
         txn: AbortedTxn,

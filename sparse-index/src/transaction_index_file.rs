@@ -1,4 +1,4 @@
-//! The transaction index of a segment as a file. Format: `docs/format/transaction-index.md`.
+//! The file-backed transaction index. Format: `docs/format/transaction-index.md`.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -13,32 +13,48 @@ use crate::entry::{StoredTxn, TXN_ENTRY_LEN};
 use crate::index_file::{checked_len, open_to_read};
 use crate::{AbortedTxn, CollectedTxns, IndexError, Refusal, TransactionIndex};
 
-/// The transaction index of one segment: the aborted transactions whose marker lies in it.
+/// A segment's `.txnindex` file: the transactions whose ABORT marker is in the segment.
 ///
-/// The file is made by the first append, so most segments have none. The entries are kept in
-/// memory from the opening on, 32 bytes each; no descriptor stays open. All methods take
-/// `&self`. Writers keep each other out; a reader never waits for the disk, only while an entry
-/// is put into the list.
+/// The first append creates the file, so most segments have none. Entries are cached in memory at
+/// 32 bytes each, and no file descriptor stays open. Writers are serialized. Readers wait only for
+/// updates to the cache, never for disk I/O.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{Offset, ProducerId};
+/// use alluvium_sparse_index::{AbortedTxn, TransactionIndexFile};
+///
+/// let dir = tempfile::tempdir()?;
+/// let path = dir.path().join("00000000000000000000.txnindex");
+/// let index = TransactionIndexFile::open(&path, Offset::new(0))?;
+///
+/// let [first, marker, stable] = [100, 200, 201].map(Offset::new);
+/// let txn = AbortedTxn::new(ProducerId::new(7), first, marker, stable);
+/// index.append(txn)?;
+/// assert_eq!(index.collect(Offset::new(150), Offset::new(160)).txns, [txn]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
+#[doc(alias = "TransactionIndex")]
 pub struct TransactionIndexFile {
     base: Offset,
-    /// Who holds the lock may change the file, and the entries after it.
+    /// Also the writer lock. A writer updates the file first, then `txns`.
     path: Mutex<PathBuf>,
     txns: RwLock<Vec<AbortedTxn>>,
 }
 
 impl TransactionIndexFile {
-    /// Opens the index at `path`: empty where there is no file.
+    /// Opens the index at `path`. A missing file is an empty index.
     ///
-    /// A tail shorter than an entry, as a torn write leaves it, is left out; the next append
-    /// writes over it.
+    /// A partial trailing entry is ignored, and the next append overwrites it.
     ///
     /// # Errors
     ///
-    /// `Corrupt` for an entry of unknown version, or one that ends below `base`: reset the index
-    /// and rebuild it from the log. `Io`.
+    /// Returns [`IndexError::Corrupt`] if an entry has an unknown version or ends below `base`. Use
+    /// [`open_reset`](Self::open_reset) and rebuild from the log. Also fails on an I/O error.
     pub fn open(path: &Path, base: Offset) -> Result<Self, IndexError> {
-        let bytes = read_if_there(path)?;
+        let bytes = read_if_exists(path)?;
         let index = TransactionIndex::new(base, &bytes);
         index.sanity_check().map_err(|source| IndexError::corrupt(path, source))?;
         let txns = index.iter().collect::<Result<_, _>>();
@@ -46,24 +62,22 @@ impl TransactionIndexFile {
         Ok(Self { base, path: Mutex::new(path.to_path_buf()), txns: RwLock::new(txns) })
     }
 
-    /// Opens the index at `path` as an empty one, whatever the file holds: for recovery, which
-    /// appends all of it again.
+    /// Opens the index at `path` and discards its contents, so that recovery can rebuild it.
     ///
     /// # Errors
     ///
-    /// `Io`.
+    /// Fails if the file cannot be truncated.
     pub fn open_reset(path: &Path, base: Offset) -> Result<Self, IndexError> {
-        cut(path, 0)?;
+        truncate_file(path, 0)?;
         Ok(Self { base, path: Mutex::new(path.to_path_buf()), txns: RwLock::default() })
     }
 
-    /// Appends an aborted transaction. Creates the file if there is none.
+    /// Appends an aborted transaction, creating the file if necessary.
     ///
     /// # Errors
     ///
-    /// `Refused` with `OutOfOrder` where its last offset is not above that of the last entry.
-    /// `Io`, `DiskFull`: the entry is not there; part of it may be in the file, and is written
-    /// over by the next append.
+    /// Fails with [`Refusal::OutOfOrder`] if the last offset does not increase. After an I/O error
+    /// the file may end with a partial entry, which the next append overwrites.
     pub fn append(&self, txn: AbortedTxn) -> Result<(), IndexError> {
         let path = self.lock();
         if let Some(last) = self.last_entry().filter(|last| txn.last_offset <= last.last_offset) {
@@ -83,51 +97,51 @@ impl TransactionIndexFile {
         Ok(())
     }
 
-    /// Drops the entries from the first one on that ends at `offset` or above, and cuts the
-    /// file there.
+    /// Truncates the index at the first transaction that ends at or after `offset`.
     ///
     /// # Errors
     ///
-    /// `Io`: the entries are as before.
+    /// Fails if the file cannot be truncated. The entries are then unchanged.
     pub fn truncate_to(&self, offset: Offset) -> Result<(), IndexError> {
         let path = self.lock();
         let kept = self.read().iter().position(|txn| txn.last_offset >= offset);
         let Some(kept) = kept else { return Ok(()) };
-        cut(&path, byte_of(kept))?;
+        truncate_file(&path, byte_of(kept))?;
         self.write().truncate(kept);
         Ok(())
     }
 
-    /// Drops all entries, and makes the file empty if there is one.
+    /// Removes all entries and empties the file if it exists.
     ///
     /// # Errors
     ///
-    /// `Io`: the entries are as before.
+    /// Fails if the file cannot be truncated. The entries are then unchanged.
     pub fn reset(&self) -> Result<(), IndexError> {
         let path = self.lock();
-        cut(&path, 0)?;
+        truncate_file(&path, 0)?;
         self.write().clear();
         Ok(())
     }
 
-    /// Makes the entries so far durable, if there is a file. Nobody waits for it.
+    /// Syncs the file to disk if it exists. Appends and reads continue concurrently.
     ///
     /// # Errors
     ///
-    /// `Io`.
+    /// Fails if the file cannot be opened or synced.
     pub fn flush(&self) -> Result<(), IndexError> {
         let path = self.lock().clone();
-        let Some(file) = open_if_there(&path)? else { return Ok(()) };
+        let Some(file) = open_if_exists(&path)? else { return Ok(()) };
         file.sync_all().map_err(|source| IndexError::io("flush", &path, 0, source))
     }
 
-    /// Notes that the file was renamed, or its directory.
+    /// Updates the path after the file or its directory has been renamed.
     pub fn set_path(&self, path: PathBuf) {
         *self.lock() = path;
     }
 
-    /// Collects the aborted transactions that touch the offsets `fetch_offset..upper_bound`;
-    /// see [`TransactionIndex::collect`].
+    /// Collects the aborted transactions that overlap `fetch_offset..upper_bound`.
+    ///
+    /// See [`TransactionIndex::collect`].
     #[must_use]
     pub fn collect(&self, fetch_offset: Offset, upper_bound: Offset) -> CollectedTxns {
         let mut collected = CollectedTxns::default();
@@ -139,31 +153,31 @@ impl TransactionIndexFile {
         collected
     }
 
-    /// All entries.
+    /// Returns a copy of all entries.
     #[must_use]
     pub fn entries(&self) -> Vec<AbortedTxn> {
         self.read().clone()
     }
 
-    /// The last entry.
+    /// Returns the last entry.
     #[must_use]
     pub fn last_entry(&self) -> Option<AbortedTxn> {
         self.read().last().copied()
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
         self.read().len()
     }
 
-    /// Whether there is no entry.
+    /// Returns whether the index has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.read().is_empty()
     }
 
-    /// The base offset of the segment.
+    /// Returns the segment's base offset.
     #[must_use]
     pub const fn base_offset(&self) -> Offset {
         self.base
@@ -182,13 +196,13 @@ impl TransactionIndexFile {
     }
 }
 
-/// Cuts the file at byte `at`, if there is one.
-fn cut(path: &Path, at: u64) -> Result<(), IndexError> {
-    let Some(file) = open_if_there(path)? else { return Ok(()) };
+/// Truncates the file to `at` bytes if it exists.
+fn truncate_file(path: &Path, at: u64) -> Result<(), IndexError> {
+    let Some(file) = open_if_exists(path)? else { return Ok(()) };
     file.set_len(at).map_err(|source| IndexError::io("resize", path, at, source))
 }
 
-fn open_if_there(path: &Path) -> Result<Option<File>, IndexError> {
+fn open_if_exists(path: &Path) -> Result<Option<File>, IndexError> {
     match OpenOptions::new().write(true).open(path) {
         Ok(file) => Ok(Some(file)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -196,12 +210,12 @@ fn open_if_there(path: &Path) -> Result<Option<File>, IndexError> {
     }
 }
 
-/// The byte where entry `index` begins.
+/// Returns the file position of entry `index`.
 fn byte_of(index: usize) -> u64 {
     u64::try_from(index.saturating_mul(TXN_ENTRY_LEN)).unwrap_or(u64::MAX)
 }
 
-fn read_if_there(path: &Path) -> Result<Vec<u8>, IndexError> {
+fn read_if_exists(path: &Path) -> Result<Vec<u8>, IndexError> {
     let file = match open_to_read(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -1,4 +1,4 @@
-//! Readers beside the writer.
+//! Lookups concurrent with appends and truncation.
 
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -9,8 +9,7 @@ use alluvium_sparse_index::{OffsetEntry, OffsetIndexFile, TimeEntry, TimeIndexFi
 
 use crate::support::{Dir, at, time};
 
-/// Tells the readers that the writer is at its end, also where it panicked: they go on for ever
-/// otherwise, and so does the test.
+/// Stops the readers when the writer finishes or panics, so that the test cannot hang.
 struct Ends<'a>(&'a AtomicBool);
 
 impl Drop for Ends<'_> {
@@ -19,7 +18,7 @@ impl Drop for Ends<'_> {
     }
 }
 
-/// Entry `number` of both indexes, from 1: offset 10 for each, position 100 for each.
+/// Entry `n`, counted from 1, has offset `10 * n` and position `100 * n`.
 const ENTRIES: u32 = 20_000;
 
 #[test]
@@ -55,17 +54,16 @@ fn a_reader_finds_every_entry_that_was_appended_before_it_looked() {
     });
 }
 
-/// Entry `number` of round `round`: every round has other offsets, and its number in the values.
+/// Returns entries that encode `round`, so that a reader can detect a mix of two rounds.
 fn entries(number: u32, round: u32) -> (OffsetEntry, TimeEntry) {
     let offset = i64::from(number * (10 + round % 4));
     (at(offset, number * 100 + round), time(i64::from(number) * 1000 + i64::from(round), offset))
 }
 
-/// Truncation, shrinking, growing and new entries in the same slots: a reader sees the entries
-/// of one time only, and the pages that it stands on never go away.
+/// The writer repeatedly truncates, shrinks, grows and refills the same slots.
 #[test]
-fn a_reader_never_mixes_entries_of_two_times_nor_meets_a_missing_page() {
-    const PER_ROUND: u32 = 10_000; // enough for the look-ups of a large index
+fn a_reader_never_mixes_generations_or_faults() {
+    const PER_ROUND: u32 = 10_000; // enough to use the block key cache
     let dir = Dir::new();
     let (offsets, times) = (dir.offset_index(0, 1 << 18), dir.time_index(0, 1 << 18));
     let (done, barrier) = (AtomicBool::new(false), Barrier::new(4));
@@ -84,7 +82,7 @@ fn a_reader_never_mixes_entries_of_two_times_nor_meets_a_missing_page() {
                 times.truncate_to(cut).unwrap();
                 offsets.trim_to_valid_size().unwrap();
                 times.trim_to_valid_size().unwrap();
-                // Entries that stayed are of the wrong round.
+                // The remaining entries belong to the wrong round.
                 offsets.reset(1 << 18).unwrap();
                 times.reset(1 << 18).unwrap();
             }

@@ -1,20 +1,20 @@
-//! The views answer as Kafka's classes do, over sound, padded and senseless files.
+//! The views match Kafka's classes on valid, padded and random files.
 
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::{OffsetIndex, TimeEntry, TimeIndex};
 
 use crate::support::hex;
 
-/// Answers of Kafka 4.4.0; see the README beside it.
+/// Results from Kafka 4.4.0. The golden README describes the format.
 const ANSWERS: &str = include_str!("../golden/4.4.0/answers/answers.txt");
 
-/// An empty time index answers timestamp -1 at the base offset in Kafka.
+/// Maps `None` to Kafka's sentinel: timestamp -1 at the base offset.
 fn shown(entry: Option<TimeEntry>, base: i64) -> [i64; 2] {
     entry.map_or([-1, base], |entry| [entry.timestamp.get(), entry.offset.get()])
 }
 
 #[test]
-fn every_answer_is_kafkas() {
+fn every_result_matches_kafka() {
     let (mut base, mut offset_bytes, mut time_bytes) = (0, Vec::new(), Vec::new());
     let mut answers = 0;
     for line in ANSWERS.lines() {

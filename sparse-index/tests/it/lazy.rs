@@ -9,7 +9,7 @@ use alluvium_sparse_index::{LazyIndex, OffsetIndexFile};
 
 use crate::support::{Dir, at};
 
-/// FR-038.
+/// Two index objects for one file would overwrite each other's entries.
 #[test]
 fn sixteen_threads_that_ask_at_once_get_one_index_and_its_appends_work() {
     for _ in 0..100 {

@@ -1,7 +1,7 @@
 //! Tests of the public API, one module per behaviour.
 
 mod concurrent;
-mod damage;
+mod corruption;
 mod golden_answers;
 mod golden_rebuild;
 mod lazy;

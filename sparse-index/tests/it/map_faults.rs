@@ -1,7 +1,7 @@
-//! FR-036: a full disk and a file that somebody shortens are errors, not signals.
+//! A full disk or an externally truncated file causes an error, not `SIGBUS`.
 //!
-//! Each test does its work in a process of its own, because a fault would be a signal; where it
-//! needs a file system of its own, in a mount namespace of its own.
+//! Each test runs in a child process to contain a signal. Tests that mount a file system use a
+//! private mount namespace.
 
 use std::fs;
 use std::io::Write;
@@ -13,23 +13,23 @@ use alluvium_sparse_index::{IndexError, OffsetIndexFile};
 
 use crate::support::{Dir, at};
 
-/// Tells a process that it is the child of the test of this name.
+/// The environment variable that names the test a child process runs.
 const CHILD: &str = "ALLUVIUM_SPARSE_INDEX_TEST_CHILD";
 
 fn is_child(test: &str) -> bool {
     std::env::var_os(CHILD).is_some_and(|name| name == test)
 }
 
-/// The test binary once more, to run `test` alone.
+/// Returns a command that reruns this binary with only `test`.
 fn child(test: &str) -> Command {
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args(["--exact", &format!("map_faults::{test}"), "--nocapture"]).env(CHILD, test);
     child
 }
 
-/// Runs `test` as a child whose temporary files lie on a small file system of type `kind`.
-/// `None`, with the reason on stderr, where this machine does not let us mount.
-#[expect(clippy::print_stderr, reason = "a test that is skipped says so")]
+/// Runs `test` in a child whose temporary directory is a small file system of type `kind`. Prints
+/// the reason and returns `None` if mounting is not permitted.
+#[expect(clippy::print_stderr, reason = "reports why the test is skipped")]
 fn child_on(kind: &str, options: &str, test: &str) -> Option<ExitStatus> {
     let dir = tempfile::tempdir().unwrap();
     let script = format!("mount -t {kind} -o {options} none \"$0\" && exec \"$@\"");
@@ -75,7 +75,7 @@ fn a_full_disk_is_an_error_before_anything_is_stored() {
     assert!(matches!(error, IndexError::DiskFull { .. }), "{error}");
     assert_eq!((index.len(), index.lookup(Offset::new(9))), (0, at(0, 0)));
 
-    // Room for the index, until it has used that up.
+    // Free some space, then append until it runs out.
     fs::remove_file(&filler).unwrap();
     let mut number = 0;
     let error = loop {
@@ -123,7 +123,7 @@ fn a_file_that_was_shortened_is_an_error_at_the_next_check() {
     let dir = Dir::new();
     let index = dir.offset_index(0, 1 << 20);
     let path = dir.path("00000000000000000000.index");
-    let filled = 512; // what the first page holds
+    let filled = 512; // entries in the first page
     (1..=filled).for_each(|number| index.append(at(number, 1)).unwrap());
     index.check_backing().unwrap();
     fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(0).unwrap();
@@ -131,7 +131,7 @@ fn a_file_that_was_shortened_is_an_error_at_the_next_check() {
     let is_changed = |error: &IndexError| matches!(error, IndexError::Changed { found: 0, .. });
     let error = index.check_backing().unwrap_err();
     assert!(is_changed(&error));
-    let text = format!("{} has 0 bytes, 1048576 were left there", path.display());
+    let text = format!("{} was resized externally from 1048576 to 0 bytes", path.display());
     assert_eq!(error.to_string(), text);
     assert!(is_changed(&index.append(at(filled + 1, 1)).unwrap_err()), "new blocks are needed");
     assert!(is_changed(&index.flush().unwrap_err()));

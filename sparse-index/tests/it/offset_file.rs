@@ -28,7 +28,7 @@ fn entries_of_the_worked_example_are_stored_as_kafka_stores_them() {
 }
 
 #[test]
-fn a_look_up_finds_the_last_entry_not_above_the_target() {
+fn a_lookup_finds_the_last_entry_not_above_the_target() {
     let dir = Dir::new();
     let index = dir.offset_index(100, 1000);
     assert_eq!(index.lookup(Offset::new(500)), at(100, 0));
@@ -41,7 +41,7 @@ fn a_look_up_finds_the_last_entry_not_above_the_target() {
 }
 
 #[test]
-fn a_pair_holds_the_entry_of_the_look_up_and_the_one_after_it() {
+fn a_pair_holds_the_entry_of_the_lookup_and_the_one_after_it() {
     let dir = Dir::new();
     let index = dir.offset_index(100, 65_536);
     assert_eq!(index.lookup_pair(Offset::new(500)), (None, None));
@@ -85,7 +85,7 @@ fn reserved_slots_are_no_entries_and_end_where_the_file_does() {
 }
 
 #[test]
-fn the_upper_bound_is_the_first_entry_behind_the_slice() {
+fn the_upper_bound_is_the_first_entry_after_the_slice() {
     let dir = Dir::new();
     let index = dir.offset_index(100, 1000);
     let bound = |index: &OffsetIndexFile, position, size| {
@@ -98,7 +98,7 @@ fn the_upper_bound_is_the_first_entry_behind_the_slice() {
     assert_eq!(bound(&index, 4096, 4096), Some(125));
     assert_eq!(bound(&index, 4096, 4097), None);
     assert_eq!(bound(&index, 1, 0x7fff_ffff), Some(110), "the sum wraps below 0");
-    assert_eq!(bound(&index, 0, 4096), Some(125), "an equal first entry is passed over");
+    assert_eq!(bound(&index, 0, 4096), Some(125), "an equal first entry is skipped");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn an_append_is_refused_where_kafka_refuses_it_and_leaves_the_index_alone() {
 }
 
 #[test]
-fn a_reopened_index_goes_on_after_a_resize() {
+fn a_reopened_index_accepts_appends_after_a_resize() {
     let dir = Dir::new();
     let index = dir.offset_index(0, 1000);
     index.append(at(5, 100)).unwrap();
@@ -148,9 +148,9 @@ fn a_truncation_drops_the_entry_of_its_offset_whatever_its_position() {
     }
 }
 
-/// A cut puts plain pages in the place of those behind it, for readers that are still there.
+/// Shrinking maps anonymous pages over the tail. Growing must restore the file's pages.
 #[test]
-fn entries_that_follow_a_cut_and_a_resize_are_in_the_file() {
+fn entries_that_follow_a_truncation_and_a_resize_are_in_the_file() {
     let dir = Dir::new();
     let index = dir.offset_index(0, 1 << 16);
     let fill = |numbers: std::ops::RangeInclusive<u32>, position: u32| {
@@ -172,7 +172,7 @@ fn entries_that_follow_a_cut_and_a_resize_are_in_the_file() {
 }
 
 #[test]
-fn a_large_index_that_was_cut_and_filled_anew_answers_from_the_new_entries() {
+fn a_large_index_that_was_truncated_and_refilled_answers_from_the_new_entries() {
     let dir = Dir::new();
     let index = dir.offset_index(0, 1 << 20);
     let fill = |numbers: std::ops::Range<u32>, step: u32| {

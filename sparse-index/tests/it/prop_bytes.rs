@@ -1,4 +1,4 @@
-//! Any bytes: an answer or an error, never a panic.
+//! Arbitrary bytes never cause a panic.
 
 use std::hint::black_box;
 
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use crate::support::Dir;
 
-/// Bytes in which numbers near the limits are frequent.
+/// Generates bytes biased towards boundary values.
 fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![Just(0_u8), Just(0xff), Just(0x7f), Just(0x80), any::<u8>()];
     prop::collection::vec(byte, 0..400)

@@ -41,7 +41,7 @@ fn any_op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// What both kinds of index share in this test.
+/// The operations common to the offset and time indexes.
 trait Index {
     const ENTRY_BYTES: u32;
     fn open(dir: &Dir) -> Self;
@@ -114,8 +114,8 @@ impl Index for OffsetIndexFile {
             assert_eq!(floor_found.map(|entry| entry.offset.get()), floor.map(|entry| *entry.0));
             let next = model.range(target + 1..).next().map(|entry| *entry.0);
             assert_eq!(next_found.map(|entry| entry.offset.get()), next);
-            // Positions rise with offsets, so the bound is the first entry that is not below;
-            // an equal first entry is passed over.
+            // Positions increase with offsets, so the bound is the first entry at or above the
+            // target. An exact match on the first entry is skipped.
             let wanted = target * 10;
             let mut above = model.iter().filter(|entry| *entry.1 >= wanted);
             let is_first = model.first_key_value().is_some_and(|entry| *entry.1 == wanted);

@@ -1,4 +1,4 @@
-//! What an index takes of the machine: blocks, descriptors, maps.
+//! Resource usage: disk blocks, file descriptors and mappings.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -51,14 +51,13 @@ fn reserved_slots_have_their_blocks_before_the_first_entry() {
     assert!(taken[0] >= 160_000 && taken[1] >= 240_000, "{taken:?}");
 }
 
-/// Gives the file another name.
+/// Renames a file.
 fn relink(from: &Path, to: &Path) {
     fs::hard_link(from, to).unwrap();
     fs::remove_file(from).unwrap();
 }
 
-/// The file is looked up by its path where blocks are reserved, and nowhere else: an append costs
-/// no system call.
+/// Only block allocation reopens the file. Other appends make no system call.
 #[test]
 fn an_append_needs_the_path_only_where_it_needs_blocks() {
     let dir = Dir::new();
@@ -76,7 +75,7 @@ fn an_append_needs_the_path_only_where_it_needs_blocks() {
     append(1025..=1026).unwrap();
 }
 
-/// What lies below the blocks of this process may be a hole.
+/// The file may have a hole before the range that this process allocated.
 #[test]
 fn an_append_below_the_blocks_that_were_reserved_reserves_them() {
     let dir = Dir::new();
@@ -151,7 +150,7 @@ fn an_index_follows_its_file_under_a_new_name_and_refuses_another_in_its_place()
     assert!(matches!(error, IndexError::Replaced { .. }), "{error}");
     assert_eq!(
         error.to_string(),
-        format!("{} is not the file that was opened there", new.display())
+        format!("{} was replaced while the index was open", new.display())
     );
     assert_eq!(error.path(), new);
     drop(index);

@@ -1,4 +1,4 @@
-//! When a batch gets an entry.
+//! Which batches are indexed.
 
 use alluvium_record_format::{Batch, Offset, Position};
 use alluvium_sparse_index::{BatchInfo, IndexBuilder, IndexRule, OffsetEntry, Refusal, TimeEntry};
@@ -16,8 +16,7 @@ fn offsets(interval_bytes: u32, batches: &[BatchInfo]) -> Vec<OffsetEntry> {
     due(interval_bytes, batches).into_iter().map(|(offset, _)| offset).collect()
 }
 
-/// Kafka's recovery, from file positions: bytes before the batch less the position of the last
-/// batch with an entry.
+/// Models Kafka's recovery, which measures the interval from file positions.
 fn offsets_by_position(interval_bytes: u32, batches: &[BatchInfo]) -> Vec<OffsetEntry> {
     let mut last_indexed = 0;
     let mut entries = Vec::new();
@@ -40,7 +39,7 @@ fn the_worked_example_gives_its_three_entries() {
     assert_eq!(offsets(300, &batches), [at(3, 455), at(6, 910), at(9, 1254)]);
 }
 
-/// FR-032.
+/// Older brokers wrote at most one entry per append, so recovery produced a different index.
 #[test]
 fn one_append_of_six_batches_gives_the_entries_of_six_appends_and_of_recovery() {
     let batches: Vec<_> = (0..6).map(|n: u32| batch(n.into(), n * 70, 70, 1000)).collect();
@@ -80,7 +79,7 @@ fn the_time_entry_is_the_running_maximum_and_not_the_batch() {
     assert_eq!(times, [Some(time(900, 2)), Some(time(950, 8))]);
 }
 
-/// FR-041: offsets 0..2 with times 1, 9, 3, then 3..5 with 9, 2, 2.
+/// Offsets 0..=2 have timestamps 1, 9, 3, and offsets 3..=5 have 9, 2, 2.
 #[test]
 fn of_two_batches_with_the_maximum_the_first_stays() {
     let batches = [batch(2, 0, 90, 9), batch(5, 90, 90, 9)];
@@ -94,7 +93,7 @@ fn of_two_batches_with_the_maximum_the_first_stays() {
     }
 }
 
-/// FR-022: a batch with append time, one whose maximum is -1, one where all times are -1.
+/// Covers `LogAppendTime`, a maximum timestamp of -1, and records that all have timestamp -1.
 #[test]
 fn a_batch_without_a_timestamp_leaves_no_entry_in_the_time_index() {
     let append_time = "00000000000000000000003a0000000002fcfbdb480008000000000000000000000
@@ -128,7 +127,7 @@ fn a_timestamp_below_0_is_never_the_maximum() {
 }
 
 #[test]
-fn a_rebuild_refuses_offsets_that_go_back_where_an_entry_is_due() {
+fn a_rebuild_refuses_offsets_that_decrease_where_an_entry_is_due() {
     let mut builder = IndexBuilder::new(Offset::new(0), 0);
     builder.push(batch(5, 0, 70, 1)).unwrap();
     builder.push(batch(7, 70, 70, 2)).unwrap();
@@ -136,7 +135,6 @@ fn a_rebuild_refuses_offsets_that_go_back_where_an_entry_is_due() {
     assert!(matches!(refusal, Refusal::OutOfOrder { .. }), "{refusal}");
 }
 
-/// FR-030.
 #[test]
 fn a_rebuild_refuses_an_offset_that_does_not_fit_even_where_no_entry_is_due() {
     let mut builder = IndexBuilder::new(Offset::new(0), 4096);

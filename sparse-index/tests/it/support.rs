@@ -1,4 +1,4 @@
-//! What several modules need.
+//! Shared test fixtures.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use alluvium_sparse_index::{
 };
 use tempfile::TempDir;
 
-/// A directory of the test's own, and the permit to map its files.
+/// A temporary directory and the permit to map its files.
 pub(crate) struct Dir {
     dir: TempDir,
     pub(crate) permit: MapPermit,
@@ -22,8 +22,8 @@ impl Dir {
     }
 
     pub(crate) fn over(dir: TempDir) -> Self {
-        // SAFETY: nobody else knows the directory. Tests that change a file under an open index
-        // do not touch the index afterwards, or run in a process of their own.
+        // SAFETY: the directory is private to the test. A test that modifies an open index's file
+        // either stops using the index or runs in a child process.
         let permit = unsafe { MapPermit::new(Arc::new(())) };
         Self { dir, permit }
     }
@@ -57,20 +57,20 @@ pub(crate) fn time(timestamp: i64, offset: i64) -> TimeEntry {
     TimeEntry::new(Timestamp::new(timestamp), Offset::new(offset))
 }
 
-/// The bytes of a hexadecimal text; spaces and bars are for the reader.
+/// Decodes hexadecimal text, ignoring spaces and bars.
 pub(crate) fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
     let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     digits.chunks(2).map(pair).collect()
 }
 
-/// A batch; timestamp -1 is none.
+/// Describes a batch. Timestamp -1 means none.
 pub(crate) fn batch(last_offset: i64, position: u32, size_bytes: u32, timestamp: i64) -> BatchInfo {
     let timestamp = (timestamp != -1).then_some(Timestamp::new(timestamp));
     BatchInfo::new(Offset::new(last_offset), Position::new(position), size_bytes, timestamp)
 }
 
-/// The rule that was broken.
+/// Returns the reason that the operation was rejected.
 pub(crate) fn refusal<T: std::fmt::Debug>(result: Result<T, IndexError>) -> Refusal {
     result.unwrap_err().refusal().expect("a refusal")
 }

@@ -31,7 +31,7 @@ fn an_entry_is_stored_as_kafka_stores_it() {
 }
 
 #[test]
-fn a_timestamp_that_does_not_rise_is_passed_over() {
+fn a_timestamp_that_does_not_rise_is_skipped() {
     let dir = Dir::new();
     let index = dir.time_index(0, 1000);
     assert!(!index.maybe_append(time(-1, 5)).unwrap(), "-1 is no time");
@@ -43,7 +43,7 @@ fn a_timestamp_that_does_not_rise_is_passed_over() {
 }
 
 #[test]
-fn what_goes_back_is_refused() {
+fn a_decreasing_offset_or_timestamp_is_refused() {
     let dir = Dir::new();
     let index = dir.time_index(0, 1000);
     index.maybe_append(time(10, 5)).unwrap();
@@ -72,7 +72,7 @@ fn the_last_slot_is_kept_for_the_final_entry() {
 }
 
 #[test]
-fn a_look_up_finds_the_last_entry_not_above_the_target() {
+fn a_lookup_finds_the_last_entry_not_above_the_target() {
     let dir = Dir::new();
     let index = dir.time_index(0, 1000);
     assert_eq!((index.lookup(Timestamp::new(i64::MAX)), index.last_entry()), (None, None));

@@ -36,7 +36,7 @@ fn the_file_appears_with_the_first_entry_which_is_stored_as_kafka_stores_it() {
     assert_eq!(fs::read(dir.path("0.txnindex")).unwrap(), hex(golden));
 }
 
-/// No entries would mean: no transaction of the segment was aborted.
+/// An empty index would expose aborted records to `read_committed` consumers.
 #[test]
 fn an_index_that_cannot_be_opened_is_an_error_and_not_an_empty_one() {
     let dir = Dir::new();
@@ -58,7 +58,7 @@ fn a_flush_that_does_not_reach_its_file_is_an_error() {
     assert!(matches!(error, IndexError::Io { .. }), "{error}");
 }
 
-/// FR-043: last offsets rise strictly, also against what was there before the index was opened.
+/// The order check includes entries written before the index was opened.
 #[test]
 fn a_repeated_last_offset_is_refused_before_a_byte_is_written() {
     let dir = Dir::new();
@@ -71,7 +71,7 @@ fn a_repeated_last_offset_is_refused_before_a_byte_is_written() {
     index.append(txn(8, 150, 201, 202)).unwrap();
 }
 
-/// FR-043: 40 bytes of zeros.
+/// The file holds 40 zero bytes: one entry and a partial one.
 #[test]
 fn a_torn_entry_is_written_over_so_that_the_next_one_is_aligned() {
     let dir = Dir::new();
@@ -85,7 +85,6 @@ fn a_torn_entry_is_written_over_so_that_the_next_one_is_aligned() {
     assert_eq!(view.last_entry(), Ok(Some(txn(7, 100, 200, 201))));
 }
 
-/// FR-043: an entry of version 1.
 #[test]
 fn an_unknown_version_is_corrupt_and_a_reset_makes_the_index_usable() {
     let dir = Dir::new();
@@ -141,7 +140,7 @@ fn a_collection_takes_what_touches_the_range_and_ends_at_a_stable_offset_beyond_
 }
 
 #[test]
-fn a_truncation_cuts_at_the_first_entry_that_ends_at_the_offset_or_above() {
+fn a_truncation_starts_at_the_first_entry_that_ends_at_the_offset_or_above() {
     let dir = Dir::new();
     let index = open(&dir);
     for entry in [txn(1, 0, 10, 11), txn(2, 5, 20, 21), txn(3, 25, 30, 31)] {

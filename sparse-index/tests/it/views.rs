@@ -6,7 +6,7 @@ use alluvium_sparse_index::{OffsetIndex, TimeIndex, TransactionIndex};
 use crate::support::{at, hex, time};
 
 #[test]
-fn padding_begins_at_the_first_slot_behind_the_first_whose_offset_is_the_base() {
+fn padding_begins_at_the_first_slot_after_the_first_whose_offset_is_the_base() {
     let padded =
         hex("00000005 00000076 | 00000008 000000ec | 00000000 00000000 | 0000000000000000");
     let index = OffsetIndex::new(Offset::new(800), &padded);
@@ -17,7 +17,7 @@ fn padding_begins_at_the_first_slot_behind_the_first_whose_offset_is_the_base() 
     assert_eq!((trimmed.padding_start(), trimmed.without_padding().len()), (None, 2));
 }
 
-/// FR-106 (h), FR-033 (i) and (ii).
+/// A crash leaves a preallocated index full of zeros.
 #[test]
 fn an_offset_index_of_zeros_has_no_entry() {
     for len in [8, 16, 1024] {
@@ -41,7 +41,7 @@ fn a_time_index_of_zeros_has_no_entry_but_for_a_single_one() {
 }
 
 #[test]
-fn bytes_behind_the_last_whole_entry_are_counted_and_fail_the_check() {
+fn bytes_after_the_last_whole_entry_are_counted_and_fail_the_check() {
     let bytes = [1; 40];
     let offsets = OffsetIndex::new(Offset::new(0), &bytes[..39]);
     assert_eq!((offsets.len(), offsets.spare_bytes()), (4, 7));
@@ -64,7 +64,7 @@ fn bytes_behind_the_last_whole_entry_are_counted_and_fail_the_check() {
 }
 
 #[test]
-fn a_last_entry_that_cannot_be_fails_the_check_at_its_byte() {
+fn a_last_entry_out_of_range_fails_the_check_at_its_byte() {
     let below_base = hex("00000005 00000076 | fffffffe 000000ec");
     let error = OffsetIndex::new(Offset::new(10), &below_base).sanity_check().unwrap_err();
     assert_eq!(
@@ -80,7 +80,7 @@ fn a_last_entry_that_cannot_be_fails_the_check_at_its_byte() {
     );
 }
 
-/// Kafka refuses an end that goes back, and no more.
+/// Kafka rejects a lower last entry but accepts an equal one.
 #[test]
 fn a_last_entry_at_the_base_offset_and_at_the_first_timestamp_passes_the_check() {
     let zeros = [0; 36];
@@ -110,8 +110,8 @@ fn a_view_says_how_many_entries_there_are_and_how_many_an_iterator_has_left() {
     assert_eq!((offsets.iter().len(), times.iter().len()), (0, 0));
 }
 
-/// The end of the warm part, 8 KiB before the last entry, is the first slot that Kafka probes: a
-/// senseless entry there keeps it from all that follow.
+/// Kafka first probes the start of the warm section, 8 KiB before the last entry. A corrupt entry
+/// there hides all later entries.
 #[test]
 fn the_first_probe_of_a_large_index_is_8_kib_before_its_end() {
     let mut bytes: Vec<u8> =
@@ -130,7 +130,7 @@ fn the_first_probe_of_a_large_index_is_8_kib_before_its_end() {
 }
 
 #[test]
-fn iteration_over_transactions_ends_at_the_damage() {
+fn iteration_over_transactions_ends_at_the_corrupt_entry() {
     let mut bytes = vec![0; 34 * 3];
     bytes[34] = 0xff;
     let index = TransactionIndex::new(Offset::new(0), &bytes);

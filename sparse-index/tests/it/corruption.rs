@@ -1,4 +1,4 @@
-//! Index files as a crash, a copy or an old broker left them.
+//! Padded, truncated and misaligned index files.
 
 use std::fs;
 
@@ -12,9 +12,9 @@ fn open(dir: &Dir, bytes: &[u8]) -> OffsetIndexFile {
     OffsetIndexFile::open(&path, Offset::new(0), 1024, &dir.permit).unwrap()
 }
 
-/// FR-033: zeros, a single zero entry, half an entry, an entry and a half.
+/// Covers zero padding, a single zero entry, half an entry, and one and a half entries.
 #[test]
-fn zeros_and_torn_entries_do_not_count_and_the_index_goes_on() {
+fn zeros_and_torn_entries_do_not_count_and_the_index_accepts_appends() {
     let torn = hex("00000005");
     let one_and_a_half = hex("00000005 00000076 00000000");
     let cases: [(&[u8], usize); 4] =
@@ -39,7 +39,7 @@ fn zeros_and_torn_entries_do_not_count_and_the_index_goes_on() {
 }
 
 #[test]
-fn the_end_of_the_entries_is_found_whatever_follows_of_zeros() {
+fn the_end_of_the_entries_is_found_for_any_padding_length() {
     for entries in 0..20_u32 {
         for zeros in 0..20_u32 {
             let dir = Dir::new();
@@ -58,9 +58,9 @@ fn the_end_of_the_entries_is_found_whatever_follows_of_zeros() {
     }
 }
 
-/// A page that was never written, with later entries behind it.
+/// A crash can leave an unwritten page before later entries.
 #[test]
-fn a_hole_of_zeros_does_not_hide_the_entries_behind_it() {
+fn a_hole_of_zeros_does_not_hide_the_entries_after_it() {
     let dir = Dir::new();
     let holed = [hex("00000005 00000076"), vec![0; 80], hex("00000008 000000ec")].concat();
     let index = open(&dir, &holed);
@@ -87,7 +87,7 @@ fn a_misaligned_file_fails_the_check_until_it_is_trimmed() {
 }
 
 #[test]
-fn a_last_entry_that_cannot_be_fails_the_check_of_the_file_at_its_byte() {
+fn a_last_entry_out_of_range_fails_the_check_of_the_file_at_its_byte() {
     let dir = Dir::new();
     let at_byte = |result: Result<(), IndexError>| {
         let Err(IndexError::Corrupt { source, .. }) = result else { panic!("{result:?}") };
@@ -102,7 +102,6 @@ fn a_last_entry_that_cannot_be_fails_the_check_of_the_file_at_its_byte() {
     }
 }
 
-/// FR-030.
 #[test]
 fn the_largest_relative_offset_fits_and_the_next_does_not() {
     let dir = Dir::new();
@@ -124,7 +123,7 @@ fn the_largest_relative_offset_fits_and_the_next_does_not() {
     }
 }
 
-/// FR-039: a closed empty segment has files of no bytes; it looks full until it is resized.
+/// An empty segment's index is trimmed to 0 bytes, so it reports full until it is resized.
 #[test]
 fn an_empty_file_opens_is_full_and_takes_entries_after_a_resize() {
     let dir = Dir::new();
@@ -144,7 +143,7 @@ fn an_empty_file_opens_is_full_and_takes_entries_after_a_resize() {
     assert!(times.maybe_append(time(1, 1)).unwrap());
 }
 
-/// FR-039: where nothing can ever be mapped, nothing is.
+/// With no capacity there is nothing to map, and `mmap` would reject the empty range.
 #[test]
 fn an_empty_file_without_room_to_grow_answers_and_refuses() {
     let dir = Dir::new();
@@ -174,7 +173,7 @@ fn an_index_cannot_be_created_without_room_for_an_entry_nor_over_a_file() {
     assert!(matches!(error, IndexError::Io { .. }), "{error}");
 }
 
-/// A hole of the largest length: nothing of it is read but a few slots.
+/// The file is sparse, and opening it reads only a few slots.
 #[test]
 fn a_file_of_a_byte_less_than_2_gib_opens() {
     let dir = Dir::new();
