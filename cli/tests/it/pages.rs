@@ -70,15 +70,16 @@ fn every_command_has_an_example() {
 fn every_fact_names_tests_that_are_there() {
     let page = page("kafka-facts.md");
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("docs");
-    for fact in page.split("\n### ").skip(1) {
+    let facts: Vec<&str> = page.split("\n- ").skip(1).collect();
+    assert!(!facts.is_empty());
+    for fact in facts {
         let title = fact.lines().next().unwrap();
-        assert!(fact.contains("- Often said: ") && fact.contains("- Kafka 4.4.0: "), "{title}");
-        let shown = fact.split("- Shown by: ").nth(1).unwrap();
-        let links: Vec<&str> = shown.split("[`").skip(1).collect();
+        let links: Vec<&str> = fact.split("[test](").skip(1).collect();
         assert!(!links.is_empty(), "{title}");
         for link in links {
-            let (test, rest) = link.split_once("`](").unwrap();
-            let source = fs::read_to_string(docs.join(rest.split(')').next().unwrap())).unwrap();
+            let (file, rest) = link.split_once(" \"").unwrap();
+            let (test, _) = rest.split_once('"').unwrap();
+            let source = fs::read_to_string(docs.join(file)).unwrap();
             assert!(
                 source.contains(&format!("#[test]\nfn {test}()"))
                     || source.contains(&format!("    #[test]\n    fn {test}()")),
