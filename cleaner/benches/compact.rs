@@ -1,7 +1,7 @@
-//! How fast a log is compacted, and a copy of the same files.
+//! Measures compaction throughput, with a plain copy of the same files as the baseline.
 //!
-//! `cargo bench -p alluvium-cleaner -- [MIB] [CODEC]`: values of 200 bytes, a million keys drawn
-//! evenly, 128 MiB of map, one thread; both sides sync.
+//! Run `cargo bench -p alluvium-cleaner -- [MIB] [CODEC]`. The workload has 200-byte values, a
+//! million uniformly distributed keys, a 128 MiB offset map and one thread. Both sides fsync.
 #![expect(clippy::print_stdout, reason = "a bench talks on its terminal")]
 
 use std::fs::{self, File};
@@ -57,7 +57,7 @@ fn main() {
     );
 }
 
-/// Sealed segments of 256 MiB, and an empty one behind.
+/// Writes sealed 256 MiB segments followed by an empty active segment.
 fn fill(dir: &Arc<PartitionDir>, bytes: u64, codec: Codec) -> (Vec<Arc<Segment>>, Offset) {
     let config = SegmentConfig::new();
     let create = |base| ActiveSegment::create(dir, base, config, Birth::default()).unwrap();
@@ -105,7 +105,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// CPU time of the process so far: what counts on a busy machine.
+/// Returns the process's CPU time, which is more stable than wall time on a busy machine.
 fn cpu_ms() -> u64 {
     const MS_PER_TICK: u64 = 10;
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
@@ -114,7 +114,7 @@ fn cpu_ms() -> u64 {
     user_and_system.filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * MS_PER_TICK
 }
 
-/// The most memory that the process had at a time.
+/// Returns the process's peak resident set size.
 fn peak_mib() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find(|line| line.starts_with("VmHWM"));

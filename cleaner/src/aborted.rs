@@ -1,4 +1,4 @@
-//! The aborted transactions of a range of offsets.
+//! Lookup of the aborted transactions in an offset range.
 
 use std::sync::Arc;
 
@@ -9,9 +9,11 @@ use alluvium_sparse_index::AbortedTxn;
 use crate::error::CleanError;
 use crate::options::CleanOptions;
 
-/// The aborted transactions that touch `from..to`: those that the options name, or what the
-/// transaction indexes say from the segment with `from` on. A marker may lie in a later segment
-/// than what it aborts.
+/// Returns the aborted transactions that overlap `from..to`.
+///
+/// Uses the list in `options` if there is one. Otherwise reads the transaction indexes, starting at
+/// the segment that contains `from`. The search can continue past `to`, because an abort marker may
+/// be in a later segment than its data.
 ///
 /// Source: `LocalLog.collectAbortedTransactions` in Kafka.
 pub(crate) fn collect_aborted(

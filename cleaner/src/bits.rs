@@ -1,6 +1,6 @@
-//! A bit for each record of a batch.
+//! A growable bit vector.
 
-/// Bits in a row. A batch may count millions of records whose bytes nobody holds.
+/// One bit per record of a batch. A streamed batch can contain millions of records.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bits {
     words: Vec<u64>,
@@ -8,7 +8,7 @@ pub(crate) struct Bits {
 }
 
 impl Bits {
-    /// Drops all bits, and what a rare large batch took.
+    /// Removes all bits and releases the excess capacity left by an unusually large batch.
     pub(crate) fn clear(&mut self) {
         self.words.clear();
         self.words.shrink_to(KEPT_WORDS);
@@ -34,7 +34,7 @@ impl Bits {
     }
 }
 
-/// Words whose memory is kept: a million bits.
+/// Capacity retained across batches, in words (about a million bits).
 const KEPT_WORDS: usize = (1 << 20) / 64;
 
 #[cfg(test)]

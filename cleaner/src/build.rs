@@ -1,4 +1,4 @@
-//! Fills the offset map from the dirty part of a log.
+//! First pass: builds the offset map from the dirty range of a log.
 
 use std::sync::Arc;
 
@@ -17,23 +17,23 @@ use crate::options::CleanOptions;
 use crate::transactions::Transactions;
 use crate::verdicts::Verdicts;
 
-/// What came of filling the map.
+/// The result of building the offset map.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Built {
-    /// The last offset that the map speaks for.
+    /// The last offset that the map covers.
     pub(crate) latest: Option<Offset>,
-    /// Records looked at.
+    /// Number of records scanned.
     pub(crate) records: u64,
-    /// Bytes read.
+    /// Number of bytes read.
     pub(crate) bytes: u64,
-    /// The map took no more before the end of the dirty part.
+    /// Whether the map filled up before the end of the dirty range.
     pub(crate) is_full: bool,
 }
 
-/// Notes the last offset of every key of the dirty part, until the map is full.
+/// Records the latest offset of every key in the dirty range, until the map is full.
 ///
-/// Checks the checksum of all it reads: what a map of damaged keys would drop could never be
-/// brought back.
+/// Verifies the CRC of every batch, because a corrupt key in the map could cause valid records to
+/// be deleted permanently.
 ///
 /// Source: `Cleaner.buildOffsetMap` in Kafka; `docs/format/compaction.md#offset-map`.
 pub(crate) fn build(
@@ -77,9 +77,9 @@ struct Build<'a> {
     transactions: Transactions,
     options: &'a CleanOptions,
     built: Built,
-    /// Records that are hashed and not looked up yet.
+    /// Records that are hashed but not yet inserted.
     waiting: Vec<Hashed>,
-    /// Offsets that their keys had before.
+    /// Offsets superseded by the records just inserted.
     replaced: Vec<Offset>,
 }
 
@@ -174,13 +174,13 @@ impl Build<'_> {
     }
 }
 
-/// Puts the keys of one batch into the map.
+/// Inserts the keys of one batch into the map.
 struct Keys<'a> {
     map: &'a mut OffsetMap,
     verdicts: &'a mut Verdicts,
     first_dirty: Offset,
     max_record_bytes: usize,
-    /// Whether the second walk is to know of each record what came of it.
+    /// Whether to record each record's status for the second pass.
     notes: bool,
     built: &'a mut Built,
     waiting: &'a mut Vec<Hashed>,
@@ -188,13 +188,13 @@ struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    /// Takes a record in, soon. False once the map is full.
+    /// Queues a record for insertion. Returns `false` once the map is full.
     fn key(&mut self, key: Key<'_>) -> bool {
         self.waiting.push(Hashed::of(self.map, key));
         self.waiting.len() < HASHED_AT_ONCE || self.all()
     }
 
-    /// Takes in all records that wait. False once the map is full.
+    /// Inserts all queued records. Returns `false` once the map is full.
     fn all(&mut self) -> bool {
         self.map.touch(self.waiting.iter().filter_map(|record| record.place));
         for record in &*self.waiting {
@@ -221,7 +221,7 @@ impl Keys<'_> {
     }
 }
 
-/// The type of a control batch's first record; `None` in an empty one.
+/// Returns the type of a control batch's first record, or `None` if the batch is empty.
 pub(crate) fn control_type(
     reader: &mut Reader,
     batch: &Batch<'_>,
@@ -239,7 +239,7 @@ pub(crate) fn control_type(
     kind.map_err(|kind| kind.at(batch.payload_position()))
 }
 
-/// Bytes between two reports of progress.
+/// Number of bytes read between progress reports.
 pub(crate) const REPORT_BYTES: u64 = 256 << 10;
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! The page cache stays as it was found: nobody who reads the log is to lose its pages to a
-//! cleaning.
+//! Segment scans that validate offsets and avoid evicting consumers' pages from the page cache.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,20 +9,20 @@ use alluvium_segment::{BatchWalker, Segment};
 
 use crate::error::CleanError;
 
-/// Walks the batches of a segment, checksums compared. Pages that are not in memory do not stay.
+/// Scans a segment's batches and verifies their CRCs. Pages read from disk are not left cached.
 pub(crate) fn walk(segment: &Segment, from: Position) -> Result<BatchWalker, CleanError> {
     let walker = segment.walk(from).map_err(CleanError::segment)?;
     Ok(walker.verifying().uncached())
 }
 
-/// Whether half of a log is in memory, so that what comes of it stays there too. Also where the
-/// system does not tell.
+/// Returns `true` if at least half of the segment is in the page cache, or if residency is unknown.
+/// The cleaned output of such a segment stays cached too.
 pub(crate) fn is_cached(segment: &Segment) -> bool {
     let Ok(found) = segment.residency() else { return true };
     2 * found.resident_count() >= found.page_count
 }
 
-/// Lets go of pages that were synced. What stays costs memory and is no fault.
+/// Evicts synced byte ranges from the page cache. Errors are ignored: they only cost memory.
 pub(crate) fn let_go(segment: &Segment, bytes: &[Range<u64>]) {
     let Ok(log) = segment.log_file() else { return };
     for range in bytes {
@@ -31,17 +30,19 @@ pub(crate) fn let_go(segment: &Segment, bytes: &[Range<u64>]) {
     }
 }
 
-/// Holds a walk to what no checksum covers, that offsets begin in their segment, rise, and end
-/// before the next one; and to a count in each batch that does not hide what it holds.
+/// Validates the batch header fields that compaction relies on.
+///
+/// The CRC does not cover the base offset, so offsets are checked to increase and to stay within
+/// their segment. A batch with a record count of zero must also have no payload.
 #[derive(Debug)]
 pub(crate) struct Rising {
-    /// All that comes lies above.
+    /// The next batch must start after this offset.
     last: Offset,
     end: Option<Offset>,
 }
 
 impl Rising {
-    /// For a segment among all of its log.
+    /// Creates a validator for `segment`. `segments` is the whole log.
     pub(crate) fn within(segment: &Segment, segments: &[Arc<Segment>]) -> Self {
         let base = segment.base_offset();
         let after = segments.partition_point(|other| other.base_offset() <= base);
@@ -72,7 +73,8 @@ impl Rising {
     }
 }
 
-/// Whoever reads a batch that counts no record passes over its payload: it would go unseen.
+/// Rejects a payload in a batch whose record count is zero. Readers skip such a payload, so
+/// compaction would discard it silently.
 fn is_empty(batch: &Batch<'_>) -> Result<(), Corruption> {
     if batch.payload().is_empty() {
         return Ok(());
@@ -81,5 +83,5 @@ fn is_empty(batch: &Batch<'_>) -> Result<(), Corruption> {
     Err(CorruptKind::record_count(0).at(at))
 }
 
-/// Where in a batch the record count stands.
+/// Byte position of the record count in a batch header.
 const RECORD_COUNT_AT: usize = 57;

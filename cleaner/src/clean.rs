@@ -1,4 +1,4 @@
-//! One cleaning of one log, from the offset map to the last replacement.
+//! Compaction of a single log, from building the offset map to the last segment swap.
 
 use std::sync::Arc;
 
@@ -18,8 +18,11 @@ use crate::rules::Rules;
 use crate::transactions::Transactions;
 use crate::verdicts::Verdicts;
 
-/// Cleans logs one after the other, in the same memory: the offset map, and a few buffers that
-/// grow to the largest batch.
+/// A reusable log compactor.
+///
+/// Owns the offset map and a few buffers that grow to the size of the largest batch. Reuse one
+/// `Cleaner` across logs to avoid reallocating them. To compact the logs of a running broker, use
+/// [`LogCleaner`](crate::LogCleaner).
 ///
 /// Source: `Cleaner` in Kafka.
 #[derive(Debug)]
@@ -29,7 +32,7 @@ pub struct Cleaner {
     scratch: Scratch,
 }
 
-/// Bytes that went by since the last report.
+/// The I/O done since the previous call to [`CleanHost::progress`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
@@ -45,73 +48,79 @@ impl Progress {
     }
 }
 
-/// What a cleaning did, or would do.
+/// The result of a compaction run, or the predicted result of a dry run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CleanReport {
-    /// The next offset to clean: what the cleaner's checkpoint becomes.
+    /// The first offset that is still dirty. Store it as the cleaner checkpoint.
     pub next_dirty_offset: Offset,
-    /// The map was full before the end: the rest is for the next cleaning.
+    /// Whether the offset map filled up, leaving part of the dirty range for the next run.
     pub is_map_full: bool,
-    /// Keys in the map.
+    /// Number of distinct keys in the offset map.
     pub key_count: usize,
-    /// What was read to fill the map.
+    /// Number of records scanned to build the offset map.
     pub map_records: u64,
-    /// Bytes read to fill the map.
+    /// Number of bytes read to build the offset map.
     pub map_bytes: u64,
-    /// What was read and written to replace segments.
+    /// Totals for the rewrite of all segments.
     pub counts: Counts,
-    /// What became of each group of segments, in order.
+    /// Results for each segment group, in offset order.
     pub groups: Vec<CleanedGroup>,
 }
 
-/// What was copied.
+/// Record and byte counts of a segment rewrite.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Records that were decided on: `messagesRead` in Kafka. Those of batches whose fate the first
-    /// walk had shown count too, though nobody looked into them again; those of batches that went
-    /// without a decision, by an aborted transaction or a due marker, do not.
+    /// Number of records evaluated (`messagesRead` in Kafka).
+    ///
+    /// Includes records whose status was already known from the first pass. Excludes batches that
+    /// are discarded outright: aborted data and expired transaction markers.
     pub records_read: u64,
-    /// Records that stay: `messagesWritten`.
+    /// Number of records retained (`messagesWritten`).
     pub records_written: u64,
-    /// Bytes of all batches: `bytesRead`.
+    /// Total size of the input batches (`bytesRead`).
     pub bytes_read: u64,
-    /// Bytes of the batches that stay: `bytesWritten`.
+    /// Total size of the output batches (`bytesWritten`).
     pub bytes_written: u64,
 }
 
-/// Segments that became one.
+/// Consecutive segments that were merged and replaced together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CleanedGroup {
-    /// The old segments, in order.
+    /// The input segments, in offset order.
     pub segments: Vec<CleanedSegment>,
 }
 
-/// What became of an old segment.
+/// The result of compacting one input segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CleanedSegment {
-    /// Its base offset.
+    /// The segment's base offset.
     pub base_offset: Offset,
-    /// Its bytes.
+    /// The segment's size before compaction.
     pub size_bytes: u32,
-    /// What was copied of it.
+    /// The records and bytes read from the segment and retained.
     pub counts: Counts,
 }
 
-/// Cleans `segments` with memory of its own: [`Cleaner::clean`] without a manager, for tools.
+/// Compacts a log that no broker has open.
+///
+/// Calls [`Cleaner::clean`] with the default [`CleanerConfig`] and the [`Offline`] host. See the
+/// [crate documentation](crate) for an example.
 ///
 /// # Errors
 ///
-/// As [`Cleaner::clean`].
+/// See [`Cleaner::clean`].
 pub fn clean(segments: &[Arc<Segment>], options: &CleanOptions) -> Result<CleanReport, CleanError> {
     Cleaner::new(CleanerConfig::new()).clean(segments, options, &mut Offline)
 }
 
 impl Cleaner {
-    /// A cleaner with this memory.
+    /// Creates a cleaner with the given memory budget.
+    ///
+    /// An allocation failure is reported by [`clean`](Self::clean).
     #[must_use]
     pub fn new(config: CleanerConfig) -> Self {
         let verdicts_bytes = config.map_bytes / 16;
@@ -123,27 +132,36 @@ impl Cleaner {
         }
     }
 
-    /// Cleans a log once: keeps the last record of every key in the dirty part, and in all
-    /// before it the records that no later one replaces.
+    /// Compacts a log, removing each record that a later record in the dirty range supersedes.
     ///
-    /// `segments` are all of the log, in order, the active one included if there is one: it is
-    /// never touched, but may hold the marker of an aborted transaction. The log must not be
-    /// truncated meanwhile. Segments are replaced group by group, each wholly: a crash or an
-    /// error leaves whole groups, and a consumer that replays the log ends with the same value
-    /// for each key either way. Offsets never change.
+    /// `segments` must be the whole log in offset order, including the active segment if there is
+    /// one. The active segment is never modified, but it may contain an abort marker. The caller
+    /// must not truncate the log during the call.
     ///
-    /// Two walks: one over the dirty part, one over everything up to its end. Checksums are
-    /// compared in both. Memory: that of the map, three times the largest batch, a bit for each
-    /// record of a batch, which is 256 MiB at most, and 16 MiB, whatever a batch inflates to;
-    /// beside that, the window of a zstd frame above 2 MiB, a chunk of snappy, or the messages of
-    /// one wrapper of magic 0 or 1.
+    /// Each group of segments is replaced atomically. After a crash or an error, a consumer that
+    /// replays the log still ends up with the same value for every key. Offsets never change.
+    ///
+    /// The first pass reads the dirty range. The second rewrites the log up to the end of that
+    /// range. Both verify CRCs.
     ///
     /// Source: `Cleaner.doClean` in Kafka; `docs/format/compaction.md`.
     ///
+    /// # Memory use
+    ///
+    /// Regardless of a batch's decompressed size, a run needs at most:
+    ///
+    /// - the offset map, 16 MiB of buffers and three times the largest batch;
+    /// - one bit per record of a batch (up to 256 MiB);
+    /// - one zstd window if it exceeds 2 MiB, one snappy chunk, or the messages of one magic 0 or 1
+    ///   wrapper.
+    ///
     /// # Errors
     ///
-    /// `Corrupt` or `Rebuild` if a batch is damaged: its segment and those after it stay as they
-    /// are. `Segment`, `MapTooSmall`, `OutOfMemory`, and `Stopped` or whatever else the host says.
+    /// - [`CleanError::Corrupt`] or [`CleanError::Rebuild`] if a batch is corrupt. Its segment and
+    ///   all later segments are left unchanged.
+    /// - [`CleanError::Segment`] if a segment cannot be read, written or replaced.
+    /// - [`CleanError::MapTooSmall`] or [`CleanError::OutOfMemory`] if the offset map is unusable.
+    /// - Any error returned by `host`, such as [`CleanError::Stopped`].
     pub fn clean(
         &mut self,
         segments: &[Arc<Segment>],
@@ -180,7 +198,7 @@ impl Cleaner {
         Ok(report)
     }
 
-    /// The most keys that the map takes.
+    /// Returns the maximum number of keys in the offset map.
     pub(crate) const fn map_capacity(&self) -> usize {
         self.map.capacity()
     }
@@ -198,7 +216,7 @@ impl Cleaner {
     }
 }
 
-/// Writes what stays of a group, and has it put in the group's place.
+/// Writes the retained records of a group to new segments and asks the host to swap them in.
 fn clean_group(
     rewrite: &mut Rewrite<'_>,
     segments: &[Arc<Segment>],
@@ -226,8 +244,9 @@ fn clean_group(
     Ok(CleanedGroup { segments: cleaned })
 }
 
-/// Tombstones of magic 0 and 1 carry no horizon: they go in segments that are older by the
-/// retention than the last clean one.
+/// Returns the delete horizon for magic 0 and 1 tombstones, which do not store one.
+///
+/// The horizon is the modification time of the last clean segment minus `delete.retention.ms`.
 fn legacy_horizon(
     segments: &[Arc<Segment>],
     options: &CleanOptions,
@@ -238,7 +257,7 @@ fn legacy_horizon(
     Ok(Timestamp::new(modified.get().saturating_sub(options.delete_retention_ms)))
 }
 
-/// Room for some thousand offsets, however small the map.
+/// Minimum size of the status bitmaps: enough for about ten thousand offsets.
 const LEAST_VERDICTS_BYTES: usize = 4 << 10;
 
 impl Counts {

@@ -1,4 +1,4 @@
-//! Why a cleaning failed.
+//! The compaction error type.
 
 use std::path::PathBuf;
 
@@ -7,68 +7,69 @@ use alluvium_record_format::{BuildError, Corruption, Position};
 use alluvium_segment::SegmentError;
 use alluvium_sparse_index::IndexError;
 
-/// Why a cleaning failed. Groups of segments that were replaced before stay replaced, all others
-/// are as they were.
+/// An error that ended a compaction run.
+///
+/// Segment groups that were already replaced stay replaced. All other segments are unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CleanError {
-    /// A log that is to be cleaned breaks the format. A retry cannot help.
+    /// A segment is corrupt. Retries fail until it is repaired.
     #[error("cannot clean {}, which is corrupt", path.display())]
     #[non_exhaustive]
     Corrupt {
-        /// The log file.
+        /// Path of the segment's `.log` file.
         path: PathBuf,
-        /// What is wrong, and at which byte.
+        /// The kind of corruption and its byte position.
         source: Corruption,
     },
-    /// A batch cannot be built again with the records that are left of it.
+    /// A batch could not be rebuilt from its retained records.
     #[error("cannot rewrite the batch at byte {position} of {}", path.display())]
     #[non_exhaustive]
     Rebuild {
-        /// The log file that the batch is from.
+        /// Path of the `.log` file that contains the batch.
         path: PathBuf,
-        /// Where the batch begins.
+        /// Byte position of the batch.
         position: Position,
-        /// What the builder refused.
+        /// The batch builder's error.
         source: BuildError,
     },
     /// A segment could not be read, written or replaced.
     #[error("a segment cannot be cleaned")]
     #[non_exhaustive]
     Segment {
-        /// What failed, with its path.
+        /// The underlying error, which includes the path.
         source: SegmentError,
     },
-    /// The offset map takes no key at all: give it more memory.
+    /// The offset map cannot hold any key. Increase its size or load factor.
     #[error("the offset map has no room for a single key")]
     MapTooSmall,
-    /// The system has no room for an offset map of the size that was asked for.
+    /// The offset map could not be allocated.
     #[error("the system has not enough memory for the offset map")]
     OutOfMemory,
-    /// A log in service refused what was asked of it.
+    /// An operation on the open log failed.
     #[error(transparent)]
     #[non_exhaustive]
     Log {
-        /// Why.
+        /// The underlying error.
         source: LogError,
     },
-    /// How far the log is clean could not be written down, as the log went meanwhile.
+    /// The cleaner checkpoint could not be updated because the log is no longer available.
     #[error(transparent)]
     #[non_exhaustive]
     Checkpoint {
-        /// What became of the log.
+        /// The log manager's error.
         source: ManagerError,
     },
-    /// The cleaning of this log hit a fault of this library. The panic's message was printed.
+    /// Compaction panicked, which is a bug in this library. The panic hook reports the message.
     #[error("the cleaning panicked")]
     Panicked,
-    /// The host asked for an end. Nothing is wrong with the log.
+    /// The host cancelled the run. The log is intact.
     #[error("the cleaning was stopped")]
     Stopped,
 }
 
 impl CleanError {
-    /// Whether bytes are wrong, as opposed to the operating system.
+    /// Returns `true` if the error was caused by corrupt data rather than by an I/O failure.
     #[must_use]
     pub const fn is_corruption(&self) -> bool {
         match self {
@@ -78,7 +79,8 @@ impl CleanError {
         }
     }
 
-    /// Whether the cleaning only came at a bad time: nothing is wrong with the log or its disk.
+    /// Returns `true` if the run was cancelled, or interrupted by a concurrent change to the log.
+    /// Such an error does not indicate a problem with the log or its disk.
     #[must_use]
     pub const fn is_stop(&self) -> bool {
         matches!(
@@ -90,7 +92,7 @@ impl CleanError {
         )
     }
 
-    /// Whether the operating system failed, as opposed to the bytes.
+    /// Returns `true` if `error` is an I/O failure rather than corruption.
     pub(crate) const fn is_disk(error: &SegmentError) -> bool {
         matches!(
             error,
@@ -104,7 +106,7 @@ impl CleanError {
         )
     }
 
-    /// The failure of a segment, for `map_err`: what a [`CleanHost`](crate::CleanHost) needs.
+    /// Wraps a [`SegmentError`], for use with `map_err` in a [`CleanHost`](crate::CleanHost).
     #[must_use]
     pub const fn segment(source: SegmentError) -> Self {
         Self::Segment { source }

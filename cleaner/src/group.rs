@@ -1,4 +1,4 @@
-//! Which segments become one.
+//! Grouping of consecutive segments for merging.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use alluvium_segment::Segment;
 use crate::error::CleanError;
 use crate::options::CleanOptions;
 
-/// The segments that may hold offsets of `from..to`.
+/// Returns the segments that may contain offsets in `from..to`.
 ///
 /// Source: `LogSegments.values` in Kafka.
 pub(crate) fn values(segments: &[Arc<Segment>], from: Offset, to: Offset) -> &[Arc<Segment>] {
@@ -20,7 +20,7 @@ pub(crate) fn values(segments: &[Arc<Segment>], from: Offset, to: Offset) -> &[A
     segments.get(start.saturating_sub(1)..end).unwrap_or_default()
 }
 
-/// Bytes of what is merged.
+/// Combined file sizes of a group, in bytes.
 #[derive(Clone, Copy)]
 struct Sizes {
     log: u64,
@@ -28,9 +28,10 @@ struct Sizes {
     time_index: u64,
 }
 
-/// Cuts `segments` into runs that each become one segment: as long as logs and indexes together
-/// stay within their limits, and offsets within reach of the first base. Empty segments join any
-/// run.
+/// Splits `segments` into groups that are each merged into one segment.
+///
+/// A group grows while its log and index sizes stay within their limits and its offsets stay within
+/// `i32::MAX` of its base offset. Empty segments are exempt from the offset limit.
 ///
 /// Source: `Cleaner.groupSegmentsBySize` in Kafka.
 pub(crate) fn group<'a>(
@@ -58,7 +59,7 @@ pub(crate) fn group<'a>(
     Ok(groups)
 }
 
-/// Whether the last offset of the segment at `index` fits into a segment with this base.
+/// Returns `true` if the last offset of `segments[index]` can be stored relative to `base`.
 fn reaches(base: Offset, segments: &[Arc<Segment>], index: usize, options: &CleanOptions) -> bool {
     if segments[index].size_bytes() == 0 {
         return true;

@@ -1,16 +1,17 @@
-//! The keyed hash of record keys, of 128 bits.
+//! Keyed 128-bit hashing of record keys.
 
 use std::fmt;
 
-/// Hashes with a secret of its own, so that nobody can choose keys that collide.
+/// A hasher with a secret seed, which prevents producers from choosing keys that collide.
 ///
-/// Keys of up to 64 bytes are hashed by multiplication: the sum of their words and their length,
-/// each times a secret number of 128 bits, of which the upper half is taken; twice, with secrets
-/// of their own. That is strongly universal: any two keys agree in `b` bits of the hash with a
-/// probability of `2^-b`. It takes a fifth of the time of `SipHash`, which longer keys get:
-/// `SipHash-1-3` with the 128-bit output of its reference implementation.
+/// Keys of up to 64 bytes use a multilinear hash. Each 64-bit word and the key length are
+/// multiplied by secret 128-bit factors, and the upper half of the sum is kept. Two independent
+/// sets of factors give 128 bits. This hash is strongly universal: two distinct keys agree in `b`
+/// bits with probability `2^-b`. It is about five times faster than `SipHash`.
 ///
-/// Source: "Strongly universal string hashing is fast" by Lemire and Kaser (multilinear).
+/// Longer keys use `SipHash-1-3` with the reference implementation's 128-bit output.
+///
+/// Source: "Strongly universal string hashing is fast" by Lemire and Kaser.
 pub(crate) struct KeyHasher {
     k0: u64,
     k1: u64,
@@ -20,7 +21,7 @@ pub(crate) struct KeyHasher {
     tail: Factors,
 }
 
-/// What a word is multiplied by, for each half of the hash.
+/// The multipliers of one word, one for each half of the hash.
 #[derive(Clone, Copy)]
 struct Factors(u128, u128);
 
@@ -43,16 +44,15 @@ impl KeyHasher {
         }
     }
 
-    /// Begins the hash of a key that comes in pieces, and is longer than
-    /// [`SHORT_BYTES`](Self::SHORT_BYTES).
+    /// Starts an incremental hash of a key longer than [`SHORT_BYTES`](Self::SHORT_BYTES).
     pub(crate) const fn begin(&self) -> LongHash {
         LongHash { state: State::new(self.k0, self.k1), tail: [0; 8], len: 0 }
     }
 
-    /// The longest key that is hashed by multiplication.
+    /// Maximum key length for the multilinear hash.
     pub(crate) const SHORT_BYTES: usize = 64;
 
-    /// Both halves of the hash of `key`.
+    /// Returns the two halves of the hash of `key`.
     #[inline]
     pub(crate) fn hash(&self, key: &[u8]) -> (u64, u64) {
         if key.len() > Self::SHORT_BYTES {
@@ -80,8 +80,8 @@ impl Factors {
     }
 }
 
-/// The last eight bytes, or all of a shorter key. Keys of one length that differ in bytes behind
-/// their whole words differ here.
+/// Packs the last eight bytes, or all of a shorter key, into a word. Keys of equal length that
+/// differ in their trailing partial word give different results.
 #[inline]
 fn last_word(key: &[u8]) -> u64 {
     if let Some(last) = key.last_chunk() {
@@ -93,17 +93,17 @@ fn last_word(key: &[u8]) -> u64 {
     key.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))
 }
 
-/// The hash of a long key, as far as it has come.
+/// Incremental hash state for a long key.
 #[derive(Clone, Copy)]
 pub(crate) struct LongHash {
     state: State,
-    /// The last bytes that are no whole word, and zeros.
+    /// The trailing partial word, padded with zeros.
     tail: [u8; 8],
     len: usize,
 }
 
 impl LongHash {
-    /// Takes in the next piece of the key.
+    /// Hashes the next chunk of the key.
     pub(crate) fn update(&mut self, piece: &[u8]) {
         let held = self.len % 8;
         self.len = self.len.wrapping_add(piece.len());
@@ -123,7 +123,7 @@ impl LongHash {
         self.tail[..tail.len()].copy_from_slice(tail);
     }
 
-    /// What [`KeyHasher::hash`] gives for the whole key.
+    /// Returns the same value as [`KeyHasher::hash`] on the whole key.
     pub(crate) fn finish(self) -> (u64, u64) {
         self.state.end::<1, 3>(self.tail, self.len)
     }
@@ -151,7 +151,7 @@ impl State {
         }
     }
 
-    /// Both halves of the hash of `len` bytes, of which `tail` is no whole word.
+    /// Finalizes the hash of `len` bytes, where `tail` is the trailing partial word.
     #[inline]
     fn end<const WORD: usize, const END: usize>(mut self, tail: [u8; 8], len: usize) -> (u64, u64) {
         let [low, ..] = len.to_le_bytes();
@@ -220,7 +220,7 @@ mod tests {
 
     use super::{KeyHasher, sip};
 
-    /// From the reference implementation of SipHash-2-4 with 128 bits, key 00 01 .. 0f.
+    /// Vectors from the 128-bit SipHash-2-4 reference implementation, with key 00 01 .. 0f.
     #[test]
     fn the_rounds_are_those_of_the_reference_vectors() {
         let k0 = u64::from_le_bytes([0, 1, 2, 3, 4, 5, 6, 7]);

@@ -1,4 +1,4 @@
-//! What a cleaning needs of the one who asks for it.
+//! Callbacks from a compaction run to its caller.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -9,28 +9,55 @@ use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
 use crate::clean::Progress;
 use crate::error::CleanError;
 
-/// What a cleaning needs of the one who asks for it: leave to go on, and somebody who puts the
-/// new segments where the old ones were.
+/// Callbacks that throttle or cancel a compaction run and swap in the cleaned segments.
+///
+/// [`Offline`] and [`LeaveOld`] implement this trait for logs that no broker has open.
+///
+/// # Examples
+///
+/// A host that cancels the run once it has read a given number of bytes:
+///
+/// ```
+/// use alluvium_cleaner::{CleanError, CleanHost, Offline, Progress};
+/// use alluvium_segment::replace::Replacement;
+///
+/// struct ReadBudget(u64);
+///
+/// impl CleanHost for ReadBudget {
+///     fn progress(&mut self, progress: Progress) -> Result<(), CleanError> {
+///         self.0 = self.0.checked_sub(progress.read).ok_or(CleanError::Stopped)?;
+///         Ok(())
+///     }
+///
+///     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
+///         Offline.replace(replacement)
+///     }
+/// }
+/// ```
 pub trait CleanHost {
-    /// Told of what was read and written since the last call, about every 256 KiB, and before
-    /// anything is replaced. May wait, to hold the cleaning to a rate.
+    /// Reports the I/O done since the previous call.
+    ///
+    /// Called about every 256 KiB and before each swap. An implementation may block to limit the
+    /// I/O rate.
     ///
     /// # Errors
     ///
-    /// [`CleanError::Stopped`] to end the cleaning: what is written so far of the present group
-    /// is removed.
+    /// Return [`CleanError::Stopped`] to cancel the run. The cleaner then deletes the partial
+    /// output of the current group.
     fn progress(&mut self, progress: Progress) -> Result<(), CleanError>;
 
-    /// Puts new segments in the place of old ones. When it returns, the log reads the new ones.
+    /// Replaces the old segments with the cleaned ones, which must be visible to readers on return.
     ///
     /// # Errors
     ///
-    /// Whatever went wrong. The cleaning ends with it.
+    /// Any error ends the run and is returned to the caller.
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError>;
 }
 
-/// The host of tools: nobody has the log open. Never stops, and removes old files at once,
-/// together with the producer snapshots of segments that do not survive.
+/// A [`CleanHost`] for tools that have exclusive access to the log.
+///
+/// Never cancels. Deletes replaced files immediately, along with the producer snapshots of segments
+/// that were merged into another.
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(clippy::exhaustive_structs, reason = "it holds nothing, and callers name it")]
 pub struct Offline;
@@ -47,8 +74,10 @@ impl CleanHost for Offline {
     }
 }
 
-/// As [`Offline`], but the old files stay under the suffix `.deleted`, for readers that have them
-/// open: somebody else, or the next start, removes them.
+/// Like [`Offline`], but keeps replaced files under the `.deleted` suffix for readers that still
+/// use them.
+///
+/// The caller can delete them later. Otherwise recovery deletes them at the next startup.
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(clippy::exhaustive_structs, reason = "it holds nothing, and callers name it")]
 pub struct LeaveOld;
@@ -63,13 +92,13 @@ impl CleanHost for LeaveOld {
     }
 }
 
-/// Swaps the new segments in; the old files stay under the suffix `.deleted`.
+/// Swaps in the new segments and renames the old files to `.deleted`.
 fn put_in_place(replacement: &mut Replacement) -> Result<(), CleanError> {
     replacement.to_swap().map_err(CleanError::segment)?;
     replacement.retire().map_err(CleanError::segment)
 }
 
-/// Removes the files of `old`, and the snapshots of those whose base no new segment has.
+/// Deletes the files of `old`, and each producer snapshot whose base offset is not in `new`.
 fn remove_old(old: &[Arc<Segment>], new: &[Arc<Segment>]) -> Result<(), SegmentError> {
     for segment in old {
         segment.delete_files()?;

@@ -1,4 +1,4 @@
-//! The records of an entry, whatever its magic and codec, below fixed memory.
+//! Reads record keys in bounded memory, for every magic and codec.
 
 use alluvium_record_format::{
     Batch, Codec, CorruptKind, Corruption, Decompressor, LegacyEntry, Offset, RecordPiece, Records,
@@ -7,7 +7,7 @@ use alluvium_record_format::{
 use crate::hash::LongHash;
 use crate::offset_map::{OffsetMap, Place};
 
-/// What the rules look at.
+/// The record fields that compaction depends on.
 #[derive(Clone, Copy)]
 pub(crate) struct Key<'a> {
     pub(crate) offset: Offset,
@@ -19,14 +19,14 @@ pub(crate) struct Key<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum KeyBytes<'a> {
     Whole(&'a [u8]),
-    /// It was too long to be held, but for its first bytes.
+    /// A key too long to buffer, reduced to its hash and first four bytes.
     Hashed {
         hash: (u64, u64),
         head: [u8; 4],
     },
 }
 
-/// A record whose key was hashed, waiting for its turn.
+/// A record with its key hashed, queued for a map lookup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hashed {
     pub(crate) offset: Offset,
@@ -45,23 +45,22 @@ impl Hashed {
     }
 }
 
-/// So many records are hashed before they are looked up together.
+/// Number of keys hashed before a batched lookup, so that their cache misses overlap.
 pub(crate) const HASHED_AT_ONCE: usize = 64;
 
-/// The state of the codecs and the memory for what they give.
+/// Reusable codec state and decompression buffer.
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) decompressor: Decompressor,
     pub(crate) inflated: Vec<u8>,
-    /// The hash of long keys, before the first byte.
+    /// Initial hash state for long keys.
     long: LongHash,
-    /// Whether the records of the present batch are all in memory; `None` before they were
-    /// asked for.
+    /// Whether the current batch is fully in memory, or `None` if it has not been read yet.
     is_held: Option<bool>,
 }
 
 impl Reader {
-    /// For the keys of a map.
+    /// Creates a reader that hashes keys with the seed of `map`.
     pub(crate) fn of(map: &OffsetMap) -> Self {
         Self {
             decompressor: Decompressor::default(),
@@ -71,14 +70,14 @@ impl Reader {
         }
     }
 
-    /// Another batch comes.
+    /// Invalidates the buffered records. Call this before reading another batch.
     pub(crate) const fn next_batch(&mut self) {
         self.is_held = None;
     }
 
-    /// Calls `visit` for every record of a batch, until it returns false.
+    /// Calls `visit` for each record of a batch until it returns `false`.
     ///
-    /// A payload that inflates to more than [`INFLATE_BYTES`] passes piece by piece.
+    /// A payload that decompresses to more than [`INFLATE_BYTES`] is streamed.
     pub(crate) fn keys(
         &mut self,
         batch: &Batch<'_>,
@@ -102,7 +101,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The records of a batch, or `None` if they are too many bytes to hold.
+    /// Decompresses a batch. Returns `None` if it is too large to buffer.
     pub(crate) fn inflate<'b>(
         &'b mut self,
         batch: &Batch<'b>,
@@ -120,8 +119,8 @@ impl Reader {
         }
     }
 
-    /// The records of the present batch, `None` if they are too many bytes to hold. If
-    /// [`keys`](Self::keys) walked them, nothing is inflated again.
+    /// Returns the records of the current batch, or `None` if it is too large to buffer. Reuses the
+    /// buffer if [`keys`](Self::keys) has already decompressed the batch.
     pub(crate) fn held<'b>(
         &'b mut self,
         batch: &Batch<'b>,
@@ -174,7 +173,7 @@ impl Reader {
         }
     }
 
-    /// As [`keys`](Self::keys), for an entry of magic 0 or 1.
+    /// Like [`keys`](Self::keys), for a magic 0 or 1 entry.
     pub(crate) fn legacy_keys(
         &mut self,
         entry: &LegacyEntry<'_>,
@@ -194,13 +193,13 @@ impl Reader {
     }
 }
 
-/// The most that a payload may inflate to and be held in memory as a whole.
+/// Maximum decompressed payload size that is buffered rather than streamed.
 pub(crate) const INFLATE_BYTES: usize = 4 << 20;
 
-/// The most that a wrapper of magic 0 or 1 may inflate to: such messages cannot be streamed.
+/// Maximum decompressed size of a magic 0 or 1 wrapper message, which cannot be streamed.
 pub(crate) const LEGACY_INFLATE_BYTES: usize = 128 << 20;
 
-/// The longest key that is held where its payload is not.
+/// Maximum key length that is buffered while streaming. Longer keys are hashed incrementally.
 const HELD_KEY_BYTES: usize = 64 << 10;
 
 const _: () = assert!(HELD_KEY_BYTES > crate::hash::KeyHasher::SHORT_BYTES);

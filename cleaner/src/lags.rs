@@ -1,4 +1,4 @@
-//! The compaction lags of a topic.
+//! Evaluation of a topic's minimum and maximum compaction lag.
 
 use std::sync::Arc;
 
@@ -8,30 +8,29 @@ use alluvium_segment::{Segment, SegmentError};
 
 use crate::group::values;
 
-/// What the times of a log's dirty segments say of `min.compaction.lag.ms` and
-/// `max.compaction.lag.ms`.
+/// The effect of `min.compaction.lag.ms` and `max.compaction.lag.ms` on a log's dirty segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CompactionLags {
-    /// The base of the first segment with a record that is too young to be cleaned.
+    /// Base offset of the first segment with a record newer than the minimum lag allows.
     pub first_young: Option<Offset>,
-    /// Milliseconds by which the oldest dirty record is late for cleaning.
+    /// Milliseconds by which the oldest dirty record exceeds the maximum lag, or 0.
     pub overdue_ms: u64,
 }
 
 impl CompactionLags {
-    /// Looks at the segments of a log from the one that may hold `first_dirty` on; the last one is
-    /// active and left out.
+    /// Computes the lags, starting at the segment that contains `first_dirty`.
     ///
-    /// Cost: one read of each dirty segment, for its first batch; with a `min.compaction.lag.ms`
-    /// its largest timestamp besides, up to the first young one.
+    /// The last segment is treated as active and ignored. If a maximum lag is set, this reads the
+    /// first batch of each dirty segment. If a minimum lag is set, it looks up each segment's
+    /// largest timestamp until one is too recent.
     ///
     /// Source: `LogCleanerManager.cleanableOffsets` and `maxCompactionDelay` in Kafka;
     /// `docs/format/compaction.md#range`.
     ///
     /// # Errors
     ///
-    /// What reading a segment yields.
+    /// Returns an error if a segment cannot be read.
     pub fn of(
         segments: &[Arc<Segment>],
         first_dirty: Offset,
@@ -47,7 +46,7 @@ impl CompactionLags {
     }
 }
 
-/// The base of the first segment with a record that is too young.
+/// Returns the base offset of the first segment with a record less than `lag_ms` old.
 fn first_young(
     dirty: &[Arc<Segment>],
     lag_ms: u64,

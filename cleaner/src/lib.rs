@@ -33,7 +33,7 @@ pub use manager::{
 pub use offset_map::OffsetMap;
 pub use options::{ActiveProducers, CleanOptions, CleanerConfig};
 
-/// The names of the metrics.
+/// Names of the metrics reported through the `metrics` facade, with their Kafka equivalents.
 pub mod metrics {
     pub use crate::manager::metrics::*;
 }

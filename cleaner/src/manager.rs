@@ -1,4 +1,4 @@
-//! Many logs, cleaned when they are dirty enough.
+//! Schedules compaction across the logs of a [`LogManager`].
 
 mod candidate;
 mod config;
@@ -33,14 +33,15 @@ use threads::Crew;
 use throttle::Throttle;
 use uncleanable::Mark;
 
-/// Cleans the compacted logs of a broker, the filthiest first, and runs their retention.
+/// Compacts a broker's logs, highest dirty ratio first, and applies retention to them.
 ///
-/// By explicit [`tick`](Self::tick)s, or on threads of its own from
-/// [`start_threads`](Self::start_threads) on. Dropping it ends what is under way, within a chunk
-/// of 256 KiB, and waits for the threads.
+/// Call [`start_threads`](Self::start_threads) to run in the background, or [`tick`](Self::tick) to
+/// run on your own thread. Dropping the cleaner cancels running compactions within 256 KiB of I/O
+/// and joins the threads.
 ///
-/// A log that cannot be cleaned is kept as it is, with the reason, and tried again by the
-/// [`RetryPolicy`]; the other logs are cleaned on. A disk that fails takes its own logs offline.
+/// A log that fails to compact is marked [`Uncleanable`] and retried according to the
+/// [`RetryPolicy`]. Other logs are unaffected. An I/O error takes only the affected log directory
+/// offline.
 ///
 /// Source: `LogCleaner` in Kafka; `docs/format/compaction.md#manager`.
 ///
@@ -74,43 +75,43 @@ pub struct LogCleaner {
     crew: Crew,
 }
 
-/// What one round did.
+/// The result of one [`LogCleaner::tick`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Round {
-    /// The log that was worked on; `None` where none is dirty enough.
+    /// The selected partition, or `None` if no log was due for compaction.
     pub partition: Option<TopicPartition>,
-    /// What became of it.
+    /// The result of compacting that partition.
     pub outcome: Outcome,
-    /// Segments of compacted logs that retention dropped.
+    /// Number of segments that retention deleted from compacted logs.
     pub segments_deleted: usize,
 }
 
-/// What became of the log of a round.
+/// The result of the compaction step of a [`Round`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// No log is dirty enough.
+    /// No log was due for compaction.
     Idle,
-    /// It is clean up to where the report says.
+    /// The log was compacted up to [`CleanReport::next_dirty_offset`].
     Cleaned(Box<CleanReport>),
-    /// The cleaning was ended: the log is cut, moved, deleted, no longer compacted, or changed
-    /// by retention meanwhile. Nothing is wrong with it.
+    /// Compaction was cancelled, for example by a truncation, move, deletion, retention or a change
+    /// of `cleanup.policy`. The log is intact.
     Stopped,
-    /// It cannot be cleaned: see [`LogCleaner::uncleanable`].
+    /// The log was marked uncleanable. See [`LogCleaner::uncleanable`].
     Failed(Arc<CleanError>),
-    /// Its disk has failed and is offline.
+    /// The log directory failed and is offline.
     DiskFailed(Arc<CleanError>),
 }
 
 impl Round {
-    /// Whether there was nothing to clean.
+    /// Returns `true` if no log was due for compaction.
     #[must_use]
     pub const fn is_idle(&self) -> bool {
         matches!(self.outcome, Outcome::Idle)
     }
 
-    /// What a cleaning did that came to its end.
+    /// Returns the report if a compaction completed.
     #[must_use]
     pub fn report(&self) -> Option<&CleanReport> {
         match &self.outcome {
@@ -128,7 +129,7 @@ struct Shared {
     throttle: Throttle,
     uncleanable: Mutex<BTreeMap<TopicPartition, Mark>>,
     stats: Stats,
-    /// The memory of ticks.
+    /// The worker that runs `tick` calls.
     own: Mutex<Worker>,
 }
 
@@ -144,17 +145,16 @@ impl fmt::Debug for Shared {
 }
 
 impl LogCleaner {
-    /// Takes the cleaning of these logs over. `gate` is the one that the log manager was started
-    /// with.
+    /// Creates a cleaner for `logs` without starting any threads.
     ///
-    /// Where it goes on in each log says the log manager
-    /// ([`cleaner_checkpoint`](LogManager::cleaner_checkpoint)), which has read that at its start.
+    /// `gate` must be the gate that the log manager was started with. Compaction of each log
+    /// resumes at its [`cleaner_checkpoint`](LogManager::cleaner_checkpoint).
     #[must_use]
     pub fn new(logs: LogManager, gate: Arc<CleanerGate>, config: LogCleanerConfig) -> Self {
         Self::with_clock(logs, gate, config, Arc::new(SystemClock::default()))
     }
 
-    /// As [`new`](Self::new), by this clock.
+    /// Like [`new`](Self::new), with a custom clock.
     #[must_use]
     pub fn with_clock(
         logs: LogManager,
@@ -176,54 +176,60 @@ impl LogCleaner {
         Self { crew: Crew::new(Arc::clone(&shared)), shared }
     }
 
-    /// Cleans the filthiest log that is due, on the caller's thread, then runs the retention of
-    /// all compacted logs. Ticks wait for one another, not for the threads.
+    /// Compacts the dirtiest eligible log on the calling thread, then applies retention to all
+    /// compacted logs.
     ///
-    /// From the first tick on, as from [`start_threads`](Self::start_threads), the log manager
-    /// leaves the retention of compacted logs to the cleaner, until [`stop`](Self::stop).
+    /// Calls to `tick` are serialized, but run concurrently with the background threads.
+    ///
+    /// The first call takes over retention of compacted logs from the log manager, as
+    /// [`start_threads`](Self::start_threads) does. [`stop`](Self::stop) hands it back.
     pub fn tick(&self) -> Round {
         self.shared.gate.set_attached(true);
         self.shared.round(&mut self.shared.own.lock())
     }
 
-    /// Starts the threads that the settings ask for. Where these are none, the log manager runs
-    /// the retention of compacted logs.
+    /// Starts the configured number of background threads.
+    ///
+    /// With zero threads, the log manager remains responsible for retention of compacted logs.
     ///
     /// # Errors
     ///
-    /// The operating system has no thread to give. Those that started work.
+    /// Returns an error if a thread cannot be spawned. Threads already started keep running.
     pub fn start_threads(&self) -> std::io::Result<()> {
         self.crew.resize(self.config().threads)
     }
 
-    /// Changes the settings: threads come and go, each after the log it is at, memory and rate
-    /// follow with the next log and the next chunk.
+    /// Applies a new configuration without interrupting running compactions.
     ///
-    /// Source: `LogCleaner.reconfigure` in Kafka, which ends all threads first.
+    /// Surplus threads exit after their current log. The memory budget applies from the next log,
+    /// and the rate limit from the next chunk of I/O.
+    ///
+    /// Source: `LogCleaner.reconfigure` in Kafka, which stops all threads first.
     ///
     /// # Errors
     ///
-    /// As [`start_threads`](Self::start_threads).
+    /// See [`start_threads`](Self::start_threads).
     pub fn reconfigure(&self, config: LogCleanerConfig) -> std::io::Result<()> {
         *self.shared.config.write() = config;
         self.shared.throttle.set(config.max_bytes_per_second);
         if self.crew.is_started() { self.crew.resize(config.threads) } else { Ok(()) }
     }
 
-    /// Ends what is under way, waits for the threads, and hands retention back to the log
-    /// manager. Nothing is cleaned afterwards but by ticks.
+    /// Cancels running compactions, joins the threads and hands retention back to the log manager.
+    ///
+    /// [`tick`](Self::tick) still works afterwards.
     pub fn stop(&self) {
         self.crew.stop();
         self.shared.gate.set_attached(false);
     }
 
-    /// The settings in force.
+    /// Returns the current configuration.
     #[must_use]
     pub fn config(&self) -> LogCleanerConfig {
         *self.shared.config.read()
     }
 
-    /// The logs that could not be cleaned, with the reason.
+    /// Returns the logs that are marked uncleanable, with the cause for each.
     #[must_use]
     pub fn uncleanable(&self) -> Vec<Uncleanable> {
         let marks = self.shared.uncleanable.lock();
@@ -231,7 +237,9 @@ impl LogCleaner {
         marks.iter().map(|(name, mark)| mark.told(name, dir(name).ok())).collect()
     }
 
-    /// Lets a log be cleaned again at once that could not be; false if there is no such log.
+    /// Clears a log's uncleanable mark so that it can be retried immediately.
+    ///
+    /// Returns `false` if the log was not marked.
     pub fn clear_uncleanable(&self, partition: &TopicPartition) -> bool {
         let cleared = self.shared.uncleanable.lock().remove(partition).is_some();
         if cleared {
@@ -240,7 +248,7 @@ impl LogCleaner {
         cleared
     }
 
-    /// What was done so far, and what could not be.
+    /// Returns a snapshot of the cleaner's statistics.
     #[must_use]
     pub fn stats(&self) -> CleanerStats {
         self.shared.stats.told(&self.shared.uncleanable_by_dir(), self.crew.dead())

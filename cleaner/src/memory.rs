@@ -1,10 +1,10 @@
-//! Memory that is read in no order: on huge pages, where the system has them.
+//! Backing memory for the offset map. Uses huge pages where available to speed up random access.
 
 use std::fmt;
 
 use memmap2::{Advice, MmapMut};
 
-/// Zeroed memory of a fixed size, in rows of 16 bytes.
+/// A fixed-size, zero-initialized array of 16-byte rows.
 pub(crate) struct Memory(Pages);
 
 enum Pages {
@@ -13,8 +13,8 @@ enum Pages {
 }
 
 impl Memory {
-    /// So many rows; `None` if the system has no room for them. A page of it is taken when it is
-    /// first written.
+    /// Allocates `rows` rows, or returns `None` if allocation fails. Pages are committed on first
+    /// write.
     pub(crate) fn zeroed(rows: usize) -> Option<Self> {
         let bytes = rows.checked_mul(ROW_BYTES)?;
         isize::try_from(bytes).ok()?;
@@ -22,7 +22,7 @@ impl Memory {
             return Some(Self(Pages::Heap(vec![0; bytes])));
         }
         let map = MmapMut::map_anon(bytes).ok()?;
-        // Without huge pages all is as before, and slower.
+        // Huge pages are only an optimization, so a failure is ignored.
         drop(map.advise(Advice::HugePage));
         Some(Self(Pages::Mapped(map)))
     }
@@ -58,5 +58,5 @@ impl fmt::Debug for Memory {
 
 pub(crate) const ROW_BYTES: usize = 16;
 
-/// Bytes of a huge page.
+/// Size of a huge page.
 const HUGE_BYTES: usize = 2 << 20;

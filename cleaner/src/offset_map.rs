@@ -1,4 +1,4 @@
-//! The last offset of every key, in fixed memory.
+//! A fixed-size hash table from record key to latest offset.
 
 use std::fmt;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -9,24 +9,28 @@ use alluvium_record_format::Offset;
 use crate::hash::KeyHasher;
 use crate::memory::{Memory, ROW_BYTES};
 
-/// Maps keys to their last offset, without the keys and without ever growing.
+/// A fixed-size map from record key to latest offset. It stores hashes instead of keys.
 ///
-/// Counts memory as Kafka does, so that both map the same records in a pass: a slot for every
-/// 24 bytes, of which the load factor may be used. Underneath, an entry takes 16 bytes: 80 bits
-/// of a keyed 128-bit hash, and an offset of 48 bits relative to that of the last
-/// [`clear`](Self::clear). The rest of the hash says where the entry lies. So at most two thirds of
-/// the entries are in use where Kafka's map is full: 0.60 with a load factor of 0.9, 0.67 with 1.0.
-/// The cleaner's own map leaves a sixteenth of its memory to what its first walk notes: 0.64 and
-/// 0.71. A key costs one cache miss. Large maps ask for huge pages.
+/// Source: `SkimpyOffsetMap` in Kafka, which stores 128-bit MD5 hashes.
 ///
-/// Two keys are taken for one if their 80 bits agree and they lie in one run of entries. The hash
-/// has a secret, drawn for each map, and of keys of up to 64 bytes any two agree in 80 bits with
-/// a probability of 2⁻⁸⁰, whatever the keys are: among `n` keys of a pass any do with less than
-/// `n² / 2^81`, 10⁻¹¹ with 128 MiB in full use. That they lie near each other as well makes it
-/// `4 n² / (s · 2^80)` for `s` entries and a hash that scatters them evenly: 10⁻¹⁷. Longer keys
-/// have the bounds of `SipHash`.
+/// # Capacity
 ///
-/// Source: `SkimpyOffsetMap` in Kafka, which keeps 128 bits of MD5.
+/// Capacity is computed as in Kafka, so that both cover the same records in a run: one slot per 24
+/// bytes, multiplied by the load factor.
+///
+/// An entry occupies only 16 bytes: 80 bits of a keyed 128-bit hash, and a 48-bit offset relative
+/// to the base passed to [`clear`](Self::clear). The other hash bits select the slot. A full table
+/// is therefore 60% occupied at a load factor of 0.9, and 67% at 1.0. [`Cleaner`](crate::Cleaner)
+/// reserves a sixteenth of the memory for per-offset bitmaps, which raises this to 64% and 71%. A
+/// lookup costs one cache miss. Large maps request huge pages.
+///
+/// # Collisions
+///
+/// Two keys collide if their 80 stored bits match and they share a probe sequence. Each map has a
+/// random seed, so any two distinct keys of up to 64 bytes match with probability 2⁻⁸⁰. Among `n`
+/// keys, the probability of any match is below `n² / 2^81`, or 10⁻¹¹ for a full 128 MiB map. If
+/// keys spread evenly over `s` slots, the probability of a collision is `4 n² / (s · 2^80)`, or
+/// 10⁻¹⁷. Longer keys have the bounds of `SipHash`.
 ///
 /// # Examples
 ///
@@ -49,42 +53,43 @@ pub struct OffsetMap {
     base: Offset,
     len: usize,
     capacity: usize,
-    /// The system had no room for what was asked for.
+    /// Whether the table could not be allocated.
     is_refused: bool,
 }
 
-/// What the map knows a key by.
+/// A key's hash, split into a tag and a starting slot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place {
-    /// Part of the hash, where it stands in an entry.
+    /// The 80 stored hash bits, shifted to their position in an entry.
     tag: u128,
-    /// Where the search begins.
+    /// The slot where linear probing starts.
     at: usize,
 }
 
-/// What became of a record that was put.
+/// The result of an insertion.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Put {
-    /// Nothing: the map is full.
+    /// The map is full, or the offset is outside its range. Nothing was inserted.
     Full,
-    /// It is the first of its key.
+    /// The key was not in the map.
     New,
-    /// Its key was last seen here.
+    /// The key was in the map with this offset.
     Replaced(Offset),
 }
 
 impl OffsetMap {
-    /// A map of `memory_bytes`, of whose slots the part `load_factor` may be used: Kafka's
-    /// `log.cleaner.dedupe.buffer.size` a thread, and `log.cleaner.io.buffer.load.factor`.
+    /// Creates an empty map that uses `memory_bytes` of memory.
     ///
-    /// The memory is taken from the system as it is first used. If the system has no room for it,
-    /// the map takes no key: its [`capacity`](Self::capacity) is 0.
+    /// `memory_bytes` is one thread's share of `log.cleaner.dedupe.buffer.size`. `load_factor` is
+    /// the usable fraction of the slots (`log.cleaner.io.buffer.load.factor`).
+    ///
+    /// Memory is committed on first use. If allocation fails, [`capacity`](Self::capacity) is 0.
     #[must_use]
     pub fn new(memory_bytes: usize, load_factor: f64) -> Self {
         Self::sharing(memory_bytes, load_factor, 0)
     }
 
-    /// As [`new`](Self::new), but leaves so much of the memory to others.
+    /// Like [`new`](Self::new), with the same capacity but `others_bytes` less memory.
     pub(crate) fn sharing(memory_bytes: usize, load_factor: f64, others_bytes: usize) -> Self {
         let capacity = kafka_capacity(memory_bytes / KAFKA_SLOT_BYTES, load_factor);
         let own_bytes = memory_bytes.saturating_sub(others_bytes);
@@ -101,7 +106,7 @@ impl OffsetMap {
         }
     }
 
-    /// Drops all keys. From now on offsets must be at or above `base`.
+    /// Removes all keys and sets the lowest offset that the map accepts.
     pub fn clear(&mut self, base: Offset) {
         if self.len > 0 {
             self.entries.rows_mut().fill([0; ROW_BYTES]);
@@ -110,14 +115,17 @@ impl OffsetMap {
         self.base = base;
     }
 
-    /// Notes that `key` was last seen at `offset`. False if nothing was noted, because the map is
-    /// full: then that is so for known keys too, as in Kafka.
+    /// Sets the latest offset of `key`.
+    ///
+    /// Returns `false` and changes nothing if the map is full. As in Kafka, this applies even if
+    /// the key is already present. Also returns `false` if `offset` is below the base offset, or
+    /// 2⁴⁸ − 1 or more above it.
     #[inline]
     pub fn put(&mut self, key: &[u8], offset: Offset) -> bool {
         !matches!(self.put_at(self.place(key), offset), Put::Full)
     }
 
-    /// As [`put`](Self::put), for a key that was hashed before.
+    /// Like [`put`](Self::put), for an already hashed key.
     #[inline]
     pub(crate) fn put_at(&mut self, place: Place, offset: Offset) -> Put {
         if self.len >= self.capacity {
@@ -132,57 +140,56 @@ impl OffsetMap {
         self.offset_in(before).map_or(Put::New, Put::Replaced)
     }
 
-    /// The offset that was last noted for `key`.
+    /// Returns the offset most recently stored for `key`.
     #[inline]
     #[must_use]
     pub fn last_offset(&self, key: &[u8]) -> Option<Offset> {
         self.last_offset_at(self.place(key))
     }
 
-    /// As [`last_offset`](Self::last_offset), for a key that was hashed before.
+    /// Like [`last_offset`](Self::last_offset), for an already hashed key.
     #[inline]
     pub(crate) fn last_offset_at(&self, place: Place) -> Option<Offset> {
         self.offset_in(u128::from_le_bytes(self.entries.rows()[self.find(place.tag, place.at)]))
     }
 
-    /// Number of keys.
+    /// Returns the number of keys in the map.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is no key.
+    /// Returns `true` if the map contains no keys.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The most keys that it takes.
+    /// Returns the maximum number of keys that the map can hold.
     #[must_use]
     pub const fn capacity(&self) -> usize {
         self.capacity
     }
 
-    /// Whether the system had no room for the map.
+    /// Returns `true` if the table could not be allocated.
     pub(crate) const fn is_refused(&self) -> bool {
         self.is_refused
     }
 
-    /// The offset part of an entry, which is never 0.
+    /// Encodes `offset` relative to the base. The result is never 0, which marks an empty slot.
     fn relative(&self, offset: Offset) -> Option<u128> {
         let relative = offset.get().checked_sub(self.base.get())?.checked_add(1)?;
         u128::try_from(relative).ok().filter(|relative| (1..=OFFSET_MASK).contains(relative))
     }
 
-    /// The offset of an entry; `None` for a free one.
+    /// Decodes the offset of an entry, or returns `None` for an empty slot.
     #[inline]
     fn offset_in(&self, entry: u128) -> Option<Offset> {
         let relative = i64::try_from(entry & OFFSET_MASK).ok()?.checked_sub(1)?;
         (entry != EMPTY).then(|| Offset::new(self.base.get().saturating_add(relative)))
     }
 
-    /// Reads the entries where the search for these begins: all at once, where one search after
-    /// the other would wait for memory each time.
+    /// Loads the starting slots of several keys so that their cache misses overlap.
     pub(crate) fn touch(&self, places: impl Iterator<Item = Place>) {
         let entries = self.entries.rows();
         black_box(places.fold(0, |all, place| all ^ u128::from_le_bytes(entries[place.at])));
@@ -194,12 +201,12 @@ impl OffsetMap {
         self.place_of(self.hasher.hash(key))
     }
 
-    /// The hasher of its keys.
+    /// Returns the map's key hasher.
     pub(crate) const fn hasher(&self) -> &KeyHasher {
         &self.hasher
     }
 
-    /// Where a key with this hash goes.
+    /// Splits a hash into its tag and starting slot.
     #[inline]
     pub(crate) fn place_of(&self, (first, second): (u64, u64)) -> Place {
         let tag = (u128::from(first) << 64) | (u128::from(second & 0xffff) << OFFSET_BITS);
@@ -208,7 +215,8 @@ impl OffsetMap {
         Place { tag, at: usize::try_from(at).unwrap_or(0) }
     }
 
-    /// The entry with this tag, or the free one where it belongs. There always is one.
+    /// Returns the slot that holds `tag`, or the empty slot where it belongs. The table always has
+    /// an empty slot.
     #[inline]
     fn find(&self, tag: u128, start: usize) -> usize {
         let is_it = |entry: &[u8; ROW_BYTES]| {
@@ -242,7 +250,7 @@ fn kafka_capacity(slots: usize, load_factor: f64) -> usize {
     (slots as f64 * load_factor.clamp(0.0, 1.0)) as usize
 }
 
-/// What Kafka's map takes for a key: 16 bytes of hash, 8 of offset.
+/// Size of a slot in Kafka's map: a 16-byte hash and an 8-byte offset.
 const KAFKA_SLOT_BYTES: usize = 24;
 
 const EMPTY: u128 = 0;

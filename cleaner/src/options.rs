@@ -1,4 +1,4 @@
-//! What a cleaning is told.
+//! Options for a compaction run.
 
 use std::collections::HashMap;
 
@@ -8,31 +8,39 @@ use alluvium_recovery::ProducerEntry;
 use alluvium_segment::SegmentConfig;
 use alluvium_sparse_index::AbortedTxn;
 
-/// Memory of one cleaner: Kafka's broker settings, for one of its threads.
+/// The memory budget of one [`Cleaner`](crate::Cleaner).
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_cleaner::{Cleaner, CleanerConfig};
+///
+/// // Holds about 630,000 distinct keys per run.
+/// let cleaner = Cleaner::new(CleanerConfig::new().map_bytes(16 << 20));
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct CleanerConfig {
-    /// Bytes of the offset map: `log.cleaner.dedupe.buffer.size`, default 128 MiB.
+    /// Size of the offset map (`log.cleaner.dedupe.buffer.size`). Defaults to 128 MiB.
     pub map_bytes: usize,
-    /// The part of the map's slots that may be used: `log.cleaner.io.buffer.load.factor`,
-    /// default 0.9.
+    /// Usable fraction of the map's slots (`log.cleaner.io.buffer.load.factor`). Defaults to 0.9.
     pub load_factor: f64,
 }
 
 impl CleanerConfig {
-    /// Kafka's defaults.
+    /// Returns Kafka's defaults.
     #[must_use]
     pub const fn new() -> Self {
         Self { map_bytes: 128 << 20, load_factor: 0.9 }
     }
 
-    /// Sets the memory of the offset map.
+    /// Sets the size of the offset map in bytes.
     #[must_use]
     pub const fn map_bytes(self, bytes: usize) -> Self {
         Self { map_bytes: bytes, ..self }
     }
 
-    /// Sets the part of the map's slots that may be used.
+    /// Sets the usable fraction of the map's slots.
     #[must_use]
     pub const fn load_factor(self, factor: f64) -> Self {
         Self { load_factor: factor, ..self }
@@ -45,7 +53,20 @@ impl Default for CleanerConfig {
     }
 }
 
-/// What one cleaning is told about its log.
+/// The offset range, topic settings and log state for one compaction run.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_cleaner::CleanOptions;
+/// use alluvium_record_format::{Offset, Timestamp};
+///
+/// let (checkpoint, active_base) = (Offset::new(1_000), Offset::new(5_000));
+/// let options = CleanOptions::new(checkpoint, active_base, Timestamp::new(1_700_000_000_000))
+///     .high_watermark(Offset::new(5_200))
+///     .delete_retention_ms(3_600_000)
+///     .dry_run(true);
+/// ```
 #[derive(Clone, Debug)]
 pub struct CleanOptions {
     pub(crate) first_dirty: Offset,
@@ -62,12 +83,13 @@ pub struct CleanOptions {
 }
 
 impl CleanOptions {
-    /// Cleans offsets `first_dirty..first_uncleanable`, against everything before. `now` decides
-    /// which tombstones and markers have lived long enough. All else as Kafka's defaults, and no
-    /// producer counts as active.
+    /// Creates options for the dirty range `first_dirty..first_uncleanable`.
     ///
-    /// `first_uncleanable` must be the base offset of a segment, at most the high watermark and
-    /// the last stable offset; the segment with this base is not touched, nor are those after it.
+    /// `now` determines which tombstones and transaction markers have expired. The other settings
+    /// start at Kafka's defaults, with no active producers.
+    ///
+    /// `first_uncleanable` must be a segment's base offset, and must not exceed the high watermark
+    /// or the last stable offset. That segment and all later ones are left unchanged.
     #[must_use]
     pub fn new(first_dirty: Offset, first_uncleanable: Offset, now: Timestamp) -> Self {
         Self {
@@ -85,7 +107,9 @@ impl CleanOptions {
         }
     }
 
-    /// What the settings of a topic say: the four that follow.
+    /// Sets [`delete_retention_ms`](Self::delete_retention_ms),
+    /// [`segment_bytes`](Self::segment_bytes), [`max_record_bytes`](Self::max_record_bytes) and
+    /// [`segment`](Self::segment) from a topic's configuration.
     #[must_use]
     pub fn topic(self, config: &LogConfig) -> Self {
         let record_bytes = config.max_decompressed_message_bytes();
@@ -95,61 +119,66 @@ impl CleanOptions {
             .segment(config.segment())
     }
 
-    /// Milliseconds that tombstones and markers live after the pass that first finds them alone:
-    /// `delete.retention.ms`, default one day.
+    /// Sets how long tombstones and transaction markers are retained (`delete.retention.ms`).
+    /// Defaults to one day.
+    ///
+    /// The period starts with the first run that retains the tombstone, or that finds no data left
+    /// in the marker's transaction.
     #[must_use]
     pub const fn delete_retention_ms(mut self, ms: i64) -> Self {
         self.delete_retention_ms = ms;
         self
     }
 
-    /// Bytes up to which segments are merged: `segment.bytes`, default 1 GiB. Indexes are merged
-    /// up to the largest size that [`segment`](Self::segment) gives them.
+    /// Sets the maximum combined size of merged segments (`segment.bytes`). Defaults to 1 GiB.
+    ///
+    /// The maximum index size in [`segment`](Self::segment) also limits merging.
     #[must_use]
     pub const fn segment_bytes(mut self, bytes: u32) -> Self {
         self.segment_bytes = bytes;
         self
     }
 
-    /// The most bytes of a record in a compressed batch: `max.decompressed.message.bytes`.
+    /// Sets the maximum size of a record in a compressed batch (`max.decompressed.message.bytes`).
     #[must_use]
     pub const fn max_record_bytes(mut self, bytes: usize) -> Self {
         self.max_record_bytes = bytes;
         self
     }
 
-    /// The settings of the segments that are written: `index.interval.bytes` and
-    /// `segment.index.bytes`. They are never preallocated.
+    /// Sets the index settings of the output segments (`index.interval.bytes` and
+    /// `segment.index.bytes`). Output segments are never preallocated.
     #[must_use]
     pub const fn segment(mut self, config: SegmentConfig) -> Self {
         self.segment = config.preallocate_bytes(None);
         self
     }
 
-    /// The high watermark: the batch that ends there stays, empty if need be, so that the log
-    /// does not seem to end earlier.
+    /// Sets the high watermark.
+    ///
+    /// The batch that ends just below it is retained even if it becomes empty, so that consumers
+    /// can still reach the end of the log.
     #[must_use]
     pub const fn high_watermark(mut self, offset: Offset) -> Self {
         self.high_watermark = Some(offset);
         self
     }
 
-    /// The producers whose last batch stays, empty if need be.
+    /// Sets the active producers. The last batch of each is retained even if it becomes empty.
     #[must_use]
     pub fn active_producers(mut self, producers: ActiveProducers) -> Self {
         self.producers = producers;
         self
     }
 
-    /// The aborted transactions. Without this call they are taken from the transaction indexes
-    /// of the segments.
+    /// Sets the aborted transactions. By default they are read from the transaction indexes.
     #[must_use]
     pub fn aborted(mut self, aborted: Vec<AbortedTxn>) -> Self {
         self.aborted = Some(aborted);
         self
     }
 
-    /// Whether to do all but write: the report says what a cleaning would do.
+    /// Enables a dry run, which produces the report without writing any files.
     #[must_use]
     pub const fn dry_run(mut self, yes: bool) -> Self {
         self.dry_run = yes;
@@ -157,9 +186,22 @@ impl CleanOptions {
     }
 }
 
-/// The last thing that each active producer wrote.
+/// The last batch written by each active producer.
+///
+/// Compaction retains these batches so that producer state can be rebuilt from the log. Use
+/// [`insert`](Self::insert), or collect an iterator of [`ProducerEntry`] references.
 ///
 /// Source: `LastRecord` in Kafka.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_cleaner::ActiveProducers;
+/// use alluvium_record_format::{Offset, ProducerEpoch, ProducerId};
+///
+/// let mut producers = ActiveProducers::default();
+/// producers.insert(ProducerId::new(7), ProducerEpoch::new(0), Some(Offset::new(41)));
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ActiveProducers(HashMap<ProducerId, Last>);
 
@@ -167,13 +209,14 @@ pub struct ActiveProducers(HashMap<ProducerId, Last>);
 enum Last {
     /// A data batch that ends at this offset.
     Data(Offset),
-    /// A marker of this epoch, and no data in that epoch.
+    /// A transaction marker in an epoch that has no data batches.
     Marker(ProducerEpoch),
 }
 
 impl ActiveProducers {
-    /// A producer whose last data batch ends at `last_data_offset`; without one, its last batch
-    /// is a marker of its epoch.
+    /// Adds a producer whose last data batch ends at `last_data_offset`.
+    ///
+    /// Pass `None` if the producer has written only transaction markers in `epoch`.
     pub fn insert(
         &mut self,
         id: ProducerId,
@@ -183,7 +226,7 @@ impl ActiveProducers {
         self.0.insert(id, last_data_offset.map_or(Last::Marker(epoch), Last::Data));
     }
 
-    /// Whether the batch with these facts is the last one of an active producer.
+    /// Returns `true` if the described batch is the last batch of an active producer.
     pub(crate) fn is_last(
         &self,
         id: ProducerId,

@@ -1,4 +1,4 @@
-//! Where the batches of one group go.
+//! Writes the `.cleaned` segments of one group.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,44 +12,46 @@ use alluvium_sparse_index::AbortedTxn;
 
 use crate::cached::let_go;
 
-/// The new segments of one group: one, unless offsets or bytes do not fit into one. A batch that
-/// is built again may grow, so one may be a little larger than `segment.bytes`, as in Kafka.
+/// A buffered writer for the cleaned segments of one group.
 ///
-/// Its files go when it is dropped unfinished, a panic included: left in place, their names would
-/// tell a start after a later swap that the swap had not come to its end.
+/// Produces one segment unless its relative offsets or file size would overflow. A rebuilt batch
+/// can grow, so a segment may slightly exceed `segment.bytes`, as in Kafka.
+///
+/// Dropping an unfinished writer deletes its files, also during a panic. Leftover `.cleaned` files
+/// would make recovery treat a later swap as incomplete.
 #[derive(Debug)]
 pub(crate) struct Output {
     dir: Arc<PartitionDir>,
     config: SegmentConfig,
-    /// The base offset of the segment that is being written.
+    /// Base offset of the current segment.
     base: Offset,
     /// The last offset that was pushed.
     last: Option<Offset>,
     /// `None` in a dry run.
     active: Option<ActiveSegment>,
-    /// With the bytes of each that do not stay in the page cache.
+    /// Sealed segments, each with the byte ranges to evict from the page cache.
     done: Vec<(Arc<Segment>, Vec<Range<u64>>)>,
-    /// Whole batches that wait to be written.
+    /// Complete batches that have not been written yet.
     pending: Vec<u8>,
-    /// Whether what is pushed is to stay in the page cache.
+    /// Whether pushed batches should stay in the page cache.
     cached: bool,
-    /// Bytes of the segment that are not.
+    /// Byte ranges of the current segment to evict from the page cache.
     passing: Vec<Range<u64>>,
-    /// Bytes of the segment, those that wait included.
+    /// Size of the current segment, including pending bytes.
     size: u64,
     written: u64,
 }
 
-/// Why a batch was not taken.
+/// An error from [`Output::push`].
 #[derive(Debug)]
 pub(crate) enum PushError {
-    /// It does not lie above all before it, in order from its first offset to its last.
+    /// The batch does not start after the previous one, or it ends before it starts.
     Falls(Offset),
     Write(SegmentError),
 }
 
 impl Output {
-    /// Makes the first segment, with the suffix `.cleaned`. A `dry` output makes no file.
+    /// Creates the first `.cleaned` segment. If `dry` is set, no files are created.
     pub(crate) fn begin(
         dir: &Arc<PartitionDir>,
         base: Offset,
@@ -75,7 +77,7 @@ impl Output {
         Ok(output)
     }
 
-    /// Says whether what is pushed from now on is to stay in the page cache.
+    /// Sets whether subsequent batches should stay in the page cache.
     pub(crate) fn set_cached(&mut self, yes: bool) -> Result<(), SegmentError> {
         if self.cached != yes && !self.pending.is_empty() {
             self.write()?;
@@ -84,10 +86,10 @@ impl Output {
         Ok(())
     }
 
-    /// Adds a whole batch.
+    /// Appends one complete batch.
     pub(crate) fn push(&mut self, batch: &[u8]) -> Result<(), PushError> {
         let (first, last) = ends(batch);
-        // With it the base of every new segment rises too.
+        // This check also ensures that the base offsets of new segments increase.
         if first < self.base || last < first || self.last.is_some_and(|before| first <= before) {
             return Err(PushError::Falls(first));
         }
@@ -105,17 +107,17 @@ impl Output {
         Ok(())
     }
 
-    /// Notes an aborted transaction whose marker comes next.
+    /// Adds an aborted transaction to the transaction index. Its marker must be pushed next.
     pub(crate) fn aborted(&self, txn: AbortedTxn) -> Result<(), SegmentError> {
         self.active.as_ref().map_or(Ok(()), |active| active.segment().append_aborted(txn))
     }
 
-    /// Bytes written since the last call.
+    /// Returns the number of bytes written since the previous call.
     pub(crate) fn take_written(&mut self) -> u64 {
         std::mem::take(&mut self.written)
     }
 
-    /// Seals the segments, makes them durable and as old as the last one that they replace.
+    /// Seals and fsyncs the segments, and gives them the modification time of `last`.
     pub(crate) fn finish(mut self, last: &Segment) -> Result<Vec<Arc<Segment>>, SegmentError> {
         let finished = self.seal().and_then(|()| {
             let age = last.modified()?;
@@ -143,10 +145,10 @@ impl Output {
         Ok(())
     }
 
-    /// Goes on in another segment.
+    /// Seals the current segment and starts a new one at `base`.
     fn roll(&mut self, base: Offset) -> Result<(), SegmentError> {
-        // One that is empty, because its base is out of reach of all that comes, stays for the
-        // swap: by its name a start finds the old one that must go.
+        // The current segment is empty if the first batch already overflows its relative offsets.
+        // Keep it for the swap: recovery uses its name to find the old segment to delete.
         if self.active.is_some() {
             self.seal()?;
             self.create(base)?;
@@ -187,7 +189,8 @@ impl Output {
 }
 
 impl Drop for Output {
-    /// What cannot be removed now goes before the next group of this name, or at the next start.
+    /// Deletes unfinished output. Files that cannot be deleted are removed when the group is next
+    /// compacted, or at startup.
     fn drop(&mut self) {
         let active = self.active.take().map(|active| Arc::clone(active.segment()));
         for segment in self.done.iter().map(|(segment, _)| segment).chain(&active) {
@@ -202,7 +205,7 @@ impl From<SegmentError> for PushError {
     }
 }
 
-/// First and last offset of a whole batch.
+/// Returns the base offset and last offset of a complete batch.
 fn ends(batch: &[u8]) -> (Offset, Offset) {
     match BatchHeader::parse(batch, Position::new(0)) {
         Ok(header) => (header.base_offset(), header.last_offset()),
@@ -210,10 +213,10 @@ fn ends(batch: &[u8]) -> (Offset, Offset) {
     }
 }
 
-/// How many bytes are written at a time, a larger batch excepted.
+/// Size of the write buffer. A larger batch is written in one call.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The largest log file.
+/// Maximum size of a `.log` file.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
 
 #[cfg(test)]
@@ -223,7 +226,7 @@ mod tests {
 
     use super::*;
 
-    /// A batch of two records.
+    /// Builds a batch of two records.
     fn batch(base: i64) -> Vec<u8> {
         let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(base)));
         for key in [b"a", b"b"] {
@@ -247,7 +250,7 @@ mod tests {
         falls(&mut output, 5);
         falls(&mut output, 20);
         falls(&mut output, 21);
-        // Out of reach, so a segment of its own.
+        // The relative offset overflows, so a new segment starts.
         output.push(&batch(1 << 40)).unwrap();
         assert_eq!(output.base, Offset::new(1 << 40));
         falls(&mut output, 22);

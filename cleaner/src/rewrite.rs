@@ -1,4 +1,4 @@
-//! Copies what stays of a group of segments.
+//! Second pass: copies the retained records of each segment group.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::output::{Output, PushError};
 use crate::rules::{Fate, Rules, Survivors};
 use crate::transactions::{Marker, Transactions};
 
-/// Memory that is used from batch to batch.
+/// Buffers that are reused across batches.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     pub(crate) reader: Reader,
@@ -29,7 +29,7 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// For the keys of a map.
+    /// Creates empty buffers for use with `map`.
     pub(crate) fn of(map: &OffsetMap) -> Self {
         Self {
             reader: Reader::of(map),
@@ -39,28 +39,28 @@ impl Scratch {
     }
 }
 
-/// One run over the groups of a log. What it knows of transactions outlives a group.
+/// The state of the second pass. Transaction state carries over from group to group.
 #[derive(Debug)]
 pub(crate) struct Rewrite<'a> {
     pub(crate) rules: Rules<'a>,
     pub(crate) scratch: &'a mut Scratch,
     pub(crate) transactions: Transactions,
-    /// Tombstones of magic 0 and 1 go in segments that were last changed up to here.
+    /// Magic 0 and 1 tombstones are removed from segments last modified at or before this time.
     pub(crate) legacy_horizon: Timestamp,
     pub(crate) counts: Counts,
 }
 
-/// Why a batch could not be handled: with the file's path it becomes a [`CleanError`].
+/// A failure to process one batch. The caller adds the file path to make a [`CleanError`].
 enum Trouble {
     Corrupt(Corruption),
     Build(BuildError),
     Write(alluvium_segment::SegmentError),
-    /// What is to be written lies below what was.
+    /// The batch does not start after the previously written batch.
     Falls(Offset),
 }
 
 impl Rewrite<'_> {
-    /// Copies what stays of `group` into `output`. `segments` are all of the log.
+    /// Copies the retained records of `group` to `output`. `segments` is the whole log.
     pub(crate) fn group(
         &mut self,
         segments: &[Arc<Segment>],
@@ -164,8 +164,8 @@ impl Rewrite<'_> {
         self.rebuild(batch, settings, output)
     }
 
-    /// Whether nothing needs the batch: its transaction was aborted, or it is a marker without
-    /// batches to end.
+    /// Returns `true` for aborted data, and for a marker whose transaction has no batches left.
+    /// Updates the transaction state and the output's transaction index.
     fn is_idle(&mut self, batch: &Batch<'_>, output: &Output) -> Result<bool, Trouble> {
         let header = batch.header();
         if !header.attributes().is_control() {
@@ -183,7 +183,7 @@ impl Rewrite<'_> {
         }
     }
 
-    /// Builds the batch again with the records that stay, in its old range of offsets.
+    /// Rebuilds a batch from its retained records, preserving its offset range.
     fn rebuild(
         &mut self,
         batch: &Batch<'_>,
@@ -209,8 +209,8 @@ impl Rewrite<'_> {
         Self::push_built(builder, &mut self.counts, output)
     }
 
-    /// An entry of magic 0 or 1 becomes a batch of magic 2, also where all its messages stay:
-    /// a segment that is written holds nothing else.
+    /// Converts a magic 0 or 1 entry to a magic 2 batch, even if all its messages are retained.
+    /// Output segments contain only magic 2.
     fn legacy(
         &mut self,
         entry: &LegacyEntry<'_>,
@@ -271,7 +271,7 @@ impl Rewrite<'_> {
         Self::push_built(builder, &mut self.counts, output)
     }
 
-    /// When what is alone as of now may go.
+    /// Returns the delete horizon that this run assigns to tombstones and markers.
     const fn horizon(&self) -> Timestamp {
         let options = self.rules.options;
         Timestamp::new(options.now.get().saturating_add(options.delete_retention_ms))
@@ -293,7 +293,7 @@ impl Rewrite<'_> {
     }
 }
 
-/// Copies the records that stay, none of which is held.
+/// Streams the retained records into `builder` without buffering a whole record.
 fn append_pieces(
     mut records: RecordStream<'_>,
     mut keep: impl Iterator<Item = bool>,

@@ -1,4 +1,4 @@
-//! Which batches and records stay.
+//! Decides which batches and records are retained.
 
 use alluvium_record_format::{Batch, BatchHeader, Corruption, LegacyEntry, Offset};
 
@@ -8,28 +8,28 @@ use crate::offset_map::OffsetMap;
 use crate::options::CleanOptions;
 use crate::verdicts::Verdicts;
 
-/// What happens to a batch.
+/// How a batch is retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// Goes without a look at its records.
+    /// Discard the batch without reading its records.
     Delete,
-    /// Goes if no record stays.
+    /// Discard the batch if none of its records are retained.
     DeleteEmpty,
-    /// Stays, if need be without a record.
+    /// Retain the batch even if it becomes empty.
     RetainEmpty,
 }
 
-/// The records of a batch that stay.
+/// The retained records of one batch.
 #[derive(Debug, Default)]
 pub(crate) struct Survivors {
-    /// Of each record, in order; may be empty if none stays. A batch that inflates to two
-    /// thousand million records takes 256 MiB here, which the next one gives back.
+    /// One bit per record, set if the record is retained. May be empty if none is. Two billion
+    /// records need 256 MiB, which is released at the next batch.
     pub(crate) keep: Bits,
-    /// All of them.
+    /// Number of records evaluated.
     pub(crate) seen: u64,
     pub(crate) count: u64,
     pub(crate) has_tombstone: bool,
-    /// Records that are not decided yet.
+    /// Records queued for a batched map lookup.
     waiting: Vec<Hashed>,
 }
 
@@ -39,7 +39,7 @@ impl Survivors {
     }
 }
 
-/// The rules of one cleaning.
+/// The retention rules of one compaction run.
 ///
 /// Source: `Cleaner.cleanInto` and `Cleaner.shouldRetainRecord` in Kafka;
 /// `docs/format/compaction.md#rules`.
@@ -52,7 +52,8 @@ pub(crate) struct Rules<'a> {
 }
 
 impl Rules<'_> {
-    /// Whether the records of a batch go that nothing needs any more.
+    /// Returns `true` if all records of the batch are discarded. Aborted data is discarded
+    /// immediately, and an obsolete marker once its delete horizon is reached.
     pub(crate) fn drops_records(&self, header: &BatchHeader, is_idle: bool) -> bool {
         let is_due = || header.delete_horizon().is_some_and(|horizon| horizon <= self.options.now);
         is_idle && (!header.attributes().is_control() || is_due())
@@ -73,12 +74,12 @@ impl Rules<'_> {
         }
     }
 
-    /// Whether the log seems to end with a batch that ends here.
+    /// Returns `true` if `last_offset` is the last offset below the high watermark.
     pub(crate) fn is_at_high_watermark(&self, last_offset: Offset) -> bool {
         last_offset.checked_add(1).is_some_and(|next| Some(next) == self.options.high_watermark)
     }
 
-    /// Picks the records of a batch that stay.
+    /// Selects the records of a batch to retain.
     pub(crate) fn pick(
         &self,
         reader: &mut Reader,
@@ -115,7 +116,7 @@ impl Rules<'_> {
         Ok(())
     }
 
-    /// As [`pick`](Self::pick), for an entry of magic 0 or 1.
+    /// Like [`pick`](Self::pick), for a magic 0 or 1 entry.
     pub(crate) fn pick_legacy(
         &self,
         reader: &mut Reader,
@@ -132,7 +133,7 @@ impl Rules<'_> {
         Ok(())
     }
 
-    /// Puts a record off until there are enough to be looked up together.
+    /// Queues a record, and evaluates the queue once it is full.
     #[inline]
     fn wait(&self, key: Key<'_>, tombstones_stay: bool, survivors: &mut Survivors) {
         survivors.waiting.push(Hashed::of(self.map, key));

@@ -1,4 +1,4 @@
-//! Which batches belong to aborted transactions, and which markers are still needed.
+//! Tracks which batches are aborted and which transaction markers are still needed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -6,41 +6,41 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alluvium_record_format::{BatchHeader, Offset};
 use alluvium_sparse_index::AbortedTxn;
 
-/// The transactions along a walk over batches in offset order.
+/// Transaction state for a scan of batches in offset order.
 ///
 /// Source: `CleanedTransactionMetadata` in Kafka.
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
-    /// Aborted ones that have not begun.
+    /// Aborted transactions that the scan has not reached.
     pending: BinaryHeap<Reverse<Aborted>>,
-    /// Aborted ones that have begun, by producer, and whether a batch of them was seen.
+    /// Ongoing aborted transactions by producer ID, each with whether a batch was seen.
     aborted: BTreeMap<i64, (AbortedTxn, bool)>,
-    /// Producers with a batch that stays, since their last marker.
+    /// Producers with a non-aborted transactional batch since their last marker.
     committed: BTreeSet<i64>,
 }
 
-/// Ordered by where the transaction began.
+/// An aborted transaction, ordered by first offset.
 #[derive(Debug, PartialEq, Eq)]
 struct Aborted(AbortedTxn);
 
-/// What a marker says about the batches before it.
+/// Whether a control batch is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Marker {
-    /// Nothing is left that it could end.
+    /// No batches of its transaction remain.
     Idle,
-    /// Batches that it commits are left, or it is no end of a transaction.
+    /// It commits remaining batches, or it is not a transaction marker.
     Needed,
-    /// Batches that it aborts were there until now: note the transaction in the new index.
+    /// It aborts batches seen in this scan, so the transaction belongs in the new index.
     Aborts(AbortedTxn),
 }
 
 impl Transactions {
-    /// Takes in aborted transactions, in any order. Those taken in before do no harm.
+    /// Adds aborted transactions in any order. Duplicates are allowed.
     pub(crate) fn expect(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
         self.pending.extend(aborted.into_iter().map(|txn| Reverse(Aborted(txn))));
     }
 
-    /// Whether this data batch was aborted.
+    /// Processes a data batch and returns `true` if it was aborted.
     pub(crate) fn data(&mut self, header: &BatchHeader) -> bool {
         self.begin_up_to(header.last_offset());
         if !header.attributes().is_transactional() {
@@ -55,8 +55,9 @@ impl Transactions {
         false
     }
 
-    /// What this control batch, whose first record is of this type, is still needed for. An
-    /// empty one was cleaned before.
+    /// Processes a control batch and returns whether it is still needed.
+    ///
+    /// `control_type` is the type of its first record, or `None` if an earlier run emptied it.
     pub(crate) fn control(&mut self, header: &BatchHeader, control_type: Option<i16>) -> Marker {
         self.begin_up_to(header.last_offset());
         let producer = header.producer_id_raw();
@@ -96,6 +97,6 @@ impl PartialOrd for Aborted {
     }
 }
 
-/// Control types as stored.
+/// On-disk control record types.
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;

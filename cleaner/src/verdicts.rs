@@ -1,54 +1,54 @@
-//! What the first walk found of each offset, so that the second need not look at keys again.
+//! Per-offset results of the first pass, which let the second pass skip key lookups.
 
 use alluvium_record_format::{BatchHeader, Offset};
 
-/// Three bits for each offset of the dirty part, as far as their memory reaches: whether the
-/// first walk took the record in, whether no later one has its key, whether it is a tombstone.
+/// Three bits per dirty offset, up to a memory limit: whether the first pass saw a record there,
+/// whether it is the latest for its key, and whether it is a tombstone.
 ///
-/// A record that the map was asked about stays in the second walk if it is the last of its key,
-/// which is known here after the first. So batches that lose all records or none need not be
-/// inflated, and no key is hashed twice.
+/// These bits determine whether the record is retained. The second pass therefore does not hash its
+/// key again, and need not decompress a batch that loses all or none of its records.
 ///
-/// What is not known for sure counts as unknown: offsets that do not rise, or lie outside their
-/// batch, make all of it unknown.
+/// An offset that does not increase, or is outside its batch, invalidates all the bitmaps. The
+/// second pass then falls back to the offset map.
 #[derive(Debug)]
 pub(crate) struct Verdicts {
-    /// 64 offsets a word. The last of their keys stand apart: those are changed in no order.
+    /// The "latest for its key" bits, 64 offsets per word. They are stored separately because they
+    /// are updated in random order.
     last: Vec<u64>,
     taken: Vec<Taken>,
     max_words: usize,
     base: Offset,
-    /// Where the next record may lie: above the last one, up to the end of its batch.
+    /// The next record's offset must be in `next..=end`.
     next: Offset,
     end: Offset,
     is_sound: bool,
 }
 
-/// The records among 64 offsets.
+/// The "seen" and "tombstone" bits of 64 offsets.
 #[derive(Clone, Copy, Debug, Default)]
 struct Taken {
     seen: u64,
     tombstones: u64,
 }
 
-/// All that is known of 64 offsets.
+/// All three bitmaps for 64 offsets.
 #[derive(Clone, Copy, Debug)]
 struct Word {
     taken: Taken,
     last: u64,
 }
 
-/// What is known of the records of a batch.
+/// A summary of the retained records of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Known {
-    /// How many stay.
+    /// Number of retained records.
     pub(crate) count: u64,
-    /// A tombstone is among those that stay.
+    /// Whether any retained record is a tombstone.
     pub(crate) has_tombstone: bool,
 }
 
 impl Verdicts {
-    /// With so much memory, which is taken as it is used; with none if the system has no room.
+    /// Reserves `bytes` of memory, committed on first use. Tracks no offsets if allocation fails.
     pub(crate) fn new(bytes: usize) -> Self {
         let max_words = bytes / (size_of::<u64>() + size_of::<Taken>());
         let (mut last, mut taken) = (Vec::new(), Vec::new());
@@ -66,21 +66,21 @@ impl Verdicts {
         }
     }
 
-    /// Forgets all. Nothing below `base` will be known.
+    /// Clears the bitmaps and starts tracking at `base`.
     pub(crate) fn clear(&mut self, base: Offset) {
         self.last.clear();
         self.taken.clear();
         (self.base, self.next, self.is_sound) = (base, base, true);
     }
 
-    /// The records that are noted next are of this batch.
+    /// Starts a batch. Subsequent records must be within its offset range.
     pub(crate) fn begin_batch(&mut self, header: &BatchHeader) {
         let (first, last) = (header.base_offset(), header.last_offset());
         self.is_sound &= first >= self.next || first < self.base;
         (self.next, self.end) = (self.next.max(first), last);
     }
 
-    /// Takes in a record; `is_last` as of now.
+    /// Adds a record. `is_last` is whether it is the latest for its key so far.
     #[inline]
     pub(crate) fn note(&mut self, offset: Offset, is_last: bool, is_tombstone: bool) {
         self.is_sound &= (self.next..=self.end).contains(&offset);
@@ -99,9 +99,9 @@ impl Verdicts {
         taken.tombstones |= if is_tombstone { bit } else { 0 };
     }
 
-    /// Later records have the keys of these.
+    /// Marks `offsets` as superseded by later records.
     ///
-    /// Some at a time are faster than each where it is found: then reads of memory overlap.
+    /// Takes several offsets at once so that their cache misses overlap.
     pub(crate) fn replaced(&mut self, offsets: impl IntoIterator<Item = Offset>) {
         for offset in offsets {
             if let Some((index, bit)) = self.place(offset)
@@ -112,7 +112,7 @@ impl Verdicts {
         }
     }
 
-    /// What is known of a batch that was taken in whole.
+    /// Returns the summary of a batch, or `None` unless all of its records are tracked.
     pub(crate) fn of(&self, header: &BatchHeader, tombstones_stay: bool) -> Option<Known> {
         let (mut seen, mut count, mut tombstones) = (0_u64, 0_u64, 0_u64);
         for word in self.words_of(header)? {
@@ -125,7 +125,7 @@ impl Verdicts {
         is_whole.then_some(Known { count, has_tombstone: tombstones != 0 })
     }
 
-    /// Calls `visit` for each record of a batch that is known, in order, with whether it stays.
+    /// Calls `visit` for each record of a tracked batch, in order, with whether it is retained.
     pub(crate) fn each(
         &self,
         header: &BatchHeader,
@@ -143,8 +143,7 @@ impl Verdicts {
         }
     }
 
-    /// The words of a batch, without the bits that are not its own; `None` where they are not
-    /// all to be had.
+    /// Returns the words that cover a batch, masked to its offsets, or `None` if any is missing.
     fn words_of(&self, header: &BatchHeader) -> Option<impl Iterator<Item = Word> + '_> {
         let (first, first_bit) = self.place(header.base_offset())?;
         let (end, end_bit) = self.place(header.last_offset())?;

@@ -1,4 +1,4 @@
-//! How dirty a log is, and what of it can be cleaned.
+//! Computes a log's cleanable range and dirty ratio.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::group::values;
 use crate::lags::CompactionLags;
 use crate::options::{ActiveProducers, CleanOptions};
 
-/// A log that may be cleaned.
+/// A log under consideration for compaction.
 ///
 /// Source: `LogToClean` in Kafka.
 #[derive(Debug)]
@@ -23,23 +23,23 @@ pub(super) struct Candidate {
     pub(super) range: DirtyRange,
 }
 
-/// The dirty part of a log.
+/// The dirty range of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct DirtyRange {
-    /// Everything before is clean.
+    /// The first offset that has not been compacted.
     pub(super) first_dirty: Offset,
-    /// The segment with this base and all after it stay as they are.
+    /// Base offset of the first segment that must not be modified.
     pub(super) first_uncleanable: Offset,
-    /// What the checkpoint said does not fit the log.
+    /// Whether the checkpoint is out of range and must be reset to the log start offset.
     pub(super) is_reset: bool,
     pub(super) clean_bytes: u64,
     pub(super) cleanable_bytes: u64,
-    /// Milliseconds by which the oldest dirty record is late for cleaning.
+    /// Milliseconds by which the oldest dirty record exceeds `max.compaction.lag.ms`.
     pub(super) overdue_ms: i64,
 }
 
 impl DirtyRange {
-    /// What of `view` can be cleaned, given how far it is clean already.
+    /// Computes the cleanable range of `view` from the cleaner checkpoint.
     ///
     /// Source: `LogCleanerManager.cleanableOffsets` in Kafka; `docs/format/compaction.md#range`.
     pub(super) fn of(
@@ -75,14 +75,14 @@ impl DirtyRange {
         })
     }
 
-    /// The part of the bytes that is dirty, 0 to 1.
+    /// Returns the dirty ratio, from 0 to 1.
     #[expect(clippy::cast_precision_loss, reason = "a ratio need not be exact")]
     pub(super) fn ratio(&self) -> f64 {
         let total = self.clean_bytes.saturating_add(self.cleanable_bytes);
         if total == 0 { 0.0 } else { self.cleanable_bytes as f64 / total as f64 }
     }
 
-    /// Whether it is time to clean the log.
+    /// Returns `true` if the log exceeds the dirty ratio or the maximum compaction lag.
     pub(super) fn is_due(&self, min_cleanable_dirty_ratio: f64) -> bool {
         let must = self.overdue_ms > 0 && self.cleanable_bytes > 0;
         must || self.ratio() > min_cleanable_dirty_ratio
@@ -90,7 +90,7 @@ impl DirtyRange {
 }
 
 impl Candidate {
-    /// What the cleaning is told.
+    /// Builds the options for compacting this log.
     pub(super) fn options(&self, now: Timestamp) -> Result<CleanOptions, CleanError> {
         let config = &self.view.config;
         let producers = self.log.active_producers().map_err(|source| CleanError::Log { source })?;
@@ -102,7 +102,7 @@ impl Candidate {
     }
 }
 
-/// Rounds down to the base of a segment.
+/// Rounds `bound` down to a segment's base offset.
 fn whole_segments(segments: &[Arc<Segment>], bound: Offset) -> Offset {
     let after = segments.partition_point(|segment| segment.base_offset() <= bound);
     let floor = segments.get(after.saturating_sub(1));

@@ -1,34 +1,44 @@
-//! How logs are cleaned: Kafka's `log.cleaner.*`.
+//! The `log.cleaner.*` broker settings and the retry policy.
 
 use alluvium_log_manager::BrokerConfig;
 use alluvium_record_format::Timestamp;
 
 use crate::options::CleanerConfig;
 
-/// How logs are cleaned.
+/// Configuration of a [`LogCleaner`](crate::LogCleaner).
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_cleaner::LogCleanerConfig;
+/// use alluvium_log_manager::BrokerConfig;
+///
+/// let (broker, _) = BrokerConfig::from_properties([("log.cleaner.threads", "2")])?;
+/// let config = LogCleanerConfig::of(&broker).max_bytes_per_second(Some(50 << 20));
+/// assert_eq!(config.threads, 2);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct LogCleanerConfig {
-    /// Threads that clean: `log.cleaner.threads`, default 1.
+    /// Number of cleaner threads (`log.cleaner.threads`). Defaults to 1.
     pub threads: usize,
-    /// Bytes of the offset maps of all threads together: `log.cleaner.dedupe.buffer.size`,
-    /// default 128 MiB.
+    /// Total size of all threads' offset maps (`log.cleaner.dedupe.buffer.size`). Defaults to 128
+    /// MiB.
     pub dedupe_buffer_bytes: u64,
-    /// The part of a map's slots that may be used: `log.cleaner.io.buffer.load.factor`, default
-    /// 0.9.
+    /// Usable fraction of each map's slots (`log.cleaner.io.buffer.load.factor`). Defaults to 0.9.
     pub load_factor: f64,
-    /// Milliseconds that a thread sleeps when nothing is to be cleaned: `log.cleaner.backoff.ms`,
-    /// default 15,000.
+    /// Milliseconds that an idle thread sleeps (`log.cleaner.backoff.ms`). Defaults to 15,000.
     pub backoff_ms: u64,
-    /// Bytes a second that all threads together read and write:
-    /// `log.cleaner.io.max.bytes.per.second`, default no limit.
+    /// Limit on the combined read and write rate of all threads
+    /// (`log.cleaner.io.max.bytes.per.second`). Unlimited by default.
     pub max_bytes_per_second: Option<u64>,
-    /// When a log is tried again that could not be cleaned. Not in Kafka, where it never is.
+    /// When to retry an uncleanable log. Kafka has no equivalent.
     pub retry: RetryPolicy,
 }
 
 impl LogCleanerConfig {
-    /// The defaults.
+    /// Returns the default configuration.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -41,7 +51,7 @@ impl LogCleanerConfig {
         }
     }
 
-    /// What the settings of a broker say.
+    /// Reads the `log.cleaner.*` settings from a broker configuration.
     #[must_use]
     pub fn of(broker: &BrokerConfig) -> Self {
         Self {
@@ -60,37 +70,37 @@ impl LogCleanerConfig {
         Self { threads, ..self }
     }
 
-    /// Sets the memory of all offset maps together.
+    /// Sets the total size of all offset maps.
     #[must_use]
     pub const fn dedupe_buffer_bytes(self, bytes: u64) -> Self {
         Self { dedupe_buffer_bytes: bytes, ..self }
     }
 
-    /// Sets the part of a map's slots that may be used.
+    /// Sets the usable fraction of each map's slots.
     #[must_use]
     pub const fn load_factor(self, factor: f64) -> Self {
         Self { load_factor: factor, ..self }
     }
 
-    /// Sets how long a thread without work sleeps.
+    /// Sets how long an idle thread sleeps.
     #[must_use]
     pub const fn backoff_ms(self, ms: u64) -> Self {
         Self { backoff_ms: ms, ..self }
     }
 
-    /// Sets the rate of all threads together; `None` for no limit.
+    /// Sets the combined I/O rate limit of all threads. `None` removes the limit.
     #[must_use]
     pub const fn max_bytes_per_second(self, rate: Option<u64>) -> Self {
         Self { max_bytes_per_second: rate, ..self }
     }
 
-    /// Sets when a log is tried again that could not be cleaned.
+    /// Sets the retry policy for uncleanable logs.
     #[must_use]
     pub const fn retry(self, retry: RetryPolicy) -> Self {
         Self { retry, ..self }
     }
 
-    /// The memory of one thread.
+    /// Returns one thread's share of the memory budget.
     pub(super) fn of_a_thread(&self) -> CleanerConfig {
         let threads = u64::try_from(self.threads.max(1)).unwrap_or(u64::MAX);
         let bytes = (self.dedupe_buffer_bytes / threads).min(MAX_MAP_BYTES);
@@ -105,37 +115,48 @@ impl Default for LogCleanerConfig {
     }
 }
 
-/// When a log is tried again that could not be cleaned: after a first delay that doubles with
-/// every failure, up to a longest one.
+/// Exponential backoff for retrying uncleanable logs.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_cleaner::{LogCleanerConfig, RetryPolicy};
+///
+/// // Retry after 1, 2, 4, ... minutes, and at least once an hour.
+/// let config = LogCleanerConfig::new().retry(RetryPolicy::doubling(60_000, 3_600_000));
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RetryPolicy {
-    /// Milliseconds to the second try; `None` for no second try.
+    /// Delay before the first retry in milliseconds, or `None` to disable retries.
     pub first_ms: Option<u64>,
-    /// The most milliseconds between two tries.
+    /// Maximum delay between attempts in milliseconds.
     pub max_ms: u64,
 }
 
 impl RetryPolicy {
-    /// After a quarter of an hour, then ever later, up to once a day.
+    /// Returns the default policy: 15 minutes, doubling up to one day.
     #[must_use]
     pub const fn new() -> Self {
         Self { first_ms: Some(900_000), max_ms: 86_400_000 }
     }
 
-    /// Not before somebody asks for it: Kafka waits for the next start.
+    /// Returns a policy that never retries, like Kafka.
+    ///
+    /// A log stays uncleanable until a restart or a call to
+    /// [`clear_uncleanable`](crate::LogCleaner::clear_uncleanable).
     #[must_use]
     pub const fn never() -> Self {
         Self { first_ms: None, max_ms: 0 }
     }
 
-    /// After `first_ms`, then ever later, up to every `max_ms` milliseconds.
+    /// Returns a policy whose delay starts at `first_ms` and doubles up to `max_ms`.
     #[must_use]
     pub const fn doubling(first_ms: u64, max_ms: u64) -> Self {
         Self { first_ms: Some(first_ms), max_ms }
     }
 
-    /// When the next try is due after so many that failed, the last one now.
+    /// Returns the time of the next attempt, given that the last of `failures` happened at `now`.
     pub(super) fn next(self, failures: u32, now: Timestamp) -> Option<Timestamp> {
         let doublings = failures.saturating_sub(1).min(62);
         let delay = self.first_ms?.saturating_mul(1 << doublings).min(self.max_ms);
@@ -150,7 +171,7 @@ impl Default for RetryPolicy {
     }
 }
 
-/// The most that one map takes, as in Kafka.
+/// Maximum size of one offset map, as in Kafka.
 const MAX_MAP_BYTES: u64 = i32::MAX as u64;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Keeps cleanings off logs that are about to be cut, moved or deleted.
+//! Pauses compaction of logs that are being truncated, moved or deleted.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -10,10 +10,11 @@ use alluvium_log_manager::CleaningGate;
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Condvar, Mutex};
 
-/// Which logs are being cleaned, and which must not be: what a
-/// [`LogManager`](alluvium_log_manager::LogManager) and a [`LogCleaner`](super::LogCleaner) share.
+/// Tracks which logs are being compacted and which are paused.
 ///
-/// Made first, given to both.
+/// Create the gate first, then pass it to both the [`LogManager`](alluvium_log_manager::LogManager)
+/// and the [`LogCleaner`](super::LogCleaner), as the example on `LogCleaner` shows. The log manager
+/// uses it to pause compaction while it truncates, moves or deletes a log.
 ///
 /// Source: `LogCleanerManager` in Kafka.
 pub struct CleanerGate {
@@ -24,16 +25,16 @@ pub struct CleanerGate {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct State {
-    /// A cleaning, or the retention of a compacted log, is under way.
+    /// Whether the cleaner is compacting the log or applying retention to it.
     busy: bool,
-    /// It is asked to end.
+    /// Whether that work has been asked to stop.
     abort: bool,
-    /// How often the log is kept from being cleaned.
+    /// Number of outstanding pauses.
     pauses: usize,
 }
 
 impl CleanerGate {
-    /// A gate for one log manager and one cleaner.
+    /// Creates a gate to share between one log manager and one cleaner.
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
@@ -43,25 +44,26 @@ impl CleanerGate {
         })
     }
 
-    /// Whether a cleaning of this log may not begin.
+    /// Returns `true` if compaction of `partition` is paused.
     #[must_use]
     pub fn is_paused(&self, partition: &TopicPartition) -> bool {
         self.states.lock().get(partition).is_some_and(|state| state.pauses > 0)
     }
 
-    /// The logs that are worked on.
+    /// Returns the partitions that the cleaner is working on.
     #[must_use]
     pub fn in_progress(&self) -> Vec<TopicPartition> {
         let states = self.states.lock();
         states.iter().filter(|(_, state)| state.busy).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Says whether a cleaner is at work, which runs the retention of compacted logs as well.
+    /// Sets whether a cleaner is running and is therefore responsible for retention of compacted
+    /// logs.
     pub(super) fn set_attached(&self, yes: bool) {
         self.attached.store(yes, Ordering::Release);
     }
 
-    /// Begins to work on a log, unless somebody does or it is paused.
+    /// Claims a log for exclusive work. Returns `None` if it is already claimed or is paused.
     pub(super) fn begin<'a>(&'a self, partition: &'a TopicPartition) -> Option<Turn<'a>> {
         let mut states = self.states.lock();
         let state = states.entry(partition.clone()).or_default();
@@ -72,12 +74,12 @@ impl CleanerGate {
         Some(Turn { gate: self, partition })
     }
 
-    /// Whether nobody works on a log and it is not paused.
+    /// Returns `true` if the log is neither claimed nor paused.
     pub(super) fn is_free(&self, partition: &TopicPartition) -> bool {
         self.states.lock().get(partition).is_none_or(|state| !state.busy && state.pauses == 0)
     }
 
-    /// Asks all that is under way to end.
+    /// Requests cancellation of all work in progress.
     pub(super) fn abort_all(&self) {
         for state in self.states.lock().values_mut() {
             state.abort |= state.busy;
@@ -127,7 +129,7 @@ impl fmt::Debug for CleanerGate {
     }
 }
 
-/// Work on a log; it ends with this value.
+/// An exclusive claim on a log, released on drop.
 #[derive(Debug)]
 #[must_use]
 pub(super) struct Turn<'a> {
@@ -136,12 +138,12 @@ pub(super) struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Whether the work is to end.
+    /// Returns `true` if cancellation was requested.
     pub(super) fn must_stop(&self) -> bool {
         self.gate.states.lock().get(self.partition).is_some_and(|state| state.abort)
     }
 
-    /// Waits so long, or until the work is to end; returns whether it is.
+    /// Sleeps for `time` or until cancelled. Returns `true` if cancelled.
     pub(super) fn wait(&self, time: Duration) -> bool {
         let Some(until) = Instant::now().checked_add(time) else { return self.must_stop() };
         let mut states = self.gate.states.lock();

@@ -1,4 +1,4 @@
-//! One cleaning of one log in service.
+//! Compacts one open log and classifies failures.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::error::CleanError;
 use crate::host::CleanHost;
 use crate::options::CleanerConfig;
 
-/// The memory of one thread.
+/// Per-thread cleaner state.
 #[derive(Debug, Default)]
 pub(super) struct Worker {
-    /// Which thread; ticks are 0.
+    /// The thread number, or 0 for `tick` calls.
     pub(super) number: usize,
     cleaner: Option<(CleanerConfig, Cleaner)>,
 }
@@ -32,7 +32,7 @@ impl Worker {
         Self { number, cleaner: None }
     }
 
-    /// The cleaner, made anew where its memory is to be another.
+    /// Returns the thread's cleaner, reallocating it if `config` has changed.
     fn cleaner(&mut self, config: CleanerConfig) -> &mut Cleaner {
         let kept = self.cleaner.take().filter(|(of, _)| *of == config);
         let kept = kept.unwrap_or_else(|| (config, Cleaner::new(config)));
@@ -41,7 +41,7 @@ impl Worker {
 }
 
 impl Shared {
-    /// Cleans a log whose turn it is.
+    /// Compacts a claimed log and records the outcome.
     pub(super) fn clean(
         &self,
         candidate: &Candidate,
@@ -61,7 +61,7 @@ impl Shared {
         let started = Instant::now();
         let cleaned = guarded(|| self.run(candidate, turn, worker, now));
         if cleaned.is_err() {
-            // A panic may have left anything in the memory.
+            // A panic may have left the buffers inconsistent.
             worker.cleaner = None;
         }
         match cleaned {
@@ -98,13 +98,13 @@ impl Shared {
         Ok(report)
     }
 
-    /// Decides what an error means for its log.
+    /// Classifies an error, and marks the log uncleanable if the log is the cause.
     ///
     /// Source: `LogCleaner.CleanerThread.cleanLog` in Kafka.
     pub(super) fn failed(&self, partition: &TopicPartition, error: CleanError) -> Outcome {
         let log = self.logs.log(partition);
-        // Nobody dropped the segment: its file is missing. Tried again at once, it would keep the
-        // cleaner from all other logs.
+        // A missing file of a live segment is a persistent failure, unlike a concurrent deletion.
+        // Retrying it immediately would starve all other logs.
         let is_missing =
             matches!(&error, CleanError::Segment { source: SegmentError::Gone { .. } })
                 && log.as_ref().is_ok_and(is_file_missing);
@@ -137,7 +137,7 @@ impl Worker {
     }
 }
 
-/// A log that is read and written meanwhile.
+/// The [`CleanHost`] for a log that is serving reads and appends.
 struct InService<'a> {
     shared: &'a Shared,
     turn: &'a Turn<'a>,
@@ -163,8 +163,9 @@ impl CleanHost for InService<'_> {
     }
 }
 
-/// Takes the disk of the log offline that was read or written, where that has failed. Not by name:
-/// the log of this partition may lie on another disk by now.
+/// Takes the log's directory offline if `error` is an I/O failure.
+///
+/// Uses the log handle because the partition may have moved to another directory since.
 pub(super) fn disk_failed(log: &Log, error: CleanError) -> CleanError {
     match error {
         CleanError::Segment { source } if CleanError::is_disk(&source) => {
@@ -174,16 +175,16 @@ pub(super) fn disk_failed(log: &Log, error: CleanError) -> CleanError {
     }
 }
 
-/// Whether the log file of a segment is not there, though the log still has the segment.
+/// Returns `true` if a live segment's `.log` file does not exist.
 fn is_file_missing(log: &Log) -> bool {
     let segments = || log.cleaning_view().map_or_else(|_closed| Vec::new(), |view| view.segments);
     let missing = |segment: &Arc<Segment>| !segment.path(FileKind::Log).exists();
     let missing: Vec<_> = segments().into_iter().filter(missing).collect();
-    // What was dropped in that moment is not in the list any more.
+    // List the segments again to exclude any that were deleted concurrently.
     segments().iter().any(|segment| missing.iter().any(|other| Arc::ptr_eq(segment, other)))
 }
 
-/// Turns a panic into an error, so that one log does not end the cleaning of all others.
+/// Converts a panic into an error, so that one log cannot stop compaction of the others.
 pub(super) fn guarded<T>(work: impl FnOnce() -> Result<T, CleanError>) -> Result<T, CleanError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(CleanError::Panicked))
 }

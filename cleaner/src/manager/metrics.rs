@@ -1,6 +1,4 @@
-//! What cleaning counts, through the `metrics` facade: nothing where nobody listens.
-//!
-//! Beside each name stands Kafka's.
+//! Cleaner metrics, reported through the `metrics` facade. They are no-ops without a recorder.
 
 use std::time::Duration;
 
@@ -11,37 +9,39 @@ use super::stats::CleanerStats;
 use super::uncleanable::Backlog;
 use crate::clean::{CleanReport, Progress};
 
-/// Cleanings that came to their end: no metric of Kafka's.
+/// Counter of completed compaction runs. No Kafka equivalent.
 pub const CLEANINGS: &str = "log_cleaner_cleanings_total";
-/// Cleanings that failed: no metric of Kafka's.
+/// Counter of failed compaction runs. No Kafka equivalent.
 pub const FAILURES: &str = "log_cleaner_failures_total";
-/// Bytes that cleaning has read: `cleaner-io` in part.
+/// Counter of bytes read. Kafka: part of `cleaner-io`.
 pub const BYTES_READ: &str = "log_cleaner_read_bytes_total";
-/// Bytes that cleaning has written: `cleaner-io` in part.
+/// Counter of bytes written. Kafka: part of `cleaner-io`.
 pub const BYTES_WRITTEN: &str = "log_cleaner_written_bytes_total";
-/// Records that were dropped: no metric of Kafka's.
+/// Counter of records removed. No Kafka equivalent.
 pub const RECORDS_DROPPED: &str = "log_cleaner_dropped_records_total";
-/// Seconds that a cleaning took: `max-clean-time-secs`.
+/// Histogram of run duration in seconds. Kafka: `max-clean-time-secs`.
 pub const CLEAN_SECONDS: &str = "log_cleaner_clean_seconds";
-/// Percent of what was read that was written again: `cleaner-recopy-percent`.
+/// Bytes written as a percentage of bytes read. Kafka: `cleaner-recopy-percent`.
 pub const RECOPY_PERCENT: &str = "log_cleaner_recopy_percent";
-/// Percent of a map that is in use: `max-buffer-utilization-percent`.
+/// Highest offset map utilization in percent. Kafka: `max-buffer-utilization-percent`.
 pub const BUFFER_PERCENT: &str = "log_cleaner_max_buffer_utilization_percent";
-/// Seconds by which a record is late for cleaning: `max-compaction-delay-secs`.
+/// Longest delay past `max.compaction.lag.ms` in seconds. Kafka: `max-compaction-delay-secs`.
 pub const DELAY_SECONDS: &str = "log_cleaner_max_compaction_delay_seconds";
-/// Percent of the filthiest log that is dirty: `max-dirty-percent`.
+/// Highest dirty ratio in percent. Kafka: `max-dirty-percent`.
 pub const MAX_DIRTY_PERCENT: &str = "log_cleaner_max_dirty_percent";
-/// Milliseconds since a cleaning began: `time-since-last-run-ms`.
+/// Milliseconds since the last completed run started. Kafka: `time-since-last-run-ms`.
 pub const SINCE_LAST_RUN_MS: &str = "log_cleaner_time_since_last_run_ms";
-/// Logs that could not be cleaned, by directory: `uncleanable-partitions-count`.
+/// Uncleanable partitions per log directory. Kafka: `uncleanable-partitions-count`.
 pub const UNCLEANABLE: &str = "log_cleaner_uncleanable_partitions";
-/// Bytes in them that would be cleaned, by directory: `uncleanable-bytes`.
+/// Dirty bytes in uncleanable partitions per log directory. Kafka: `uncleanable-bytes`.
 pub const UNCLEANABLE_BYTES: &str = "log_cleaner_uncleanable_bytes";
-/// Threads that should be there and are not: `DeadThreadCount`.
+/// Configured cleaner threads that are not running. Kafka: `DeadThreadCount`.
 pub const DEAD_THREADS: &str = "log_cleaner_dead_threads";
 
-/// Tells the recorder of this process what each name means, and shows each counter as 0. To be
-/// called once it is installed.
+/// Registers the metric descriptions and initializes every counter to 0, so that rate alerts see
+/// the first event.
+///
+/// Call this after installing the recorder.
 pub fn describe_metrics() {
     describe_counter!(CLEANINGS, "cleanings that came to their end");
     describe_counter!(FAILURES, "cleanings that failed");
@@ -82,7 +82,7 @@ pub(super) fn dead(threads: usize) {
     gauge!(DEAD_THREADS).set(rounded(threads));
 }
 
-/// The state after a round.
+/// Updates the gauges after a round.
 pub(super) fn state(stats: &CleanerStats, now: Timestamp, uncleanable: &[Backlog]) {
     gauge!(RECOPY_PERCENT).set(100.0 * stats.recopy_ratio);
     gauge!(BUFFER_PERCENT).set(100.0 * stats.max_buffer_utilization);

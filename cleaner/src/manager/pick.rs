@@ -1,4 +1,4 @@
-//! Which log is next.
+//! Selects the next log to compact.
 
 use alluvium_log_manager::ManagerError;
 use alluvium_record_format::{Offset, Timestamp};
@@ -10,7 +10,7 @@ use super::{Outcome, Round, Shared};
 use crate::error::CleanError;
 
 impl Shared {
-    /// Cleans one log, then runs retention.
+    /// Compacts at most one log, then applies retention.
     pub(super) fn round(&self, worker: &mut Worker) -> Round {
         self.prune_marks();
         let (partition, outcome) = self.clean_filthiest(worker);
@@ -24,7 +24,7 @@ impl Shared {
         let now = self.clock.now();
         for (_, partition) in self.by_filth(now) {
             let Some(turn) = self.gate.begin(&partition) else { continue };
-            // What was seen before the turn began may have been cut since.
+            // Inspect the log again: it may have been truncated before it was claimed.
             let outcome = match self.due(&partition, now) {
                 Ok(Some(candidate)) => self.clean(&candidate, &turn, worker, now),
                 Ok(None) => continue,
@@ -36,7 +36,7 @@ impl Shared {
         (None, Outcome::Idle)
     }
 
-    /// The logs that are due, the filthiest first.
+    /// Returns the logs that are due, highest dirty ratio first.
     fn by_filth(&self, now: Timestamp) -> Vec<(f64, TopicPartition)> {
         let mut due = Vec::new();
         let (mut max_ratio, mut max_overdue) = (0_f64, 0);
@@ -62,8 +62,10 @@ impl Shared {
         due
     }
 
-    /// Looks at a log of which somebody else may have the turn. A checkpoint that does not fit the
-    /// log is written under it alone: a cut meanwhile would be undone.
+    /// Inspects a log that the caller has not claimed.
+    ///
+    /// Claims the log before resetting an out-of-range checkpoint. Otherwise the reset could
+    /// overwrite the checkpoint set by a concurrent truncation.
     fn look_without_turn(
         &self,
         partition: &TopicPartition,
@@ -86,7 +88,7 @@ impl Shared {
         Ok(found.filter(Candidate::is_due))
     }
 
-    /// What is to be known of a log; `None` where it is not compacted, not here, or closed.
+    /// Computes a log's dirty range. Returns `None` if the log is absent, closed or not compacted.
     fn look(
         &self,
         partition: &TopicPartition,
@@ -103,7 +105,7 @@ impl Shared {
         Ok(Some(Candidate { partition: partition.clone(), log, view, range }))
     }
 
-    /// Looks at a log whose turn it is. A checkpoint that does not fit it is written anew.
+    /// Inspects a claimed log and resets its checkpoint if that is out of range.
     fn look_and_reset(
         &self,
         partition: &TopicPartition,
@@ -113,7 +115,7 @@ impl Shared {
         if candidate.range.is_reset {
             let offset = candidate.range.first_dirty;
             if !candidate.view.config.cleanup_policy().deletes() {
-                // Retention has not moved the start past it.
+                // Without the delete policy, retention does not explain the invalid checkpoint.
                 tracing::warn!(%partition, %offset, "the cleaner begins at the start of the log");
             }
             self.set_checkpoint(partition, offset)?;
@@ -121,7 +123,7 @@ impl Shared {
         Ok(Some(candidate))
     }
 
-    /// Notes how far a log is clean.
+    /// Updates the log's cleaner checkpoint.
     pub(super) fn set_checkpoint(
         &self,
         partition: &TopicPartition,
@@ -133,7 +135,7 @@ impl Shared {
         })
     }
 
-    /// Runs the retention of compacted logs.
+    /// Applies retention to compacted logs and returns the number of deleted segments.
     ///
     /// Source: `LogCleaner.cleanableLogs` and `deleteOldSegments` in Kafka.
     fn retention(&self) -> usize {

@@ -1,4 +1,4 @@
-//! What was done so far.
+//! Cleaner statistics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,38 +11,38 @@ use super::uncleanable::Backlog;
 use super::{Shared, metrics};
 use crate::clean::CleanReport;
 
-/// What was done so far.
+/// A snapshot of cleaner statistics, returned by [`LogCleaner::stats`](crate::LogCleaner::stats).
+///
+/// The corresponding Kafka metrics are given in parentheses.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct CleanerStats {
-    /// Cleanings that came to their end.
+    /// Number of completed compaction runs.
     pub cleanings: u64,
-    /// Cleanings that failed.
+    /// Number of failed compaction runs.
     pub failures: u64,
-    /// Bytes written for each byte read by the last cleaning of every thread:
-    /// `cleaner-recopy-percent` is a hundred times this.
+    /// Bytes written per byte read, over each thread's last run (`cleaner-recopy-percent` / 100).
     pub recopy_ratio: f64,
-    /// How full the fullest map was after the last cleaning of every thread, 0 to 1:
-    /// `max-buffer-utilization-percent`.
+    /// Highest offset map utilization in any thread's last run, from 0 to 1
+    /// (`max-buffer-utilization-percent`).
     pub max_buffer_utilization: f64,
-    /// The longest of the last cleanings: `max-clean-time-secs`.
+    /// Longest duration of any thread's last run (`max-clean-time-secs`).
     pub max_clean_time: Duration,
-    /// Milliseconds by which the latest record is late for cleaning:
-    /// `max-compaction-delay-secs`.
+    /// Longest delay past `max.compaction.lag.ms`, in milliseconds (`max-compaction-delay-secs`).
     pub max_compaction_delay_ms: i64,
-    /// The dirty ratio of the filthiest log when one was last chosen: `max-dirty-percent`.
+    /// Highest dirty ratio seen when a log was last selected (`max-dirty-percent`).
     pub max_dirty_ratio: f64,
-    /// When the last cleaning began: what `time-since-last-run-ms` counts from.
+    /// Start time of the last completed run (the basis of `time-since-last-run-ms`).
     pub last_run: Option<Timestamp>,
-    /// Logs that could not be cleaned: `uncleanable-partitions-count`.
+    /// Number of uncleanable logs (`uncleanable-partitions-count`).
     pub uncleanable: usize,
-    /// Bytes in them that would be cleaned: `uncleanable-bytes`.
+    /// Dirty bytes in uncleanable logs (`uncleanable-bytes`).
     pub uncleanable_bytes: u64,
-    /// Threads that should be there and are not: `DeadThreadCount`.
+    /// Number of configured threads that are not running (`DeadThreadCount`).
     pub dead_threads: usize,
 }
 
-/// The last cleaning of a thread.
+/// Statistics of one thread's most recent run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     began: Timestamp,
@@ -127,7 +127,7 @@ impl Stats {
 }
 
 impl Shared {
-    /// Tells the metrics how things stand.
+    /// Publishes the current statistics as gauges.
     pub(super) fn gauge(&self) {
         let uncleanable = self.uncleanable_by_dir();
         let stats = self.stats.told(&uncleanable, 0);

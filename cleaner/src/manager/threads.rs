@@ -1,4 +1,4 @@
-//! The threads that clean.
+//! The background cleaner threads.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,7 +13,7 @@ use parking_lot::{Condvar, Mutex};
 use super::job::Worker;
 use super::{Shared, metrics};
 
-/// The threads that clean.
+/// A resizable pool of cleaner threads, numbered from 1.
 pub(super) struct Crew {
     shared: Arc<Shared>,
     plan: Arc<Plan>,
@@ -28,12 +28,12 @@ struct Plan {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Threads that should be there, numbered from 1; `None` before the start and after the stop.
+    /// The target thread count, or `None` while the pool is stopped.
     wanted: Option<usize>,
-    /// The numbers of those that are there. One that is to end leaves under the lock under which it
-    /// finds that out: who wants it back later knows that it must start another.
+    /// The numbers of the running threads. A thread removes itself in the same critical section in
+    /// which it decides to exit, so a later `resize` knows to spawn a replacement.
     alive: BTreeSet<usize>,
-    /// Counts the calls that wake all who sleep.
+    /// A generation counter, incremented by each `wake`.
     woken: u64,
 }
 
@@ -52,7 +52,7 @@ impl Crew {
         self.plan.state.lock().wanted.is_some()
     }
 
-    /// Lets so many threads work. Those that are too many end after the log they are at.
+    /// Sets the thread count. Surplus threads exit after their current log.
     pub(super) fn resize(&self, wanted: usize) -> io::Result<()> {
         let mut threads = self.threads.lock();
         let missing: Vec<usize> = {
@@ -60,7 +60,7 @@ impl Crew {
             state.wanted = Some(wanted);
             (1..=wanted).filter(|number| !state.alive.contains(number)).collect()
         };
-        // Where nobody cleans, the log manager runs retention.
+        // Without cleaner threads, the log manager applies retention.
         self.shared.gate.set_attached(wanted > 0);
         self.wake();
         threads.retain(|thread| !thread.is_finished());
@@ -75,7 +75,7 @@ impl Crew {
         self.plan.state.lock().wanted = None;
         self.wake();
         while threads.iter().any(|thread| !thread.is_finished()) {
-            // A log may have been taken just before the call.
+            // Cancel repeatedly: a thread may claim a log just after a cancellation.
             self.shared.gate.abort_all();
             let mut state = self.plan.state.lock();
             if !state.alive.is_empty() {
@@ -83,19 +83,19 @@ impl Crew {
             }
         }
         for thread in threads.drain(..) {
-            // A panic has reported itself already.
+            // The panic hook has already reported any panic.
             let _ = thread.join();
         }
         self.shared.gate.abort_all();
     }
 
-    /// Lets threads that sleep look again.
+    /// Wakes idle threads to check for work.
     pub(super) fn wake(&self) {
         self.plan.state.lock().woken += 1;
         self.plan.changed.notify_all();
     }
 
-    /// Threads that should be there and are not.
+    /// Returns the number of configured threads that are not running.
     pub(super) fn dead(&self) -> usize {
         let state = self.plan.state.lock();
         state.wanted.map_or(0, |wanted| wanted.saturating_sub(state.alive.len()))
@@ -117,7 +117,7 @@ impl Plan {
     fn work(&self, shared: &Shared, number: usize) {
         let mut worker = Worker::new(number);
         while let Some(seen) = self.turn(number) {
-            // What panics outside of a log's own work ends neither the thread nor the others.
+            // Keep the thread alive after a panic outside the per-log work.
             let round = catch_unwind(AssertUnwindSafe(|| shared.round(&mut worker)));
             if round.is_ok_and(|round| !round.is_idle()) {
                 continue;
@@ -127,7 +127,7 @@ impl Plan {
         self.changed.notify_all();
     }
 
-    /// How often this thread was woken so far, if it goes on. Otherwise it has left.
+    /// Returns the wake generation, or deregisters a surplus thread and returns `None`.
     fn turn(&self, number: usize) -> Option<u64> {
         let mut state = self.state.lock();
         let wanted = state.wanted.unwrap_or(0);

@@ -1,10 +1,10 @@
-//! Holds cleaning to a rate.
+//! I/O rate limiting for compaction.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Bytes a second that all cleanings together may read and write.
+/// A limit on the combined read and write rate of all cleaner threads.
 ///
 /// Source: `Throttler` in Kafka, which measures over 300 ms.
 #[derive(Debug)]
@@ -22,13 +22,13 @@ impl Throttle {
         self.pace.lock().bytes_per_second = bytes_per_second;
     }
 
-    /// How long to wait after so many bytes.
+    /// Accounts for `bytes` of I/O and returns how long the caller must sleep.
     pub(super) fn after(&self, bytes: u64) -> Duration {
         self.pace.lock().after(bytes, self.since.elapsed())
     }
 }
 
-/// When the next bytes may move, by a clock that begins at zero.
+/// Rate limiter state. Times are relative to the creation of the throttle.
 #[derive(Debug)]
 struct Pace {
     bytes_per_second: Option<u64>,
@@ -49,7 +49,7 @@ impl Pace {
     }
 }
 
-/// Idle time that may be made up for.
+/// Maximum idle time that is credited toward a burst.
 const BURST: Duration = Duration::from_millis(300);
 
 #[cfg(test)]
@@ -62,7 +62,7 @@ mod tests {
         let at = Duration::from_millis;
         assert_eq!(pace.after(500, at(0)), at(500));
         assert_eq!(pace.after(500, at(500)), at(500));
-        // Idle time counts for at most the burst.
+        // The credit for idle time is capped at `BURST`.
         assert_eq!(pace.after(1000, at(60_000)), at(700));
     }
 
@@ -72,7 +72,7 @@ mod tests {
         for work in [Duration::ZERO, Duration::from_millis(20)] {
             let mut pace = Pace::new(Some(rate));
             let mut now = Duration::ZERO;
-            // 64 MiB by chunks that take their time to be read and written, too.
+            // Transfer 64 MiB in chunks whose I/O also takes time.
             for _ in 0..256 {
                 now += work;
                 now += pace.after(chunk, now);

@@ -1,4 +1,4 @@
-//! Logs that cannot be cleaned, and why.
+//! Tracks logs whose compaction failed.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,25 +12,25 @@ use super::config::RetryPolicy;
 use super::job::guarded;
 use crate::error::CleanError;
 
-/// A log that could not be cleaned. Its files are as they were, from the damage on.
+/// A log whose last compaction failed. The failing segment and all later ones are unchanged.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Uncleanable {
     /// The partition.
     pub partition: TopicPartition,
-    /// The log directory that it lies in.
+    /// The log directory that contains the partition.
     pub dir: PathBuf,
-    /// Why the last try failed.
+    /// The error from the most recent attempt.
     pub reason: Arc<CleanError>,
-    /// When the first try failed.
+    /// Time of the first failure.
     pub since: Timestamp,
-    /// How many tries failed in a row.
+    /// Number of consecutive failures.
     pub failures: u32,
-    /// When it is tried again; `None` for not before it is cleared.
+    /// Time of the next attempt, or `None` if retries are disabled.
     pub next_try: Option<Timestamp>,
 }
 
-/// What is kept of it.
+/// The stored failure state of an uncleanable log.
 #[derive(Clone, Debug)]
 pub(super) struct Mark {
     dir: PathBuf,
@@ -41,7 +41,7 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// In this directory, or where it lay when it was marked.
+    /// Builds the public view. `dir` defaults to the log's directory at the time of the failure.
     pub(super) fn told(&self, partition: &TopicPartition, dir: Option<PathBuf>) -> Uncleanable {
         Uncleanable {
             partition: partition.clone(),
@@ -55,7 +55,7 @@ impl Mark {
 }
 
 impl Shared {
-    /// Whether a log may be tried now.
+    /// Returns `true` if the log is not marked uncleanable or its retry is due.
     pub(super) fn may_try(&self, partition: &TopicPartition, now: Timestamp) -> bool {
         let marks = self.uncleanable.lock();
         let next_try = |mark: &Mark| mark.next_try.is_some_and(|due| due <= now);
@@ -66,7 +66,7 @@ impl Shared {
         self.uncleanable.lock().contains_key(partition)
     }
 
-    /// Notes why a log could not be cleaned.
+    /// Marks a log uncleanable and schedules its retry.
     pub(super) fn mark(&self, partition: &TopicPartition, error: CleanError) -> Arc<CleanError> {
         let reason = Arc::new(error);
         let now = self.clock.now();
@@ -92,7 +92,7 @@ impl Shared {
         self.uncleanable.lock().remove(partition);
     }
 
-    /// Forgets logs that are gone.
+    /// Removes the marks of deleted logs.
     pub(super) fn prune_marks(&self) {
         use alluvium_log_manager::ManagerError;
         let is_gone = |partition: &TopicPartition| {
@@ -101,7 +101,7 @@ impl Shared {
         self.uncleanable.lock().retain(|partition, _| !is_gone(partition));
     }
 
-    /// What such logs of each directory hold, by how they stand now.
+    /// Returns the current count and dirty size of uncleanable logs per log directory.
     pub(super) fn uncleanable_by_dir(&self) -> Vec<Backlog> {
         let none = |dir| Backlog { dir, count: 0, bytes: 0 };
         let mut found: Vec<Backlog> = self.logs.live_dirs().into_iter().map(none).collect();
@@ -109,7 +109,7 @@ impl Shared {
         let now = self.clock.now();
         for (partition, mark) in marks {
             let bytes = self.cleanable_bytes(&partition, now);
-            // It may have moved since.
+            // The log may have moved since it was marked.
             let dir = self.logs.dir_of(&partition).unwrap_or(mark.dir);
             let index = found.iter().position(|backlog| backlog.dir == dir);
             let index = index.unwrap_or_else(|| {
@@ -122,9 +122,9 @@ impl Shared {
         found
     }
 
-    /// Bytes that would be cleaned of a log; none where that cannot be told.
+    /// Returns the size of a log's cleanable range, or 0 if it cannot be determined.
     ///
-    /// Source: `LogCleanerManager` in Kafka, the gauge `uncleanable-bytes`.
+    /// Source: the `uncleanable-bytes` gauge of `LogCleanerManager` in Kafka.
     fn cleanable_bytes(&self, partition: &TopicPartition, now: Timestamp) -> u64 {
         let Ok(log) = self.logs.log(partition) else { return 0 };
         let Ok(view) = log.cleaning_view() else { return 0 };
@@ -134,7 +134,7 @@ impl Shared {
     }
 }
 
-/// Logs of one directory that could not be cleaned.
+/// Totals for the uncleanable logs of one log directory.
 #[derive(Debug)]
 pub(super) struct Backlog {
     pub(super) dir: PathBuf,

@@ -1,11 +1,11 @@
-//! What stays after the first walk.
+//! Unit tests for the per-offset bitmaps.
 
 use alluvium_record_format::SimpleRecord;
 use alluvium_record_format::{BatchBuilder, BatchHeader, BatchSettings, Offset, Position};
 
 use super::{Known, Verdicts};
 
-/// The header of a batch of records at these offsets, from `base` to `last`.
+/// Returns the header of a batch that spans `base..=last` and has records at `offsets`.
 fn header(base: i64, last: i64, offsets: &[i64]) -> BatchHeader {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(base)));
     for offset in offsets {
@@ -15,7 +15,7 @@ fn header(base: i64, last: i64, offsets: &[i64]) -> BatchHeader {
     *BatchHeader::parse(builder.finish().unwrap(), Position::new(0)).unwrap()
 }
 
-/// Takes in a batch whose records are all the last of their keys.
+/// Adds a batch in which every record is the latest for its key.
 fn note(verdicts: &mut Verdicts, header: &BatchHeader, offsets: &[i64]) {
     verdicts.begin_batch(header);
     for offset in offsets {
