@@ -1,12 +1,13 @@
-//! Throughput of each codec over a batch of 16 KiB and one of 256 KiB, state kept:
-//! `cargo bench -p alluvium-record-format --features codecs --bench codecs`.
+//! Measures each codec's throughput on 16 KiB and 256 KiB batches, reusing codec state.
+//!
+//! Run `cargo bench -p alluvium-record-format --features codecs --bench codecs`.
 
 use std::hint::black_box;
 
 use alluvium_record_format::{Codec, Compressor, Decompressor};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 
-/// Lines that share words and differ in numbers: packs to about a third.
+/// Generates JSON lines that compress to about a third of their size.
 fn lines(len: usize) -> Vec<u8> {
     let mut state = 1_u32;
     let mut text = Vec::new();

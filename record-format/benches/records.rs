@@ -1,7 +1,7 @@
-//! Reading records against the least that could be done, in turns within one process.
+//! Measures record decoding against a minimal baseline, alternating the two in one process.
 //!
-//! Each line is the median of the ratios of many rounds; the twin against itself shows the
-//! noise. Run: `cargo bench -p alluvium-record-format --bench records`.
+//! Each output line is the median ratio over many rounds. Comparing the baseline with itself shows
+//! the noise. Run `cargo bench -p alluvium-record-format --bench records`.
 
 #![expect(clippy::print_stdout, reason = "a bench prints what it measured")]
 
@@ -13,9 +13,9 @@ use alluvium_record_format::{
 };
 use integer_encoding::VarInt;
 
-/// Rounds whose median counts.
+/// Number of measured rounds.
 const ROUNDS: usize = 1001;
-/// Batches that one slice reads: about 1 MiB.
+/// Batches read per round, about 1 MiB in total.
 const BATCHES: usize = 64;
 /// Records in a batch of about 16 KiB.
 const RECORDS: usize = 150;
@@ -144,7 +144,7 @@ fn build(builder: &mut BatchBuilder, batches: &[Batch<'_>]) -> u64 {
     sum
 }
 
-/// The least that finds every record: reads each length and jumps.
+/// The baseline: reads each record's length and skips its body.
 fn skip(payloads: &[&[u8]]) -> u64 {
     let mut count = 0;
     for payload in payloads {
@@ -152,7 +152,7 @@ fn skip(payloads: &[&[u8]]) -> u64 {
         while at < payload.len() {
             let (mut value, mut shift) = (0_usize, 0);
             loop {
-                let Some(byte) = payload.get(at) else { panic!("a varint is cut") };
+                let Some(byte) = payload.get(at) else { panic!("truncated varint") };
                 at += 1;
                 value |= usize::from(byte & 0x7f) << shift;
                 shift += 7;
@@ -167,7 +167,7 @@ fn skip(payloads: &[&[u8]]) -> u64 {
     count
 }
 
-/// All fields of all records by the integer-encoding crate, which accepts other forms than Kafka.
+/// Decodes every field with the `integer-encoding` crate, whose varint rules differ from Kafka's.
 fn with_integer_encoding(payloads: &[&[u8]]) -> u64 {
     fn varint(bytes: &mut &[u8]) -> i64 {
         let (value, len) = i64::decode_var(bytes).unwrap();
@@ -196,7 +196,7 @@ fn with_integer_encoding(payloads: &[&[u8]]) -> u64 {
     sum
 }
 
-/// Prints how long ours takes as a multiple of the twin, and nanoseconds per record.
+/// Prints the time of `ours` relative to the baseline, and in nanoseconds per record.
 fn compare(name: &str, mut ours: impl FnMut() -> u64, twin: &mut dyn FnMut() -> u64) {
     let mut time = |side: bool| {
         let start = Instant::now();

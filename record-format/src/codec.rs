@@ -1,4 +1,4 @@
-//! The codecs of a batch. Framing: `docs/format/codecs.md`.
+//! Compression codecs. Framing: `docs/format/codecs.md`.
 
 pub(crate) mod compress;
 pub(crate) mod decode;
@@ -14,11 +14,22 @@ mod zstd;
 
 use core::fmt;
 
-/// How the records of a batch are compressed: bits 0 to 2 of the attributes.
+/// The compression codec of a batch (bits 0 to 2 of the attributes).
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::Codec;
+///
+/// assert_eq!(Codec::from_id(4), Some(Codec::Zstd));
+/// assert_eq!(Codec::Zstd.name(), "zstd");
+/// assert!(!Codec::Gzip.accepts_level(10));
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "CompressionType")]
 pub enum Codec {
-    /// Codec 0: records stand back to back.
+    /// Codec 0: no compression.
     #[default]
     None,
     /// Codec 1: RFC 1952.
@@ -32,10 +43,10 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// Every codec, in the order of their numbers.
+    /// All codecs, ordered by ID.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The codec with this number, or `None` for 5 and above.
+    /// Returns the codec with this ID, or `None` for 5 and above.
     #[must_use]
     pub const fn from_id(id: u8) -> Option<Self> {
         match id {
@@ -48,7 +59,7 @@ impl Codec {
         }
     }
 
-    /// The number in the attributes.
+    /// Returns the ID stored in the batch attributes.
     #[must_use]
     pub const fn id(self) -> u8 {
         match self {
@@ -60,7 +71,7 @@ impl Codec {
         }
     }
 
-    /// Kafka's name, as in `compression.type` and the dump tool.
+    /// Returns the name used by `compression.type` and `kafka-dump-log`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -72,7 +83,7 @@ impl Codec {
         }
     }
 
-    /// Whether this build can read and write the codec: its feature is on.
+    /// Returns `true` if the codec's Cargo feature is enabled.
     #[must_use]
     pub const fn is_enabled(self) -> bool {
         match self {
@@ -84,8 +95,9 @@ impl Codec {
         }
     }
 
-    /// The level that Kafka uses where none is set: `compression.gzip.level` -1 (which is 6),
-    /// `compression.lz4.level` 9, `compression.zstd.level` 3. `None` for codecs without levels.
+    /// Returns Kafka's default compression level, or `None` if the codec has no levels.
+    ///
+    /// The defaults are -1 for gzip (equivalent to 6), 9 for lz4 and 3 for zstd.
     #[must_use]
     pub const fn default_level(self) -> Option<i32> {
         match self {
@@ -96,8 +108,10 @@ impl Codec {
         }
     }
 
-    /// Whether Kafka takes `level` for this codec: gzip -1 or 1 to 9, lz4 1 to 17, zstd
-    /// -131072 to 22. False for codecs without levels.
+    /// Returns `true` if Kafka accepts `level` for this codec.
+    ///
+    /// Valid levels are -1 or 1 to 9 for gzip, 1 to 17 for lz4, and -131072 to 22 for zstd. The
+    /// other codecs accept none.
     #[must_use]
     pub const fn accepts_level(self, level: i32) -> bool {
         match self {

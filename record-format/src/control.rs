@@ -1,5 +1,6 @@
-//! Control records: transaction markers and the notes of KRaft. Layout:
-//! `docs/format/record-batch.md#control-records`.
+//! Control records: transaction markers and KRaft records.
+//!
+//! Layout: `docs/format/record-batch.md#control-records`.
 
 mod kraft;
 mod marker;
@@ -14,9 +15,10 @@ pub use kraft::{
 };
 pub use marker::{EndTxnMarker, TxnOutcome};
 
-/// A record of a control batch, decoded.
+/// A decoded control record.
 ///
-/// Owns what it holds: control records are small and rare.
+/// Unlike [`Record`](crate::Record), this type owns its data, since control records are small and
+/// rare.
 ///
 /// # Examples
 ///
@@ -29,8 +31,9 @@ pub use marker::{EndTxnMarker, TxnOutcome};
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "ControlRecordType")]
 pub enum ControlRecord {
-    /// Types 0 and 1: a transaction of the batch's producer ended.
+    /// Types 0 and 1: the batch's producer aborted or committed a transaction.
     EndTxn(EndTxnMarker),
     /// Type 2: a leader of the metadata log was elected.
     LeaderChange(LeaderChange),
@@ -40,36 +43,37 @@ pub enum ControlRecord {
     SnapshotFooter(SnapshotFooter),
     /// Type 5: the version of the KRaft protocol.
     KRaftVersion(KRaftVersion),
-    /// Type 6: who votes in the quorum.
+    /// Type 6: the set of voters in the quorum.
     KRaftVoters(KRaftVoters),
-    /// Any other type. Readers go on; its value is not looked at.
+    /// Any other type. Its value is ignored, and readers should skip it.
     Unknown {
-        /// The type as stored.
+        /// The raw type ID.
         type_id: i16,
     },
 }
 
 impl ControlRecord {
-    /// Decodes key and value of a record of a control batch.
+    /// Decodes a control record from its key and value.
     ///
-    /// Versions above those known are read as the newest known one, as Kafka reads them.
+    /// As in Kafka, a newer version is decoded as the latest known version.
     ///
     /// # Errors
     ///
-    /// `ControlRecord` for a key below four bytes, a negative version, a value that ends early
-    /// or holds what its type forbids.
+    /// Returns [`CorruptKind::ControlRecord`] if the key is shorter than four bytes, a version is
+    /// negative, or the value is truncated or invalid.
     pub fn parse(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Self, CorruptKind> {
         let type_id = Self::type_of(key)?;
         read::value(type_id, value.unwrap_or_default()).ok_or(CorruptKind::ControlRecord)
     }
 
-    /// The type that a control record's key names: 0 abort, 1 commit, and so on.
+    /// Returns the type ID in a control record's key, such as 0 for abort and 1 for commit.
     ///
     /// Source: `ControlRecordType.parseTypeId` in Kafka.
     ///
     /// # Errors
     ///
-    /// `ControlRecord` for a key below four bytes or of a negative version.
+    /// Returns [`CorruptKind::ControlRecord`] if the key is shorter than four bytes or its version
+    /// is negative.
     pub fn type_of(key: Option<&[u8]>) -> Result<i16, CorruptKind> {
         match key.and_then(<[u8]>::first_chunk) {
             Some(&[version, _, high, low]) if version < 0x80 => Ok(i16::from_be_bytes([high, low])),
@@ -77,7 +81,7 @@ impl ControlRecord {
         }
     }
 
-    /// The type as it stands in the key.
+    /// Returns the type ID stored in the key.
     #[must_use]
     pub const fn type_id(&self) -> i16 {
         match self {

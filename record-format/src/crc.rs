@@ -1,9 +1,9 @@
-//! CRC-32C: the processor's instructions with `std`, a table without.
+//! Checksums. CRC-32C is hardware-accelerated with the `std` feature and table-driven without it.
 
 #[cfg(feature = "std")]
 use crc_fast::CrcAlgorithm;
 
-/// The CRC-32C (Castagnoli) of `bytes`.
+/// Computes the CRC-32C (Castagnoli) of `bytes`.
 ///
 /// # Examples
 ///
@@ -16,14 +16,14 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
-/// The CRC-32C (Castagnoli) of `bytes`.
+/// Computes the CRC-32C (Castagnoli) of `bytes`.
 #[cfg(not(feature = "std"))]
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     table::append(0, bytes)
 }
 
-/// The CRC-32C of bytes whose CRC is `crc`, followed by `bytes`.
+/// Extends the running CRC-32C `crc` with `bytes`. Start with 0.
 #[cfg(feature = "std")]
 #[must_use]
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
@@ -34,15 +34,16 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     u32::from_be_bytes([b0, b1, b2, b3])
 }
 
-/// The CRC-32C of bytes whose CRC is `crc`, followed by `bytes`.
+/// Extends the running CRC-32C `crc` with `bytes`. Start with 0.
 #[cfg(not(feature = "std"))]
 #[must_use]
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     table::append(crc, bytes)
 }
 
-/// The CRC-32 of bytes whose CRC-32 is `crc`, followed by `bytes`; begin with 0. It guards
-/// messages of magic 0 and 1, from the magic on.
+/// Extends the running CRC-32 `crc` with `bytes`. Start with 0.
+///
+/// Magic 0 and 1 messages use this checksum. It covers the magic byte and everything after it.
 ///
 /// # Examples
 ///
@@ -69,7 +70,7 @@ mod table {
         clippy::indexing_slicing,
         clippy::as_conversions,
         clippy::cast_possible_truncation,
-        reason = "computed at compile time, where a fault is a compile error"
+        reason = "computed at compile time, where a panic is a compile error"
     )]
     const fn make() -> [u32; 256] {
         let mut table = [0; 256];
@@ -104,7 +105,7 @@ mod tests {
 
     #[test]
     fn table_and_processor_agree_at_every_length() {
-        // Lengths and addresses for all of the processor's ways: 20 KiB take the widest.
+        // Vary length and alignment to cover every SIMD path. 20 KiB reaches the widest one.
         let bytes: alloc::vec::Vec<u8> = (0..=250).cycle().take(20 << 10).collect();
         for len in (0..1_100).chain([2_047, 4_096, 4_097, 8_191, 16_385, bytes.len() - 3]) {
             let part = &bytes[len % 3..][..len];

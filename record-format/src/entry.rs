@@ -1,4 +1,4 @@
-//! Walks a buffer of entries: batches of magic 2, messages of magic 0 and 1.
+//! Iteration over log entries: magic 2 batches, and magic 0 and 1 messages.
 
 mod prefix;
 mod walker;
@@ -8,22 +8,23 @@ use crate::{Batch, Corruption, LegacyEntry, Offset, Position};
 pub use prefix::Prefix;
 pub use walker::Walker;
 
-/// One entry of a log file.
+/// A top-level entry of a log file, in any format version.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Entry<'a> {
-    /// Magic 2.
+    /// A magic 2 record batch.
     Batch(Batch<'a>),
-    /// Magic 0 or 1.
+    /// A magic 0 or 1 message.
     Legacy(LegacyEntry<'a>),
 }
 
 impl<'a> Entry<'a> {
-    /// Reads the entry at the start of `bytes`, which is byte `at` of its file.
+    /// Parses the entry at the start of `bytes`. `at` is its file position, used in errors.
     ///
     /// # Errors
     ///
-    /// As [`Prefix::parse`], and `Truncated` when the entry is longer than `bytes`.
+    /// Returns [`Truncated`](crate::CorruptKind::Truncated) if the entry extends past `bytes`, and
+    /// any error from [`Prefix::parse`].
     pub fn parse(bytes: &'a [u8], at: Position) -> Result<Self, Corruption> {
         if Prefix::parse(bytes, at)?.magic() == 2 {
             Batch::parse(bytes, at).map(Self::Batch)
@@ -32,7 +33,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The whole entry as stored.
+    /// Returns the encoded entry.
     #[must_use]
     pub const fn bytes(&self) -> &'a [u8] {
         match self {
@@ -41,7 +42,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The first byte of the entry in its file or buffer.
+    /// Returns the position of the entry in its file or buffer.
     #[must_use]
     pub const fn position(&self) -> Position {
         match self {
@@ -50,7 +51,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The magic: 0, 1 or 2.
+    /// Returns the format version: 0, 1 or 2.
     #[must_use]
     pub const fn magic(&self) -> i8 {
         match self {
@@ -59,7 +60,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The last offset of the entry.
+    /// Returns the last offset of the entry.
     #[must_use]
     pub fn last_offset(&self) -> Offset {
         match self {
@@ -68,11 +69,11 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Compares the stored checksum with the bytes.
+    /// Verifies the stored CRC.
     ///
     /// # Errors
     ///
-    /// `Crc` at the checksum.
+    /// Returns [`Crc`](crate::CorruptKind::Crc), positioned at the CRC field, if it does not match.
     pub fn verify_crc(&self) -> Result<(), Corruption> {
         match self {
             Self::Batch(batch) => batch.verify_crc(),
@@ -81,23 +82,46 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Iterates over the entries of a buffer, by the rules of [`Walker`]. Yields whole entries, then
-/// at most one error: the damage, or `Truncated` where the buffer ends inside an entry.
-/// Checksums are left to the caller.
+/// An iterator over the entries in a buffer, validated as by [`Walker`].
+///
+/// Yields complete entries followed by at most one error. The error is
+/// [`Truncated`](crate::CorruptKind::Truncated) if the buffer ends inside an entry. CRCs are not
+/// verified; call [`Entry::verify_crc`].
+///
+/// # Examples
+///
+/// Finding the end of the last complete batch after a torn write:
+///
+/// ```
+/// use alluvium_record_format::{BatchBuilder, BatchSettings, CorruptClass, Entries};
+/// use alluvium_record_format::{Offset, Position, SimpleRecord};
+///
+/// let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+/// builder.append(&SimpleRecord::new().value(b"v"))?;
+/// let batch = builder.finish()?;
+/// let log = [batch, &batch[..30]].concat();
+///
+/// let mut entries = Entries::new(&log, Position::new(0));
+/// entries.next().unwrap()?.verify_crc()?;
+/// assert_eq!(entries.next().unwrap().unwrap_err().class(), CorruptClass::Incomplete);
+/// assert_eq!(entries.position(), Position::new(69));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
+#[doc(alias("MemoryRecords", "ByteBufferLogInputStream"))]
 pub struct Entries<'a> {
     rest: &'a [u8],
     walker: Walker,
 }
 
 impl<'a> Entries<'a> {
-    /// Iterates over `bytes`, which begin at byte `at` of their file.
+    /// Creates an iterator over `bytes`, which start at file position `at`.
     #[must_use]
     pub fn new(bytes: &'a [u8], at: Position) -> Self {
         Self { rest: bytes, walker: Walker::new(at, at.saturating_add_len(bytes.len())) }
     }
 
-    /// The byte after the last whole entry.
+    /// Returns the position just after the last complete entry.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.walker.position()

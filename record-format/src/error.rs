@@ -1,57 +1,69 @@
-//! Why bytes could not be read as what they should be.
+//! Errors for malformed data.
 
 use crate::{Codec, Position};
 
-/// Bytes that break the format, and where.
+/// An error that describes malformed data and its byte position.
 ///
-/// Holds no path: the layer that knows the file adds it.
+/// It contains no file path. The layer that opened the file adds that.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{Batch, CorruptClass, CorruptKind, Position};
+///
+/// let error = Batch::parse(&[0; 20], Position::new(4096)).unwrap_err();
+/// assert_eq!(error.position(), Position::new(4096));
+/// assert_eq!(error.class(), CorruptClass::Incomplete);
+/// assert!(matches!(error.kind(), CorruptKind::Truncated { need: 61, have: 20, .. }));
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("byte {position}: {kind}")]
+#[doc(alias("CorruptRecordException", "InvalidRecordException"))]
 pub struct Corruption {
     position: Position,
     kind: CorruptKind,
 }
 
 impl Corruption {
-    /// Damage of `kind` that begins at `position` of the file or buffer.
+    /// Creates an error of `kind` at `position` in a file or buffer.
     #[must_use]
     pub const fn new(position: Position, kind: CorruptKind) -> Self {
         Self { position, kind }
     }
 
-    /// The first byte of the damage. Inside a compressed batch it is the first byte of the
-    /// compressed payload.
+    /// Returns the position of the malformed data. For an error inside a compressed batch, this is
+    /// the start of the compressed payload.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position
     }
 
-    /// What is wrong.
+    /// Returns the specific cause.
     #[must_use]
     pub const fn kind(&self) -> CorruptKind {
         self.kind
     }
 
-    /// What a caller can do about it.
+    /// Returns the broad category of the cause.
     #[must_use]
     pub const fn class(&self) -> CorruptClass {
         self.kind.class()
     }
 }
 
-/// The three kinds of damage that callers treat in different ways.
+/// The broad category of a [`Corruption`], for deciding how to handle it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CorruptClass {
-    /// Size, magic or checksum: the bytes are not what was written.
+    /// A size, magic or checksum is wrong, so the data differs from what was written.
     Corrupt,
-    /// The bytes arrived as written, and break the rules inside a batch.
+    /// The framing is intact, but the contents of the batch are invalid.
     Invalid,
-    /// The buffer or file ends first.
+    /// The buffer or file ends in the middle of a structure.
     Incomplete,
 }
 
-/// What is wrong with the bytes, with the value found and the bound it broke.
+/// The specific cause of a [`Corruption`], with the offending values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CorruptKind {
@@ -59,12 +71,12 @@ pub enum CorruptKind {
     #[error("the data ends early: {need} bytes needed, {have} there")]
     #[non_exhaustive]
     Truncated {
-        /// Bytes that the structure takes.
+        /// Number of bytes required.
         need: usize,
-        /// Bytes that are there.
+        /// Number of bytes available.
         have: usize,
     },
-    /// The length field of a batch is below the smallest possible.
+    /// The length field of a batch is too small.
     #[error("batch length {found} is below the minimum of {min}")]
     #[non_exhaustive]
     BatchLength {
@@ -77,12 +89,12 @@ pub enum CorruptKind {
     #[error("batch of {found} bytes is above the limit of {max}")]
     #[non_exhaustive]
     BatchTooLarge {
-        /// Bytes of the whole batch.
+        /// Size of the whole batch.
         found: u64,
         /// The caller's limit in bytes.
         max: u64,
     },
-    /// The magic byte names no known format, or changes inside a file.
+    /// The magic is unknown, or is not allowed at this position.
     #[error("magic {found} is unknown here")]
     #[non_exhaustive]
     Magic {
@@ -93,37 +105,37 @@ pub enum CorruptKind {
     #[error("stored checksum {stored:#010x}, computed {computed:#010x}")]
     #[non_exhaustive]
     Crc {
-        /// The checksum as stored.
+        /// The stored checksum.
         stored: u32,
-        /// The checksum of the bytes.
+        /// The computed checksum.
         computed: u32,
     },
-    /// The attributes name a codec that does not exist.
+    /// The codec ID in the attributes is undefined.
     #[error("codec {id} is unknown")]
     #[non_exhaustive]
     UnknownCodec {
-        /// The codec bits as stored, 5 to 7.
+        /// The codec ID, from 5 to 7.
         id: u8,
     },
-    /// This build leaves the codec out.
+    /// The Cargo feature for the batch's codec is disabled.
     #[error("codec {codec} is not compiled in")]
     #[non_exhaustive]
     CodecDisabled {
-        /// The codec that a feature of this crate would bring.
+        /// The batch's codec.
         codec: Codec,
     },
     /// The compressed payload is not a valid stream of its codec.
     #[error("the payload is not a valid {codec} stream")]
     #[non_exhaustive]
     Compressed {
-        /// The codec that the attributes name.
+        /// The batch's codec.
         codec: Codec,
     },
-    /// Records were asked for without inflating the batch.
+    /// [`Batch::records`](crate::Batch::records) was called on a compressed batch.
     #[error("the records are compressed with {codec}: inflate the batch first")]
     #[non_exhaustive]
     NotInflated {
-        /// The codec that the attributes name.
+        /// The batch's codec.
         codec: Codec,
     },
     /// The decompressed payload is larger than the caller allows.
@@ -142,18 +154,18 @@ pub enum CorruptKind {
         /// The caller's limit in bytes.
         max: usize,
     },
-    /// The record count is negative, or above what the payload can hold.
+    /// The record count is negative or does not match the payload.
     #[error("record count {found} cannot be")]
     #[non_exhaustive]
     RecordCount {
         /// The count as stored.
         found: i32,
     },
-    /// A varint is longer than its type allows or carries bits beyond it.
+    /// A varint is too long or overflows its type.
     #[error("a varint of more than {max_bits} bits")]
     #[non_exhaustive]
     Varint {
-        /// 32 or 64.
+        /// Width of the type: 32 or 64.
         max_bits: u8,
     },
     /// A length inside a record is negative or points past the end of the record.
@@ -162,50 +174,50 @@ pub enum CorruptKind {
     RecordLength {
         /// The length as stored.
         found: i64,
-        /// Bytes that are left.
+        /// Number of bytes remaining.
         have: usize,
     },
     /// A record ends inside one of its fields.
     #[error("a record that ends inside a field")]
     RecordCut,
-    /// The fields of a record do not fill its length.
+    /// A record's fields are shorter than its declared length.
     #[error("a record of {length} bytes whose fields take {used}")]
     #[non_exhaustive]
     RecordSize {
         /// The length as stored.
         length: usize,
-        /// Bytes that the fields take.
+        /// Total size of the fields.
         used: usize,
     },
     /// Bytes are left over after the last record of a batch.
     #[error("{found} bytes are left after the last record")]
     #[non_exhaustive]
     TrailingBytes {
-        /// Bytes left.
+        /// Number of trailing bytes.
         found: usize,
     },
-    /// A control record with a key or value that is too short or of a negative version.
+    /// A control record's key or value is truncated, invalid, or has a negative version.
     #[error("a control record with a bad key or value")]
     ControlRecord,
-    /// A compressed wrapper of magic 0 or 1 that breaks its rules.
+    /// A compressed magic 0 or 1 wrapper message is invalid.
     #[error("a legacy message set with bad inner messages")]
     LegacyWrapper,
-    /// The length of an index file is no multiple of its entry size, or above 2 GiB.
+    /// An index file's size is not a multiple of its entry size, or exceeds 2 GiB.
     #[error("an index of {found} bytes with entries of {entry_bytes} bytes")]
     #[non_exhaustive]
     IndexLength {
-        /// Bytes of the file.
+        /// Size of the file.
         found: u64,
-        /// Bytes of one entry.
+        /// Size of one entry.
         entry_bytes: usize,
     },
-    /// An index entry is below the one that it must follow.
+    /// An index entry is out of order.
     #[error("index entry {found} is below {bound}")]
     #[non_exhaustive]
     IndexOrder {
         /// The offset or timestamp as stored.
         found: i64,
-        /// The least value that it can have here.
+        /// The smallest value allowed at this position.
         bound: i64,
     },
     /// An entry of a transaction index has an unknown version.
@@ -215,7 +227,7 @@ pub enum CorruptKind {
         /// The version as stored.
         found: i16,
     },
-    /// An offset, timestamp or size outside its range.
+    /// An offset, timestamp or size is out of range.
     #[error("value {found} is out of range")]
     #[non_exhaustive]
     OutOfRange {
@@ -225,7 +237,7 @@ pub enum CorruptKind {
 }
 
 impl CorruptKind {
-    /// Which of the three classes this is.
+    /// Returns the broad category of this cause.
     #[must_use]
     pub const fn class(self) -> CorruptClass {
         match self {
@@ -241,62 +253,62 @@ impl CorruptKind {
         }
     }
 
-    /// A structure of `need` bytes of which only `have` are there.
+    /// Creates a [`Truncated`](Self::Truncated) error.
     #[must_use]
     pub const fn truncated(need: usize, have: usize) -> Self {
         Self::Truncated { need, have }
     }
 
-    /// An index file of `found` bytes whose entries take `entry_bytes` each.
+    /// Creates an [`IndexLength`](Self::IndexLength) error.
     #[must_use]
     pub const fn index_length(found: u64, entry_bytes: usize) -> Self {
         Self::IndexLength { found, entry_bytes }
     }
 
-    /// An index entry of `found`, which may not be below `bound`.
+    /// Creates an [`IndexOrder`](Self::IndexOrder) error.
     #[must_use]
     pub const fn index_order(found: i64, bound: i64) -> Self {
         Self::IndexOrder { found, bound }
     }
 
-    /// A transaction index entry of the unknown version `found`.
+    /// Creates an [`IndexVersion`](Self::IndexVersion) error.
     #[must_use]
     pub const fn index_version(found: i16) -> Self {
         Self::IndexVersion { found }
     }
 
-    /// A checksum of `stored` over bytes whose checksum is `computed`.
+    /// Creates a [`Crc`](Self::Crc) error.
     #[must_use]
     pub const fn crc(stored: u32, computed: u32) -> Self {
         Self::Crc { stored, computed }
     }
 
-    /// A record count of `found`, which cannot be.
+    /// Creates a [`RecordCount`](Self::RecordCount) error.
     #[must_use]
     pub const fn record_count(found: i32) -> Self {
         Self::RecordCount { found }
     }
 
-    /// An offset, timestamp or size of `found`, outside its range.
+    /// Creates an [`OutOfRange`](Self::OutOfRange) error.
     #[must_use]
     pub const fn out_of_range(found: i64) -> Self {
         Self::OutOfRange { found }
     }
 
-    /// A batch of `found` bytes, of which at most `max` are taken.
+    /// Creates a [`BatchTooLarge`](Self::BatchTooLarge) error.
     #[must_use]
     pub fn too_large(found: usize, max: usize) -> Self {
         let bytes = |len: usize| u64::try_from(len).unwrap_or(u64::MAX);
         Self::BatchTooLarge { found: bytes(found), max: bytes(max) }
     }
 
-    /// A magic byte of `found`, where it cannot be.
+    /// Creates a [`Magic`](Self::Magic) error.
     #[must_use]
     pub const fn magic(found: i8) -> Self {
         Self::Magic { found }
     }
 
-    /// This damage at a byte.
+    /// Attaches a byte position, producing a [`Corruption`].
     #[must_use]
     pub const fn at(self, position: Position) -> Corruption {
         Corruption::new(position, self)

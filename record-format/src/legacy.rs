@@ -1,5 +1,4 @@
-//! Messages of magic 0 and 1, read and never written. Layout:
-//! `docs/format/record-batch.md#legacy`.
+//! Read-only support for magic 0 and 1 messages. Layout: `docs/format/record-batch.md#legacy`.
 
 mod entry;
 mod record;

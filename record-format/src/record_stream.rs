@@ -1,4 +1,4 @@
-//! Reads the records of a batch one by one, without holding them all.
+//! Streams the records of a batch in bounded memory.
 
 mod step;
 
@@ -12,16 +12,37 @@ use crate::record::RecordContext;
 use crate::varint::{VarintError, read_i32, read_i64};
 use crate::{Batch, CorruptKind, Corruption, Offset, Position, Record, Timestamp};
 
-/// The records of one batch of any codec, decompressed as they are read.
+/// A reader that decompresses the records of a batch on demand.
 ///
-/// Made by [`Decompressor::records`](crate::Decompressor::records). Holds one record at a time
-/// and one codec block, so memory is bounded by the record ceiling however much the payload
-/// inflates to; an uncompressed batch is not copied. Where the whole payload may be in memory,
+/// Created by [`Decompressor::records`](crate::Decompressor::records). It buffers one record and
+/// one codec block, regardless of the batch's decompressed size. An uncompressed batch is read in
+/// place. If the whole payload fits in memory,
 /// [`Decompressor::inflate`](crate::Decompressor::inflate) is faster.
 ///
-/// Yields one error at most, then ends.
+/// The stream ends after the first error.
 ///
 /// Source: `DefaultRecordBatch.streamingIterator` and `skipKeyValueIterator` in Kafka.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{Batch, BatchBuilder, BatchSettings, Decompressor};
+/// use alluvium_record_format::{Offset, Position, SimpleRecord};
+///
+/// let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+/// builder.append(&SimpleRecord::new().value(b"hello"))?;
+/// let batch = Batch::parse(builder.finish()?, Position::new(0))?;
+///
+/// let mut decompressor = Decompressor::new();
+/// let mut records = decompressor.records(&batch, 1 << 20)?;
+/// let mut value_bytes = 0;
+/// while let Some(record) = records.next_record() {
+///     value_bytes += record?.value().map_or(0, <[u8]>::len);
+/// }
+/// assert_eq!(value_bytes, 5);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias = "streamingIterator")]
 pub struct RecordStream<'s> {
     context: RecordContext,
     window: Window<'s>,
@@ -32,40 +53,41 @@ pub struct RecordStream<'s> {
     done: bool,
 }
 
-/// What is known of a record whose key, value and headers were stepped over.
+/// The metadata of a record whose key, value and headers were skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "PartialDefaultRecord")]
 pub struct PartialRecord {
     /// The record's offset.
     pub offset: Offset,
-    /// The record's time: its own, or the batch's with `LogAppendTime`. `None` for -1.
+    /// The timestamp, as returned by [`Record::timestamp`].
     pub timestamp: Option<Timestamp>,
-    /// Bytes of the record by its length field, that field included.
+    /// The declared size of the record, including its length field.
     pub size_bytes: usize,
-    /// Bytes of the key; `None` for null.
+    /// Length of the key, or `None` if it is null.
     pub key_bytes: Option<usize>,
-    /// Bytes of the value; `None` for null.
+    /// Length of the value, or `None` if it is null.
     pub value_bytes: Option<usize>,
 }
 
-/// A part of a record, as it passes. Made by [`RecordStream::next_pieces`].
+/// A fragment of a streamed record, produced by [`RecordStream::next_pieces`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "who leaves a part out damages the record")]
+#[expect(clippy::exhaustive_enums, reason = "ignoring a variant would corrupt the record")]
 pub enum RecordPiece<'a> {
-    /// A record begins.
+    /// The start of a record.
     Start {
         /// The record's offset.
         offset: Offset,
-        /// The record's time: its own, or the batch's with `LogAppendTime`. `None` for -1.
+        /// The timestamp, as returned by [`Record::timestamp`].
         timestamp: Option<Timestamp>,
-        /// Bytes of the key, which come next; `None` for null.
+        /// Total length of the `Key` pieces that follow, or `None` if the key is null.
         key_bytes: Option<usize>,
-        /// Bytes of all that follows the key.
+        /// Total length of the `Rest` pieces that follow the key.
         rest_bytes: usize,
     },
-    /// Bytes of the key.
+    /// A chunk of the key.
     Key(&'a [u8]),
-    /// Bytes of what follows the key, as stored: the value with its length, and the headers.
+    /// A chunk of the encoded bytes after the key: the value's length, the value and the headers.
     Rest(&'a [u8]),
 }
 
@@ -84,13 +106,15 @@ impl<'s> RecordStream<'s> {
         Ok(Self { context, window, position, max_record_bytes, count, left, done })
     }
 
-    /// The next record, valid until the next call; `None` at the end.
+    /// Returns the next record, or `None` at the end of the batch.
     ///
     /// # Errors
     ///
-    /// In the item: `RecordTooLarge` above the ceiling, `Compressed` where the stream breaks,
-    /// `RecordCount` where it ends before the last record, `TrailingBytes` where it goes on
-    /// after, and what [`Records`](crate::Records) yields.
+    /// - [`CorruptKind::RecordTooLarge`] if the record exceeds the size limit.
+    /// - [`CorruptKind::Compressed`] if the compressed stream is malformed.
+    /// - [`CorruptKind::RecordCount`] if the payload ends before the last record.
+    /// - [`CorruptKind::TrailingBytes`] if the payload continues after the last record.
+    /// - Any error that [`Records`](crate::Records) yields.
     pub fn next_record(&mut self) -> Option<Result<Record<'_>, Corruption>> {
         match self.begin() {
             Ok(true) => {}
@@ -109,36 +133,39 @@ impl<'s> RecordStream<'s> {
         }
     }
 
-    /// As [`next_record`](Self::next_record), but key, value and headers are stepped over and
-    /// never held. Whether the fields fill the record's length is not checked, as in Kafka.
+    /// Returns the next record's metadata, skipping its key, value and headers without buffering
+    /// them.
+    ///
+    /// As in Kafka, the field sizes are not checked against the record's declared length.
     ///
     /// Source: `DefaultRecord.readPartiallyFrom` in Kafka.
     ///
     /// # Errors
     ///
-    /// In the item, as for [`next_record`](Self::next_record).
+    /// See [`next_record`](Self::next_record).
     pub fn next_partial(&mut self) -> Option<Result<PartialRecord, Corruption>> {
         self.next_by(Self::read_partial)
     }
 
-    /// As [`next_partial`](Self::next_partial), but with every check of
-    /// [`next_record`](Self::next_record). A record of at most 64 KiB is held; what is larger
-    /// passes piece by piece, so that memory is bounded whatever a record inflates to.
+    /// Like [`next_partial`](Self::next_partial), but validates the record fully.
+    ///
+    /// Records larger than 64 KiB are not buffered, so memory use is bounded for any record size.
     ///
     /// # Errors
     ///
-    /// In the item: the error that [`next_record`](Self::next_record) would give.
+    /// Yields the same errors as [`next_record`](Self::next_record).
     pub fn next_checked(&mut self) -> Option<Result<PartialRecord, Corruption>> {
         self.next_by(Self::read_checked)
     }
 
-    /// As [`next_checked`](Self::next_checked), but every part of the record is shown to `visit`
-    /// as it passes, and no record is held, however small. What is wrong with a record may show
-    /// after some of its parts.
+    /// Like [`next_checked`](Self::next_checked), but passes each fragment of the record to `visit`
+    /// and never buffers a whole record.
+    ///
+    /// `visit` may receive fragments of a record that then turns out to be invalid.
     ///
     /// # Errors
     ///
-    /// In the item: the error that [`next_record`](Self::next_record) would give.
+    /// Yields the same errors as [`next_record`](Self::next_record).
     pub fn next_pieces(
         &mut self,
         visit: &mut dyn FnMut(RecordPiece<'_>),
@@ -169,7 +196,7 @@ impl<'s> RecordStream<'s> {
         Some(partial.map_err(|kind| self.fail(kind)))
     }
 
-    /// Whether a record is to be read. After the last one, the payload must end.
+    /// Returns `true` if another record follows. After the last one, checks that the payload ends.
     fn begin(&mut self) -> Result<bool, Corruption> {
         if self.done {
             return Ok(false);
@@ -192,7 +219,7 @@ impl<'s> RecordStream<'s> {
         kind.at(self.position)
     }
 
-    /// Reads everything that a length field counts into the window.
+    /// Buffers the whole body of a record.
     fn load_body(&mut self, found: i32, body_len: usize) -> Result<usize, CorruptKind> {
         self.window.fill(body_len)?;
         let have = self.window.unread().len();
@@ -244,7 +271,7 @@ impl<'s> RecordStream<'s> {
         Ok(PartialRecord { offset, timestamp, size_bytes, key_bytes, value_bytes })
     }
 
-    /// The length field as stored and as a size, checked against the ceiling.
+    /// Reads a record's length and checks the size limit. Returns it both raw and as a `usize`.
     fn read_length(&mut self) -> Result<(i32, usize), CorruptKind> {
         self.window.fill(1)?;
         if self.window.unread().is_empty() {
@@ -258,7 +285,7 @@ impl<'s> RecordStream<'s> {
         Ok((found, length))
     }
 
-    /// Steps over a length and so many bytes; any negative length is null.
+    /// Skips a length-prefixed field and returns its length. Any negative length means null.
     fn skip_field(&mut self) -> Result<Option<usize>, CorruptKind> {
         let len = self.varint(read_i32, 32)?;
         let Ok(len) = usize::try_from(len) else { return Ok(None) };
@@ -289,19 +316,19 @@ impl fmt::Debug for RecordStream<'_> {
     }
 }
 
-/// The bytes between the decoder and the records.
+/// A sliding buffer between the decompressor and the record decoder.
 pub(crate) struct Window<'s> {
     bytes: Bytes<'s>,
-    /// Bytes handed out, counted from the start of the payload.
+    /// Total number of payload bytes consumed.
     taken: usize,
-    /// Bytes handed out of those that are held.
+    /// Read position within the buffer.
     at: usize,
 }
 
 enum Bytes<'s> {
-    /// The payload of an uncompressed batch, all there.
+    /// The complete payload of an uncompressed batch.
     Stored(&'s [u8]),
-    /// What was decompressed and not yet dropped, and the decoder until it has ended.
+    /// Buffered decompressed bytes, and the decoder until it is exhausted.
     Inflated(&'s mut Vec<u8>, Option<Decoder<'s>>),
 }
 
@@ -327,7 +354,7 @@ impl<'s> Window<'s> {
         held.get(self.at..).unwrap_or_default()
     }
 
-    /// Hands out the next `len` bytes, which are there.
+    /// Consumes `len` bytes, which must already be buffered.
     fn take(&mut self, len: usize) -> &[u8] {
         let from = self.at;
         self.at = from.saturating_add(len);
@@ -339,8 +366,9 @@ impl<'s> Window<'s> {
         held.get(from..self.at).unwrap_or_default()
     }
 
-    /// Decompresses until `need` bytes are unread, or the payload has ended. The buffer grows
-    /// with the bytes that arrive, whatever `need` claims.
+    /// Decompresses until `need` unread bytes are buffered or the payload ends.
+    ///
+    /// `need` is untrusted, so the buffer grows only as data arrives.
     #[inline]
     fn fill(&mut self, need: usize) -> Result<(), CorruptKind> {
         if self.unread().len() >= need { Ok(()) } else { self.fill_slow(need) }
@@ -365,9 +393,8 @@ impl<'s> Window<'s> {
     }
 }
 
-/// What the buffer grows by, at least.
+/// Minimum growth of the buffer.
 const PIECE: usize = 32 << 10;
 
-/// The largest record that is held where it need not be: below, one pass over bytes at hand is
-/// faster.
+/// Largest record that is buffered for validation. Buffering is faster for small records.
 const HELD_BYTES: usize = 64 << 10;

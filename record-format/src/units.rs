@@ -1,4 +1,4 @@
-//! Numbers are types: an offset, a position in a file and a time never mix.
+//! Newtypes that keep offsets, file positions, timestamps and IDs apart.
 
 use core::fmt;
 
@@ -9,22 +9,22 @@ macro_rules! unit {
         pub struct $name($inner);
 
         impl $name {
-            /// The largest value that the field can hold.
+            /// The largest representable value.
             pub const MAX: Self = Self(<$inner>::MAX);
 
-            /// Wraps a raw number.
+            /// Wraps a raw value without validating it.
             #[must_use]
             pub const fn new(raw: $inner) -> Self {
                 Self(raw)
             }
 
-            /// The raw number.
+            /// Returns the raw value.
             #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
             }
 
-            /// The number moved up by `count`, or `None` past the largest.
+            /// Adds `count`, returning `None` on overflow.
             #[must_use]
             pub const fn checked_add(self, count: $inner) -> Option<Self> {
                 match self.0.checked_add(count) {
@@ -43,48 +43,49 @@ macro_rules! unit {
 }
 
 unit! {
-    /// The number of a record in its partition. Never below 0 in a sound log.
+    /// The logical position of a record in its partition. Never negative in a valid log.
     Offset(i64)
 }
 unit! {
-    /// An offset minus the base offset of its segment; on disk a signed 32-bit field, so at
-    /// most `i32::MAX`.
+    /// An offset relative to its segment's base offset.
+    ///
+    /// It is stored as a signed 32-bit integer, so valid values do not exceed `i32::MAX`.
     RelativeOffset(u32)
 }
 unit! {
-    /// A byte in one file, counted from its start. Files stay below 2 GiB.
+    /// A byte position in a file. Segment files are smaller than 2 GiB.
     Position(u32)
 }
 unit! {
-    /// Milliseconds since the Unix epoch. A record may carry none: `Option<Timestamp>`.
+    /// Milliseconds since the Unix epoch. A missing timestamp is represented as `None`.
     Timestamp(i64)
 }
 unit! {
-    /// The election in which a leader wrote a batch.
+    /// A partition leader epoch, which increases with each leader change.
     LeaderEpoch(i32)
 }
 unit! {
-    /// The identity of an idempotent or transactional producer.
+    /// The ID of an idempotent or transactional producer.
     ProducerId(i64)
 }
 unit! {
-    /// The generation of a producer; an older one is fenced.
+    /// A producer epoch. A higher epoch fences lower ones with the same producer ID.
     ProducerEpoch(i16)
 }
 unit! {
-    /// The number of a record within its producer's epoch; wraps from `i32::MAX` to 0.
+    /// A record's sequence number within a producer epoch. Wraps from `i32::MAX` to 0.
     Sequence(i32)
 }
 
 impl Position {
-    /// The position of a length in bytes, or the last position where the length is larger:
-    /// for error messages, which must not fail themselves.
+    /// Converts a length to a position, saturating at [`Position::MAX`]. Useful for reporting
+    /// errors, where the conversion must not fail.
     #[must_use]
     pub fn saturating_from_len(len: usize) -> Self {
         Self(u32::try_from(len).unwrap_or(u32::MAX))
     }
 
-    /// The position `len` bytes further on, or the last one.
+    /// Advances by `len` bytes, saturating at [`Position::MAX`].
     #[must_use]
     pub fn saturating_add_len(self, len: usize) -> Self {
         Self(self.0.saturating_add(u32::try_from(len).unwrap_or(u32::MAX)))
@@ -92,7 +93,7 @@ impl Position {
 }
 
 impl Offset {
-    /// This offset relative to `base`, or `None` outside `0..=i32::MAX`.
+    /// Returns this offset relative to `base`, or `None` if the result is outside `0..=i32::MAX`.
     ///
     /// # Examples
     ///
@@ -111,13 +112,13 @@ impl Offset {
 }
 
 impl Sequence {
-    /// The sequence `count` steps on, wrapping from `i32::MAX` to 0. `count` is not negative.
+    /// Adds a non-negative `count`, wrapping from `i32::MAX` to 0.
     #[must_use]
     pub const fn wrapping_add(self, count: i32) -> Self {
         Self(self.0.wrapping_add(count) & i32::MAX)
     }
 
-    /// The sequence `count` steps back, wrapping from 0 to `i32::MAX`. `count` is not negative.
+    /// Subtracts a non-negative `count`, wrapping from 0 to `i32::MAX`.
     #[must_use]
     pub const fn wrapping_sub(self, count: i32) -> Self {
         Self(self.0.wrapping_sub(count) & i32::MAX)

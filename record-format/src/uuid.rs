@@ -1,9 +1,8 @@
-//! Identifiers of 128 bits.
+//! Kafka's 128-bit identifiers.
 
 use core::fmt;
 
-/// An identifier of 128 bits, of a topic or a directory. Shown as Kafka shows it: 22 characters
-/// of URL-safe base64.
+/// A 128-bit topic or directory ID, displayed as in Kafka: 22 characters of URL-safe base64.
 ///
 /// # Examples
 ///
@@ -16,13 +15,13 @@ use core::fmt;
 pub struct Uuid([u8; 16]);
 
 impl Uuid {
-    /// The identifier with these bytes.
+    /// Creates an ID from its big-endian bytes.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// Reads the text form, with or without the two `=` of padding that base64 allows.
+    /// Parses the base64 form, with or without `==` padding. Returns `None` if it is invalid.
     ///
     /// # Examples
     ///
@@ -38,7 +37,7 @@ impl Uuid {
         if digits.len() != TEXT_LEN {
             return None;
         }
-        // 22 digits hold 132 bits: the last four of them are padding.
+        // 22 digits encode 132 bits. The last four bits are padding.
         let mut value = 0_u128;
         for (index, character) in digits.bytes().enumerate() {
             let digit = u128::from(digit(character)?);
@@ -48,7 +47,7 @@ impl Uuid {
         Some(Self(value.to_be_bytes()))
     }
 
-    /// The bytes as stored.
+    /// Returns the big-endian bytes.
     #[must_use]
     pub const fn into_bytes(self) -> [u8; 16] {
         self.0
@@ -68,18 +67,18 @@ impl fmt::Display for Uuid {
     }
 }
 
-/// Characters of the text form, without padding.
+/// Length of the base64 form without padding.
 const TEXT_LEN: usize = 22;
 
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// The six bits of a character.
+/// Decodes one base64 character.
 fn digit(character: u8) -> Option<u8> {
     let index = DIGITS.iter().position(|&known| known == character)?;
     u8::try_from(index).ok()
 }
 
-/// The character of six bits.
+/// Encodes six bits as a base64 character.
 fn character(digit: u8) -> char {
     DIGITS.get(usize::from(digit)).copied().map_or('?', char::from)
 }

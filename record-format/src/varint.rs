@@ -1,19 +1,19 @@
-//! ZigZag varints, with the strictness of `docs/format/record-batch.md#varints`.
+//! ZigZag varints. Validation rules: `docs/format/record-batch.md#varints`.
 
 use alloc::vec::Vec;
 
-/// Why a varint could not be read.
+/// An error from decoding a varint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VarintError {
-    /// It goes on beyond the bytes or bits of its type.
+    /// The varint is too long or overflows its type.
     TooLong,
-    /// The bytes end first.
+    /// The input ends inside the varint.
     Ended,
 }
 
-/// Reads a 32-bit varint: the value and the bytes after it.
+/// Reads a 32-bit varint and returns it with the remaining bytes.
 ///
-/// At most five bytes, padded forms included; the fifth holds four bits.
+/// Accepts up to five bytes, including padded encodings. The fifth byte may use only four bits.
 #[inline]
 pub(crate) fn read_i32(bytes: &[u8]) -> Result<(i32, &[u8]), VarintError> {
     match short(bytes) {
@@ -31,7 +31,7 @@ pub(crate) fn read_i64(bytes: &[u8]) -> Result<(i64, &[u8]), VarintError> {
     }
 }
 
-/// The raw value of a varint of one or two bytes.
+/// Reads the raw value of a varint of one or two bytes.
 #[inline]
 fn short(bytes: &[u8]) -> Option<(u32, &[u8])> {
     match bytes {
@@ -112,7 +112,7 @@ fn write_raw(out: &mut Vec<u8>, raw: u64) {
     }
 }
 
-/// The varint of a raw value of 8 to 14 bits.
+/// Encodes a raw value of 8 to 14 bits.
 #[inline]
 pub(crate) const fn two_bytes(raw: u64) -> [u8; 2] {
     let [low, high, ..] = (raw & 0x7f | 0x80 | raw << 1 & 0x7f00).to_le_bytes();
@@ -133,12 +133,12 @@ fn write_long(out: &mut Vec<u8>, value: u64) {
     }
 }
 
-/// Bytes of a length in its shortest form.
+/// Returns the encoded size of a length.
 pub(crate) fn len_usize(len: usize) -> usize {
     len_i64(i64::try_from(len).unwrap_or(i64::MAX))
 }
 
-/// Bytes of `value` in its shortest form, 1 to 10.
+/// Returns the encoded size of `value`, from 1 to 10 bytes.
 pub(crate) fn len_i64(value: i64) -> usize {
     let sevens = zigzag(value).checked_ilog2().map_or(0, |log| log / 7);
     usize::try_from(sevens).unwrap_or(0).saturating_add(1)

@@ -1,46 +1,46 @@
-//! Why a batch could not be built.
+//! The error type for building and editing batches.
 
 use crate::CompressError;
 
-/// A record or a setting that Kafka's own builder refuses, or that no batch can hold.
+/// A record or setting that Kafka's builder would reject, or that the format cannot represent.
 ///
 /// Source: `MemoryRecordsBuilder` in Kafka; `docs/format/record-batch.md#building`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
-    /// Offsets of a batch must rise.
+    /// An offset is not greater than the previous one.
     #[error("offset {offset} does not follow {last}")]
     #[non_exhaustive]
     OffsetOrder {
-        /// The refused offset.
+        /// The rejected offset.
         offset: i64,
         /// The last offset of the batch so far.
         last: i64,
     },
-    /// An offset lies below the base offset or too far above it.
+    /// An offset is below the base offset, or more than `i32::MAX` above it.
     #[error("offset {offset} is not within 2147483647 of the base offset {base}")]
     #[non_exhaustive]
     OffsetRange {
-        /// The refused offset.
+        /// The rejected offset.
         offset: i64,
         /// The base offset of the batch.
         base: i64,
     },
-    /// A time is below 0; none at all is `None`, stored as -1.
+    /// A timestamp is negative. Use `None` for a missing timestamp.
     #[error("timestamp {found} is negative")]
     #[non_exhaustive]
     Timestamp {
-        /// The refused time in milliseconds.
+        /// The rejected timestamp in milliseconds.
         found: i64,
     },
-    /// Control records stand in control batches, all other records in other batches.
+    /// A control record was appended to a data batch, or a data record to a control batch.
     #[error("control records and other records do not mix (control batch: {control_batch})")]
     #[non_exhaustive]
     ControlMix {
         /// Whether the batch is a control batch.
         control_batch: bool,
     },
-    /// A control record of a type that has no encoding here.
+    /// A control record of an unknown type cannot be encoded.
     #[error("control record type {type_id} cannot be written")]
     #[non_exhaustive]
     UnknownControl {
@@ -51,49 +51,49 @@ pub enum BuildError {
     #[error("the batch would take {size_bytes} bytes, above 2147483647")]
     #[non_exhaustive]
     TooLarge {
-        /// Bytes that the batch would have.
+        /// The size that the batch would have.
         size_bytes: u64,
     },
-    /// A transactional batch names no producer.
+    /// A transactional batch has no producer ID.
     #[error("a transactional batch without a producer id")]
     NoProducerId,
-    /// A batch with a producer id has no epoch.
+    /// A batch has a producer ID but no producer epoch.
     #[error("a batch with a producer id, without a producer epoch")]
     NoProducerEpoch,
-    /// A batch with a producer id, which is not a control batch, has no sequence.
+    /// A data batch has a producer ID but no base sequence.
     #[error("a batch with a producer id, without a base sequence")]
     NoSequence,
-    /// The codec refused its level, failed, or is not compiled in.
+    /// Compression failed, the level is invalid, or the codec is disabled.
     #[error("cannot compress the records")]
     #[non_exhaustive]
     Compress {
-        /// What the codec says.
+        /// The compressor's error.
         source: CompressError,
     },
-    /// A record came in pieces, and not all of them.
+    /// A streamed record is incomplete.
     #[error("the last record lacks {missing_bytes} of its bytes")]
     #[non_exhaustive]
     PieceMissing {
-        /// Bytes that are still to come.
+        /// Number of bytes still expected.
         missing_bytes: usize,
     },
-    /// A piece is longer than what its record lacks.
+    /// A piece extends past the end of its record.
     #[error("a piece of {found} bytes, where the record lacks {missing_bytes}")]
     #[non_exhaustive]
     PieceTooLong {
-        /// Bytes that were still to come.
+        /// Number of bytes still expected.
         missing_bytes: usize,
-        /// Bytes of the piece.
+        /// Length of the piece.
         found: usize,
     },
-    /// A piece was lost, or the compressor failed within the batch.
+    /// An earlier error left a streamed batch incomplete. Reset the builder.
     #[error("the batch is incomplete after an earlier error")]
     Broken,
-    /// A new base timestamp would change the times of records.
+    /// Changing the base timestamp in place would change the records' timestamps.
     #[error("a new base timestamp would move the times of {record_count} records")]
     #[non_exhaustive]
     RecordTimes {
-        /// Records of the batch.
+        /// Number of records in the batch.
         record_count: i32,
     },
 }

@@ -11,10 +11,12 @@ use super::{BatchHeader, BatchSettings, BuildError};
 use crate::record::Encoded;
 use crate::{Codec, Compressor, ControlRecord, Header, Offset, Record, SimpleRecord, Timestamp};
 
-/// Builds one batch after the other in a buffer of its own, which grows to the largest of them
-/// and stays: no allocation per record, none per batch once warm.
+/// A reusable builder for magic 2 record batches.
 ///
-/// Refuses what Kafka's builder refuses. A refused record leaves the batch as it was.
+/// The builder keeps its buffers across [`reset`](Self::reset), so it stops allocating once they
+/// have grown to the largest batch. Uncompressed output is byte-identical to Kafka's.
+///
+/// It rejects the same input as Kafka's builder. A rejected record leaves the batch unchanged.
 ///
 /// Source: `MemoryRecordsBuilder` in Kafka.
 ///
@@ -34,29 +36,30 @@ use crate::{Codec, Compressor, ControlRecord, Header, Offset, Record, SimpleReco
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
+#[doc(alias = "MemoryRecordsBuilder")]
 pub struct BatchBuilder {
     settings: BatchSettings,
     base_timestamp: Option<i64>,
     max_timestamp: i64,
     last_offset: Option<i64>,
     record_count: i32,
-    /// Room for the header, then the records as they are.
+    /// Space for the header, followed by the uncompressed records.
     plain: Vec<u8>,
-    /// Room for the header, then the compressed records.
+    /// Space for the header, followed by the compressed records.
     packed: Vec<u8>,
     compressor: Option<Compressor>,
-    /// The level of the compressor.
+    /// The level that `compressor` was created with.
     level: Option<i32>,
-    /// Bytes of records that went from `plain` through the compressor into `packed`.
+    /// Number of record bytes already moved from `plain` into the compressor.
     spilled_bytes: usize,
-    /// Bytes that the last record lacks.
+    /// Number of bytes still expected for the record being streamed.
     missing_bytes: usize,
-    /// Bytes were lost, or may have gone through the compressor twice.
+    /// Whether an error lost bytes or left the compressor in an unknown state.
     is_broken: bool,
 }
 
 impl BatchBuilder {
-    /// A builder whose first batch has these settings.
+    /// Creates a builder and starts a batch with the given settings.
     #[must_use]
     pub fn new(settings: BatchSettings) -> Self {
         let mut builder = Self {
@@ -77,7 +80,7 @@ impl BatchBuilder {
         builder
     }
 
-    /// Drops the records and begins a batch with these settings, in the same buffers.
+    /// Discards the current batch and starts a new one, reusing the buffers.
     pub fn reset(&mut self, settings: BatchSettings) {
         self.settings = settings;
         self.base_timestamp = settings.delete_horizon;
@@ -91,24 +94,29 @@ impl BatchBuilder {
         self.is_broken = false;
     }
 
-    /// Appends a record at the offset after the last one, the base offset at first. Returns
-    /// that offset.
+    /// Appends a record at the next offset and returns that offset.
+    ///
+    /// The first record gets the base offset.
     ///
     /// # Errors
     ///
-    /// As [`append_with_offset`](Self::append_with_offset).
+    /// See [`append_with_offset`](Self::append_with_offset).
     pub fn append(&mut self, record: &SimpleRecord<'_>) -> Result<Offset, BuildError> {
         let offset = self.next_offset();
         self.append_with_offset(offset, record)?;
         Ok(offset)
     }
 
-    /// Appends a record at `offset`. Gaps are fine.
+    /// Appends a record at `offset`. Offsets must increase, but may have gaps.
     ///
     /// # Errors
     ///
-    /// `OffsetOrder`, `OffsetRange`, `Timestamp`, `TooLarge`; `ControlMix` in a control batch;
-    /// `PieceMissing` and `Broken` where [pieces](Self::append_piece) came before.
+    /// - [`BuildError::OffsetOrder`] or [`BuildError::OffsetRange`] if the offset is invalid.
+    /// - [`BuildError::Timestamp`] if the timestamp is below -1.
+    /// - [`BuildError::TooLarge`] if the batch would exceed `i32::MAX` bytes.
+    /// - [`BuildError::ControlMix`] if this is a control batch.
+    /// - [`BuildError::PieceMissing`] or [`BuildError::Broken`] if a [streamed](Self::append_piece)
+    ///   record is incomplete.
     pub fn append_with_offset(
         &mut self,
         offset: Offset,
@@ -121,12 +129,13 @@ impl BatchBuilder {
         self.push(Place::new(offset, record.timestamp), record.key, record.value, headers)
     }
 
-    /// Appends a control record at the offset after the last one. Returns that offset.
+    /// Appends a control record at the next offset and returns that offset.
     ///
     /// # Errors
     ///
-    /// As [`append_with_offset`](Self::append_with_offset); `ControlMix` where the batch is not a
-    /// control batch, `UnknownControl` for a record of an unknown type.
+    /// Returns [`BuildError::ControlMix`] if this is not a control batch, and
+    /// [`BuildError::UnknownControl`] if the record's type is unknown. Otherwise fails like
+    /// [`append_with_offset`](Self::append_with_offset).
     pub fn append_control(
         &mut self,
         timestamp: Option<Timestamp>,
@@ -146,24 +155,25 @@ impl BatchBuilder {
         Ok(offset)
     }
 
-    /// Appends a record of another batch, with its offset, time, key, value and headers. Under
-    /// `LogAppendTime` the time is the batch's, and what the producer gave is gone. In a control
-    /// batch it must be a control record, which is not checked.
+    /// Copies a record from another batch, keeping its offset, timestamp, key, value and headers.
+    ///
+    /// If the source batch uses `LogAppendTime`, the append time replaces the producer's timestamp.
+    /// The caller must ensure that only control records are copied into a control batch.
     ///
     /// # Errors
     ///
-    /// As [`append_with_offset`](Self::append_with_offset), but `ControlMix`.
+    /// Fails like [`append_with_offset`](Self::append_with_offset), but never with
+    /// [`BuildError::ControlMix`].
     pub fn append_record(&mut self, record: &Record<'_>) -> Result<(), BuildError> {
         let place = Place::new(record.offset(), record.timestamp());
         self.push(place, record.key(), record.value(), record.headers())
     }
 
-    /// As [`append_record`](Self::append_record), at the offset after the last one instead of its
-    /// own. Returns that offset.
+    /// Like [`append_record`](Self::append_record), but assigns the next offset and returns it.
     ///
     /// # Errors
     ///
-    /// As [`append_record`](Self::append_record).
+    /// See [`append_record`](Self::append_record).
     pub fn append_renumbered(&mut self, record: &Record<'_>) -> Result<Offset, BuildError> {
         let offset = self.next_offset();
         let place = Place::new(offset, record.timestamp());
@@ -171,12 +181,14 @@ impl BatchBuilder {
         Ok(offset)
     }
 
-    /// Sets the last offset beyond the last record: compaction keeps the range of a batch when
-    /// the records at its end go.
+    /// Extends the batch's offset range past its last record.
+    ///
+    /// Compaction uses this to preserve the range when it removes trailing records.
     ///
     /// # Errors
     ///
-    /// `OffsetOrder` below the last record, `OffsetRange`.
+    /// Returns [`BuildError::OffsetOrder`] if `offset` is before the last record, and
+    /// [`BuildError::OffsetRange`] if it cannot be stored relative to the base offset.
     pub fn set_last_offset(&mut self, offset: Offset) -> Result<(), BuildError> {
         self.offset_delta(offset)?;
         match self.last_offset {
@@ -190,16 +202,21 @@ impl BatchBuilder {
         }
     }
 
-    /// Compresses the records where the settings say so, writes header and CRC, and returns the
-    /// batch; nothing at all without a record. The batch stays open: append more and finish
-    /// again, or [`reset`](Self::reset). A batch that was compressed
-    /// [piece by piece](Self::append_piece) cannot go on: this resets the builder.
+    /// Compresses the records, writes the header and CRC, and returns the encoded batch.
+    ///
+    /// Returns an empty slice if there are no records. The batch stays open, so you can append more
+    /// records and finish again, or call [`reset`](Self::reset). The exception is a batch that
+    /// [`append_piece`](Self::append_piece) has partly compressed: finishing it resets the builder.
     ///
     /// # Errors
     ///
-    /// `NoProducerId`, `NoProducerEpoch`, `NoSequence`, `Timestamp`, `TooLarge`, `Compress`,
-    /// `PieceMissing`, `Broken`. After `Compress`, a batch that was compressed piece by piece is
-    /// broken.
+    /// - [`BuildError::NoProducerId`], [`BuildError::NoProducerEpoch`] or
+    ///   [`BuildError::NoSequence`] if the producer settings are incomplete.
+    /// - [`BuildError::Timestamp`] if the delete horizon is negative.
+    /// - [`BuildError::TooLarge`] if the batch exceeds `i32::MAX` bytes.
+    /// - [`BuildError::Compress`] if compression fails. A partly compressed batch must then be
+    ///   reset.
+    /// - [`BuildError::PieceMissing`] or [`BuildError::Broken`] if a streamed record is incomplete.
     pub fn finish(&mut self) -> Result<&[u8], BuildError> {
         self.check()?;
         let Some(last_offset) = self.last_offset.filter(|_| self.record_count > 0) else {
@@ -220,13 +237,13 @@ impl BatchBuilder {
         Ok(batch)
     }
 
-    /// Records of the batch so far.
+    /// Returns the number of records appended to the batch.
     #[must_use]
     pub const fn record_count(&self) -> i32 {
         self.record_count
     }
 
-    /// Bytes of the batch so far, before compression.
+    /// Returns the uncompressed size of the batch, including its header.
     #[must_use]
     pub const fn size_bytes(&self) -> usize {
         self.plain.len().saturating_add(self.spilled_bytes)
@@ -243,14 +260,14 @@ impl BatchBuilder {
         let record = Encoded::new(timestamp_delta, offset_delta, key, value, headers);
         let size = record.size_bytes();
         batch_length(self.plain.len().saturating_add(size))?;
-        // A constant number of bytes goes out where few are needed.
+        // The encoder copies fixed-size blocks and then truncates, so it needs some slack.
         self.plain.reserve(size.saturating_add(64));
         record.write(&mut self.plain);
         self.count(place);
         Ok(())
     }
 
-    /// How far time and offset of a record are from those of the batch, if it may come next.
+    /// Validates the next record's timestamp and offset, and returns their deltas.
     fn deltas(&self, Place { offset, timestamp }: Place) -> Result<(i64, i32), BuildError> {
         self.check_pieces()?;
         if timestamp < -1 {
@@ -264,7 +281,7 @@ impl BatchBuilder {
         Ok((timestamp.wrapping_sub(base), offset_delta))
     }
 
-    /// Takes in that a record was written.
+    /// Updates the header state after a record is written.
     fn count(&mut self, Place { offset, timestamp }: Place) {
         self.base_timestamp.get_or_insert(timestamp);
         self.max_timestamp = self.max_timestamp.max(timestamp);
@@ -272,7 +289,7 @@ impl BatchBuilder {
         self.record_count = self.record_count.saturating_add(1);
     }
 
-    /// Compresses the records into the other buffer.
+    /// Compresses the remaining records and ends the stream.
     fn pack(&mut self) -> Result<(), BuildError> {
         let has_spilled = self.spilled_bytes > 0;
         self.compress(true)?;
@@ -282,8 +299,10 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Compresses what there is of records, behind what was compressed before. After an error
-    /// nobody knows how much of them went into a stream that cannot be begun again.
+    /// Feeds the buffered records to the compressor.
+    ///
+    /// An error is unrecoverable once earlier records have left the buffer, because the stream
+    /// cannot be restarted.
     fn compress(&mut self, is_end: bool) -> Result<(), BuildError> {
         let compressed = self.compress_waiting(is_end);
         self.is_broken |= compressed.is_err() && self.spilled_bytes > 0;
@@ -313,7 +332,7 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Whether the last record is whole, and all before it.
+    /// Checks that all streamed records are complete.
     const fn check_pieces(&self) -> Result<(), BuildError> {
         match self.missing_bytes {
             _ if self.is_broken => Err(BuildError::Broken),
@@ -361,13 +380,13 @@ impl BatchBuilder {
         }
     }
 
-    /// The offset after the last one; the range check refuses one that does not fit.
+    /// Returns the next offset. Saturates on overflow, which `deltas` then rejects.
     fn next_offset(&self) -> Offset {
         let next = self.last_offset.map(|last| last.saturating_add(1));
         Offset::new(next.unwrap_or(self.settings.base_offset))
     }
 
-    /// The distance from the base offset, if it is in range.
+    /// Returns `offset` relative to the base offset, if it is in range.
     fn offset_delta(&self, offset: Offset) -> Result<i32, BuildError> {
         let base = self.settings.base_offset;
         let delta = offset.get().checked_sub(base).filter(|delta| *delta >= 0);
@@ -377,7 +396,7 @@ impl BatchBuilder {
     }
 }
 
-/// Where a record stands.
+/// The offset and timestamp of a record.
 #[derive(Clone, Copy)]
 struct Place {
     offset: Offset,
@@ -390,7 +409,7 @@ impl Place {
     }
 }
 
-/// The length field of a batch of `size` bytes.
+/// Returns the value of the length field for a batch of `size` bytes.
 fn batch_length(size: usize) -> Result<i32, BuildError> {
     let too_large = || BuildError::TooLarge { size_bytes: u64::try_from(size).unwrap_or(u64::MAX) };
     let size = i32::try_from(size).map_err(|_above_31_bits| too_large())?;

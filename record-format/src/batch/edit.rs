@@ -1,4 +1,4 @@
-//! Changes to a batch in the buffer where it lies. Rules: `docs/format/record-batch.md#edits`.
+//! In-place edits of a batch header. Rules: `docs/format/record-batch.md#edits`.
 
 use zerocopy::FromBytes;
 use zerocopy::big_endian::{I16, I32, I64};
@@ -6,15 +6,15 @@ use zerocopy::big_endian::{I16, I32, I64};
 use super::{Attributes, Batch, BatchHeader, BuildError, TimestampType};
 use crate::{CorruptKind, Corruption, LeaderEpoch, Offset, Position, Timestamp};
 
-/// One whole v2 batch in a buffer, borrowed for changes to its header.
+/// A mutable view of a magic 2 batch, for editing its header in place.
 ///
-/// The record bytes stay as they are, so nothing is decompressed and nothing moves. Base offset
-/// and leader epoch lie outside the CRC and cost two stores; the other edits read the whole
-/// batch once to renew it. Attribute bits without a meaning survive every edit.
+/// Records are never decompressed or moved. The CRC does not cover the base offset or the leader
+/// epoch, so setting them takes constant time. Other edits read the whole batch to recompute the
+/// CRC. All edits preserve unknown attribute bits.
 ///
 /// # Examples
 ///
-/// What a leader does with a batch of a client:
+/// Assigning offsets, the leader epoch and the append time to a produced batch:
 ///
 /// ```
 /// # use alluvium_record_format::{Batch, BatchBuilder, BatchMut, BatchSettings, SimpleRecord};
@@ -31,19 +31,20 @@ use crate::{CorruptKind, Corruption, LeaderEpoch, Offset, Position, Timestamp};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
+#[doc(alias = "MutableRecordBatch")]
 pub struct BatchMut<'a> {
     header: &'a mut BatchHeader,
     payload: &'a mut [u8],
 }
 
 impl<'a> BatchMut<'a> {
-    /// Reads the batch at the start of `bytes`, which is byte `at` of its file; later bytes are
-    /// left alone. Checks shape, not content: edit a batch whose CRC was verified, as an edit
-    /// that renews the CRC hides earlier damage.
+    /// Parses the batch at the start of `bytes`, like [`Batch::parse`].
+    ///
+    /// Verify the CRC before editing. An edit that recomputes it would hide existing corruption.
     ///
     /// # Errors
     ///
-    /// As [`Batch::parse`].
+    /// See [`Batch::parse`].
     pub fn parse(bytes: &'a mut [u8], at: Position) -> Result<Self, Corruption> {
         let size = Batch::parse(bytes, at)?.bytes().len();
         let have = bytes.len();
@@ -54,12 +55,12 @@ impl<'a> BatchMut<'a> {
         Ok(Self { header, payload })
     }
 
-    /// Moves the batch: every record's offset moves along. The CRC stays.
+    /// Sets the base offset, which shifts the offset of every record. The CRC is unaffected.
     pub fn set_base_offset(&mut self, base: Offset) {
         self.header.base_offset = I64::new(base.get());
     }
 
-    /// Moves the batch so that it ends at `last`. The CRC stays.
+    /// Sets the base offset so that the batch ends at `last`. The CRC is unaffected.
     ///
     /// Source: `DefaultRecordBatch.setLastOffset` in Kafka.
     pub fn set_last_offset(&mut self, last: Offset) {
@@ -67,18 +68,17 @@ impl<'a> BatchMut<'a> {
         self.set_base_offset(Offset::new(last.get().wrapping_sub(delta)));
     }
 
-    /// Stores the epoch of the leader, -1 for `None`. The CRC stays.
+    /// Sets the partition leader epoch, storing `None` as -1. The CRC is unaffected.
     pub fn set_leader_epoch(&mut self, epoch: Option<LeaderEpoch>) {
         self.header.leader_epoch = I32::new(epoch.map_or(-1, LeaderEpoch::get));
     }
 
-    /// Stores timestamp type and largest timestamp, -1 for `None`, and renews the CRC; does
-    /// nothing where both are there already. Returns whether the batch changed.
+    /// Sets the timestamp type and maximum timestamp, and recomputes the CRC.
     ///
-    /// With [`TimestampType::LogAppendTime`] this is the time of every record.
+    /// Returns `false` and does nothing if both already match. `None` is stored as -1. With
+    /// [`TimestampType::LogAppendTime`], `max` becomes the timestamp of every record.
     ///
-    /// Source: `DefaultRecordBatch.setMaxTimestamp` in Kafka, which drops attribute bits without
-    /// a meaning.
+    /// Source: `DefaultRecordBatch.setMaxTimestamp` in Kafka, which clears unknown attribute bits.
     pub fn set_max_timestamp(&mut self, kind: TimestampType, max: Option<Timestamp>) -> bool {
         let max = max.map_or(-1, Timestamp::get);
         let attributes = self.header.attributes();
@@ -95,17 +95,18 @@ impl<'a> BatchMut<'a> {
         true
     }
 
-    /// Stores the time at which tombstones and markers of the batch may go, and renews the CRC.
+    /// Sets the time at which compaction may remove the batch's tombstones and transaction markers,
+    /// and recomputes the CRC.
     ///
-    /// The horizon takes the place of the base timestamp, to which the records' times relate.
-    /// So this works where no record depends on it: with `LogAppendTime`, without records, or
-    /// where the base timestamp stays the same. Rebuild other batches with
+    /// The delete horizon overwrites the base timestamp, which record timestamps are relative to.
+    /// The edit is therefore possible only if the batch uses `LogAppendTime`, is empty, or already
+    /// has this base timestamp. Rebuild other batches with
     /// [`BatchSettings::delete_horizon`](super::BatchSettings::delete_horizon).
     ///
     /// # Errors
     ///
-    /// [`BuildError::RecordTimes`] where records would change their times, and
-    /// [`BuildError::Timestamp`] for a horizon below 0. Nothing changes then.
+    /// Returns [`BuildError::RecordTimes`] if record timestamps would change, and
+    /// [`BuildError::Timestamp`] if `horizon` is negative. The batch is left unchanged.
     pub fn set_delete_horizon(&mut self, horizon: Timestamp) -> Result<(), BuildError> {
         let header = &mut *self.header;
         if horizon.get() < 0 {
@@ -123,12 +124,12 @@ impl<'a> BatchMut<'a> {
         Ok(())
     }
 
-    /// Stores the CRC of the bytes as they are.
+    /// Recomputes and stores the CRC.
     pub fn rewrite_crc(&mut self) {
         self.header.write_crc(self.payload);
     }
 
-    /// The header with the edits so far.
+    /// Returns the header, including any edits.
     #[must_use]
     pub const fn header(&self) -> &BatchHeader {
         self.header

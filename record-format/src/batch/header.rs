@@ -1,4 +1,4 @@
-//! The 61 bytes at the start of a batch. Layout: `docs/format/record-batch.md#header`.
+//! The 61-byte batch header. Layout: `docs/format/record-batch.md#header`.
 
 use core::mem::{offset_of, size_of};
 
@@ -11,9 +11,26 @@ use crate::{
     Timestamp, crc32c, crc32c_append,
 };
 
-/// Header of a v2 record batch, byte for byte as stored. All integers are big-endian.
+/// The header of a magic 2 record batch, in its big-endian on-disk layout.
 ///
 /// Source: `DefaultRecordBatch` in Kafka.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{BatchBuilder, BatchHeader, BatchSettings};
+/// use alluvium_record_format::{Offset, Position, SimpleRecord};
+///
+/// let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(40)));
+/// builder.append(&SimpleRecord::new().value(b"v"))?;
+/// let bytes = builder.finish()?;
+///
+/// // The header alone gives the size and offset range of the batch.
+/// let header = BatchHeader::parse(&bytes[..BatchHeader::LEN], Position::new(0))?;
+/// assert_eq!(header.size_bytes(), 69);
+/// assert_eq!(header.next_offset(), Offset::new(41));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct BatchHeader {
@@ -37,20 +54,22 @@ const _: () = assert!(offset_of!(BatchHeader, crc) == 17);
 const _: () = assert!(offset_of!(BatchHeader, attributes) == 21);
 
 impl BatchHeader {
-    /// Bytes of the header.
+    /// Size of the header in bytes.
     pub const LEN: usize = 61;
 
     /// The smallest value of the length field of a v2 batch.
     pub const MIN_BATCH_LENGTH: i32 = 49;
 
-    /// Reads the header at the start of `bytes`, which is byte `at` of its file.
+    /// Parses the header at the start of `bytes`. `at` is its file position, used in errors.
     ///
-    /// Checks shape alone: magic 2 and a length field of at least 49. Bytes after the header
-    /// are not looked at, nor is the CRC: see [`Batch::verify_crc`](crate::Batch::verify_crc).
+    /// Ignores the bytes after the header and does not verify the CRC. See
+    /// [`Batch::verify_crc`](crate::Batch::verify_crc).
     ///
     /// # Errors
     ///
-    /// `Truncated` below 61 bytes, `Magic`, `BatchLength`.
+    /// - [`CorruptKind::Truncated`] if `bytes` is shorter than 61 bytes.
+    /// - [`CorruptKind::Magic`] if the magic is not 2.
+    /// - [`CorruptKind::BatchLength`] if the length field is below 49.
     pub fn parse(bytes: &[u8], at: Position) -> Result<&Self, Corruption> {
         let (header, _) = Self::ref_from_prefix(bytes).map_err(|_short| {
             CorruptKind::Truncated { need: Self::LEN, have: bytes.len() }.at(at)
@@ -69,121 +88,124 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// Bytes of the whole batch, header included: at least 61 after `parse`.
+    /// Returns the size of the whole batch, including the header.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         u64::try_from(self.batch_length.get()).unwrap_or(0).saturating_add(12)
     }
 
-    /// Offset of the first record of the batch as it was first written.
+    /// Returns the first offset of the batch's range. Compaction does not change it.
     #[must_use]
     pub fn base_offset(&self) -> Offset {
         Offset::new(self.base_offset.get())
     }
 
-    /// Offset of the last record of the batch as it was first written; wraps on damaged bytes.
+    /// Returns the last offset of the batch's range. Compaction does not change it.
+    ///
+    /// Wraps on overflow, which only a corrupt header can cause.
     #[must_use]
     pub fn last_offset(&self) -> Offset {
         Offset::new(self.base_offset.get().wrapping_add(i64::from(self.last_offset_delta.get())))
     }
 
-    /// The offset after the batch; wraps on damaged bytes.
+    /// Returns the offset after the batch's range. Wraps on overflow.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         Offset::new(self.last_offset().get().wrapping_add(1))
     }
 
-    /// Last offset minus base offset as stored.
+    /// Returns the stored difference between the last offset and the base offset.
     #[must_use]
     pub fn last_offset_delta(&self) -> i32 {
         self.last_offset_delta.get()
     }
 
-    /// The epoch of the leader that wrote the batch; `None` for any negative number.
+    /// Returns the partition leader epoch, or `None` if the field is negative.
     #[must_use]
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         let raw = self.leader_epoch.get();
         (raw >= 0).then_some(LeaderEpoch::new(raw))
     }
 
-    /// The leader epoch field as stored, -1 for none.
+    /// Returns the raw leader epoch field, which is -1 if absent.
     #[must_use]
     pub fn leader_epoch_raw(&self) -> i32 {
         self.leader_epoch.get()
     }
 
-    /// The stored CRC-32C, over everything from the attributes on.
+    /// Returns the stored CRC-32C, which covers the attributes and everything after them.
     #[must_use]
     pub fn crc(&self) -> u32 {
         self.crc.get()
     }
 
-    /// Codec, timestamp type and flags.
+    /// Returns the codec, timestamp type and flags.
     #[must_use]
     pub fn attributes(&self) -> Attributes {
         Attributes::new(self.attributes.get())
     }
 
-    /// The base of timestamp deltas as stored: the first record's timestamp, -1, or the delete
-    /// horizon.
+    /// Returns the raw base timestamp field: the first record's timestamp, the delete horizon, or
+    /// -1.
     #[must_use]
     pub fn base_timestamp_raw(&self) -> i64 {
         self.base_timestamp.get()
     }
 
-    /// The largest timestamp as stored, -1 for none.
+    /// Returns the raw maximum timestamp field, which is -1 if absent.
     #[must_use]
     pub fn max_timestamp_raw(&self) -> i64 {
         self.max_timestamp.get()
     }
 
-    /// The largest timestamp of the batch; `None` when stored as -1.
+    /// Returns the largest timestamp in the batch, or `None` if the field is -1.
     #[must_use]
     pub fn max_timestamp(&self) -> Option<Timestamp> {
         let raw = self.max_timestamp.get();
         (raw != -1).then_some(Timestamp::new(raw))
     }
 
-    /// When tombstones and markers of the batch may go, if the cleaner has set it.
+    /// Returns the time at which compaction may remove the batch's tombstones and transaction
+    /// markers, if the cleaner has set one.
     #[must_use]
     pub fn delete_horizon(&self) -> Option<Timestamp> {
         self.attributes().has_delete_horizon().then(|| Timestamp::new(self.base_timestamp.get()))
     }
 
-    /// The producer, for idempotent and transactional batches; `None` for any negative number.
+    /// Returns the ID of the idempotent or transactional producer, or `None` if it is negative.
     #[must_use]
     pub fn producer_id(&self) -> Option<ProducerId> {
         let raw = self.producer_id.get();
         (raw > -1).then_some(ProducerId::new(raw))
     }
 
-    /// The producer id field as stored, -1 for none.
+    /// Returns the raw producer ID field, which is -1 if absent.
     #[must_use]
     pub fn producer_id_raw(&self) -> i64 {
         self.producer_id.get()
     }
 
-    /// The producer epoch as stored, -1 for none.
+    /// Returns the producer epoch, which is -1 if absent.
     #[must_use]
     pub fn producer_epoch(&self) -> ProducerEpoch {
         ProducerEpoch::new(self.producer_epoch.get())
     }
 
-    /// The sequence of the first record; `None` when stored as -1.
+    /// Returns the sequence number at the base offset, or `None` if the field is -1.
     #[must_use]
     pub fn base_sequence(&self) -> Option<Sequence> {
         let raw = self.base_sequence.get();
         (raw != -1).then_some(Sequence::new(raw))
     }
 
-    /// The sequence of the last record: follows the offset delta, so it survives compaction.
+    /// Returns the sequence number at the last offset. Compaction does not change it.
     #[must_use]
     pub fn last_sequence(&self) -> Option<Sequence> {
         self.base_sequence().map(|base| base.wrapping_add(self.last_offset_delta.get()))
     }
 
-    /// The sequence of the record at `offset`, which is one of the batch's; `None` without a
-    /// base sequence.
+    /// Returns the sequence number of the record at `offset`, or `None` if there is no base
+    /// sequence. `offset` must be within the batch.
     #[must_use]
     pub fn sequence_of(&self, offset: Offset) -> Option<Sequence> {
         let base = self.base_sequence().filter(|base| base.get() >= 0)?;
@@ -191,30 +213,34 @@ impl BatchHeader {
         i32::try_from(delta).ok().map(|delta| base.wrapping_add(delta))
     }
 
-    /// Records that are in the batch now, as stored: may be negative on damaged bytes, and is
-    /// below the offset range after compaction.
+    /// Returns the stored record count.
+    ///
+    /// After compaction it can be smaller than the offset range. In a corrupt batch it can be
+    /// negative.
     #[must_use]
     pub fn record_count(&self) -> i32 {
         self.record_count.get()
     }
 
-    /// Whether no record is left: what compaction keeps to remember a producer's sequence or
-    /// the end of a cleaned range. Its payload is never looked at.
+    /// Returns `true` if the record count is zero. Readers ignore the payload of such a batch.
+    ///
+    /// Compaction leaves empty batches to preserve a producer's sequence or the last offset of the
+    /// cleaned range.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.record_count.get() == 0
     }
 
-    /// The 61 bytes as stored.
+    /// Returns the encoded header.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; Self::LEN] {
         zerocopy::transmute_ref!(self)
     }
 
-    /// The header of this batch after all its records went: a whole batch of 61 bytes that
-    /// keeps offsets, producer, sequence, flags, timestamp type and largest timestamp.
+    /// Returns a copy of this header that is a complete batch with no records.
     ///
-    /// Codec and delete horizon go, attribute bits without a meaning stay.
+    /// Keeps the offsets, producer fields, flags, timestamp type, maximum timestamp and unknown
+    /// attribute bits. Clears the codec and the delete horizon.
     ///
     /// Source: `DefaultRecordBatch.writeEmptyHeader` in Kafka;
     /// `docs/format/record-batch.md#empty-batches`.

@@ -1,12 +1,24 @@
-//! What a batch says of itself before its first record.
+//! Header settings for a new batch.
 
 use super::{Attributes, BatchHeader, TimestampType};
 use crate::{Codec, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-/// The settings of a batch to build: all header fields that do not follow from the records.
+/// The header fields of a new batch that are not derived from its records.
 ///
-/// Start from [`BatchSettings::new`] for a plain batch, or from [`BatchSettings::of`] to build
-/// a batch again with fewer records, as compaction does.
+/// Use [`BatchSettings::new`] for a new batch, or [`BatchSettings::of`] to rebuild an existing one,
+/// as compaction does.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{BatchBuilder, BatchSettings, Offset};
+/// use alluvium_record_format::{ProducerEpoch, ProducerId, Sequence};
+///
+/// let settings = BatchSettings::new(Offset::new(0))
+///     .producer(ProducerId::new(7), ProducerEpoch::new(0), Some(Sequence::new(0)))
+///     .transactional(true);
+/// let builder = BatchBuilder::new(settings);
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchSettings {
     pub(super) base_offset: i64,
@@ -24,8 +36,7 @@ pub struct BatchSettings {
 }
 
 impl BatchSettings {
-    /// A plain batch from `base_offset` on: not compressed, `CreateTime`, no producer, no leader
-    /// epoch.
+    /// Returns settings for an uncompressed `CreateTime` batch with no producer or leader epoch.
     #[must_use]
     pub const fn new(base_offset: Offset) -> Self {
         Self {
@@ -44,8 +55,9 @@ impl BatchSettings {
         }
     }
 
-    /// The batch of a marker that ends a transaction of this producer: append one
-    /// [`EndTxnMarker`](crate::EndTxnMarker).
+    /// Returns settings for a control batch that ends a producer's transaction.
+    ///
+    /// Append exactly one [`EndTxnMarker`](crate::EndTxnMarker) to it.
     ///
     /// # Examples
     ///
@@ -64,9 +76,10 @@ impl BatchSettings {
         Self::new(base_offset).producer(id, epoch, None).transactional(true).control(true)
     }
 
-    /// The settings of a batch that exists, attribute bits without a meaning included. The
-    /// compression level is not in the header: the codec's default. An unknown codec becomes
-    /// none.
+    /// Copies the settings of an existing batch, including unknown attribute bits.
+    ///
+    /// The header does not store the compression level, so the codec's default applies. An unknown
+    /// codec becomes [`Codec::None`].
     #[must_use]
     pub fn of(header: &BatchHeader) -> Self {
         let attributes = header.attributes();
@@ -90,52 +103,50 @@ impl BatchSettings {
         }
     }
 
-    /// The offset to which record offsets relate; the first record's, unless records before it
-    /// are gone.
+    /// Sets the base offset, which record offsets are stored relative to.
     #[must_use]
     pub const fn base_offset(mut self, base: Offset) -> Self {
         self.base_offset = base.get();
         self
     }
 
-    /// The epoch of the leader that writes the batch.
+    /// Sets the partition leader epoch.
     #[must_use]
     pub const fn leader_epoch(mut self, epoch: LeaderEpoch) -> Self {
         self.leader_epoch = epoch.get();
         self
     }
 
-    /// How the records are compressed, at the codec's default level.
+    /// Sets the compression codec.
     #[must_use]
     pub const fn codec(mut self, codec: Codec) -> Self {
         self.codec = codec;
         self
     }
 
-    /// The compression level, in the codec's own numbers; `None` for its default.
+    /// Sets the codec-specific compression level. `None` selects the default.
     #[must_use]
     pub const fn level(mut self, level: Option<i32>) -> Self {
         self.level = level;
         self
     }
 
-    /// The time of the broker, in place of every record's own: `LogAppendTime`.
+    /// Selects `LogAppendTime`, so that `now` overrides the timestamp of every record.
     #[must_use]
     pub const fn log_append_time(mut self, now: Timestamp) -> Self {
         self.append_time = Some(now.get());
         self
     }
 
-    /// When the cleaner may drop tombstones and markers of this batch. Takes the place of the
-    /// base timestamp: record times are stored relative to it.
+    /// Sets the time at which compaction may remove the batch's tombstones and transaction markers.
+    /// It is stored as the base timestamp.
     #[must_use]
     pub const fn delete_horizon(mut self, horizon: Timestamp) -> Self {
         self.delete_horizon = Some(horizon.get());
         self
     }
 
-    /// The idempotent producer and the sequence of the record at the base offset. Control
-    /// batches alone have no sequence.
+    /// Sets the producer ID, epoch and base sequence. Only control batches may omit the sequence.
     #[must_use]
     pub fn producer(
         mut self,
@@ -149,21 +160,21 @@ impl BatchSettings {
         self
     }
 
-    /// Whether the batch is part of a transaction.
+    /// Sets whether the batch is part of a transaction.
     #[must_use]
     pub const fn transactional(mut self, yes: bool) -> Self {
         self.transactional = yes;
         self
     }
 
-    /// Whether the batch holds control records, and nothing else.
+    /// Sets whether this is a control batch, which may contain only control records.
     #[must_use]
     pub const fn control(mut self, yes: bool) -> Self {
         self.control = yes;
         self
     }
 
-    /// The attributes of the batch.
+    /// Encodes the attributes field.
     pub(super) const fn attributes(&self) -> i16 {
         let mut bits = self.unknown_bits | i16::from_be_bytes([0, self.codec.id()]);
         if self.append_time.is_some() {

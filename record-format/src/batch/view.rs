@@ -1,12 +1,30 @@
-//! A whole batch, borrowed.
+//! A read-only view of a batch.
 
 use core::mem::offset_of;
 
 use super::BatchHeader;
 use crate::{Codec, CorruptKind, Corruption, Position, Records, crc32c};
 
-/// One whole v2 batch in a buffer, borrowed.
+/// A zero-copy view of a complete magic 2 record batch.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{Batch, BatchBuilder, BatchSettings};
+/// use alluvium_record_format::{Offset, Position, SimpleRecord};
+///
+/// let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(40)));
+/// builder.append(&SimpleRecord::new().value(b"hello"))?;
+///
+/// let batch = Batch::parse(builder.finish()?, Position::new(0))?;
+/// batch.verify_crc()?;
+/// let record = batch.records()?.next().unwrap()?;
+/// assert_eq!(record.offset(), Offset::new(40));
+/// assert_eq!(record.value(), Some(&b"hello"[..]));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Copy, Debug)]
+#[doc(alias("RecordBatch", "DefaultRecordBatch"))]
 pub struct Batch<'a> {
     header: &'a BatchHeader,
     bytes: &'a [u8],
@@ -14,12 +32,15 @@ pub struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Reads the batch at the start of `bytes`, which is byte `at` of its file; later bytes are
-    /// left alone. Checks shape, not content.
+    /// Parses the batch at the start of `bytes`. `at` is its file position, used in errors.
+    ///
+    /// Ignores any bytes after the batch. Checks only the magic and length; call
+    /// [`verify_crc`](Self::verify_crc) to check the contents.
     ///
     /// # Errors
     ///
-    /// As [`BatchHeader::parse`], and `Truncated` when the batch is longer than `bytes`.
+    /// Returns [`CorruptKind::Truncated`] if the batch extends past `bytes`, and any error from
+    /// [`BatchHeader::parse`].
     pub fn parse(bytes: &'a [u8], at: Position) -> Result<Self, Corruption> {
         let header = BatchHeader::parse(bytes, at)?;
         let need = usize::try_from(header.size_bytes()).unwrap_or(usize::MAX);
@@ -28,48 +49,48 @@ impl<'a> Batch<'a> {
         Ok(Self { header, bytes, position: at })
     }
 
-    /// The header.
+    /// Returns the header.
     #[must_use]
     pub const fn header(&self) -> &'a BatchHeader {
         self.header
     }
 
-    /// The whole batch as stored.
+    /// Returns the encoded batch, including its header.
     #[must_use]
     pub const fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The first byte of the batch in its file or buffer.
+    /// Returns the position of the batch in its file or buffer.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position
     }
 
-    /// The bytes after the header: records, or one compressed stream of them.
+    /// Returns the encoded records that follow the header. They may be compressed.
     #[must_use]
     pub fn payload(&self) -> &'a [u8] {
         self.bytes.get(BatchHeader::LEN..).unwrap_or_default()
     }
 
-    /// The first byte of the payload in its file or buffer.
+    /// Returns the position of the payload in its file or buffer.
     #[must_use]
     pub fn payload_position(&self) -> Position {
         self.position.saturating_add_len(BatchHeader::LEN)
     }
 
-    /// The CRC-32C of the bytes as they are.
+    /// Computes the batch's CRC-32C.
     #[must_use]
     pub fn compute_crc(&self) -> u32 {
         let covered = offset_of!(BatchHeader, attributes);
         crc32c(self.bytes.get(covered..).unwrap_or_default())
     }
 
-    /// Compares the stored CRC with the bytes.
+    /// Verifies the stored CRC.
     ///
     /// # Errors
     ///
-    /// `Crc` at the CRC field.
+    /// Returns [`CorruptKind::Crc`], positioned at the CRC field, if it does not match.
     pub fn verify_crc(&self) -> Result<(), Corruption> {
         let (stored, computed) = (self.header.crc(), self.compute_crc());
         if stored == computed {
@@ -79,13 +100,16 @@ impl<'a> Batch<'a> {
         Err(CorruptKind::Crc { stored, computed }.at(at))
     }
 
-    /// The records of an uncompressed batch, borrowed from the buffer. A batch that counts no
-    /// record has none, whatever its codec.
+    /// Returns an iterator over the records of an uncompressed batch.
+    ///
+    /// Use [`inflate`](Self::inflate) if the batch may be compressed. A batch with a record count
+    /// of zero yields nothing, regardless of its codec.
     ///
     /// # Errors
     ///
-    /// `UnknownCodec`, `RecordCount`, and `NotInflated` where the batch is compressed: inflate
-    /// it first, then use [`Records::new`].
+    /// Returns [`CorruptKind::NotInflated`] if the batch is compressed,
+    /// [`CorruptKind::UnknownCodec`] if its codec is undefined, and [`CorruptKind::RecordCount`] if
+    /// its record count is negative.
     pub fn records(&self) -> Result<Records<'a>, Corruption> {
         if self.header.is_empty() {
             return Records::new(self.header, &[], self.payload_position());
@@ -96,7 +120,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// The codec, or `UnknownCodec` at the attributes.
+    /// Returns the codec, or an `UnknownCodec` error positioned at the attributes field.
     pub(crate) fn codec(&self) -> Result<Codec, Corruption> {
         let attributes = self.header.attributes();
         attributes.codec().ok_or_else(|| {

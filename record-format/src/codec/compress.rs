@@ -1,4 +1,4 @@
-//! Compresses payloads as Kafka's writers frame them.
+//! Payload compression with Kafka's framing.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -13,27 +13,27 @@ use super::snappy;
 use super::zstd;
 use crate::Codec;
 
-/// Why a payload could not be compressed.
+/// An error from compressing a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CompressError {
-    /// Kafka does not take this level for this codec.
+    /// The compression level is invalid for the codec. See [`Codec::accepts_level`].
     #[error("codec {codec} has no level {level}")]
     #[non_exhaustive]
     Level {
         /// The codec.
         codec: Codec,
-        /// The level that was asked for.
+        /// The requested level.
         level: i32,
     },
-    /// This build leaves the codec out.
+    /// The codec's Cargo feature is disabled.
     #[error("codec {codec} is not compiled in")]
     #[non_exhaustive]
     CodecDisabled {
-        /// The codec that a feature of this crate would bring.
+        /// The requested codec.
         codec: Codec,
     },
-    /// The codec's library failed: it has no memory left.
+    /// The compression library failed, typically because it ran out of memory.
     #[error("codec {codec} failed")]
     #[non_exhaustive]
     Failed {
@@ -42,11 +42,10 @@ pub enum CompressError {
     },
 }
 
-/// Compresses payloads, one after the other, bytes as they come.
+/// A reusable streaming compressor for batch payloads.
 ///
-/// Makes the codec's state once; [`finish`](Self::finish) ends a payload and is ready for the
-/// next. The output is what Kafka's own readers take, and framed as Kafka frames it: see
-/// `docs/format/codecs.md`.
+/// Codec state is allocated once. [`finish`](Self::finish) ends one payload and prepares for the
+/// next. The output uses Kafka's framing, described in `docs/format/codecs.md`.
 ///
 /// # Examples
 ///
@@ -68,20 +67,22 @@ pub enum CompressError {
 /// # }
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias = "Compression")]
 pub struct Compressor {
     codec: Codec,
     sink: Sink,
 }
 
 impl Compressor {
-    /// One for `codec`, at `level` or at Kafka's default.
+    /// Creates a compressor. A `level` of `None` selects Kafka's default.
     ///
-    /// lz4: 9 is the fast compressor, every other level the high one, as in Kafka. That one looks
-    /// for longer matches, the more the higher the level, up to 12.
+    /// As in Kafka, lz4 level 9 selects the fast compressor and every other level selects the
+    /// high-compression one. Its search effort increases up to level 12.
     ///
     /// # Errors
     ///
-    /// `Level` where Kafka refuses it, `CodecDisabled`, `Failed`.
+    /// Returns an error if the level is invalid, the codec is disabled, or its state cannot be
+    /// allocated.
     pub fn new(codec: Codec, level: Option<i32>) -> Result<Self, CompressError> {
         if let Some(level) = level.filter(|level| !codec.accepts_level(*level)) {
             return Err(CompressError::Level { codec, level });
@@ -91,32 +92,33 @@ impl Compressor {
         Ok(Self { codec, sink })
     }
 
-    /// The codec.
+    /// Returns the codec.
     #[must_use]
     pub const fn codec(&self) -> Codec {
         self.codec
     }
 
-    /// Takes `bytes` of the payload; appends to `out` what the codec lets go of.
+    /// Compresses `bytes` and appends any available output to `out`. The codec may buffer input.
     ///
     /// # Errors
     ///
-    /// `Failed`.
+    /// Returns [`CompressError::Failed`] if the compression library fails.
     pub fn write(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), CompressError> {
         self.sink.write(bytes, out).map_err(|Failed| CompressError::Failed { codec: self.codec })
     }
 
-    /// Ends the payload: appends the rest to `out`. The next [`write`](Self::write) begins
-    /// another.
+    /// Ends the payload and appends the remaining output to `out`.
+    ///
+    /// The next [`write`](Self::write) starts a new payload.
     ///
     /// # Errors
     ///
-    /// `Failed`.
+    /// Returns [`CompressError::Failed`] if the compression library fails.
     pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), CompressError> {
         self.sink.finish(out).map_err(|Failed| CompressError::Failed { codec: self.codec })
     }
 
-    /// Drops a payload that was begun, so that the next write begins another.
+    /// Abandons the current payload, so that the next write starts a new one.
     pub fn reset(&mut self) {
         self.sink.reset();
     }
@@ -128,13 +130,13 @@ impl fmt::Debug for Compressor {
     }
 }
 
-/// Compresses the whole of `input` onto the end of `out`, at `level` or at Kafka's default.
+/// Compresses `input` and appends it to `out`. A `level` of `None` selects Kafka's default.
 ///
-/// Makes the codec's state anew: [`Compressor`] keeps it.
+/// Allocates codec state on every call. Use a [`Compressor`] to reuse it.
 ///
 /// # Errors
 ///
-/// As [`Compressor::new`].
+/// See [`Compressor::new`].
 pub fn compress(
     codec: Codec,
     level: Option<i32>,
@@ -146,10 +148,10 @@ pub fn compress(
     compressor.finish(out)
 }
 
-/// The library of a codec ran out of memory.
+/// A failure inside a compression library.
 pub(super) struct Failed;
 
-/// The writer of each codec behind one face.
+/// Dispatches to the writer of each codec.
 enum Sink {
     None,
     #[cfg(feature = "gzip")]
@@ -189,7 +191,7 @@ impl Sink {
 
     #[cfg_attr(
         not(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")),
-        expect(clippy::unnecessary_wraps, reason = "without codecs nothing fails")
+        expect(clippy::unnecessary_wraps, reason = "infallible when no codec is enabled")
     )]
     fn write(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
         match self {
@@ -208,7 +210,7 @@ impl Sink {
 
     #[cfg_attr(
         not(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")),
-        expect(clippy::unnecessary_wraps, reason = "without codecs nothing fails")
+        expect(clippy::unnecessary_wraps, reason = "infallible when no codec is enabled")
     )]
     fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         let _ = &out; // not every codec needs it

@@ -1,4 +1,4 @@
-//! Pulls decompressed bytes out of one payload, piece by piece.
+//! Incremental decompression of one payload.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -14,18 +14,24 @@ use super::snappy;
 use super::zstd;
 use crate::{Codec, CorruptKind};
 
-/// Reads one compressed payload piece by piece, without holding the whole output.
+/// A streaming decompressor for one payload.
 ///
-/// Made by [`Decompressor::decoder`](crate::Decompressor::decoder). Memory is one codec block
-/// (lz4: up to 4 MiB as the frame says; snappy: a chunk, at most 22 times its compressed size;
-/// gzip: 32 KiB; zstd: the window, at most 128 MiB) beside the caller's buffer.
+/// Created by [`Decompressor::decoder`](crate::Decompressor::decoder). In addition to the caller's
+/// buffer, it needs:
+///
+/// | Codec | Memory |
+/// |---|---|
+/// | gzip | 32 KiB |
+/// | snappy | one chunk, at most 22 times its compressed size |
+/// | lz4 | one block, at most 4 MiB |
+/// | zstd | the window, at most 128 MiB |
 pub struct Decoder<'s> {
     codec: Codec,
     source: Source<'s>,
 }
 
 impl<'s> Decoder<'s> {
-    /// Begins to read `input`.
+    /// Starts decompressing `input`.
     pub(crate) fn open(
         contexts: &'s mut Contexts,
         codec: Codec,
@@ -36,15 +42,15 @@ impl<'s> Decoder<'s> {
         Ok(Self { codec, source: source.map_err(|fault| fault.kind(codec, usize::MAX))? })
     }
 
-    /// Appends the next piece to `out` and returns its length; 0 at the end of the stream.
+    /// Appends the next decompressed chunk to `out` and returns its length, or 0 at the end.
     ///
-    /// A piece fills what is spare in `out`, or adds some 16 KiB where nothing is; blocks of
-    /// lz4 and snappy come whole.
+    /// Fills the spare capacity of `out`, growing it by at least 16 KiB if it is full. An lz4 or
+    /// snappy block is always appended whole.
     ///
     /// # Errors
     ///
-    /// `Compressed` where the stream breaks the rules of its codec or ends early. What came
-    /// before was sound.
+    /// Returns [`CorruptKind::Compressed`] if the stream is malformed or truncated. Chunks already
+    /// returned are unaffected.
     pub fn pull(&mut self, out: &mut Vec<u8>) -> Result<usize, CorruptKind> {
         self.source.pull(out, usize::MAX).map_err(|fault| fault.kind(self.codec, usize::MAX))
     }
@@ -56,27 +62,27 @@ impl fmt::Debug for Decoder<'_> {
     }
 }
 
-/// Which version of a codec's rules holds.
+/// The framing rules to apply, which depend on the magic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rules {
     /// Batches of magic 2 and messages of magic 1.
     Current,
-    /// Messages of magic 0: the header checksum of an lz4 frame is not looked at.
+    /// Messages of magic 0, whose LZ4 frame header checksum is not verified.
     Magic0,
 }
 
-/// Why a payload could not be read on.
+/// A decompression failure, before the codec and limit are attached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The stream breaks the rules of its codec, or ends early.
+    /// The stream is malformed or truncated.
     #[cfg_attr(
         not(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")),
         expect(dead_code, reason = "no codec is compiled in")
     )]
     Broken,
-    /// The next piece is larger than the caller has room for.
+    /// The next chunk would exceed the output limit.
     TooLong,
-    /// The codec's feature is off.
+    /// The codec's Cargo feature is disabled.
     #[cfg_attr(
         all(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"),
         expect(dead_code, reason = "every codec is compiled in")
@@ -94,7 +100,7 @@ impl Fault {
     }
 }
 
-/// The reader of each codec behind one face.
+/// Dispatches to the reader of each codec.
 pub(crate) enum Source<'s> {
     None(&'s [u8]),
     #[cfg(feature = "gzip")]
@@ -135,8 +141,10 @@ impl<'s> Source<'s> {
         }
     }
 
-    /// Appends the next piece, 0 at the end. `room` bounds what is reserved: a piece of more
-    /// than `room` bytes is `TooLong`, or comes in part, with some bytes above `room`.
+    /// Appends the next chunk and returns its length, or 0 at the end.
+    ///
+    /// `room` limits allocation. A larger chunk either fails with `TooLong` or is returned in part,
+    /// so the caller must check whether the length exceeds `room`.
     pub(crate) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
         match self {
             Self::None(rest) => {
@@ -159,7 +167,7 @@ impl<'s> Source<'s> {
     }
 }
 
-/// Makes sure that `out` can take `need` more bytes: doubles it, within `room`.
+/// Ensures that `out` has `need` spare bytes. Doubles its size where `room` allows.
 #[cfg(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"))]
 pub(crate) fn reserve(out: &mut Vec<u8>, need: usize, room: usize) {
     if out.capacity().saturating_sub(out.len()) < need {
@@ -167,6 +175,6 @@ pub(crate) fn reserve(out: &mut Vec<u8>, need: usize, room: usize) {
     }
 }
 
-/// What `out` grows by, at least, within its room.
+/// Minimum growth of the output buffer, where the limit allows.
 #[cfg(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"))]
 const PIECE: usize = 16 << 10;

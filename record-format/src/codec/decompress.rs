@@ -1,4 +1,4 @@
-//! Decompresses whole payloads, below a ceiling.
+//! Payload decompression with an output limit.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,10 +9,10 @@ use super::zstd;
 use crate::record_stream::{RecordStream, Window};
 use crate::{Batch, Codec, CorruptKind, Corruption, Records};
 
-/// Decompresses payloads, and keeps the state of its codecs from one to the next.
+/// A reusable decompressor for all codecs.
 ///
-/// A fresh one is free; state comes with the first payload of a codec and is dear for zstd
-/// (about 160 KiB) and gzip (about 50 KiB), so keep one per thread where many batches are read.
+/// Codec state is allocated on first use: about 160 KiB for zstd and 50 KiB for gzip. Keep one
+/// decompressor per thread when reading many batches.
 ///
 /// # Examples
 ///
@@ -40,24 +40,25 @@ pub struct Decompressor {
 }
 
 impl Decompressor {
-    /// One without any state yet: allocates nothing.
+    /// Creates a decompressor without allocating.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Decompresses the whole of `input` into `out`, whose old contents are dropped.
+    /// Decompresses `input`, replacing the contents of `out`.
     ///
-    /// `limit` is a hard ceiling in bytes: a stream of exactly so many is read, one byte more is
-    /// an error. Memory is bounded by `limit` plus one codec block whatever the stream claims,
-    /// and grows with the bytes that arrive. On an error `out` is empty.
+    /// The output may be at most `limit` bytes. Memory use grows with the actual output, up to
+    /// `limit` plus one codec block, regardless of any size declared in the stream. On error, `out`
+    /// is left empty.
     ///
-    /// [`Codec::None`] copies; use the input instead.
+    /// With [`Codec::None`], this copies the input.
     ///
     /// # Errors
     ///
-    /// `Compressed` where the stream breaks the rules of its codec, `OutputLimit` above `limit`,
-    /// `CodecDisabled` without the codec's feature.
+    /// - [`CorruptKind::Compressed`] if the stream is malformed or truncated.
+    /// - [`CorruptKind::OutputLimit`] if the output exceeds `limit`.
+    /// - [`CorruptKind::CodecDisabled`] if the codec's Cargo feature is disabled.
     pub fn decompress(
         &mut self,
         codec: Codec,
@@ -68,8 +69,8 @@ impl Decompressor {
         self.decompress_by(Rules::Current, codec, input, limit, out)
     }
 
-    /// As [`decompress`](Self::decompress), for messages of magic 0: the header checksum of an
-    /// lz4 frame is not looked at.
+    /// Like [`decompress`](Self::decompress), but skips the LZ4 header checksum, as magic 0
+    /// requires.
     pub(crate) fn decompress_magic0(
         &mut self,
         codec: Codec,
@@ -95,12 +96,12 @@ impl Decompressor {
         })
     }
 
-    /// Begins to read `input` piece by piece.
+    /// Returns a [`Decoder`] that decompresses `input` incrementally.
     ///
     /// # Errors
     ///
-    /// `Compressed` where the stream's header is bad, `CodecDisabled` without the codec's
-    /// feature.
+    /// Returns [`CorruptKind::Compressed`] if the stream header is invalid, and
+    /// [`CorruptKind::CodecDisabled`] if the codec's Cargo feature is disabled.
     pub fn decoder<'s>(
         &'s mut self,
         codec: Codec,
@@ -109,15 +110,16 @@ impl Decompressor {
         Decoder::open(&mut self.contexts, codec, input, Rules::Current)
     }
 
-    /// The records of `batch`, whatever its codec.
+    /// Returns an iterator over the records of `batch`, decompressing it if necessary.
     ///
-    /// An uncompressed batch is not copied and `limit` does not apply: its records borrow from
-    /// the batch's own buffer. A compressed one is decompressed into `buffer`, at most `limit`
-    /// bytes. A batch without records is not decompressed at all.
+    /// A compressed batch is decompressed into `buffer`, up to `limit` bytes. An uncompressed batch
+    /// is read in place and `limit` does not apply. An empty batch is never decompressed.
     ///
     /// # Errors
     ///
-    /// As [`decompress`](Self::decompress), and `UnknownCodec`, `RecordCount`.
+    /// Returns [`CorruptKind::UnknownCodec`] if the codec is undefined,
+    /// [`CorruptKind::RecordCount`] if the record count is negative, and any error from
+    /// [`decompress`](Self::decompress).
     pub fn inflate<'b>(
         &mut self,
         batch: &Batch<'b>,
@@ -141,14 +143,16 @@ impl Decompressor {
 }
 
 impl Decompressor {
-    /// The records of `batch` one by one, whatever its codec, none of which may be longer than
-    /// `max_record_bytes` when it is compressed. The ceiling counts what follows the record's
-    /// length field, as Kafka's `max.decompressed.message.bytes` does.
+    /// Returns a [`RecordStream`] that decompresses the records of `batch` as they are read.
+    ///
+    /// `max_record_bytes` limits each record of a compressed batch. Like Kafka's
+    /// `max.decompressed.message.bytes`, it excludes the record's length field.
     ///
     /// # Errors
     ///
-    /// `UnknownCodec`, `CodecDisabled`, `RecordCount`, and `Compressed` where the stream's
-    /// header is bad.
+    /// Returns [`CorruptKind::UnknownCodec`] if the codec is undefined,
+    /// [`CorruptKind::RecordCount`] if the record count is negative, and any error from
+    /// [`decoder`](Self::decoder).
     pub fn records<'s>(
         &'s mut self,
         batch: &Batch<'s>,
@@ -173,8 +177,10 @@ impl Decompressor {
 }
 
 impl Decompressor {
-    /// Gives back what a rare large payload took: a buffer above 1 MiB, and the state of a codec
-    /// above 4 MiB. For one that is kept while it has nothing to do; costs nothing otherwise.
+    /// Releases memory left by an unusually large payload.
+    ///
+    /// Frees a stream buffer above 1 MiB and any codec state above 4 MiB, and does nothing
+    /// otherwise. Call this before leaving a decompressor idle.
     pub fn trim(&mut self) {
         if self.window.capacity() > KEPT_WINDOW_BYTES {
             self.window = Vec::new();
@@ -190,14 +196,14 @@ impl fmt::Debug for Decompressor {
 }
 
 impl<'a> Batch<'a> {
-    /// The records of the batch, whatever its codec: decompressed into `buffer`, at most `limit`
-    /// bytes, or borrowed from the batch where it is not compressed.
+    /// Returns an iterator over the records, decompressing up to `limit` bytes into `buffer` if the
+    /// batch is compressed.
     ///
-    /// Makes the codec's state anew: [`Decompressor::inflate`] keeps it.
+    /// Allocates codec state on every call. Use [`Decompressor::inflate`] to reuse it.
     ///
     /// # Errors
     ///
-    /// As [`Decompressor::inflate`].
+    /// See [`Decompressor::inflate`].
     pub fn inflate<'b>(
         &self,
         limit: usize,
@@ -210,13 +216,13 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Decompresses the whole of `input` into `out`, at most `limit` bytes.
+/// Decompresses up to `limit` bytes from `input`, replacing the contents of `out`.
 ///
-/// Makes the codec's state anew: [`Decompressor::decompress`] keeps it.
+/// Allocates codec state on every call. Use a [`Decompressor`] to reuse it.
 ///
 /// # Errors
 ///
-/// As [`Decompressor::decompress`].
+/// See [`Decompressor::decompress`].
 pub fn decompress(
     codec: Codec,
     input: &[u8],
@@ -226,19 +232,18 @@ pub fn decompress(
     Decompressor::new().decompress(codec, input, limit, out)
 }
 
-/// What a decompressor keeps of a state or a buffer from one payload to the next: a rare large
-/// one gives its memory back.
+/// Largest buffer or codec state that is reused for the next payload.
 const KEPT_BYTES: usize = 8 << 20;
 
-/// What of the window outlives [`Decompressor::trim`].
+/// Largest stream buffer that [`Decompressor::trim`] keeps.
 const KEPT_WINDOW_BYTES: usize = 1 << 20;
 
-/// What of a codec's state outlives [`Decompressor::trim`]: zstd's window at Kafka's default
-/// level (2 MiB) and the largest block of lz4 (4 MiB).
+/// Largest codec state that [`Decompressor::trim`] keeps. Fits the zstd window at Kafka's default
+/// level (2 MiB) and the largest LZ4 block (4 MiB).
 #[cfg(any(feature = "lz4", feature = "zstd"))]
 const KEPT_STATE_BYTES: usize = 4 << 20;
 
-/// The state of the codecs, made at first use.
+/// Lazily allocated codec state.
 #[derive(Default)]
 pub(crate) struct Contexts {
     #[cfg(feature = "gzip")]
@@ -252,7 +257,7 @@ pub(crate) struct Contexts {
 impl Contexts {
     #[cfg_attr(
         not(any(feature = "lz4", feature = "zstd")),
-        expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "no state grows")
+        expect(clippy::unused_self, clippy::needless_pass_by_ref_mut, reason = "no codec state")
     )]
     fn trim(&mut self) {
         #[cfg(feature = "lz4")]
@@ -270,7 +275,7 @@ impl Contexts {
         self.gzip.get_or_insert_with(|| flate2::Decompress::new(false))
     }
 
-    /// Where blocks of lz4 are decoded: zeroed once, not for every block.
+    /// Returns the LZ4 scratch buffer, which is reused to avoid zeroing it for each block.
     #[cfg(feature = "lz4")]
     pub(crate) fn block(&mut self) -> &mut Vec<u8> {
         &mut self.block
@@ -299,7 +304,7 @@ impl Contexts {
             return self.zstd()?.decompress(input, limit, out);
         }
         let mut source = Source::open(self, codec, input, rules)?;
-        // Most payloads inflate less than this, so that one piece holds them.
+        // Most payloads expand less than fourfold, so one allocation usually suffices.
         out.reserve(input.len().saturating_mul(4).min(limit));
         loop {
             let room = limit.saturating_sub(out.len());

@@ -1,4 +1,4 @@
-//! gzip as `java.util.zip.GZIPInputStream` reads it: `docs/format/codecs.md#gzip`.
+//! A gzip reader that matches `java.util.zip.GZIPInputStream`. See `docs/format/codecs.md#gzip`.
 
 mod writer;
 
@@ -13,9 +13,9 @@ use super::decode::{Fault, reserve};
 pub(crate) struct Reader<'s> {
     inflate: &'s mut Decompress,
     input: &'s [u8],
-    /// The next compressed byte.
+    /// Position of the next compressed byte.
     at: usize,
-    /// Where the fills of Java's input buffer begin to be counted.
+    /// Position from which Java's input buffer refills are counted.
     fills_from: usize,
     crc: crc32fast::Hasher,
     done: bool,
@@ -56,11 +56,11 @@ impl<'s> Reader<'s> {
         Ok(0)
     }
 
-    /// Checks the trailer, and goes on to the next member where Java would.
+    /// Verifies the trailer and continues with the next member if Java would.
     ///
-    /// Java looks for one if its source has bytes left behind its input buffer, or if the buffer
-    /// still holds more than 26 bytes. What is left otherwise is ignored, as is anything that
-    /// does not begin with a sound header.
+    /// Java looks for another member if input remains past its buffer, or if the buffer holds more
+    /// than 26 bytes. Otherwise it ignores the remaining bytes. It also ignores them if they do not
+    /// start with a valid header.
     fn end_member(&mut self) -> Result<(), Fault> {
         let after = self.at.saturating_add(TRAILER_LEN);
         let trailer = self.input.get(self.at..after).ok_or(Fault::Broken)?;
@@ -93,8 +93,8 @@ impl<'s> Reader<'s> {
     }
 }
 
-/// Bytes of the member header at the start of `bytes`, or `None` where it is bad or cut. Unknown
-/// flags are not looked at.
+/// Returns the length of the member header at the start of `bytes`, or `None` if it is invalid or
+/// truncated. Unknown flags are ignored.
 fn header_len(bytes: &[u8]) -> Option<usize> {
     let (fixed, mut rest) = bytes.split_at_checked(HEADER_LEN)?;
     let [0x1f, 0x8b, 8, flags, ..] = *fixed else { return None };
@@ -126,5 +126,5 @@ const EXTRA: u8 = 0x04;
 const NAME: u8 = 0x08;
 const COMMENT: u8 = 0x10;
 
-/// The input buffer that Kafka gives to `GZIPInputStream`.
+/// Size of the input buffer that Kafka configures for `GZIPInputStream`.
 const JAVA_BUFFER_LEN: usize = 8 << 10;

@@ -1,4 +1,4 @@
-//! The LZ4 frame by the rules of Kafka's reader: `docs/format/codecs.md#lz4`.
+//! An LZ4 frame reader that matches Kafka's. See `docs/format/codecs.md#lz4`.
 
 mod high;
 mod writer;
@@ -21,11 +21,11 @@ pub(crate) struct Reader<'s> {
     expect: Expect,
 }
 
-/// What may come next in a frame.
+/// The next element allowed in the frame.
 #[derive(PartialEq, Eq)]
 enum Expect {
     BlockOrEnd,
-    /// A block held nothing. Kafka's reader takes that for the end, so no other may follow.
+    /// Only the end mark. Kafka treats a block that decodes to nothing as the end of the stream.
     End,
     Nothing,
 }
@@ -79,7 +79,7 @@ impl<'s> Reader<'s> {
         let size = self.word()?;
         let len = usize::try_from(size & !STORED).unwrap_or(usize::MAX);
         if len == 0 {
-            // The content checksum is read and not compared, and what follows is ignored.
+            // Like Kafka, skip the content checksum and ignore any trailing bytes.
             if self.content_checksum {
                 self.word()?;
             }
@@ -104,8 +104,7 @@ impl<'s> Reader<'s> {
         Ok(added)
     }
 
-    /// Decodes one block into the scratch buffer and from there onto the end of `out`, which
-    /// need not be zeroed for that.
+    /// Decodes one block and appends it to `out`. The scratch buffer avoids zeroing `out` first.
     fn decode(&mut self, block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
         let most = block.len().saturating_mul(MAX_EXPANSION).min(self.max_block_len);
         if self.scratch.len() < most {
@@ -136,7 +135,7 @@ fn append(bytes: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> 
     Ok(bytes.len())
 }
 
-/// The second byte of the xxHash32 of the frame descriptor.
+/// Returns the second byte of the xxHash32 of the frame descriptor.
 fn header_checksum(descriptor: &[u8]) -> u8 {
     let [_, second, ..] = XxHash32::oneshot(0, descriptor).to_le_bytes();
     second
@@ -144,7 +143,7 @@ fn header_checksum(descriptor: &[u8]) -> u8 {
 
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
 
-/// Version 1, blocks that do not refer to one another, reserved bits 0.
+/// Frame flags: version 1, independent blocks, reserved bits clear.
 const VERSION_1_INDEPENDENT: u8 = 0x60;
 const OPTIONS: u8 = BLOCK_CHECKSUMS | CONTENT_SIZE | CONTENT_CHECKSUM;
 const BLOCK_CHECKSUMS: u8 = 0x10;
@@ -152,8 +151,8 @@ const CONTENT_SIZE: u8 = 0x08;
 const CONTENT_CHECKSUM: u8 = 0x04;
 const BLOCK_CODE: u8 = 0x70;
 
-/// Bit of a block's size: the block is not compressed.
+/// Flag in the block size field that marks an uncompressed block.
 const STORED: u32 = 0x8000_0000;
 
-/// Each byte of a long match adds 255 bytes.
+/// Maximum compression ratio: each extra match length byte adds 255 bytes of output.
 const MAX_EXPANSION: usize = 255;

@@ -1,4 +1,4 @@
-//! snappy in xerial framing, or as one raw block: `docs/format/codecs.md#snappy`.
+//! A snappy reader for xerial framing or a single raw block. See `docs/format/codecs.md#snappy`.
 
 mod writer;
 
@@ -18,7 +18,7 @@ impl<'s> Reader<'s> {
         if input.is_empty() {
             return Err(Fault::Broken);
         }
-        // The version fields of the first header are not looked at.
+        // The version fields of the first header are ignored.
         match input.split_at_checked(HEADER_LEN) {
             Some((header, rest)) if header.starts_with(&MAGIC) => Ok(Self { rest, framed: true }),
             _ => Ok(Self { rest: input, framed: false }),
@@ -35,7 +35,7 @@ impl<'s> Reader<'s> {
         Ok(0)
     }
 
-    /// The next raw block. Three bytes or fewer are no chunk, and end the stream.
+    /// Returns the next raw block. Up to three trailing bytes are ignored.
     fn next_chunk(&mut self) -> Result<Option<&'s [u8]>, Fault> {
         if !self.framed {
             let block = core::mem::take(&mut self.rest);
@@ -55,7 +55,7 @@ impl<'s> Reader<'s> {
         Ok(None)
     }
 
-    /// Steps over the header of a stream that was appended to the one before.
+    /// Skips the header of a concatenated stream.
     fn skip_header(&mut self) -> Result<(), Fault> {
         let (header, rest) = self.rest.split_at_checked(HEADER_LEN).ok_or(Fault::Broken)?;
         let version = header.strip_prefix(&MAGIC).and_then(<[u8]>::first_chunk);
@@ -67,12 +67,12 @@ impl<'s> Reader<'s> {
     }
 }
 
-/// Decodes one raw block onto the end of `out`.
+/// Decodes one raw block and appends it to `out`.
 fn decode(block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
     if block.is_empty() {
         return Err(Fault::Broken);
     }
-    // A claim, to be held against what so many bytes can expand to at best and what is allowed.
+    // The declared length is untrusted, so bound it before allocating.
     let claimed = snap::raw::decompress_len(block).map_err(|_detail| Fault::Broken)?;
     if claimed > block.len().saturating_mul(MAX_EXPANSION) {
         return Err(Fault::Broken);
@@ -96,8 +96,8 @@ fn decode(block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> 
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const MAGIC_HEAD: [u8; 4] = *b"\x82SNA";
 
-/// Magic, version, smallest compatible version.
+/// Size of the xerial header: magic, version and minimum compatible version.
 const HEADER_LEN: usize = 16;
 
-/// A copy of 64 bytes takes three.
+/// Maximum compression ratio: a 64-byte copy is encoded in three bytes.
 const MAX_EXPANSION: usize = 22;

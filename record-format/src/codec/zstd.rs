@@ -1,4 +1,4 @@
-//! zstd frames: `docs/format/codecs.md#zstd`.
+//! Readers for zstd frames. See `docs/format/codecs.md#zstd`.
 
 mod frames;
 mod writer;
@@ -14,7 +14,7 @@ use self::frames::{Frame, Frames};
 pub(super) use self::writer::Writer;
 use super::decode::{Fault, reserve};
 
-/// A decompressor's state.
+/// A zstd decompression context.
 pub(crate) struct Context(DCtx<'static>);
 
 impl Context {
@@ -22,17 +22,19 @@ impl Context {
         DCtx::try_create().map(Self).ok_or(Fault::Broken)
     }
 
-    /// Bytes that the state takes, its window included.
+    /// Returns the memory used by the context, including its window.
     pub(super) fn size_bytes(&self) -> usize {
         self.0.sizeof()
     }
 
-    /// Decompresses all frames of `input` into `out`: without a window of its own, and without
-    /// the copy from there. It reads and refuses what a [`Reader`] does, but for a match that
-    /// reaches beyond the window of its frame: that is seen by a window alone.
+    /// Decompresses all frames of `input` directly into `out`, avoiding a window buffer and a copy.
     ///
-    /// The first try has room for most payloads. Another follows with eight times as much, up to
-    /// what the block headers allow, so that no claim alone makes a large allocation.
+    /// Accepts the same input as [`Reader`], except that it cannot detect a match that reaches
+    /// outside the frame's window.
+    ///
+    /// The first attempt allocates enough for most payloads. Each retry allocates eight times as
+    /// much, up to the bound given by the block headers. A declared size alone therefore never
+    /// causes a large allocation.
     pub(super) fn decompress(
         &mut self,
         input: &[u8],
@@ -52,7 +54,7 @@ impl Context {
             };
             match result {
                 Ok(()) if out.len() > limit => return Err(Fault::TooLong),
-                // The caller's buffer had more room.
+                // Possible if `out` had more capacity than was requested.
                 Ok(()) if out.len() > bound => return Err(Fault::Broken),
                 Ok(()) => return Ok(()),
                 Err(Stop::Full) if room < most => room = room.saturating_mul(8).min(most),
@@ -62,7 +64,7 @@ impl Context {
         }
     }
 
-    /// Straight into `out`, whose spare room is all there is.
+    /// Decompresses block by block into the spare capacity of `out`, without growing it.
     fn decompress_blocks(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<(), Stop> {
         self.write_straight(true)?;
         let result = Frames::of(input).flatten().try_for_each(|(bytes, frame)| {
@@ -82,12 +84,12 @@ impl Context {
     }
 }
 
-/// What the frames of a payload say about it.
+/// Size information from the frame headers of a payload.
 struct Survey {
-    /// The most bytes that it can come to.
+    /// Upper bound on the decompressed size.
     bound: usize,
-    /// One frame that comes to no more than a block may: the room for it is the limit. Of other
-    /// blocks the library does not look at the size when it decompresses in one go.
+    /// Whether the payload is one frame no larger than the maximum block size. One-shot
+    /// decompression is used only then, because libzstd does not check block sizes in that mode.
     is_one_block: bool,
 }
 
@@ -103,9 +105,9 @@ impl Survey {
     }
 }
 
-/// Why the library did not go on.
+/// The reason that libzstd stopped.
 enum Stop {
-    /// There is no room for what comes.
+    /// The output buffer is full.
     Full,
     Broken,
 }
@@ -116,14 +118,14 @@ impl Stop {
     }
 }
 
-/// A frame on its way into the library.
+/// The progress of streaming one frame through libzstd.
 struct Feed<'b> {
-    /// What of the frame was not taken yet.
+    /// The unconsumed part of the frame.
     rest: &'b [u8],
-    /// Bytes of the header, if that was not taken yet.
+    /// Length of the frame header, until it is consumed.
     header_len: Option<usize>,
     named: Option<u64>,
-    /// Bytes that came of it.
+    /// Number of bytes decompressed so far.
     added: u64,
     is_read: bool,
 }
@@ -141,11 +143,11 @@ impl<'b> Feed<'b> {
         }
     }
 
-    /// Appends what comes next to the spare room of `out`.
+    /// Decompresses more of the frame into the spare capacity of `out`.
     ///
-    /// The header goes alone: a frame that is there as a whole, and names its size, the library
-    /// decompresses in one go if there is room, without a look at its blocks. A call that changes
-    /// nothing it refuses itself, after a few times.
+    /// The header is fed separately. Given a complete frame with a declared size, libzstd would
+    /// switch to one-shot mode and skip the block size checks. Callers can loop safely, because
+    /// libzstd fails after repeated calls without progress.
     fn step(&mut self, context: &mut DCtx<'static>, out: &mut Vec<u8>) -> Result<usize, Stop> {
         let start = out.len();
         let piece_len = self.header_len.take().unwrap_or(self.rest.len());
@@ -163,7 +165,7 @@ impl<'b> Feed<'b> {
     }
 }
 
-/// Reads the frames of one payload piece by piece.
+/// Decompresses the frames of one payload incrementally.
 pub(crate) struct Reader<'s> {
     context: &'s mut DCtx<'static>,
     frames: Frames<'s>,
@@ -198,5 +200,5 @@ impl<'s> Reader<'s> {
 
 const TOO_SMALL: ZSTD_ErrorCode = ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall;
 
-/// Room for the first try at a payload, at least.
+/// Minimum output capacity for the first decompression attempt.
 const FIRST_TRY: usize = 64 << 10;

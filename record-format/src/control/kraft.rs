@@ -1,106 +1,120 @@
-//! What KRaft notes in the metadata log and its snapshots. Fields carry Kafka's names; the
-//! versions are those of the stored records.
+//! KRaft control records, found in the metadata log and its snapshots. Field names follow Kafka.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::{Timestamp, Uuid};
 
-/// A leader was elected. Source: `LeaderChangeMessage` in Kafka.
+/// The result of a leader election.
+///
+/// Source: `LeaderChangeMessage` in Kafka.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "LeaderChangeMessage")]
 pub struct LeaderChange {
-    /// 0, or 1 with the directories of the voters.
+    /// The schema version. Version 1 adds the voters' directory IDs.
     pub version: i16,
-    /// The node that leads.
+    /// Node ID of the new leader.
     pub leader_id: i32,
-    /// All who could vote.
+    /// All voters in the quorum.
     pub voters: Vec<Voter>,
-    /// Those who voted for the leader.
+    /// The voters that voted for the leader.
     pub granting_voters: Vec<Voter>,
 }
 
 impl LeaderChange {
-    /// A note of version 0, as Kafka 4.4 writes it.
+    /// Creates a version 0 record, the version that Kafka 4.4 writes.
     #[must_use]
     pub const fn new(leader_id: i32, voters: Vec<Voter>, granting_voters: Vec<Voter>) -> Self {
         Self { version: 0, leader_id, voters, granting_voters }
     }
 }
 
-/// A voter of an election.
+/// A voter in a [`LeaderChange`] record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Voter {
-    /// The node.
+    /// The voter's node ID.
     pub voter_id: i32,
-    /// The directory of its metadata log, from version 1 on.
+    /// ID of the voter's metadata log directory. Absent in version 0.
     pub voter_directory_id: Option<Uuid>,
 }
 
 impl Voter {
-    /// A voter of a note of version 0.
+    /// Creates a voter with no directory ID, for a version 0 record.
     #[must_use]
     pub const fn new(voter_id: i32) -> Self {
         Self { voter_id, voter_directory_id: None }
     }
 }
 
-/// A snapshot begins. Source: `SnapshotHeaderRecord` in Kafka.
+/// The first record of a metadata snapshot.
+///
+/// Source: `SnapshotHeaderRecord` in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "SnapshotHeaderRecord")]
 pub struct SnapshotHeader {
-    /// 0.
+    /// The schema version, 0 in Kafka 4.4.
     pub version: i16,
-    /// When the last record of the log that the snapshot holds was appended.
+    /// Append time of the last log record included in the snapshot.
     pub last_contained_log_timestamp: Timestamp,
 }
 
-/// A snapshot ends. Source: `SnapshotFooterRecord` in Kafka.
+/// The last record of a metadata snapshot.
+///
+/// Source: `SnapshotFooterRecord` in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "SnapshotFooterRecord")]
 pub struct SnapshotFooter {
-    /// 0.
+    /// The schema version, 0 in Kafka 4.4.
     pub version: i16,
 }
 
-/// The protocol of the quorum changes. Source: `KRaftVersionRecord` in Kafka.
+/// A change of the KRaft protocol version.
+///
+/// Source: `KRaftVersionRecord` in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "KRaftVersionRecord")]
 pub struct KRaftVersion {
-    /// 0.
+    /// The schema version, 0 in Kafka 4.4.
     pub version: i16,
-    /// The protocol's version.
+    /// The new `kraft.version`.
     pub kraft_version: i16,
 }
 
-/// Who votes from here on. Source: `VotersRecord` in Kafka.
+/// A change of the quorum's voter set.
+///
+/// Source: `VotersRecord` in Kafka.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "VotersRecord")]
 pub struct KRaftVoters {
-    /// 0.
+    /// The schema version, 0 in Kafka 4.4.
     pub version: i16,
-    /// The voters.
+    /// The new voter set.
     pub voters: Vec<KRaftVoter>,
 }
 
-/// A voter and how to reach it.
+/// A voter in a [`KRaftVoters`] record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KRaftVoter {
-    /// The node.
+    /// The voter's node ID.
     pub voter_id: i32,
-    /// The directory of its metadata log.
+    /// ID of the voter's metadata log directory.
     pub voter_directory_id: Uuid,
-    /// Where it listens.
+    /// The voter's listeners.
     pub endpoints: Vec<Endpoint>,
-    /// The oldest version of the protocol that it speaks.
+    /// The lowest `kraft.version` that the voter supports.
     pub min_supported_version: i16,
-    /// The newest version of the protocol that it speaks.
+    /// The highest `kraft.version` that the voter supports.
     pub max_supported_version: i16,
 }
 
-/// Where a voter listens.
+/// A listener of a [`KRaftVoter`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Endpoint {

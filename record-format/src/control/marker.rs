@@ -1,22 +1,25 @@
-//! The end of a transaction.
+//! Transaction markers.
 
 use super::ControlRecord;
 
-/// Ends a transaction of the producer that the batch names. One such record stands alone in a
-/// batch of 78 bytes.
+/// A control record that commits or aborts the transaction of its batch's producer.
+///
+/// A marker is the only record in its 78-byte batch. See
+/// [`BatchSettings::end_txn`](crate::BatchSettings::end_txn) for an example.
 ///
 /// Source: `EndTransactionMarker` in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "EndTransactionMarker")]
 pub struct EndTxnMarker {
-    /// What became of the transaction.
+    /// Whether the transaction was committed or aborted.
     pub outcome: TxnOutcome,
-    /// The epoch of the coordinator that decided; a later one fences it.
+    /// Epoch of the transaction coordinator. A higher epoch fences a lower one.
     pub coordinator_epoch: i32,
 }
 
 impl EndTxnMarker {
-    /// A marker of this outcome.
+    /// Creates a marker.
     #[must_use]
     pub const fn new(outcome: TxnOutcome, coordinator_epoch: i32) -> Self {
         Self { outcome, coordinator_epoch }
@@ -29,18 +32,19 @@ impl From<EndTxnMarker> for ControlRecord {
     }
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "TransactionResult")]
 pub enum TxnOutcome {
-    /// Its records are to be left out by `read_committed` readers.
+    /// The transaction was aborted. `read_committed` consumers skip its records.
     Abort,
-    /// Its records count.
+    /// The transaction was committed.
     Commit,
 }
 
 impl TxnOutcome {
-    /// The type of the control record.
+    /// Returns the control record type ID.
     #[must_use]
     pub const fn type_id(self) -> i16 {
         match self {
@@ -49,7 +53,7 @@ impl TxnOutcome {
         }
     }
 
-    /// Kafka's name, as the dump tool prints it.
+    /// Returns the name printed by `kafka-dump-log`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -1,5 +1,7 @@
-//! Decodes control records. KRaft's use Kafka's flexible encoding: lengths are unsigned varints
-//! one too high, and tagged fields, all unknown to us, close each structure.
+//! Decodes control records.
+//!
+//! KRaft records use Kafka's flexible encoding. Lengths are stored plus one as unsigned varints,
+//! and each struct ends with tagged fields, which this decoder skips.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,7 +13,7 @@ use super::{
 use crate::varint::read_u32;
 use crate::{Timestamp, Uuid};
 
-/// The value of a control record of this type; `None` where it breaks the rules.
+/// Decodes the value of a control record, or returns `None` if it is malformed.
 pub(super) fn value(type_id: i16, bytes: &[u8]) -> Option<ControlRecord> {
     let mut input = Input { rest: bytes };
     let record = match type_id {
@@ -90,7 +92,7 @@ impl Input<'_> {
         let endpoints = self.array(Self::endpoint)?;
         let min_supported_version = self.i16()?;
         let max_supported_version = self.i16()?;
-        self.tagged_fields()?; // of the range of versions
+        self.tagged_fields()?; // ends the supported version range
         self.tagged_fields()?;
         Some(KRaftVoter {
             voter_id,
@@ -109,12 +111,12 @@ impl Input<'_> {
         Some(Endpoint { name, host, port })
     }
 
-    /// The version of a value, not negative.
+    /// Reads a non-negative schema version.
     fn version(&mut self) -> Option<i16> {
         self.i16().filter(|version| *version >= 0)
     }
 
-    /// An array that may not be null. Room grows with the elements, not with the count.
+    /// Reads a non-null array. The declared count is not used to preallocate.
     fn array<T>(&mut self, element: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         let count = self.length()?;
         if count > self.rest.len() {
@@ -123,7 +125,7 @@ impl Input<'_> {
         (0..count).map(|_| element(self)).collect()
     }
 
-    /// A string that may not be null; bytes that are not UTF-8 are replaced, as in Kafka.
+    /// Reads a non-null string. Invalid UTF-8 is replaced, as in Kafka.
     fn string(&mut self) -> Option<String> {
         let len = self.length()?;
         self.bytes(len).map(|bytes| String::from_utf8_lossy(bytes).into_owned())
@@ -138,7 +140,7 @@ impl Input<'_> {
         Some(())
     }
 
-    /// A length, stored one too high so that 0 can be null.
+    /// Reads a compact length, which is stored plus one so that 0 means null.
     fn length(&mut self) -> Option<usize> {
         usize::try_from(self.unsigned()?.checked_sub(1)?).ok()
     }

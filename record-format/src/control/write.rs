@@ -6,14 +6,15 @@ use super::{ControlRecord, Endpoint, KRaftVoter, KRaftVoters, LeaderChange, Vote
 use crate::varint::write_u32;
 
 impl ControlRecord {
-    /// The key: version 0 and the type.
+    /// Returns the encoded key: version 0 followed by the type ID.
     #[must_use]
     pub const fn key(&self) -> [u8; 4] {
         let [high, low] = self.type_id().to_be_bytes();
         [0, 0, high, low]
     }
 
-    /// Appends the value, byte for byte as Kafka writes it. An unknown record has none.
+    /// Appends the encoded value to `out`, exactly as Kafka writes it. Writes nothing for an
+    /// unknown type.
     pub fn write_value(&self, out: &mut Vec<u8>) {
         match self {
             Self::EndTxn(marker) => {
@@ -85,11 +86,11 @@ fn kraft_voter(out: &mut Vec<u8>, voter: &KRaftVoter) {
     }
     out.extend_from_slice(&voter.min_supported_version.to_be_bytes());
     out.extend_from_slice(&voter.max_supported_version.to_be_bytes());
-    no_tagged_fields(out); // of the range of versions
+    no_tagged_fields(out); // ends the supported version range
     no_tagged_fields(out);
 }
 
-/// A length, stored one too high so that 0 can be null.
+/// Writes a compact length, which is stored plus one so that 0 means null.
 fn length(out: &mut Vec<u8>, len: usize) {
     write_u32(out, u32::try_from(len).unwrap_or(u32::MAX).saturating_add(1));
 }

@@ -1,4 +1,4 @@
-//! The bytes that all entries begin with. Layout: `docs/format/record-batch.md#entries`.
+//! The prefix common to all entry formats. Layout: `docs/format/record-batch.md#entries`.
 
 use core::mem::{offset_of, size_of};
 
@@ -7,7 +7,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::{BatchHeader, CorruptKind, Corruption, Offset, Position};
 
-/// The first 17 bytes of every entry, whatever its magic.
+/// The first 17 bytes of an entry, which give its offset, size and magic in every format.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct Prefix {
@@ -20,10 +20,10 @@ pub struct Prefix {
 const _: () = assert!(size_of::<Prefix>() == Prefix::LEN);
 
 impl Prefix {
-    /// Bytes of the prefix.
+    /// Size of the prefix in bytes.
     pub const LEN: usize = 17;
 
-    /// Bytes before those that the length field counts.
+    /// Size of the offset and length fields, which the length field does not count.
     pub const OVERHEAD: usize = 12;
 
     /// The smallest length field of any entry: a message of magic 0 without key and value.
@@ -32,11 +32,13 @@ impl Prefix {
     /// The smallest length field of a message of magic 1.
     pub const MIN_LENGTH_V1: i32 = 22;
 
-    /// Reads the prefix and checks the length field and the magic byte (0, 1 or 2).
+    /// Parses the prefix at the start of `bytes`. `at` is its file position, used in errors.
     ///
     /// # Errors
     ///
-    /// `Truncated` below 17 bytes, `BatchLength`, `Magic`.
+    /// - [`CorruptKind::Truncated`] if `bytes` is shorter than 17 bytes.
+    /// - [`CorruptKind::BatchLength`] if the length field is too small for the magic.
+    /// - [`CorruptKind::Magic`] if the magic is not 0, 1 or 2.
     pub fn parse(bytes: &[u8], at: Position) -> Result<&Self, Corruption> {
         let (prefix, _) = Self::ref_from_prefix(bytes).map_err(|_short| {
             CorruptKind::Truncated { need: Self::LEN, have: bytes.len() }.at(at)
@@ -57,32 +59,31 @@ impl Prefix {
         }
     }
 
-    /// The error of an entry whose magic cannot be where it is.
+    /// Returns a `Magic` error for the entry at `at`.
     pub(super) fn refused(&self, at: Position) -> Corruption {
         let magic_at = at.saturating_add_len(offset_of!(Self, magic));
         CorruptKind::Magic { found: self.magic }.at(magic_at)
     }
 
-    /// The first field: base offset of a batch, offset of the last message of an entry of
-    /// magic 0 or 1.
+    /// Returns the base offset of a magic 2 batch, or the last offset of a magic 0 or 1 entry.
     #[must_use]
     pub fn offset(&self) -> Offset {
         Offset::new(self.offset.get())
     }
 
-    /// Bytes of the whole entry.
+    /// Returns the size of the whole entry.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         u64::try_from(self.length.get()).unwrap_or(0).saturating_add(12)
     }
 
-    /// 0, 1 or 2.
+    /// Returns the format version: 0, 1 or 2.
     #[must_use]
     pub const fn magic(&self) -> i8 {
         self.magic
     }
 
-    /// The CRC-32 of an entry of magic 0 or 1, as stored.
+    /// Returns the stored CRC-32 of a magic 0 or 1 entry.
     #[must_use]
     pub fn legacy_crc(&self) -> u32 {
         self.epoch_or_crc.get()

@@ -1,19 +1,20 @@
-//! Steps from entry to entry. Rules: `docs/format/record-batch.md#walking`.
+//! Finds entry boundaries. Rules: `docs/format/record-batch.md#walking`.
 
 use super::Prefix;
 use crate::{CorruptKind, Corruption, Position};
 
-/// Decides where the entries of a file or buffer begin and end, from their first 17 bytes.
+/// A cursor that finds entry boundaries from the first 17 bytes of each entry.
 ///
-/// One set of rules for readers of files and of memory, which bring the bytes themselves:
-/// magic 0, 1 or 2, and no magic below 2 after a batch of magic 2, where only a damaged byte can
-/// have put it. Kafka's two readers differ there: its file reader takes any magic.
+/// The caller supplies the bytes, so the same rules apply to files and buffers. The magic must be
+/// 0, 1 or 2. A magic below 2 after a magic 2 batch is treated as corruption. Kafka's file reader,
+/// unlike its in-memory reader, accepts any magic.
 ///
 /// # Examples
 ///
 /// ```
-/// # use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, Position, SimpleRecord,
-/// Walker};
+/// # use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, Position, SimpleRecord};
+/// use alluvium_record_format::Walker;
+///
 /// # let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
 /// # builder.append(&SimpleRecord::new().value(b"v"))?;
 /// let mut file = builder.finish()?.to_vec();
@@ -34,27 +35,28 @@ pub struct Walker {
 }
 
 impl Walker {
-    /// Walks the bytes from `start` up to `end`, both of one file or buffer.
+    /// Creates a walker over the byte range `start..end` of a file or buffer.
     #[must_use]
     pub const fn new(start: Position, end: Position) -> Self {
         Self { position: start, end, seen_batch: false }
     }
 
-    /// The byte after the last whole entry, where the next one begins.
+    /// Returns the position of the next entry, just after the last complete one.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position
     }
 
-    /// Looks at the entry at [`position`](Self::position) and steps over it; `None` at the end.
+    /// Returns the prefix of the entry at [`position`](Self::position) and advances past that
+    /// entry. Returns `None` at the end of the range.
     ///
-    /// `head` begins there. It holds 17 bytes or more, or all that there are. The entry is
-    /// whole: it ends at or before the end.
+    /// `head` must start at that position and contain at least 17 bytes, or all remaining bytes.
     ///
     /// # Errors
     ///
-    /// As [`Prefix::parse`], `Magic` for one below 2 after a batch of magic 2, and `Truncated`
-    /// where the end comes before that of the entry. The walker stays where it is.
+    /// Returns [`CorruptKind::Truncated`] if the entry extends past the range,
+    /// [`CorruptKind::Magic`] if a legacy entry follows a magic 2 batch, and any error from
+    /// [`Prefix::parse`]. The walker does not advance on error.
     pub fn step<'h>(&mut self, head: &'h [u8]) -> Result<Option<&'h Prefix>, Corruption> {
         let have = self.end.get().saturating_sub(self.position.get());
         if have == 0 {
@@ -64,7 +66,7 @@ impl Walker {
         if self.seen_batch && prefix.magic() != 2 {
             return Err(prefix.refused(self.position));
         }
-        // In 64 bits: a length field near 2^31 must not wrap.
+        // The size is computed in 64 bits, so a length field near 2^31 cannot wrap.
         let next = u32::try_from(prefix.size_bytes())
             .ok()
             .filter(|size| *size <= have)

@@ -1,14 +1,33 @@
-//! One entry of magic 0 or 1: a message, or a wrapper with a compressed set of them.
+//! A top-level magic 0 or 1 entry.
 
 use super::LegacyRecord;
 use crate::{Codec, CorruptKind, Corruption, Offset, Position, Prefix, Timestamp, TimestampType};
 
-/// A message of magic 0 or 1, perhaps a compressed wrapper of more.
+/// A magic 0 or 1 entry: a single message, or a wrapper around a compressed message set.
 ///
-/// Shape alone is checked: the entry is whole and has room for its fixed fields. The lengths of
-/// key and value are looked at by [`record`](Self::record), the content by
-/// [`verify_crc`](Self::verify_crc).
+/// Parsing checks only the magic and length. [`record`](Self::record) checks the key and value
+/// lengths, and [`verify_crc`](Self::verify_crc) checks the contents.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{LegacyEntry, Offset, Position, crc32_append};
+///
+/// // Magic 0, no compression, a null key and the value "hi".
+/// let message = b"\0\0\xff\xff\xff\xff\0\0\0\x02hi";
+/// let mut bytes = 7_i64.to_be_bytes().to_vec(); // offset
+/// bytes.extend(16_i32.to_be_bytes()); // length
+/// bytes.extend(crc32_append(0, message).to_be_bytes());
+/// bytes.extend(message);
+///
+/// let entry = LegacyEntry::parse(&bytes, Position::new(0))?;
+/// entry.verify_crc()?;
+/// assert_eq!(entry.offset(), Offset::new(7));
+/// assert_eq!(entry.record()?.value(), Some(&b"hi"[..]));
+/// # Ok::<(), alluvium_record_format::Corruption>(())
+/// ```
 #[derive(Clone, Copy, Debug)]
+#[doc(alias = "AbstractLegacyRecordBatch")]
 pub struct LegacyEntry<'a> {
     prefix: &'a Prefix,
     bytes: &'a [u8],
@@ -16,13 +35,13 @@ pub struct LegacyEntry<'a> {
 }
 
 impl<'a> LegacyEntry<'a> {
-    /// Reads the entry at the start of `bytes`, which is byte `at` of its file; later bytes are
-    /// left alone.
+    /// Parses the entry at the start of `bytes`, ignoring any bytes after it. `at` is its file
+    /// position, used in errors.
     ///
     /// # Errors
     ///
-    /// As [`Prefix::parse`], `Magic` for magic 2, and `Truncated` when the entry is longer than
-    /// `bytes`.
+    /// Returns [`CorruptKind::Magic`] for magic 2, [`CorruptKind::Truncated`] if the entry extends
+    /// past `bytes`, and any error from [`Prefix::parse`].
     pub fn parse(bytes: &'a [u8], at: Position) -> Result<Self, Corruption> {
         let prefix = Prefix::parse(bytes, at)?;
         if prefix.magic() == 2 {
@@ -35,48 +54,48 @@ impl<'a> LegacyEntry<'a> {
         Ok(Self { prefix, bytes, position: at })
     }
 
-    /// The 17 bytes at the start.
+    /// Returns the entry's 17-byte prefix.
     #[must_use]
     pub const fn prefix(&self) -> &'a Prefix {
         self.prefix
     }
 
-    /// The whole entry as stored.
+    /// Returns the encoded entry.
     #[must_use]
     pub const fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// The first byte of the entry in its file or buffer.
+    /// Returns the position of the entry in its file or buffer.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position
     }
 
-    /// 0 or 1.
+    /// Returns the format version: 0 or 1.
     #[must_use]
     pub const fn magic(&self) -> i8 {
         self.prefix.magic()
     }
 
-    /// The offset as stored: the message's own, or that of the last message in a wrapper.
+    /// Returns the stored offset. For a wrapper, this is the offset of its last inner message.
     #[must_use]
     pub fn offset(&self) -> Offset {
         self.prefix.offset()
     }
 
-    /// The codec of a wrapper, none for a plain message; `None` for ids 5 to 7.
+    /// Returns the codec, or `None` for the undefined IDs 5 to 7.
     #[must_use]
     pub fn codec(&self) -> Option<Codec> {
         Codec::from_id(self.codec_id())
     }
 
-    /// The codec bits, 0 to 7.
+    /// Returns the raw codec ID, from 0 to 7.
     pub(super) fn codec_id(&self) -> u8 {
         self.attributes() & CODEC_MASK
     }
 
-    /// Where the timestamp comes from; `None` for magic 0, which has none.
+    /// Returns the timestamp type, or `None` for magic 0, which has no timestamps.
     #[must_use]
     pub fn timestamp_type(&self) -> Option<TimestampType> {
         let append_time = self.attributes() & APPEND_TIME != 0;
@@ -85,36 +104,37 @@ impl<'a> LegacyEntry<'a> {
         (self.magic() == 1).then_some(kind)
     }
 
-    /// The timestamp, of a wrapper the largest in it; `None` for -1 and for magic 0.
+    /// Returns the timestamp, or `None` if it is -1 or the magic is 0. A wrapper stores the largest
+    /// timestamp of its inner messages.
     #[must_use]
     pub fn timestamp(&self) -> Option<Timestamp> {
         Some(self.timestamp_raw()).filter(|raw| *raw != -1).map(Timestamp::new)
     }
 
-    /// The timestamp as stored, -1 for magic 0.
+    /// Returns the raw timestamp field, or -1 for magic 0.
     #[must_use]
     pub fn timestamp_raw(&self) -> i64 {
         let stored = self.bytes.get(TIMESTAMP_AT..).and_then(<[u8]>::first_chunk);
         stored.filter(|_| self.magic() == 1).map_or(-1, |bytes| i64::from_be_bytes(*bytes))
     }
 
-    /// The stored CRC-32, over everything from the magic on.
+    /// Returns the stored CRC-32, which covers the magic byte and everything after it.
     #[must_use]
     pub fn crc(&self) -> u32 {
         self.prefix.legacy_crc()
     }
 
-    /// The CRC-32 of the bytes as they are.
+    /// Computes the entry's CRC-32.
     #[must_use]
     pub fn compute_crc(&self) -> u32 {
         crc32fast::hash(self.bytes.get(MAGIC_AT..).unwrap_or_default())
     }
 
-    /// Compares the stored CRC with the bytes.
+    /// Verifies the stored CRC.
     ///
     /// # Errors
     ///
-    /// `Crc` at the CRC field.
+    /// Returns [`CorruptKind::Crc`], positioned at the CRC field, if it does not match.
     pub fn verify_crc(&self) -> Result<(), Corruption> {
         let (stored, computed) = (self.crc(), self.compute_crc());
         if stored == computed {
@@ -124,21 +144,24 @@ impl<'a> LegacyEntry<'a> {
         Err(CorruptKind::Crc { stored, computed }.at(at))
     }
 
-    /// The message itself, which of a wrapper is the compressed set. [`inflate`](Self::inflate)
-    /// gives the messages.
+    /// Returns the outer message.
+    ///
+    /// A wrapper's value is its compressed message set. Use [`inflate`](Self::inflate) to read the
+    /// inner messages.
     ///
     /// # Errors
     ///
-    /// `RecordLength` or `RecordCut` where key or value do not fit.
+    /// Returns [`CorruptKind::RecordLength`] or [`CorruptKind::RecordCut`] if the key or value
+    /// extends past the entry.
     pub fn record(&self) -> Result<LegacyRecord<'a>, Corruption> {
         LegacyRecord::of(*self).map_err(|kind| kind.at(self.position))
     }
 
-    /// Key and value.
+    /// Returns the key and value.
     pub(super) fn fields(&self) -> Result<[Option<&'a [u8]>; 2], CorruptKind> {
         let at = if self.magic() == 0 { TIMESTAMP_AT } else { TIMESTAMP_AT + 8 };
         let (key, rest) = read_field(self.bytes.get(at..).unwrap_or_default())?;
-        // Bytes after the value are left alone, as Kafka leaves them.
+        // Like Kafka, ignore any bytes after the value.
         let (value, _rest) = read_field(rest)?;
         Ok([key, value])
     }
@@ -148,7 +171,7 @@ impl<'a> LegacyEntry<'a> {
     }
 }
 
-/// A length of 32 bits and so many bytes; any negative length is null.
+/// Reads a field with a 32-bit length prefix. Any negative length means null.
 fn read_field(bytes: &[u8]) -> Result<(Option<&[u8]>, &[u8]), CorruptKind> {
     let (length, rest) = bytes.split_first_chunk().ok_or(CorruptKind::RecordCut)?;
     let length = i32::from_be_bytes(*length);
@@ -158,12 +181,12 @@ fn read_field(bytes: &[u8]) -> Result<(Option<&[u8]>, &[u8]), CorruptKind> {
     Ok((Some(field), rest))
 }
 
-/// Bytes of the fields in an entry.
+/// Byte positions of the fields in an entry.
 const CRC_AT: usize = 12;
 const MAGIC_AT: usize = 16;
 const ATTRIBUTES_AT: usize = 17;
 const TIMESTAMP_AT: usize = 18;
 
-/// Bits of the attributes.
+/// Masks for the attributes byte.
 const CODEC_MASK: u8 = 0x07;
 const APPEND_TIME: u8 = 0x08;

@@ -3,7 +3,7 @@
 use super::LegacyEntry;
 use crate::{CorruptKind, Offset, Timestamp, TimestampType};
 
-/// A message of magic 0 or 1, borrowed from its entry or from the inflated wrapper.
+/// A magic 0 or 1 message, borrowed from its entry or from a decompressed wrapper.
 #[derive(Clone, Copy, Debug)]
 pub struct LegacyRecord<'a> {
     entry: LegacyEntry<'a>,
@@ -15,7 +15,7 @@ pub struct LegacyRecord<'a> {
 }
 
 impl<'a> LegacyRecord<'a> {
-    /// The message of an entry, with the offset and time that stand there.
+    /// Decodes the message in `entry`, with its stored offset and timestamp.
     pub(super) fn of(entry: LegacyEntry<'a>) -> Result<Self, CorruptKind> {
         let [key, value] = entry.fields()?;
         Ok(Self {
@@ -28,13 +28,13 @@ impl<'a> LegacyRecord<'a> {
         })
     }
 
-    /// The message with an absolute offset.
+    /// Replaces the stored offset with an absolute one.
     pub(super) const fn at_offset(mut self, offset: Offset) -> Self {
         self.offset = offset;
         self
     }
 
-    /// The message under a wrapper of magic 1, whose append time rules.
+    /// Applies the wrapper's timestamp type and, with `LogAppendTime`, its timestamp.
     pub(super) fn wrapped_in(mut self, wrapper: &LegacyEntry<'_>) -> Self {
         if self.timestamp_type.is_some() {
             self.timestamp_type = wrapper.timestamp_type();
@@ -45,51 +45,52 @@ impl<'a> LegacyRecord<'a> {
         self
     }
 
-    /// The record's offset.
+    /// Returns the absolute offset.
     #[must_use]
     pub const fn offset(&self) -> Offset {
         self.offset
     }
 
-    /// The record's time: its own, or its wrapper's with `LogAppendTime`. `None` for -1 and for
-    /// magic 0.
+    /// Returns the timestamp, or `None` if it is -1 or the magic is 0. With `LogAppendTime`, this
+    /// is the wrapper's timestamp.
     #[must_use]
     pub fn timestamp(&self) -> Option<Timestamp> {
         (self.timestamp != -1).then_some(Timestamp::new(self.timestamp))
     }
 
-    /// Where the time comes from; `None` for magic 0.
+    /// Returns the timestamp type, or `None` for magic 0.
     #[must_use]
     pub const fn timestamp_type(&self) -> Option<TimestampType> {
         self.timestamp_type
     }
 
-    /// The key; null and empty differ.
+    /// Returns the key, or `None` if it is null.
     #[must_use]
     pub const fn key(&self) -> Option<&'a [u8]> {
         self.key
     }
 
-    /// The value; null is a tombstone on a compacted topic.
+    /// Returns the value, or `None` if it is null (a tombstone in a compacted topic).
     #[must_use]
     pub const fn value(&self) -> Option<&'a [u8]> {
         self.value
     }
 
-    /// 0 or 1.
+    /// Returns the format version: 0 or 1.
     #[must_use]
     pub const fn magic(&self) -> i8 {
         self.entry.magic()
     }
 
-    /// The stored CRC-32 of this message.
+    /// Returns the stored CRC-32 of this message.
     #[must_use]
     pub fn crc(&self) -> u32 {
         self.entry.crc()
     }
 
-    /// Whether the stored CRC-32 fits the message. A wrapper's says nothing about those of the
-    /// messages in it, which producers made.
+    /// Returns `true` if the stored CRC-32 matches.
+    ///
+    /// Producers compute the inner CRCs, so a valid wrapper can contain invalid messages.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.entry.crc() == self.entry.compute_crc()

@@ -1,17 +1,17 @@
-//! The messages of an entry, taken out of their wrapper.
+//! Iteration over the messages of a magic 0 or 1 entry.
 
 use alloc::vec::Vec;
 
 use super::{LegacyEntry, LegacyRecord};
 use crate::{Codec, CorruptKind, Corruption, Decompressor, Offset, Position};
 
-/// Iterates over the messages of one entry of magic 0 or 1: those in the wrapper, or the one
-/// that it is. Made by [`Decompressor::inflate_legacy`].
+/// An iterator over the inner messages of a wrapper, or over a single uncompressed message.
 ///
-/// Yields one error at most, then ends.
+/// Created by [`Decompressor::inflate_legacy`]. Ends after the first error.
 ///
 /// Source: `AbstractLegacyRecordBatch.DeepRecordsIterator` in Kafka.
 #[derive(Clone, Debug)]
+#[doc(alias = "DeepRecordsIterator")]
 pub struct LegacyRecords<'a> {
     outer: LegacyEntry<'a>,
     state: State<'a>,
@@ -20,7 +20,7 @@ pub struct LegacyRecords<'a> {
 #[derive(Clone, Debug)]
 enum State<'a> {
     Plain,
-    /// The rest of the inflated wrapper, and what makes its offsets absolute.
+    /// The remaining decompressed bytes, and the base to add to their offsets.
     Wrapped(&'a [u8], i64),
     Done,
 }
@@ -79,8 +79,7 @@ impl<'a> Iterator for LegacyRecords<'a> {
     }
 }
 
-/// The first entry of an inflated wrapper and the bytes after it. A cut entry at the end is left
-/// out, as Kafka leaves it.
+/// Splits the first entry off a decompressed wrapper. Like Kafka, ignores a truncated last entry.
 fn next_inner(bytes: &[u8]) -> Result<Option<(LegacyEntry<'_>, &[u8])>, CorruptKind> {
     let inside = Position::new(0);
     match LegacyEntry::parse(bytes, inside) {
@@ -91,15 +90,19 @@ fn next_inner(bytes: &[u8]) -> Result<Option<(LegacyEntry<'_>, &[u8])>, CorruptK
 }
 
 impl Decompressor {
-    /// The messages of an entry of magic 0 or 1, whatever its codec.
+    /// Returns an iterator over the messages of a magic 0 or 1 entry.
     ///
-    /// A plain message borrows from its entry, and `limit` does not apply. A wrapper is
-    /// decompressed into `buffer`, at most `limit` bytes.
+    /// A wrapper is decompressed into `buffer`, up to `limit` bytes. An uncompressed message is
+    /// read in place and `limit` does not apply.
     ///
     /// # Errors
     ///
-    /// As [`decompress`](Self::decompress); `UnknownCodec`; `LegacyWrapper` for zstd, a null
-    /// value, no messages, or offsets above the wrapper's. All at the entry's first byte.
+    /// All errors are positioned at the start of the entry.
+    ///
+    /// - [`CorruptKind::LegacyWrapper`] if the wrapper uses zstd, has a null value or no messages,
+    ///   or has an offset below that of its last message.
+    /// - [`CorruptKind::UnknownCodec`] if the codec is undefined.
+    /// - Any error from [`decompress`](Self::decompress).
     pub fn inflate_legacy<'b>(
         &mut self,
         entry: &LegacyEntry<'b>,
@@ -133,14 +136,14 @@ impl Decompressor {
 }
 
 impl<'a> LegacyEntry<'a> {
-    /// The messages of the entry, whatever its codec: decompressed into `buffer`, at most
-    /// `limit` bytes, or borrowed from the entry where it is not compressed.
+    /// Returns an iterator over the messages, decompressing up to `limit` bytes into `buffer` if
+    /// the entry is a wrapper.
     ///
-    /// Makes the codec's state anew: [`Decompressor::inflate_legacy`] keeps it.
+    /// Allocates codec state on every call. Use [`Decompressor::inflate_legacy`] to reuse it.
     ///
     /// # Errors
     ///
-    /// As [`Decompressor::inflate_legacy`].
+    /// See [`Decompressor::inflate_legacy`].
     pub fn inflate<'b>(
         &self,
         limit: usize,

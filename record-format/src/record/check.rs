@@ -1,4 +1,4 @@
-//! Checks all records of a payload at once.
+//! Validates and summarizes all records of a payload in one pass.
 
 use super::Records;
 use super::decode::Start;
@@ -6,7 +6,7 @@ use super::shape::Shapes;
 use super::short::Whole;
 use crate::{Corruption, Offset, RecordStream, Timestamp};
 
-/// The offsets of the records of a batch. Made by [`Records::check_offsets`].
+/// The range of record offsets in a batch, returned by [`Records::check_offsets`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OffsetRange {
@@ -14,49 +14,49 @@ pub struct OffsetRange {
     pub min: Offset,
     /// The largest offset.
     pub max: Offset,
-    /// Whether each offset was above the one before.
+    /// Whether the offsets are strictly increasing.
     pub offsets_rise: bool,
 }
 
-/// What all records of a batch have in common.
+/// A summary of the records in a batch.
 ///
-/// Made by [`Records::check`] and [`RecordStream::check`].
+/// Returned by [`Records::check`] and [`RecordStream::check`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordsSummary {
-    /// Records that were there.
+    /// Number of records.
     pub record_count: u32,
-    /// The smallest offset; `None` without records.
+    /// The smallest offset, or `None` if there are no records.
     pub min_offset: Option<Offset>,
-    /// The largest offset; `None` without records.
+    /// The largest offset, or `None` if there are no records.
     pub max_offset: Option<Offset>,
-    /// Whether each offset was above the one before.
+    /// Whether the offsets are strictly increasing.
     pub offsets_rise: bool,
-    /// Whether the offsets were the base offset and those that follow, without a gap.
+    /// Whether the offsets are consecutive and start at the base offset.
     pub offsets_dense: bool,
-    /// Whether every record had a key.
+    /// Whether every record has a key.
     pub all_keyed: bool,
-    /// The earliest time, records without one left out.
+    /// The smallest timestamp, ignoring records without one.
     pub min_timestamp: Option<Timestamp>,
-    /// The latest time, records without one left out.
+    /// The largest timestamp, ignoring records without one.
     pub max_timestamp: Option<Timestamp>,
-    /// Records without a time.
+    /// Number of records without a timestamp.
     pub untimed_count: u32,
 }
 
 impl Records<'_> {
-    /// Reads all records, with the checks of the iterator, and tells what they have in common.
+    /// Validates all remaining records and returns a summary of them.
     ///
     /// # Errors
     ///
-    /// The error that the iterator would yield.
+    /// Returns the error that iteration would yield.
     pub fn check(self) -> Result<RecordsSummary, Corruption> {
-        // What is uncommon, and what is wrong, is read again.
+        // Unusual or invalid batches are read again by the general path.
         self.clone().check_usual().map_or_else(|| self.check_any(), Ok)
     }
 
-    /// The summary of records without a gap that all have a time, as clients send them: with so
-    /// little to keep count of, it takes two thirds of the time.
+    /// The fast path for typical produced batches, which have consecutive offsets and a timestamp
+    /// on every record. It takes two thirds of the time of the general path.
     fn check_usual(mut self) -> Option<RecordsSummary> {
         let context = *self.context();
         let (mut record_count, mut all_keyed) = (0_u32, true);
@@ -100,12 +100,13 @@ impl Records<'_> {
         Ok(tally.summary())
     }
 
-    /// Reads all records, with the checks of the iterator, and tells the range of their offsets;
-    /// `None` without records. Half the time of [`check`](Self::check).
+    /// Validates all remaining records and returns their offset range, or `None` if there are none.
+    ///
+    /// About twice as fast as [`check`](Self::check).
     ///
     /// # Errors
     ///
-    /// The error that the iterator would yield.
+    /// Returns the error that iteration would yield.
     pub fn check_offsets(mut self) -> Result<Option<OffsetRange>, Corruption> {
         let context = *self.context();
         let (mut last, mut rise) = (i32::MIN, true);
@@ -124,8 +125,10 @@ impl Records<'_> {
         }))
     }
 
-    /// Reads records as long as `take` takes them: the deltas of time and offset, and whether
-    /// there is a key. Returns whether it took all; what it refuses it may see twice.
+    /// Calls `take` with each record's timestamp delta, offset delta and whether it has a key,
+    /// until it returns `false`.
+    ///
+    /// Returns `true` if all records were accepted. `take` may see a rejected record twice.
     #[inline]
     fn take_starts(
         &mut self,
@@ -140,7 +143,7 @@ impl Records<'_> {
                 return Ok(false);
             }
             if let Some(shape) = shapes.of_record(payload, self.rest) {
-                // Those of one shape have keys, or have none.
+                // Records with the same shape either all have a key or all lack one.
                 let passed = self.pass(&shape, |time, offset| take(time, offset, key.is_some()));
                 shapes.passed(passed);
             }
@@ -149,12 +152,12 @@ impl Records<'_> {
 }
 
 impl RecordStream<'_> {
-    /// Reads all records that are left, and tells what they have in common. Holds no record of
-    /// more than 64 KiB whole.
+    /// Validates all remaining records and returns a summary of them. Records larger than 64 KiB
+    /// are not buffered.
     ///
     /// # Errors
     ///
-    /// The error that [`next_record`](Self::next_record) would give.
+    /// Returns the error that [`next_record`](Self::next_record) would yield.
     pub fn check(mut self) -> Result<RecordsSummary, Corruption> {
         let mut tally = Tally::new(self.context().offset(0));
         while let Some(record) = self.next_checked() {
@@ -166,7 +169,7 @@ impl RecordStream<'_> {
     }
 }
 
-/// A summary that grows record by record.
+/// An accumulator for a [`RecordsSummary`].
 struct Tally {
     record_count: u32,
     untimed_count: u32,

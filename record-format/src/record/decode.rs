@@ -1,10 +1,10 @@
-//! Decodes the fields of a record, in any form that is allowed, and says what is wrong.
+//! The general record decoder, which accepts every valid encoding and reports precise errors.
 
 use super::{Header, Headers, Record, RecordKey};
 use crate::varint::{VarintError, read_i32, read_i64};
 use crate::{BatchHeader, CorruptKind, Offset, TimestampType};
 
-/// What the header of a batch says about each of its records.
+/// The batch header fields needed to resolve record offsets and timestamps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecordContext {
     base_offset: i64,
@@ -25,12 +25,12 @@ impl RecordContext {
         }
     }
 
-    /// The record whose bytes after the length field are `body`, all fields checked.
+    /// Decodes and validates a record from the bytes after its length field.
     pub(crate) fn read_body<'b>(&self, body: &'b [u8]) -> Result<Record<'b>, CorruptKind> {
         Fields::read_body(body).map(|fields| self.record(fields))
     }
 
-    /// The record with these fields.
+    /// Builds a [`Record`] from decoded fields.
     #[inline]
     pub(super) fn record<'b>(&self, fields: Fields<'b>) -> Record<'b> {
         Record {
@@ -43,7 +43,7 @@ impl RecordContext {
         }
     }
 
-    /// The key of the record with these fields.
+    /// Builds a [`RecordKey`] from decoded fields.
     #[inline]
     pub(super) fn key<'b>(&self, start: &Start<'b>, value_bytes: Option<usize>) -> RecordKey<'b> {
         RecordKey {
@@ -54,13 +54,13 @@ impl RecordContext {
         }
     }
 
-    /// The offset at this distance from the base; wraps on damaged bytes.
+    /// Resolves an offset delta. Wraps on overflow.
     #[inline]
     pub(crate) fn offset(&self, delta: i32) -> Offset {
         Offset::new(self.base_offset.wrapping_add(i64::from(delta)))
     }
 
-    /// The time at this distance from the base, -1 for none.
+    /// Resolves a timestamp delta. A result of -1 means no timestamp.
     #[inline]
     pub(crate) fn timestamp(&self, delta: i64) -> i64 {
         self.append_time.unwrap_or(self.base_timestamp.wrapping_add(delta))
@@ -75,7 +75,7 @@ pub(super) struct Fields<'b> {
 }
 
 impl<'b> Fields<'b> {
-    /// The fields of the first record of `payload` and the bytes after it.
+    /// Decodes the first record of `payload` and returns the remaining bytes.
     pub(super) fn read(payload: &'b [u8]) -> Result<(Self, &'b [u8]), CorruptKind> {
         let (body, rest) = read_record(payload)?;
         Ok((Self::read_body(body)?, rest))
@@ -89,7 +89,7 @@ impl<'b> Fields<'b> {
     }
 }
 
-/// The fields up to the key.
+/// The leading fields of a record, up to and including the key.
 pub(super) struct Start<'b> {
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
@@ -106,7 +106,7 @@ impl<'b> Start<'b> {
     }
 }
 
-/// The bytes of the first record of `payload` after its length field, and those after it.
+/// Splits `payload` into the body of its first record and the remaining bytes.
 fn read_record(payload: &[u8]) -> Result<(&[u8], &[u8]), CorruptKind> {
     let (length, rest) = read_i32(payload).map_err(varint32)?;
     split(rest, length)
@@ -138,7 +138,7 @@ pub(super) fn read_header(bytes: &[u8]) -> Result<(Header<'_>, &[u8]), CorruptKi
     Ok((Header { key, value }, rest))
 }
 
-/// A length and so many bytes; any negative length is null.
+/// Reads a field with a varint length prefix. Any negative length means null.
 fn read_field(bytes: &[u8]) -> Result<(Option<&[u8]>, &[u8]), CorruptKind> {
     let (length, rest) = read_i32(bytes).map_err(varint32)?;
     if length < 0 {
@@ -148,7 +148,7 @@ fn read_field(bytes: &[u8]) -> Result<(Option<&[u8]>, &[u8]), CorruptKind> {
     Ok((Some(field), rest))
 }
 
-/// Cuts off so many bytes.
+/// Splits off the first `length` bytes.
 fn split(bytes: &[u8], length: i32) -> Result<(&[u8], &[u8]), CorruptKind> {
     let cut = usize::try_from(length).ok().and_then(|length| bytes.split_at_checked(length));
     cut.ok_or(CorruptKind::RecordLength { found: i64::from(length), have: bytes.len() })

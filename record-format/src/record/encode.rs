@@ -1,11 +1,11 @@
-//! Encodes a record: sizes first, so that it can be refused before anything is written.
+//! The record encoder. It computes the size first, so a record can be rejected before any write.
 
 use alloc::vec::Vec;
 
 use super::Header;
 use crate::varint;
 
-/// A record ready to be written. Its small fields are encoded already, on the stack.
+/// A record prepared for writing, with its small fields already encoded on the stack.
 pub(crate) struct Encoded<'r, H> {
     /// Attributes, deltas, and the length of the key.
     start: Small,
@@ -46,13 +46,13 @@ where
         Self { start, key, middle, value, headers, body_bytes }
     }
 
-    /// Bytes of the whole record.
+    /// Returns the encoded size, including the length field.
     #[inline]
     pub(crate) fn size_bytes(&self) -> usize {
         varint::len_usize(self.body_bytes).saturating_add(self.body_bytes)
     }
 
-    /// Appends the record. `out` has room for it, or grows.
+    /// Appends the encoded record to `out`.
     #[inline]
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         varint::write_len(out, self.body_bytes);
@@ -70,7 +70,7 @@ where
     }
 }
 
-/// Bytes of the header count and the headers.
+/// Returns the encoded size of the headers, including their count.
 fn headers_size<'h>(headers: impl ExactSizeIterator<Item = Header<'h>>) -> usize {
     let field = |bytes: &[u8]| varint::len_usize(bytes.len()).saturating_add(bytes.len());
     headers.len().checked_sub(1).map_or(1, |_some| {
@@ -81,14 +81,14 @@ fn headers_size<'h>(headers: impl ExactSizeIterator<Item = Header<'h>>) -> usize
     })
 }
 
-/// The length of a field, -1 for null.
+/// Returns the length of a field, or -1 for null.
 #[inline]
 fn length(field: Option<&[u8]>) -> i64 {
     field.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
 }
 
-/// Up to 32 bytes on the stack, which go out as a whole: copying a constant number is cheaper
-/// than calling for the right one.
+/// A 32-byte stack buffer. It is copied whole and the output then truncated, because a fixed-size
+/// copy is cheaper than a `memcpy` call.
 struct Small {
     bytes: [u8; 32],
     len: usize,

@@ -6,13 +6,33 @@ use super::short::{Part, Whole};
 use super::{Record, RecordContext, RecordKeys};
 use crate::{BatchHeader, CorruptKind, Corruption, Position};
 
-/// Iterates over the records of one batch, borrowing everything. Never allocates.
+/// A zero-copy iterator over the records of a batch. It never allocates.
 ///
-/// Yields one error at most, then ends. The bytes must be the whole decompressed payload: bytes
-/// left over after the last record are an error. A batch that counts no record is empty,
-/// whatever its payload.
+/// Created by [`Batch::records`](crate::Batch::records) and
+/// [`Batch::inflate`](crate::Batch::inflate). Ends after the first error. Bytes after the last
+/// record are an error, unless the record count is zero.
 ///
-/// Offsets come as stored, in no certain order and not certainly inside the batch's range.
+/// Offsets are returned as stored, and may be out of order or outside the batch's range. Use
+/// [`check`](Self::check) to find out.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_record_format::{Batch, BatchBuilder, BatchSettings};
+/// use alluvium_record_format::{Offset, Position, SimpleRecord};
+///
+/// let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+/// builder.append(&SimpleRecord::new().key(b"a").value(b"1"))?;
+/// builder.append_with_offset(Offset::new(5), &SimpleRecord::new().key(b"b"))?;
+/// let batch = Batch::parse(builder.finish()?, Position::new(0))?;
+///
+/// let records = batch.records()?.collect::<Result<Vec<_>, _>>()?;
+/// assert_eq!((records[1].offset(), records[1].value()), (Offset::new(5), None));
+///
+/// let summary = batch.records()?.check()?;
+/// assert!(summary.offsets_rise && !summary.offsets_dense);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     context: RecordContext,
@@ -22,12 +42,14 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Iterates over `payload`, the decompressed records of the batch with this header.
-    /// `at` is the payload's byte in the file. Errors of a compressed batch all name that byte.
+    /// Creates an iterator over `payload`, the complete decompressed records of a batch.
+    ///
+    /// `at` is the file position of the payload. For a compressed batch, all errors report that
+    /// position.
     ///
     /// # Errors
     ///
-    /// `RecordCount` when the count is negative.
+    /// Returns [`CorruptKind::RecordCount`] if the record count is negative.
     pub fn new(header: &BatchHeader, payload: &'a [u8], at: Position) -> Result<Self, Corruption> {
         let count = header.record_count();
         let Ok(left) = u32::try_from(count) else {
@@ -39,7 +61,7 @@ impl<'a> Records<'a> {
         Ok(Self { context: RecordContext::new(header), rest, left, place })
     }
 
-    /// Yields keys alone. What follows them is checked all the same.
+    /// Converts this into an iterator over keys. Values and headers are still validated.
     #[must_use]
     pub const fn keys(self) -> RecordKeys<'a> {
         RecordKeys::new(self)
@@ -49,8 +71,8 @@ impl<'a> Records<'a> {
         &self.context
     }
 
-    /// Reads a part of the next record.
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    /// Decodes the fields that `P` selects from the next record.
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     pub(super) fn next_part<P: Part<'a>>(&mut self) -> Option<Result<P::Item, Corruption>> {
         let payload = self.rest;
@@ -61,7 +83,7 @@ impl<'a> Records<'a> {
             self.rest = rest;
             return Some(Ok(P::make(found, payload)));
         }
-        // By value, so that no pointer to the state keeps it in memory.
+        // Pass the state by value so that it can stay in registers.
         let (item, rest, left) = self.place.next_full(payload, self.left, P::read);
         self.left = left;
         self.rest = rest;
@@ -72,7 +94,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>, Corruption>;
 
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         let fields = self.next_part::<Whole>()?;
@@ -80,27 +102,27 @@ impl<'a> Iterator for Records<'a> {
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        // One more for the error at the end.
+        // Add one for a possible final error.
         (0, Some((self.rest.len() / MIN_RECORD_LEN).saturating_add(1)))
     }
 }
 
 impl FusedIterator for Records<'_> {}
 
-/// Reads the first record of a payload, in any form that is allowed.
+/// A general decoder for the first record of a payload.
 type Full<'a, T> = fn(&'a [u8]) -> Result<(T, &'a [u8]), CorruptKind>;
 
-/// Where the payload stands, for errors.
+/// The location of the payload, for error reporting.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     start: Position,
-    /// Bytes of the payload in the file; 0 for an inflated one.
+    /// Size of the payload in the file, or 0 if it was decompressed.
     stored_bytes: usize,
     count: i32,
 }
 
 impl Place {
-    /// The next record or the end, and what is left after it: bytes and records.
+    /// The slow path. Returns the next item, the remaining bytes and the remaining record count.
     #[cold]
     #[inline(never)]
     fn next_full<'a, T>(
@@ -117,7 +139,7 @@ impl Place {
         match full(rest) {
             Ok((item, rest)) => (Some(Ok(item)), rest, left),
             Err(kind) => {
-                // A payload that ends between two records has too few of them.
+                // If the payload ends at a record boundary, the record count is too high.
                 let few = CorruptKind::RecordCount { found: self.count };
                 let kind = if rest.is_empty() { few } else { kind };
                 (Some(Err(kind.at(self.byte_before_end(rest.len())))), &[], 0)
@@ -125,7 +147,7 @@ impl Place {
         }
     }
 
-    /// The byte of the file that lies `back` bytes before the end of the payload.
+    /// Returns the file position `back` bytes before the end of the payload.
     fn byte_before_end(self, back: usize) -> Position {
         self.start.saturating_add_len(self.stored_bytes.saturating_sub(back))
     }

@@ -4,7 +4,7 @@ use super::Records;
 use super::short::Key;
 use crate::{Corruption, Offset, Timestamp};
 
-/// What compaction needs of a record, borrowed from the bytes of its batch.
+/// The fields of a record that compaction needs, borrowed from its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordKey<'a> {
     pub(super) offset: Offset,
@@ -14,35 +14,35 @@ pub struct RecordKey<'a> {
 }
 
 impl<'a> RecordKey<'a> {
-    /// The record's offset.
+    /// Returns the absolute offset.
     #[must_use]
     pub const fn offset(&self) -> Offset {
         self.offset
     }
 
-    /// The record's time: its own, or the batch's with `LogAppendTime`. `None` for -1.
+    /// Returns the timestamp, like [`Record::timestamp`](crate::Record::timestamp).
     #[must_use]
     pub fn timestamp(&self) -> Option<Timestamp> {
         (self.timestamp != -1).then_some(Timestamp::new(self.timestamp))
     }
 
-    /// The key; null and empty differ.
+    /// Returns the key, or `None` if it is null.
     #[must_use]
     pub const fn key(&self) -> Option<&'a [u8]> {
         self.key
     }
 
-    /// Bytes of the value; `None` for null, a tombstone on a compacted topic.
+    /// Returns the length of the value, or `None` if it is null (a tombstone).
     #[must_use]
     pub const fn value_bytes(&self) -> Option<usize> {
         self.value_bytes
     }
 }
 
-/// Iterates over the keys of one batch. Made by [`Records::keys`].
+/// An iterator over the record keys of a batch, created by [`Records::keys`].
 ///
-/// Takes what [`Records`] takes and fails where it fails, with the same error: a value is stepped
-/// over, headers are checked by their lengths.
+/// Skips values and headers after checking their lengths. It accepts the same input as [`Records`]
+/// and reports the same errors.
 #[derive(Clone, Debug)]
 pub struct RecordKeys<'a> {
     records: Records<'a>,
@@ -57,7 +57,7 @@ impl<'a> RecordKeys<'a> {
 impl<'a> Iterator for RecordKeys<'a> {
     type Item = Result<RecordKey<'a>, Corruption>;
 
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         let key = self.records.next_part::<Key>()?;

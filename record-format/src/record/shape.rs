@@ -1,8 +1,8 @@
-//! Records laid out like the one before: one comparison in place of reading their lengths.
+//! A fast path for runs of records with an identical layout, called their shape.
 //!
-//! Clients often send records of one size, whose fields begin at the same bytes. Where the bytes
-//! that say so are equal, the next record lies as far on as this one did, and the processor need
-//! not read the length first to know where: `benches/records.rs`.
+//! Producers often send equally sized records. One masked comparison confirms that a record has the
+//! same shape as the previous one. The position of the next record then does not depend on decoding
+//! a length, so the CPU can work ahead. See `benches/records.rs`.
 
 use core::array;
 
@@ -10,25 +10,25 @@ use super::Records;
 use super::short::{Layout, index};
 use crate::varint::{unzigzag32, unzigzag64};
 
-/// What records have in common whose fields lie at the same bytes, and which have no headers.
+/// The field layout shared by a run of records without headers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
-    /// Which bits of the first 16 bytes say where the fields lie, and what they are.
+    /// The bits of the first 16 bytes that determine the layout. `head` has their values.
     mask: [u64; 2],
     head: [u64; 2],
-    /// The length of the value, of one byte or two.
+    /// Position of the value's length, a varint of one or two bytes.
     value_length_at: usize,
     value_length_mask: u16,
     value_length: u16,
     timestamp_delta: Slot,
     offset_delta: Slot,
-    /// Bytes of a record, at least 16.
+    /// Size of each record, at least 16.
     bytes: usize,
 }
 
 impl Shape {
-    /// The shape of the first record of `payload`; `None` for one with headers, shorter than 16
-    /// bytes, or with a field of an unusual size.
+    /// Returns the shape of the first record of `payload`, or `None` if it has headers, is shorter
+    /// than 16 bytes, or has an unusually long varint.
     pub(super) fn of(payload: &[u8]) -> Option<Self> {
         let layout = Layout::read(payload)?;
         let (record, _next) = payload.split_at_checked(index(layout.end))?;
@@ -54,9 +54,9 @@ impl Shape {
         })
     }
 
-    /// The deltas of time and offset of the first record of `payload`, if it has this shape, and
-    /// the bytes after it.
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    /// If the first record of `payload` has this shape, returns its timestamp delta, its offset
+    /// delta and the remaining bytes.
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     fn take<'a>(&self, payload: &'a [u8]) -> Option<(i64, i32, &'a [u8])> {
         let (record, next) = payload.split_at_checked(self.bytes)?;
@@ -72,8 +72,8 @@ impl Shape {
 }
 
 impl Records<'_> {
-    /// Passes over the records that come next as long as they have this shape and `each` takes
-    /// their deltas of time and offset; returns how many. What it refuses is still to come.
+    /// Consumes records while they match `shape` and `each` accepts their timestamp and offset
+    /// deltas. Returns the number consumed. A rejected record is not consumed.
     #[inline]
     pub(super) fn pass(&mut self, shape: &Shape, mut each: impl FnMut(i64, i32) -> bool) -> u32 {
         let (mut rest, mut left) = (self.rest, self.left);
@@ -91,11 +91,11 @@ impl Records<'_> {
     }
 }
 
-/// When it is worth while to look at the shape of a record.
+/// A heuristic that decides when computing a shape is worthwhile.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shapes {
     last_bytes: usize,
-    /// How many shapes may still fail. Where sizes vary, two records of one size mean nothing.
+    /// Remaining failed attempts. When sizes vary, two equal sizes in a row are a coincidence.
     patience: u32,
 }
 
@@ -104,8 +104,8 @@ impl Shapes {
         Self { last_bytes: 0, patience: 4 }
     }
 
-    /// The shape of the first record of `payload`, before `rest`, if it is as long as the record
-    /// before it.
+    /// Returns the shape of the first record of `payload` if it is the same size as the previous
+    /// record. `rest` is the bytes after it.
     #[inline]
     pub(super) fn of_record(&mut self, payload: &[u8], rest: &[u8]) -> Option<Shape> {
         let bytes = payload.len().wrapping_sub(rest.len());
@@ -123,7 +123,7 @@ impl Shapes {
         shape
     }
 
-    /// How many records the last shape held for.
+    /// Records how many records matched the last shape. A short run counts as a failure.
     pub(super) const fn passed(&mut self, records: u32) {
         if records < 8 {
             self.patience = self.patience.saturating_sub(1);
@@ -131,7 +131,7 @@ impl Shapes {
     }
 }
 
-/// Where a varint of one to three bytes lies in the first eight of a record.
+/// The location of a varint of up to three bytes within a record's first eight bytes.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     shift: u32,
@@ -145,7 +145,7 @@ impl Slot {
         (len <= 3 && end <= 8).then_some(Self { shift: start.wrapping_mul(8), mask })
     }
 
-    /// The raw value, from the word that it lies in.
+    /// Extracts the raw varint value from the record's first word.
     #[inline]
     fn value(self, word: u64) -> u32 {
         let bits = word.wrapping_shr(self.shift) & self.mask;
@@ -154,9 +154,8 @@ impl Slot {
     }
 }
 
-/// Which bits of this byte say where fields lie: all of the two lengths, and of the deltas
-/// whether another byte follows. `ends` are those of the record's length, its two deltas, and the
-/// length of its key.
+/// Returns the bits of byte `at` that determine the layout: all bits of a length, and the
+/// continuation bit of a delta. The array is [`Layout::varint_ends`].
 fn mask_of_byte(at: usize, [length, timestamp, offset, key_length]: [u32; 4]) -> u8 {
     match u32::try_from(at).unwrap_or(u32::MAX) {
         at if at == length => 0, // attributes

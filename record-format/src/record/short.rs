@@ -1,33 +1,33 @@
-//! The short way to the fields of a record: it takes what is common and gives no reasons.
+//! The fast path of the record decoder. It handles common encodings and produces no errors.
 //!
-//! Where it gives up, [`Fields::read`] decides, so it may refuse what it likes, and must never
-//! take what that refuses. With one exit for all that is uncommon, the state of the loop over
-//! records stays in registers: `benches/records.rs`.
+//! It falls back to [`Fields::read`], so it may decline any record, but must never accept one that
+//! `Fields::read` rejects. A single exit for all uncommon cases keeps the loop state in registers.
+//! See `benches/records.rs`.
 
 use super::decode::{Fields, Start};
 use crate::varint::{unzigzag32, unzigzag64};
 use crate::{CorruptKind, Headers};
 
-/// What is read of each record.
+/// Selects the fields to decode from each record.
 pub(super) trait Part<'a> {
-    /// Plain numbers that the short way finds.
+    /// The positions and lengths found by the fast path.
     ///
-    /// Apart from the item, because nested options between the two go through memory.
+    /// Separate from `Item`, because nested `Option`s would be spilled to memory.
     type Found;
-    /// What is read.
+    /// The decoded fields.
     type Item;
 
-    /// Looks at the first record of `payload`; returns the bytes after it as well.
+    /// Locates the fields of the first record of `payload` and returns the remaining bytes.
     fn find(payload: &'a [u8]) -> Option<(Self::Found, &'a [u8])>;
 
-    /// Makes the item of what was found in `payload`.
+    /// Builds the item from the result of `find`.
     fn make(found: Self::Found, payload: &'a [u8]) -> Self::Item;
 
-    /// Reads the first record of `payload` in any form that is allowed.
+    /// Decodes the first record of `payload` with the general decoder.
     fn read(payload: &'a [u8]) -> Result<(Self::Item, &'a [u8]), CorruptKind>;
 }
 
-/// All fields of a record, checked.
+/// Selects all fields.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Whole;
 
@@ -35,7 +35,7 @@ impl<'a> Part<'a> for Whole {
     type Found = (Layout, Headers<'a>);
     type Item = Fields<'a>;
 
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     fn find(payload: &'a [u8]) -> Option<(Self::Found, &'a [u8])> {
         let layout = Layout::read(payload)?;
@@ -43,7 +43,7 @@ impl<'a> Part<'a> for Whole {
         Some(((layout, headers), next))
     }
 
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     fn make((layout, headers): Self::Found, payload: &'a [u8]) -> Fields<'a> {
         let value = field(payload, layout.value_at, layout.value_length);
@@ -55,7 +55,7 @@ impl<'a> Part<'a> for Whole {
     }
 }
 
-/// The fields up to the key and the bytes of the value. The headers are checked, not kept.
+/// Selects the leading fields and the value's length. Headers are only validated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Key;
 
@@ -63,7 +63,7 @@ impl<'a> Part<'a> for Key {
     type Found = Layout;
     type Item = KeyFields<'a>;
 
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     fn find(payload: &'a [u8]) -> Option<(Layout, &'a [u8])> {
         let layout = Layout::read(payload)?;
@@ -71,7 +71,7 @@ impl<'a> Part<'a> for Key {
         Some((layout, next))
     }
 
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     fn make(layout: Layout, payload: &'a [u8]) -> KeyFields<'a> {
         let value_bytes = (layout.value_length & 1 == 0).then(|| index(size(layout.value_length)));
@@ -84,11 +84,11 @@ impl<'a> Part<'a> for Key {
     }
 }
 
-/// A record's fields up to the key, and the bytes of its value.
+/// A record's leading fields and the length of its value.
 type KeyFields<'a> = (Start<'a>, Option<usize>);
 
-/// Where the fields of a record lie. Positions count from the record's first byte; deltas and
-/// lengths are the raw values of their varints. No sum of them can overflow.
+/// The positions of a record's fields, relative to its first byte. Deltas and lengths are still
+/// ZigZag-encoded. Positions and lengths are small enough that their sums cannot overflow.
 pub(super) struct Layout {
     fields_at: u32,
     timestamp_delta: u64,
@@ -103,8 +103,8 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Reads all but the headers. Key and value may reach beyond the end.
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    /// Locates all fields except the headers. Does not check that they end within the record.
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     pub(super) fn read(payload: &[u8]) -> Option<Self> {
         let head: &[u8; 16] = payload.first_chunk()?;
@@ -144,24 +144,24 @@ impl Layout {
         })
     }
 
-    /// Where four varints end: the record's length, the deltas of time and offset, and the key's
-    /// length. The attributes lie between the first two.
+    /// Returns the end positions of the record length, timestamp delta, offset delta and key
+    /// length. The attributes byte follows the record length.
     pub(super) const fn varint_ends(&self) -> [u32; 4] {
         let length_end = self.fields_at.wrapping_sub(1);
         [length_end, self.offset_at, self.key_length_at, self.key_at]
     }
 
-    /// Where the value's length lies.
+    /// Returns the position of the value's length.
     pub(super) const fn value_length_at(&self) -> u32 {
         self.key_at.wrapping_add(size(self.key_length))
     }
 
-    /// Where the value ends.
+    /// Returns the position just after the value.
     pub(super) const fn value_end(&self) -> u32 {
         self.value_at.wrapping_add(size(self.value_length))
     }
 
-    /// The fields up to the key, in the payload that this was read from.
+    /// Decodes the leading fields. `payload` must be the one that this layout was read from.
     #[inline]
     fn start<'b>(&self, payload: &'b [u8]) -> Start<'b> {
         Start {
@@ -171,8 +171,8 @@ impl Layout {
         }
     }
 
-    /// The headers, which must end where the record does, and the bytes after it.
-    #[expect(clippy::inline_always, reason = "as a call it takes twice the time")]
+    /// Checks that the headers end exactly with the record. Returns them and the remaining bytes.
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     fn headers<'b>(&self, payload: &'b [u8]) -> Option<(Headers<'b>, &'b [u8])> {
         let (record, next) = payload.split_at_checked(index(self.end))?;
@@ -184,15 +184,15 @@ impl Layout {
     }
 }
 
-/// Some bytes of a record in a register, eaten from the low end.
+/// Eight record bytes in a register, consumed from the low end.
 struct Word {
     bits: u64,
-    /// The first byte that is not eaten yet.
+    /// Position of the first unconsumed byte.
     at: u32,
 }
 
 impl Word {
-    /// A varint of one or two bytes.
+    /// Consumes a varint of one or two bytes.
     #[inline]
     fn take2(&mut self) -> Option<u32> {
         let bits = self.bits;
@@ -205,7 +205,7 @@ impl Word {
         None
     }
 
-    /// A varint of one to three bytes.
+    /// Consumes a varint of one to three bytes.
     #[inline]
     fn take3(&mut self) -> Option<u32> {
         if let Some(value) = self.take2() {
@@ -226,7 +226,7 @@ impl Word {
     }
 }
 
-/// A varint of up to nine bytes at this byte, and the word after it.
+/// Reads a varint of up to nine bytes at `at`, and loads the following word.
 #[cold]
 #[inline(never)]
 fn long_varint(payload: &[u8], at: u32) -> Option<(u64, Word)> {
@@ -242,10 +242,10 @@ fn long_varint(payload: &[u8], at: u32) -> Option<(u64, Word)> {
     None
 }
 
-/// The length of a record, not negative, from its first four bytes, and the bytes it takes.
+/// Decodes a non-negative record length from four bytes. Returns it and its encoded size.
 #[inline]
 const fn length(bits: u32) -> Option<(u32, u32)> {
-    // The masks ask for a stop where the varint ends, for none before, and for a sign of 0.
+    // Each mask tests the continuation bits and the ZigZag sign bit together.
     if bits & 0x8081 == 0x80 {
         Some((bits >> 1 & 0x3f | bits >> 2 & 0x1fc0, 2))
     } else if bits & 0x81 == 0 {
@@ -257,7 +257,7 @@ const fn length(bits: u32) -> Option<(u32, u32)> {
     }
 }
 
-/// A varint of one or two bytes, and which.
+/// Decodes a varint of one or two bytes. Returns its raw value and encoded size.
 #[inline]
 fn short_varint(first: u8, second: u8) -> Option<(u32, u32)> {
     if first < 0x80 {
@@ -269,13 +269,13 @@ fn short_varint(first: u8, second: u8) -> Option<(u32, u32)> {
     }
 }
 
-/// Bytes of a field with this length; none where it is negative.
+/// Converts a ZigZag-encoded length to a size, which is 0 for null.
 #[inline]
 const fn size(length: u32) -> u32 {
     if length & 1 == 0 { length >> 1 } else { 0 }
 }
 
-/// A field that was found to lie in the record; a negative length is null.
+/// Slices an already validated field. A negative length means null.
 #[inline]
 fn field(record: &[u8], at: u32, length: u32) -> Option<&[u8]> {
     if length & 1 != 0 {
@@ -289,7 +289,7 @@ pub(super) fn index(at: u32) -> usize {
     usize::try_from(at).unwrap_or(usize::MAX)
 }
 
-/// Headers that fill `bytes`.
+/// Validates headers that must fill `bytes` exactly.
 #[inline(never)]
 fn some_headers(bytes: &[u8]) -> Option<Headers<'_>> {
     let (count, bytes) = header_length(bytes)?;

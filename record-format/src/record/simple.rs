@@ -1,9 +1,9 @@
-//! A record to be written.
+//! The input record type of the batch builder.
 
 use super::{Encoded, Header};
 use crate::Timestamp;
 
-/// A record to be written, borrowed. Its offset is given where it is appended.
+/// A record to append to a [`BatchBuilder`](crate::BatchBuilder), which assigns its offset.
 ///
 /// # Examples
 ///
@@ -27,42 +27,41 @@ pub struct SimpleRecord<'a> {
 }
 
 impl<'a> SimpleRecord<'a> {
-    /// A record without time, key, value and headers.
+    /// Creates a record with a null key and value, and no timestamp or headers.
     #[must_use]
     pub const fn new() -> Self {
         Self { timestamp: None, key: None, value: None, headers: &[] }
     }
 
-    /// The record's time.
+    /// Sets the timestamp.
     #[must_use]
     pub const fn timestamp(mut self, timestamp: Timestamp) -> Self {
         self.timestamp = Some(timestamp);
         self
     }
 
-    /// The key; without this call it is null, which is not the same as empty.
+    /// Sets the key. The default is null, which is distinct from an empty key.
     #[must_use]
     pub const fn key(mut self, key: &'a [u8]) -> Self {
         self.key = Some(key);
         self
     }
 
-    /// The value; without this call it is null, a tombstone on a compacted topic.
+    /// Sets the value. The default is null, which is a tombstone in a compacted topic.
     #[must_use]
     pub const fn value(mut self, value: &'a [u8]) -> Self {
         self.value = Some(value);
         self
     }
 
-    /// The headers, in order; keys may repeat.
+    /// Sets the headers. Their order is preserved and keys may repeat.
     #[must_use]
     pub const fn headers(mut self, headers: &'a [Header<'a>]) -> Self {
         self.headers = headers;
         self
     }
 
-    /// Bytes of the record in a batch, its length field included, with these distances from
-    /// base offset and base timestamp.
+    /// Returns the encoded size of the record with the given deltas, including its length field.
     ///
     /// Source: `DefaultRecord.sizeInBytes` in Kafka.
     #[must_use]

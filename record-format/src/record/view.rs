@@ -1,12 +1,13 @@
-//! A record and its headers, borrowed.
+//! Zero-copy views of a record and its headers.
 
 use core::str;
 
 use super::decode::read_header;
 use crate::{Offset, Timestamp};
 
-/// One record, borrowed from the bytes of its batch.
+/// A record borrowed from its batch. See [`Records`](crate::Records) for an example.
 #[derive(Clone, Debug)]
+#[doc(alias = "DefaultRecord")]
 pub struct Record<'a> {
     pub(super) offset: Offset,
     pub(super) timestamp: i64,
@@ -17,44 +18,45 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The record's offset.
+    /// Returns the absolute offset.
     #[must_use]
     pub const fn offset(&self) -> Offset {
         self.offset
     }
 
-    /// The record's time: its own, or the batch's with `LogAppendTime`. `None` for -1.
+    /// Returns the timestamp, or `None` if it is -1. With `LogAppendTime`, this is the batch's
+    /// append time.
     #[must_use]
     pub fn timestamp(&self) -> Option<Timestamp> {
         (self.timestamp != -1).then_some(Timestamp::new(self.timestamp))
     }
 
-    /// The time that the producer gave, also where `LogAppendTime` overrules it; `None` for -1.
+    /// Returns the producer's timestamp even under `LogAppendTime`, or `None` if it is -1.
     #[must_use]
     pub fn create_time(&self) -> Option<Timestamp> {
         (self.create_time != -1).then_some(Timestamp::new(self.create_time))
     }
 
-    /// The key; null and empty differ.
+    /// Returns the key, or `None` if it is null.
     #[must_use]
     pub const fn key(&self) -> Option<&'a [u8]> {
         self.key
     }
 
-    /// The value; null is a tombstone on a compacted topic.
+    /// Returns the value, or `None` if it is null (a tombstone in a compacted topic).
     #[must_use]
     pub const fn value(&self) -> Option<&'a [u8]> {
         self.value
     }
 
-    /// The headers, in order; keys may repeat.
+    /// Returns an iterator over the headers in stored order. Keys may repeat.
     #[must_use]
     pub fn headers(&self) -> Headers<'a> {
         self.headers.clone()
     }
 }
 
-/// The headers of one record. Already checked: iterating cannot fail.
+/// An iterator over a record's headers. They are already validated, so it cannot fail.
 #[derive(Clone, Debug, Default)]
 pub struct Headers<'a> {
     pub(super) count: usize,
@@ -62,37 +64,38 @@ pub struct Headers<'a> {
 }
 
 impl Headers<'_> {
-    /// How many headers there are.
+    /// Returns the number of remaining headers.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is none.
+    /// Returns `true` if no headers remain.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 }
 
-/// One header of a record.
+/// A record header: a key with an optional value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "RecordHeader")]
 pub struct Header<'a> {
-    /// The name as stored: UTF-8 by convention, not checked.
+    /// The key. It is UTF-8 by convention, but is not validated.
     pub key: &'a [u8],
-    /// The value; null and empty differ.
+    /// The value, or `None` if it is null.
     pub value: Option<&'a [u8]>,
 }
 
 impl<'a> Header<'a> {
-    /// A header with this name and value; `None` is null.
+    /// Creates a header. A `value` of `None` is stored as null.
     #[must_use]
     pub const fn new(key: &'a [u8], value: Option<&'a [u8]>) -> Self {
         Self { key, value }
     }
 
-    /// The name as text, or `None` where it is not UTF-8.
+    /// Returns the key as a string, or `None` if it is not valid UTF-8.
     #[must_use]
     pub fn key_str(&self) -> Option<&'a str> {
         str::from_utf8(self.key).ok()

@@ -1,23 +1,23 @@
-//! Checks the fields of a large record while they pass, without holding them.
+//! Validates a large record incrementally, without buffering it.
 
 use super::{PartialRecord, RecordPiece, Window};
 use crate::record::RecordContext;
 use crate::varint::{VarintError, read_i32, read_i64};
 use crate::{CorruptKind, Timestamp};
 
-/// The bytes of one record after its length field, as they pass through the window.
+/// A streaming reader for the bytes after a record's length field.
 ///
-/// Finds what [`RecordContext::read_body`] finds in bytes that are held, with the same reasons.
+/// Reports the same errors as [`RecordContext::read_body`].
 pub(super) struct Body<'w, 's> {
     window: &'w mut Window<'s>,
     len: usize,
     left: usize,
-    /// Why the stream cannot be read on.
+    /// The decompression error that ended the stream, if any.
     broken: Option<CorruptKind>,
     tap: Tap<'w>,
 }
 
-/// Who sees the bytes that pass.
+/// An optional observer of the consumed bytes.
 struct Tap<'v> {
     visit: Option<Visit<'v>>,
     part: Part,
@@ -25,37 +25,38 @@ struct Tap<'v> {
 
 pub(super) type Visit<'v> = &'v mut dyn FnMut(RecordPiece<'_>);
 
-/// What passes.
+/// The section of the record being read.
 #[derive(Clone, Copy)]
 enum Part {
-    /// What [`RecordPiece::Start`] tells.
+    /// The fields reported in [`RecordPiece::Start`].
     Start,
     Key,
     Rest,
 }
 
 impl<'w, 's> Body<'w, 's> {
-    /// The next `len` bytes of the window.
+    /// Creates a reader for the next `len` bytes of the window.
     pub(super) const fn new(window: &'w mut Window<'s>, len: usize) -> Self {
         let tap = Tap { visit: None, part: Part::Start };
         Self { window, len, left: len, broken: None, tap }
     }
 
-    /// Shows what passes to `visit`.
+    /// Passes the consumed bytes to `visit`.
     pub(super) const fn visited(mut self, visit: Visit<'w>) -> Self {
         self.tap.visit = Some(visit);
         self
     }
 
-    /// All that the stream has: for who does not hold the fields to the length of their record.
+    /// Creates a reader that is not limited by a record's declared length.
     pub(super) const fn unbounded(window: &'w mut Window<'s>) -> Self {
         Self::new(window, usize::MAX)
     }
 
-    /// Steps over the record. `found` is its length as stored, `size_bytes` with that field.
+    /// Validates and consumes the record. `found` is its raw length field, and `size_bytes` its
+    /// size including that field.
     ///
-    /// A stream that breaks or ends within the record is told before what is wrong with the
-    /// record, as by readers that hold it first.
+    /// A malformed or truncated stream takes precedence over an invalid field, to match the
+    /// buffering readers.
     pub(super) fn check(
         mut self,
         context: RecordContext,
@@ -116,26 +117,26 @@ impl<'w, 's> Body<'w, 's> {
         Ok(())
     }
 
-    /// Steps over a length and so many bytes.
+    /// Skips a length-prefixed field and returns its length.
     fn field(&mut self) -> Result<Option<usize>, CorruptKind> {
         let len = self.length()?;
         self.pass(len.unwrap_or(0))?;
         Ok(len)
     }
 
-    /// Steps over a length that the record has room for; any negative one is null.
+    /// Reads a length and checks that it fits in the record. Any negative length means null.
     fn length(&mut self) -> Result<Option<usize>, CorruptKind> {
         let length = self.varint(read_i32, 32)?;
         let Ok(len) = usize::try_from(length) else { return Ok(None) };
         if len > self.left { Err(self.bad_length(length)) } else { Ok(Some(len)) }
     }
 
-    /// Steps over `len` bytes, `or` says what is wrong where the record has fewer.
+    /// Skips `len` bytes, or returns the error `or` if the record has fewer left.
     fn cut(&mut self, len: usize, or: CorruptKind) -> Result<(), CorruptKind> {
         if len > self.left { Err(or) } else { self.pass(len) }
     }
 
-    /// Steps over `len` bytes, which the record has; fails where the stream does not.
+    /// Skips `len` bytes known to be within the record. Fails if the stream ends first.
     pub(super) fn pass(&mut self, len: usize) -> Result<(), CorruptKind> {
         let mut missing = len;
         while missing > 0 {

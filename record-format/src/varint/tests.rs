@@ -1,4 +1,4 @@
-//! Varints against their table, against another crate, and at their edges.
+//! Tests varints against known encodings, the `integer-encoding` crate and boundary cases.
 
 use alloc::vec::Vec;
 
@@ -41,7 +41,8 @@ fn values_are_written_as_kafka_writes_them() {
     }
 }
 
-/// FR-005: where integer-encoding and Kafka part ways. We go with Kafka, but for bits beyond 32.
+/// Where `integer-encoding` and Kafka disagree, this crate follows Kafka. Unlike Kafka, it also
+/// rejects bits that overflow 32 bits.
 #[test]
 fn padded_and_overlong_forms_are_read_as_kafka_reads_them() {
     let padded_to_five = [0x90, 0x80, 0x80, 0x80, 0x00];

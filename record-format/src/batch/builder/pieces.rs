@@ -1,24 +1,29 @@
-//! Records that come in pieces, and are compressed as they come.
+//! Streaming appends, which compress records as their pieces arrive.
 
 use super::{BatchBuilder, BuildError, Place, batch_length};
 use crate::{BatchHeader, Codec, RecordPiece, varint};
 
 impl BatchBuilder {
-    /// Appends the next piece of a record of another batch, as
-    /// [`RecordStream::next_pieces`](crate::RecordStream::next_pieces) shows it. Every piece must
-    /// come, in order, or the batch cannot be finished.
+    /// Appends one piece of a record produced by
+    /// [`RecordStream::next_pieces`](crate::RecordStream::next_pieces).
     ///
-    /// As [`append_record`](Self::append_record), but in a compressed batch no more than 64 KiB
-    /// and the longest piece wait for the compressor: memory is that of the finished batch,
-    /// whatever it inflates to. What follows the key keeps its bytes, where `append_record` writes
-    /// lengths in their shortest form.
+    /// This is the streaming form of [`append_record`](Self::append_record). The caller must pass
+    /// every piece of the record, in order. A compressed batch buffers at most 64 KiB plus one
+    /// piece of uncompressed data, so memory use depends only on its compressed size.
+    ///
+    /// The value and headers are copied verbatim, whereas `append_record` re-encodes their lengths
+    /// in the shortest form.
     ///
     /// # Errors
     ///
-    /// As [`append_with_offset`](Self::append_with_offset) but `ControlMix`; `PieceTooLong`, and
-    /// `Compress`. A refused piece leaves the batch as it was, with two exceptions: after
-    /// `Compress` where the compressor has seen a part of the batch, and after `Compress` or
-    /// `TooLarge` within a record, every call gives `Broken` until [`reset`](Self::reset).
+    /// Returns [`BuildError::PieceTooLong`] if the piece extends past its record, and
+    /// [`BuildError::Compress`] if compression fails. Otherwise fails like `append_record`.
+    ///
+    /// A rejected piece normally leaves the batch unchanged. In two cases, all later calls return
+    /// [`BuildError::Broken`] until [`reset`](Self::reset):
+    ///
+    /// - `Compress`, after part of the batch has been compressed;
+    /// - `Compress` or `TooLarge` in the middle of a record.
     pub fn append_piece(&mut self, piece: RecordPiece<'_>) -> Result<(), BuildError> {
         match piece {
             RecordPiece::Start { offset, timestamp, key_bytes, rest_bytes } => {
@@ -61,7 +66,7 @@ impl BatchBuilder {
         let (missing_bytes, found) = (self.missing_bytes, bytes.len());
         let too_long = BuildError::PieceTooLong { missing_bytes, found };
         let left = missing_bytes.checked_sub(found).ok_or(too_long)?;
-        // A record that lost a piece is never whole.
+        // The record cannot be completed once a piece is lost.
         let has_room = self.make_room(found);
         self.is_broken |= has_room.is_err();
         has_room?;
@@ -70,7 +75,7 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Compresses what waits if `more` bytes are too many to wait with it.
+    /// Compresses the buffered bytes if `more` would take them over the limit.
     fn make_room(&mut self, more: usize) -> Result<(), BuildError> {
         if self.settings.codec == Codec::None {
             return batch_length(self.plain.len().saturating_add(more)).map(drop);
@@ -86,7 +91,7 @@ impl BatchBuilder {
     }
 }
 
-/// What waits for the compressor, at most.
+/// Maximum number of uncompressed bytes buffered while streaming.
 const WAITING_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
@@ -101,8 +106,7 @@ mod tests {
         RecordPiece::Start { offset, timestamp: None, key_bytes, rest_bytes }
     }
 
-    /// A gzip batch of two records, the first of which went through the compressor, and the level
-    /// that the next call finds is none.
+    /// Returns a partly compressed gzip batch with an invalid level, so the next compression fails.
     fn failing(settings: BatchSettings) -> BatchBuilder {
         let mut builder = BatchBuilder::new(settings);
         for offset in 0..2 {

@@ -1,4 +1,4 @@
-//! Writes one gzip member a payload, with the header that Java 17 writes.
+//! Writes each payload as one gzip member, with the same header as Java 17.
 
 use alloc::vec::Vec;
 
@@ -6,7 +6,7 @@ use flate2::{Compress, Compression, FlushCompress, Status};
 
 use crate::codec::compress::Failed;
 
-/// Writes the member.
+/// A streaming gzip encoder.
 pub(in crate::codec) struct Writer {
     level: Compression,
     deflate: Compress,
@@ -15,7 +15,7 @@ pub(in crate::codec) struct Writer {
 }
 
 impl Writer {
-    /// One at `level`: -1 for zlib's default, or 1 to 9.
+    /// Creates a writer. `level` is 1 to 9, or -1 for zlib's default.
     pub(in crate::codec) fn new(level: i32) -> Self {
         let level = u32::try_from(level).map_or(Compression::default(), Compression::new);
         let deflate = Compress::new(level, false);
@@ -50,7 +50,7 @@ impl Writer {
 
     pub(in crate::codec) fn reset(&mut self) {
         if self.begun {
-            // In zlib-rs 0.6 a block that is open at level 1 survives a reset.
+            // Replace the state: at level 1, zlib-rs 0.6 keeps an open block across a reset.
             self.deflate = Compress::new(self.level, false);
             self.crc.reset();
             self.begun = false;
@@ -64,7 +64,7 @@ impl Writer {
         }
     }
 
-    /// Feeds `bytes`: how many were taken, and how the stream stands. Always moves on.
+    /// Runs the encoder once and returns the bytes consumed and its status. Fails if it stalls.
     fn step(
         &mut self,
         bytes: &[u8],

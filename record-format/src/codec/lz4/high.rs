@@ -1,22 +1,21 @@
-//! The high compressor for LZ4 blocks: it follows chains of earlier places with the same four
-//! bytes, and takes a longer match one byte on where there is one.
+//! A high-compression LZ4 block encoder that uses hash chains and lazy matching.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
 /// Compresses blocks of at most 64 KiB.
 pub(super) struct HighCompressor {
-    /// The last place of each hash. Places that are not set are 0, and harmless: bytes are
-    /// compared before a match is believed.
+    /// The latest position of each hash. Unset entries are 0, which is safe because every candidate
+    /// match is verified.
     heads: Vec<u16>,
-    /// For each place, the one before it with the same hash.
+    /// For each position, the previous position with the same hash.
     chain: Vec<u16>,
-    /// The first place that is not in the tables.
+    /// The first position not yet inserted into the tables.
     next: usize,
     attempts: u32,
 }
 
-/// A place that repeats an earlier one.
+/// `len` bytes at position `at` that repeat the bytes at `from`.
 #[derive(Clone, Copy)]
 struct Match {
     at: usize,
@@ -25,7 +24,7 @@ struct Match {
 }
 
 impl HighCompressor {
-    /// One that looks at twice as many earlier places with each level, up to level 12.
+    /// Creates a compressor. The search depth doubles with each level up to 12.
     pub(super) fn new(level: i32) -> Self {
         let doublings = u32::try_from(level).unwrap_or(1).clamp(2, 12).saturating_sub(1);
         let attempts = 1_u32.checked_shl(doublings).unwrap_or(1);
@@ -46,7 +45,7 @@ impl HighCompressor {
         sequence(block.get(anchor..).unwrap_or_default(), None, out);
     }
 
-    /// The next match from `from` on.
+    /// Finds the next match at or after `from`.
     fn next_match(&mut self, block: &[u8], from: usize) -> Option<Match> {
         let last = block.len().checked_sub(MIN_LEFT_AT_MATCH)?;
         let mut best = (from..=last).find_map(|at| self.longest(block, at))?;
@@ -59,7 +58,7 @@ impl HighCompressor {
         Some(best)
     }
 
-    /// The longest match at `at` among the earlier places that are tried.
+    /// Finds the longest match at `at` within the search depth.
     fn longest(&mut self, block: &[u8], at: usize) -> Option<Match> {
         self.insert_before(block, at);
         let ahead = block.get(at..block.len().checked_sub(LAST_LITERALS)?)?;
@@ -70,7 +69,7 @@ impl HighCompressor {
                 break;
             }
             let behind = block.get(from..)?;
-            // A longer match also has the byte that ends the best one.
+            // Quick rejection: a longer match must also agree at index `best.len`.
             if behind.get(best.len) == ahead.get(best.len) {
                 let len = common_len(behind, ahead);
                 if len > best.len {
@@ -86,7 +85,7 @@ impl HighCompressor {
         (best.len >= MIN_MATCH).then_some(best)
     }
 
-    /// Puts the places below `end` into the tables.
+    /// Inserts all positions before `end` into the tables.
     fn insert_before(&mut self, block: &[u8], end: usize) {
         for at in self.next..end {
             let Some(hash) = block.get(at..).and_then(hash) else { break };
@@ -99,7 +98,7 @@ impl HighCompressor {
     }
 }
 
-/// The match with what is equal before it, down to `anchor`.
+/// Extends a match backwards, but not before `anchor`.
 fn extend_back(block: &[u8], found: Match, anchor: usize) -> Match {
     let literals = block.get(anchor..found.at).unwrap_or_default();
     let behind = block.get(..found.from).unwrap_or_default();
@@ -112,7 +111,7 @@ fn extend_back(block: &[u8], found: Match, anchor: usize) -> Match {
     }
 }
 
-/// Bytes that both begin with.
+/// Returns the length of the common prefix.
 fn common_len(behind: &[u8], ahead: &[u8]) -> usize {
     let mut len = 0_usize;
     let (behind_words, _) = behind.as_chunks::<8>();
@@ -130,7 +129,7 @@ fn common_len(behind: &[u8], ahead: &[u8]) -> usize {
     len.saturating_add(rest.take_while(|(a, b)| a == b).count())
 }
 
-/// Appends literals, and the match behind them.
+/// Encodes one LZ4 sequence: literals followed by an optional match.
 fn sequence(literals: &[u8], found: Option<Match>, out: &mut Vec<u8>) {
     let match_len = found.map_or(0, |found| found.len.saturating_sub(MIN_MATCH));
     let nibble = |len: usize| u8::try_from(len).map_or(15, |len| len.min(15));
@@ -144,7 +143,7 @@ fn sequence(literals: &[u8], found: Option<Match>, out: &mut Vec<u8>) {
     }
 }
 
-/// What a length has beyond the 15 of its nibble: 255s and a byte below.
+/// Encodes the part of a length that does not fit in the token's four bits.
 fn extra_len(len: usize, out: &mut Vec<u8>) {
     let Some(mut rest) = len.checked_sub(15) else { return };
     while let Some(less) = rest.checked_sub(255) {
@@ -154,7 +153,7 @@ fn extra_len(len: usize, out: &mut Vec<u8>) {
     out.push(u8::try_from(rest).unwrap_or(0));
 }
 
-/// Of the first four bytes.
+/// Hashes the first four bytes.
 fn hash(bytes: &[u8]) -> Option<usize> {
     let word = u32::from_le_bytes(*bytes.first_chunk()?);
     usize::try_from(word.wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS)).ok()
@@ -164,6 +163,6 @@ const BLOCK_LEN: usize = 64 << 10;
 const HASH_BITS: u32 = 15;
 const MIN_MATCH: usize = 4;
 
-/// A block ends with literals, and no match begins in its last twelve bytes.
+/// LZ4 requires a block to end with five literals, and no match to start in its last 12 bytes.
 const LAST_LITERALS: usize = 5;
 const MIN_LEFT_AT_MATCH: usize = 12;

@@ -1,4 +1,4 @@
-//! Writes one LZ4 frame a payload, with the options that Kafka's writer takes.
+//! Writes each payload as one LZ4 frame, with the same frame options as Kafka.
 
 use alloc::vec::Vec;
 
@@ -8,22 +8,22 @@ use super::high::HighCompressor;
 use super::{MAGIC, STORED, VERSION_1_INDEPENDENT};
 use crate::codec::compress::Failed;
 
-/// Collects a block and writes it.
+/// A streaming LZ4 frame encoder that buffers one block.
 pub(in crate::codec) struct Writer {
     packer: Packer,
     block: Vec<u8>,
     begun: bool,
 }
 
-/// Packs blocks, each by itself.
+/// Compresses independent blocks.
 enum Packer {
-    /// With the room that a block is compressed to: zeroed once, not for every block.
+    /// The output buffer is reused to avoid zeroing it for each block.
     Fast(CompressTable, Vec<u8>),
     High(HighCompressor, Vec<u8>),
 }
 
 impl Writer {
-    /// One at `level`: 9 is the fast compressor, all others are the high one.
+    /// Creates a writer. Level 9 selects the fast compressor, and all others high compression.
     pub(in crate::codec) fn new(level: i32) -> Self {
         let packer = if level == FAST_LEVEL {
             Packer::Fast(CompressTable::default(), Vec::new())
@@ -81,8 +81,7 @@ impl Writer {
 }
 
 impl Packer {
-    /// Compresses one block onto the end of `out`, behind its length; stores it where that is
-    /// not shorter.
+    /// Appends one length-prefixed block to `out`, uncompressed if compression does not shrink it.
     fn append(&mut self, block: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
         let packed = self.pack(block)?;
         let (flag, bytes) = if packed.len() < block.len() { (0, packed) } else { (STORED, block) };
@@ -111,7 +110,7 @@ impl Packer {
     }
 }
 
-/// Kafka's default level, and its only one for the fast compressor.
+/// Kafka's default level, and the only one that selects the fast compressor.
 const FAST_LEVEL: i32 = 9;
 const BLOCK_LEN: usize = 64 << 10;
 const BLOCKS_OF_64_KIB: u8 = 0x40;

@@ -8,7 +8,7 @@ use snap::raw::{Encoder, max_compress_len};
 use super::{HEADER_LEN, MAGIC};
 use crate::codec::compress::Failed;
 
-/// Collects a block and writes it.
+/// A streaming snappy encoder that buffers one block.
 pub(in crate::codec) struct Writer {
     /// Boxed: its hash table is 2 KiB.
     encoder: Box<Encoder>,
@@ -66,7 +66,7 @@ impl Writer {
     }
 }
 
-/// Compresses one block onto the end of `out`, behind its length.
+/// Compresses one block and appends it to `out` with a length prefix.
 fn append(encoder: &mut Encoder, block: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
     let length_at = out.len();
     let start = length_at.saturating_add(4);
@@ -80,11 +80,11 @@ fn append(encoder: &mut Encoder, block: &[u8], out: &mut Vec<u8>) -> Result<(), 
     Ok(())
 }
 
-/// Magic, version 1, readable from version 1 on.
+/// The xerial header: magic, version 1 and minimum compatible version 1.
 const HEADER: [u8; HEADER_LEN] = {
     let [m0, m1, m2, m3, m4, m5, m6, m7] = MAGIC;
     [m0, m1, m2, m3, m4, m5, m6, m7, 0, 0, 0, 1, 0, 0, 0, 1]
 };
 
-/// What Kafka's writer cuts: more would be read as well.
+/// The block size that Kafka writes. Readers also accept larger blocks.
 const BLOCK_LEN: usize = 32 << 10;

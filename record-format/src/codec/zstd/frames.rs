@@ -1,25 +1,24 @@
-//! Walks the frame and block headers of a payload, without decompressing anything.
+//! Parses zstd frame and block headers without decompressing.
 
-/// What the headers of a frame and of its blocks say about its content.
+/// Size information from the headers of one frame and its blocks.
 #[derive(Clone, Copy)]
 pub(super) struct Frame {
-    /// The most bytes that the blocks can inflate to.
+    /// Upper bound on the decompressed size.
     pub(super) bound: usize,
-    /// The size of the content, where the frame names it.
+    /// The content size declared in the frame header, if any.
     pub(super) named: Option<u64>,
-    /// The most bytes of one block.
+    /// Maximum size of one block.
     pub(super) max_block: usize,
-    /// Bytes before the first block, the magic included.
+    /// Length of the frame header, including the magic.
     pub(super) header_len: usize,
 }
 
-/// The frames of a payload, each with its bytes, skippable ones left out. Ends behind an `Err`.
+/// An iterator over the non-skippable frames of a payload. Ends after the first error.
 pub(super) struct Frames<'b> {
     rest: &'b [u8],
 }
 
-/// What is there is no whole frame, or asks for a window or dictionary that a reader will not
-/// have.
+/// The frame is malformed or truncated, or needs a dictionary or an oversized window.
 pub(super) struct NoFrame;
 
 impl<'b> Frames<'b> {
@@ -47,7 +46,7 @@ impl<'b> Iterator for Frames<'b> {
     }
 }
 
-/// The first frame of `input`, `None` for a skippable one, and the bytes after it.
+/// Parses the first frame and returns the remaining input. A skippable frame gives an inner `None`.
 fn first(input: &[u8]) -> Option<(Option<Frame>, &[u8])> {
     let (magic, after) = input.split_first_chunk()?;
     let magic = u32::from_le_bytes(*magic);
@@ -59,7 +58,7 @@ fn first(input: &[u8]) -> Option<(Option<Frame>, &[u8])> {
     Some((Some(frame), after))
 }
 
-/// The frame behind its magic, and the bytes after it.
+/// Parses a frame from just after its magic and returns the remaining input.
 fn frame(bytes: &[u8]) -> Option<(Frame, &[u8])> {
     let (&descriptor, rest) = bytes.split_first()?;
     let single_segment = descriptor & 0x20 != 0;
@@ -95,7 +94,7 @@ fn frame(bytes: &[u8]) -> Option<(Frame, &[u8])> {
     Some((Frame { bound, named, max_block, header_len }, rest.get(checksum_len..)?))
 }
 
-/// The blocks of a frame: the bound on their content, and the bytes after them.
+/// Skips a frame's blocks. Returns the bound on their decompressed size and the remaining input.
 fn blocks(bytes: &[u8], max_block: usize) -> Option<(usize, &[u8])> {
     let mut rest = bytes;
     let mut bound = 0_usize;
@@ -120,13 +119,13 @@ fn blocks(bytes: &[u8], max_block: usize) -> Option<(usize, &[u8])> {
     }
 }
 
-/// Bytes of the window that a descriptor asks for.
+/// Decodes a window descriptor to a size in bytes.
 fn window_len(descriptor: u8) -> Option<u64> {
     let base = 1_u64.checked_shl(u32::from(descriptor >> 3).checked_add(10)?)?;
     base.checked_add((base >> 3).checked_mul(u64::from(descriptor & 7))?)
 }
 
-/// The content size field: little-endian, and 256 more than stored where it has two bytes.
+/// Decodes the little-endian content size field. The two-byte form is biased by 256.
 fn content_len_of(field: &[u8]) -> Option<u64> {
     let raw = field.iter().rev().fold(0_u64, |sum, byte| (sum << 8) | u64::from(*byte));
     match field.len() {
@@ -139,6 +138,6 @@ fn content_len_of(field: &[u8]) -> Option<u64> {
 const MAGIC: u32 = 0xfd2f_b528;
 const SKIPPABLE_MAGIC: u32 = 0x184d_2a50;
 
-/// A window of 2^27, as in the reference library's default, and its one byte of grace.
+/// The default window limit of libzstd.
 const MAX_WINDOW: u64 = (1 << 27) + 1;
 const MAX_BLOCK: usize = 128 << 10;

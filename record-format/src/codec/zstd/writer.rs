@@ -1,4 +1,4 @@
-//! Writes one zstd frame a payload, as Kafka's writer does: a stream of unknown length.
+//! Writes each payload as one zstd frame with no declared content size, as Kafka does.
 
 use alloc::vec::Vec;
 
@@ -7,7 +7,7 @@ use zstd::zstd_safe::{CCtx, CParameter, InBuffer, OutBuffer, ResetDirective};
 
 use crate::codec::compress::Failed;
 
-/// Writes the frame.
+/// A streaming zstd encoder.
 pub(in crate::codec) struct Writer {
     context: CCtx<'static>,
 }
@@ -38,11 +38,11 @@ impl Writer {
     }
 
     pub(in crate::codec) fn reset(&mut self) {
-        // Cannot fail for the session alone.
+        // A session-only reset cannot fail.
         let _ended = self.context.reset(ResetDirective::SessionOnly);
     }
 
-    /// Feeds `bytes`: how many were taken, and how many are still to come out.
+    /// Runs the encoder once. Returns the bytes consumed and the bytes left to flush.
     fn step(
         &mut self,
         bytes: &[u8],

@@ -1,4 +1,4 @@
-//! What is passed over by shape is what reading each record finds.
+//! Checks that the shape fast path agrees with decoding each record.
 
 #![expect(clippy::arithmetic_side_effects, reason = "small numbers")]
 
@@ -15,7 +15,7 @@ use crate::{
 
 const START: Position = Position::new(0);
 
-/// A batch of `count` records with a key and a value of so many bytes, null for `None`.
+/// Builds `count` records with the given key and value sizes. `None` means null.
 fn alike(count: usize, key: Option<usize>, value: Option<usize>, step: i64) -> Vec<u8> {
     let (key_bytes, value_bytes) = ([b'k'; 9_000], [b'v'; 9_000]);
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(7)));
@@ -36,7 +36,7 @@ fn records(batch: &[u8]) -> Records<'_> {
     Batch::parse(batch, START).unwrap().records().unwrap()
 }
 
-/// Count, range of offsets and of times, and whether all are keyed, from each record by itself.
+/// Record count, offset range, timestamp range, and whether all records have keys.
 type Told = (u32, Option<(i64, i64)>, Option<(i64, i64)>, bool);
 
 fn told_by_each(records: Records<'_>) -> Result<Told, Corruption> {
@@ -73,7 +73,7 @@ fn records_of_one_size_are_passed_over_until_a_field_grows() {
         let bytes = alike(200, key, value, 1);
         let mut all = records(&bytes);
         let shape = Shape::of(all.rest).unwrap();
-        // The deltas of the record 64 after the first take two bytes.
+        // Deltas of 64 and above need two bytes.
         assert_eq!(all.pass(&shape, |_, _| true), 64, "{key:?} {value:?}");
         let shape = Shape::of(all.rest).unwrap();
         assert_eq!(all.pass(&shape, |_, _| true), 136, "{key:?} {value:?}");
@@ -128,7 +128,7 @@ fn shapes_that_hold_for_few_are_given_up() {
     let payload = records(&bytes).rest;
     let (_first, rest) = payload.split_at(payload.len() / 4);
     let mut shapes = Shapes::new();
-    assert!(shapes.of_record(payload, rest).is_none(), "one record says nothing");
+    assert!(shapes.of_record(payload, rest).is_none(), "one record is not a run");
     for _ in 0..4 {
         assert!(shapes.of_record(payload, rest).is_some());
         shapes.passed(8);

@@ -1,4 +1,4 @@
-//! The short way takes nothing that the full way refuses, and reads the same.
+//! Checks that the fast path agrees with the general decoder on every record that it accepts.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -10,7 +10,7 @@ use super::{Key, Part, Whole};
 use crate::record::decode::Fields;
 use crate::{Header, Headers};
 
-/// A varint of any length, shortest or padded, of a value near the edges.
+/// Generates varints of any length, minimal or padded.
 fn varint() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         8 => (0_u8..0x80).prop_map(|byte| vec![byte]),
@@ -19,7 +19,7 @@ fn varint() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// Bytes with the look of a record: fields of the right length or almost.
+/// Generates valid and nearly valid records.
 fn record() -> impl Strategy<Value = Vec<u8>> {
     let field = || {
         prop_oneof![
@@ -46,7 +46,7 @@ fn record() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// The bytes after their length.
+/// Prefixes `bytes` with their varint length.
 fn sized(bytes: Vec<u8>) -> Vec<u8> {
     let mut out = Vec::new();
     crate::varint::write_len(&mut out, bytes.len());
@@ -62,17 +62,17 @@ fn headers(headers: &Headers<'_>) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
 fn assert_same(payload: &[u8]) -> bool {
     let key = Key::find(payload);
     let Some((found, rest)) = Whole::find(payload) else {
-        assert!(key.is_none(), "keys are taken where the whole record is");
+        assert!(key.is_none(), "only the key fast path accepted the record");
         return false;
     };
     let short = Whole::make(found, payload);
-    let (full, full_rest) = Fields::read(payload).expect("the full way reads it");
+    let (full, full_rest) = Fields::read(payload).expect("the general decoder accepts the record");
     assert_eq!(short.start.timestamp_delta, full.start.timestamp_delta);
     assert_eq!(short.start.offset_delta, full.start.offset_delta);
     assert_eq!((short.start.key, short.value, rest), (full.start.key, full.value, full_rest));
     assert_eq!(headers(&short.headers), headers(&full.headers));
 
-    let (found, rest) = key.expect("the whole record is taken where its key is");
+    let (found, rest) = key.expect("both fast paths accept the same records");
     let (start, value_bytes) = Key::make(found, payload);
     assert_eq!(start.timestamp_delta, full.start.timestamp_delta);
     assert_eq!(start.offset_delta, full.start.offset_delta);
