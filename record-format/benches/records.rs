@@ -27,12 +27,12 @@ fn main() {
         println!("{name}: {} bytes, {} records", batches.bytes.len(), BATCHES * RECORDS);
         let views = batches.views();
         let payloads: Vec<_> = views.iter().map(Batch::payload).collect();
-        let mut twin = || skip(&payloads);
-        compare("iterate / skip", || iterate(&views), &mut twin);
-        compare("keys / skip", || keys(&views), &mut twin);
-        compare("check / skip", || check(&views), &mut twin);
-        compare("skip / skip", || skip(&payloads), &mut twin);
-        compare("integer-encoding / skip", || with_integer_encoding(&payloads), &mut twin);
+        let mut baseline = || skip(&payloads);
+        compare("iterate / skip", || iterate(&views), &mut baseline);
+        compare("keys / skip", || keys(&views), &mut baseline);
+        compare("check / skip", || check(&views), &mut baseline);
+        compare("skip / skip", || skip(&payloads), &mut baseline);
+        compare("integer-encoding / skip", || with_integer_encoding(&payloads), &mut baseline);
     }
     let views = plain.views();
     compare("headers and crc / crc", || walk(&plain.bytes), &mut || {
@@ -197,19 +197,19 @@ fn with_integer_encoding(payloads: &[&[u8]]) -> u64 {
 }
 
 /// Prints the time of `ours` relative to the baseline, and in nanoseconds per record.
-fn compare(name: &str, mut ours: impl FnMut() -> u64, twin: &mut dyn FnMut() -> u64) {
+fn compare(name: &str, mut ours: impl FnMut() -> u64, baseline: &mut dyn FnMut() -> u64) {
     let mut time = |side: bool| {
         let start = Instant::now();
-        black_box(if side { ours() } else { twin() });
+        black_box(if side { ours() } else { baseline() });
         start.elapsed().as_secs_f64()
     };
     let (mut ratios, mut times) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS + ROUNDS / 10 {
         let first = time(round % 2 == 0);
         let second = time(round % 2 != 0);
-        let (ours, twin) = if round % 2 == 0 { (first, second) } else { (second, first) };
+        let (ours, baseline) = if round % 2 == 0 { (first, second) } else { (second, first) };
         if round >= ROUNDS / 10 {
-            ratios.push(ours / twin);
+            ratios.push(ours / baseline);
             times.push(ours);
         }
     }

@@ -3,10 +3,10 @@
 mod check;
 mod decode;
 mod encode;
+mod fast_path;
 mod iter;
 mod keys;
 mod shape;
-mod short;
 mod simple;
 mod view;
 

@@ -1,11 +1,11 @@
 //! Streams the records of a batch in bounded memory.
 
-mod step;
+mod body;
 
 use alloc::vec::Vec;
 use core::fmt;
 
-use self::step::Body;
+use self::body::Body;
 
 use crate::codec::decode::Decoder;
 use crate::record::RecordContext;
@@ -233,7 +233,7 @@ impl<'s> RecordStream<'s> {
         let before = self.window.taken;
         let (found, body_len) = self.read_length()?;
         let size_bytes = self.window.taken.wrapping_sub(before).saturating_add(body_len);
-        if body_len > HELD_BYTES && self.window.is_inflated() {
+        if body_len > MAX_BUFFERED_RECORD_BYTES && self.window.is_compressed() {
             return Body::new(&mut self.window, body_len).check(self.context, found, size_bytes);
         }
         let body_len = self.load_body(found, body_len)?;
@@ -279,7 +279,7 @@ impl<'s> RecordStream<'s> {
         }
         let found = self.varint(read_i32, 32)?;
         let length = usize::try_from(found).map_err(|_negative| self.bad_length(found))?;
-        if length > self.max_record_bytes && self.window.is_inflated() {
+        if length > self.max_record_bytes && self.window.is_compressed() {
             return Err(CorruptKind::RecordTooLarge { length, max: self.max_record_bytes });
         }
         Ok((found, length))
@@ -294,7 +294,7 @@ impl<'s> RecordStream<'s> {
     }
 
     fn skip(&mut self, len: usize) -> Result<(), CorruptKind> {
-        Body::unbounded(&mut self.window).pass(len)
+        Body::unbounded(&mut self.window).skip(len)
     }
 
     fn varint<T>(
@@ -329,7 +329,7 @@ enum Bytes<'s> {
     /// The complete payload of an uncompressed batch.
     Stored(&'s [u8]),
     /// Buffered decompressed bytes, and the decoder until it is exhausted.
-    Inflated(&'s mut Vec<u8>, Option<Decoder<'s>>),
+    Decompressed(&'s mut Vec<u8>, Option<Decoder<'s>>),
 }
 
 impl<'s> Window<'s> {
@@ -337,19 +337,19 @@ impl<'s> Window<'s> {
         Self { bytes: Bytes::Stored(payload), taken: 0, at: 0 }
     }
 
-    pub(crate) fn inflated(buffer: &'s mut Vec<u8>, decoder: Decoder<'s>) -> Self {
+    pub(crate) fn decompressed(buffer: &'s mut Vec<u8>, decoder: Decoder<'s>) -> Self {
         buffer.clear();
-        Self { bytes: Bytes::Inflated(buffer, Some(decoder)), taken: 0, at: 0 }
+        Self { bytes: Bytes::Decompressed(buffer, Some(decoder)), taken: 0, at: 0 }
     }
 
-    const fn is_inflated(&self) -> bool {
-        matches!(self.bytes, Bytes::Inflated(..))
+    const fn is_compressed(&self) -> bool {
+        matches!(self.bytes, Bytes::Decompressed(..))
     }
 
     fn unread(&self) -> &[u8] {
         let held = match &self.bytes {
             Bytes::Stored(payload) => payload,
-            Bytes::Inflated(buffer, _) => buffer.as_slice(),
+            Bytes::Decompressed(buffer, _) => buffer.as_slice(),
         };
         held.get(self.at..).unwrap_or_default()
     }
@@ -361,7 +361,7 @@ impl<'s> Window<'s> {
         self.taken = self.taken.wrapping_add(len);
         let held = match &self.bytes {
             Bytes::Stored(payload) => payload,
-            Bytes::Inflated(buffer, _) => buffer.as_slice(),
+            Bytes::Decompressed(buffer, _) => buffer.as_slice(),
         };
         held.get(from..self.at).unwrap_or_default()
     }
@@ -375,14 +375,14 @@ impl<'s> Window<'s> {
     }
 
     fn fill_slow(&mut self, need: usize) -> Result<(), CorruptKind> {
-        let Bytes::Inflated(buffer, decoder) = &mut self.bytes else { return Ok(()) };
+        let Bytes::Decompressed(buffer, decoder) = &mut self.bytes else { return Ok(()) };
         let Some(source) = decoder else { return Ok(()) };
         buffer.drain(..self.at.min(buffer.len()));
         self.at = 0;
         while buffer.len() < need {
             if buffer.len() == buffer.capacity() {
                 let missing = need.saturating_sub(buffer.len());
-                buffer.reserve_exact(buffer.len().min(missing).max(PIECE));
+                buffer.reserve_exact(buffer.len().min(missing).max(MIN_GROWTH));
             }
             if source.pull(buffer)? == 0 {
                 *decoder = None;
@@ -394,7 +394,7 @@ impl<'s> Window<'s> {
 }
 
 /// Minimum growth of the buffer.
-const PIECE: usize = 32 << 10;
+const MIN_GROWTH: usize = 32 << 10;
 
 /// Largest record that is buffered for validation. Buffering is faster for small records.
-const HELD_BYTES: usize = 64 << 10;
+const MAX_BUFFERED_RECORD_BYTES: usize = 64 << 10;

@@ -46,7 +46,7 @@ pub struct BatchBuilder {
     /// Space for the header, followed by the uncompressed records.
     plain: Vec<u8>,
     /// Space for the header, followed by the compressed records.
-    packed: Vec<u8>,
+    compressed: Vec<u8>,
     compressor: Option<Compressor>,
     /// The level that `compressor` was created with.
     level: Option<i32>,
@@ -69,7 +69,7 @@ impl BatchBuilder {
             last_offset: None,
             record_count: 0,
             plain: Vec::new(),
-            packed: Vec::new(),
+            compressed: Vec::new(),
             compressor: None,
             level: None,
             spilled_bytes: 0,
@@ -126,7 +126,7 @@ impl BatchBuilder {
             return Err(BuildError::ControlMix { control_batch: true });
         }
         let headers = record.headers.iter().copied();
-        self.push(Place::new(offset, record.timestamp), record.key, record.value, headers)
+        self.push(RecordMeta::new(offset, record.timestamp), record.key, record.value, headers)
     }
 
     /// Appends a control record at the next offset and returns that offset.
@@ -150,8 +150,8 @@ impl BatchBuilder {
         let mut value = Vec::new();
         record.write_value(&mut value);
         let offset = self.next_offset();
-        let place = Place::new(offset, timestamp);
-        self.push(place, Some(&record.key()), Some(&value), iter::empty())?;
+        let meta = RecordMeta::new(offset, timestamp);
+        self.push(meta, Some(&record.key()), Some(&value), iter::empty())?;
         Ok(offset)
     }
 
@@ -165,8 +165,8 @@ impl BatchBuilder {
     /// Fails like [`append_with_offset`](Self::append_with_offset), but never with
     /// [`BuildError::ControlMix`].
     pub fn append_record(&mut self, record: &Record<'_>) -> Result<(), BuildError> {
-        let place = Place::new(record.offset(), record.timestamp());
-        self.push(place, record.key(), record.value(), record.headers())
+        let meta = RecordMeta::new(record.offset(), record.timestamp());
+        self.push(meta, record.key(), record.value(), record.headers())
     }
 
     /// Like [`append_record`](Self::append_record), but assigns the next offset and returns it.
@@ -176,8 +176,8 @@ impl BatchBuilder {
     /// See [`append_record`](Self::append_record).
     pub fn append_renumbered(&mut self, record: &Record<'_>) -> Result<Offset, BuildError> {
         let offset = self.next_offset();
-        let place = Place::new(offset, record.timestamp());
-        self.push(place, record.key(), record.value(), record.headers())?;
+        let meta = RecordMeta::new(offset, record.timestamp());
+        self.push(meta, record.key(), record.value(), record.headers())?;
         Ok(offset)
     }
 
@@ -226,8 +226,8 @@ impl BatchBuilder {
         let batch = if self.settings.codec == Codec::None {
             &mut self.plain
         } else {
-            self.pack()?;
-            &mut self.packed
+            self.finish_compression()?;
+            &mut self.compressed
         };
         header.batch_length = I32::new(batch_length(batch.len())?);
         if let Some((slot, payload)) = batch.split_first_chunk_mut() {
@@ -251,24 +251,27 @@ impl BatchBuilder {
 
     fn push<'h>(
         &mut self,
-        place: Place,
+        meta: RecordMeta,
         key: Option<&[u8]>,
         value: Option<&[u8]>,
         headers: impl ExactSizeIterator<Item = Header<'h>> + Clone,
     ) -> Result<(), BuildError> {
-        let (timestamp_delta, offset_delta) = self.deltas(place)?;
+        let (timestamp_delta, offset_delta) = self.deltas(meta)?;
         let record = Encoded::new(timestamp_delta, offset_delta, key, value, headers);
         let size = record.size_bytes();
         batch_length(self.plain.len().saturating_add(size))?;
         // The encoder copies fixed-size blocks and then truncates, so it needs some slack.
         self.plain.reserve(size.saturating_add(64));
         record.write(&mut self.plain);
-        self.count(place);
+        self.count(meta);
         Ok(())
     }
 
     /// Validates the next record's timestamp and offset, and returns their deltas.
-    fn deltas(&self, Place { offset, timestamp }: Place) -> Result<(i64, i32), BuildError> {
+    fn deltas(
+        &self,
+        RecordMeta { offset, timestamp }: RecordMeta,
+    ) -> Result<(i64, i32), BuildError> {
         self.check_pieces()?;
         if timestamp < -1 {
             return Err(BuildError::Timestamp { found: timestamp });
@@ -282,7 +285,7 @@ impl BatchBuilder {
     }
 
     /// Updates the header state after a record is written.
-    fn count(&mut self, Place { offset, timestamp }: Place) {
+    fn count(&mut self, RecordMeta { offset, timestamp }: RecordMeta) {
         self.base_timestamp.get_or_insert(timestamp);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.last_offset = Some(offset.get());
@@ -290,7 +293,7 @@ impl BatchBuilder {
     }
 
     /// Compresses the remaining records and ends the stream.
-    fn pack(&mut self) -> Result<(), BuildError> {
+    fn finish_compression(&mut self) -> Result<(), BuildError> {
         let has_spilled = self.spilled_bytes > 0;
         self.compress(true)?;
         if has_spilled {
@@ -304,12 +307,12 @@ impl BatchBuilder {
     /// An error is unrecoverable once earlier records have left the buffer, because the stream
     /// cannot be restarted.
     fn compress(&mut self, is_end: bool) -> Result<(), BuildError> {
-        let compressed = self.compress_waiting(is_end);
+        let compressed = self.compress_buffered(is_end);
         self.is_broken |= compressed.is_err() && self.spilled_bytes > 0;
         compressed
     }
 
-    fn compress_waiting(&mut self, is_end: bool) -> Result<(), BuildError> {
+    fn compress_buffered(&mut self, is_end: bool) -> Result<(), BuildError> {
         let (codec, level) = (self.settings.codec, self.settings.level);
         let compressor = match &mut self.compressor {
             Some(ready) if ready.codec() == codec && self.level == level => ready,
@@ -320,14 +323,14 @@ impl BatchBuilder {
             }
         };
         if self.spilled_bytes == 0 {
-            self.packed.clear();
-            self.packed.resize(BatchHeader::LEN, 0);
+            self.compressed.clear();
+            self.compressed.resize(BatchHeader::LEN, 0);
             compressor.reset();
         }
         let records = self.plain.get(BatchHeader::LEN..).unwrap_or_default();
-        compressor.write(records, &mut self.packed)?;
+        compressor.write(records, &mut self.compressed)?;
         if is_end {
-            compressor.finish(&mut self.packed)?;
+            compressor.finish(&mut self.compressed)?;
         }
         Ok(())
     }
@@ -398,12 +401,12 @@ impl BatchBuilder {
 
 /// The offset and timestamp of a record.
 #[derive(Clone, Copy)]
-struct Place {
+struct RecordMeta {
     offset: Offset,
     timestamp: i64,
 }
 
-impl Place {
+impl RecordMeta {
     fn new(offset: Offset, timestamp: Option<Timestamp>) -> Self {
         Self { offset, timestamp: timestamp.map_or(-1, Timestamp::get) }
     }

@@ -36,10 +36,10 @@ impl<'s> Decoder<'s> {
         contexts: &'s mut Contexts,
         codec: Codec,
         input: &'s [u8],
-        rules: Rules,
+        framing: Framing,
     ) -> Result<Self, CorruptKind> {
-        let source = Source::open(contexts, codec, input, rules);
-        Ok(Self { codec, source: source.map_err(|fault| fault.kind(codec, usize::MAX))? })
+        let source = Source::open(contexts, codec, input, framing);
+        Ok(Self { codec, source: source.map_err(|error| error.kind(codec, usize::MAX))? })
     }
 
     /// Appends the next decompressed chunk to `out` and returns its length, or 0 at the end.
@@ -52,7 +52,7 @@ impl<'s> Decoder<'s> {
     /// Returns [`CorruptKind::Compressed`] if the stream is malformed or truncated. Chunks already
     /// returned are unaffected.
     pub fn pull(&mut self, out: &mut Vec<u8>) -> Result<usize, CorruptKind> {
-        self.source.pull(out, usize::MAX).map_err(|fault| fault.kind(self.codec, usize::MAX))
+        self.source.pull(out, usize::MAX).map_err(|error| error.kind(self.codec, usize::MAX))
     }
 }
 
@@ -64,7 +64,7 @@ impl fmt::Debug for Decoder<'_> {
 
 /// The framing rules to apply, which depend on the magic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rules {
+pub(crate) enum Framing {
     /// Batches of magic 2 and messages of magic 1.
     Current,
     /// Messages of magic 0, whose LZ4 frame header checksum is not verified.
@@ -73,13 +73,13 @@ pub(crate) enum Rules {
 
 /// A decompression failure, before the codec and limit are attached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum DecodeError {
     /// The stream is malformed or truncated.
     #[cfg_attr(
         not(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")),
         expect(dead_code, reason = "no codec is compiled in")
     )]
-    Broken,
+    Malformed,
     /// The next chunk would exceed the output limit.
     TooLong,
     /// The codec's Cargo feature is disabled.
@@ -90,10 +90,10 @@ pub(crate) enum Fault {
     Disabled,
 }
 
-impl Fault {
+impl DecodeError {
     pub(crate) const fn kind(self, codec: Codec, limit: usize) -> CorruptKind {
         match self {
-            Self::Broken => CorruptKind::Compressed { codec },
+            Self::Malformed => CorruptKind::Compressed { codec },
             Self::TooLong => CorruptKind::OutputLimit { limit },
             Self::Disabled => CorruptKind::CodecDisabled { codec },
         }
@@ -118,9 +118,9 @@ impl<'s> Source<'s> {
         contexts: &'s mut Contexts,
         codec: Codec,
         input: &'s [u8],
-        rules: Rules,
-    ) -> Result<Self, Fault> {
-        let _ = (&contexts, rules); // not every codec needs them
+        framing: Framing,
+    ) -> Result<Self, DecodeError> {
+        let _ = (&contexts, framing); // not every codec needs them
         match codec {
             Codec::None => Ok(Self::None(input)),
             #[cfg(feature = "gzip")]
@@ -128,7 +128,7 @@ impl<'s> Source<'s> {
             #[cfg(feature = "snappy")]
             Codec::Snappy => snappy::Reader::open(input).map(Self::Snappy),
             #[cfg(feature = "lz4")]
-            Codec::Lz4 => lz4::Reader::open(contexts.block(), input, rules).map(Self::Lz4),
+            Codec::Lz4 => lz4::Reader::open(contexts.block(), input, framing).map(Self::Lz4),
             #[cfg(feature = "zstd")]
             Codec::Zstd => zstd::Reader::open(contexts.zstd()?, input).map(Self::Zstd),
             #[cfg(not(all(
@@ -137,7 +137,7 @@ impl<'s> Source<'s> {
                 feature = "lz4",
                 feature = "zstd"
             )))]
-            _ => Err(Fault::Disabled),
+            _ => Err(DecodeError::Disabled),
         }
     }
 
@@ -145,12 +145,12 @@ impl<'s> Source<'s> {
     ///
     /// `room` limits allocation. A larger chunk either fails with `TooLong` or is returned in part,
     /// so the caller must check whether the length exceeds `room`.
-    pub(crate) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
+    pub(crate) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, DecodeError> {
         match self {
             Self::None(rest) => {
                 let piece = core::mem::take(rest);
                 if piece.len() > room {
-                    return Err(Fault::TooLong);
+                    return Err(DecodeError::TooLong);
                 }
                 out.extend_from_slice(piece);
                 Ok(piece.len())
@@ -171,10 +171,10 @@ impl<'s> Source<'s> {
 #[cfg(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"))]
 pub(crate) fn reserve(out: &mut Vec<u8>, need: usize, room: usize) {
     if out.capacity().saturating_sub(out.len()) < need {
-        out.reserve_exact(out.len().max(PIECE).min(room).max(need));
+        out.reserve_exact(out.len().max(MIN_GROWTH).min(room).max(need));
     }
 }
 
 /// Minimum growth of the output buffer, where the limit allows.
 #[cfg(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"))]
-const PIECE: usize = 16 << 10;
+const MIN_GROWTH: usize = 16 << 10;

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::decode::{Decoder, Fault, Rules, Source};
+use super::decode::{DecodeError, Decoder, Framing, Source};
 #[cfg(feature = "zstd")]
 use super::zstd;
 use crate::record_stream::{RecordStream, Window};
@@ -66,7 +66,7 @@ impl Decompressor {
         limit: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), CorruptKind> {
-        self.decompress_by(Rules::Current, codec, input, limit, out)
+        self.decompress_by(Framing::Current, codec, input, limit, out)
     }
 
     /// Like [`decompress`](Self::decompress), but skips the LZ4 header checksum, as magic 0
@@ -78,21 +78,21 @@ impl Decompressor {
         limit: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), CorruptKind> {
-        self.decompress_by(Rules::Magic0, codec, input, limit, out)
+        self.decompress_by(Framing::Magic0, codec, input, limit, out)
     }
 
     fn decompress_by(
         &mut self,
-        rules: Rules,
+        framing: Framing,
         codec: Codec,
         input: &[u8],
         limit: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), CorruptKind> {
         out.clear();
-        self.contexts.inflate(rules, codec, input, limit, out).map_err(|fault| {
+        self.contexts.inflate(framing, codec, input, limit, out).map_err(|error| {
             out.clear();
-            fault.kind(codec, limit)
+            error.kind(codec, limit)
         })
     }
 
@@ -107,7 +107,7 @@ impl Decompressor {
         codec: Codec,
         input: &'s [u8],
     ) -> Result<Decoder<'s>, CorruptKind> {
-        Decoder::open(&mut self.contexts, codec, input, Rules::Current)
+        Decoder::open(&mut self.contexts, codec, input, Framing::Current)
     }
 
     /// Returns an iterator over the records of `batch`, decompressing it if necessary.
@@ -164,11 +164,12 @@ impl Decompressor {
             _ => match batch.codec()? {
                 Codec::None => Window::stored(payload),
                 codec => {
-                    let decoder = Decoder::open(&mut self.contexts, codec, payload, Rules::Current);
+                    let decoder =
+                        Decoder::open(&mut self.contexts, codec, payload, Framing::Current);
                     if self.window.capacity() > KEPT_BYTES {
                         self.window = Vec::new();
                     }
-                    Window::inflated(&mut self.window, decoder.map_err(|kind| kind.at(at))?)
+                    Window::decompressed(&mut self.window, decoder.map_err(|kind| kind.at(at))?)
                 }
             },
         };
@@ -282,7 +283,7 @@ impl Contexts {
     }
 
     #[cfg(feature = "zstd")]
-    pub(crate) fn zstd(&mut self) -> Result<&mut zstd::Context, Fault> {
+    pub(crate) fn zstd(&mut self) -> Result<&mut zstd::Context, DecodeError> {
         let kept = self.zstd.take().filter(|context| context.size_bytes() <= KEPT_BYTES);
         let context = match kept {
             Some(context) => context,
@@ -293,17 +294,17 @@ impl Contexts {
 
     fn inflate(
         &mut self,
-        rules: Rules,
+        framing: Framing,
         codec: Codec,
         input: &[u8],
         limit: usize,
         out: &mut Vec<u8>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), DecodeError> {
         #[cfg(feature = "zstd")]
         if codec == Codec::Zstd {
             return self.zstd()?.decompress(input, limit, out);
         }
-        let mut source = Source::open(self, codec, input, rules)?;
+        let mut source = Source::open(self, codec, input, framing)?;
         // Most payloads expand less than fourfold, so one allocation usually suffices.
         out.reserve(input.len().saturating_mul(4).min(limit));
         loop {
@@ -313,7 +314,7 @@ impl Contexts {
                 return Ok(());
             }
             if added > room {
-                return Err(Fault::TooLong);
+                return Err(DecodeError::TooLong);
             }
         }
     }

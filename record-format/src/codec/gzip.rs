@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use flate2::{Decompress, FlushDecompress, Status};
 
 pub(super) use self::writer::Writer;
-use super::decode::{Fault, reserve};
+use super::decode::{DecodeError, reserve};
 
 /// Reads the members of one payload.
 pub(crate) struct Reader<'s> {
@@ -22,14 +22,14 @@ pub(crate) struct Reader<'s> {
 }
 
 impl<'s> Reader<'s> {
-    pub(super) fn open(inflate: &'s mut Decompress, input: &'s [u8]) -> Result<Self, Fault> {
-        let at = header_len(input).ok_or(Fault::Broken)?;
+    pub(super) fn open(inflate: &'s mut Decompress, input: &'s [u8]) -> Result<Self, DecodeError> {
+        let at = header_len(input).ok_or(DecodeError::Malformed)?;
         inflate.reset(false);
         let crc = crc32fast::Hasher::new();
         Ok(Self { inflate, input, at, fills_from: at, crc, done: false })
     }
 
-    pub(super) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
+    pub(super) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, DecodeError> {
         while !self.done {
             reserve(out, 1, room);
             let rest = self.input.get(self.at..).unwrap_or_default();
@@ -37,7 +37,7 @@ impl<'s> Reader<'s> {
             let status = self
                 .inflate
                 .decompress_vec(rest, out, FlushDecompress::None)
-                .map_err(|_detail| Fault::Broken)?;
+                .map_err(|_detail| DecodeError::Malformed)?;
             let taken = self.inflate.total_in().saturating_sub(taken_before);
             let taken = usize::try_from(taken).unwrap_or(usize::MAX);
             let piece = out.get(len_before..).unwrap_or_default();
@@ -47,7 +47,7 @@ impl<'s> Reader<'s> {
             if status == Status::StreamEnd {
                 self.end_member()?;
             } else if added == 0 && (taken == 0 || taken == rest.len()) {
-                return Err(Fault::Broken);
+                return Err(DecodeError::Malformed);
             }
             if added > 0 {
                 return Ok(added);
@@ -61,14 +61,15 @@ impl<'s> Reader<'s> {
     /// Java looks for another member if input remains past its buffer, or if the buffer holds more
     /// than 26 bytes. Otherwise it ignores the remaining bytes. It also ignores them if they do not
     /// start with a valid header.
-    fn end_member(&mut self) -> Result<(), Fault> {
+    fn end_member(&mut self) -> Result<(), DecodeError> {
         let after = self.at.saturating_add(TRAILER_LEN);
-        let trailer = self.input.get(self.at..after).ok_or(Fault::Broken)?;
+        let trailer = self.input.get(self.at..after).ok_or(DecodeError::Malformed)?;
         let crc = core::mem::take(&mut self.crc).finalize().to_le_bytes();
         let [s0, s1, s2, s3, ..] = self.inflate.total_out().to_le_bytes();
-        let (stored_crc, stored_size) = trailer.split_at_checked(4).ok_or(Fault::Broken)?;
+        let (stored_crc, stored_size) =
+            trailer.split_at_checked(4).ok_or(DecodeError::Malformed)?;
         if stored_crc != crc || stored_size != [s0, s1, s2, s3] {
-            return Err(Fault::Broken);
+            return Err(DecodeError::Malformed);
         }
 
         let fills = self.at.saturating_sub(self.fills_from).div_ceil(JAVA_BUFFER_LEN);

@@ -9,7 +9,7 @@ use lz4_flex::block::{DecompressError, decompress_into};
 use twox_hash::XxHash32;
 
 pub(super) use self::writer::Writer;
-use super::decode::{Fault, Rules, reserve};
+use super::decode::{DecodeError, Framing, reserve};
 
 /// Reads the blocks of one frame.
 pub(crate) struct Reader<'s> {
@@ -34,25 +34,26 @@ impl<'s> Reader<'s> {
     pub(super) fn open(
         scratch: &'s mut Vec<u8>,
         input: &'s [u8],
-        rules: Rules,
-    ) -> Result<Self, Fault> {
-        let rest = input.strip_prefix(&MAGIC).ok_or(Fault::Broken)?;
-        let [flags, block, ..] = *rest else { return Err(Fault::Broken) };
+        framing: Framing,
+    ) -> Result<Self, DecodeError> {
+        let rest = input.strip_prefix(&MAGIC).ok_or(DecodeError::Malformed)?;
+        let [flags, block, ..] = *rest else { return Err(DecodeError::Malformed) };
         if flags & !OPTIONS != VERSION_1_INDEPENDENT || block & !BLOCK_CODE != 0 {
-            return Err(Fault::Broken);
+            return Err(DecodeError::Malformed);
         }
         let max_block_len = match block >> 4 {
             4 => 64 << 10,
             5 => 256 << 10,
             6 => 1 << 20,
             7 => 4 << 20,
-            _ => return Err(Fault::Broken),
+            _ => return Err(DecodeError::Malformed),
         };
         let descriptor_len = if flags & CONTENT_SIZE == 0 { 2 } else { 10 };
-        let (descriptor, rest) = rest.split_at_checked(descriptor_len).ok_or(Fault::Broken)?;
-        let (stored, rest) = rest.split_first().ok_or(Fault::Broken)?;
-        if rules == Rules::Current && *stored != header_checksum(descriptor) {
-            return Err(Fault::Broken);
+        let (descriptor, rest) =
+            rest.split_at_checked(descriptor_len).ok_or(DecodeError::Malformed)?;
+        let (stored, rest) = rest.split_first().ok_or(DecodeError::Malformed)?;
+        if framing == Framing::Current && *stored != header_checksum(descriptor) {
+            return Err(DecodeError::Malformed);
         }
         Ok(Self {
             scratch,
@@ -64,7 +65,7 @@ impl<'s> Reader<'s> {
         })
     }
 
-    pub(super) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
+    pub(super) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, DecodeError> {
         while self.expect != Expect::Nothing {
             let added = self.block(out, room)?;
             if added > 0 {
@@ -75,7 +76,7 @@ impl<'s> Reader<'s> {
     }
 
     /// Reads one block, or the end mark.
-    fn block(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
+    fn block(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, DecodeError> {
         let size = self.word()?;
         let len = usize::try_from(size & !STORED).unwrap_or(usize::MAX);
         if len == 0 {
@@ -87,12 +88,12 @@ impl<'s> Reader<'s> {
             return Ok(0);
         }
         if len > self.max_block_len || self.expect == Expect::End {
-            return Err(Fault::Broken);
+            return Err(DecodeError::Malformed);
         }
-        let (block, rest) = self.rest.split_at_checked(len).ok_or(Fault::Broken)?;
+        let (block, rest) = self.rest.split_at_checked(len).ok_or(DecodeError::Malformed)?;
         self.rest = rest;
         if self.block_checksums && self.word()? != XxHash32::oneshot(0, block) {
-            return Err(Fault::Broken);
+            return Err(DecodeError::Malformed);
         }
         if size & STORED != 0 {
             return append(block, out, room);
@@ -105,30 +106,37 @@ impl<'s> Reader<'s> {
     }
 
     /// Decodes one block and appends it to `out`. The scratch buffer avoids zeroing `out` first.
-    fn decode(&mut self, block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
-        let most = block.len().saturating_mul(MAX_EXPANSION).min(self.max_block_len);
-        if self.scratch.len() < most {
-            self.scratch.resize(most, 0);
+    fn decode(
+        &mut self,
+        block: &[u8],
+        out: &mut Vec<u8>,
+        room: usize,
+    ) -> Result<usize, DecodeError> {
+        let max_len = block.len().saturating_mul(MAX_EXPANSION).min(self.max_block_len);
+        if self.scratch.len() < max_len {
+            self.scratch.resize(max_len, 0);
         }
-        let allowed = most.min(room);
+        let allowed = max_len.min(room);
         let into = self.scratch.get_mut(..allowed).unwrap_or_default();
         match decompress_into(block, into) {
             Ok(added) => append(self.scratch.get(..added).unwrap_or_default(), out, room),
-            Err(DecompressError::OutputTooSmall { .. }) if allowed < most => Err(Fault::TooLong),
-            Err(_detail) => Err(Fault::Broken),
+            Err(DecompressError::OutputTooSmall { .. }) if allowed < max_len => {
+                Err(DecodeError::TooLong)
+            }
+            Err(_detail) => Err(DecodeError::Malformed),
         }
     }
 
-    fn word(&mut self) -> Result<u32, Fault> {
-        let (word, rest) = self.rest.split_first_chunk().ok_or(Fault::Broken)?;
+    fn word(&mut self) -> Result<u32, DecodeError> {
+        let (word, rest) = self.rest.split_first_chunk().ok_or(DecodeError::Malformed)?;
         self.rest = rest;
         Ok(u32::from_le_bytes(*word))
     }
 }
 
-fn append(bytes: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
+fn append(bytes: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, DecodeError> {
     if bytes.len() > room {
-        return Err(Fault::TooLong);
+        return Err(DecodeError::TooLong);
     }
     reserve(out, bytes.len(), room);
     out.extend_from_slice(bytes);

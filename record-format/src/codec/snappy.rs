@@ -5,7 +5,7 @@ mod writer;
 use alloc::vec::Vec;
 
 pub(super) use self::writer::Writer;
-use super::decode::{Fault, reserve};
+use super::decode::{DecodeError, reserve};
 
 /// Reads the chunks of one payload.
 pub(crate) struct Reader<'s> {
@@ -14,9 +14,9 @@ pub(crate) struct Reader<'s> {
 }
 
 impl<'s> Reader<'s> {
-    pub(super) fn open(input: &'s [u8]) -> Result<Self, Fault> {
+    pub(super) fn open(input: &'s [u8]) -> Result<Self, DecodeError> {
         if input.is_empty() {
-            return Err(Fault::Broken);
+            return Err(DecodeError::Malformed);
         }
         // The version fields of the first header are ignored.
         match input.split_at_checked(HEADER_LEN) {
@@ -25,7 +25,7 @@ impl<'s> Reader<'s> {
         }
     }
 
-    pub(super) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
+    pub(super) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, DecodeError> {
         while let Some(chunk) = self.next_chunk()? {
             let added = decode(chunk, out, room)?;
             if added > 0 {
@@ -36,7 +36,7 @@ impl<'s> Reader<'s> {
     }
 
     /// Returns the next raw block. Up to three trailing bytes are ignored.
-    fn next_chunk(&mut self) -> Result<Option<&'s [u8]>, Fault> {
+    fn next_chunk(&mut self) -> Result<Option<&'s [u8]>, DecodeError> {
         if !self.framed {
             let block = core::mem::take(&mut self.rest);
             return Ok((!block.is_empty()).then_some(block));
@@ -47,8 +47,8 @@ impl<'s> Reader<'s> {
                 continue;
             }
             let len = i32::from_be_bytes(*len);
-            let len = usize::try_from(len).map_err(|_negative| Fault::Broken)?;
-            let (chunk, rest) = rest.split_at_checked(len).ok_or(Fault::Broken)?;
+            let len = usize::try_from(len).map_err(|_negative| DecodeError::Malformed)?;
+            let (chunk, rest) = rest.split_at_checked(len).ok_or(DecodeError::Malformed)?;
             self.rest = rest;
             return Ok(Some(chunk));
         }
@@ -56,11 +56,12 @@ impl<'s> Reader<'s> {
     }
 
     /// Skips the header of a concatenated stream.
-    fn skip_header(&mut self) -> Result<(), Fault> {
-        let (header, rest) = self.rest.split_at_checked(HEADER_LEN).ok_or(Fault::Broken)?;
+    fn skip_header(&mut self) -> Result<(), DecodeError> {
+        let (header, rest) =
+            self.rest.split_at_checked(HEADER_LEN).ok_or(DecodeError::Malformed)?;
         let version = header.strip_prefix(&MAGIC).and_then(<[u8]>::first_chunk);
         if version.is_none_or(|version| i32::from_be_bytes(*version) < 1) {
-            return Err(Fault::Broken);
+            return Err(DecodeError::Malformed);
         }
         self.rest = rest;
         Ok(())
@@ -68,17 +69,17 @@ impl<'s> Reader<'s> {
 }
 
 /// Decodes one raw block and appends it to `out`.
-fn decode(block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
+fn decode(block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, DecodeError> {
     if block.is_empty() {
-        return Err(Fault::Broken);
+        return Err(DecodeError::Malformed);
     }
     // The declared length is untrusted, so bound it before allocating.
-    let claimed = snap::raw::decompress_len(block).map_err(|_detail| Fault::Broken)?;
+    let claimed = snap::raw::decompress_len(block).map_err(|_detail| DecodeError::Malformed)?;
     if claimed > block.len().saturating_mul(MAX_EXPANSION) {
-        return Err(Fault::Broken);
+        return Err(DecodeError::Malformed);
     }
     if claimed > room {
-        return Err(Fault::TooLong);
+        return Err(DecodeError::TooLong);
     }
     let start = out.len();
     reserve(out, claimed, room);
@@ -88,7 +89,7 @@ fn decode(block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> 
         Ok(added) => Ok(added),
         Err(_detail) => {
             out.truncate(start);
-            Err(Fault::Broken)
+            Err(DecodeError::Malformed)
         }
     }
 }

@@ -12,14 +12,14 @@ use zstd::zstd_safe::{
 
 use self::frames::{Frame, Frames};
 pub(super) use self::writer::Writer;
-use super::decode::{Fault, reserve};
+use super::decode::{DecodeError, reserve};
 
 /// A zstd decompression context.
 pub(crate) struct Context(DCtx<'static>);
 
 impl Context {
-    pub(super) fn new() -> Result<Self, Fault> {
-        DCtx::try_create().map(Self).ok_or(Fault::Broken)
+    pub(super) fn new() -> Result<Self, DecodeError> {
+        DCtx::try_create().map(Self).ok_or(DecodeError::Malformed)
     }
 
     /// Returns the memory used by the context, including its window.
@@ -40,10 +40,11 @@ impl Context {
         input: &[u8],
         limit: usize,
         out: &mut Vec<u8>,
-    ) -> Result<(), Fault> {
-        let Survey { bound, is_one_block } = Survey::of(input)?;
-        let most = bound.min(limit);
-        let mut room = input.len().saturating_mul(8).max(FIRST_TRY).max(out.capacity()).min(most);
+    ) -> Result<(), DecodeError> {
+        let SizeBound { bound, is_one_block } = SizeBound::of(input)?;
+        let max_len = bound.min(limit);
+        let mut room =
+            input.len().saturating_mul(8).max(INITIAL_CAPACITY).max(out.capacity()).min(max_len);
         loop {
             out.clear();
             reserve(out, room, 0);
@@ -53,39 +54,39 @@ impl Context {
                 self.decompress_blocks(input, out)
             };
             match result {
-                Ok(()) if out.len() > limit => return Err(Fault::TooLong),
+                Ok(()) if out.len() > limit => return Err(DecodeError::TooLong),
                 // Possible if `out` had more capacity than was requested.
-                Ok(()) if out.len() > bound => return Err(Fault::Broken),
+                Ok(()) if out.len() > bound => return Err(DecodeError::Malformed),
                 Ok(()) => return Ok(()),
-                Err(Stop::Full) if room < most => room = room.saturating_mul(8).min(most),
-                Err(Stop::Full) if most == limit => return Err(Fault::TooLong),
-                Err(Stop::Full | Stop::Broken) => return Err(Fault::Broken),
+                Err(Stop::Full) if room < max_len => room = room.saturating_mul(8).min(max_len),
+                Err(Stop::Full) if max_len == limit => return Err(DecodeError::TooLong),
+                Err(Stop::Full | Stop::Malformed) => return Err(DecodeError::Malformed),
             }
         }
     }
 
     /// Decompresses block by block into the spare capacity of `out`, without growing it.
     fn decompress_blocks(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<(), Stop> {
-        self.write_straight(true)?;
+        self.set_stable_output(true)?;
         let result = Frames::of(input).flatten().try_for_each(|(bytes, frame)| {
-            let mut feed = Feed::of(bytes, &frame);
-            while !feed.is_read {
-                feed.step(&mut self.0, out)?;
+            let mut decoder = FrameDecoder::of(bytes, &frame);
+            while !decoder.is_read {
+                decoder.step(&mut self.0, out)?;
             }
             Ok(())
         });
-        self.write_straight(false)?;
+        self.set_stable_output(false)?;
         result
     }
 
-    fn write_straight(&mut self, on: bool) -> Result<(), Stop> {
+    fn set_stable_output(&mut self, on: bool) -> Result<(), Stop> {
         self.0.reset(ResetDirective::SessionOnly).map_err(Stop::of)?;
         self.0.set_parameter(DParameter::StableOutBuffer(on)).map(drop).map_err(Stop::of)
     }
 }
 
 /// Size information from the frame headers of a payload.
-struct Survey {
+struct SizeBound {
     /// Upper bound on the decompressed size.
     bound: usize,
     /// Whether the payload is one frame no larger than the maximum block size. One-shot
@@ -93,15 +94,15 @@ struct Survey {
     is_one_block: bool,
 }
 
-impl Survey {
-    fn of(input: &[u8]) -> Result<Self, Fault> {
-        let mut survey = Self { bound: 0, is_one_block: true };
+impl SizeBound {
+    fn of(input: &[u8]) -> Result<Self, DecodeError> {
+        let mut size = Self { bound: 0, is_one_block: true };
         for frame in Frames::of(input) {
-            let (_, frame) = frame.map_err(|_no_frame| Fault::Broken)?;
-            survey.is_one_block &= survey.bound == 0 && frame.bound <= frame.max_block;
-            survey.bound = survey.bound.saturating_add(frame.bound);
+            let (_, frame) = frame.map_err(|_invalid| DecodeError::Malformed)?;
+            size.is_one_block &= size.bound == 0 && frame.bound <= frame.max_block;
+            size.bound = size.bound.saturating_add(frame.bound);
         }
-        Ok(survey)
+        Ok(size)
     }
 }
 
@@ -109,35 +110,36 @@ impl Survey {
 enum Stop {
     /// The output buffer is full.
     Full,
-    Broken,
+    Malformed,
 }
 
 impl Stop {
     fn of(code: ErrorCode) -> Self {
-        if is_error_kind(code, TOO_SMALL) { Self::Full } else { Self::Broken }
+        if is_error_kind(code, TOO_SMALL) { Self::Full } else { Self::Malformed }
     }
 }
 
 /// The progress of streaming one frame through libzstd.
-struct Feed<'b> {
+struct FrameDecoder<'b> {
     /// The unconsumed part of the frame.
     rest: &'b [u8],
     /// Length of the frame header, until it is consumed.
     header_len: Option<usize>,
-    named: Option<u64>,
+    declared_size: Option<u64>,
     /// Number of bytes decompressed so far.
     added: u64,
     is_read: bool,
 }
 
-impl<'b> Feed<'b> {
-    const NONE: Self = Self { rest: &[], header_len: None, named: None, added: 0, is_read: true };
+impl<'b> FrameDecoder<'b> {
+    const NONE: Self =
+        Self { rest: &[], header_len: None, declared_size: None, added: 0, is_read: true };
 
     const fn of(bytes: &'b [u8], frame: &Frame) -> Self {
         Self {
             rest: bytes,
             header_len: Some(frame.header_len),
-            named: frame.named,
+            declared_size: frame.declared_size,
             added: 0,
             is_read: false,
         }
@@ -158,8 +160,10 @@ impl<'b> Feed<'b> {
         self.is_read = hint == 0;
         let added = out.len().saturating_sub(start);
         self.added = self.added.saturating_add(added.try_into().unwrap_or(u64::MAX));
-        if self.is_read && self.named.is_some_and(|named| named != self.added) {
-            return Err(Stop::Broken);
+        if self.is_read
+            && self.declared_size.is_some_and(|declared_size| declared_size != self.added)
+        {
+            return Err(Stop::Malformed);
         }
         Ok(added)
     }
@@ -169,28 +173,29 @@ impl<'b> Feed<'b> {
 pub(crate) struct Reader<'s> {
     context: &'s mut DCtx<'static>,
     frames: Frames<'s>,
-    feed: Feed<'s>,
+    decoder: FrameDecoder<'s>,
 }
 
 impl<'s> Reader<'s> {
-    pub(super) fn open(context: &'s mut Context, input: &'s [u8]) -> Result<Self, Fault> {
-        context.0.reset(ResetDirective::SessionOnly).map_err(|_code| Fault::Broken)?;
-        Ok(Self { context: &mut context.0, frames: Frames::of(input), feed: Feed::NONE })
+    pub(super) fn open(context: &'s mut Context, input: &'s [u8]) -> Result<Self, DecodeError> {
+        context.0.reset(ResetDirective::SessionOnly).map_err(|_code| DecodeError::Malformed)?;
+        Ok(Self { context: &mut context.0, frames: Frames::of(input), decoder: FrameDecoder::NONE })
     }
 
-    pub(super) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, Fault> {
+    pub(super) fn pull(&mut self, out: &mut Vec<u8>, room: usize) -> Result<usize, DecodeError> {
         loop {
-            if self.feed.is_read {
+            if self.decoder.is_read {
                 match self.frames.next() {
                     None => return Ok(0),
                     Some(frame) => {
-                        let (bytes, frame) = frame.map_err(|_no_frame| Fault::Broken)?;
-                        self.feed = Feed::of(bytes, &frame);
+                        let (bytes, frame) = frame.map_err(|_invalid| DecodeError::Malformed)?;
+                        self.decoder = FrameDecoder::of(bytes, &frame);
                     }
                 }
             }
             reserve(out, 1, room);
-            let added = self.feed.step(self.context, out).map_err(|_stop| Fault::Broken)?;
+            let added =
+                self.decoder.step(self.context, out).map_err(|_stop| DecodeError::Malformed)?;
             if added > 0 {
                 return Ok(added);
             }
@@ -201,4 +206,4 @@ impl<'s> Reader<'s> {
 const TOO_SMALL: ZSTD_ErrorCode = ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall;
 
 /// Minimum output capacity for the first decompression attempt.
-const FIRST_TRY: usize = 64 << 10;
+const INITIAL_CAPACITY: usize = 64 << 10;

@@ -32,12 +32,12 @@ impl ControlRecord {
                 out.extend_from_slice(&footer.version.to_be_bytes());
                 no_tagged_fields(out);
             }
-            Self::KRaftVersion(note) => {
-                out.extend_from_slice(&note.version.to_be_bytes());
-                out.extend_from_slice(&note.kraft_version.to_be_bytes());
+            Self::KRaftVersion(record) => {
+                out.extend_from_slice(&record.version.to_be_bytes());
+                out.extend_from_slice(&record.kraft_version.to_be_bytes());
                 no_tagged_fields(out);
             }
-            Self::KRaftVoters(note) => kraft_voters(out, note),
+            Self::KRaftVoters(record) => kraft_voters(out, record),
             Self::Unknown { .. } => {}
         }
     }
@@ -63,10 +63,10 @@ fn leader_voter(out: &mut Vec<u8>, voter: &Voter, with_directory: bool) {
     no_tagged_fields(out);
 }
 
-fn kraft_voters(out: &mut Vec<u8>, note: &KRaftVoters) {
-    out.extend_from_slice(&note.version.to_be_bytes());
-    length(out, note.voters.len());
-    for voter in &note.voters {
+fn kraft_voters(out: &mut Vec<u8>, record: &KRaftVoters) {
+    out.extend_from_slice(&record.version.to_be_bytes());
+    length(out, record.voters.len());
+    for voter in &record.voters {
         kraft_voter(out, voter);
     }
     no_tagged_fields(out);

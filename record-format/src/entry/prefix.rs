@@ -55,12 +55,12 @@ impl Prefix {
         }
         match prefix.magic {
             0..=2 => Ok(prefix),
-            _ => Err(prefix.refused(at)),
+            _ => Err(prefix.magic_error(at)),
         }
     }
 
     /// Returns a `Magic` error for the entry at `at`.
-    pub(super) fn refused(&self, at: Position) -> Corruption {
+    pub(super) fn magic_error(&self, at: Position) -> Corruption {
         let magic_at = at.saturating_add_len(offset_of!(Self, magic));
         CorruptKind::Magic { found: self.magic }.at(magic_at)
     }

@@ -64,7 +64,7 @@ impl Walker {
         }
         let prefix = Prefix::parse(head, self.position)?;
         if self.seen_batch && prefix.magic() != 2 {
-            return Err(prefix.refused(self.position));
+            return Err(prefix.magic_error(self.position));
         }
         // The size is computed in 64 bits, so a length field near 2^31 cannot wrap.
         let next = u32::try_from(prefix.size_bytes())

@@ -26,9 +26,9 @@ enum State<'a> {
 }
 
 impl<'a> LegacyRecords<'a> {
-    fn wrapped(outer: LegacyEntry<'a>, inflated: &'a [u8]) -> Result<Self, CorruptKind> {
+    fn wrapped(outer: LegacyEntry<'a>, decompressed: &'a [u8]) -> Result<Self, CorruptKind> {
         let mut last = None;
-        let mut rest = inflated;
+        let mut rest = decompressed;
         while let Some((entry, after)) = next_inner(rest)? {
             last = Some(entry.offset().get());
             rest = after;
@@ -43,7 +43,7 @@ impl<'a> LegacyRecords<'a> {
             _ if wrapper < last => return Err(CorruptKind::LegacyWrapper),
             _ => wrapper.wrapping_sub(last),
         };
-        Ok(Self { outer, state: State::Wrapped(inflated, base) })
+        Ok(Self { outer, state: State::Wrapped(decompressed, base) })
     }
 
     fn read_wrapped(

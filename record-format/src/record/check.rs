@@ -2,8 +2,8 @@
 
 use super::Records;
 use super::decode::Start;
-use super::shape::Shapes;
-use super::short::Whole;
+use super::fast_path::Whole;
+use super::shape::ShapeDetector;
 use crate::{Corruption, Offset, RecordStream, Timestamp};
 
 /// The range of record offsets in a batch, returned by [`Records::check_offsets`].
@@ -52,16 +52,16 @@ impl Records<'_> {
     /// Returns the error that iteration would yield.
     pub fn check(self) -> Result<RecordsSummary, Corruption> {
         // Unusual or invalid batches are read again by the general path.
-        self.clone().check_usual().map_or_else(|| self.check_any(), Ok)
+        self.clone().check_fast().map_or_else(|| self.check_general(), Ok)
     }
 
     /// The fast path for typical produced batches, which have consecutive offsets and a timestamp
     /// on every record. It takes two thirds of the time of the general path.
-    fn check_usual(mut self) -> Option<RecordsSummary> {
+    fn check_fast(mut self) -> Option<RecordsSummary> {
         let context = *self.context();
         let (mut record_count, mut all_keyed) = (0_u32, true);
         let (mut min, mut max) = (i64::MAX, i64::MIN);
-        let all_usual = self.take_starts(|timestamp_delta, offset_delta, keyed| {
+        let all_usual = self.visit_deltas(|timestamp_delta, offset_delta, keyed| {
             let timestamp = context.timestamp(timestamp_delta);
             if offset_delta.cast_unsigned() != record_count || timestamp == -1 {
                 return false;
@@ -90,10 +90,10 @@ impl Records<'_> {
         })
     }
 
-    fn check_any(mut self) -> Result<RecordsSummary, Corruption> {
+    fn check_general(mut self) -> Result<RecordsSummary, Corruption> {
         let context = *self.context();
         let mut tally = Tally::new(context.offset(0));
-        self.take_starts(|timestamp_delta, offset_delta, keyed| {
+        self.visit_deltas(|timestamp_delta, offset_delta, keyed| {
             tally.add(context.offset(offset_delta), context.timestamp(timestamp_delta), keyed);
             true
         })?;
@@ -111,7 +111,7 @@ impl Records<'_> {
         let context = *self.context();
         let (mut last, mut rise) = (i32::MIN, true);
         let (mut min, mut max) = (i32::MAX, i32::MIN);
-        self.take_starts(|_timestamp_delta, delta, _keyed| {
+        self.visit_deltas(|_timestamp_delta, delta, _keyed| {
             rise &= last < delta || max < min;
             last = delta;
             min = min.min(delta);
@@ -130,11 +130,11 @@ impl Records<'_> {
     ///
     /// Returns `true` if all records were accepted. `take` may see a rejected record twice.
     #[inline]
-    fn take_starts(
+    fn visit_deltas(
         &mut self,
         mut take: impl FnMut(i64, i32, bool) -> bool,
     ) -> Result<bool, Corruption> {
-        let mut shapes = Shapes::new();
+        let mut shapes = ShapeDetector::new();
         loop {
             let payload = self.rest;
             let Some(fields) = self.next_part::<Whole>() else { return Ok(true) };
@@ -144,7 +144,8 @@ impl Records<'_> {
             }
             if let Some(shape) = shapes.of_record(payload, self.rest) {
                 // Records with the same shape either all have a key or all lack one.
-                let passed = self.pass(&shape, |time, offset| take(time, offset, key.is_some()));
+                let passed =
+                    self.skip_matching(&shape, |time, offset| take(time, offset, key.is_some()));
                 shapes.passed(passed);
             }
         }

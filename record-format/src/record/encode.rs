@@ -8,10 +8,10 @@ use crate::varint;
 /// A record prepared for writing, with its small fields already encoded on the stack.
 pub(crate) struct Encoded<'r, H> {
     /// Attributes, deltas, and the length of the key.
-    start: Small,
+    start: StackBuffer,
     key: &'r [u8],
     /// The length of the value.
-    middle: Small,
+    middle: StackBuffer,
     value: &'r [u8],
     headers: H,
     body_bytes: usize,
@@ -29,12 +29,12 @@ where
         value: Option<&'r [u8]>,
         headers: H,
     ) -> Self {
-        let mut start = Small::new();
+        let mut start = StackBuffer::new();
         start.put(0);
         start.put_i64(timestamp_delta);
         start.put_i64(i64::from(offset_delta));
         start.put_i64(length(key));
-        let mut middle = Small::new();
+        let mut middle = StackBuffer::new();
         middle.put_i64(length(value));
         let (key, value) = (key.unwrap_or_default(), value.unwrap_or_default());
         let body_bytes = start
@@ -89,12 +89,12 @@ fn length(field: Option<&[u8]>) -> i64 {
 
 /// A 32-byte stack buffer. It is copied whole and the output then truncated, because a fixed-size
 /// copy is cheaper than a `memcpy` call.
-struct Small {
+struct StackBuffer {
     bytes: [u8; 32],
     len: usize,
 }
 
-impl Small {
+impl StackBuffer {
     #[inline]
     const fn new() -> Self {
         Self { bytes: [0; 32], len: 0 }

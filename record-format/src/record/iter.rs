@@ -2,7 +2,7 @@
 
 use core::iter::FusedIterator;
 
-use super::short::{Part, Whole};
+use super::fast_path::{Part, Whole};
 use super::{Record, RecordContext, RecordKeys};
 use crate::{BatchHeader, CorruptKind, Corruption, Position};
 
@@ -38,7 +38,7 @@ pub struct Records<'a> {
     context: RecordContext,
     pub(super) rest: &'a [u8],
     pub(super) left: u32,
-    place: Place,
+    location: PayloadLocation,
 }
 
 impl<'a> Records<'a> {
@@ -57,8 +57,8 @@ impl<'a> Records<'a> {
         };
         let rest = if left == 0 { &[] } else { payload };
         let stored_bytes = if header.attributes().codec_id() == 0 { rest.len() } else { 0 };
-        let place = Place { start: at, stored_bytes, count };
-        Ok(Self { context: RecordContext::new(header), rest, left, place })
+        let location = PayloadLocation { start: at, stored_bytes, count };
+        Ok(Self { context: RecordContext::new(header), rest, left, location })
     }
 
     /// Converts this into an iterator over keys. Values and headers are still validated.
@@ -84,7 +84,7 @@ impl<'a> Records<'a> {
             return Some(Ok(P::make(found, payload)));
         }
         // Pass the state by value so that it can stay in registers.
-        let (item, rest, left) = self.place.next_full(payload, self.left, P::read);
+        let (item, rest, left) = self.location.next_slow(payload, self.left, P::read);
         self.left = left;
         self.rest = rest;
         item
@@ -114,18 +114,18 @@ type Full<'a, T> = fn(&'a [u8]) -> Result<(T, &'a [u8]), CorruptKind>;
 
 /// The location of the payload, for error reporting.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct PayloadLocation {
     start: Position,
     /// Size of the payload in the file, or 0 if it was decompressed.
     stored_bytes: usize,
     count: i32,
 }
 
-impl Place {
+impl PayloadLocation {
     /// The slow path. Returns the next item, the remaining bytes and the remaining record count.
     #[cold]
     #[inline(never)]
-    fn next_full<'a, T>(
+    fn next_slow<'a, T>(
         self,
         rest: &'a [u8],
         left: u32,

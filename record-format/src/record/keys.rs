@@ -1,7 +1,7 @@
 //! Iterates over the keys of a payload.
 
 use super::Records;
-use super::short::Key;
+use super::fast_path::Key;
 use crate::{Corruption, Offset, Timestamp};
 
 /// The fields of a record that compaction needs, borrowed from its batch.

@@ -7,7 +7,7 @@
 use core::array;
 
 use super::Records;
-use super::short::{Layout, index};
+use super::fast_path::{Layout, index};
 use crate::varint::{unzigzag32, unzigzag64};
 
 /// The field layout shared by a run of records without headers.
@@ -75,7 +75,11 @@ impl Records<'_> {
     /// Consumes records while they match `shape` and `each` accepts their timestamp and offset
     /// deltas. Returns the number consumed. A rejected record is not consumed.
     #[inline]
-    pub(super) fn pass(&mut self, shape: &Shape, mut each: impl FnMut(i64, i32) -> bool) -> u32 {
+    pub(super) fn skip_matching(
+        &mut self,
+        shape: &Shape,
+        mut each: impl FnMut(i64, i32) -> bool,
+    ) -> u32 {
         let (mut rest, mut left) = (self.rest, self.left);
         while let Some(fewer) = left.checked_sub(1)
             && let Some((timestamp_delta, offset_delta, next)) = shape.take(rest)
@@ -93,15 +97,15 @@ impl Records<'_> {
 
 /// A heuristic that decides when computing a shape is worthwhile.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shapes {
+pub(super) struct ShapeDetector {
     last_bytes: usize,
     /// Remaining failed attempts. When sizes vary, two equal sizes in a row are a coincidence.
-    patience: u32,
+    attempts_left: u32,
 }
 
-impl Shapes {
+impl ShapeDetector {
     pub(super) const fn new() -> Self {
-        Self { last_bytes: 0, patience: 4 }
+        Self { last_bytes: 0, attempts_left: 4 }
     }
 
     /// Returns the shape of the first record of `payload` if it is the same size as the previous
@@ -109,13 +113,13 @@ impl Shapes {
     #[inline]
     pub(super) fn of_record(&mut self, payload: &[u8], rest: &[u8]) -> Option<Shape> {
         let bytes = payload.len().wrapping_sub(rest.len());
-        let again = bytes == self.last_bytes && self.patience > 0;
+        let again = bytes == self.last_bytes && self.attempts_left > 0;
         self.last_bytes = bytes;
-        if again { self.look(payload) } else { None }
+        if again { self.detect(payload) } else { None }
     }
 
     #[inline(never)]
-    fn look(&mut self, payload: &[u8]) -> Option<Shape> {
+    fn detect(&mut self, payload: &[u8]) -> Option<Shape> {
         let shape = Shape::of(payload);
         if shape.is_none() {
             self.passed(0);
@@ -126,7 +130,7 @@ impl Shapes {
     /// Records how many records matched the last shape. A short run counts as a failure.
     pub(super) const fn passed(&mut self, records: u32) {
         if records < 8 {
-            self.patience = self.patience.saturating_sub(1);
+            self.attempts_left = self.attempts_left.saturating_sub(1);
         }
     }
 }

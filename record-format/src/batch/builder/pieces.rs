@@ -1,6 +1,6 @@
 //! Streaming appends, which compress records as their pieces arrive.
 
-use super::{BatchBuilder, BuildError, Place, batch_length};
+use super::{BatchBuilder, BuildError, RecordMeta, batch_length};
 use crate::{BatchHeader, Codec, RecordPiece, varint};
 
 impl BatchBuilder {
@@ -27,7 +27,7 @@ impl BatchBuilder {
     pub fn append_piece(&mut self, piece: RecordPiece<'_>) -> Result<(), BuildError> {
         match piece {
             RecordPiece::Start { offset, timestamp, key_bytes, rest_bytes } => {
-                self.begin_record(Place::new(offset, timestamp), key_bytes, rest_bytes)
+                self.begin_record(RecordMeta::new(offset, timestamp), key_bytes, rest_bytes)
             }
             RecordPiece::Key(bytes) | RecordPiece::Rest(bytes) => self.extend(bytes),
         }
@@ -35,11 +35,11 @@ impl BatchBuilder {
 
     fn begin_record(
         &mut self,
-        place: Place,
+        meta: RecordMeta,
         key_bytes: Option<usize>,
         rest_bytes: usize,
     ) -> Result<(), BuildError> {
-        let (timestamp_delta, offset_delta) = self.deltas(place)?;
+        let (timestamp_delta, offset_delta) = self.deltas(meta)?;
         let key_length = key_bytes.map_or(-1, |len| i64::try_from(len).unwrap_or(i64::MAX));
         let numbers = [timestamp_delta, i64::from(offset_delta), key_length];
         let follow = key_bytes.unwrap_or(0).saturating_add(rest_bytes);
@@ -55,7 +55,7 @@ impl BatchBuilder {
             varint::write_i64(&mut self.plain, number);
         }
         self.missing_bytes = follow;
-        self.count(place);
+        self.count(meta);
         Ok(())
     }
 
@@ -80,29 +80,29 @@ impl BatchBuilder {
         if self.settings.codec == Codec::None {
             return batch_length(self.plain.len().saturating_add(more)).map(drop);
         }
-        let waiting = self.plain.len().saturating_sub(BatchHeader::LEN);
-        if waiting == 0 || waiting.saturating_add(more) <= WAITING_BYTES {
+        let buffered = self.plain.len().saturating_sub(BatchHeader::LEN);
+        if buffered == 0 || buffered.saturating_add(more) <= MAX_BUFFERED_BYTES {
             return Ok(());
         }
         self.compress(false)?;
-        self.spilled_bytes = self.spilled_bytes.saturating_add(waiting);
+        self.spilled_bytes = self.spilled_bytes.saturating_add(buffered);
         self.plain.truncate(BatchHeader::LEN);
-        batch_length(self.packed.len()).map(drop)
+        batch_length(self.compressed.len()).map(drop)
     }
 }
 
 /// Maximum number of uncompressed bytes buffered while streaming.
-const WAITING_BYTES: usize = 64 << 10;
+const MAX_BUFFERED_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
 #[cfg(feature = "gzip")]
 mod tests {
-    use super::{BatchBuilder, BuildError, Codec, RecordPiece, WAITING_BYTES};
+    use super::{BatchBuilder, BuildError, Codec, MAX_BUFFERED_BYTES, RecordPiece};
     use crate::{BatchSettings, Offset, SimpleRecord};
 
     fn start(offset: i64) -> RecordPiece<'static> {
         let offset = Offset::new(offset);
-        let (key_bytes, rest_bytes) = (Some(WAITING_BYTES), 0);
+        let (key_bytes, rest_bytes) = (Some(MAX_BUFFERED_BYTES), 0);
         RecordPiece::Start { offset, timestamp: None, key_bytes, rest_bytes }
     }
 
@@ -111,7 +111,7 @@ mod tests {
         let mut builder = BatchBuilder::new(settings);
         for offset in 0..2 {
             builder.append_piece(start(offset)).unwrap();
-            builder.append_piece(RecordPiece::Key(&vec![7; WAITING_BYTES])).unwrap();
+            builder.append_piece(RecordPiece::Key(&vec![7; MAX_BUFFERED_BYTES])).unwrap();
         }
         assert!(builder.spilled_bytes > 0);
         builder.settings.level = Some(99);
@@ -152,7 +152,7 @@ mod tests {
         let mut builder = BatchBuilder::new(settings);
         builder.append_piece(start(0)).unwrap();
         builder.settings.level = Some(99);
-        builder.append_piece(RecordPiece::Key(&vec![7; WAITING_BYTES])).unwrap_err();
+        builder.append_piece(RecordPiece::Key(&vec![7; MAX_BUFFERED_BYTES])).unwrap_err();
         assert_broken_until_reset(builder, settings);
     }
 }

@@ -61,23 +61,23 @@ impl HighCompressor {
     /// Finds the longest match at `at` within the search depth.
     fn longest(&mut self, block: &[u8], at: usize) -> Option<Match> {
         self.insert_before(block, at);
-        let ahead = block.get(at..block.len().checked_sub(LAST_LITERALS)?)?;
+        let current = block.get(at..block.len().checked_sub(LAST_LITERALS)?)?;
         let mut best = Match { at, from: 0, len: MIN_MATCH.saturating_sub(1) };
-        let mut from = usize::from(*self.heads.get(hash(ahead)?)?);
+        let mut from = usize::from(*self.heads.get(hash(current)?)?);
         for _ in 0..self.attempts {
             if from >= at {
                 break;
             }
-            let behind = block.get(from..)?;
+            let earlier = block.get(from..)?;
             // Quick rejection: a longer match must also agree at index `best.len`.
-            if behind.get(best.len) == ahead.get(best.len) {
-                let len = common_len(behind, ahead);
+            if earlier.get(best.len) == current.get(best.len) {
+                let len = common_len(earlier, current);
                 if len > best.len {
                     best = Match { at, from, len };
                 }
             }
             let before = usize::from(*self.chain.get(from)?);
-            if before >= from || best.len == ahead.len() {
+            if before >= from || best.len == current.len() {
                 break;
             }
             from = before;
@@ -101,8 +101,8 @@ impl HighCompressor {
 /// Extends a match backwards, but not before `anchor`.
 fn extend_back(block: &[u8], found: Match, anchor: usize) -> Match {
     let literals = block.get(anchor..found.at).unwrap_or_default();
-    let behind = block.get(..found.from).unwrap_or_default();
-    let equal = literals.iter().rev().zip(behind.iter().rev()).take_while(|(a, b)| a == b);
+    let earlier = block.get(..found.from).unwrap_or_default();
+    let equal = literals.iter().rev().zip(earlier.iter().rev()).take_while(|(a, b)| a == b);
     let more = equal.count();
     Match {
         at: found.at.saturating_sub(more),
@@ -112,11 +112,11 @@ fn extend_back(block: &[u8], found: Match, anchor: usize) -> Match {
 }
 
 /// Returns the length of the common prefix.
-fn common_len(behind: &[u8], ahead: &[u8]) -> usize {
+fn common_len(earlier: &[u8], current: &[u8]) -> usize {
     let mut len = 0_usize;
-    let (behind_words, _) = behind.as_chunks::<8>();
-    let (ahead_words, _) = ahead.as_chunks::<8>();
-    for (a, b) in behind_words.iter().zip(ahead_words) {
+    let (earlier_words, _) = earlier.as_chunks::<8>();
+    let (current_words, _) = current.as_chunks::<8>();
+    for (a, b) in earlier_words.iter().zip(current_words) {
         let differing = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
         if differing != 0 {
             let equal = usize::try_from(differing.trailing_zeros() / 8).unwrap_or(0);
@@ -124,8 +124,8 @@ fn common_len(behind: &[u8], ahead: &[u8]) -> usize {
         }
         len = len.saturating_add(8);
     }
-    let (behind, ahead) = (behind.get(len..), ahead.get(len..));
-    let rest = behind.unwrap_or_default().iter().zip(ahead.unwrap_or_default());
+    let (earlier, current) = (earlier.get(len..), current.get(len..));
+    let rest = earlier.unwrap_or_default().iter().zip(current.unwrap_or_default());
     len.saturating_add(rest.take_while(|(a, b)| a == b).count())
 }
 

@@ -10,13 +10,13 @@ use crate::codec::compress::Failed;
 
 /// A streaming LZ4 frame encoder that buffers one block.
 pub(in crate::codec) struct Writer {
-    packer: Packer,
+    encoder: BlockEncoder,
     block: Vec<u8>,
     begun: bool,
 }
 
 /// Compresses independent blocks.
-enum Packer {
+enum BlockEncoder {
     /// The output buffer is reused to avoid zeroing it for each block.
     Fast(CompressTable, Vec<u8>),
     High(HighCompressor, Vec<u8>),
@@ -25,12 +25,12 @@ enum Packer {
 impl Writer {
     /// Creates a writer. Level 9 selects the fast compressor, and all others high compression.
     pub(in crate::codec) fn new(level: i32) -> Self {
-        let packer = if level == FAST_LEVEL {
-            Packer::Fast(CompressTable::default(), Vec::new())
+        let encoder = if level == FAST_LEVEL {
+            BlockEncoder::Fast(CompressTable::default(), Vec::new())
         } else {
-            Packer::High(HighCompressor::new(level), Vec::new())
+            BlockEncoder::High(HighCompressor::new(level), Vec::new())
         };
-        Self { packer, block: Vec::new(), begun: false }
+        Self { encoder, block: Vec::new(), begun: false }
     }
 
     pub(in crate::codec) fn write(
@@ -44,10 +44,10 @@ impl Writer {
             let missing = BLOCK_LEN.saturating_sub(self.block.len());
             let Some((part, after)) = rest.split_at_checked(missing) else { break };
             if self.block.is_empty() {
-                self.packer.append(part, out)?;
+                self.encoder.append(part, out)?;
             } else {
                 self.block.extend_from_slice(part);
-                self.packer.append(&self.block, out)?;
+                self.encoder.append(&self.block, out)?;
                 self.block.clear();
             }
             rest = after;
@@ -59,7 +59,7 @@ impl Writer {
     pub(in crate::codec) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), Failed> {
         self.begin(out);
         if !self.block.is_empty() {
-            self.packer.append(&self.block, out)?;
+            self.encoder.append(&self.block, out)?;
         }
         out.extend_from_slice(&END_MARK);
         self.reset();
@@ -80,31 +80,32 @@ impl Writer {
     }
 }
 
-impl Packer {
+impl BlockEncoder {
     /// Appends one length-prefixed block to `out`, uncompressed if compression does not shrink it.
     fn append(&mut self, block: &[u8], out: &mut Vec<u8>) -> Result<(), Failed> {
-        let packed = self.pack(block)?;
-        let (flag, bytes) = if packed.len() < block.len() { (0, packed) } else { (STORED, block) };
+        let compressed = self.encode(block)?;
+        let (flag, bytes) =
+            if compressed.len() < block.len() { (0, compressed) } else { (STORED, block) };
         let size = u32::try_from(bytes.len()).map_err(|_detail| Failed)?;
         out.extend_from_slice(&(size | flag).to_le_bytes());
         out.extend_from_slice(bytes);
         Ok(())
     }
 
-    fn pack(&mut self, block: &[u8]) -> Result<&[u8], Failed> {
+    fn encode(&mut self, block: &[u8]) -> Result<&[u8], Failed> {
         match self {
-            Self::Fast(table, packed) => {
-                let most = get_maximum_output_size(block.len());
-                if packed.len() < most {
-                    packed.resize(most, 0);
+            Self::Fast(table, compressed) => {
+                let max_len = get_maximum_output_size(block.len());
+                if compressed.len() < max_len {
+                    compressed.resize(max_len, 0);
                 }
-                let len = compress_into_with_table(block, packed, table);
-                packed.get(..len.map_err(|_detail| Failed)?).ok_or(Failed)
+                let len = compress_into_with_table(block, compressed, table);
+                compressed.get(..len.map_err(|_detail| Failed)?).ok_or(Failed)
             }
-            Self::High(compressor, packed) => {
-                packed.clear();
-                compressor.compress(block, packed);
-                Ok(packed)
+            Self::High(compressor, compressed) => {
+                compressed.clear();
+                compressor.compress(block, compressed);
+                Ok(compressed)
             }
         }
     }

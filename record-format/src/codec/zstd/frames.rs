@@ -6,7 +6,7 @@ pub(super) struct Frame {
     /// Upper bound on the decompressed size.
     pub(super) bound: usize,
     /// The content size declared in the frame header, if any.
-    pub(super) named: Option<u64>,
+    pub(super) declared_size: Option<u64>,
     /// Maximum size of one block.
     pub(super) max_block: usize,
     /// Length of the frame header, including the magic.
@@ -19,7 +19,7 @@ pub(super) struct Frames<'b> {
 }
 
 /// The frame is malformed or truncated, or needs a dictionary or an oversized window.
-pub(super) struct NoFrame;
+pub(super) struct InvalidFrame;
 
 impl<'b> Frames<'b> {
     pub(super) const fn of(input: &'b [u8]) -> Self {
@@ -28,7 +28,7 @@ impl<'b> Frames<'b> {
 }
 
 impl<'b> Iterator for Frames<'b> {
-    type Item = Result<(&'b [u8], Frame), NoFrame>;
+    type Item = Result<(&'b [u8], Frame), InvalidFrame>;
 
     fn next(&mut self) -> Option<Self::Item> {
         while !self.rest.is_empty() {
@@ -39,7 +39,7 @@ impl<'b> Iterator for Frames<'b> {
             match frame {
                 Some(Some(frame)) => return whole.get(..len).map(|bytes| Ok((bytes, frame))),
                 Some(None) => {}
-                None => return Some(Err(NoFrame)),
+                None => return Some(Err(InvalidFrame)),
             }
         }
         None
@@ -81,8 +81,8 @@ fn frame(bytes: &[u8]) -> Option<(Frame, &[u8])> {
         _ => 8,
     };
     let (content_len, rest) = rest.split_at_checked(content_len_len)?;
-    let named = content_len_of(content_len);
-    let window = window.or(named)?;
+    let declared_size = content_len_of(content_len);
+    let window = window.or(declared_size)?;
     let reserved = descriptor & 0x08 != 0;
     if reserved || window > MAX_WINDOW || dictionary.iter().any(|byte| *byte != 0) {
         return None;
@@ -91,7 +91,7 @@ fn frame(bytes: &[u8]) -> Option<(Frame, &[u8])> {
     let header_len = bytes.len().checked_sub(rest.len())?.checked_add(size_of_val(&MAGIC))?;
     let (bound, rest) = blocks(rest, max_block)?;
     let checksum_len = if descriptor & 0x04 == 0 { 0 } else { 4 };
-    Some((Frame { bound, named, max_block, header_len }, rest.get(checksum_len..)?))
+    Some((Frame { bound, declared_size, max_block, header_len }, rest.get(checksum_len..)?))
 }
 
 /// Skips a frame's blocks. Returns the bound on their decompressed size and the remaining input.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use proptest::prelude::*;
 
-use super::{Shape, Shapes};
+use super::{Shape, ShapeDetector};
 use crate::record::Records;
 use crate::{
     Batch, BatchBuilder, BatchSettings, Corruption, Header, Offset, Position, SimpleRecord,
@@ -16,7 +16,7 @@ use crate::{
 const START: Position = Position::new(0);
 
 /// Builds `count` records with the given key and value sizes. `None` means null.
-fn alike(count: usize, key: Option<usize>, value: Option<usize>, step: i64) -> Vec<u8> {
+fn uniform_batch(count: usize, key: Option<usize>, value: Option<usize>, step: i64) -> Vec<u8> {
     let (key_bytes, value_bytes) = ([b'k'; 9_000], [b'v'; 9_000]);
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(7)));
     for (index, _) in (0_i64..).zip(0..count) {
@@ -37,9 +37,9 @@ fn records(batch: &[u8]) -> Records<'_> {
 }
 
 /// Record count, offset range, timestamp range, and whether all records have keys.
-type Told = (u32, Option<(i64, i64)>, Option<(i64, i64)>, bool);
+type Summary = (u32, Option<(i64, i64)>, Option<(i64, i64)>, bool);
 
-fn told_by_each(records: Records<'_>) -> Result<Told, Corruption> {
+fn summary_by_iteration(records: Records<'_>) -> Result<Summary, Corruption> {
     let (mut count, mut offsets, mut times, mut all_keyed) = (0, None, None, true);
     let wider = |range: Option<(i64, i64)>, new: i64| {
         let (min, max) = range.unwrap_or((new, new));
@@ -55,7 +55,7 @@ fn told_by_each(records: Records<'_>) -> Result<Told, Corruption> {
     Ok((count, offsets, times, all_keyed))
 }
 
-fn told_by_check(records: Records<'_>) -> Result<Told, Corruption> {
+fn summary_by_check(records: Records<'_>) -> Result<Summary, Corruption> {
     let offsets_alone = records.clone().check_offsets()?;
     let all = records.check()?;
     let offsets = all.min_offset.zip(all.max_offset).map(|(min, max)| (min.get(), max.get()));
@@ -66,24 +66,24 @@ fn told_by_check(records: Records<'_>) -> Result<Told, Corruption> {
 }
 
 #[test]
-fn records_of_one_size_are_passed_over_until_a_field_grows() {
+fn a_shape_matches_until_a_varint_grows() {
     for (key, value) in
         [(None, Some(100)), (Some(12), Some(0)), (Some(70), None), (Some(64), Some(9))]
     {
-        let bytes = alike(200, key, value, 1);
+        let bytes = uniform_batch(200, key, value, 1);
         let mut all = records(&bytes);
         let shape = Shape::of(all.rest).unwrap();
         // Deltas of 64 and above need two bytes.
-        assert_eq!(all.pass(&shape, |_, _| true), 64, "{key:?} {value:?}");
+        assert_eq!(all.skip_matching(&shape, |_, _| true), 64, "{key:?} {value:?}");
         let shape = Shape::of(all.rest).unwrap();
-        assert_eq!(all.pass(&shape, |_, _| true), 136, "{key:?} {value:?}");
+        assert_eq!(all.skip_matching(&shape, |_, _| true), 136, "{key:?} {value:?}");
         assert_eq!((all.rest.len(), all.left), (0, 0));
     }
 }
 
 #[test]
-fn a_record_that_is_refused_is_still_to_come() {
-    let bytes = alike(9, None, Some(50), 5);
+fn a_rejected_record_is_not_consumed() {
+    let bytes = uniform_batch(9, None, Some(50), 5);
     let mut all = records(&bytes);
     let shape = Shape::of(all.rest).unwrap();
     let mut seen = Vec::new();
@@ -91,18 +91,18 @@ fn a_record_that_is_refused_is_still_to_come() {
         seen.push((timestamp, offset));
         offset < 3
     };
-    assert_eq!(all.pass(&shape, take), 3);
+    assert_eq!(all.skip_matching(&shape, take), 3);
     assert_eq!(seen, [(0, 0), (5, 1), (10, 2), (15, 3)]);
     assert_eq!(all.next().unwrap().unwrap().offset(), Offset::new(10));
 }
 
 #[test]
-fn no_record_after_the_count_is_passed_over() {
-    let mut bytes = alike(9, None, Some(50), 5);
+fn skipping_stops_at_the_record_count() {
+    let mut bytes = uniform_batch(9, None, Some(50), 5);
     bytes[60] = 4; // the count
     let mut all = records(&bytes);
     let shape = Shape::of(all.rest).unwrap();
-    assert_eq!(all.pass(&shape, |_, _| true), 4);
+    assert_eq!(all.skip_matching(&shape, |_, _| true), 4);
     assert!(records(&bytes).check().is_err());
 }
 
@@ -113,21 +113,23 @@ fn headers_short_records_and_wide_fields_have_no_shape() {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     builder.append(&SimpleRecord::new().value(&value).headers(&headers)).unwrap();
     let with_header = builder.finish().unwrap().to_vec();
-    for bytes in [with_header, alike(3, None, Some(6), 0), alike(1, None, Some(8_192), 0)] {
+    for bytes in
+        [with_header, uniform_batch(3, None, Some(6), 0), uniform_batch(1, None, Some(8_192), 0)]
+    {
         assert!(Shape::of(records(&bytes).rest).is_none(), "{} bytes", bytes.len());
     }
-    let far = alike(3, None, Some(30), 1 << 40);
+    let far = uniform_batch(3, None, Some(30), 1 << 40);
     let mut all = records(&far);
     all.next().unwrap().unwrap();
     assert!(Shape::of(all.rest).is_none());
 }
 
 #[test]
-fn shapes_that_hold_for_few_are_given_up() {
-    let bytes = alike(4, None, Some(50), 5);
+fn detection_stops_after_repeated_short_runs() {
+    let bytes = uniform_batch(4, None, Some(50), 5);
     let payload = records(&bytes).rest;
     let (_first, rest) = payload.split_at(payload.len() / 4);
-    let mut shapes = Shapes::new();
+    let mut shapes = ShapeDetector::new();
     assert!(shapes.of_record(payload, rest).is_none(), "one record is not a run");
     for _ in 0..4 {
         assert!(shapes.of_record(payload, rest).is_some());
@@ -141,13 +143,14 @@ fn shapes_that_hold_for_few_are_given_up() {
 }
 
 #[test]
-fn every_flipped_bit_is_told_as_by_reading_each_record() {
+fn check_agrees_with_iteration_on_every_bit_flip() {
     for (key, value) in [(None, Some(12)), (Some(5), Some(9)), (Some(70), Some(3))] {
-        let mut bytes = alike(7, key, value, 1);
+        let mut bytes = uniform_batch(7, key, value, 1);
         for at in 61..bytes.len() {
             for bit in 0..8 {
                 bytes[at] ^= 1 << bit;
-                let (each, all) = (told_by_each(records(&bytes)), told_by_check(records(&bytes)));
+                let (each, all) =
+                    (summary_by_iteration(records(&bytes)), summary_by_check(records(&bytes)));
                 assert_eq!(each, all, "byte {at}, bit {bit}");
                 bytes[at] ^= 1 << bit;
             }
@@ -159,18 +162,18 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1024))]
 
     #[test]
-    fn check_tells_what_each_record_tells(
+    fn check_agrees_with_iteration(
         count in 1_usize..300,
         key in proptest::option::of(0_usize..100),
         value in proptest::option::of(0_usize..300),
         step in -90_i64..90,
         flip in proptest::option::of((any::<proptest::sample::Index>(), 1_u8..)),
     ) {
-        let mut bytes = alike(count, key, value, step);
+        let mut bytes = uniform_batch(count, key, value, step);
         if let Some((at, mask)) = flip {
             let len = bytes.len() - 61;
             bytes[61 + at.index(len)] ^= mask;
         }
-        prop_assert_eq!(told_by_each(records(&bytes)), told_by_check(records(&bytes)));
+        prop_assert_eq!(summary_by_iteration(records(&bytes)), summary_by_check(records(&bytes)));
     }
 }

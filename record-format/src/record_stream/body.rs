@@ -65,7 +65,7 @@ impl<'w, 's> Body<'w, 's> {
     ) -> Result<PartialRecord, CorruptKind> {
         let partial = self.fields(context, size_bytes);
         self.tap.visit = None;
-        let passed = self.pass(self.left);
+        let passed = self.skip(self.left);
         if let Some(kind) = self.broken {
             return Err(kind);
         }
@@ -80,7 +80,7 @@ impl<'w, 's> Body<'w, 's> {
         context: RecordContext,
         size_bytes: usize,
     ) -> Result<PartialRecord, CorruptKind> {
-        self.cut(1, CorruptKind::RecordCut)?; // attributes
+        self.skip_or(1, CorruptKind::RecordCut)?; // attributes
         let timestamp = context.timestamp(self.varint(read_i64, 64)?);
         let timestamp = (timestamp != -1).then_some(Timestamp::new(timestamp));
         let offset = context.offset(self.varint(read_i32, 32)?);
@@ -91,7 +91,7 @@ impl<'w, 's> Body<'w, 's> {
             visit(RecordPiece::Start { offset, timestamp, key_bytes, rest_bytes });
         }
         self.tap.part = Part::Key;
-        self.pass(key_len)?;
+        self.skip(key_len)?;
         self.tap.part = Part::Rest;
         let value_bytes = self.field()?;
         self.headers()?;
@@ -111,7 +111,7 @@ impl<'w, 's> Body<'w, 's> {
         for _ in 0..count {
             let length = self.varint(read_i32, 32)?;
             let bad = self.bad_length(length);
-            self.cut(usize::try_from(length).map_err(|_negative| bad)?, bad)?;
+            self.skip_or(usize::try_from(length).map_err(|_negative| bad)?, bad)?;
             self.field()?;
         }
         Ok(())
@@ -120,7 +120,7 @@ impl<'w, 's> Body<'w, 's> {
     /// Skips a length-prefixed field and returns its length.
     fn field(&mut self) -> Result<Option<usize>, CorruptKind> {
         let len = self.length()?;
-        self.pass(len.unwrap_or(0))?;
+        self.skip(len.unwrap_or(0))?;
         Ok(len)
     }
 
@@ -132,12 +132,12 @@ impl<'w, 's> Body<'w, 's> {
     }
 
     /// Skips `len` bytes, or returns the error `or` if the record has fewer left.
-    fn cut(&mut self, len: usize, or: CorruptKind) -> Result<(), CorruptKind> {
-        if len > self.left { Err(or) } else { self.pass(len) }
+    fn skip_or(&mut self, len: usize, or: CorruptKind) -> Result<(), CorruptKind> {
+        if len > self.left { Err(or) } else { self.skip(len) }
     }
 
     /// Skips `len` bytes known to be within the record. Fails if the stream ends first.
-    pub(super) fn pass(&mut self, len: usize) -> Result<(), CorruptKind> {
+    pub(super) fn skip(&mut self, len: usize) -> Result<(), CorruptKind> {
         let mut missing = len;
         while missing > 0 {
             self.fill(1)?;

@@ -85,7 +85,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4096))]
 
     #[test]
-    fn both_ways_read_the_same(
+    fn fast_path_agrees_with_the_general_decoder(
         record in record(),
         next in vec(any::<u8>(), 0..20),
         cut in any::<proptest::sample::Index>(),
@@ -102,7 +102,7 @@ proptest! {
 }
 
 #[test]
-fn the_short_way_takes_what_is_common() {
+fn fast_path_accepts_common_encodings() {
     let value = sized(vec![b'v'; 100]);
     let long_time = vec![0x80, 0x80, 0x80, 0x80, 0x80, 0x01];
     for (timestamp, header_bytes) in [
@@ -124,7 +124,7 @@ fn the_short_way_takes_what_is_common() {
 }
 
 #[test]
-fn the_short_way_finds_the_next_record_behind_one_of_any_length() {
+fn fast_path_finds_the_end_of_records_of_any_length() {
     let lens = [0, 1, 20, 48, 49, 50, 63, 64, 100, 4000, 4090, 8170, 8184, 8185, 8186, 8191];
     for (key, value) in lens.iter().flat_map(|key| lens.map(|value| (*key, value))) {
         let fields = [sized(vec![b'k'; key]), sized(vec![b'v'; value])].concat();

@@ -180,7 +180,7 @@ impl Layout {
         if at.wrapping_add(1) == self.end && record.last() == Some(&0) {
             return Some((Headers::default(), next));
         }
-        Some((some_headers(record.get(index(at)..)?)?, next))
+        Some((read_headers(record.get(index(at)..)?)?, next))
     }
 }
 
@@ -197,10 +197,10 @@ impl Word {
     fn take2(&mut self) -> Option<u32> {
         let bits = self.bits;
         if bits & 0x80 == 0 {
-            return Some(self.eat(1, bits & 0x7f));
+            return Some(self.consume(1, bits & 0x7f));
         }
         if bits & 0x8000 == 0 {
-            return Some(self.eat(2, bits & 0x7f | bits >> 1 & 0x3f80));
+            return Some(self.consume(2, bits & 0x7f | bits >> 1 & 0x3f80));
         }
         None
     }
@@ -213,13 +213,13 @@ impl Word {
         }
         let bits = self.bits;
         if bits & 0x80_0000 == 0 {
-            return Some(self.eat(3, bits & 0x7f | bits >> 1 & 0x3f80 | bits >> 2 & 0x1f_c000));
+            return Some(self.consume(3, bits & 0x7f | bits >> 1 & 0x3f80 | bits >> 2 & 0x1f_c000));
         }
         None
     }
 
     #[inline]
-    fn eat(&mut self, bytes: u32, value: u64) -> u32 {
+    fn consume(&mut self, bytes: u32, value: u64) -> u32 {
         self.bits = self.bits.wrapping_shr(bytes.wrapping_mul(8));
         self.at = self.at.wrapping_add(bytes);
         u32::try_from(value).unwrap_or(u32::MAX)
@@ -291,7 +291,7 @@ pub(super) fn index(at: u32) -> usize {
 
 /// Validates headers that must fill `bytes` exactly.
 #[inline(never)]
-fn some_headers(bytes: &[u8]) -> Option<Headers<'_>> {
+fn read_headers(bytes: &[u8]) -> Option<Headers<'_>> {
     let (count, bytes) = header_length(bytes)?;
     if count & 1 != 0 {
         return None;
