@@ -2,7 +2,7 @@
 //!
 //! Run `cargo bench -p alluvium-cleaner -- [MIB] [CODEC]`. The workload has 200-byte values, a
 //! million uniformly distributed keys, a 128 MiB offset map and one thread. Both sides fsync.
-#![expect(clippy::print_stdout, reason = "a bench talks on its terminal")]
+#![expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 use std::fs::{self, File};
 use std::io;

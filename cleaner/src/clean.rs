@@ -25,6 +25,28 @@ use crate::verdicts::Verdicts;
 /// [`LogCleaner`](crate::LogCleaner).
 ///
 /// Source: `Cleaner` in Kafka.
+///
+/// # Examples
+///
+/// Estimating the space that compaction would reclaim, without modifying the log:
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use alluvium_cleaner::{CleanError, CleanOptions, Cleaner, CleanerConfig, Offline};
+/// use alluvium_record_format::{Offset, Timestamp};
+/// use alluvium_segment::Segment;
+///
+/// fn reclaimable_bytes(segments: &[Arc<Segment>], now: Timestamp) -> Result<u64, CleanError> {
+///     let end = segments.last().map_or(Offset::new(0), |active| active.base_offset());
+///     let options = CleanOptions::new(Offset::new(0), end, now).dry_run(true);
+///     let mut cleaner = Cleaner::new(CleanerConfig::new().map_bytes(16 << 20));
+///     let counts = cleaner.clean(segments, &options, &mut Offline)?.counts;
+///     Ok(counts.bytes_read.saturating_sub(counts.bytes_written))
+/// }
+/// # assert_eq!(reclaimable_bytes(&[], Timestamp::new(0))?, 0);
+/// # Ok::<(), CleanError>(())
+/// ```
 #[derive(Debug)]
 pub struct Cleaner {
     map: OffsetMap,
@@ -51,6 +73,7 @@ impl Progress {
 /// The result of a compaction run, or the predicted result of a dry run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "CleanerStats")]
 pub struct CleanReport {
     /// The first offset that is still dirty. Store it as the cleaner checkpoint.
     pub next_dirty_offset: Offset,
@@ -113,6 +136,7 @@ pub struct CleanedSegment {
 /// # Errors
 ///
 /// See [`Cleaner::clean`].
+#[doc(alias("compact", "doClean"))]
 pub fn clean(segments: &[Arc<Segment>], options: &CleanOptions) -> Result<CleanReport, CleanError> {
     Cleaner::new(CleanerConfig::new()).clean(segments, options, &mut Offline)
 }

@@ -12,9 +12,10 @@ use alluvium_sparse_index::IndexError;
 /// Segment groups that were already replaced stay replaced. All other segments are unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias = "LogCleaningException")]
 pub enum CleanError {
     /// A segment is corrupt. Retries fail until it is repaired.
-    #[error("cannot clean {}, which is corrupt", path.display())]
+    #[error("cannot compact corrupt segment {}", path.display())]
     #[non_exhaustive]
     Corrupt {
         /// Path of the segment's `.log` file.
@@ -34,17 +35,17 @@ pub enum CleanError {
         source: BuildError,
     },
     /// A segment could not be read, written or replaced.
-    #[error("a segment cannot be cleaned")]
+    #[error("cannot compact a segment")]
     #[non_exhaustive]
     Segment {
         /// The underlying error, which includes the path.
         source: SegmentError,
     },
     /// The offset map cannot hold any key. Increase its size or load factor.
-    #[error("the offset map has no room for a single key")]
+    #[error("the offset map is too small to hold a key; increase its size or load factor")]
     MapTooSmall,
     /// The offset map could not be allocated.
-    #[error("the system has not enough memory for the offset map")]
+    #[error("not enough memory for the offset map; reduce its size")]
     OutOfMemory,
     /// An operation on the open log failed.
     #[error(transparent)]
@@ -61,10 +62,10 @@ pub enum CleanError {
         source: ManagerError,
     },
     /// Compaction panicked, which is a bug in this library. The panic hook reports the message.
-    #[error("the cleaning panicked")]
+    #[error("compaction panicked")]
     Panicked,
     /// The host cancelled the run. The log is intact.
-    #[error("the cleaning was stopped")]
+    #[error("compaction was cancelled")]
     Stopped,
 }
 

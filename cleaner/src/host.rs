@@ -59,7 +59,7 @@ pub trait CleanHost {
 /// Never cancels. Deletes replaced files immediately, along with the producer snapshots of segments
 /// that were merged into another.
 #[derive(Clone, Copy, Debug, Default)]
-#[expect(clippy::exhaustive_structs, reason = "it holds nothing, and callers name it")]
+#[expect(clippy::exhaustive_structs, reason = "callers construct this unit struct")]
 pub struct Offline;
 
 impl CleanHost for Offline {
@@ -79,7 +79,7 @@ impl CleanHost for Offline {
 ///
 /// The caller can delete them later. Otherwise recovery deletes them at the next startup.
 #[derive(Clone, Copy, Debug, Default)]
-#[expect(clippy::exhaustive_structs, reason = "it holds nothing, and callers name it")]
+#[expect(clippy::exhaustive_structs, reason = "callers construct this unit struct")]
 pub struct LeaveOld;
 
 impl CleanHost for LeaveOld {

@@ -70,6 +70,7 @@ use uncleanable::Mark;
 /// # }
 /// ```
 #[derive(Debug)]
+#[doc(alias = "CleanerThread")]
 pub struct LogCleaner {
     shared: Arc<Shared>,
     crew: Crew,

@@ -47,6 +47,7 @@ use crate::memory::{Memory, ROW_BYTES};
 /// assert_eq!(map.last_offset(b"key"), Some(Offset::new(107)));
 /// assert_eq!(map.last_offset(b"other"), None);
 /// ```
+#[doc(alias = "SkimpyOffsetMap")]
 pub struct OffsetMap {
     hasher: KeyHasher,
     entries: Memory,
@@ -244,7 +245,7 @@ impl fmt::Debug for OffsetMap {
     clippy::cast_possible_truncation,
     clippy::cast_precision_loss,
     clippy::cast_sign_loss,
-    reason = "cut to a whole number, as Kafka cuts it"
+    reason = "truncates as Kafka does"
 )]
 fn kafka_capacity(slots: usize, load_factor: f64) -> usize {
     (slots as f64 * load_factor.clamp(0.0, 1.0)) as usize

@@ -203,6 +203,7 @@ impl CleanOptions {
 /// producers.insert(ProducerId::new(7), ProducerEpoch::new(0), Some(Offset::new(41)));
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "LastRecord")]
 pub struct ActiveProducers(HashMap<ProducerId, Last>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,6 +20,7 @@ use crate::options::CleanerConfig;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
+#[doc(alias = "CleanerConfig")]
 pub struct LogCleanerConfig {
     /// Number of cleaner threads (`log.cleaner.threads`). Defaults to 1.
     pub threads: usize,

@@ -17,6 +17,7 @@ use parking_lot::{Condvar, Mutex};
 /// uses it to pause compaction while it truncates, moves or deletes a log.
 ///
 /// Source: `LogCleanerManager` in Kafka.
+#[doc(alias = "LogCleanerManager")]
 pub struct CleanerGate {
     states: Mutex<HashMap<TopicPartition, State>>,
     changed: Condvar,

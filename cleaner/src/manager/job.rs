@@ -115,11 +115,11 @@ impl Shared {
                 Outcome::DiskFailed(Arc::new(error))
             }
             error if log.is_err() => {
-                tracing::info!(%partition, %error, "the log went before its cleaning ended");
+                tracing::info!(%partition, %error, "compaction cancelled: log is unavailable");
                 Outcome::Stopped
             }
             error if error.is_stop() && !is_missing => {
-                tracing::info!(%partition, %error, "the cleaning ended");
+                tracing::info!(%partition, %error, "compaction cancelled");
                 Outcome::Stopped
             }
             error => {

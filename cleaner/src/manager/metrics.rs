@@ -43,20 +43,20 @@ pub const DEAD_THREADS: &str = "log_cleaner_dead_threads";
 ///
 /// Call this after installing the recorder.
 pub fn describe_metrics() {
-    describe_counter!(CLEANINGS, "cleanings that came to their end");
-    describe_counter!(FAILURES, "cleanings that failed");
-    describe_counter!(BYTES_READ, "bytes read by cleaning");
-    describe_counter!(BYTES_WRITTEN, "bytes written by cleaning");
-    describe_counter!(RECORDS_DROPPED, "records dropped by cleaning");
-    describe_histogram!(CLEAN_SECONDS, "seconds that a cleaning took");
-    describe_gauge!(RECOPY_PERCENT, "percent of what was read that was written again");
-    describe_gauge!(BUFFER_PERCENT, "percent of the fullest offset map in use");
-    describe_gauge!(DELAY_SECONDS, "seconds by which a record is late for cleaning");
-    describe_gauge!(MAX_DIRTY_PERCENT, "percent of the filthiest log that is dirty");
-    describe_gauge!(SINCE_LAST_RUN_MS, "milliseconds since a cleaning began");
-    describe_gauge!(UNCLEANABLE, "logs that could not be cleaned");
-    describe_gauge!(UNCLEANABLE_BYTES, "dirty bytes of logs that could not be cleaned");
-    describe_gauge!(DEAD_THREADS, "cleaner threads that are missing");
+    describe_counter!(CLEANINGS, "completed compaction runs");
+    describe_counter!(FAILURES, "failed compaction runs");
+    describe_counter!(BYTES_READ, "bytes read by compaction");
+    describe_counter!(BYTES_WRITTEN, "bytes written by compaction");
+    describe_counter!(RECORDS_DROPPED, "records dropped by compaction");
+    describe_histogram!(CLEAN_SECONDS, "duration of a compaction run in seconds");
+    describe_gauge!(RECOPY_PERCENT, "bytes written as a percentage of bytes read");
+    describe_gauge!(BUFFER_PERCENT, "highest offset map utilization in percent");
+    describe_gauge!(DELAY_SECONDS, "longest delay past max.compaction.lag.ms in seconds");
+    describe_gauge!(MAX_DIRTY_PERCENT, "highest dirty ratio in percent");
+    describe_gauge!(SINCE_LAST_RUN_MS, "milliseconds since the last completed run started");
+    describe_gauge!(UNCLEANABLE, "uncleanable partitions");
+    describe_gauge!(UNCLEANABLE_BYTES, "dirty bytes of uncleanable partitions");
+    describe_gauge!(DEAD_THREADS, "configured cleaner threads that are not running");
     for name in [CLEANINGS, FAILURES, BYTES_READ, BYTES_WRITTEN, RECORDS_DROPPED] {
         counter!(name).increment(0);
     }

@@ -83,7 +83,7 @@ impl Shared {
         };
         let error: &dyn std::error::Error = &*reason;
         let next_try = mark.next_try.map(Timestamp::get);
-        tracing::error!(%partition, error, failures, next_try, "the log cannot be cleaned");
+        tracing::error!(%partition, error, failures, next_try, "marked the log uncleanable");
         marks.insert(partition.clone(), mark);
         reason
     }

@@ -1,4 +1,4 @@
-//! The logs of a broker with a cleaner, for tests.
+//! A test fixture with a log manager and a cleaner.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,12 +20,12 @@ use crate::support::{NOW, Pair, batch, records_of};
 type Rule = Box<dyn FnMut(&IoCall<'_>) -> IoVerdict + Send>;
 type Watch = Box<dyn FnOnce() + Send>;
 
-/// Decides on the system calls of the logs.
+/// Injects faults into the logs' system calls.
 #[derive(Default)]
 pub(crate) struct Faults(Mutex<Option<Rule>>, Mutex<Option<Watch>>);
 
 impl Faults {
-    /// Runs before the next call that the rule fails, and may make others.
+    /// Runs `watch` once, just before the next injected failure. It may do I/O itself.
     pub(crate) fn before_failure(&self, watch: impl FnOnce() + Send + 'static) {
         *self.1.lock().unwrap() = Some(Box::new(watch));
     }
@@ -38,7 +38,7 @@ impl Faults {
         *self.rule() = None;
     }
 
-    /// Also after a rule that panicked.
+    /// Locks the rule, ignoring poisoning by a rule that panicked.
     fn rule(&self) -> MutexGuard<'_, Option<Rule>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -57,7 +57,7 @@ impl IoHook for Faults {
     }
 }
 
-/// Some disks with logs, a cleaner, and a clock that a test moves.
+/// Log directories, a cleaner and a manual clock.
 pub(crate) struct Broker {
     pub(crate) cleaner: LogCleaner,
     pub(crate) logs: LogManager,
@@ -69,7 +69,7 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    /// On so many disks; every log is compacted as soon as it is dirty at all.
+    /// Creates `disks` log directories. Any dirty log is eligible for compaction.
     pub(crate) fn new(disks: usize) -> Self {
         Self::with(disks, compacted())
     }
@@ -83,7 +83,7 @@ impl Broker {
         broker
     }
 
-    /// Started on directories that may hold logs.
+    /// Starts on directories that may already contain logs.
     pub(crate) fn at(dirs: Vec<PathBuf>, defaults: LogConfigBuilder) -> Self {
         let clock = Arc::new(ManualClock::new(Timestamp::new(NOW)));
         let faults: Arc<Faults> = Arc::default();
@@ -105,12 +105,12 @@ impl Broker {
         Self { cleaner, logs, gate, clock, faults, dirs, root: None }
     }
 
-    /// Closes everything and starts again on the same disks.
+    /// Shuts down cleanly and starts again on the same directories.
     pub(crate) fn restart(self) -> Self {
         self.restart_after(|| ())
     }
 
-    /// As [`restart`](Self::restart), with something done in between.
+    /// Like [`restart`](Self::restart), running `work` while the broker is down.
     pub(crate) fn restart_after(self, work: impl FnOnce()) -> Self {
         let Self { cleaner, logs, dirs, root, .. } = self;
         drop(cleaner);
@@ -121,8 +121,7 @@ impl Broker {
         broker
     }
 
-    /// A log with so many dirty segments, each with one record of the same key, and a log end
-    /// that is rolled off.
+    /// Appends `segments` sealed segments to a log, each with one record of the same key.
     pub(crate) fn dirty(&self, number: i32, segments: usize) -> Log {
         let log = self.logs.get_or_create(&t(number), &NewLog::new()).unwrap();
         for value in 0..segments {
@@ -132,7 +131,7 @@ impl Broker {
         log
     }
 
-    /// What `cleaner-offset-checkpoint` of a disk says of a log.
+    /// Reads a partition's entry from a directory's `cleaner-offset-checkpoint`.
     pub(crate) fn checkpoint(&self, disk: usize, partition: &TopicPartition) -> Option<i64> {
         let dir = &self.dirs[disk - 1];
         let read = OffsetCheckpoint::read(&Io::new(), CheckpointKind::Cleaner, dir).unwrap();
@@ -146,7 +145,7 @@ impl Broker {
     }
 }
 
-/// Starts the logs in these directories with nobody that cleans them.
+/// Starts a log manager with no cleaner.
 pub(crate) fn without_cleaner(dirs: &[PathBuf]) -> LogManager {
     let options = LogManager::options(config(dirs.to_vec(), compacted()));
     options.background(Arc::new(Inline::default())).start().unwrap().0
@@ -161,7 +160,7 @@ fn config(dirs: Vec<PathBuf>, defaults: LogConfigBuilder) -> BrokerConfig {
         .unwrap()
 }
 
-/// The names in the directory of a log, sorted.
+/// Returns the sorted file names in a log's directory.
 pub(crate) fn files(log: &Log) -> Vec<String> {
     let entries = fs::read_dir(log.dir().path()).unwrap();
     let mut names: Vec<_> =
@@ -170,7 +169,7 @@ pub(crate) fn files(log: &Log) -> Vec<String> {
     names
 }
 
-/// What the cleaner of tests is told.
+/// Returns the cleaner configuration for tests.
 pub(crate) fn settings() -> LogCleanerConfig {
     LogCleanerConfig::new()
         .dedupe_buffer_bytes(1 << 20)
@@ -178,7 +177,7 @@ pub(crate) fn settings() -> LogCleanerConfig {
         .retry(RetryPolicy::doubling(1000, 4000))
 }
 
-/// Compacted as soon as anything is dirty; nothing is kept for later.
+/// Returns a topic configuration with no dirty ratio threshold and no deletion delays.
 pub(crate) fn compacted() -> LogConfigBuilder {
     LogConfig::builder()
         .cleanup_policy(CleanupPolicy::COMPACT)
@@ -193,7 +192,7 @@ pub(crate) fn t(number: i32) -> TopicPartition {
     TopicPartition::new("t", number)
 }
 
-/// Appends a batch, and commits it at once.
+/// Appends a batch and advances the high watermark past it.
 pub(crate) fn append(log: &Log, pairs: &[Pair<'_>]) -> i64 {
     let mut bytes = batch(0, pairs);
     let request = LeaderRequest::new(LeaderEpoch::new(0));
@@ -202,7 +201,7 @@ pub(crate) fn append(log: &Log, pairs: &[Pair<'_>]) -> i64 {
     appended.first_offset.unwrap().get()
 }
 
-/// The last value of every key, as a consumer finds it that reads from `from` on.
+/// Consumes the log up to the high watermark and returns the latest value of each key.
 pub(crate) fn values(log: &Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut values = BTreeMap::new();
     let mut next = log.log_start_offset();
@@ -213,7 +212,7 @@ pub(crate) fn values(log: &Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let mut bytes = Vec::new();
         slice.read_to(&mut bytes).unwrap();
         for entry in Entries::new(&bytes, Position::new(0)).map_while(Result::ok) {
-            let Entry::Batch(batch) = entry else { panic!("an old format") };
+            let Entry::Batch(batch) = entry else { panic!("unexpected legacy entry") };
             batch.verify_crc().unwrap();
             next = batch.header().next_offset();
             for record in records_of(&batch) {

@@ -1,4 +1,4 @@
-//! Which log is cleaned, how far, and what is written down about it.
+//! Log selection, the cleanable range and the cleaner checkpoint.
 
 use std::sync::{Arc, Mutex};
 
@@ -46,7 +46,7 @@ fn a_log_is_left_alone_until_it_is_dirty_enough() {
     let broker = Broker::with(1, compacted().min_cleanable_dirty_ratio(0.5));
     let log = broker.dirty(0, 4);
     assert!(!broker.cleaner.tick().is_idle());
-    // One record is left clean; as much again is half of it, and not more than half.
+    // One clean and one dirty record give a ratio of exactly 0.5, which is not enough.
     append(&log, &[("k", Some("9"))]);
     log.roll().unwrap();
     assert!(broker.cleaner.tick().is_idle());
@@ -58,7 +58,7 @@ fn a_log_is_left_alone_until_it_is_dirty_enough() {
 #[test]
 fn young_records_stay_out_of_reach() {
     let broker = Broker::with(1, compacted().min_compaction_lag_ms(NOW.unsigned_abs()));
-    // Records have the time 1000.
+    // The records have timestamp 1000.
     broker.dirty(0, 2);
     assert!(broker.cleaner.tick().is_idle());
     broker.clock.advance_ms(1000);
@@ -91,7 +91,7 @@ fn the_cleaner_runs_the_retention_of_compacted_logs() {
     let log = broker.dirty(0, 3);
     let round = broker.cleaner.tick();
     assert!(!round.is_idle());
-    assert_eq!(round.segments_deleted, 1); // all three were one by then
+    assert_eq!(round.segments_deleted, 1); // the three segments were merged first
     assert_eq!(bases(&log), [3]);
     assert_eq!(log.log_start_offset(), Offset::new(3));
 }
@@ -106,7 +106,7 @@ fn a_cleaner_that_does_not_work_leaves_retention_to_the_log_manager() {
     assert_eq!(bases(&log), [3]);
 }
 
-/// FR-097, case 1: the segment with the high watermark does not count.
+/// The segment that contains the high watermark is not cleanable.
 #[test]
 fn what_is_not_committed_replaces_nothing() {
     let broker = Broker::new(1);
@@ -120,7 +120,7 @@ fn what_is_not_committed_replaces_nothing() {
     assert_eq!(broker.checkpoint(1, &t(0)), Some(1));
 }
 
-/// FR-097, case 2: records are deleted up into the active segment.
+/// `DeleteRecords` can move the log start offset into the active segment.
 #[test]
 fn a_log_start_in_the_active_segment_leaves_nothing_to_clean() {
     let both = CleanupPolicy::COMPACT_AND_DELETE;
@@ -135,7 +135,7 @@ fn a_log_start_in_the_active_segment_leaves_nothing_to_clean() {
     assert!(broker.cleaner.uncleanable().is_empty());
 }
 
-/// FR-097, case 3: the checkpoint lies in the active segment.
+/// A checkpoint past the last sealed segment is valid and must not be reset.
 #[test]
 fn a_checkpoint_in_the_active_segment_leaves_nothing_to_clean() {
     let broker = Broker::new(1);
@@ -201,7 +201,7 @@ fn a_truncation_lowers_the_checkpoint_to_the_base_of_the_active_segment() {
     broker.cleaner.tick();
     assert_eq!(broker.checkpoint(1, &t(0)), Some(6));
     broker.logs.truncate_to(&t(0), Offset::new(5)).unwrap();
-    // All sealed segments had become one, which takes new records now.
+    // The merged segment is now the active segment.
     assert_eq!(log.segments().last().unwrap().0, Offset::new(0));
     assert_eq!(broker.checkpoint(1, &t(0)), Some(0));
     append(&log, &[("k", Some("new"))]);
@@ -210,7 +210,8 @@ fn a_truncation_lowers_the_checkpoint_to_the_base_of_the_active_segment() {
     assert_eq!(values(&log)[&b"k"[..]], b"new");
 }
 
-/// A kill in between left the old checkpoint: new records below it counted as clean.
+/// In the opposite order, a crash in between would make new records below the old checkpoint count
+/// as clean.
 #[test]
 fn a_truncation_lowers_the_checkpoint_before_it_cuts() {
     let broker = Broker::new(1);

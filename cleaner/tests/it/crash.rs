@@ -1,4 +1,4 @@
-//! A crash after every system call of a cleaning, and the start that follows.
+//! Crashes compaction after each system call and checks the recovered log.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,7 @@ use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
 use crate::broker::{Broker, append, bases, compacted, t, values, without_cleaner};
 use crate::support::{Fixture, NOW, aborted, batch, config, marker, options, transactional};
 
-/// Lets so many changes through, and then none: the process is gone.
+/// Simulates a crash: allows `left` modifying system calls and fails all later ones.
 pub(crate) struct Crash {
     pub(crate) left: AtomicUsize,
 }
@@ -34,7 +34,7 @@ impl IoHook for Crash {
     }
 }
 
-/// A log of four sealed segments that become two, with an aborted transaction.
+/// Writes four sealed segments that form two groups and contain an aborted transaction.
 fn fill(fixture: &Fixture) -> CleanOptions {
     fixture.sealed(0, &[batch(0, &[("a", Some("1")), ("b", Some("1"))])]);
     fixture.sealed(2, &[batch(2, &[("c", Some("1"))]), transactional(3, 5, &[("d", Some("no"))])]);
@@ -46,7 +46,7 @@ fn fill(fixture: &Fixture) -> CleanOptions {
     options(0, 8).segment_bytes(in_two).high_watermark(Offset::new(8))
 }
 
-/// A log whose first segment has no batch that fits its name, as cleaners of old have left them.
+/// Writes a segment in which every relative offset overflows, as old Kafka cleaners could.
 fn fill_overflowed(fixture: &Fixture) -> CleanOptions {
     fixture.sealed(0, &[]);
     let log = [
@@ -66,7 +66,7 @@ fn fill_overflowed(fixture: &Fixture) -> CleanOptions {
 /// The first offset that does not fit into segment 0.
 const FAR: i64 = i32::MAX as i64 + 1;
 
-/// Starts on what a crash left. Nothing is known to be durable, or everything is.
+/// Recovers the log. `is_unclean` puts the recovery point at its start instead of its end.
 pub(crate) fn start(log_dir: &Path, io: Io, end: i64, is_unclean: bool) -> Fixture {
     let fixture = Fixture::at(log_dir, io);
     let mut settings = LoadConfig::new(Timestamp::new(NOW)).segment(config());
@@ -79,8 +79,8 @@ pub(crate) fn start(log_dir: &Path, io: Io, end: i64, is_unclean: bool) -> Fixtu
     fixture
 }
 
-/// Cleans the log that `fill` makes, with a crash after every step and a start behind it.
-/// `mixes` are the offsets up to which the log may be new and from which on old.
+/// Compacts the log written by `fill`, crashing and recovering after each step. `mixes` lists the
+/// allowed boundaries between compacted and original batches.
 fn crash_at_every_step(
     fill: fn(&Fixture) -> CleanOptions,
     (end, mixes): (i64, &[i64]),
@@ -113,7 +113,7 @@ fn crash_at_every_step(
         if outcome.is_ok() {
             return steps;
         }
-        // And the next cleaning ends where an undisturbed one does.
+        // Another run must reach the same result as an uninterrupted one.
         started.clean(&options).unwrap();
         assert_eq!(started.values(), values, "after {steps} steps and a cleaning");
         assert_eq!(started.batches(), after, "after {steps} steps and a cleaning");
@@ -129,7 +129,7 @@ fn after_a_crash_at_any_step_the_log_holds_the_same_values() {
     }
 }
 
-/// FR-075: no batch fits its segment, so the new segments lie under other names.
+/// Every relative offset overflows, so the new segments get different base offsets.
 #[test]
 fn after_a_crash_at_any_step_an_overflowed_segment_is_there_once() {
     for is_unclean in [true, false] {
@@ -139,7 +139,7 @@ fn after_a_crash_at_any_step_an_overflowed_segment_is_there_once() {
     }
 }
 
-/// The same through a log in service: with its checkpoint, and files that go later.
+/// Uses an open log, which adds the checkpoint and delayed file deletion.
 #[test]
 fn after_a_crash_at_any_step_a_broker_finds_the_same_values() {
     let mut steps = 0;
@@ -172,8 +172,8 @@ fn after_a_crash_at_any_step_a_broker_finds_the_same_values() {
     assert!(steps > 20, "only {steps} steps");
 }
 
-/// What was cut before there was a cleaner was lower in its memory alone: the file went on to say
-/// that new records are clean.
+/// Truncation must persist the lowered checkpoint even without a cleaner. Otherwise new records
+/// would count as clean after a crash.
 #[test]
 fn a_key_stays_deleted_that_is_deleted_after_a_cut_before_there_is_a_cleaner() {
     let root = tempfile::tempdir().unwrap();
@@ -212,8 +212,8 @@ fn a_key_stays_deleted_that_is_deleted_after_a_cut_before_there_is_a_cleaner() {
     assert_eq!(values(&log).into_iter().collect::<Vec<_>>(), [(b"k".to_vec(), b"7".to_vec())]);
 }
 
-/// Each group is as it was before or as it is after: up to some offset the batches are new, from
-/// there on old.
+/// Asserts that batches are compacted up to one of the boundaries in `mixes` and unchanged after
+/// it.
 fn assert_wholly(
     found: &[(i64, i64, i32)],
     before: &[(i64, i64, i32)],

@@ -1,4 +1,4 @@
-//! FR-099: one bad log never stops the others.
+//! A failing log must not stop compaction of the others.
 
 use std::error::Error;
 use std::fs;
@@ -25,13 +25,13 @@ fn is_in(path: &Path, name: &str) -> bool {
     path.parent().is_some_and(|parent| parent.ends_with(name))
 }
 
-/// Whether a cleaning of this log makes its first file.
+/// Returns `true` if `call` creates a `.log.cleaned` file in the partition `name`.
 fn is_new_log(call: &IoCall<'_>, name: &str) -> bool {
     matches!(call, IoCall::Open { path, create: true, .. }
         if is_in(path, name) && path.to_string_lossy().ends_with(".log.cleaned"))
 }
 
-/// FR-099, FR-079: it fails in the scan.
+/// The failure is a CRC mismatch in a sealed segment.
 #[test]
 fn a_damaged_log_is_marked_and_the_others_are_cleaned() {
     let broker = Broker::new(1);
@@ -95,7 +95,7 @@ fn a_damaged_log_that_is_deleted_is_no_longer_told_of() {
     assert!(broker.cleaner.uncleanable().is_empty());
 }
 
-/// FR-099: it fails in choosing, as what says how old its records are cannot be read.
+/// The failure happens during log selection, when reading timestamps.
 #[test]
 fn a_log_that_cannot_even_be_looked_at_does_not_keep_the_others_from_being_chosen() {
     let broker = Broker::with(2, compacted().max_compaction_lag_ms(1));
@@ -111,12 +111,12 @@ fn a_log_that_cannot_even_be_looked_at_does_not_keep_the_others_from_being_chose
     broker.faults.clear();
     assert_eq!(round.partition, Some(t(1)));
     assert_eq!(values(&good)[&b"k"[..]], b"1");
-    // A disk that fails is offline, not a log that is marked.
+    // An I/O error takes the directory offline instead of marking the log uncleanable.
     assert_eq!(broker.cleaner.stats().failures, 1);
     assert_eq!(broker.logs.offline_dirs().len(), 1);
 }
 
-/// FR-099: it fails in the swap.
+/// The failure happens while renaming the cleaned segments.
 #[test]
 fn a_disk_that_fails_in_the_swap_goes_offline_alone() {
     let broker = Broker::new(2);
@@ -154,7 +154,7 @@ fn a_checkpoint_that_cannot_be_written_takes_its_disk_offline() {
     assert_eq!(broker.logs.offline_dirs().len(), 1);
 }
 
-/// FR-099: the policy changes during a round.
+/// `cleanup.policy` changes during a run.
 #[test]
 fn a_log_that_is_no_longer_compacted_ends_its_cleaning_and_leaves_no_file() {
     let broker = Broker::new(1);
@@ -176,7 +176,7 @@ fn a_log_that_is_no_longer_compacted_ends_its_cleaning_and_leaves_no_file() {
     broker.faults.clear();
 }
 
-/// A file that somebody removed is no reason to begin anew at once, for ever.
+/// An externally deleted file must not cause an endless retry loop.
 #[test]
 fn a_log_with_a_missing_file_is_marked_and_the_others_are_cleaned() {
     let broker = Broker::new(1);
@@ -192,14 +192,14 @@ fn a_log_with_a_missing_file_is_marked_and_the_others_are_cleaned() {
     assert!(broker.cleaner.tick().is_idle());
 }
 
-/// Left in place, the name of an unfinished file would undo a later swap at the next start.
+/// A leftover `.cleaned` file would make recovery roll back a later swap.
 #[test]
 fn a_panic_in_the_middle_of_a_group_leaves_no_file_of_it() {
     let broker = Broker::new(1);
     let log = broker.dirty(0, 3);
     broker.faults.set(|call| match call {
         IoCall::Write { path, .. } if path.to_string_lossy().ends_with(".log.cleaned") => {
-            std::panic::resume_unwind(Box::new("a fault of the library"))
+            std::panic::resume_unwind(Box::new("injected panic"))
         }
         _ => IoVerdict::Proceed,
     });
@@ -217,7 +217,7 @@ fn a_panic_in_one_log_marks_it_and_the_others_are_cleaned() {
     let fuse = Arc::clone(&armed);
     broker.faults.set(move |call| {
         if is_new_log(call, "t-0") && fuse.swap(0, Ordering::Relaxed) == 1 {
-            std::panic::resume_unwind(Box::new("a fault of the library"));
+            std::panic::resume_unwind(Box::new("injected panic"));
         }
         IoVerdict::Proceed
     });

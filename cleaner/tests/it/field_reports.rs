@@ -1,4 +1,4 @@
-//! Faults from the field.
+//! Regression tests for compaction failures reported in production Kafka clusters.
 
 use std::fs;
 
@@ -22,7 +22,7 @@ fn bomb() -> Vec<u8> {
     builder.finish().unwrap().to_vec()
 }
 
-/// FR-018: the ceiling holds for each record, and one below it is cleaned.
+/// The decompression limit applies to each record.
 #[test]
 fn a_record_above_the_ceiling_ends_the_cleaning_and_one_below_is_kept() {
     let fixture = Fixture::new();
@@ -37,7 +37,7 @@ fn a_record_above_the_ceiling_ends_the_cleaning_and_one_below_is_kept() {
     assert_eq!(report.counts.records_written, 1);
 }
 
-/// FR-047, case 3.
+/// A preallocated `.cleaned` file would end in zeros, which readers treat as corruption.
 #[test]
 fn a_cleaned_file_has_no_zero_tail_where_segments_are_preallocated() {
     let fixture = Fixture::new();
@@ -49,7 +49,7 @@ fn a_cleaned_file_has_no_zero_tail_where_segments_are_preallocated() {
     assert_eq!(fixture.files()["00000000000000000000.log"], kept);
 }
 
-/// FR-069: what an interrupted cleaning left does not get into the next one.
+/// Files left by an interrupted run must not leak into the next one.
 #[test]
 fn leftovers_of_an_earlier_cleaning_are_replaced() {
     let fixture = Fixture::new();
@@ -65,7 +65,7 @@ fn leftovers_of_an_earlier_cleaning_are_replaced() {
     assert!(!fixture.names().contains(&"00000000000000000000.txnindex".into()));
 }
 
-/// FR-075: offsets that do not fit into one segment.
+/// Old Kafka cleaners could write segments whose relative offsets overflow 32 bits.
 #[test]
 fn a_segment_whose_offsets_overflow_splits_and_cleans() {
     let fixture = Fixture::new();
@@ -83,7 +83,7 @@ fn a_segment_whose_offsets_overflow_splits_and_cleans() {
     assert_eq!(offsets(&fixture.records()), [1, far, far + 1]);
 }
 
-/// FR-075: not even the first batch fits.
+/// Even the first batch overflows the segment's relative offsets.
 #[test]
 fn a_segment_whose_first_batch_overflows_moves_to_that_batch() {
     let fixture = Fixture::new();
@@ -97,7 +97,7 @@ fn a_segment_whose_first_batch_overflows_moves_to_that_batch() {
     assert_eq!(offsets(&fixture.records()), [far]);
 }
 
-/// FR-079.
+/// Rewriting a corrupt batch would hide the corruption under a new CRC.
 #[test]
 fn damage_in_sealed_data_ends_the_cleaning_and_keeps_the_files() {
     let fixture = Fixture::new();
@@ -110,7 +110,7 @@ fn damage_in_sealed_data_ends_the_cleaning_and_keeps_the_files() {
     bytes[at] ^= 1;
     fs::write(&path, bytes).unwrap();
     let before = fixture.files();
-    // In the dirty part, and before it.
+    // In the dirty range, then in the clean range.
     for first_dirty in [0, 2] {
         let error = fixture.clean(&options(first_dirty, 3)).unwrap_err();
         assert!(error.is_corruption(), "{error:?}");
@@ -122,7 +122,7 @@ fn damage_in_sealed_data_ends_the_cleaning_and_keeps_the_files() {
     }
 }
 
-/// FR-079: no checksum covers the base offset.
+/// The CRC does not cover the base offset.
 #[test]
 fn offsets_that_fall_or_leave_the_segment_end_the_cleaning() {
     for (at, bit) in [(0, 0x40), (7, 0x08)] {
@@ -140,7 +140,7 @@ fn offsets_that_fall_or_leave_the_segment_end_the_cleaning() {
     }
 }
 
-/// FR-090.
+/// Empty batches must not accumulate when a producer reuses sequence numbers.
 #[test]
 fn a_producer_that_always_begins_at_sequence_0_leaves_one_batch() {
     let fixture = Fixture::new();
@@ -168,7 +168,7 @@ fn a_producer_that_always_begins_at_sequence_0_leaves_one_batch() {
     assert_eq!(fixture.batches(), [(100, 100, 1)]);
 }
 
-/// FR-091: data and marker in groups of their own.
+/// A transaction's data and its marker are in different groups.
 #[test]
 fn a_marker_stays_while_data_in_another_group_is_left() {
     let fixture = Fixture::new();
@@ -186,7 +186,7 @@ fn a_marker_stays_while_data_in_another_group_is_left() {
     assert_eq!(fixture.committed(), before);
 }
 
-/// FR-091: the map is full in the middle of a segment with an aborted transaction behind.
+/// The map fills up in the middle of a segment, before an aborted transaction.
 #[test]
 fn aborted_data_beyond_a_full_map_does_not_turn_committed() {
     let fixture = Fixture::new();
@@ -211,7 +211,7 @@ fn aborted_data_beyond_a_full_map_does_not_turn_committed() {
     assert_eq!(fixture.committed(), before);
 }
 
-/// FR-093.
+/// Merging must not overflow relative offsets or leave empty segments behind.
 #[test]
 fn groups_stay_within_reach_of_their_base_and_empty_segments_vanish() {
     let fixture = Fixture::new();
@@ -230,7 +230,7 @@ fn groups_stay_within_reach_of_their_base_and_empty_segments_vanish() {
     assert_eq!(fixture.bases(), [0, 2_147_483_700, 4_294_967_500]);
 }
 
-/// FR-094: nothing is compressed again that loses no record, so nothing grows.
+/// Recompressing an unchanged batch at the default level could make the output larger.
 #[test]
 fn batches_without_duplicates_keep_their_compressed_bytes() {
     let fixture = Fixture::new();
@@ -264,7 +264,7 @@ fn batches_without_duplicates_keep_their_compressed_bytes() {
     assert_eq!(offsets(&fixture.records()), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12]);
 }
 
-/// FR-096.
+/// Consumers and recovery must still reach the log end offset.
 #[test]
 fn the_end_offset_survives_a_cleaning_that_drops_the_last_records() {
     let fixture = Fixture::new();
@@ -282,7 +282,7 @@ fn the_end_offset_survives_a_cleaning_that_drops_the_last_records() {
     assert_eq!(fixture.segments().last().unwrap().next_offset().unwrap(), end);
 }
 
-/// FR-096: the last batch is known by its range, and not by the records that are left.
+/// The last batch is identified by its offset range, not by its remaining records.
 #[test]
 fn a_last_batch_with_a_record_in_its_middle_keeps_its_range() {
     let fixture = Fixture::new();
@@ -295,7 +295,7 @@ fn a_last_batch_with_a_record_in_its_middle_keeps_its_range() {
     assert_eq!(fixture.batches(), [(15, 29, 1), (30, 30, 1)]);
 }
 
-/// FR-097: nothing at or above the first uncleanable offset counts; an empty range is no work.
+/// Records at or after the first uncleanable offset are ignored. An empty range is a no-op.
 #[test]
 fn records_above_the_range_replace_nothing() {
     let fixture = Fixture::new();
@@ -313,7 +313,7 @@ fn records_above_the_range_replace_nothing() {
     }
 }
 
-/// Stops at the first report of progress that comes after a write.
+/// A host that cancels after the given number of progress reports.
 struct Stopping(u32);
 
 impl CleanHost for Stopping {
@@ -327,7 +327,7 @@ impl CleanHost for Stopping {
     }
 }
 
-/// FR-099: a log that is deleted or no longer compacted ends the cleaning within a chunk.
+/// Cancellation takes effect at the next progress report.
 #[test]
 fn a_stopped_cleaning_removes_what_it_wrote() {
     let fixture = Fixture::new();

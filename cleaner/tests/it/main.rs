@@ -1,4 +1,4 @@
-//! Compaction of lists of segments, as a user of the crate sees it.
+//! Integration tests for log compaction.
 
 mod broker;
 mod choosing;

@@ -1,5 +1,4 @@
-//! Batches that cannot be what they say they are, under a right checksum: the cleaning ends, and
-//! nothing changes.
+//! Invalid batches with a valid CRC must fail compaction and leave the files unchanged.
 
 use std::fs;
 
@@ -10,7 +9,7 @@ use alluvium_record_format::{
 
 use crate::support::{Fixture, batch, options};
 
-/// A log with these batches in these segments, whether they belong there or not.
+/// Writes the given batches to segment files without validating them.
 fn log(segments: &[(i64, &[Vec<u8>])]) -> Fixture {
     let fixture = Fixture::new();
     for (base, batches) in segments {
@@ -20,20 +19,20 @@ fn log(segments: &[(i64, &[Vec<u8>])]) -> Fixture {
     fixture
 }
 
-/// A batch of this many records with different keys.
+/// Builds a batch of `count` records with distinct keys.
 fn records(base: i64, count: usize) -> Vec<u8> {
     let keys: Vec<_> = (0..count).map(|index| format!("{base}-{index}")).collect();
     let pairs: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("v"))).collect();
     batch(base, &pairs)
 }
 
-/// The same batch with another last offset, under a checksum that agrees.
+/// Overwrites the last offset delta and recomputes the CRC.
 fn ending(mut bytes: Vec<u8>, last_offset_delta: i32) -> Vec<u8> {
     bytes[23..27].copy_from_slice(&last_offset_delta.to_be_bytes());
     signed(bytes)
 }
 
-/// The same batch, said to hold no record.
+/// Sets the record count to zero and recomputes the CRC.
 fn uncounted(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes[57..61].fill(0);
     signed(bytes)
@@ -45,8 +44,8 @@ fn signed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// The cleaning, also a dry one, ends with damage of this offset at the byte of this segment, and
-/// changes nothing.
+/// Asserts that both a dry run and a real run report `offset` as out of range and change nothing.
+/// `place` is the expected segment base offset and byte position.
 fn refuses(fixture: &Fixture, options: CleanOptions, place: (i64, usize), offset: i64) {
     refuses_as(CorruptKind::out_of_range(offset), fixture, options, place);
 }
@@ -82,7 +81,7 @@ fn a_first_segment_that_lies_about_its_base_ends_the_cleaning() {
     let fixture = log(&[(10, &[records(0, 5)]), (20, &[])]);
     refuses(&fixture, options(10, 20), (10, 0), 0);
     refuses(&fixture, options(0, 20), (10, 0), 0);
-    // A batch that reaches into its segment from below.
+    // A batch that straddles the segment's base offset.
     let fixture = log(&[(10, &[records(5, 10)]), (20, &[])]);
     refuses(&fixture, options(10, 20), (10, 0), 5);
 }
@@ -106,7 +105,7 @@ fn a_batch_that_ends_below_its_begin_ends_the_cleaning() {
     let at = sound.len();
     let fixture = log(&[(10, &[sound, later]), (20, &[records(20, 1)]), (30, &[])]);
     refuses(&fixture, options(10, 30), (10, at), 13);
-    // Before the dirty part.
+    // In the clean range.
     refuses(&fixture, options(20, 30), (10, at), 13);
 }
 
@@ -119,20 +118,20 @@ fn a_batch_that_begins_within_the_one_before_ends_the_cleaning() {
     refuses(&fixture, options(20, 30), (0, at), 5);
 }
 
-/// Readers pass over its payload, and so would the cleaning: the records would go without a word.
+/// Readers skip the payload, so compaction would otherwise discard the records silently.
 #[test]
 fn a_batch_that_counts_no_record_and_holds_some_ends_the_cleaning() {
     let hidden = [records(0, 10), uncounted(records(10, 10))];
     let at = hidden[0].len() + 57;
     let fixture = log(&[(0, &hidden), (20, &[records(20, 10)]), (30, &[])]);
     let kind = CorruptKind::record_count(0);
-    // In the dirty part, and in the clean one.
+    // In the dirty range, then in the clean range.
     refuses_as(kind, &fixture, options(0, 30), (0, at));
     refuses_as(kind, &fixture, options(20, 30), (0, at));
     refuses_as(kind, &fixture, options(15, 30), (0, at));
 }
 
-/// What a cleaning leaves of a batch for its producer's sake.
+/// Compaction leaves such empty batches to preserve producer state.
 #[test]
 fn a_batch_that_counts_no_record_and_holds_none_is_cleaned() {
     let mut empty = uncounted(records(10, 10))[..61].to_vec();
@@ -141,7 +140,7 @@ fn a_batch_that_counts_no_record_and_holds_none_is_cleaned() {
     fixture.clean(&options(0, 20)).unwrap();
 }
 
-/// A batch of one record that has these bytes behind its length.
+/// Builds a batch of one record with the given raw body.
 fn of_record(base: i64, codec: Codec, body: &[u8]) -> Vec<u8> {
     let record = [varint(body.len()).as_slice(), body].concat();
     let mut bytes = records(base, 1)[..61].to_vec();
@@ -167,7 +166,7 @@ fn varint(length: usize) -> Vec<u8> {
     bytes
 }
 
-/// What a reader of whole records finds in a batch at this byte.
+/// Returns the error that the record iterator reports for a batch at position `at`.
 fn damage_of(batch: &[u8], at: usize) -> Corruption {
     let at = Position::new(u32::try_from(at).unwrap());
     let batch = Batch::parse(batch, at).unwrap();
@@ -179,16 +178,16 @@ fn damage_of(batch: &[u8], at: usize) -> Corruption {
 
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-/// Records that are dropped for their keys are read to their end all the same.
+/// Superseded records are fully validated too.
 #[test]
 fn a_record_with_damage_behind_its_key_ends_the_cleaning() {
-    let value = vec![0; 5 << 20]; // its payload is not held
+    let value = vec![0; 5 << 20]; // large enough to be streamed
     let large = [&[0, 0, 0, 2, b'k'], varint(value.len()).as_slice(), &value, &[0, 7]].concat();
     let bodies: [&[u8]; 6] = [
         &[0, 0, 0, 2, b'k', 2, b'v', 1],       // a negative header count
         &[0, 0, 0, 2, b'k', 2, b'v', 2, 1, 1], // a negative header key length
-        &[0, 0, 0, 2, b'k', 2, b'v', 0, 7, 7], // bytes behind the headers
-        &[0, 0, 0, 3, 2, b'v', 0, 7],          // bytes behind those of a null key
+        &[0, 0, 0, 2, b'k', 2, b'v', 0, 7, 7], // bytes after the headers
+        &[0, 0, 0, 3, 2, b'v', 0, 7],          // the same, with a null key
         &[0, 0, 0, 2, b'k', 1, 2, 2, b'h', 8, b'v'], // a header beyond the end of a tombstone
         &large,
     ];
@@ -199,13 +198,13 @@ fn a_record_with_damage_behind_its_key_ends_the_cleaning() {
         let at = damage.position().get() as usize;
         let later = [batch(20, &[("k", Some("later"))]), records(21, 9)];
         let fixture = log(&[(0, &[sound, bad]), (20, &later), (30, &[])]);
-        // In the dirty part, and in the clean one.
+        // In the dirty range, then in the clean range.
         refuses_as(damage.kind(), &fixture, options(0, 30), (0, at));
         refuses_as(damage.kind(), &fixture, options(20, 30), (0, at));
     }
 }
 
-/// It is null, as in Kafka: the record goes.
+/// As in Kafka, the key is null, so the record is removed.
 #[test]
 fn a_record_with_a_key_length_below_minus_one_is_cleaned() {
     for codec in CODECS {

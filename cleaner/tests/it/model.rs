@@ -1,4 +1,4 @@
-//! A log that grows, is cleaned and crashes, beside all that it must hold.
+//! A reference model of a log under appends, compaction and crashes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,23 +18,23 @@ use crate::support::{
     Fixture, Found, NOW, RETENTION, aborted, batch_of, each_batch, marker, options_at, records_of,
 };
 
-/// One cleaning.
+/// The parameters of one compaction run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pass {
-    /// Since the last one.
+    /// Time since the previous run.
     pub(crate) after_ms: i64,
-    /// Keys that the map has room for.
+    /// Capacity of the offset map.
     pub(crate) map_keys: usize,
-    /// Segments at the end of the log that it must leave alone.
+    /// Number of trailing segments excluded from the run.
     pub(crate) spared: usize,
 }
 
-/// Where a crash stops a cleaning, and what the start that follows knows.
+/// The parameters of a simulated crash.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stop {
-    /// System calls that change a file, up to the crash.
+    /// Number of modifying system calls before the crash.
     pub(crate) changes: usize,
-    /// Nothing is known to be durable.
+    /// Whether recovery scans the whole log.
     pub(crate) is_unclean: bool,
 }
 
@@ -44,18 +44,18 @@ pub(crate) struct Model {
     fixture: Fixture,
     crash: Arc<Crash>,
     log_dir: TempDir,
-    /// Bases of the segments that were ever written, the next one included.
+    /// Base offsets of all segments ever written, and of the next one.
     bases: Vec<i64>,
     next: i64,
     pending: Vec<Vec<u8>>,
     pending_aborted: Vec<AbortedTxn>,
-    /// What the transactions hold that have not ended, by producer and offset.
+    /// Records of open transactions, by producer and offset.
     open: BTreeMap<i64, BTreeMap<i64, Pairs>>,
     /// Offset and value of the last committed record of each key.
     last: BTreeMap<Vec<u8>, (i64, Option<Vec<u8>>)>,
     now: i64,
     dirty: i64,
-    /// The cleaning that first saw a tombstone, by its offset.
+    /// Time of the run that first saw each tombstone, by offset.
     seen: BTreeMap<i64, i64>,
 }
 
@@ -109,7 +109,7 @@ impl Model {
             }
         } else {
             let (first, last) = (*batches.first_key_value().unwrap().0, self.next);
-            // Up to where all is decided once this one is: others may be open since before.
+            // The last stable offset after this abort. Earlier transactions may still be open.
             let stable = self.first_open().unwrap_or(last + 1);
             self.pending_aborted.push(aborted(id, first, last, stable));
         }
@@ -139,7 +139,7 @@ impl Model {
         self.check(&before);
     }
 
-    /// Cleans up to a crash, and starts on what it left.
+    /// Compacts until a simulated crash, then recovers the log.
     pub(crate) fn crash(&mut self, pass: Pass, stop: Stop) {
         let (before, options, end) = self.prepare(pass);
         if before.is_empty() {
@@ -150,10 +150,10 @@ impl Model {
         let outcome = self.run_to(changes, pass, &options);
         let io = Io::with_hook(Arc::clone(&self.crash) as _);
         let log_dir = self.log_dir.path().to_owned();
-        // The old one holds the lock.
+        // Drop the old fixture to release the directory lock.
         self.fixture = Fixture::new();
         self.fixture = start(&log_dir, io, self.end_of_segments(), stop.is_unclean);
-        // Only who comes to an end writes down how far the log is clean.
+        // Only a completed run advances the checkpoint.
         if let Ok(report) = outcome {
             self.dirty = report.next_dirty_offset.get();
         }
@@ -178,7 +178,7 @@ impl Model {
         pairs
     }
 
-    /// Records from `first` on are committed; those of higher offsets win.
+    /// Commits the records starting at `first`. For each key, the highest offset wins.
     fn commit(&mut self, first: i64, pairs: &[(String, Option<String>)]) {
         for (offset, (key, value)) in (first..).zip(pairs) {
             let last = self.last.entry(key.clone().into()).or_insert((-1, None));
@@ -188,17 +188,18 @@ impl Model {
         }
     }
 
-    /// Lets time pass; all that is there, how to clean it, and the first offset that stays.
+    /// Advances the clock. Returns the current records, the options and the first uncleanable
+    /// offset.
     fn prepare(&mut self, pass: Pass) -> (Vec<Found>, CleanOptions, i64) {
         self.roll();
         self.now += pass.after_ms;
         let stable = self.stable();
-        // A pass that a crash stopped may have merged segments: those that are there count.
+        // List the segments on disk, since a crashed run may have merged some.
         let segments = self.fixture.segments();
         let mut bases: Vec<i64> = segments.iter().map(|it| it.base_offset().get()).collect();
         bases.push(self.end_of_segments());
         let spared = bases.iter().rev().nth(pass.spared).copied().unwrap_or(0);
-        // The segment that holds the first offset of an open transaction stays as a whole.
+        // The segment in which an open transaction starts is uncleanable.
         let whole = |base: &i64| *base <= spared.min(stable);
         let end = bases.iter().copied().filter(whole).max().unwrap_or(0).max(self.dirty);
         let options = options_at(self.dirty, end, self.now)
@@ -211,7 +212,7 @@ impl Model {
         self.run_to(usize::MAX, pass, options)
     }
 
-    /// Cleans with so many changes to files before the process is gone.
+    /// Compacts, crashing after `changes` modifying system calls.
     fn run_to(
         &self,
         changes: usize,
@@ -244,15 +245,14 @@ impl Model {
         }
         for (key, (offset, value)) in &self.last {
             let is_there = || after.iter().any(|record| record.offset == *offset);
-            assert!(value.is_none() || is_there(), "the last value of {key:?} went");
+            assert!(value.is_none() || is_there(), "the last value of {key:?} was removed");
         }
         self.check_tombstones(before, &after);
         let end = self.fixture.batches().last().map(|batch| batch.1 + 1);
         assert!(end.is_none_or(|end| end == self.end_of_segments()), "ends at {end:?}");
     }
 
-    /// The last tombstone of a key goes after its retention, counted from the cleaning that
-    /// first saw it, and not before.
+    /// Checks that a key's last tombstone survives for `RETENTION` after the run that first saw it.
     fn check_tombstones(&mut self, before: &[Found], after: &[Found]) {
         let horizons = self.horizons();
         for (offset, horizon) in &horizons {
@@ -266,11 +266,11 @@ impl Model {
             }
             let first_seen = self.seen.get(offset).copied();
             let is_due = first_seen.is_some_and(|seen| self.now - seen >= RETENTION);
-            assert!(is_due, "the tombstone of {key:?} went, first seen at {first_seen:?}");
+            assert!(is_due, "the tombstone of {key:?} was removed, first seen at {first_seen:?}");
         }
     }
 
-    /// When the tombstones may go that have such a time.
+    /// Returns the delete horizon of each tombstone that has one, by offset.
     fn horizons(&self) -> BTreeMap<i64, i64> {
         let mut found = BTreeMap::new();
         for segment in self.fixture.segments() {
@@ -283,7 +283,7 @@ impl Model {
         found
     }
 
-    /// The first offset that no transaction has left open.
+    /// Returns the last stable offset.
     fn stable(&self) -> i64 {
         self.first_open().unwrap_or(self.next)
     }
@@ -297,7 +297,7 @@ impl Model {
         *self.bases.last().unwrap()
     }
 
-    /// The files of segments from `end` on.
+    /// Returns the files of the segments at or after `end`.
     fn files_from(&self, end: i64) -> BTreeMap<String, Vec<u8>> {
         let mut files = self.fixture.files();
         files.retain(|name, _| {
@@ -306,7 +306,7 @@ impl Model {
         files
     }
 
-    /// The same without the indexes, which a start may build again.
+    /// Like `files_from`, without the indexes, which recovery may rebuild.
     fn logs_from(&self, end: i64) -> BTreeMap<String, Vec<u8>> {
         logs_of(self.files_from(end))
     }

@@ -1,4 +1,4 @@
-//! Logs that move to another disk of the broker.
+//! Compaction of logs that move between log directories.
 
 use std::fs;
 use std::io;
@@ -10,7 +10,7 @@ use alluvium_segment::{IoCall, IoVerdict};
 
 use crate::broker::{Broker, append, compacted, t, values};
 
-/// Appends to a copy what the log holds up to `end`, as a move does.
+/// Replicates the log to its future replica up to `end`.
 fn copy_to(log: &Log, copy: &Log, end: Offset) {
     while copy.log_end_offset() < end {
         let fetched = log.read(copy.log_end_offset(), 1, Isolation::LogEnd, true).unwrap();
@@ -20,7 +20,7 @@ fn copy_to(log: &Log, copy: &Log, end: Offset) {
     }
 }
 
-/// A log on one of two disks: `k` has a value, then it is deleted, then comes another key.
+/// Writes a value for `k`, a tombstone for `k`, and another key.
 fn deleted_key(broker: &Broker) -> Log {
     let log = broker.dirty(0, 1);
     append(&log, &[("k", None)]);
@@ -31,7 +31,7 @@ fn deleted_key(broker: &Broker) -> Log {
     log
 }
 
-/// Cleans as often as anything is due, between records that come.
+/// Alternates appends and compaction several times.
 fn clean_often(broker: &Broker, log: &Log) {
     for _ in 0..4 {
         append(log, &[("other", Some("y"))]);
@@ -41,8 +41,9 @@ fn clean_often(broker: &Broker, log: &Log) {
     }
 }
 
-/// What was copied before a cleaning, or half of it, would count as clean in the new place: the old
-/// value stayed and the tombstone went. The copy begins in this run or in the one before.
+/// If the source were compacted during a move, uncompacted records in the future replica would
+/// count as clean. The tombstone would expire and the old value reappear. This must not happen even
+/// if the move spans a restart.
 #[test]
 fn a_deleted_key_does_not_come_back_when_a_cleaning_is_due_during_a_move() {
     for copied_before in 0..=3 {
@@ -81,7 +82,7 @@ fn move_away(logs: &LogManager, log: &Log) {
     logs.promote_future(&t(0)).unwrap();
 }
 
-/// The error of the former disk was taken for one of the disk where the log lies by now.
+/// An I/O error belongs to the directory that was read, not the partition's current one.
 #[test]
 fn a_disk_that_fails_while_a_log_leaves_it_goes_offline_and_not_the_other_one() {
     let broker = Broker::with(2, compacted().max_compaction_lag_ms(1));
@@ -120,7 +121,7 @@ fn a_log_that_cannot_be_cleaned_is_told_of_under_the_disk_that_it_moved_to() {
     assert_eq!(after, broker.logs.dir_of(&t(0)).unwrap());
 }
 
-/// What docs/operations.md says of a copy that nobody wants any more.
+/// An abandoned future replica pauses compaction until it is deleted.
 #[test]
 fn a_log_is_cleaned_again_once_its_copy_is_given_up_or_removed_while_the_broker_is_down() {
     for is_by_hand in [false, true] {
@@ -130,7 +131,7 @@ fn a_log_is_cleaned_again_once_its_copy_is_given_up_or_removed_while_the_broker_
         let to = broker.logs.live_dirs().into_iter().find(|dir| *dir != home).unwrap();
         let copy = broker.logs.create_future(&t(0), to).unwrap().dir().path();
         drop(log);
-        // Nobody goes on with the move.
+        // The move is not resumed after the restart.
         let mut broker = broker.restart();
         assert!(broker.cleaner.tick().is_idle());
         if is_by_hand {

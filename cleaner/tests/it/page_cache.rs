@@ -1,5 +1,5 @@
-//! The page cache after a cleaning. The files lie below the build directory: a file system in
-//! memory lets no page go.
+//! Page cache residency after compaction. Files are in the build directory because tmpfs cannot
+//! evict pages.
 
 use std::fs;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use alluvium_segment::{Io, Segment};
 
 use crate::support::{Fixture, batch, options};
 
-/// Leaves the old files, and keeps the new segments.
+/// A host that keeps the old files and collects the new segments.
 #[derive(Default)]
 struct Keep(Vec<Arc<Segment>>);
 
@@ -32,7 +32,7 @@ impl CleanHost for Keep {
 const SEGMENTS: i64 = 3;
 const BATCHES: i64 = 40;
 
-/// Segments of half a MiB each, of which half the batches go, and the active one.
+/// Writes uncached 0.5 MiB segments in which half the batches are superseded, and an active one.
 fn fill(fixture: &Fixture) -> Vec<Arc<Segment>> {
     let value = "v".repeat(12_000);
     let mut segments = Vec::new();
@@ -56,8 +56,8 @@ fn resident(segment: &Segment) -> (u64, u64) {
     (found.resident_count(), found.page_count)
 }
 
-/// Cleans a log of which the first `cached` segments are in memory. The pages in memory and all
-/// pages, of every old segment and of the new one.
+/// Compacts a log whose first `cached` segments are in the page cache. Returns the resident and
+/// total page counts of each old segment and of the new one.
 fn clean(cached: usize) -> (Vec<(u64, u64)>, (u64, u64)) {
     let log_dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     fs::create_dir(log_dir.path().join("t-0")).unwrap();
@@ -86,7 +86,7 @@ fn clean(cached: usize) -> (Vec<(u64, u64)>, (u64, u64)) {
 fn what_was_not_in_memory_is_not_there_afterwards_nor_is_what_came_of_it() {
     let (old, new) = clean(0);
     for (found, all) in old {
-        // What says where the segment ends is looked up with a plain read.
+        // Finding the segment's end offset uses a cached read.
         assert!(found <= all / 10, "{found} of {all} pages");
     }
     assert!(new.0 <= new.1 / 10, "{} of {} pages", new.0, new.1);

@@ -1,4 +1,4 @@
-//! Random histories, cleaned again and again and stopped by crashes, against a map.
+//! Checks random sequences of appends, compactions and crashes against the model.
 
 use alluvium_record_format::Codec;
 use proptest::prelude::*;
@@ -8,16 +8,16 @@ use crate::support::RETENTION;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Records in a batch of this codec: key, and a value or a tombstone.
+    /// Appends a batch. Each record is a key and whether it has a value.
     Batch(Codec, Vec<(u8, bool)>),
-    /// More of the transaction of a producer.
+    /// Appends a batch to a producer's transaction.
     InTxn(i64, Codec, Vec<(u8, bool)>),
-    /// Its end: committed, or aborted.
+    /// Commits (`true`) or aborts a producer's transaction.
     End(i64, bool),
     Roll,
-    /// A cleaning that ends.
+    /// Compacts the log.
     Clean(Pass),
-    /// One that a crash stops, and the start that follows.
+    /// Crashes during compaction and recovers.
     Crash(Pass, Stop),
 }
 
@@ -69,8 +69,7 @@ proptest! {
     }
 }
 
-/// The second of two transactions is aborted first: its entry says nothing of the one that is still
-/// open before it.
+/// Aborting the later of two interleaved transactions must not affect the earlier one.
 #[test]
 fn an_abort_between_the_ends_of_another_transaction_decides_nothing_of_it() {
     for (commits, rolls) in [(true, true), (true, false), (false, true), (false, false)] {

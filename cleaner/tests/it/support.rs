@@ -1,4 +1,4 @@
-//! What several modules need.
+//! Shared fixtures and batch builders.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,7 +40,7 @@ impl Fixture {
         fixture
     }
 
-    /// The partition of a log directory that exists.
+    /// Opens the partition in an existing log directory.
     pub(crate) fn at(log_dir: &std::path::Path, io: Io) -> Self {
         let lock = DirLock::acquire(log_dir).unwrap();
         let pool = FilePool::with_io(100, io);
@@ -48,7 +48,7 @@ impl Fixture {
         Self { dir, _lock: lock, log_dir: None }
     }
 
-    /// A sealed segment of these batches.
+    /// Writes a sealed segment that contains `batches`.
     pub(crate) fn sealed(&self, base: i64, batches: &[Vec<u8>]) -> Arc<Segment> {
         let at = Offset::new(base);
         let mut active = ActiveSegment::create(&self.dir, at, config(), Birth::default()).unwrap();
@@ -58,7 +58,7 @@ impl Fixture {
         active.seal().unwrap()
     }
 
-    /// All segments, as a start finds them.
+    /// Opens all segments on disk.
     pub(crate) fn segments(&self) -> Vec<Arc<Segment>> {
         let mut bases: Vec<_> = self
             .names()
@@ -76,7 +76,7 @@ impl Fixture {
         self.segments().iter().map(|segment| segment.base_offset().get()).collect()
     }
 
-    /// The names in the directory, sorted.
+    /// Returns the sorted file names in the partition directory.
     pub(crate) fn names(&self) -> Vec<String> {
         let entries = fs::read_dir(self.dir.path()).unwrap();
         let mut names: Vec<_> =
@@ -85,7 +85,7 @@ impl Fixture {
         names
     }
 
-    /// Every file with its bytes.
+    /// Returns the contents of every file by name.
     pub(crate) fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let read = |name: &String| fs::read(self.dir.path().join(name)).unwrap();
         self.names().iter().map(|name| (name.clone(), read(name))).collect()
@@ -103,7 +103,7 @@ impl Fixture {
         Cleaner::new(memory).clean(&self.segments(), options, &mut Offline)
     }
 
-    /// Every record that is there, with the end of its log.
+    /// Returns all records, including control and aborted ones.
     pub(crate) fn records(&self) -> Vec<Found> {
         let mut found = Vec::new();
         for segment in self.segments() {
@@ -112,7 +112,7 @@ impl Fixture {
         found
     }
 
-    /// What a consumer sees that reads what is committed.
+    /// Returns all records except control and aborted ones.
     pub(crate) fn committed(&self) -> Vec<Found> {
         let segments = self.segments();
         let aborted: Vec<AbortedTxn> =
@@ -199,7 +199,7 @@ pub(crate) const fn config() -> SegmentConfig {
     SegmentConfig::new().index_interval_bytes(1).max_index_bytes(4096)
 }
 
-/// Cleans `from..to`, at [`NOW`].
+/// Returns options that compact `from..to` at [`NOW`].
 pub(crate) fn options(from: i64, to: i64) -> CleanOptions {
     options_at(from, to, NOW)
 }
@@ -228,7 +228,7 @@ pub(crate) fn batch_of(settings: BatchSettings, pairs: &[Pair<'_>]) -> Vec<u8> {
     builder.finish().unwrap().to_vec()
 }
 
-/// A batch of a producer without transactions.
+/// Builds a non-transactional batch of an idempotent producer.
 pub(crate) fn idempotent(
     base: i64,
     id: i64,

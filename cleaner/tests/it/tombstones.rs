@@ -1,4 +1,4 @@
-//! Tombstones, and what is left of batches.
+//! Tombstone expiry, empty batches and offset map limits.
 
 use alluvium_cleaner::{ActiveProducers, CleanError};
 use alluvium_record_format::{Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -48,7 +48,7 @@ fn the_last_batch_of_an_active_producer_stays_without_records() {
     producers.insert(ProducerId::new(9), ProducerEpoch::new(0), Some(Offset::new(0)));
     fixture.clean(&options(0, 2).active_producers(producers)).unwrap();
     assert_eq!(fixture.batches(), [(0, 0, 0), (1, 1, 1)]);
-    // Expired by now.
+    // The producer has expired.
     fixture.clean(&options(0, 2)).unwrap();
     assert_eq!(fixture.batches(), [(1, 1, 1)]);
 }

@@ -1,4 +1,4 @@
-//! Transactions: what they leave, and for how long.
+//! Retention of transactional data and markers.
 
 use alluvium_record_format::TxnOutcome::{Abort, Commit};
 
@@ -42,7 +42,7 @@ fn a_commit_marker_outlives_the_data_that_it_commits() {
         fixture.clean(&options_at(0, 3, now)).unwrap();
         offsets(&fixture.records())
     };
-    assert_eq!(pass(NOW), [1, 2], "its data is still seen, and goes");
+    assert_eq!(pass(NOW), [1, 2], "the first run removes only the data");
     assert_eq!(pass(NOW), [1, 2], "gets a horizon");
     assert_eq!(pass(NOW + RETENTION), [2]);
 }

@@ -1,4 +1,4 @@
-//! Cleaning beside writers and readers.
+//! Compaction concurrent with appends, reads and reconfiguration.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,8 +16,8 @@ const KEYS: u64 = 20;
 const APPENDS: u64 = 3000;
 const APPENDS_A_SEGMENT: u64 = 25;
 
-/// Reads on from `next` to the high watermark into `seen`: offsets rise, checksums are right, and
-/// the value of a key never grows old.
+/// Reads from `next` to the high watermark into `seen`. Checks CRCs, and that no key reverts to an
+/// older value.
 fn read_on(log: &Log, mut next: Offset, seen: &mut BTreeMap<Vec<u8>, u64>) -> Offset {
     loop {
         let fetched = log.read(next, 2048, Isolation::HighWatermark, true).unwrap();
@@ -25,7 +25,7 @@ fn read_on(log: &Log, mut next: Offset, seen: &mut BTreeMap<Vec<u8>, u64>) -> Of
         let mut bytes = Vec::new();
         slice.read_to(&mut bytes).unwrap();
         for entry in Entries::new(&bytes, Position::new(0)).map_while(Result::ok) {
-            let Entry::Batch(batch) = entry else { panic!("an old format") };
+            let Entry::Batch(batch) = entry else { panic!("unexpected legacy entry") };
             batch.verify_crc().unwrap();
             if batch.header().last_offset() < next {
                 continue;
@@ -43,8 +43,7 @@ fn read_on(log: &Log, mut next: Offset, seen: &mut BTreeMap<Vec<u8>, u64>) -> Of
     }
 }
 
-/// Reads the log from its start again and again; what the last read found that began after the
-/// last append.
+/// Rereads the log until the writer is done, and returns the values from a final full read.
 fn read_again(log: &Log, done: &AtomicBool) -> BTreeMap<Vec<u8>, u64> {
     loop {
         let is_last = done.load(Ordering::Acquire);
@@ -96,11 +95,11 @@ fn readers_see_the_right_values_while_the_log_is_cleaned() {
     assert!(bases(&log).len() < usize::try_from(APPENDS / APPENDS_A_SEGMENT).unwrap());
 }
 
-/// Waits until `what` holds, for half a minute at most.
+/// Waits up to 30 seconds for a condition.
 fn eventually(what: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !what() {
-        assert!(Instant::now() < deadline, "it never came");
+        assert!(Instant::now() < deadline, "timed out");
         thread::yield_now();
     }
 }
@@ -127,8 +126,7 @@ fn threads_clean_all_logs_and_come_and_go() {
     eventually(|| broker.checkpoint(1, &t(8)) == Some(3));
 }
 
-/// A thread that was told to end, and is wanted again before it has, is not taken for one that
-/// stays.
+/// Shrinking and immediately growing the pool must not count an exiting thread as alive.
 #[test]
 fn threads_that_are_wanted_again_at_once_come_back() {
     let broker = Broker::new(1);
@@ -145,7 +143,7 @@ fn threads_that_are_wanted_again_at_once_come_back() {
     eventually(|| broker.checkpoint(1, &t(0)) == Some(3));
 }
 
-/// The rate is a byte a second: only an end that is asked for gets the cleaning out of its wait.
+/// At one byte per second, only cancellation ends the throttle's sleep.
 #[test]
 fn a_log_that_is_deleted_ends_the_cleaning_that_waits_for_its_rate() {
     let broker = Broker::new(1);

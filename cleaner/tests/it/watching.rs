@@ -1,4 +1,4 @@
-//! What spans and metrics tell of cleanings.
+//! The cleaner's metrics and tracing spans.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -125,7 +125,7 @@ fn metrics_tell_what_was_cleaned_and_what_was_not() {
     });
 }
 
-/// Writes down, for the thread that asks, every span with its fields.
+/// A subscriber that captures spans and events on the threads that opt in.
 struct Spans(AtomicU64);
 
 thread_local! {
