@@ -42,7 +42,7 @@ mod tests {
     use super::{Bits, KEPT_WORDS};
 
     #[test]
-    fn what_is_pushed_comes_back_in_order() {
+    fn iterates_in_push_order() {
         let mut bits = Bits::default();
         for count in [0, 1, 63, 64, 65, 200] {
             bits.clear();
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_a_rare_large_batch_is_given_back() {
+    fn clear_releases_excess_capacity() {
         let mut bits = Bits::default();
         (0..3 << 20).for_each(|at| bits.push(at % 2 == 0));
         assert!(bits.words.capacity() > KEPT_WORDS);

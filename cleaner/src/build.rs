@@ -6,20 +6,20 @@ use alluvium_record_format::{Batch, ControlRecord, Corruption, Entry, Offset, Po
 use alluvium_segment::{FileKind, Segment};
 
 use crate::aborted::collect_aborted;
-use crate::cached::{Rising, walk};
 use crate::clean::Progress;
 use crate::error::CleanError;
-use crate::group::values;
+use crate::group::overlapping;
 use crate::host::CleanHost;
-use crate::keys::{HASHED_AT_ONCE, Hashed, Key, KeyBytes, Reader};
+use crate::keys::{Hashed, Key, KeyBytes, LOOKUP_BATCH_LEN, Reader};
 use crate::offset_map::{OffsetMap, Put};
 use crate::options::CleanOptions;
+use crate::scan::{BatchValidator, walk};
+use crate::status::StatusBitmaps;
 use crate::transactions::Transactions;
-use crate::verdicts::Verdicts;
 
 /// The result of building the offset map.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Built {
+pub(crate) struct MapSummary {
     /// The last offset that the map covers.
     pub(crate) latest: Option<Offset>,
     /// Number of records scanned.
@@ -37,57 +37,57 @@ pub(crate) struct Built {
 ///
 /// Source: `Cleaner.buildOffsetMap` in Kafka; `docs/format/compaction.md#offset-map`.
 pub(crate) fn build(
-    (map, verdicts): (&mut OffsetMap, &mut Verdicts),
+    (map, status): (&mut OffsetMap, &mut StatusBitmaps),
     reader: &mut Reader,
     segments: &[Arc<Segment>],
     options: &CleanOptions,
     host: &mut dyn CleanHost,
-) -> Result<Built, CleanError> {
+) -> Result<MapSummary, CleanError> {
     map.clear(options.first_dirty);
-    verdicts.clear(options.first_dirty);
+    status.clear(options.first_dirty);
     let mut transactions = Transactions::default();
     let (from, to) = (options.first_dirty, options.first_uncleanable);
-    transactions.expect(collect_aborted(segments, options, from, to)?);
-    let dirty = values(segments, from, to);
-    let mut build = Build {
+    transactions.add_aborted(collect_aborted(segments, options, from, to)?);
+    let dirty = overlapping(segments, from, to);
+    let mut build = MapBuilder {
         map,
-        verdicts,
+        status,
         reader,
         transactions,
         options,
-        built: Built::default(),
-        waiting: Vec::new(),
+        summary: MapSummary::default(),
+        queue: Vec::new(),
         replaced: Vec::new(),
     };
     for (index, segment) in dirty.iter().enumerate() {
         let next = dirty.get(index + 1).map_or(to, |next| next.base_offset());
-        build.segment(segment, Rising::within(segment, segments), host)?;
-        if build.built.is_full {
+        build.segment(segment, BatchValidator::within(segment, segments), host)?;
+        if build.summary.is_full {
             break;
         }
-        build.built.latest = Some(Offset::new(next.get().saturating_sub(1)));
+        build.summary.latest = Some(Offset::new(next.get().saturating_sub(1)));
     }
-    Ok(build.built)
+    Ok(build.summary)
 }
 
-struct Build<'a> {
+struct MapBuilder<'a> {
     map: &'a mut OffsetMap,
-    verdicts: &'a mut Verdicts,
+    status: &'a mut StatusBitmaps,
     reader: &'a mut Reader,
     transactions: Transactions,
     options: &'a CleanOptions,
-    built: Built,
+    summary: MapSummary,
     /// Records that are hashed but not yet inserted.
-    waiting: Vec<Hashed>,
+    queue: Vec<Hashed>,
     /// Offsets superseded by the records just inserted.
     replaced: Vec<Offset>,
 }
 
-impl Build<'_> {
+impl MapBuilder<'_> {
     fn segment(
         &mut self,
         segment: &Segment,
-        mut rising: Rising,
+        mut validator: BatchValidator,
         host: &mut dyn CleanHost,
     ) -> Result<(), CleanError> {
         let first_dirty = self.options.first_dirty;
@@ -104,24 +104,24 @@ impl Build<'_> {
         let mut unreported = 0;
         while let Some(entry) = walker.next_entry().map_err(CleanError::segment)? {
             unreported += entry.bytes().len() as u64;
-            rising.check(&entry).map_err(corrupt)?;
+            validator.check(&entry).map_err(corrupt)?;
             self.entry(&entry).map_err(corrupt)?;
-            if self.built.is_full {
+            if self.summary.is_full {
                 break;
             }
             let last = entry.last_offset();
             if last >= first_dirty {
-                self.built.latest = Some(last);
+                self.summary.latest = Some(last);
             }
             if unreported >= REPORT_BYTES {
-                self.built.bytes += unreported;
+                self.summary.bytes += unreported;
                 host.progress(Progress::read(std::mem::take(&mut unreported)))?;
             }
         }
-        self.built.bytes += unreported;
+        self.summary.bytes += unreported;
         host.progress(Progress::read(unreported))?;
         match walker.tail() {
-            Some(damage) if !self.built.is_full => Err(corrupt(damage)),
+            Some(corruption) if !self.summary.is_full => Err(corrupt(corruption)),
             _ => Ok(()),
         }
     }
@@ -131,43 +131,43 @@ impl Build<'_> {
             Entry::Batch(batch) if batch.header().attributes().is_control() => {
                 let kind = control_type(self.reader, batch, self.options.max_record_bytes)?;
                 self.transactions.control(batch.header(), kind);
-                self.built.records += 1;
+                self.summary.records += 1;
                 Ok(())
             }
             Entry::Batch(batch) if self.transactions.data(batch.header()) => {
                 let count = batch.header().record_count();
-                self.built.records += u64::try_from(count).unwrap_or(0);
+                self.summary.records += u64::try_from(count).unwrap_or(0);
                 Ok(())
             }
             Entry::Batch(batch) => {
                 let header = batch.header();
                 let (mut put, reader) = self.put();
-                put.notes = header.base_offset() >= put.first_dirty;
-                put.verdicts.begin_batch(header);
+                put.tracks_status = header.base_offset() >= put.first_dirty;
+                put.status.begin_batch(header);
                 reader.keys(batch, put.max_record_bytes, |key| put.key(key))?;
-                put.all();
+                put.flush();
                 Ok(())
             }
             Entry::Legacy(entry) => {
                 let (mut put, reader) = self.put();
                 reader.legacy_keys(entry, |key| put.key(key))?;
-                put.all();
+                put.flush();
                 Ok(())
             }
             _ => Ok(()),
         }
     }
 
-    fn put(&mut self) -> (Keys<'_>, &mut Reader) {
-        self.waiting.clear();
-        let keys = Keys {
+    fn put(&mut self) -> (KeyInserter<'_>, &mut Reader) {
+        self.queue.clear();
+        let keys = KeyInserter {
             map: self.map,
-            verdicts: self.verdicts,
+            status: self.status,
             first_dirty: self.options.first_dirty,
             max_record_bytes: self.options.max_record_bytes,
-            notes: false,
-            built: &mut self.built,
-            waiting: &mut self.waiting,
+            tracks_status: false,
+            summary: &mut self.summary,
+            queue: &mut self.queue,
             replaced: &mut self.replaced,
         };
         (keys, self.reader)
@@ -175,49 +175,49 @@ impl Build<'_> {
 }
 
 /// Inserts the keys of one batch into the map.
-struct Keys<'a> {
+struct KeyInserter<'a> {
     map: &'a mut OffsetMap,
-    verdicts: &'a mut Verdicts,
+    status: &'a mut StatusBitmaps,
     first_dirty: Offset,
     max_record_bytes: usize,
     /// Whether to record each record's status for the second pass.
-    notes: bool,
-    built: &'a mut Built,
-    waiting: &'a mut Vec<Hashed>,
+    tracks_status: bool,
+    summary: &'a mut MapSummary,
+    queue: &'a mut Vec<Hashed>,
     replaced: &'a mut Vec<Offset>,
 }
 
-impl Keys<'_> {
+impl KeyInserter<'_> {
     /// Queues a record for insertion. Returns `false` once the map is full.
     fn key(&mut self, key: Key<'_>) -> bool {
-        self.waiting.push(Hashed::of(self.map, key));
-        self.waiting.len() < HASHED_AT_ONCE || self.all()
+        self.queue.push(Hashed::of(self.map, key));
+        self.queue.len() < LOOKUP_BATCH_LEN || self.flush()
     }
 
     /// Inserts all queued records. Returns `false` once the map is full.
-    fn all(&mut self) -> bool {
-        self.map.touch(self.waiting.iter().filter_map(|record| record.place));
-        for record in &*self.waiting {
+    fn flush(&mut self) -> bool {
+        self.map.prefetch(self.queue.iter().filter_map(|record| record.place));
+        for record in &*self.queue {
             let place = record.place.filter(|_| record.offset >= self.first_dirty);
             if let Some(place) = place {
                 match self.map.put_at(place, record.offset) {
                     Put::Full => {
-                        self.built.is_full = true;
+                        self.summary.is_full = true;
                         break;
                     }
                     Put::Replaced(before) => self.replaced.push(before),
                     Put::New => {}
                 }
-                self.built.latest = Some(record.offset);
+                self.summary.latest = Some(record.offset);
             }
-            if self.notes {
-                self.verdicts.note(record.offset, place.is_some(), record.is_tombstone);
+            if self.tracks_status {
+                self.status.note(record.offset, place.is_some(), record.is_tombstone);
             }
-            self.built.records += 1;
+            self.summary.records += 1;
         }
-        self.waiting.clear();
-        self.verdicts.replaced(self.replaced.drain(..));
-        !self.built.is_full
+        self.queue.clear();
+        self.status.replaced(self.replaced.drain(..));
+        !self.summary.is_full
     }
 }
 
@@ -249,7 +249,7 @@ mod tests {
     use super::{Batch, Offset, OffsetMap, Position, Reader, control_type};
 
     #[test]
-    fn a_control_record_is_told_by_its_first_bytes_however_long_its_key() {
+    fn control_type_is_read_from_a_key_of_any_length() {
         let map = OffsetMap::sharing(1 << 10, 0.9, 0);
         for key_bytes in [4, 5 << 20] {
             let settings = BatchSettings::new(Offset::new(0)).codec(Codec::Zstd).control(true);

@@ -6,17 +6,17 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::Segment;
 use alluvium_segment::replace::Replacement;
 
-use crate::build::{Built, build};
+use crate::build::{MapSummary, build};
 use crate::error::CleanError;
-use crate::group::{group, values};
+use crate::group::{group, overlapping};
 use crate::host::{CleanHost, Offline};
 use crate::offset_map::OffsetMap;
 use crate::options::{CleanOptions, CleanerConfig};
 use crate::output::Output;
 use crate::rewrite::{Rewrite, Scratch};
 use crate::rules::Rules;
+use crate::status::StatusBitmaps;
 use crate::transactions::Transactions;
-use crate::verdicts::Verdicts;
 
 /// A reusable log compactor.
 ///
@@ -50,7 +50,7 @@ use crate::verdicts::Verdicts;
 #[derive(Debug)]
 pub struct Cleaner {
     map: OffsetMap,
-    verdicts: Verdicts,
+    status: StatusBitmaps,
     scratch: Scratch,
 }
 
@@ -147,10 +147,10 @@ impl Cleaner {
     /// An allocation failure is reported by [`clean`](Self::clean).
     #[must_use]
     pub fn new(config: CleanerConfig) -> Self {
-        let verdicts_bytes = config.map_bytes / 16;
-        let map = OffsetMap::sharing(config.map_bytes, config.load_factor, verdicts_bytes);
+        let status_bytes = config.map_bytes / 16;
+        let map = OffsetMap::sharing(config.map_bytes, config.load_factor, status_bytes);
         Self {
-            verdicts: Verdicts::new(verdicts_bytes.max(LEAST_VERDICTS_BYTES)),
+            status: StatusBitmaps::new(status_bytes.max(MIN_STATUS_BYTES)),
             scratch: Scratch::of(&map),
             map,
         }
@@ -192,26 +192,26 @@ impl Cleaner {
         options: &CleanOptions,
         host: &mut dyn CleanHost,
     ) -> Result<CleanReport, CleanError> {
-        if self.map.is_refused() {
+        if self.map.allocation_failed() {
             return Err(CleanError::OutOfMemory);
         }
         if self.map.capacity() == 0 {
             return Err(CleanError::MapTooSmall);
         }
         let reader = &mut self.scratch.reader;
-        let memory = (&mut self.map, &mut self.verdicts);
-        let built = build(memory, reader, segments, options, host)?;
-        let mut report = self.report(options, built);
-        let Some(latest) = built.latest else { return Ok(report) };
+        let memory = (&mut self.map, &mut self.status);
+        let summary = build(memory, reader, segments, options, host)?;
+        let mut report = self.report(options, summary);
+        let Some(latest) = summary.latest else { return Ok(report) };
         let legacy_horizon = legacy_horizon(segments, options)?;
         let mut rewrite = Rewrite {
-            rules: Rules { map: &self.map, verdicts: &self.verdicts, latest, options },
+            rules: Rules { map: &self.map, status: &self.status, latest, options },
             scratch: &mut self.scratch,
             transactions: Transactions::default(),
             legacy_horizon,
             counts: Counts::default(),
         };
-        let cleanable = values(segments, Offset::new(0), report.next_dirty_offset);
+        let cleanable = overlapping(segments, Offset::new(0), report.next_dirty_offset);
         for group in group(cleanable, options)? {
             let cleaned = clean_group(&mut rewrite, segments, group, host)?;
             for segment in &cleaned.segments {
@@ -227,14 +227,14 @@ impl Cleaner {
         self.map.capacity()
     }
 
-    fn report(&self, options: &CleanOptions, built: Built) -> CleanReport {
+    fn report(&self, options: &CleanOptions, summary: MapSummary) -> CleanReport {
         let after = |latest: Offset| Offset::new(latest.get().saturating_add(1));
         CleanReport {
-            next_dirty_offset: built.latest.map_or(options.first_dirty, after),
-            is_map_full: built.is_full,
+            next_dirty_offset: summary.latest.map_or(options.first_dirty, after),
+            is_map_full: summary.is_full,
             key_count: self.map.len(),
-            map_records: built.records,
-            map_bytes: built.bytes,
+            map_records: summary.records,
+            map_bytes: summary.bytes,
             ..CleanReport::default()
         }
     }
@@ -275,14 +275,14 @@ fn legacy_horizon(
     segments: &[Arc<Segment>],
     options: &CleanOptions,
 ) -> Result<Timestamp, CleanError> {
-    let clean = values(segments, Offset::new(0), options.first_dirty);
+    let clean = overlapping(segments, Offset::new(0), options.first_dirty);
     let Some(last) = clean.last() else { return Ok(Timestamp::new(0)) };
     let modified = last.modified().map_err(CleanError::segment)?;
     Ok(Timestamp::new(modified.get().saturating_sub(options.delete_retention_ms)))
 }
 
 /// Minimum size of the status bitmaps: enough for about ten thousand offsets.
-const LEAST_VERDICTS_BYTES: usize = 4 << 10;
+const MIN_STATUS_BYTES: usize = 4 << 10;
 
 impl Counts {
     pub(crate) const fn add(&mut self, other: Self) {

@@ -11,7 +11,7 @@ use crate::options::CleanOptions;
 /// Returns the segments that may contain offsets in `from..to`.
 ///
 /// Source: `LogSegments.values` in Kafka.
-pub(crate) fn values(segments: &[Arc<Segment>], from: Offset, to: Offset) -> &[Arc<Segment>] {
+pub(crate) fn overlapping(segments: &[Arc<Segment>], from: Offset, to: Offset) -> &[Arc<Segment>] {
     if from >= to {
         return &[];
     }
@@ -46,7 +46,7 @@ pub(crate) fn group<'a>(
         let mut len = 1;
         while let Some(next) = rest.get(len) {
             let more = sizes.plus(next)?;
-            if !more.fit(options) || !reaches(base, rest, len, options) {
+            if !more.fit(options) || !offsets_fit(base, rest, len, options) {
                 break;
             }
             sizes = more;
@@ -60,7 +60,12 @@ pub(crate) fn group<'a>(
 }
 
 /// Returns `true` if the last offset of `segments[index]` can be stored relative to `base`.
-fn reaches(base: Offset, segments: &[Arc<Segment>], index: usize, options: &CleanOptions) -> bool {
+fn offsets_fit(
+    base: Offset,
+    segments: &[Arc<Segment>],
+    index: usize,
+    options: &CleanOptions,
+) -> bool {
     if segments[index].size_bytes() == 0 {
         return true;
     }

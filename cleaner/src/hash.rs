@@ -27,10 +27,10 @@ struct Factors(u128, u128);
 
 impl KeyHasher {
     pub(crate) fn new(k0: u64, k1: u64) -> Self {
-        let mut drawn = 0_u64;
+        let mut counter = 0_u64;
         let mut number = || {
-            drawn += 1;
-            let (low, high) = sip::<2, 4>(k0, k1, &drawn.to_le_bytes());
+            counter += 1;
+            let (low, high) = sip::<2, 4>(k0, k1, &counter.to_le_bytes());
             u128::from(high) << 64 | u128::from(low)
         };
         let mut factors = || Factors(number(), number());
@@ -105,12 +105,12 @@ pub(crate) struct LongHash {
 impl LongHash {
     /// Hashes the next chunk of the key.
     pub(crate) fn update(&mut self, piece: &[u8]) {
-        let held = self.len % 8;
+        let buffered = self.len % 8;
         self.len = self.len.wrapping_add(piece.len());
-        let (head, rest) = piece.split_at(piece.len().min((8 - held) % 8));
-        self.tail[held..held + head.len()].copy_from_slice(head);
-        if held > 0 {
-            if held + head.len() < 8 {
+        let (head, rest) = piece.split_at(piece.len().min((8 - buffered) % 8));
+        self.tail[buffered..buffered + head.len()].copy_from_slice(head);
+        if buffered > 0 {
+            if buffered + head.len() < 8 {
                 return;
             }
             self.word(self.tail);

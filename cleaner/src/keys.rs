@@ -5,7 +5,7 @@ use alluvium_record_format::{
 };
 
 use crate::hash::LongHash;
-use crate::offset_map::{OffsetMap, Place};
+use crate::offset_map::{KeyHash, OffsetMap};
 
 /// The record fields that compaction depends on.
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ pub(crate) enum KeyBytes<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hashed {
     pub(crate) offset: Offset,
-    pub(crate) place: Option<Place>,
+    pub(crate) place: Option<KeyHash>,
     pub(crate) is_tombstone: bool,
 }
 
@@ -46,17 +46,17 @@ impl Hashed {
 }
 
 /// Number of keys hashed before a batched lookup, so that their cache misses overlap.
-pub(crate) const HASHED_AT_ONCE: usize = 64;
+pub(crate) const LOOKUP_BATCH_LEN: usize = 64;
 
 /// Reusable codec state and decompression buffer.
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) decompressor: Decompressor,
-    pub(crate) inflated: Vec<u8>,
+    pub(crate) buffer: Vec<u8>,
     /// Initial hash state for long keys.
     long: LongHash,
     /// Whether the current batch is fully in memory, or `None` if it has not been read yet.
-    is_held: Option<bool>,
+    is_buffered: Option<bool>,
 }
 
 impl Reader {
@@ -64,20 +64,20 @@ impl Reader {
     pub(crate) fn of(map: &OffsetMap) -> Self {
         Self {
             decompressor: Decompressor::default(),
-            inflated: Vec::new(),
+            buffer: Vec::new(),
             long: map.hasher().begin(),
-            is_held: None,
+            is_buffered: None,
         }
     }
 
     /// Invalidates the buffered records. Call this before reading another batch.
     pub(crate) const fn next_batch(&mut self) {
-        self.is_held = None;
+        self.is_buffered = None;
     }
 
     /// Calls `visit` for each record of a batch until it returns `false`.
     ///
-    /// A payload that decompresses to more than [`INFLATE_BYTES`] is streamed.
+    /// A payload that decompresses to more than [`MAX_BUFFERED_BYTES`] is streamed.
     pub(crate) fn keys(
         &mut self,
         batch: &Batch<'_>,
@@ -107,32 +107,34 @@ impl Reader {
         batch: &Batch<'b>,
         max_record_bytes: usize,
     ) -> Result<Option<Records<'b>>, Corruption> {
-        let limit = INFLATE_BYTES.min(max_record_bytes);
-        self.is_held = Some(false);
-        match self.decompressor.inflate(batch, limit, &mut self.inflated) {
+        let limit = MAX_BUFFERED_BYTES.min(max_record_bytes);
+        self.is_buffered = Some(false);
+        match self.decompressor.inflate(batch, limit, &mut self.buffer) {
             Ok(records) => {
-                self.is_held = Some(true);
+                self.is_buffered = Some(true);
                 Ok(Some(records))
             }
-            Err(damage) if matches!(damage.kind(), CorruptKind::OutputLimit { .. }) => Ok(None),
-            Err(damage) => Err(damage),
+            Err(corruption) if matches!(corruption.kind(), CorruptKind::OutputLimit { .. }) => {
+                Ok(None)
+            }
+            Err(corruption) => Err(corruption),
         }
     }
 
     /// Returns the records of the current batch, or `None` if it is too large to buffer. Reuses the
     /// buffer if [`keys`](Self::keys) has already decompressed the batch.
-    pub(crate) fn held<'b>(
+    pub(crate) fn buffered<'b>(
         &'b mut self,
         batch: &Batch<'b>,
         max_record_bytes: usize,
     ) -> Result<Option<Records<'b>>, Corruption> {
-        match self.is_held {
+        match self.is_buffered {
             Some(true) => {}
             Some(false) => return Ok(None),
             None => return self.inflate(batch, max_record_bytes),
         }
         let is_plain = batch.header().attributes().codec() == Some(Codec::None);
-        let payload = if is_plain { batch.payload() } else { &self.inflated };
+        let payload = if is_plain { batch.payload() } else { &self.buffer };
         Records::new(batch.header(), payload, batch.payload_position()).map(Some)
     }
 
@@ -142,29 +144,29 @@ impl Reader {
         max_record_bytes: usize,
         mut visit: impl FnMut(Key<'_>) -> bool,
     ) -> Result<(), Corruption> {
-        let Self { decompressor, inflated: held, long, .. } = self;
+        let Self { decompressor, buffer: buffered, long, .. } = self;
         let mut records = decompressor.records(batch, max_record_bytes)?;
         loop {
-            held.clear();
+            buffered.clear();
             let (mut hash, mut head) = (None, [0; 4]);
             let next = records.next_pieces(&mut |piece| {
                 let RecordPiece::Key(bytes) = piece else { return };
-                if hash.is_none() && held.len() + bytes.len() > HELD_KEY_BYTES {
-                    hash.insert(*long).update(held);
+                if hash.is_none() && buffered.len() + bytes.len() > MAX_BUFFERED_KEY_BYTES {
+                    hash.insert(*long).update(buffered);
                     head.iter_mut()
-                        .zip(held.iter().chain(bytes))
+                        .zip(buffered.iter().chain(bytes))
                         .for_each(|(to, byte)| *to = *byte);
                 }
                 match &mut hash {
                     Some(hash) => hash.update(bytes),
-                    None => held.extend_from_slice(bytes),
+                    None => buffered.extend_from_slice(bytes),
                 }
             });
             let Some(record) = next else { return Ok(()) };
             let record = record?;
             let bytes = record.key_bytes.map(|_| match hash {
                 Some(hash) => KeyBytes::Hashed { hash: hash.finish(), head },
-                None => KeyBytes::Whole(held),
+                None => KeyBytes::Whole(buffered),
             });
             let is_tombstone = record.value_bytes.is_none();
             if !visit(Key { offset: record.offset, bytes, is_tombstone }) {
@@ -180,7 +182,7 @@ impl Reader {
         mut visit: impl FnMut(Key<'_>) -> bool,
     ) -> Result<(), Corruption> {
         let records =
-            self.decompressor.inflate_legacy(entry, LEGACY_INFLATE_BYTES, &mut self.inflated)?;
+            self.decompressor.inflate_legacy(entry, MAX_LEGACY_BYTES, &mut self.buffer)?;
         for record in records {
             let record = record?;
             let (offset, is_tombstone) = (record.offset(), record.value().is_none());
@@ -194,12 +196,12 @@ impl Reader {
 }
 
 /// Maximum decompressed payload size that is buffered rather than streamed.
-pub(crate) const INFLATE_BYTES: usize = 4 << 20;
+pub(crate) const MAX_BUFFERED_BYTES: usize = 4 << 20;
 
 /// Maximum decompressed size of a magic 0 or 1 wrapper message, which cannot be streamed.
-pub(crate) const LEGACY_INFLATE_BYTES: usize = 128 << 20;
+pub(crate) const MAX_LEGACY_BYTES: usize = 128 << 20;
 
 /// Maximum key length that is buffered while streaming. Longer keys are hashed incrementally.
-const HELD_KEY_BYTES: usize = 64 << 10;
+const MAX_BUFFERED_KEY_BYTES: usize = 64 << 10;
 
-const _: () = assert!(HELD_KEY_BYTES > crate::hash::KeyHasher::SHORT_BYTES);
+const _: () = assert!(MAX_BUFFERED_KEY_BYTES > crate::hash::KeyHasher::SHORT_BYTES);

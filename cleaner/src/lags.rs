@@ -6,7 +6,7 @@ use alluvium_log_manager::LogConfig;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{Segment, SegmentError};
 
-use crate::group::values;
+use crate::group::overlapping;
 
 /// The effect of `min.compaction.lag.ms` and `max.compaction.lag.ms` on a log's dirty segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl CompactionLags {
         now: Timestamp,
     ) -> Result<Self, SegmentError> {
         let Some(active) = segments.last() else { return Ok(Self::default()) };
-        let dirty = values(segments, first_dirty, active.base_offset());
+        let dirty = overlapping(segments, first_dirty, active.base_offset());
         Ok(Self {
             first_young: first_young(dirty, config.min_compaction_lag_ms(), now)?,
             overdue_ms: overdue_ms(dirty, config.max_compaction_lag_ms(), now)?,

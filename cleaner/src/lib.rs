@@ -4,7 +4,6 @@
 mod aborted;
 mod bits;
 mod build;
-mod cached;
 mod clean;
 mod error;
 mod group;
@@ -19,8 +18,9 @@ mod options;
 mod output;
 mod rewrite;
 mod rules;
+mod scan;
+mod status;
 mod transactions;
-mod verdicts;
 
 pub use clean::{CleanReport, CleanedGroup, CleanedSegment, Cleaner, Counts, Progress, clean};
 pub use error::CleanError;

@@ -5,7 +5,7 @@ mod config;
 mod gate;
 mod job;
 pub(crate) mod metrics;
-mod pick;
+mod select;
 mod stats;
 mod threads;
 mod throttle;
@@ -29,7 +29,7 @@ pub use uncleanable::Uncleanable;
 
 use job::Worker;
 use stats::Stats;
-use threads::Crew;
+use threads::ThreadPool;
 use throttle::Throttle;
 use uncleanable::Mark;
 
@@ -73,7 +73,7 @@ use uncleanable::Mark;
 #[doc(alias = "CleanerThread")]
 pub struct LogCleaner {
     shared: Arc<Shared>,
-    crew: Crew,
+    pool: ThreadPool,
 }
 
 /// The result of one [`LogCleaner::tick`].
@@ -131,7 +131,7 @@ struct Shared {
     uncleanable: Mutex<BTreeMap<TopicPartition, Mark>>,
     stats: Stats,
     /// The worker that runs `tick` calls.
-    own: Mutex<Worker>,
+    tick_worker: Mutex<Worker>,
 }
 
 impl fmt::Debug for Shared {
@@ -172,9 +172,9 @@ impl LogCleaner {
             config: RwLock::new(config),
             uncleanable: Mutex::default(),
             stats: Stats::default(),
-            own: Mutex::default(),
+            tick_worker: Mutex::default(),
         });
-        Self { crew: Crew::new(Arc::clone(&shared)), shared }
+        Self { pool: ThreadPool::new(Arc::clone(&shared)), shared }
     }
 
     /// Compacts the dirtiest eligible log on the calling thread, then applies retention to all
@@ -186,7 +186,7 @@ impl LogCleaner {
     /// [`start_threads`](Self::start_threads) does. [`stop`](Self::stop) hands it back.
     pub fn tick(&self) -> Round {
         self.shared.gate.set_attached(true);
-        self.shared.round(&mut self.shared.own.lock())
+        self.shared.round(&mut self.shared.tick_worker.lock())
     }
 
     /// Starts the configured number of background threads.
@@ -197,7 +197,7 @@ impl LogCleaner {
     ///
     /// Returns an error if a thread cannot be spawned. Threads already started keep running.
     pub fn start_threads(&self) -> std::io::Result<()> {
-        self.crew.resize(self.config().threads)
+        self.pool.resize(self.config().threads)
     }
 
     /// Applies a new configuration without interrupting running compactions.
@@ -213,14 +213,14 @@ impl LogCleaner {
     pub fn reconfigure(&self, config: LogCleanerConfig) -> std::io::Result<()> {
         *self.shared.config.write() = config;
         self.shared.throttle.set(config.max_bytes_per_second);
-        if self.crew.is_started() { self.crew.resize(config.threads) } else { Ok(()) }
+        if self.pool.is_started() { self.pool.resize(config.threads) } else { Ok(()) }
     }
 
     /// Cancels running compactions, joins the threads and hands retention back to the log manager.
     ///
     /// [`tick`](Self::tick) still works afterwards.
     pub fn stop(&self) {
-        self.crew.stop();
+        self.pool.stop();
         self.shared.gate.set_attached(false);
     }
 
@@ -235,7 +235,7 @@ impl LogCleaner {
     pub fn uncleanable(&self) -> Vec<Uncleanable> {
         let marks = self.shared.uncleanable.lock();
         let dir = |partition| self.shared.logs.dir_of(partition);
-        marks.iter().map(|(name, mark)| mark.told(name, dir(name).ok())).collect()
+        marks.iter().map(|(name, mark)| mark.snapshot(name, dir(name).ok())).collect()
     }
 
     /// Clears a log's uncleanable mark so that it can be retried immediately.
@@ -244,7 +244,7 @@ impl LogCleaner {
     pub fn clear_uncleanable(&self, partition: &TopicPartition) -> bool {
         let cleared = self.shared.uncleanable.lock().remove(partition).is_some();
         if cleared {
-            self.crew.wake();
+            self.pool.wake();
         }
         cleared
     }
@@ -252,7 +252,7 @@ impl LogCleaner {
     /// Returns a snapshot of the cleaner's statistics.
     #[must_use]
     pub fn stats(&self) -> CleanerStats {
-        self.shared.stats.told(&self.shared.uncleanable_by_dir(), self.crew.dead())
+        self.shared.stats.snapshot(&self.shared.uncleanable_by_dir(), self.pool.dead())
     }
 }
 

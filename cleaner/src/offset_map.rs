@@ -55,12 +55,12 @@ pub struct OffsetMap {
     len: usize,
     capacity: usize,
     /// Whether the table could not be allocated.
-    is_refused: bool,
+    allocation_failed: bool,
 }
 
 /// A key's hash, split into a tag and a starting slot.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct KeyHash {
     /// The 80 stored hash bits, shifted to their position in an entry.
     tag: u128,
     /// The slot where linear probing starts.
@@ -95,15 +95,15 @@ impl OffsetMap {
         let capacity = kafka_capacity(memory_bytes / KAFKA_SLOT_BYTES, load_factor);
         let own_bytes = memory_bytes.saturating_sub(others_bytes);
         let memory = Memory::zeroed((own_bytes / ROW_BYTES).max(capacity + 1));
-        let is_refused = memory.is_none();
+        let allocation_failed = memory.is_none();
         let secret = || RandomState::new().build_hasher().finish();
         Self {
             hasher: KeyHasher::new(secret(), secret()),
             entries: memory.unwrap_or_else(Memory::one_row),
             base: Offset::new(0),
             len: 0,
-            capacity: if is_refused { 0 } else { capacity },
-            is_refused,
+            capacity: if allocation_failed { 0 } else { capacity },
+            allocation_failed,
         }
     }
 
@@ -128,7 +128,7 @@ impl OffsetMap {
 
     /// Like [`put`](Self::put), for an already hashed key.
     #[inline]
-    pub(crate) fn put_at(&mut self, place: Place, offset: Offset) -> Put {
+    pub(crate) fn put_at(&mut self, place: KeyHash, offset: Offset) -> Put {
         if self.len >= self.capacity {
             return Put::Full;
         }
@@ -150,7 +150,7 @@ impl OffsetMap {
 
     /// Like [`last_offset`](Self::last_offset), for an already hashed key.
     #[inline]
-    pub(crate) fn last_offset_at(&self, place: Place) -> Option<Offset> {
+    pub(crate) fn last_offset_at(&self, place: KeyHash) -> Option<Offset> {
         self.offset_in(u128::from_le_bytes(self.entries.rows()[self.find(place.tag, place.at)]))
     }
 
@@ -173,8 +173,8 @@ impl OffsetMap {
     }
 
     /// Returns `true` if the table could not be allocated.
-    pub(crate) const fn is_refused(&self) -> bool {
-        self.is_refused
+    pub(crate) const fn allocation_failed(&self) -> bool {
+        self.allocation_failed
     }
 
     /// Encodes `offset` relative to the base. The result is never 0, which marks an empty slot.
@@ -191,14 +191,14 @@ impl OffsetMap {
     }
 
     /// Loads the starting slots of several keys so that their cache misses overlap.
-    pub(crate) fn touch(&self, places: impl Iterator<Item = Place>) {
+    pub(crate) fn prefetch(&self, places: impl Iterator<Item = KeyHash>) {
         let entries = self.entries.rows();
         black_box(places.fold(0, |all, place| all ^ u128::from_le_bytes(entries[place.at])));
     }
 
     /// Hashes a key.
     #[inline]
-    pub(crate) fn place(&self, key: &[u8]) -> Place {
+    pub(crate) fn place(&self, key: &[u8]) -> KeyHash {
         self.place_of(self.hasher.hash(key))
     }
 
@@ -209,25 +209,25 @@ impl OffsetMap {
 
     /// Splits a hash into its tag and starting slot.
     #[inline]
-    pub(crate) fn place_of(&self, (first, second): (u64, u64)) -> Place {
+    pub(crate) fn place_of(&self, (first, second): (u64, u64)) -> KeyHash {
         let tag = (u128::from(first) << 64) | (u128::from(second & 0xffff) << OFFSET_BITS);
         let entries = self.entries.rows().len() as u128;
         let at = (u128::from(second >> 16) * entries) >> 48;
-        Place { tag, at: usize::try_from(at).unwrap_or(0) }
+        KeyHash { tag, at: usize::try_from(at).unwrap_or(0) }
     }
 
     /// Returns the slot that holds `tag`, or the empty slot where it belongs. The table always has
     /// an empty slot.
     #[inline]
     fn find(&self, tag: u128, start: usize) -> usize {
-        let is_it = |entry: &[u8; ROW_BYTES]| {
+        let ends_probe = |entry: &[u8; ROW_BYTES]| {
             let entry = u128::from_le_bytes(*entry);
             entry == EMPTY || entry & TAG_MASK == tag
         };
         let (before, after) = self.entries.rows().split_at(start);
-        match after.iter().position(is_it) {
+        match after.iter().position(ends_probe) {
             Some(at) => start + at,
-            None => before.iter().position(is_it).unwrap_or(0),
+            None => before.iter().position(ends_probe).unwrap_or(0),
         }
     }
 }

@@ -10,7 +10,7 @@ use alluvium_segment::{
 };
 use alluvium_sparse_index::AbortedTxn;
 
-use crate::cached::let_go;
+use crate::scan::evict;
 
 /// A buffered writer for the cleaned segments of one group.
 ///
@@ -36,7 +36,7 @@ pub(crate) struct Output {
     /// Whether pushed batches should stay in the page cache.
     cached: bool,
     /// Byte ranges of the current segment to evict from the page cache.
-    passing: Vec<Range<u64>>,
+    uncached: Vec<Range<u64>>,
     /// Size of the current segment, including pending bytes.
     size: u64,
     written: u64,
@@ -46,7 +46,7 @@ pub(crate) struct Output {
 #[derive(Debug)]
 pub(crate) enum PushError {
     /// The batch does not start after the previous one, or it ends before it starts.
-    Falls(Offset),
+    OutOfOrder(Offset),
     Write(SegmentError),
 }
 
@@ -67,7 +67,7 @@ impl Output {
             done: Vec::new(),
             pending: Vec::new(),
             cached: true,
-            passing: Vec::new(),
+            uncached: Vec::new(),
             size: 0,
             written: 0,
         };
@@ -91,7 +91,7 @@ impl Output {
         let (first, last) = ends(batch);
         // This check also ensures that the base offsets of new segments increase.
         if first < self.base || last < first || self.last.is_some_and(|before| first <= before) {
-            return Err(PushError::Falls(first));
+            return Err(PushError::OutOfOrder(first));
         }
         self.last = Some(last);
         let len = batch.len() as u64;
@@ -121,9 +121,9 @@ impl Output {
     pub(crate) fn finish(mut self, last: &Segment) -> Result<Vec<Arc<Segment>>, SegmentError> {
         let finished = self.seal().and_then(|()| {
             let age = last.modified()?;
-            for (segment, passing) in &self.done {
+            for (segment, uncached) in &self.done {
                 segment.flush()?;
-                let_go(segment, passing);
+                evict(segment, uncached);
                 segment.set_modified(age)?;
             }
             Ok(())
@@ -162,11 +162,11 @@ impl Output {
         self.write()?;
         if let Some(active) = self.active.take() {
             let segment = Arc::clone(active.segment());
-            let passing = std::mem::take(&mut self.passing);
+            let uncached = std::mem::take(&mut self.uncached);
             match active.seal() {
-                Ok(sealed) => self.done.push((sealed, passing)),
+                Ok(sealed) => self.done.push((sealed, uncached)),
                 Err(error) => {
-                    self.done.push((segment, passing));
+                    self.done.push((segment, uncached));
                     return Err(error);
                 }
             }
@@ -179,7 +179,7 @@ impl Output {
             active.set_uncached(!self.cached);
             let start = u64::from(active.append(&self.pending)?.get());
             if !self.cached {
-                self.passing.push(start..start + self.pending.len() as u64);
+                self.uncached.push(start..start + self.pending.len() as u64);
             }
         }
         self.written += self.pending.len() as u64;
@@ -241,19 +241,19 @@ mod tests {
         let dir = PartitionDir::read_only(home.path(), &FilePool::for_this_process());
         let config = SegmentConfig::new();
         let mut output = Output::begin(&dir, Offset::new(10), config, true).unwrap();
-        let falls = |output: &mut Output, base| match output.push(&batch(base)) {
-            Err(PushError::Falls(offset)) => assert_eq!(offset, Offset::new(base)),
+        let assert_rejected = |output: &mut Output, base| match output.push(&batch(base)) {
+            Err(PushError::OutOfOrder(offset)) => assert_eq!(offset, Offset::new(base)),
             other => panic!("{other:?}"),
         };
-        falls(&mut output, 5);
+        assert_rejected(&mut output, 5);
         output.push(&batch(20)).unwrap();
-        falls(&mut output, 5);
-        falls(&mut output, 20);
-        falls(&mut output, 21);
+        assert_rejected(&mut output, 5);
+        assert_rejected(&mut output, 20);
+        assert_rejected(&mut output, 21);
         // The relative offset overflows, so a new segment starts.
         output.push(&batch(1 << 40)).unwrap();
         assert_eq!(output.base, Offset::new(1 << 40));
-        falls(&mut output, 22);
+        assert_rejected(&mut output, 22);
         assert_eq!(output.base, Offset::new(1 << 40));
     }
 }

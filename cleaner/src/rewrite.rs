@@ -10,21 +10,21 @@ use alluvium_segment::{FileKind, Segment};
 
 use crate::aborted::collect_aborted;
 use crate::build::{REPORT_BYTES, control_type};
-use crate::cached::{Rising, is_cached, walk};
 use crate::clean::{CleanedSegment, Counts, Progress};
 use crate::error::CleanError;
 use crate::host::CleanHost;
-use crate::keys::{LEGACY_INFLATE_BYTES, Reader};
+use crate::keys::{MAX_LEGACY_BYTES, Reader};
 use crate::offset_map::OffsetMap;
 use crate::output::{Output, PushError};
-use crate::rules::{Fate, Rules, Survivors};
+use crate::rules::{BatchRetention, Retained, Rules};
+use crate::scan::{BatchValidator, is_cached, walk};
 use crate::transactions::{Marker, Transactions};
 
 /// Buffers that are reused across batches.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     pub(crate) reader: Reader,
-    pub(crate) survivors: Survivors,
+    pub(crate) retained: Retained,
     pub(crate) builder: BatchBuilder,
 }
 
@@ -33,7 +33,7 @@ impl Scratch {
     pub(crate) fn of(map: &OffsetMap) -> Self {
         Self {
             reader: Reader::of(map),
-            survivors: Survivors::default(),
+            retained: Retained::default(),
             builder: BatchBuilder::new(BatchSettings::new(Offset::new(0))),
         }
     }
@@ -51,12 +51,12 @@ pub(crate) struct Rewrite<'a> {
 }
 
 /// A failure to process one batch. The caller adds the file path to make a [`CleanError`].
-enum Trouble {
+enum BatchError {
     Corrupt(Corruption),
     Build(BuildError),
     Write(alluvium_segment::SegmentError),
     /// The batch does not start after the previously written batch.
-    Falls(Offset),
+    OutOfOrder(Offset),
 }
 
 impl Rewrite<'_> {
@@ -76,8 +76,8 @@ impl Rewrite<'_> {
                 None => segment.next_offset().map_err(CleanError::segment)?,
             };
             let aborted = collect_aborted(segments, self.rules.options, from, to)?;
-            self.transactions.expect(aborted);
-            self.segment(segment, Rising::within(segment, segments), output, host)?;
+            self.transactions.add_aborted(aborted);
+            self.segment(segment, BatchValidator::within(segment, segments), output, host)?;
             cleaned.push(CleanedSegment {
                 base_offset: from,
                 size_bytes: segment.size_bytes(),
@@ -90,19 +90,19 @@ impl Rewrite<'_> {
     fn segment(
         &mut self,
         segment: &Segment,
-        mut rising: Rising,
+        mut validator: BatchValidator,
         output: &mut Output,
         host: &mut dyn CleanHost,
     ) -> Result<(), CleanError> {
         let path = || segment.path(FileKind::Log);
-        let trouble = |trouble, at| match trouble {
-            Trouble::Corrupt(source) => CleanError::Corrupt { path: path(), source },
-            Trouble::Falls(offset) => {
+        let locate = |error, at| match error {
+            BatchError::Corrupt(source) => CleanError::Corrupt { path: path(), source },
+            BatchError::OutOfOrder(offset) => {
                 let source = CorruptKind::out_of_range(offset.get()).at(at);
                 CleanError::Corrupt { path: path(), source }
             }
-            Trouble::Build(source) => CleanError::Rebuild { path: path(), position: at, source },
-            Trouble::Write(source) => CleanError::segment(source),
+            BatchError::Build(source) => CleanError::Rebuild { path: path(), position: at, source },
+            BatchError::Write(source) => CleanError::segment(source),
         };
         let keeps_legacy_tombstones =
             segment.modified().map_err(CleanError::segment)? > self.legacy_horizon;
@@ -113,13 +113,13 @@ impl Rewrite<'_> {
             let len = entry.bytes().len() as u64;
             self.counts.bytes_read += len;
             let at = entry.position();
-            rising.check(&entry).map_err(|damage| trouble(damage.into(), at))?;
+            validator.check(&entry).map_err(|corruption| locate(corruption.into(), at))?;
             match entry {
                 Entry::Batch(batch) => self.batch(&batch, output),
                 Entry::Legacy(entry) => self.legacy(&entry, keeps_legacy_tombstones, output),
                 _ => Ok(()),
             }
-            .map_err(|error| trouble(error, at))?;
+            .map_err(|error| locate(error, at))?;
             unreported += len;
             if unreported >= REPORT_BYTES {
                 let read = std::mem::take(&mut unreported);
@@ -133,28 +133,28 @@ impl Rewrite<'_> {
         }
     }
 
-    fn batch(&mut self, batch: &Batch<'_>, output: &mut Output) -> Result<(), Trouble> {
+    fn batch(&mut self, batch: &Batch<'_>, output: &mut Output) -> Result<(), BatchError> {
         let header = batch.header();
-        let is_idle = self.is_idle(batch, output)?;
-        let drops_records = self.rules.drops_records(header, is_idle);
-        let fate = self.rules.fate(header, drops_records);
-        if fate == Fate::Delete {
+        let is_obsolete = self.is_obsolete(batch, output)?;
+        let drops_records = self.rules.drops_records(header, is_obsolete);
+        let retention = self.rules.retention(header, drops_records);
+        if retention == BatchRetention::Delete {
             return Ok(());
         }
-        let Scratch { reader, survivors, .. } = &mut *self.scratch;
-        self.rules.pick(reader, batch, drops_records, survivors)?;
-        self.counts.records_read += survivors.seen;
-        if survivors.count == 0 {
-            return match fate {
-                Fate::RetainEmpty => self.push(header.to_empty().as_bytes(), output),
+        let Scratch { reader, retained, .. } = &mut *self.scratch;
+        self.rules.pick(reader, batch, drops_records, retained)?;
+        self.counts.records_read += retained.seen;
+        if retained.count == 0 {
+            return match retention {
+                BatchRetention::RetainEmpty => self.push(header.to_empty().as_bytes(), output),
                 _ => Ok(()),
             };
         }
-        self.counts.records_written += survivors.count;
-        let ends_nothing = is_idle && header.attributes().is_control();
+        self.counts.records_written += retained.count;
+        let is_obsolete_marker = is_obsolete && header.attributes().is_control();
         let needs_horizon =
-            (survivors.has_tombstone || ends_nothing) && header.delete_horizon().is_none();
-        if survivors.all_stay() && !needs_horizon {
+            (retained.has_tombstone || is_obsolete_marker) && header.delete_horizon().is_none();
+        if retained.is_unchanged() && !needs_horizon {
             return self.push(batch.bytes(), output);
         }
         let mut settings = BatchSettings::of(header);
@@ -166,7 +166,7 @@ impl Rewrite<'_> {
 
     /// Returns `true` for aborted data, and for a marker whose transaction has no batches left.
     /// Updates the transaction state and the output's transaction index.
-    fn is_idle(&mut self, batch: &Batch<'_>, output: &Output) -> Result<bool, Trouble> {
+    fn is_obsolete(&mut self, batch: &Batch<'_>, output: &Output) -> Result<bool, BatchError> {
         let header = batch.header();
         if !header.attributes().is_control() {
             return Ok(self.transactions.data(header));
@@ -174,10 +174,10 @@ impl Rewrite<'_> {
         let limit = self.rules.options.max_record_bytes;
         let kind = control_type(&mut self.scratch.reader, batch, limit)?;
         match self.transactions.control(header, kind) {
-            Marker::Idle => Ok(true),
+            Marker::Obsolete => Ok(true),
             Marker::Needed => Ok(false),
             Marker::Aborts(txn) => {
-                output.aborted(txn).map_err(Trouble::Write)?;
+                output.aborted(txn).map_err(BatchError::Write)?;
                 Ok(false)
             }
         }
@@ -189,12 +189,12 @@ impl Rewrite<'_> {
         batch: &Batch<'_>,
         settings: BatchSettings,
         output: &mut Output,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), BatchError> {
         let limit = self.rules.options.max_record_bytes;
-        let Scratch { reader, survivors, builder } = &mut *self.scratch;
+        let Scratch { reader, retained, builder } = &mut *self.scratch;
         builder.reset(settings);
-        let mut keep = survivors.keep.iter();
-        if let Some(records) = reader.held(batch, limit)? {
+        let mut keep = retained.keep.iter();
+        if let Some(records) = reader.buffered(batch, limit)? {
             for record in records {
                 let record = record?;
                 if keep.next() == Some(true) {
@@ -214,14 +214,14 @@ impl Rewrite<'_> {
     fn legacy(
         &mut self,
         entry: &LegacyEntry<'_>,
-        tombstones_stay: bool,
+        retain_tombstones: bool,
         output: &mut Output,
-    ) -> Result<(), Trouble> {
-        let Scratch { reader, survivors, .. } = &mut *self.scratch;
-        self.rules.pick_legacy(reader, entry, tombstones_stay, survivors)?;
-        self.counts.records_read += survivors.seen;
-        self.counts.records_written += survivors.count;
-        if survivors.count > 0 {
+    ) -> Result<(), BatchError> {
+        let Scratch { reader, retained, .. } = &mut *self.scratch;
+        self.rules.pick_legacy(reader, entry, retain_tombstones, retained)?;
+        self.counts.records_read += retained.seen;
+        self.counts.records_written += retained.count;
+        if retained.count > 0 {
             return self.rebuild_legacy(entry, output);
         }
         if !self.rules.is_at_high_watermark(entry.offset()) {
@@ -240,13 +240,13 @@ impl Rewrite<'_> {
         &mut self,
         entry: &LegacyEntry<'_>,
         output: &mut Output,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), BatchError> {
         let horizon = self.horizon();
-        let Scratch { reader, survivors, builder } = &mut *self.scratch;
-        let Reader { decompressor, inflated, .. } = reader;
-        let records = decompressor.inflate_legacy(entry, LEGACY_INFLATE_BYTES, inflated)?;
+        let Scratch { reader, retained, builder } = &mut *self.scratch;
+        let Reader { decompressor, buffer, .. } = reader;
+        let records = decompressor.inflate_legacy(entry, MAX_LEGACY_BYTES, buffer)?;
         let mut is_first = true;
-        for (record, stays) in records.zip(survivors.keep.iter()) {
+        for (record, stays) in records.zip(retained.keep.iter()) {
             let record = record?;
             if !stays {
                 continue;
@@ -257,7 +257,7 @@ impl Rewrite<'_> {
                 if entry.timestamp_type() == Some(TimestampType::LogAppendTime) {
                     settings = settings.log_append_time(Timestamp::new(entry.timestamp_raw()));
                 }
-                if survivors.has_tombstone {
+                if retained.has_tombstone {
                     settings = settings.delete_horizon(horizon);
                 }
                 builder.reset(settings);
@@ -281,13 +281,13 @@ impl Rewrite<'_> {
         builder: &mut BatchBuilder,
         counts: &mut Counts,
         output: &mut Output,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), BatchError> {
         let built = builder.finish()?;
         counts.bytes_written += built.len() as u64;
         Ok(output.push(built)?)
     }
 
-    fn push(&mut self, batch: &[u8], output: &mut Output) -> Result<(), Trouble> {
+    fn push(&mut self, batch: &[u8], output: &mut Output) -> Result<(), BatchError> {
         self.counts.bytes_written += batch.len() as u64;
         Ok(output.push(batch)?)
     }
@@ -298,7 +298,7 @@ fn append_pieces(
     mut records: RecordStream<'_>,
     mut keep: impl Iterator<Item = bool>,
     builder: &mut BatchBuilder,
-) -> Result<(), Trouble> {
+) -> Result<(), BatchError> {
     loop {
         let stays = keep.next() == Some(true);
         let mut appended = Ok(());
@@ -313,22 +313,22 @@ fn append_pieces(
     }
 }
 
-impl From<Corruption> for Trouble {
+impl From<Corruption> for BatchError {
     fn from(source: Corruption) -> Self {
         Self::Corrupt(source)
     }
 }
 
-impl From<BuildError> for Trouble {
+impl From<BuildError> for BatchError {
     fn from(source: BuildError) -> Self {
         Self::Build(source)
     }
 }
 
-impl From<PushError> for Trouble {
+impl From<PushError> for BatchError {
     fn from(error: PushError) -> Self {
         match error {
-            PushError::Falls(offset) => Self::Falls(offset),
+            PushError::OutOfOrder(offset) => Self::OutOfOrder(offset),
             PushError::Write(source) => Self::Write(source),
         }
     }

@@ -3,14 +3,14 @@
 use alluvium_record_format::{Batch, BatchHeader, Corruption, LegacyEntry, Offset};
 
 use crate::bits::Bits;
-use crate::keys::{HASHED_AT_ONCE, Hashed, Key, Reader};
+use crate::keys::{Hashed, Key, LOOKUP_BATCH_LEN, Reader};
 use crate::offset_map::OffsetMap;
 use crate::options::CleanOptions;
-use crate::verdicts::Verdicts;
+use crate::status::StatusBitmaps;
 
 /// How a batch is retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum BatchRetention {
     /// Discard the batch without reading its records.
     Delete,
     /// Discard the batch if none of its records are retained.
@@ -21,7 +21,7 @@ pub(crate) enum Fate {
 
 /// The retained records of one batch.
 #[derive(Debug, Default)]
-pub(crate) struct Survivors {
+pub(crate) struct Retained {
     /// One bit per record, set if the record is retained. May be empty if none is. Two billion
     /// records need 256 MiB, which is released at the next batch.
     pub(crate) keep: Bits,
@@ -30,11 +30,11 @@ pub(crate) struct Survivors {
     pub(crate) count: u64,
     pub(crate) has_tombstone: bool,
     /// Records queued for a batched map lookup.
-    waiting: Vec<Hashed>,
+    queue: Vec<Hashed>,
 }
 
-impl Survivors {
-    pub(crate) fn all_stay(&self) -> bool {
+impl Retained {
+    pub(crate) fn is_unchanged(&self) -> bool {
         self.count == self.seen
     }
 }
@@ -46,7 +46,7 @@ impl Survivors {
 #[derive(Debug)]
 pub(crate) struct Rules<'a> {
     pub(crate) map: &'a OffsetMap,
-    pub(crate) verdicts: &'a Verdicts,
+    pub(crate) status: &'a StatusBitmaps,
     pub(crate) latest: Offset,
     pub(crate) options: &'a CleanOptions,
 }
@@ -54,23 +54,23 @@ pub(crate) struct Rules<'a> {
 impl Rules<'_> {
     /// Returns `true` if all records of the batch are discarded. Aborted data is discarded
     /// immediately, and an obsolete marker once its delete horizon is reached.
-    pub(crate) fn drops_records(&self, header: &BatchHeader, is_idle: bool) -> bool {
+    pub(crate) fn drops_records(&self, header: &BatchHeader, is_obsolete: bool) -> bool {
         let is_due = || header.delete_horizon().is_some_and(|horizon| horizon <= self.options.now);
-        is_idle && (!header.attributes().is_control() || is_due())
+        is_obsolete && (!header.attributes().is_control() || is_due())
     }
 
-    pub(crate) fn fate(&self, header: &BatchHeader, drops_records: bool) -> Fate {
+    pub(crate) fn retention(&self, header: &BatchHeader, drops_records: bool) -> BatchRetention {
         let is_control = header.attributes().is_control();
         let is_last = header.producer_id().is_some_and(|id| {
             let (epoch, last) = (header.producer_epoch(), header.last_offset());
             self.options.producers.is_last(id, epoch, last, is_control)
         });
         if is_last || self.is_at_high_watermark(header.last_offset()) {
-            Fate::RetainEmpty
+            BatchRetention::RetainEmpty
         } else if drops_records {
-            Fate::Delete
+            BatchRetention::Delete
         } else {
-            Fate::DeleteEmpty
+            BatchRetention::DeleteEmpty
         }
     }
 
@@ -85,34 +85,34 @@ impl Rules<'_> {
         reader: &mut Reader,
         batch: &Batch<'_>,
         drops_records: bool,
-        survivors: &mut Survivors,
+        retained: &mut Retained,
     ) -> Result<(), Corruption> {
         let header = batch.header();
         let is_control = header.attributes().is_control();
-        let tombstones_stay =
+        let retain_tombstones =
             header.delete_horizon().is_none_or(|horizon| self.options.now < horizon);
-        survivors.begin();
+        retained.begin();
         reader.next_batch();
         if drops_records || is_control {
             return reader.keys(batch, self.options.max_record_bytes, |key| {
-                survivors.push(!drops_records, key.is_tombstone);
+                retained.push(!drops_records, key.is_tombstone);
                 true
             });
         }
-        if let Some(known) = self.verdicts.of(header, tombstones_stay) {
-            survivors.seen = u64::try_from(header.record_count()).unwrap_or(0);
-            (survivors.count, survivors.has_tombstone) = (known.count, known.has_tombstone);
+        if let Some(known) = self.status.of(header, retain_tombstones) {
+            retained.seen = u64::try_from(header.record_count()).unwrap_or(0);
+            (retained.count, retained.has_tombstone) = (known.count, known.has_tombstone);
             if known.count > 0 {
-                let keep = &mut survivors.keep;
-                self.verdicts.each(header, tombstones_stay, |stays| keep.push(stays));
+                let keep = &mut retained.keep;
+                self.status.each(header, retain_tombstones, |stays| keep.push(stays));
             }
             return Ok(());
         }
         reader.keys(batch, self.options.max_record_bytes, |key| {
-            self.wait(key, tombstones_stay, survivors);
+            self.enqueue(key, retain_tombstones, retained);
             true
         })?;
-        self.decide(tombstones_stay, survivors);
+        self.decide(retain_tombstones, retained);
         Ok(())
     }
 
@@ -121,54 +121,54 @@ impl Rules<'_> {
         &self,
         reader: &mut Reader,
         entry: &LegacyEntry<'_>,
-        tombstones_stay: bool,
-        survivors: &mut Survivors,
+        retain_tombstones: bool,
+        retained: &mut Retained,
     ) -> Result<(), Corruption> {
-        survivors.begin();
+        retained.begin();
         reader.legacy_keys(entry, |key| {
-            self.wait(key, tombstones_stay, survivors);
+            self.enqueue(key, retain_tombstones, retained);
             true
         })?;
-        self.decide(tombstones_stay, survivors);
+        self.decide(retain_tombstones, retained);
         Ok(())
     }
 
     /// Queues a record, and evaluates the queue once it is full.
     #[inline]
-    fn wait(&self, key: Key<'_>, tombstones_stay: bool, survivors: &mut Survivors) {
-        survivors.waiting.push(Hashed::of(self.map, key));
-        if survivors.waiting.len() >= HASHED_AT_ONCE {
-            self.decide(tombstones_stay, survivors);
+    fn enqueue(&self, key: Key<'_>, retain_tombstones: bool, retained: &mut Retained) {
+        retained.queue.push(Hashed::of(self.map, key));
+        if retained.queue.len() >= LOOKUP_BATCH_LEN {
+            self.decide(retain_tombstones, retained);
         }
     }
 
-    fn decide(&self, tombstones_stay: bool, survivors: &mut Survivors) {
-        self.map.touch(survivors.waiting.iter().filter_map(|record| record.place));
-        for index in 0..survivors.waiting.len() {
-            let record = survivors.waiting[index];
-            survivors.push(self.stays(record, tombstones_stay), record.is_tombstone);
+    fn decide(&self, retain_tombstones: bool, retained: &mut Retained) {
+        self.map.prefetch(retained.queue.iter().filter_map(|record| record.place));
+        for index in 0..retained.queue.len() {
+            let record = retained.queue[index];
+            retained.push(self.stays(record, retain_tombstones), record.is_tombstone);
         }
-        survivors.waiting.clear();
+        retained.queue.clear();
     }
 
     #[inline]
-    fn stays(&self, key: Hashed, tombstones_stay: bool) -> bool {
+    fn stays(&self, key: Hashed, retain_tombstones: bool) -> bool {
         if key.offset > self.latest {
             return true;
         }
         let Some(place) = key.place else { return false };
         let is_last = self.map.last_offset_at(place).is_none_or(|last| key.offset >= last);
-        is_last && (!key.is_tombstone || tombstones_stay)
+        is_last && (!key.is_tombstone || retain_tombstones)
     }
 }
 
-impl Survivors {
+impl Retained {
     fn begin(&mut self) {
         self.keep.clear();
         self.seen = 0;
         self.count = 0;
         self.has_tombstone = false;
-        self.waiting.clear();
+        self.queue.clear();
     }
 
     #[inline]

@@ -27,7 +27,7 @@ struct Aborted(AbortedTxn);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Marker {
     /// No batches of its transaction remain.
-    Idle,
+    Obsolete,
     /// It commits remaining batches, or it is not a transaction marker.
     Needed,
     /// It aborts batches seen in this scan, so the transaction belongs in the new index.
@@ -36,7 +36,7 @@ pub(crate) enum Marker {
 
 impl Transactions {
     /// Adds aborted transactions in any order. Duplicates are allowed.
-    pub(crate) fn expect(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
+    pub(crate) fn add_aborted(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
         self.pending.extend(aborted.into_iter().map(|txn| Reverse(Aborted(txn))));
     }
 
@@ -64,10 +64,10 @@ impl Transactions {
         match control_type {
             Some(ABORT) => match self.aborted.remove(&producer) {
                 Some((txn, true)) => Marker::Aborts(txn),
-                _ => Marker::Idle,
+                _ => Marker::Obsolete,
             },
             Some(COMMIT) if self.committed.remove(&producer) => Marker::Needed,
-            None | Some(COMMIT) => Marker::Idle,
+            None | Some(COMMIT) => Marker::Obsolete,
             Some(_) => Marker::Needed,
         }
     }

@@ -8,7 +8,7 @@ use alluvium_recovery::TopicPartition;
 use alluvium_segment::Segment;
 
 use crate::error::CleanError;
-use crate::group::values;
+use crate::group::overlapping;
 use crate::lags::CompactionLags;
 use crate::options::{ActiveProducers, CleanOptions};
 
@@ -60,7 +60,7 @@ impl DirtyRange {
         if let Some(young) = lags.first_young {
             bound = bound.min(young);
         }
-        let first_uncleanable = whole_segments(segments, bound.max(first_dirty));
+        let first_uncleanable = floor_to_segment(segments, bound.max(first_dirty));
         let bytes = |segments: &[Arc<Segment>]| {
             segments.iter().map(|segment| u64::from(segment.size_bytes())).sum()
         };
@@ -69,8 +69,8 @@ impl DirtyRange {
             first_dirty,
             first_uncleanable,
             is_reset: checkpoint.is_some_and(|offset| offset != first_dirty),
-            clean_bytes: bytes(values(segments, Offset::new(i64::MIN), first_dirty)),
-            cleanable_bytes: bytes(values(segments, from, first_uncleanable)),
+            clean_bytes: bytes(overlapping(segments, Offset::new(i64::MIN), first_dirty)),
+            cleanable_bytes: bytes(overlapping(segments, from, first_uncleanable)),
             overdue_ms: i64::try_from(lags.overdue_ms).unwrap_or(i64::MAX),
         })
     }
@@ -103,7 +103,7 @@ impl Candidate {
 }
 
 /// Rounds `bound` down to a segment's base offset.
-fn whole_segments(segments: &[Arc<Segment>], bound: Offset) -> Offset {
+fn floor_to_segment(segments: &[Arc<Segment>], bound: Offset) -> Offset {
     let after = segments.partition_point(|segment| segment.base_offset() <= bound);
     let floor = segments.get(after.saturating_sub(1));
     floor.map_or(bound, |segment| segment.base_offset())

@@ -102,7 +102,7 @@ impl LogCleanerConfig {
     }
 
     /// Returns one thread's share of the memory budget.
-    pub(super) fn of_a_thread(&self) -> CleanerConfig {
+    pub(super) fn per_thread(&self) -> CleanerConfig {
         let threads = u64::try_from(self.threads.max(1)).unwrap_or(u64::MAX);
         let bytes = (self.dedupe_buffer_bytes / threads).min(MAX_MAP_BYTES);
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_of_the_broker_sets_what_it_names() {
+    fn reads_every_broker_setting() {
         let (broker, _) = BrokerConfig::from_properties([
             ("log.cleaner.threads", "3"),
             ("log.cleaner.dedupe.buffer.size", "4000000"),
@@ -211,8 +211,8 @@ mod tests {
     #[test]
     fn threads_share_the_memory() {
         let config = LogCleanerConfig::new().threads(4);
-        assert_eq!(config.of_a_thread().map_bytes, 32 << 20);
+        assert_eq!(config.per_thread().map_bytes, 32 << 20);
         let huge = LogCleanerConfig::new().dedupe_buffer_bytes(u64::MAX);
-        assert_eq!(huge.of_a_thread().map_bytes as u64, MAX_MAP_BYTES);
+        assert_eq!(huge.per_thread().map_bytes as u64, MAX_MAP_BYTES);
     }
 }

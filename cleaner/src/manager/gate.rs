@@ -65,14 +65,14 @@ impl CleanerGate {
     }
 
     /// Claims a log for exclusive work. Returns `None` if it is already claimed or is paused.
-    pub(super) fn begin<'a>(&'a self, partition: &'a TopicPartition) -> Option<Turn<'a>> {
+    pub(super) fn begin<'a>(&'a self, partition: &'a TopicPartition) -> Option<Claim<'a>> {
         let mut states = self.states.lock();
         let state = states.entry(partition.clone()).or_default();
         if state.busy || state.pauses > 0 {
             return None;
         }
         state.busy = true;
-        Some(Turn { gate: self, partition })
+        Some(Claim { gate: self, partition })
     }
 
     /// Returns `true` if the log is neither claimed nor paused.
@@ -133,12 +133,12 @@ impl fmt::Debug for CleanerGate {
 /// An exclusive claim on a log, released on drop.
 #[derive(Debug)]
 #[must_use]
-pub(super) struct Turn<'a> {
+pub(super) struct Claim<'a> {
     gate: &'a CleanerGate,
     partition: &'a TopicPartition,
 }
 
-impl Turn<'_> {
+impl Claim<'_> {
     /// Returns `true` if cancellation was requested.
     pub(super) fn must_stop(&self) -> bool {
         self.gate.states.lock().get(self.partition).is_some_and(|state| state.abort)
@@ -157,7 +157,7 @@ impl Turn<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Claim<'_> {
     fn drop(&mut self) {
         let mut states = self.gate.states.lock();
         if let Some(state) = states.get_mut(self.partition) {

@@ -11,7 +11,7 @@ use alluvium_segment::replace::Replacement;
 use alluvium_segment::{FileKind, Segment, SegmentError};
 
 use super::candidate::Candidate;
-use super::gate::Turn;
+use super::gate::Claim;
 use super::stats::Run;
 use super::{Outcome, Shared, metrics};
 use crate::clean::{CleanReport, Cleaner, Progress};
@@ -45,7 +45,7 @@ impl Shared {
     pub(super) fn clean(
         &self,
         candidate: &Candidate,
-        turn: &Turn<'_>,
+        claim: &Claim<'_>,
         worker: &mut Worker,
         now: Timestamp,
     ) -> Outcome {
@@ -59,7 +59,7 @@ impl Shared {
         );
         let _entered = span.enter();
         let started = Instant::now();
-        let cleaned = guarded(|| self.run(candidate, turn, worker, now));
+        let cleaned = catch_panic(|| self.run(candidate, claim, worker, now));
         if cleaned.is_err() {
             // A panic may have left the buffers inconsistent.
             worker.cleaner = None;
@@ -68,7 +68,7 @@ impl Shared {
             Ok(report) => {
                 let run = Run::new(&report, worker.capacity(), started.elapsed(), range, now);
                 metrics::cleaned(&report, started.elapsed());
-                self.stats.ran(worker.number, run);
+                self.stats.record_run(worker.number, run);
                 self.unmark(partition);
                 tracing::info!(
                     next_dirty = report.next_dirty_offset.get(),
@@ -85,13 +85,13 @@ impl Shared {
     fn run(
         &self,
         candidate: &Candidate,
-        turn: &Turn<'_>,
+        claim: &Claim<'_>,
         worker: &mut Worker,
         now: Timestamp,
     ) -> Result<CleanReport, CleanError> {
         let options = candidate.options(now)?;
-        let mut host = InService { shared: self, turn, log: &candidate.log };
-        let cleaner = worker.cleaner(self.config.read().of_a_thread());
+        let mut host = OpenLogHost { shared: self, claim, log: &candidate.log };
+        let cleaner = worker.cleaner(self.config.read().per_thread());
         let report = cleaner.clean(&candidate.view.segments, &options, &mut host);
         let report = report.map_err(|error| disk_failed(&candidate.log, error))?;
         self.set_checkpoint(&candidate.partition, report.next_dirty_offset)?;
@@ -138,21 +138,21 @@ impl Worker {
 }
 
 /// The [`CleanHost`] for a log that is serving reads and appends.
-struct InService<'a> {
+struct OpenLogHost<'a> {
     shared: &'a Shared,
-    turn: &'a Turn<'a>,
+    claim: &'a Claim<'a>,
     log: &'a Log,
 }
 
-impl CleanHost for InService<'_> {
+impl CleanHost for OpenLogHost<'_> {
     fn progress(&mut self, progress: Progress) -> Result<(), CleanError> {
         metrics::moved(progress);
         let compacts = self.log.config().cleanup_policy().compacts();
-        if !compacts || self.turn.must_stop() {
+        if !compacts || self.claim.must_stop() {
             return Err(CleanError::Stopped);
         }
         let wait = self.shared.throttle.after(progress.read.saturating_add(progress.written));
-        if !wait.is_zero() && self.turn.wait(wait) {
+        if !wait.is_zero() && self.claim.wait(wait) {
             return Err(CleanError::Stopped);
         }
         Ok(())
@@ -185,6 +185,8 @@ fn is_file_missing(log: &Log) -> bool {
 }
 
 /// Converts a panic into an error, so that one log cannot stop compaction of the others.
-pub(super) fn guarded<T>(work: impl FnOnce() -> Result<T, CleanError>) -> Result<T, CleanError> {
+pub(super) fn catch_panic<T>(
+    work: impl FnOnce() -> Result<T, CleanError>,
+) -> Result<T, CleanError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(CleanError::Panicked))
 }

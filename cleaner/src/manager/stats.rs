@@ -86,12 +86,12 @@ struct Inner {
 }
 
 impl Stats {
-    pub(super) fn looked(&self, max_dirty_ratio: f64, max_overdue_ms: i64) {
+    pub(super) fn record_selection(&self, max_dirty_ratio: f64, max_overdue_ms: i64) {
         let mut inner = self.0.lock();
         (inner.max_dirty_ratio, inner.max_overdue_ms) = (max_dirty_ratio, max_overdue_ms);
     }
 
-    pub(super) fn ran(&self, thread: usize, run: Run) {
+    pub(super) fn record_run(&self, thread: usize, run: Run) {
         let mut inner = self.0.lock();
         inner.cleanings += 1;
         inner.last_run = inner.last_run.max(Some(run.began));
@@ -102,7 +102,7 @@ impl Stats {
         self.0.lock().failures += 1;
     }
 
-    pub(super) fn told(&self, uncleanable: &[Backlog], dead_threads: usize) -> CleanerStats {
+    pub(super) fn snapshot(&self, uncleanable: &[Backlog], dead_threads: usize) -> CleanerStats {
         let inner = self.0.lock();
         let runs = || inner.runs.values();
         let sum = |of: fn(&Run) -> u64| runs().map(of).fold(0_u64, u64::saturating_add);
@@ -130,7 +130,7 @@ impl Shared {
     /// Publishes the current statistics as gauges.
     pub(super) fn gauge(&self) {
         let uncleanable = self.uncleanable_by_dir();
-        let stats = self.stats.told(&uncleanable, 0);
+        let stats = self.stats.snapshot(&uncleanable, 0);
         metrics::state(&stats, self.clock.now(), &uncleanable);
     }
 }

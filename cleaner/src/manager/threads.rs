@@ -14,14 +14,14 @@ use super::job::Worker;
 use super::{Shared, metrics};
 
 /// A resizable pool of cleaner threads, numbered from 1.
-pub(super) struct Crew {
+pub(super) struct ThreadPool {
     shared: Arc<Shared>,
-    plan: Arc<Plan>,
+    control: Arc<Control>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 #[derive(Debug, Default)]
-struct Plan {
+struct Control {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -37,26 +37,28 @@ struct State {
     woken: u64,
 }
 
-impl fmt::Debug for Crew {
+impl fmt::Debug for ThreadPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Crew").field("state", &*self.plan.state.lock()).finish_non_exhaustive()
+        f.debug_struct("ThreadPool")
+            .field("state", &*self.control.state.lock())
+            .finish_non_exhaustive()
     }
 }
 
-impl Crew {
+impl ThreadPool {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, plan: Arc::default(), threads: Mutex::default() }
+        Self { shared, control: Arc::default(), threads: Mutex::default() }
     }
 
     pub(super) fn is_started(&self) -> bool {
-        self.plan.state.lock().wanted.is_some()
+        self.control.state.lock().wanted.is_some()
     }
 
     /// Sets the thread count. Surplus threads exit after their current log.
     pub(super) fn resize(&self, wanted: usize) -> io::Result<()> {
         let mut threads = self.threads.lock();
         let missing: Vec<usize> = {
-            let mut state = self.plan.state.lock();
+            let mut state = self.control.state.lock();
             state.wanted = Some(wanted);
             (1..=wanted).filter(|number| !state.alive.contains(number)).collect()
         };
@@ -72,14 +74,14 @@ impl Crew {
 
     pub(super) fn stop(&self) {
         let mut threads = self.threads.lock();
-        self.plan.state.lock().wanted = None;
+        self.control.state.lock().wanted = None;
         self.wake();
         while threads.iter().any(|thread| !thread.is_finished()) {
             // Cancel repeatedly: a thread may claim a log just after a cancellation.
             self.shared.gate.abort_all();
-            let mut state = self.plan.state.lock();
+            let mut state = self.control.state.lock();
             if !state.alive.is_empty() {
-                self.plan.changed.wait_for(&mut state, Duration::from_millis(1));
+                self.control.changed.wait_for(&mut state, Duration::from_millis(1));
             }
         }
         for thread in threads.drain(..) {
@@ -91,32 +93,33 @@ impl Crew {
 
     /// Wakes idle threads to check for work.
     pub(super) fn wake(&self) {
-        self.plan.state.lock().woken += 1;
-        self.plan.changed.notify_all();
+        self.control.state.lock().woken += 1;
+        self.control.changed.notify_all();
     }
 
     /// Returns the number of configured threads that are not running.
     pub(super) fn dead(&self) -> usize {
-        let state = self.plan.state.lock();
+        let state = self.control.state.lock();
         state.wanted.map_or(0, |wanted| wanted.saturating_sub(state.alive.len()))
     }
 
     fn spawn(&self, number: usize) -> io::Result<JoinHandle<()>> {
-        let (shared, plan) = (Arc::clone(&self.shared), Arc::clone(&self.plan));
+        let (shared, control) = (Arc::clone(&self.shared), Arc::clone(&self.control));
         let name = format!("log-cleaner-{number}");
-        plan.state.lock().alive.insert(number);
-        let spawned = thread::Builder::new().name(name).spawn(move || plan.work(&shared, number));
+        control.state.lock().alive.insert(number);
+        let spawned =
+            thread::Builder::new().name(name).spawn(move || control.work(&shared, number));
         if spawned.is_err() {
-            self.plan.state.lock().alive.remove(&number);
+            self.control.state.lock().alive.remove(&number);
         }
         spawned
     }
 }
 
-impl Plan {
+impl Control {
     fn work(&self, shared: &Shared, number: usize) {
         let mut worker = Worker::new(number);
-        while let Some(seen) = self.turn(number) {
+        while let Some(seen) = self.next_round(number) {
             // Keep the thread alive after a panic outside the per-log work.
             let round = catch_unwind(AssertUnwindSafe(|| shared.round(&mut worker)));
             if round.is_ok_and(|round| !round.is_idle()) {
@@ -128,7 +131,7 @@ impl Plan {
     }
 
     /// Returns the wake generation, or deregisters a surplus thread and returns `None`.
-    fn turn(&self, number: usize) -> Option<u64> {
+    fn next_round(&self, number: usize) -> Option<u64> {
         let mut state = self.state.lock();
         let wanted = state.wanted.unwrap_or(0);
         metrics::dead(wanted.saturating_sub(state.alive.len()));

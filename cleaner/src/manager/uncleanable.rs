@@ -9,7 +9,7 @@ use alluvium_recovery::TopicPartition;
 use super::Shared;
 use super::candidate::DirtyRange;
 use super::config::RetryPolicy;
-use super::job::guarded;
+use super::job::catch_panic;
 use crate::error::CleanError;
 
 /// A log whose last compaction failed. The failing segment and all later ones are unchanged.
@@ -42,7 +42,7 @@ pub(super) struct Mark {
 
 impl Mark {
     /// Builds the public view. `dir` defaults to the log's directory at the time of the failure.
-    pub(super) fn told(&self, partition: &TopicPartition, dir: Option<PathBuf>) -> Uncleanable {
+    pub(super) fn snapshot(&self, partition: &TopicPartition, dir: Option<PathBuf>) -> Uncleanable {
         Uncleanable {
             partition: partition.clone(),
             dir: dir.unwrap_or_else(|| self.dir.clone()),
@@ -129,7 +129,7 @@ impl Shared {
         let Ok(log) = self.logs.log(partition) else { return 0 };
         let Ok(view) = log.cleaning_view() else { return 0 };
         let Ok(checkpoint) = self.logs.cleaner_checkpoint(partition) else { return 0 };
-        let range = guarded(|| DirtyRange::of(&view, checkpoint, now));
+        let range = catch_panic(|| DirtyRange::of(&view, checkpoint, now));
         range.map_or(0, |range| range.cleanable_bytes)
     }
 }

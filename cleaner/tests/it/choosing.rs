@@ -56,7 +56,7 @@ fn a_log_is_left_alone_until_it_is_dirty_enough() {
 }
 
 #[test]
-fn young_records_stay_out_of_reach() {
+fn the_minimum_lag_protects_recent_records() {
     let broker = Broker::with(1, compacted().min_compaction_lag_ms(NOW.unsigned_abs()));
     // The records have timestamp 1000.
     broker.dirty(0, 2);
@@ -165,7 +165,7 @@ fn a_checkpoint_outside_of_the_log_starts_again_at_its_start() {
 }
 
 #[test]
-fn a_checkpoint_that_cannot_be_read_says_nothing() {
+fn a_malformed_checkpoint_is_ignored() {
     let broker = Broker::new(1);
     let log = broker.dirty(0, 2);
     let path = log.dir().path().parent().unwrap().join("cleaner-offset-checkpoint");
@@ -213,7 +213,7 @@ fn a_truncation_lowers_the_checkpoint_to_the_base_of_the_active_segment() {
 /// In the opposite order, a crash in between would make new records below the old checkpoint count
 /// as clean.
 #[test]
-fn a_truncation_lowers_the_checkpoint_before_it_cuts() {
+fn the_checkpoint_is_lowered_before_truncating() {
     let broker = Broker::new(1);
     let log = broker.dirty(0, 3);
     broker.cleaner.tick();
@@ -246,7 +246,7 @@ fn a_truncation_lowers_the_checkpoint_before_it_cuts() {
 }
 
 #[test]
-fn nothing_is_cut_where_the_checkpoint_cannot_be_lowered() {
+fn truncation_fails_if_the_checkpoint_cannot_be_lowered() {
     let broker = Broker::new(1);
     let log = broker.dirty(0, 3);
     broker.cleaner.tick();
@@ -267,7 +267,7 @@ fn nothing_is_cut_where_the_checkpoint_cannot_be_lowered() {
 }
 
 #[test]
-fn a_cut_that_is_refused_leaves_the_checkpoint_alone() {
+fn a_rejected_truncation_keeps_the_checkpoint() {
     let broker = Broker::new(1);
     broker.dirty(0, 2);
     broker.cleaner.tick();

@@ -109,7 +109,7 @@ fn crash_at_every_step(
         drop(fixture);
         let started = start(log_dir.path(), Io::new(), end, is_unclean);
         assert_eq!(started.values(), values, "after {steps} steps");
-        assert_wholly(&started.batches(), &before, &after, mixes, steps);
+        assert_atomic_groups(&started.batches(), &before, &after, mixes, steps);
         if outcome.is_ok() {
             return steps;
         }
@@ -175,7 +175,7 @@ fn after_a_crash_at_any_step_a_broker_finds_the_same_values() {
 /// Truncation must persist the lowered checkpoint even without a cleaner. Otherwise new records
 /// would count as clean after a crash.
 #[test]
-fn a_key_stays_deleted_that_is_deleted_after_a_cut_before_there_is_a_cleaner() {
+fn truncation_without_a_cleaner_does_not_resurrect_keys() {
     let root = tempfile::tempdir().unwrap();
     let dirs = [fs::canonicalize(root.path()).unwrap().join("d1")];
     let broker = Broker::at(dirs.to_vec(), compacted());
@@ -214,7 +214,7 @@ fn a_key_stays_deleted_that_is_deleted_after_a_cut_before_there_is_a_cleaner() {
 
 /// Asserts that batches are compacted up to one of the boundaries in `mixes` and unchanged after
 /// it.
-fn assert_wholly(
+fn assert_atomic_groups(
     found: &[(i64, i64, i32)],
     before: &[(i64, i64, i32)],
     after: &[(i64, i64, i32)],

@@ -14,7 +14,7 @@ use alluvium_segment::{IoCall, IoVerdict};
 use crate::broker::{Broker, compacted, files, t, values};
 
 /// Flips a byte in the records of the first segment.
-fn damage(log: &Log) {
+fn corrupt(log: &Log) {
     let path = log.dir().path().join("00000000000000000000.log");
     let mut bytes = fs::read(&path).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
@@ -37,7 +37,7 @@ fn a_damaged_log_is_marked_and_the_others_are_cleaned() {
     let broker = Broker::new(1);
     let bad = broker.dirty(0, 3);
     let good = broker.dirty(1, 2);
-    damage(&bad);
+    corrupt(&bad);
     let before = files(&bad);
 
     let round = broker.cleaner.tick();
@@ -59,9 +59,9 @@ fn a_damaged_log_is_marked_and_the_others_are_cleaned() {
 }
 
 #[test]
-fn a_damaged_log_is_tried_again_ever_later() {
+fn a_corrupt_log_is_retried_with_backoff() {
     let broker = Broker::new(1);
-    damage(&broker.dirty(0, 3));
+    corrupt(&broker.dirty(0, 3));
     for (failures, delay_ms) in [(1, 1000), (2, 2000), (3, 4000), (4, 4000)] {
         assert!(matches!(broker.cleaner.tick().outcome, Outcome::Failed(_)));
         assert_eq!(broker.cleaner.uncleanable()[0].failures, failures);
@@ -72,12 +72,12 @@ fn a_damaged_log_is_tried_again_ever_later() {
 }
 
 #[test]
-fn a_cleared_log_is_tried_at_once_and_its_success_ends_the_story() {
+fn clearing_the_mark_allows_an_immediate_retry() {
     let broker = Broker::new(1);
     let log = broker.dirty(0, 3);
-    damage(&log);
+    corrupt(&log);
     assert!(matches!(broker.cleaner.tick().outcome, Outcome::Failed(_)));
-    damage(&log); // flips it back
+    corrupt(&log); // flips it back
     assert!(broker.cleaner.tick().is_idle());
     assert!(broker.cleaner.clear_uncleanable(&t(0)));
     assert!(!broker.cleaner.clear_uncleanable(&t(0)));
@@ -86,9 +86,9 @@ fn a_cleared_log_is_tried_at_once_and_its_success_ends_the_story() {
 }
 
 #[test]
-fn a_damaged_log_that_is_deleted_is_no_longer_told_of() {
+fn deleting_a_log_removes_its_uncleanable_mark() {
     let broker = Broker::new(1);
-    damage(&broker.dirty(0, 2));
+    corrupt(&broker.dirty(0, 2));
     broker.cleaner.tick();
     broker.logs.delete(&t(0)).unwrap();
     assert!(broker.cleaner.tick().is_idle());
@@ -97,7 +97,7 @@ fn a_damaged_log_that_is_deleted_is_no_longer_told_of() {
 
 /// The failure happens during log selection, when reading timestamps.
 #[test]
-fn a_log_that_cannot_even_be_looked_at_does_not_keep_the_others_from_being_chosen() {
+fn an_unreadable_log_does_not_block_selection() {
     let broker = Broker::with(2, compacted().max_compaction_lag_ms(1));
     broker.dirty(0, 2);
     let good = broker.dirty(1, 2);

@@ -2,17 +2,17 @@
 
 mod broker;
 mod choosing;
+mod concurrency;
 mod crash;
 mod faults;
 mod field_reports;
+mod invalid_batches;
 mod map;
-mod misplaced;
 mod model;
 mod moving;
+mod observability;
 mod page_cache;
 mod prop_model;
 mod support;
 mod tombstones;
 mod transactions;
-mod under_load;
-mod watching;

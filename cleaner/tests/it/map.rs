@@ -29,7 +29,7 @@ fn offsets_out_of_its_reach_fill_the_map_instead_of_wrapping() {
 }
 
 #[test]
-fn memory_for_no_key_is_a_map_for_no_key() {
+fn less_than_one_slot_gives_zero_capacity() {
     let mut map = OffsetMap::new(23, 0.9);
     assert_eq!(map.capacity(), 0);
     assert!(!map.put(b"key", Offset::new(0)));

@@ -105,7 +105,7 @@ fn a_disk_that_fails_while_a_log_leaves_it_goes_offline_and_not_the_other_one() 
 }
 
 #[test]
-fn a_log_that_cannot_be_cleaned_is_told_of_under_the_disk_that_it_moved_to() {
+fn an_uncleanable_log_is_reported_in_its_new_directory() {
     let broker = Broker::new(2);
     let log = broker.dirty(0, 2);
     let path = log.dir().path().join("00000000000000000000.log");

@@ -83,7 +83,7 @@ fn clean(cached: usize) -> (Vec<(u64, u64)>, (u64, u64)) {
 }
 
 #[test]
-fn what_was_not_in_memory_is_not_there_afterwards_nor_is_what_came_of_it() {
+fn uncached_input_and_its_output_stay_uncached() {
     let (old, new) = clean(0);
     for (found, all) in old {
         // Finding the segment's end offset uses a cached read.
@@ -93,7 +93,7 @@ fn what_was_not_in_memory_is_not_there_afterwards_nor_is_what_came_of_it() {
 }
 
 #[test]
-fn what_was_in_memory_stays_there_and_so_does_what_came_of_it() {
+fn cached_input_and_its_output_stay_cached() {
     let (old, new) = clean(3);
     for (found, all) in old {
         assert_eq!(found, all);
@@ -102,7 +102,7 @@ fn what_was_in_memory_stays_there_and_so_does_what_came_of_it() {
 }
 
 #[test]
-fn each_part_of_the_new_segment_goes_the_way_of_its_source() {
+fn output_residency_follows_each_source_segment() {
     let (old, new) = clean(1);
     assert_eq!(old[0].0, old[0].1);
     assert!(old[1].0 <= old[1].1 / 10);

@@ -71,7 +71,7 @@ proptest! {
 
 /// Aborting the later of two interleaved transactions must not affect the earlier one.
 #[test]
-fn an_abort_between_the_ends_of_another_transaction_decides_nothing_of_it() {
+fn an_abort_does_not_affect_an_enclosing_transaction() {
     for (commits, rolls) in [(true, true), (true, false), (false, true), (false, false)] {
         let mut model = Model::new();
         model.batch(Codec::None, &[(0, true), (1, true), (2, true)]);

@@ -67,7 +67,7 @@ fn a_dry_run_reports_the_same_and_changes_nothing() {
 }
 
 #[test]
-fn a_map_for_no_key_is_an_error_and_not_a_loss() {
+fn a_zero_capacity_map_is_an_error() {
     let fixture = Fixture::new();
     fixture.sealed(0, &[batch(0, &[("a", Some("1"))])]);
     fixture.sealed(1, &[]);
@@ -78,7 +78,7 @@ fn a_map_for_no_key_is_an_error_and_not_a_loss() {
 }
 
 #[test]
-fn a_map_that_the_system_has_no_room_for_is_an_error() {
+fn a_failed_map_allocation_is_an_error() {
     let fixture = Fixture::new();
     fixture.sealed(0, &[batch(0, &[("a", Some("1"))])]);
     fixture.sealed(1, &[]);

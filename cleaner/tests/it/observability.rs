@@ -88,7 +88,7 @@ impl Recorder for Values {
 }
 
 #[test]
-fn every_counter_shows_before_it_counts() {
+fn counters_are_initialized_to_zero() {
     let values = Values::default();
     metrics::with_local_recorder(&values, alluvium_cleaner::metrics::describe_metrics);
     let shown: Vec<(String, f64)> = values.0.lock().unwrap().clone().into_iter().collect();
@@ -98,7 +98,7 @@ fn every_counter_shows_before_it_counts() {
 
 #[test]
 #[expect(clippy::float_cmp, reason = "whole numbers")]
-fn metrics_tell_what_was_cleaned_and_what_was_not() {
+fn metrics_report_successes_and_failures() {
     let values = Values::default();
     metrics::with_local_recorder(&values, || {
         let broker = Broker::new(1);

@@ -23,7 +23,7 @@ pub(crate) fn is_cached(segment: &Segment) -> bool {
 }
 
 /// Evicts synced byte ranges from the page cache. Errors are ignored: they only cost memory.
-pub(crate) fn let_go(segment: &Segment, bytes: &[Range<u64>]) {
+pub(crate) fn evict(segment: &Segment, bytes: &[Range<u64>]) {
     let Ok(log) = segment.log_file() else { return };
     for range in bytes {
         drop(drop_pages(&log, range));
@@ -35,13 +35,13 @@ pub(crate) fn let_go(segment: &Segment, bytes: &[Range<u64>]) {
 /// The CRC does not cover the base offset, so offsets are checked to increase and to stay within
 /// their segment. A batch with a record count of zero must also have no payload.
 #[derive(Debug)]
-pub(crate) struct Rising {
+pub(crate) struct BatchValidator {
     /// The next batch must start after this offset.
     last: Offset,
     end: Option<Offset>,
 }
 
-impl Rising {
+impl BatchValidator {
     /// Creates a validator for `segment`. `segments` is the whole log.
     pub(crate) fn within(segment: &Segment, segments: &[Arc<Segment>]) -> Self {
         let base = segment.base_offset();

@@ -29,16 +29,16 @@ fn records(base: i64, count: usize) -> Vec<u8> {
 /// Overwrites the last offset delta and recomputes the CRC.
 fn ending(mut bytes: Vec<u8>, last_offset_delta: i32) -> Vec<u8> {
     bytes[23..27].copy_from_slice(&last_offset_delta.to_be_bytes());
-    signed(bytes)
+    with_crc(bytes)
 }
 
 /// Sets the record count to zero and recomputes the CRC.
 fn uncounted(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes[57..61].fill(0);
-    signed(bytes)
+    with_crc(bytes)
 }
 
-fn signed(mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_crc(mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = Batch::parse(&bytes, Position::new(0)).unwrap().compute_crc();
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     bytes
@@ -46,11 +46,11 @@ fn signed(mut bytes: Vec<u8>) -> Vec<u8> {
 
 /// Asserts that both a dry run and a real run report `offset` as out of range and change nothing.
 /// `place` is the expected segment base offset and byte position.
-fn refuses(fixture: &Fixture, options: CleanOptions, place: (i64, usize), offset: i64) {
-    refuses_as(CorruptKind::out_of_range(offset), fixture, options, place);
+fn assert_rejected(fixture: &Fixture, options: CleanOptions, place: (i64, usize), offset: i64) {
+    assert_rejected_as(CorruptKind::out_of_range(offset), fixture, options, place);
 }
 
-fn refuses_as(
+fn assert_rejected_as(
     kind: CorruptKind,
     fixture: &Fixture,
     options: CleanOptions,
@@ -72,18 +72,18 @@ fn a_batch_below_the_base_of_its_segment_ends_the_cleaning() {
     let misplaced = [records(5, 1), records(10, 10)];
     let fixture = log(&[(0, &[records(0, 10)]), (10, &misplaced), (20, &[])]);
     // In one group, and in groups of one segment.
-    refuses(&fixture, options(0, 20), (10, 0), 5);
-    refuses(&fixture, options(0, 20).segment_bytes(500), (10, 0), 5);
+    assert_rejected(&fixture, options(0, 20), (10, 0), 5);
+    assert_rejected(&fixture, options(0, 20).segment_bytes(500), (10, 0), 5);
 }
 
 #[test]
 fn a_first_segment_that_lies_about_its_base_ends_the_cleaning() {
     let fixture = log(&[(10, &[records(0, 5)]), (20, &[])]);
-    refuses(&fixture, options(10, 20), (10, 0), 0);
-    refuses(&fixture, options(0, 20), (10, 0), 0);
+    assert_rejected(&fixture, options(10, 20), (10, 0), 0);
+    assert_rejected(&fixture, options(0, 20), (10, 0), 0);
     // A batch that straddles the segment's base offset.
     let fixture = log(&[(10, &[records(5, 10)]), (20, &[])]);
-    refuses(&fixture, options(10, 20), (10, 0), 5);
+    assert_rejected(&fixture, options(10, 20), (10, 0), 5);
 }
 
 #[test]
@@ -91,22 +91,22 @@ fn a_misplaced_batch_in_the_clean_part_ends_the_cleaning() {
     let misplaced = [records(5, 1), records(10, 10)];
     let fixture =
         log(&[(0, &[records(0, 10)]), (10, &misplaced), (20, &[records(20, 10)]), (30, &[])]);
-    refuses(&fixture, options(20, 30), (10, 0), 5);
-    refuses(&fixture, options(15, 30), (10, 0), 5);
+    assert_rejected(&fixture, options(20, 30), (10, 0), 5);
+    assert_rejected(&fixture, options(15, 30), (10, 0), 5);
 }
 
 #[test]
-fn a_batch_that_ends_below_its_begin_ends_the_cleaning() {
+fn a_negative_last_offset_delta_is_rejected() {
     let falling = ending(records(10, 10), -3);
     let fixture = log(&[(10, std::slice::from_ref(&falling)), (20, &[])]);
-    refuses(&fixture, options(10, 20), (10, 0), 7);
-    let sound = records(10, 2);
+    assert_rejected(&fixture, options(10, 20), (10, 0), 7);
+    let valid = records(10, 2);
     let later = ending(records(15, 5), -2);
-    let at = sound.len();
-    let fixture = log(&[(10, &[sound, later]), (20, &[records(20, 1)]), (30, &[])]);
-    refuses(&fixture, options(10, 30), (10, at), 13);
+    let at = valid.len();
+    let fixture = log(&[(10, &[valid, later]), (20, &[records(20, 1)]), (30, &[])]);
+    assert_rejected(&fixture, options(10, 30), (10, at), 13);
     // In the clean range.
-    refuses(&fixture, options(20, 30), (10, at), 13);
+    assert_rejected(&fixture, options(20, 30), (10, at), 13);
 }
 
 #[test]
@@ -114,29 +114,29 @@ fn a_batch_that_begins_within_the_one_before_ends_the_cleaning() {
     let first = records(0, 10);
     let at = first.len();
     let fixture = log(&[(0, &[first, records(5, 10)]), (20, &[records(20, 1)]), (30, &[])]);
-    refuses(&fixture, options(0, 30), (0, at), 5);
-    refuses(&fixture, options(20, 30), (0, at), 5);
+    assert_rejected(&fixture, options(0, 30), (0, at), 5);
+    assert_rejected(&fixture, options(20, 30), (0, at), 5);
 }
 
 /// Readers skip the payload, so compaction would otherwise discard the records silently.
 #[test]
-fn a_batch_that_counts_no_record_and_holds_some_ends_the_cleaning() {
+fn a_payload_with_a_zero_record_count_is_rejected() {
     let hidden = [records(0, 10), uncounted(records(10, 10))];
     let at = hidden[0].len() + 57;
     let fixture = log(&[(0, &hidden), (20, &[records(20, 10)]), (30, &[])]);
     let kind = CorruptKind::record_count(0);
     // In the dirty range, then in the clean range.
-    refuses_as(kind, &fixture, options(0, 30), (0, at));
-    refuses_as(kind, &fixture, options(20, 30), (0, at));
-    refuses_as(kind, &fixture, options(15, 30), (0, at));
+    assert_rejected_as(kind, &fixture, options(0, 30), (0, at));
+    assert_rejected_as(kind, &fixture, options(20, 30), (0, at));
+    assert_rejected_as(kind, &fixture, options(15, 30), (0, at));
 }
 
 /// Compaction leaves such empty batches to preserve producer state.
 #[test]
-fn a_batch_that_counts_no_record_and_holds_none_is_cleaned() {
+fn an_empty_batch_is_accepted() {
     let mut empty = uncounted(records(10, 10))[..61].to_vec();
     empty[8..12].copy_from_slice(&49_i32.to_be_bytes());
-    let fixture = log(&[(0, &[records(0, 10), signed(empty)]), (20, &[])]);
+    let fixture = log(&[(0, &[records(0, 10), with_crc(empty)]), (20, &[])]);
     fixture.clean(&options(0, 20)).unwrap();
 }
 
@@ -152,7 +152,7 @@ fn of_record(base: i64, codec: Codec, body: &[u8]) -> Vec<u8> {
     }
     let length = u32::try_from(bytes.len() - 12).unwrap();
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
-    signed(bytes)
+    with_crc(bytes)
 }
 
 fn varint(length: usize) -> Vec<u8> {
@@ -167,7 +167,7 @@ fn varint(length: usize) -> Vec<u8> {
 }
 
 /// Returns the error that the record iterator reports for a batch at position `at`.
-fn damage_of(batch: &[u8], at: usize) -> Corruption {
+fn corruption_of(batch: &[u8], at: usize) -> Corruption {
     let at = Position::new(u32::try_from(at).unwrap());
     let batch = Batch::parse(batch, at).unwrap();
     let mut inflated = Vec::new();
@@ -180,7 +180,7 @@ const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4,
 
 /// Superseded records are fully validated too.
 #[test]
-fn a_record_with_damage_behind_its_key_ends_the_cleaning() {
+fn corruption_after_the_key_is_rejected() {
     let value = vec![0; 5 << 20]; // large enough to be streamed
     let large = [&[0, 0, 0, 2, b'k'], varint(value.len()).as_slice(), &value, &[0, 7]].concat();
     let bodies: [&[u8]; 6] = [
@@ -192,15 +192,15 @@ fn a_record_with_damage_behind_its_key_ends_the_cleaning() {
         &large,
     ];
     for (codec, body) in CODECS.into_iter().flat_map(|codec| bodies.map(|body| (codec, body))) {
-        let sound = records(0, 10);
+        let valid = records(0, 10);
         let bad = of_record(10, codec, body);
-        let damage = damage_of(&bad, sound.len());
-        let at = damage.position().get() as usize;
+        let error = corruption_of(&bad, valid.len());
+        let at = error.position().get() as usize;
         let later = [batch(20, &[("k", Some("later"))]), records(21, 9)];
-        let fixture = log(&[(0, &[sound, bad]), (20, &later), (30, &[])]);
+        let fixture = log(&[(0, &[valid, bad]), (20, &later), (30, &[])]);
         // In the dirty range, then in the clean range.
-        refuses_as(damage.kind(), &fixture, options(0, 30), (0, at));
-        refuses_as(damage.kind(), &fixture, options(20, 30), (0, at));
+        assert_rejected_as(error.kind(), &fixture, options(0, 30), (0, at));
+        assert_rejected_as(error.kind(), &fixture, options(20, 30), (0, at));
     }
 }
 

@@ -5,7 +5,7 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 
 use super::candidate::{Candidate, DirtyRange};
-use super::job::{Worker, disk_failed, guarded};
+use super::job::{Worker, catch_panic, disk_failed};
 use super::{Outcome, Round, Shared};
 use crate::error::CleanError;
 
@@ -13,38 +13,38 @@ impl Shared {
     /// Compacts at most one log, then applies retention.
     pub(super) fn round(&self, worker: &mut Worker) -> Round {
         self.prune_marks();
-        let (partition, outcome) = self.clean_filthiest(worker);
+        let (partition, outcome) = self.clean_dirtiest(worker);
         let segments_deleted = self.retention();
         self.gauge();
         Round { partition, outcome, segments_deleted }
     }
 
     /// Source: `LogCleanerManager.grabFilthiestCompactedLog` in Kafka.
-    fn clean_filthiest(&self, worker: &mut Worker) -> (Option<TopicPartition>, Outcome) {
+    fn clean_dirtiest(&self, worker: &mut Worker) -> (Option<TopicPartition>, Outcome) {
         let now = self.clock.now();
-        for (_, partition) in self.by_filth(now) {
-            let Some(turn) = self.gate.begin(&partition) else { continue };
+        for (_, partition) in self.by_dirty_ratio(now) {
+            let Some(claim) = self.gate.begin(&partition) else { continue };
             // Inspect the log again: it may have been truncated before it was claimed.
             let outcome = match self.due(&partition, now) {
-                Ok(Some(candidate)) => self.clean(&candidate, &turn, worker, now),
+                Ok(Some(candidate)) => self.clean(&candidate, &claim, worker, now),
                 Ok(None) => continue,
                 Err(error) => self.failed(&partition, error),
             };
-            drop(turn);
+            drop(claim);
             return (Some(partition), outcome);
         }
         (None, Outcome::Idle)
     }
 
     /// Returns the logs that are due, highest dirty ratio first.
-    fn by_filth(&self, now: Timestamp) -> Vec<(f64, TopicPartition)> {
+    fn by_dirty_ratio(&self, now: Timestamp) -> Vec<(f64, TopicPartition)> {
         let mut due = Vec::new();
         let (mut max_ratio, mut max_overdue) = (0_f64, 0);
         for partition in self.logs.partitions() {
             if !self.gate.is_free(&partition) || !self.may_try(&partition, now) {
                 continue;
             }
-            match guarded(|| self.look_without_turn(&partition, now)) {
+            match catch_panic(|| self.inspect_unclaimed(&partition, now)) {
                 Ok(Some(candidate)) => {
                     let ratio = candidate.range.ratio();
                     max_ratio = max_ratio.max(ratio);
@@ -57,7 +57,7 @@ impl Shared {
                 Err(error) => drop(self.failed(&partition, error)),
             }
         }
-        self.stats.looked(max_ratio, max_overdue);
+        self.stats.record_selection(max_ratio, max_overdue);
         due.sort_by(|a, b| b.0.total_cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
         due
     }
@@ -66,17 +66,17 @@ impl Shared {
     ///
     /// Claims the log before resetting an out-of-range checkpoint. Otherwise the reset could
     /// overwrite the checkpoint set by a concurrent truncation.
-    fn look_without_turn(
+    fn inspect_unclaimed(
         &self,
         partition: &TopicPartition,
         now: Timestamp,
     ) -> Result<Option<Candidate>, CleanError> {
-        let found = self.look(partition, now)?;
+        let found = self.inspect(partition, now)?;
         if found.as_ref().is_none_or(|candidate| !candidate.range.is_reset) {
             return Ok(found);
         }
-        let Some(_turn) = self.gate.begin(partition) else { return Ok(None) };
-        self.look_and_reset(partition, now)
+        let Some(_claim) = self.gate.begin(partition) else { return Ok(None) };
+        self.inspect_and_reset(partition, now)
     }
 
     fn due(
@@ -84,12 +84,12 @@ impl Shared {
         partition: &TopicPartition,
         now: Timestamp,
     ) -> Result<Option<Candidate>, CleanError> {
-        let found = guarded(|| self.look_and_reset(partition, now))?;
+        let found = catch_panic(|| self.inspect_and_reset(partition, now))?;
         Ok(found.filter(Candidate::is_due))
     }
 
     /// Computes a log's dirty range. Returns `None` if the log is absent, closed or not compacted.
-    fn look(
+    fn inspect(
         &self,
         partition: &TopicPartition,
         now: Timestamp,
@@ -106,12 +106,12 @@ impl Shared {
     }
 
     /// Inspects a claimed log and resets its checkpoint if that is out of range.
-    fn look_and_reset(
+    fn inspect_and_reset(
         &self,
         partition: &TopicPartition,
         now: Timestamp,
     ) -> Result<Option<Candidate>, CleanError> {
-        let Some(candidate) = self.look(partition, now)? else { return Ok(None) };
+        let Some(candidate) = self.inspect(partition, now)? else { return Ok(None) };
         if candidate.range.is_reset {
             let offset = candidate.range.first_dirty;
             if !candidate.view.config.cleanup_policy().deletes() {
@@ -145,7 +145,7 @@ impl Shared {
             if !log.config().cleanup_policy().compacts() || self.is_uncleanable(&partition) {
                 continue;
             }
-            let Some(_turn) = self.gate.begin(&partition) else { continue };
+            let Some(_claim) = self.gate.begin(&partition) else { continue };
             match log.delete_old_segments() {
                 Ok(count) => deleted += count,
                 Err(error) => {

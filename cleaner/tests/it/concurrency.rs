@@ -128,7 +128,7 @@ fn threads_clean_all_logs_and_come_and_go() {
 
 /// Shrinking and immediately growing the pool must not count an exiting thread as alive.
 #[test]
-fn threads_that_are_wanted_again_at_once_come_back() {
+fn the_pool_can_shrink_and_grow_immediately() {
     let broker = Broker::new(1);
     broker.cleaner.reconfigure(settings().threads(2)).unwrap();
     broker.cleaner.start_threads().unwrap();
