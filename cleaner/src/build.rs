@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use alluvium_record_format::{Batch, ControlRecord, Corruption, Entry, Offset, Position};
+use alluvium_record_format::{Corruption, Entry, Offset, Position};
 use alluvium_segment::{FileKind, Segment};
 
 use crate::aborted::collect_aborted;
-use crate::clean::Progress;
 use crate::error::CleanError;
 use crate::group::overlapping;
-use crate::host::CleanHost;
-use crate::keys::{Hashed, Key, KeyBytes, LOOKUP_BATCH_LEN, Reader};
+use crate::host::{CleanHost, Progress, REPORT_BYTES};
+use crate::keys::{Hashed, Key, LOOKUP_BATCH_LEN, Reader, control_type};
 use crate::offset_map::{OffsetMap, Put};
 use crate::options::CleanOptions;
 use crate::scan::{BatchValidator, walk};
@@ -218,52 +217,5 @@ impl KeyInserter<'_> {
         self.queue.clear();
         self.status.replaced(self.replaced.drain(..));
         !self.summary.is_full
-    }
-}
-
-/// Returns the type of a control batch's first record, or `None` if the batch is empty.
-pub(crate) fn control_type(
-    reader: &mut Reader,
-    batch: &Batch<'_>,
-    max_record_bytes: usize,
-) -> Result<Option<i16>, Corruption> {
-    let mut kind = Ok(None);
-    reader.keys(batch, max_record_bytes, |key| {
-        let bytes = key.bytes.as_ref().map(|bytes| match bytes {
-            KeyBytes::Whole(bytes) => *bytes,
-            KeyBytes::Hashed { head, .. } => &head[..],
-        });
-        kind = ControlRecord::type_of(bytes).map(Some);
-        false
-    })?;
-    kind.map_err(|kind| kind.at(batch.payload_position()))
-}
-
-/// Number of bytes read between progress reports.
-pub(crate) const REPORT_BYTES: u64 = 256 << 10;
-
-#[cfg(test)]
-mod tests {
-    use alluvium_record_format::{BatchBuilder, BatchSettings, Codec, RecordPiece};
-
-    use super::{Batch, Offset, OffsetMap, Position, Reader, control_type};
-
-    #[test]
-    fn control_type_is_read_from_a_key_of_any_length() {
-        let map = OffsetMap::sharing(1 << 10, 0.9, 0);
-        for key_bytes in [4, 5 << 20] {
-            let settings = BatchSettings::new(Offset::new(0)).codec(Codec::Zstd).control(true);
-            let mut builder = BatchBuilder::new(settings);
-            let mut key = vec![0; key_bytes];
-            key[3] = 1;
-            let (offset, key_bytes) = (Offset::new(0), Some(key_bytes));
-            let start = RecordPiece::Start { offset, timestamp: None, key_bytes, rest_bytes: 2 };
-            for piece in [start, RecordPiece::Key(&key), RecordPiece::Rest(&[1, 0])] {
-                builder.append_piece(piece).unwrap();
-            }
-            let batch = Batch::parse(builder.finish().unwrap(), Position::new(0)).unwrap();
-            let kind = control_type(&mut Reader::of(&map), &batch, usize::MAX);
-            assert_eq!(kind.unwrap(), Some(1), "{key_bytes:?}");
-        }
     }
 }

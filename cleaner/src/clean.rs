@@ -13,6 +13,7 @@ use crate::host::{CleanHost, Offline};
 use crate::offset_map::OffsetMap;
 use crate::options::{CleanOptions, CleanerConfig};
 use crate::output::Output;
+use crate::report::{CleanReport, CleanedGroup, Counts};
 use crate::rewrite::{Rewrite, Scratch};
 use crate::rules::Rules;
 use crate::status::StatusBitmaps;
@@ -52,80 +53,6 @@ pub struct Cleaner {
     map: OffsetMap,
     status: StatusBitmaps,
     scratch: Scratch,
-}
-
-/// The I/O done since the previous call to [`CleanHost::progress`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Progress {
-    /// Bytes read.
-    pub read: u64,
-    /// Bytes written.
-    pub written: u64,
-}
-
-impl Progress {
-    pub(crate) const fn read(bytes: u64) -> Self {
-        Self { read: bytes, written: 0 }
-    }
-}
-
-/// The result of a compaction run, or the predicted result of a dry run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-#[doc(alias = "CleanerStats")]
-pub struct CleanReport {
-    /// The first offset that is still dirty. Store it as the cleaner checkpoint.
-    pub next_dirty_offset: Offset,
-    /// Whether the offset map filled up, leaving part of the dirty range for the next run.
-    pub is_map_full: bool,
-    /// Number of distinct keys in the offset map.
-    pub key_count: usize,
-    /// Number of records scanned to build the offset map.
-    pub map_records: u64,
-    /// Number of bytes read to build the offset map.
-    pub map_bytes: u64,
-    /// Totals for the rewrite of all segments.
-    pub counts: Counts,
-    /// Results for each segment group, in offset order.
-    pub groups: Vec<CleanedGroup>,
-}
-
-/// Record and byte counts of a segment rewrite.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Counts {
-    /// Number of records evaluated (`messagesRead` in Kafka).
-    ///
-    /// Includes records whose status was already known from the first pass. Excludes batches that
-    /// are discarded outright: aborted data and expired transaction markers.
-    pub records_read: u64,
-    /// Number of records retained (`messagesWritten`).
-    pub records_written: u64,
-    /// Total size of the input batches (`bytesRead`).
-    pub bytes_read: u64,
-    /// Total size of the output batches (`bytesWritten`).
-    pub bytes_written: u64,
-}
-
-/// Consecutive segments that were merged and replaced together.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct CleanedGroup {
-    /// The input segments, in offset order.
-    pub segments: Vec<CleanedSegment>,
-}
-
-/// The result of compacting one input segment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct CleanedSegment {
-    /// The segment's base offset.
-    pub base_offset: Offset,
-    /// The segment's size before compaction.
-    pub size_bytes: u32,
-    /// The records and bytes read from the segment and retained.
-    pub counts: Counts,
 }
 
 /// Compacts a log that no broker has open.
@@ -283,12 +210,3 @@ fn legacy_horizon(
 
 /// Minimum size of the status bitmaps: enough for about ten thousand offsets.
 const MIN_STATUS_BYTES: usize = 4 << 10;
-
-impl Counts {
-    pub(crate) const fn add(&mut self, other: Self) {
-        self.records_read += other.records_read;
-        self.records_written += other.records_written;
-        self.bytes_read += other.bytes_read;
-        self.bytes_written += other.bytes_written;
-    }
-}

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use alluvium_segment::replace::{FileStep, Replacement};
 use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
 
-use crate::clean::Progress;
 use crate::error::CleanError;
 
 /// Callbacks that throttle or cancel a compaction run and swap in the cleaned segments.
@@ -53,6 +52,25 @@ pub trait CleanHost {
     /// Any error ends the run and is returned to the caller.
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError>;
 }
+
+/// The I/O done since the previous call to [`CleanHost::progress`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// Bytes read.
+    pub read: u64,
+    /// Bytes written.
+    pub written: u64,
+}
+
+impl Progress {
+    pub(crate) const fn read(bytes: u64) -> Self {
+        Self { read: bytes, written: 0 }
+    }
+}
+
+/// Number of bytes read between progress reports.
+pub(crate) const REPORT_BYTES: u64 = 256 << 10;
 
 /// A [`CleanHost`] for tools that have exclusive access to the log.
 ///

@@ -1,7 +1,8 @@
 //! Reads record keys in bounded memory, for every magic and codec.
 
 use alluvium_record_format::{
-    Batch, Codec, CorruptKind, Corruption, Decompressor, LegacyEntry, Offset, RecordPiece, Records,
+    Batch, Codec, ControlRecord, CorruptKind, Corruption, Decompressor, LegacyEntry, Offset,
+    RecordPiece, Records,
 };
 
 use crate::hash::LongHash;
@@ -195,6 +196,24 @@ impl Reader {
     }
 }
 
+/// Returns the type of a control batch's first record, or `None` if the batch is empty.
+pub(crate) fn control_type(
+    reader: &mut Reader,
+    batch: &Batch<'_>,
+    max_record_bytes: usize,
+) -> Result<Option<i16>, Corruption> {
+    let mut kind = Ok(None);
+    reader.keys(batch, max_record_bytes, |key| {
+        let bytes = key.bytes.as_ref().map(|bytes| match bytes {
+            KeyBytes::Whole(bytes) => *bytes,
+            KeyBytes::Hashed { head, .. } => &head[..],
+        });
+        kind = ControlRecord::type_of(bytes).map(Some);
+        false
+    })?;
+    kind.map_err(|kind| kind.at(batch.payload_position()))
+}
+
 /// Maximum decompressed payload size that is buffered rather than streamed.
 pub(crate) const MAX_BUFFERED_BYTES: usize = 4 << 20;
 
@@ -205,3 +224,29 @@ pub(crate) const MAX_LEGACY_BYTES: usize = 128 << 20;
 const MAX_BUFFERED_KEY_BYTES: usize = 64 << 10;
 
 const _: () = assert!(MAX_BUFFERED_KEY_BYTES > crate::hash::KeyHasher::SHORT_BYTES);
+
+#[cfg(test)]
+mod tests {
+    use alluvium_record_format::{BatchBuilder, BatchSettings, Codec, Position, RecordPiece};
+
+    use super::{Batch, Offset, OffsetMap, Reader, control_type};
+
+    #[test]
+    fn control_type_is_read_from_a_key_of_any_length() {
+        let map = OffsetMap::sharing(1 << 10, 0.9, 0);
+        for key_bytes in [4, 5 << 20] {
+            let settings = BatchSettings::new(Offset::new(0)).codec(Codec::Zstd).control(true);
+            let mut builder = BatchBuilder::new(settings);
+            let mut key = vec![0; key_bytes];
+            key[3] = 1;
+            let (offset, key_bytes) = (Offset::new(0), Some(key_bytes));
+            let start = RecordPiece::Start { offset, timestamp: None, key_bytes, rest_bytes: 2 };
+            for piece in [start, RecordPiece::Key(&key), RecordPiece::Rest(&[1, 0])] {
+                builder.append_piece(piece).unwrap();
+            }
+            let batch = Batch::parse(builder.finish().unwrap(), Position::new(0)).unwrap();
+            let kind = control_type(&mut Reader::of(&map), &batch, usize::MAX);
+            assert_eq!(kind.unwrap(), Some(1), "{key_bytes:?}");
+        }
+    }
+}

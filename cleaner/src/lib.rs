@@ -16,15 +16,16 @@ mod memory;
 mod offset_map;
 mod options;
 mod output;
+mod report;
 mod rewrite;
 mod rules;
 mod scan;
 mod status;
 mod transactions;
 
-pub use clean::{CleanReport, CleanedGroup, CleanedSegment, Cleaner, Counts, Progress, clean};
+pub use clean::{Cleaner, clean};
 pub use error::CleanError;
-pub use host::{CleanHost, LeaveOld, Offline};
+pub use host::{CleanHost, LeaveOld, Offline, Progress};
 pub use lags::CompactionLags;
 pub use manager::{
     CleanerGate, CleanerStats, LogCleaner, LogCleanerConfig, Outcome, RetryPolicy, Round,
@@ -32,6 +33,7 @@ pub use manager::{
 };
 pub use offset_map::OffsetMap;
 pub use options::{ActiveProducers, CleanOptions, CleanerConfig};
+pub use report::{CleanReport, CleanedGroup, CleanedSegment, Counts};
 
 /// Names of the metrics reported through the `metrics` facade, with their Kafka equivalents.
 pub mod metrics {

@@ -19,8 +19,8 @@ use alluvium_log_manager::{Clock, LogManager, SystemClock};
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
-use crate::clean::CleanReport;
 use crate::error::CleanError;
+use crate::report::CleanReport;
 
 pub use config::{LogCleanerConfig, RetryPolicy};
 pub use gate::CleanerGate;

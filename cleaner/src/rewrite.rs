@@ -9,13 +9,12 @@ use alluvium_record_format::{
 use alluvium_segment::{FileKind, Segment};
 
 use crate::aborted::collect_aborted;
-use crate::build::{REPORT_BYTES, control_type};
-use crate::clean::{CleanedSegment, Counts, Progress};
 use crate::error::CleanError;
-use crate::host::CleanHost;
-use crate::keys::{MAX_LEGACY_BYTES, Reader};
+use crate::host::{CleanHost, Progress, REPORT_BYTES};
+use crate::keys::{MAX_LEGACY_BYTES, Reader, control_type};
 use crate::offset_map::OffsetMap;
 use crate::output::{Output, PushError};
+use crate::report::{CleanedSegment, Counts};
 use crate::rules::{BatchRetention, Retained, Rules};
 use crate::scan::{BatchValidator, is_cached, walk};
 use crate::transactions::{Marker, Transactions};

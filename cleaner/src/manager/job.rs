@@ -14,10 +14,11 @@ use super::candidate::Candidate;
 use super::gate::Claim;
 use super::stats::Run;
 use super::{Outcome, Shared, metrics};
-use crate::clean::{CleanReport, Cleaner, Progress};
+use crate::clean::Cleaner;
 use crate::error::CleanError;
-use crate::host::CleanHost;
+use crate::host::{CleanHost, Progress};
 use crate::options::CleanerConfig;
+use crate::report::CleanReport;
 
 /// Per-thread cleaner state.
 #[derive(Debug, Default)]

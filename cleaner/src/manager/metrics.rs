@@ -7,7 +7,8 @@ use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gau
 
 use super::stats::CleanerStats;
 use super::uncleanable::Backlog;
-use crate::clean::{CleanReport, Progress};
+use crate::host::Progress;
+use crate::report::CleanReport;
 
 /// Counter of completed compaction runs. No Kafka equivalent.
 pub const CLEANINGS: &str = "log_cleaner_cleanings_total";

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::candidate::DirtyRange;
 use super::uncleanable::Backlog;
 use super::{Shared, metrics};
-use crate::clean::CleanReport;
+use crate::report::CleanReport;
 
 /// A snapshot of cleaner statistics, returned by [`LogCleaner::stats`](crate::LogCleaner::stats).
 ///
