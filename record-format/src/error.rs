@@ -95,7 +95,7 @@ pub enum CorruptKind {
         max: u64,
     },
     /// The magic is unknown, or is not allowed at this position.
-    #[error("magic {found} is unknown here")]
+    #[error("unexpected magic {found}")]
     #[non_exhaustive]
     Magic {
         /// The magic byte as stored.
@@ -111,14 +111,14 @@ pub enum CorruptKind {
         computed: u32,
     },
     /// The codec ID in the attributes is undefined.
-    #[error("codec {id} is unknown")]
+    #[error("unknown compression codec {id}")]
     #[non_exhaustive]
     UnknownCodec {
         /// The codec ID, from 5 to 7.
         id: u8,
     },
     /// The Cargo feature for the batch's codec is disabled.
-    #[error("codec {codec} is not compiled in")]
+    #[error("codec {codec} is not compiled in; enable the `{codec}` Cargo feature")]
     #[non_exhaustive]
     CodecDisabled {
         /// The batch's codec.
@@ -132,14 +132,14 @@ pub enum CorruptKind {
         codec: Codec,
     },
     /// [`Batch::records`](crate::Batch::records) was called on a compressed batch.
-    #[error("the records are compressed with {codec}: inflate the batch first")]
+    #[error("the records are compressed with {codec}; read them with `Batch::inflate`")]
     #[non_exhaustive]
     NotInflated {
         /// The batch's codec.
         codec: Codec,
     },
     /// The decompressed payload is larger than the caller allows.
-    #[error("the payload inflates to more than {limit} bytes")]
+    #[error("the decompressed payload exceeds the limit of {limit} bytes")]
     #[non_exhaustive]
     OutputLimit {
         /// The caller's limit in bytes.
@@ -155,21 +155,21 @@ pub enum CorruptKind {
         max: usize,
     },
     /// The record count is negative or does not match the payload.
-    #[error("record count {found} cannot be")]
+    #[error("invalid record count {found}")]
     #[non_exhaustive]
     RecordCount {
         /// The count as stored.
         found: i32,
     },
     /// A varint is too long or overflows its type.
-    #[error("a varint of more than {max_bits} bits")]
+    #[error("varint overflows {max_bits} bits")]
     #[non_exhaustive]
     Varint {
         /// Width of the type: 32 or 64.
         max_bits: u8,
     },
     /// A length inside a record is negative or points past the end of the record.
-    #[error("length {found} inside a record, {have} bytes are left")]
+    #[error("invalid length {found} in a record ({have} bytes remaining)")]
     #[non_exhaustive]
     RecordLength {
         /// The length as stored.
@@ -178,10 +178,10 @@ pub enum CorruptKind {
         have: usize,
     },
     /// A record ends inside one of its fields.
-    #[error("a record that ends inside a field")]
+    #[error("record ends in the middle of a field")]
     RecordCut,
     /// A record's fields are shorter than its declared length.
-    #[error("a record of {length} bytes whose fields take {used}")]
+    #[error("record declares {length} bytes, but its fields occupy {used}")]
     #[non_exhaustive]
     RecordSize {
         /// The length as stored.
@@ -197,13 +197,13 @@ pub enum CorruptKind {
         found: usize,
     },
     /// A control record's key or value is truncated, invalid, or has a negative version.
-    #[error("a control record with a bad key or value")]
+    #[error("malformed control record key or value")]
     ControlRecord,
     /// A compressed magic 0 or 1 wrapper message is invalid.
-    #[error("a legacy message set with bad inner messages")]
+    #[error("malformed compressed message set (magic 0 or 1)")]
     LegacyWrapper,
     /// An index file's size is not a multiple of its entry size, or exceeds 2 GiB.
-    #[error("an index of {found} bytes with entries of {entry_bytes} bytes")]
+    #[error("index size {found} is not a multiple of {entry_bytes} bytes or exceeds 2 GiB")]
     #[non_exhaustive]
     IndexLength {
         /// Size of the file.
@@ -212,7 +212,7 @@ pub enum CorruptKind {
         entry_bytes: usize,
     },
     /// An index entry is out of order.
-    #[error("index entry {found} is below {bound}")]
+    #[error("index entry {found} is out of order (expected at least {bound})")]
     #[non_exhaustive]
     IndexOrder {
         /// The offset or timestamp as stored.
@@ -221,7 +221,7 @@ pub enum CorruptKind {
         bound: i64,
     },
     /// An entry of a transaction index has an unknown version.
-    #[error("version {found} of a transaction index entry is unknown")]
+    #[error("unknown transaction index entry version {found}")]
     #[non_exhaustive]
     IndexVersion {
         /// The version as stored.

@@ -9,7 +9,7 @@ use crate::CompressError;
 #[non_exhaustive]
 pub enum BuildError {
     /// An offset is not greater than the previous one.
-    #[error("offset {offset} does not follow {last}")]
+    #[error("offset {offset} is not greater than the previous offset {last}")]
     #[non_exhaustive]
     OffsetOrder {
         /// The rejected offset.
@@ -18,7 +18,7 @@ pub enum BuildError {
         last: i64,
     },
     /// An offset is below the base offset, or more than `i32::MAX` above it.
-    #[error("offset {offset} is not within 2147483647 of the base offset {base}")]
+    #[error("offset {offset} must be 0 to 2147483647 above the base offset {base}")]
     #[non_exhaustive]
     OffsetRange {
         /// The rejected offset.
@@ -34,34 +34,34 @@ pub enum BuildError {
         found: i64,
     },
     /// A control record was appended to a data batch, or a data record to a control batch.
-    #[error("control records and other records do not mix (control batch: {control_batch})")]
+    #[error("cannot mix control and data records (control batch: {control_batch})")]
     #[non_exhaustive]
     ControlMix {
         /// Whether the batch is a control batch.
         control_batch: bool,
     },
     /// A control record of an unknown type cannot be encoded.
-    #[error("control record type {type_id} cannot be written")]
+    #[error("cannot encode unknown control record type {type_id}")]
     #[non_exhaustive]
     UnknownControl {
         /// The type of the record.
         type_id: i16,
     },
     /// The batch would not fit into its 32-bit length field.
-    #[error("the batch would take {size_bytes} bytes, above 2147483647")]
+    #[error("batch size {size_bytes} exceeds the maximum of 2147483647 bytes")]
     #[non_exhaustive]
     TooLarge {
         /// The size that the batch would have.
         size_bytes: u64,
     },
     /// A transactional batch has no producer ID.
-    #[error("a transactional batch without a producer id")]
+    #[error("a transactional batch requires a producer ID")]
     NoProducerId,
     /// A batch has a producer ID but no producer epoch.
-    #[error("a batch with a producer id, without a producer epoch")]
+    #[error("a batch with a producer ID requires a producer epoch")]
     NoProducerEpoch,
     /// A data batch has a producer ID but no base sequence.
-    #[error("a batch with a producer id, without a base sequence")]
+    #[error("a batch with a producer ID requires a base sequence")]
     NoSequence,
     /// Compression failed, the level is invalid, or the codec is disabled.
     #[error("cannot compress the records")]
@@ -71,14 +71,14 @@ pub enum BuildError {
         source: CompressError,
     },
     /// A streamed record is incomplete.
-    #[error("the last record lacks {missing_bytes} of its bytes")]
+    #[error("the last record is incomplete: {missing_bytes} bytes are missing")]
     #[non_exhaustive]
     PieceMissing {
         /// Number of bytes still expected.
         missing_bytes: usize,
     },
     /// A piece extends past the end of its record.
-    #[error("a piece of {found} bytes, where the record lacks {missing_bytes}")]
+    #[error("piece of {found} bytes exceeds the {missing_bytes} bytes left in the record")]
     #[non_exhaustive]
     PieceTooLong {
         /// Number of bytes still expected.
@@ -87,10 +87,10 @@ pub enum BuildError {
         found: usize,
     },
     /// An earlier error left a streamed batch incomplete. Reset the builder.
-    #[error("the batch is incomplete after an earlier error")]
+    #[error("the batch is incomplete after an earlier error; reset the builder")]
     Broken,
     /// Changing the base timestamp in place would change the records' timestamps.
-    #[error("a new base timestamp would move the times of {record_count} records")]
+    #[error("a new base timestamp would change the timestamps of {record_count} records")]
     #[non_exhaustive]
     RecordTimes {
         /// Number of records in the batch.

@@ -18,7 +18,7 @@ use crate::Codec;
 #[non_exhaustive]
 pub enum CompressError {
     /// The compression level is invalid for the codec. See [`Codec::accepts_level`].
-    #[error("codec {codec} has no level {level}")]
+    #[error("invalid compression level {level} for {codec}")]
     #[non_exhaustive]
     Level {
         /// The codec.
@@ -27,14 +27,14 @@ pub enum CompressError {
         level: i32,
     },
     /// The codec's Cargo feature is disabled.
-    #[error("codec {codec} is not compiled in")]
+    #[error("codec {codec} is not compiled in; enable the `{codec}` Cargo feature")]
     #[non_exhaustive]
     CodecDisabled {
         /// The requested codec.
         codec: Codec,
     },
     /// The compression library failed, typically because it ran out of memory.
-    #[error("codec {codec} failed")]
+    #[error("{codec} compression failed")]
     #[non_exhaustive]
     Failed {
         /// The codec.
