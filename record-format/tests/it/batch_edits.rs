@@ -9,7 +9,7 @@ use crate::hex;
 
 const START: Position = Position::new(0);
 
-/// FR-009
+/// The CRC covers neither the base offset nor the leader epoch.
 #[test]
 fn offset_and_leader_epoch_leave_the_crc_alone() {
     let mut bytes = hex::one_record();
@@ -72,7 +72,7 @@ fn the_same_max_timestamp_again_changes_nothing() {
     assert_eq!(bytes, before);
 }
 
-/// FR-024: an edit keeps the bits that mean nothing today. Kafka 4.4 drops them.
+/// Kafka 4.4 clears undefined attribute bits on an edit. This crate preserves them.
 #[test]
 fn unknown_attribute_bits_survive_every_edit() {
     for high in [0x0100, 0x0080, 0x7f80] {
@@ -130,7 +130,7 @@ fn a_delete_horizon_that_is_the_base_timestamp_moves_no_record() {
 }
 
 #[test]
-fn an_edit_that_follows_its_like_leaves_the_bits_set() {
+fn repeated_edits_keep_the_attribute_bits() {
     let mut bytes = hex::one_record();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
     for time in [5000, 6000] {
@@ -159,7 +159,7 @@ fn an_emptied_batch_has_no_codec_and_no_delete_horizon() {
 }
 
 #[test]
-fn a_batch_that_the_buffer_cuts_cannot_be_edited() {
+fn a_truncated_batch_cannot_be_edited() {
     let whole = hex::one_record();
     for len in 0..whole.len() {
         let mut cut = whole[..len].to_vec();

@@ -1,4 +1,4 @@
-//! What a builder refuses, and what becomes of the header fields.
+//! Builder validation and the resulting header fields.
 
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchHeader, BatchSettings, BuildError, Codec, Offset, Position,
@@ -17,7 +17,7 @@ fn header(builder: &mut BatchBuilder) -> BatchHeader {
     *batch.header()
 }
 
-/// Times of all records; `None` as -1.
+/// Returns the timestamps of all records, with -1 for `None`.
 fn times(builder: &mut BatchBuilder) -> Vec<i64> {
     let batch = Batch::parse(builder.finish().unwrap(), Position::new(0)).unwrap();
     let records = batch.records().unwrap();
@@ -105,7 +105,7 @@ fn the_first_record_gives_the_base_and_the_largest_the_max_timestamp() {
     assert_eq!(times(&mut builder), [50, 80, -1, 20]);
 }
 
-/// FR-004
+/// A timestamp delta is a 64-bit varint and must not be narrowed.
 #[test]
 fn timestamp_deltas_take_all_64_bits() {
     let mut builder = BatchBuilder::new(BASE);

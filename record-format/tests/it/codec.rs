@@ -1,15 +1,15 @@
 //! Compressed payloads.
 
+mod corrupt_after_key;
 mod cuts;
-mod damage;
-mod damage_behind_keys;
-mod frames;
 mod golden;
+mod gzip_members;
 mod levels;
 mod limits;
-mod members;
-mod packed;
+mod lz4_frames;
+mod malformed;
 mod prop_codec;
-mod steps;
+mod streaming;
+mod support;
 mod xerial;
 mod zstd_frames;

@@ -1,4 +1,4 @@
-//! Control records beyond those that Kafka writes today.
+//! Control records, including unknown types, newer versions and malformed values.
 
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, BuildError, ControlRecord, CorruptKind, EndTxnMarker,
@@ -67,11 +67,11 @@ fn a_short_key_or_value_is_refused() {
 }
 
 #[test]
-fn a_count_is_not_believed() {
+fn array_lengths_are_validated() {
     // Voters: 2^32 - 2 of them, in a few bytes.
     let endless = parse("00000006", "0000 ffffffff0f 00000001");
     assert_eq!(endless, Err(CorruptKind::ControlRecord));
-    // A null array where there must be one.
+    // A null array in a non-nullable field.
     assert_eq!(parse("00000006", "0000 00 00"), Err(CorruptKind::ControlRecord));
 }
 

@@ -1,4 +1,4 @@
-//! Prints records as Kafka's dump tool does, to compare with what it printed.
+//! Formats records like `kafka-dump-log`, for comparison with its output.
 
 use alluvium_record_format::{
     Batch, ControlRecord, KRaftVoter, KRaftVoters, LeaderEpoch, Record, Sequence, Timestamp, Voter,
@@ -68,7 +68,7 @@ pub(crate) fn content(key: Option<&[u8]>, value: Option<&[u8]>) -> String {
     part("key", key) + &part("payload", value)
 }
 
-/// Bytes of a field, -1 for null.
+/// Returns the length of a field, or -1 for null.
 pub(crate) fn size(field: Option<&[u8]>) -> i64 {
     field.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap())
 }

@@ -1,5 +1,4 @@
-//! Logs written by Kafka 4.4.0: read, printed as its dump tool prints them, and built again.
-//! Their origin: `tests/golden/4.4.0/README.md`.
+//! Reads, dumps and rebuilds logs written by Kafka 4.4.0. See `tests/golden/4.4.0/README.md`.
 
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, ControlRecord, Entries, Entry, Position,
@@ -26,12 +25,12 @@ fn assert_dump(log: &[u8], dump: &str) {
 }
 
 #[test]
-fn batches_say_what_kafka_says_about_them() {
+fn batches_match_kafkas_dump() {
     assert_dump(BATCHES, BATCHES_DUMP);
 }
 
 #[test]
-fn control_records_say_what_kafka_says_about_them() {
+fn control_records_match_kafkas_dump() {
     assert_dump(CONTROL, CONTROL_DUMP);
 }
 

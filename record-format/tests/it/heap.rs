@@ -1,4 +1,4 @@
-//! Counts what each thread allocates, zstd's own memory included.
+//! A global allocator that counts each thread's allocations, including those of libzstd.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -6,7 +6,7 @@ use std::cell::Cell;
 #[global_allocator]
 static HEAP: Counting = Counting;
 
-/// The most bytes that were allocated at one time while `run` ran, above what was before.
+/// Returns the peak number of additional bytes allocated during `run`.
 pub(crate) fn peak_of<T>(run: impl FnOnce() -> T) -> (usize, T) {
     let before = LIVE.get();
     PEAK.set(before);
@@ -15,7 +15,7 @@ pub(crate) fn peak_of<T>(run: impl FnOnce() -> T) -> (usize, T) {
 }
 
 /// The bytes that `run` allocated and did not free.
-pub(crate) fn left_of<T>(run: impl FnOnce() -> T) -> (isize, T) {
+pub(crate) fn retained_by<T>(run: impl FnOnce() -> T) -> (isize, T) {
     let before = LIVE.get();
     let result = run();
     (LIVE.get() - before, result)
@@ -30,7 +30,7 @@ struct Counting;
 
 impl Counting {
     fn add(bytes: isize) {
-        // A thread that ends has no cells left, and nobody who asks.
+        // Thread-locals are unavailable while a thread exits.
         let _ended = LIVE.try_with(|live| {
             live.set(live.get() + bytes);
             PEAK.with(|peak| peak.set(peak.get().max(live.get())));
@@ -38,29 +38,29 @@ impl Counting {
     }
 }
 
-// SAFETY: every call goes to the system allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         Self::add(layout.size().cast_signed());
-        // SAFETY: our caller promises what the system allocator asks.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         Self::add(layout.size().cast_signed());
-        // SAFETY: our caller promises what the system allocator asks.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         Self::add(-layout.size().cast_signed());
-        // SAFETY: our caller promises what the system allocator asks.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.dealloc(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         Self::add(size.cast_signed() - layout.size().cast_signed());
-        // SAFETY: our caller promises what the system allocator asks.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.realloc(block, layout, size) }
     }
 }

@@ -1,6 +1,6 @@
-//! Batches as the format pages and field reports print them.
+//! Hex-encoded test batches.
 
-/// The bytes of `hex`, in which white space means nothing.
+/// Decodes `hex`, ignoring whitespace.
 pub(crate) fn bytes(hex: &str) -> Vec<u8> {
     let digits: Vec<u8> = hex
         .chars()

@@ -1,4 +1,4 @@
-//! Messages of magic 0 and 1, as Kafka 4.4.0 wrote and printed them, and damaged ones.
+//! Magic 0 and 1 messages: files written by Kafka 4.4.0, and corrupt input.
 
 use alluvium_record_format::{
     Codec, CorruptKind, Decompressor, Entries, Entry, LegacyEntry, LegacyRecord, Offset, Position,
@@ -68,12 +68,12 @@ fn assert_dump(log: &[u8], dump: &str) {
 }
 
 #[test]
-fn messages_of_magic_0_say_what_kafka_says_about_them() {
+fn magic_0_matches_kafkas_dump() {
     assert_dump(MAGIC0, MAGIC0_DUMP);
 }
 
 #[test]
-fn messages_of_magic_1_say_what_kafka_says_about_them() {
+fn magic_1_matches_kafkas_dump() {
     assert_dump(MAGIC1, MAGIC1_DUMP);
 }
 
@@ -93,7 +93,7 @@ fn single_messages_are_those_that_kafka_writes() {
     }
 }
 
-/// An entry with this offset and these bytes from the magic on, its CRC right.
+/// Builds an entry with a valid CRC. `message` starts at the magic byte.
 fn entry(offset: i64, message: &[u8]) -> Vec<u8> {
     let mut bytes = offset.to_be_bytes().to_vec();
     bytes.extend(i32::try_from(message.len() + 4).unwrap().to_be_bytes());
@@ -102,7 +102,7 @@ fn entry(offset: i64, message: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A message of magic 1 from its magic on, with a null key.
+/// Builds a magic 1 message with a null key, starting at the magic byte.
 fn message(attributes: u8, time: i64, value: Option<&[u8]>) -> Vec<u8> {
     let mut bytes = vec![1, attributes];
     bytes.extend(time.to_be_bytes());
@@ -192,7 +192,7 @@ fn a_cut_message_at_the_end_of_a_wrapper_is_left_out() {
 fn what_is_too_short_for_a_message_in_a_wrapper_is_refused() {
     for len in [17, 18, 40] {
         let bytes = wrapper(100, 0, &[inner(&[0, 1]), vec![0; len]].concat());
-        assert_eq!(read(&bytes), Err(CorruptKind::LegacyWrapper), "{len} zeros behind");
+        assert_eq!(read(&bytes), Err(CorruptKind::LegacyWrapper), "{len} trailing zeros");
     }
 }
 
@@ -216,7 +216,7 @@ fn a_wrapper_above_the_limit_is_refused() {
 }
 
 #[test]
-fn lengths_of_key_and_value_are_not_believed() {
+fn key_and_value_lengths_are_validated() {
     let good = message(0, 50, Some(b"v"));
     for (at, lie) in [(10, i32::MAX), (10, 6), (14, i32::MAX), (14, 2)] {
         let mut bytes = good.clone();

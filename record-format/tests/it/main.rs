@@ -1,4 +1,4 @@
-//! One binary for all integration tests: links are dear.
+//! Integration tests, in one binary to reduce link time.
 
 mod batch_edits;
 #[cfg(feature = "codecs")]
@@ -14,13 +14,13 @@ mod heap;
 mod hex;
 #[cfg(feature = "codecs")]
 mod legacy;
+mod malformed_records;
 mod memory;
 #[cfg(feature = "codecs")]
 mod pieces;
 mod prop_batches;
 #[cfg(feature = "codecs")]
-mod prop_damage;
-mod record_damage;
+mod prop_corruption;
 mod record_reading;
 mod sequences;
 mod uuid;

@@ -1,11 +1,11 @@
-//! What reading and building take from the heap.
+//! Heap use of reading and building batches.
 
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchMut, BatchSettings, Entries, Header, Offset, Position, SimpleRecord,
     Timestamp, TimestampType,
 };
 
-use crate::heap::{left_of, peak_of};
+use crate::heap::{peak_of, retained_by};
 use crate::hex;
 
 const START: Position = Position::new(0);
@@ -61,7 +61,7 @@ fn a_warm_builder_allocates_nothing() {
     let settings = BatchSettings::new(Offset::new(0));
     let mut builder = BatchBuilder::new(settings);
     append_all(&mut builder);
-    let (left, len) = left_of(|| {
+    let (left, len) = retained_by(|| {
         let (peak, len) = peak_of(|| {
             builder.reset(settings);
             append_all(&mut builder);
@@ -74,7 +74,7 @@ fn a_warm_builder_allocates_nothing() {
     assert!(len > 50_000);
 }
 
-/// FR-002
+/// The record count must not reach an allocation through `size_hint`.
 #[test]
 fn a_count_of_two_thousand_million_reserves_nothing() {
     let bytes = hex::bytes(

@@ -1,4 +1,4 @@
-//! Batches that are built of the pieces of another.
+//! Streaming copies of records from one batch to another.
 
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, BuildError, Codec, Decompressor, Header, Offset, Position,
@@ -25,7 +25,7 @@ fn source(codec: Codec) -> Vec<u8> {
         if at % 7 != 0 {
             record = record.timestamp(Timestamp::new(1_700_000_000_000 + at * 1_000_000));
         }
-        // Of those that are copied, every third has no key, and every third a large one.
+        // A third of the copied records have no key, and a third have a large one.
         record = match at / 3 % 3 {
             0 => record,
             1 => record.key(key.as_bytes()),
@@ -41,7 +41,7 @@ fn source(codec: Codec) -> Vec<u8> {
     builder.finish().unwrap().to_vec()
 }
 
-/// All that each record tells.
+/// Formats every field of each record.
 fn facts(records: Records<'_>) -> Vec<String> {
     let fact = |record: Record<'_>| {
         let headers: Vec<_> = record.headers().map(|header| (header.key, header.value)).collect();
@@ -51,7 +51,7 @@ fn facts(records: Records<'_>) -> Vec<String> {
     records.map(|record| fact(record.unwrap())).collect()
 }
 
-/// Every third record of a batch, by its pieces.
+/// Copies every third record with `append_piece`.
 fn thinned(source: &[u8], settings: BatchSettings, builder: &mut BatchBuilder) -> Vec<u8> {
     builder.reset(settings);
     let mut decompressor = Decompressor::new();
@@ -69,8 +69,8 @@ fn thinned(source: &[u8], settings: BatchSettings, builder: &mut BatchBuilder) -
     builder.finish().unwrap().to_vec()
 }
 
-/// Every third record of a batch, each held as a whole.
-fn held(source: &[u8], settings: BatchSettings) -> Vec<u8> {
+/// Copies every third record with `append_record`.
+fn buffered(source: &[u8], settings: BatchSettings) -> Vec<u8> {
     let mut builder = BatchBuilder::new(settings);
     let mut decompressor = Decompressor::new();
     let mut records = decompressor.records(&parse(source), usize::MAX).unwrap();
@@ -92,7 +92,7 @@ fn a_batch_of_pieces_holds_what_one_of_whole_records_holds() {
         let source = source(codec);
         let plain = BatchSettings::new(Offset::new(1000)).codec(codec);
         for settings in [plain, plain.delete_horizon(Timestamp::new(5))] {
-            let expected = held(&source, settings);
+            let expected = buffered(&source, settings);
             for _ in 0..2 {
                 let found = thinned(&source, settings, &mut builder);
                 parse(&found).verify_crc().unwrap();
@@ -113,7 +113,7 @@ fn a_batch_of_pieces_holds_what_one_of_whole_records_holds() {
 }
 
 #[test]
-fn a_batch_that_was_compressed_as_it_came_ends_when_it_is_finished() {
+fn finishing_a_streamed_batch_resets_the_builder() {
     let source = source(Codec::Zstd);
     let settings = BatchSettings::new(Offset::new(1000)).codec(Codec::Zstd);
     let mut builder = BatchBuilder::new(settings);
@@ -140,7 +140,7 @@ fn a_record_without_all_its_pieces_is_refused() {
     assert!(lacks(builder.finish().unwrap_err()));
 }
 
-/// A record of 256 MiB in some kilobytes.
+/// Copies a highly compressed 256 MiB record.
 #[test]
 fn a_record_that_is_copied_by_pieces_takes_no_memory_of_its_size() {
     for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {

@@ -1,4 +1,4 @@
-//! Any records, built and read back.
+//! Round trips of randomly generated records.
 
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, Header, LeaderEpoch, Offset, Position, ProducerEpoch,
@@ -66,7 +66,7 @@ fn time_settings() -> impl Strategy<Value = (Option<i64>, Option<i64>)> {
 
 proptest! {
     #[test]
-    fn what_goes_in_comes_out(settings in any_settings(), records in vec(any_record(), 1..40)) {
+    fn records_round_trip(settings in any_settings(), records in vec(any_record(), 1..40)) {
         let mut builder = BatchBuilder::new(settings);
         let mut offset = base_offset(settings) - 1;
         let mut offsets = Vec::new();

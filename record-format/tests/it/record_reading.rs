@@ -1,4 +1,4 @@
-//! What records say: times, offsets, nulls, headers.
+//! Decoding of timestamps, offsets, null fields and headers.
 
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchMut, BatchSettings, Decompressor, Header, Offset, Position, Record,
@@ -10,7 +10,7 @@ use crate::hex;
 
 const START: Position = Position::new(0);
 
-/// All records of the one batch in `bytes`, whose CRC must be right.
+/// Verifies the first batch in `bytes` and returns its records.
 fn records(bytes: &[u8]) -> Vec<Record<'_>> {
     let batch = Batch::parse(bytes, START).unwrap();
     batch.verify_crc().unwrap();
@@ -21,7 +21,7 @@ fn offsets(bytes: &[u8]) -> Vec<i64> {
     records(bytes).iter().map(|record| record.offset().get()).collect()
 }
 
-/// FR-004
+/// Records in one batch can be decades apart.
 #[test]
 fn a_timestamp_delta_may_need_more_than_32_bits() {
     let bytes = hex::bytes(
@@ -32,7 +32,7 @@ fn a_timestamp_delta_may_need_more_than_32_bits() {
     assert_eq!(times, [Some(Timestamp::new(0)), Some(Timestamp::new(1_787_086_231_121))]);
 }
 
-/// FR-007
+/// Headers are a list, not a map.
 #[test]
 fn header_keys_repeat_and_null_is_not_empty() {
     let bytes = hex::bytes(
@@ -45,7 +45,7 @@ fn header_keys_repeat_and_null_is_not_empty() {
     assert_eq!(headers[0].key_str(), Some("h"));
 }
 
-/// FR-007: read as null, as Kafka does.
+/// Kafka treats every negative length as null, not only -1.
 #[test]
 fn any_negative_key_or_value_length_is_null() {
     let bytes = hex::bytes(
@@ -59,7 +59,7 @@ fn any_negative_key_or_value_length_is_null() {
     assert_eq!((key.key(), key.value_bytes()), (None, None));
 }
 
-/// FR-005: five bytes are as many as a 32-bit field may take.
+/// A varint need not use its shortest encoding.
 #[test]
 fn a_length_padded_to_five_bytes_is_read() {
     let bytes = hex::bytes(
@@ -70,7 +70,7 @@ fn a_length_padded_to_five_bytes_is_read() {
     assert_eq!((records[0].key(), records[0].value()), (Some(&b"k"[..]), Some(&b"v"[..])));
 }
 
-/// FR-022
+/// `LogAppendTime` overrides the stored timestamp deltas.
 #[test]
 fn with_append_time_every_record_has_the_time_of_the_batch() {
     let bytes = hex::bytes(
@@ -83,7 +83,7 @@ fn with_append_time_every_record_has_the_time_of_the_batch() {
     assert_eq!(records(&bytes)[0].create_time(), Some(Timestamp::new(1007)));
 }
 
-/// FR-022
+/// Some producers leave the maximum timestamp at -1.
 #[test]
 fn a_missing_max_timestamp_says_nothing_about_the_records() {
     let bytes = hex::bytes(
@@ -94,7 +94,7 @@ fn a_missing_max_timestamp_says_nothing_about_the_records() {
     assert_eq!(records(&bytes)[0].timestamp(), Some(Timestamp::new(1000)));
 }
 
-/// FR-022
+/// A record without a timestamp must not count toward the timestamp range.
 #[test]
 fn a_timestamp_of_minus_one_is_none() {
     let bytes = hex::bytes(
@@ -107,7 +107,7 @@ fn a_timestamp_of_minus_one_is_none() {
     assert_eq!(summary.untimed_count, 1);
 }
 
-/// FR-019
+/// Compaction leaves empty batches, which readers must skip past.
 #[test]
 fn a_batch_that_counts_no_record_yields_none_and_still_moves_the_log_on() {
     for hex in [
@@ -127,7 +127,7 @@ fn a_batch_that_counts_no_record_yields_none_and_still_moves_the_log_on() {
     }
 }
 
-/// FR-020
+/// After compaction, resuming from the last record would fetch the same batch forever.
 #[test]
 fn the_next_offset_is_that_of_the_batch_not_of_its_last_record() {
     let bytes = hex::bytes(
@@ -140,7 +140,7 @@ fn the_next_offset_is_that_of_the_batch_not_of_its_last_record() {
     assert_eq!(batch.header().next_offset(), Offset::new(10));
 }
 
-/// FR-024
+/// Readers ignore undefined attribute bits.
 #[test]
 fn attribute_bits_without_a_meaning_change_nothing() {
     for hex in [
@@ -154,7 +154,7 @@ fn attribute_bits_without_a_meaning_change_nothing() {
     }
 }
 
-/// FR-027
+/// Offset deltas can be out of order or out of range. Rejecting them is up to the caller.
 #[test]
 fn offset_deltas_come_as_they_are_stored() {
     let below = hex::bytes(
@@ -182,7 +182,7 @@ fn offset_deltas_come_as_they_are_stored() {
     );
 }
 
-/// FR-027
+/// Parsing does not validate the offset range.
 #[test]
 fn a_negative_last_offset_delta_can_be_read() {
     let bytes = hex::bytes(
@@ -194,7 +194,7 @@ fn a_negative_last_offset_delta_can_be_read() {
     assert_eq!(header.header().last_offset(), Offset::new(-1));
 }
 
-/// FR-047
+/// A zero CRC must not be mistaken for preallocated space.
 #[test]
 fn a_batch_whose_checksum_happens_to_be_zero_is_valid() {
     let bytes = hex::bytes(
@@ -324,7 +324,7 @@ fn offsets_that_repeat_or_fall_are_seen_wherever_they_do() {
 }
 
 #[test]
-fn iterators_promise_what_the_bytes_can_hold_and_no_more() {
+fn size_hints_are_bounded_by_the_payload() {
     let mut claims = with_deltas(&[0, 1, 2]);
     claims[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
     for (bytes, items) in [(with_deltas(&[0, 1, 2]), 3), (claims, 4), (hex::one_record(), 1)] {
@@ -359,7 +359,7 @@ fn headers_say_how_many_are_left() {
     assert!(found[1].headers().is_empty());
 }
 
-/// Around every width that the length of a record, a key or a value may have as a varint.
+/// The lengths are near the boundaries between varint widths.
 #[test]
 fn records_of_any_length_are_read_and_the_next_one_is_found() {
     let lens = [0, 1, 20, 49, 63, 64, 100, 4000, 8170, 8191, 8192, 100_000];
@@ -411,7 +411,7 @@ fn a_header_that_looks_like_lengths_is_read_as_it_is() {
     let headers = [Header::new(&[2, 0, 0, 2], Some(&[9]))];
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     builder.append(&SimpleRecord::new().headers(&headers)).unwrap();
-    // The short way needs some bytes behind a record.
+    // The fast path needs some bytes after the record.
     builder.append(&SimpleRecord::new().value(&[0; 32])).unwrap();
     let found = records(builder.finish().unwrap());
     assert!(found[0].headers().eq(headers));

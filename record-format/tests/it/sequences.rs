@@ -5,7 +5,7 @@ use alluvium_record_format::{
     SimpleRecord,
 };
 
-/// FR-081
+/// Sequence numbers can wrap in the middle of a batch.
 #[test]
 fn a_batch_may_straddle_the_wrap() {
     let first = 2_147_483_646;
@@ -29,7 +29,7 @@ fn a_batch_may_straddle_the_wrap() {
     assert_eq!(sequences, [2_147_483_646, 2_147_483_647, 0]);
 }
 
-/// FR-081: a batch of 21 offsets.
+/// A batch of 21 offsets that crosses the wrap.
 #[test]
 fn the_last_sequence_lies_as_far_from_the_first_as_the_offsets() {
     assert_eq!(Sequence::new(2_147_483_637).wrapping_add(20), Sequence::new(9));
@@ -37,7 +37,7 @@ fn the_last_sequence_lies_as_far_from_the_first_as_the_offsets() {
 }
 
 #[test]
-fn one_step_on_and_one_back_meet() {
+fn wrapping_sub_inverts_wrapping_add() {
     for raw in [0, 1, 77, i32::MAX - 1, i32::MAX] {
         let sequence = Sequence::new(raw);
         assert_eq!(sequence.wrapping_add(1).wrapping_sub(1), sequence);

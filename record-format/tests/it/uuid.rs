@@ -1,4 +1,4 @@
-//! Identifiers and their text.
+//! The base64 form of `Uuid`.
 
 use alluvium_record_format::Uuid;
 use proptest::prelude::*;
@@ -18,7 +18,7 @@ fn an_id_is_shown_as_kafka_shows_it() {
 }
 
 #[test]
-fn a_text_that_is_no_id_is_refused() {
+fn invalid_text_is_rejected() {
     for text in [
         "",
         "==",

@@ -1,4 +1,4 @@
-//! From entry to entry: lengths that lie, cuts, magic bytes that change.
+//! Entry iteration with invalid lengths, truncated input and changing magic bytes.
 
 use alluvium_record_format::{
     Batch, CorruptClass, CorruptKind, Corruption, Entries, Entry, Position, Prefix, Walker,
@@ -9,7 +9,7 @@ use crate::hex;
 const START: Position = Position::new(0);
 const MAGIC1: &[u8] = include_bytes!("../golden/4.4.0/magic1/00000000000000000000.log");
 
-/// Walks a buffer: how many entries, the byte after them, and the error that ended it.
+/// Returns the number of complete entries, the position after them and the final error.
 fn walk(bytes: &[u8]) -> (usize, u32, Option<Corruption>) {
     let mut entries = Entries::new(bytes, START);
     let results: Vec<_> = entries.by_ref().collect();
@@ -33,7 +33,7 @@ fn walk_by_prefix(bytes: &[u8]) -> (usize, u32, Option<Corruption>) {
     }
 }
 
-/// FR-008
+/// The file and buffer readers must classify an invalid length in the same way.
 #[test]
 fn a_length_that_lies_is_corrupt_or_incomplete() {
     for (length, class) in [
@@ -55,7 +55,7 @@ fn a_length_that_lies_is_corrupt_or_incomplete() {
     }
 }
 
-/// FR-008
+/// Only the CRC detects a length that is wrong but in range.
 #[test]
 fn the_shortest_length_parses_and_fails_the_crc() {
     let mut bytes = hex::one_record();
@@ -64,7 +64,7 @@ fn the_shortest_length_parses_and_fails_the_crc() {
     assert!(matches!(batch.verify_crc().unwrap_err().kind(), CorruptKind::Crc { .. }));
 }
 
-/// FR-009
+/// Bytes after the batch are not checksummed.
 #[test]
 fn the_crc_ends_where_the_batch_does() {
     let mut bytes = hex::one_record();
@@ -72,7 +72,7 @@ fn the_crc_ends_where_the_batch_does() {
     Batch::parse(&bytes, START).unwrap().verify_crc().unwrap();
 }
 
-/// FR-009
+/// The CRC does not cover the magic byte.
 #[test]
 fn an_unknown_magic_is_refused_by_its_value() {
     for magic in [0x03, 0x7f, 0x80, 0xff] {
@@ -84,7 +84,7 @@ fn an_unknown_magic_is_refused_by_its_value() {
     }
 }
 
-/// FR-025
+/// A fetch size limit can truncate the last batch at any byte.
 #[test]
 fn a_cut_buffer_yields_the_whole_batches_before_the_cut() {
     let whole = hex::three_batches();
@@ -106,7 +106,7 @@ fn a_cut_buffer_yields_the_whole_batches_before_the_cut() {
     }
 }
 
-/// FR-025
+/// A truncated batch must not cause an endless loop.
 #[test]
 fn a_walk_ends_after_its_error() {
     let whole = hex::three_batches();
@@ -116,7 +116,7 @@ fn a_walk_ends_after_its_error() {
     assert!(entries.next().is_none());
 }
 
-/// FR-067
+/// A corrupt magic byte must not turn a batch into a legacy message.
 #[test]
 fn another_magic_after_a_batch_of_magic_2_is_corruption() {
     for magic in [0x00, 0x01, 0x03, 0xff] {
@@ -132,7 +132,7 @@ fn another_magic_after_a_batch_of_magic_2_is_corruption() {
     }
 }
 
-/// FR-067: a topic whose message format was raised.
+/// This happens when a topic's message format is upgraded.
 #[test]
 fn batches_may_follow_on_older_messages() {
     let mut bytes = MAGIC1.to_vec();
@@ -145,7 +145,7 @@ fn batches_may_follow_on_older_messages() {
     assert_eq!(position, u32::try_from(bytes.len()).unwrap());
 }
 
-/// FR-047
+/// A preallocated segment ends in zeros.
 #[test]
 fn a_zero_tail_is_a_length_of_zero() {
     let mut bytes = hex::three_batches();
@@ -176,7 +176,7 @@ fn a_message_of_magic_1_has_room_for_its_timestamp() {
 }
 
 #[test]
-fn an_entry_alone_is_the_one_of_the_walk() {
+fn entry_parse_agrees_with_iteration() {
     let bytes = [MAGIC1, &hex::three_batches()].concat();
     let older = walk(MAGIC1).0;
     let mut last_offsets = Vec::new();

@@ -1,11 +1,10 @@
-//! Payloads that end early, at every byte.
+//! Truncated compressed payloads.
 
 use alluvium_record_format::{Codec, CorruptKind, Decompressor};
 
-use super::packed::{CODECS, batch, pack, parse, record};
+use super::support::{CODECS, batch, pack, parse, record};
 
-/// Three records that pack to several blocks in no codec but snappy, whose stream does not say
-/// where it ends.
+/// Returns three records that span several snappy blocks. Snappy streams have no end marker.
 fn content() -> Vec<u8> {
     let value: Vec<u8> = (0..20_000_u32).flat_map(|n| (n / 7).to_le_bytes()).collect();
     [record(b"first"), record(&value), record(b"last")].concat()
@@ -36,7 +35,7 @@ fn a_batch_whose_payload_is_cut_anywhere_is_an_error_by_both_readers() {
 }
 
 #[test]
-fn a_stream_with_an_end_of_its_own_is_refused_when_cut() {
+fn a_missing_end_marker_is_rejected() {
     let mut out = Vec::new();
     for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
         let payload = pack(codec, b"some text, some more text");

@@ -8,7 +8,7 @@ use crate::dump;
 
 use crate::hex::bytes;
 
-/// One record, key "k", value 200 times "a", as each codec of Kafka 4.4.0 packs it.
+/// One record (key "k", 200 "a" bytes as value) compressed by Kafka 4.4.0 with each codec.
 const PAYLOADS: [(Codec, &str); 4] = [
     (Codec::Gzip, "1f8b08000000000000ff5bc0ccc0c0c0943d81397198000600a62bde3ad2000000"),
     (
@@ -31,7 +31,7 @@ macro_rules! golden {
 const LOGS: [(&[u8], &str); 4] =
     [golden!("codec-gzip"), golden!("codec-snappy"), golden!("codec-lz4"), golden!("codec-zstd")];
 
-/// A batch of text and a batch of noise for each of these.
+/// A text batch and an incompressible batch for each of `BLOCK_CODECS`.
 const BLOCKS: &[u8] = include_bytes!("../../golden/4.4.0/codec-blocks/00000000000000000000.log");
 const BLOCK_CODECS: [Codec; 9] = [
     Codec::Gzip,
@@ -52,7 +52,7 @@ fn batches(log: &[u8]) -> impl Iterator<Item = Batch<'_>> {
     })
 }
 
-/// What the records of `BLOCKS` hold, in turn.
+/// Returns the two values that alternate in `BLOCKS`.
 fn text_and_noise() -> [Vec<u8>; 2] {
     let mut text = Vec::new();
     for line in (0..100).cycle() {
@@ -122,7 +122,7 @@ fn an_lz4_frame_begins_and_ends_as_kafka_writes_it() {
 }
 
 #[test]
-fn compressed_batches_say_what_kafka_says_about_them() {
+fn compressed_batches_match_kafkas_dump() {
     for (log, dump) in LOGS {
         let ours: Vec<_> = batches(log).flat_map(|batch| dump::batch_lines(&batch)).collect();
         let kafkas: Vec<_> = dump.lines().skip(2).collect(); // file name, first offset

@@ -1,8 +1,8 @@
-//! Compression levels: `compression.gzip.level` and its like.
+//! Compression levels.
 
 use alluvium_record_format::{Codec, CompressError, Compressor, compress, decompress};
 
-use super::packed::CODECS;
+use super::support::CODECS;
 
 #[test]
 fn the_levels_that_kafka_takes_are_taken_and_no_others() {

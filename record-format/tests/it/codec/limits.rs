@@ -1,21 +1,21 @@
-//! Ceilings on what a payload inflates to.
+//! Limits on decompressed size and memory use.
 
 use alluvium_record_format::{Codec, CorruptKind, Corruption, Decompressor};
 
-use super::packed::{CODECS, batch, pack, parse, record};
-use crate::heap::{left_of, peak_of};
+use super::support::{CODECS, batch, pack, parse, record};
+use crate::heap::{peak_of, retained_by};
 
 const MIB: usize = 1 << 20;
 
-/// What zstd's decompressor and the other codecs hold beside the output: one block and tables.
+/// Allowance for codec state: one block and its tables.
 const BLOCK: usize = 256 << 10;
 
-/// What a codec holds of the past to read piece by piece: for zstd, what the frame asks for.
+/// Returns the history window that a codec needs when streaming.
 fn window(codec: Codec) -> usize {
     if codec == Codec::Zstd { 2 * MIB } else { 0 }
 }
 
-/// FR-018
+/// The limit is inclusive, including at block boundaries.
 #[test]
 fn a_payload_of_exactly_the_limit_is_read_and_one_byte_more_is_refused() {
     let mut decompressor = Decompressor::new();
@@ -40,7 +40,7 @@ fn a_payload_of_exactly_the_limit_is_read_and_one_byte_more_is_refused() {
     }
 }
 
-/// FR-018
+/// A decompression bomb must be stopped before it is fully expanded.
 #[test]
 fn a_bomb_takes_no_more_memory_than_the_limit_and_a_block() {
     let value = vec![0; 64 * MIB];
@@ -55,7 +55,7 @@ fn a_bomb_takes_no_more_memory_than_the_limit_and_a_block() {
     }
 }
 
-/// FR-018
+/// A high compression ratio alone is not an error.
 #[test]
 fn a_payload_that_looks_like_a_bomb_is_read_where_the_limit_allows() {
     let value = vec![0; 64 * MIB];
@@ -72,7 +72,7 @@ fn a_payload_that_looks_like_a_bomb_is_read_where_the_limit_allows() {
     }
 }
 
-/// FR-018
+/// The limit is checked against the record's length field.
 #[test]
 fn a_record_above_the_ceiling_is_refused_before_it_is_decompressed() {
     let value = vec![0; 64 * MIB];
@@ -133,7 +133,7 @@ fn records_are_read_one_by_one_in_a_fraction_of_the_payload() {
     }
 }
 
-/// The length of a record is a claim like any other.
+/// A record's declared length must not be used as an allocation size.
 #[test]
 fn a_record_that_claims_two_gibibytes_allocates_what_is_there() {
     let claim = [0xfe, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0, 1];
@@ -154,7 +154,7 @@ fn a_bomb_in_one_record_is_checked_in_little_memory_and_leaves_less() {
     let bytes = batch(Codec::Zstd, 1, &pack(Codec::Zstd, &record(&vec![0; 256 * MIB])));
     assert!(bytes.len() < MIB);
     let mut decompressor = Decompressor::new();
-    let (left, ()) = left_of(|| {
+    let (left, ()) = retained_by(|| {
         let (peak, summary) = peak_of(|| {
             let records = decompressor.records(&parse(&bytes), usize::MAX).unwrap();
             records.check().unwrap()
@@ -171,7 +171,7 @@ fn a_trimmed_decompressor_keeps_no_large_record() {
     for codec in CODECS {
         let bytes = batch(codec, 1, &pack(codec, &record(&vec![3; 40 * MIB])));
         let mut decompressor = Decompressor::new();
-        let (left, ()) = left_of(|| {
+        let (left, ()) = retained_by(|| {
             let mut records = decompressor.records(&parse(&bytes), usize::MAX).unwrap();
             records.next_record().unwrap().unwrap();
             decompressor.trim();
@@ -192,7 +192,7 @@ fn a_decompressor_gives_the_memory_of_a_large_record_back() {
             records.next_record().unwrap().unwrap();
         };
         read(&small);
-        let (left, ()) = left_of(|| {
+        let (left, ()) = retained_by(|| {
             read(&large);
             read(&small);
         });

@@ -4,7 +4,7 @@ use alluvium_record_format::{Codec, Compressor, CorruptKind, Decompressor, crc32
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::packed::{CODECS, batch, pack, parse};
+use super::support::{CODECS, batch, pack, parse};
 
 const LIMIT: usize = 1 << 20;
 
@@ -31,7 +31,7 @@ fn content() -> impl Strategy<Value = Vec<u8>> {
     vec(piece, 0..6).prop_map(|pieces| pieces.concat())
 }
 
-/// Reads `payload` at once and piece by piece, which must come to the same.
+/// Decompresses `payload`, checking that one-shot and streaming results agree.
 fn read(codec: Codec, payload: &[u8]) -> Result<Vec<u8>, CorruptKind> {
     let mut decompressor = Decompressor::new();
     let mut whole = Vec::new();
@@ -62,7 +62,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn what_is_packed_in_any_pieces_at_any_level_comes_back(
+    fn compression_round_trips_for_any_chunking_and_level(
         (codec, level) in codec().prop_flat_map(|codec| (Just(codec), level(codec))),
         content in content(),
         cuts in vec(any::<prop::sample::Index>(), 0..5),
@@ -71,7 +71,7 @@ proptest! {
         let mut cuts: Vec<_> = cuts.iter().map(|cut| cut.index(content.len() + 1)).collect();
         cuts.extend([0, content.len()]);
         cuts.sort_unstable();
-        // The first payload is thrown away half way, the second and third must not notice.
+        // Abandoning one payload must not affect the next two.
         compressor.write(&content, &mut Vec::new()).unwrap();
         compressor.reset();
         let mut payloads = [b"kept".to_vec(), vec![]];
@@ -91,9 +91,9 @@ proptest! {
         let _either = read(codec, &bytes);
     }
 
-    /// Most bytes are refused for their first ones: these have sound ones.
+    /// A valid header lets random input reach the block decoder.
     #[test]
-    fn any_bytes_behind_a_sound_header_are_read_or_refused(
+    fn arbitrary_bytes_after_a_valid_header_never_panic(
         codec in codec(),
         bytes in vec(any::<u8>(), 0..2_000),
     ) {

@@ -1,8 +1,8 @@
-//! Snappy payloads in xerial's framing: headers, chunks, streams that were appended to others.
+//! Snappy's xerial framing: headers, chunks and concatenated streams.
 
 use alluvium_record_format::{Codec, CorruptKind, decompress};
 
-/// The content, or `None` where it is refused as no such stream.
+/// Decompresses a payload, or returns `None` if it is malformed.
 fn read(payload: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     match decompress(Codec::Snappy, payload, 1 << 20, &mut out) {
@@ -30,7 +30,7 @@ fn a_snappy_stream_that_was_appended_to_another_is_read_if_its_version_is_known(
         assert_eq!(read(&payload), expected, "version {version}");
     }
     let first = [header(0), chunk(b"one")].concat();
-    assert_eq!(read(&first), Some(b"one".to_vec()), "the first version is not looked at");
+    assert_eq!(read(&first), Some(b"one".to_vec()), "the first version is ignored");
     let twice = [header(1), header(1), chunk(b"one")].concat();
     assert_eq!(read(&twice), Some(b"one".to_vec()));
 }
@@ -50,7 +50,7 @@ fn a_snappy_stream_that_was_appended_to_another_needs_its_whole_header() {
 }
 
 #[test]
-fn three_bytes_are_no_snappy_chunk_and_a_chunk_of_nothing_or_less_is_refused() {
+fn a_partial_length_is_ignored_and_an_invalid_chunk_is_rejected() {
     let whole = [header(1), chunk(b"one")].concat();
     for len in 0..4 {
         assert_eq!(read(&[&whole[..], &[0; 3][..len]].concat()), Some(b"one".to_vec()));

@@ -4,9 +4,9 @@ use alluvium_record_format::{Codec, CorruptKind, Decompressor, decompress};
 use zstd::bulk::Compressor;
 use zstd::zstd_safe::CParameter;
 
-use crate::heap::left_of;
+use crate::heap::retained_by;
 
-/// The content, or `None` where it is refused as no such stream: at once and in pieces alike.
+/// Decompresses a payload, or returns `None` if it is malformed. Checks that all readers agree.
 fn read(payload: &[u8]) -> Option<Vec<u8>> {
     let mut decompressor = Decompressor::new();
     let mut out = Vec::new();
@@ -83,7 +83,7 @@ fn a_zstd_header_names_the_content_size_in_any_width_or_not_at_all() {
         header(0xa0, &[44, 1, 0, 0]),
         header(0xc0, &[0x00, 44, 1, 0, 0, 0, 0, 0, 0]),
         header(0xe0, &[44, 1, 0, 0, 0, 0, 0, 0]),
-        // A dictionary of number 0 is none.
+        // Dictionary ID 0 means no dictionary.
         header(0x61, &[0, 44, 0]),
         header(0x62, &[0, 0, 44, 0]),
         header(0x63, &[0, 0, 0, 0, 44, 0]),
@@ -114,13 +114,13 @@ fn a_zstd_frame_that_asks_for_a_dictionary_or_a_later_format_is_refused() {
 
 #[test]
 fn the_checksum_of_a_zstd_frame_is_compared_with_the_content() {
-    let sound = frame(&header(SINGLE_SEGMENT | CHECKSUM, &[3]), b"one", 3);
-    assert_eq!(read(&sound), Some(b"one".to_vec()));
+    let valid = frame(&header(SINGLE_SEGMENT | CHECKSUM, &[3]), b"one", 3);
+    assert_eq!(read(&valid), Some(b"one".to_vec()));
     for back in 1..=4 {
-        let mut damaged = sound.clone();
-        damaged[sound.len() - back] ^= 1;
+        let mut damaged = valid.clone();
+        damaged[valid.len() - back] ^= 1;
         assert_eq!(read(&damaged), None, "byte {back} from the end");
-        // Not for want of room, which is as much as the content takes.
+        // The limit fits the content exactly, so the error must not be `OutputLimit`.
         let refused = decompress(Codec::Zstd, &damaged, 3, &mut Vec::new()).unwrap_err();
         assert!(matches!(refused, CorruptKind::Compressed { .. }), "{refused}");
     }
@@ -138,9 +138,9 @@ fn a_zstd_block_is_no_larger_than_the_window_nor_than_128_kib() {
     }
 }
 
-/// A run of 7 as a compressed block: two times a literal and one long match at distance 1.
+/// Builds a compressed block of 7s from two sequences, each a literal and a match at distance 1.
 fn run_block(match_code: u8, bits: &[u8]) -> Vec<u8> {
-    // Two literals as they are; two sequences, whose codes do not change.
+    // Two raw literals, then two sequences with RLE-coded symbols.
     [&[2 << 3, 7, 7, 2, 0x54, 1, 0, match_code], bits].concat()
 }
 
@@ -157,16 +157,16 @@ fn frame_of(header: &Header<'_>, blocks: &[(u32, Vec<u8>)]) -> Vec<u8> {
     bytes
 }
 
-/// The library looks at the size of a block only when it reads a frame in pieces.
+/// libzstd checks block sizes only when streaming.
 #[test]
 fn a_compressed_zstd_block_inflates_to_no_more_than_128_kib() {
     // Matches of 32,771 and of 65,539 bytes: with their literals 65,544 and 131,080.
-    let sound = (2, run_block(51, &[0, 0, 0, 0x40]));
+    let valid = (2, run_block(51, &[0, 0, 0, 0x40]));
     let long = (2, run_block(52, &[0, 0, 0, 0, 1]));
     let stored = (0, vec![7; 100]);
-    for tail in [vec![], vec![stored.clone()], vec![sound.clone(), stored]] {
+    for tail in [vec![], vec![stored.clone()], vec![valid.clone(), stored]] {
         let rest_len: usize = tail.iter().map(|(kind, _)| [100, 0, 65_544][*kind as usize]).sum();
-        for (block, len) in [(&sound, 65_544), (&long, 131_080)] {
+        for (block, len) in [(&valid, 65_544), (&long, 131_080)] {
             let blocks = [std::slice::from_ref(block), &tail].concat();
             let content = vec![7; len + rest_len];
             let expected = (len <= 128 << 10).then_some(&content);
@@ -177,7 +177,7 @@ fn a_compressed_zstd_block_inflates_to_no_more_than_128_kib() {
             let named = frame_of(&header(0xa0, &size), &blocks);
             assert_eq!(read(&named).as_ref(), expected, "{shape}, the size named");
             let behind = [frame(&header(0x20, &[1]), &[1], 1), unnamed].concat();
-            assert_eq!(read(&behind).is_some(), expected.is_some(), "{shape}, behind a frame");
+            assert_eq!(read(&behind).is_some(), expected.is_some(), "{shape}, after a frame");
         }
     }
 }
@@ -189,7 +189,7 @@ fn a_zstd_window_may_be_of_128_mib_and_no_larger() {
 }
 
 #[test]
-fn a_zstd_block_of_one_byte_repeated_is_read_and_one_of_no_kind_is_refused() {
+fn rle_blocks_are_read_and_reserved_blocks_are_rejected() {
     let block = |kind: u32| {
         let word = 300_u32 << 3 | kind << 1 | 1;
         let mut bytes = vec![0x28, 0xb5, 0x2f, 0xfd, 0x60, 44, 0];
@@ -216,7 +216,7 @@ fn skippable_zstd_frames_of_all_sixteen_numbers_are_stepped_over() {
 fn a_trimmed_decompressor_keeps_no_large_window_of_zstd() {
     let payload = frame(&header(0x00, &[0x80]), b"one", 3); // a window of 64 MiB
     let mut decompressor = Decompressor::new();
-    let (left, ()) = left_of(|| {
+    let (left, ()) = retained_by(|| {
         let mut decoder = decompressor.decoder(Codec::Zstd, &payload).unwrap();
         let mut out = Vec::new();
         while decoder.pull(&mut out).unwrap() > 0 {}
@@ -225,10 +225,9 @@ fn a_trimmed_decompressor_keeps_no_large_window_of_zstd() {
     assert!(left < 5 << 20, "keeps {left} bytes");
 }
 
-/// The library looks at the size of what it reads at once; in pieces it misses it where the last
-/// block is empty.
+/// When streaming, libzstd misses a wrong content size if the last block is empty.
 #[test]
-fn a_zstd_frame_of_less_than_it_names_is_refused_at_once_and_in_pieces() {
+fn a_zstd_frame_shorter_than_declared_is_rejected() {
     let mut payload = frame(&header(0xa0, &100_000_u32.to_le_bytes()), &[7; 300], 300);
     payload[9] &= !1; // not the last block
     payload.extend([1, 0, 0]);

@@ -1,4 +1,4 @@
-//! Gzip payloads that other writers make: header fields, and members one after the other.
+//! Gzip payloads with optional header fields and multiple members.
 
 use alluvium_record_format::{Codec, CorruptKind, decompress};
 
@@ -7,7 +7,7 @@ const NAME: u8 = 8;
 const COMMENT: u8 = 16;
 const HEADER_CRC: u8 = 2;
 
-/// The content, or `None` where it is refused as no such stream.
+/// Decompresses a payload, or returns `None` if it is malformed.
 fn read(payload: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     match decompress(Codec::Gzip, payload, 1 << 20, &mut out) {
@@ -17,7 +17,7 @@ fn read(payload: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// The header of a member with the fields that the flags name.
+/// Builds a member header with the optional fields selected by `flags`.
 fn header(flags: u8) -> Vec<u8> {
     let mut bytes = vec![0x1f, 0x8b, 8, flags, 0, 0, 0, 0, 0, 0xff];
     let fields: [(u8, &[u8]); 3] =
@@ -87,8 +87,8 @@ fn checksum_and_size_of_a_gzip_member_are_compared_with_the_content() {
     }
 }
 
-/// Java leaves alone what it takes for no member: 18 bytes and less, where they came with the end
-/// of the member before, and what does not begin with a header.
+/// Java ignores up to 18 trailing bytes that are already in its buffer, and any trailing bytes that
+/// do not start with a gzip header.
 #[test]
 fn gzip_members_are_read_as_java_reads_them() {
     let first = [header(0), body(b"one")].concat();
@@ -108,17 +108,17 @@ fn gzip_members_are_read_as_java_reads_them() {
     assert_eq!(read(&three), Some(b"onetwoone".to_vec()));
 }
 
-/// Java's buffer of 8 KiB begins behind the header. What lies beyond it is looked at in any case.
+/// Java's 8 KiB buffer starts after the header. Input beyond the buffer is always examined.
 #[test]
 fn a_gzip_member_beyond_javas_buffer_is_looked_for() {
     let second = [header(0), body(b"two")].concat();
-    // The buffer, two of them, or three end with the trailer of the first member and two bytes.
+    // The last buffer ends two bytes after the first member's trailer.
     for buffers in 1..=3 {
         let content = vec![7; buffers * 8192 - 10 - 5];
         let first = [header(0), body(&content)].concat();
-        for (len, is_sound) in [(0, true), (2, true), (3, true), (10, false), (18, false)] {
+        for (len, is_valid) in [(0, true), (2, true), (3, true), (10, false), (18, false)] {
             let payload = [&first, &second[..len]].concat();
-            let expected = if is_sound { Some(content.clone()) } else { None };
+            let expected = if is_valid { Some(content.clone()) } else { None };
             assert!(read(&payload) == expected, "{buffers} buffers, {len} bytes of the second");
         }
         let both = [&content[..], b"two"].concat();

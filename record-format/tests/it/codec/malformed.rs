@@ -1,17 +1,16 @@
-//! Compressed payloads that break rules, or look as if they did.
+//! Malformed and unusual compressed payloads.
 
 use alluvium_record_format::{
     Codec, CorruptClass, CorruptKind, Corruption, Decompressor, Offset, Position,
 };
 
-use super::packed::{CODECS, batch, parse};
+use super::support::{CODECS, batch, parse};
 use crate::heap::peak_of;
 use crate::hex;
 
 const LIMIT: usize = 1 << 20;
 
-/// Reads all records in one go and one by one, which must come to the same: the bytes of key and
-/// value of each.
+/// Returns each record's key and value length, checking that buffered and streamed reads agree.
 fn read(hex: &str) -> Result<Vec<(usize, usize)>, Corruption> {
     read_bytes(&hex::bytes(hex))
 }
@@ -53,7 +52,7 @@ fn assert_refused(hex: &str, codec: Codec) {
     assert_eq!(error.class(), CorruptClass::Invalid);
 }
 
-/// FR-002
+/// The record count must not be used as an allocation size.
 #[test]
 fn a_huge_record_count_over_a_short_gzip_payload_takes_less_than_a_mebibyte() {
     let (peak, result) = peak_of(|| read(GZIP_OF_MANY));
@@ -61,7 +60,7 @@ fn a_huge_record_count_over_a_short_gzip_payload_takes_less_than_a_mebibyte() {
     assert!(peak < 1 << 20, "{peak} bytes");
 }
 
-/// FR-010
+/// Some clients send snappy without the xerial framing.
 #[test]
 fn snappy_is_read_raw_and_framed() {
     assert_eq!(read(SNAPPY_RAW_LONG), Ok(vec![(14, 22)]));
@@ -69,7 +68,7 @@ fn snappy_is_read_raw_and_framed() {
     assert_eq!(read(SNAPPY_FRAMED), Ok(vec![(14, 22)]));
 }
 
-/// FR-011
+/// The declared length must not be used as an allocation size.
 #[test]
 fn a_snappy_length_beyond_what_the_bytes_can_hold_is_refused_unallocated() {
     for hex in [SNAPPY_RAW_CLAIM, SNAPPY_FRAMED_CLAIM] {
@@ -78,22 +77,22 @@ fn a_snappy_length_beyond_what_the_bytes_can_hold_is_refused_unallocated() {
     }
 }
 
-/// FR-013
+/// The incorrect checksum of old Kafka versions is accepted only for magic 0.
 #[test]
 fn an_lz4_header_checksum_must_be_the_right_one() {
-    assert_eq!(read(LZ4_SOUND), Ok(vec![(1, 5), (1, 6)]));
+    assert_eq!(read(LZ4_VALID), Ok(vec![(1, 5), (1, 6)]));
     assert_refused(LZ4_HISTORIC, Codec::Lz4);
     assert_refused(LZ4_RANDOM, Codec::Lz4);
 }
 
-/// FR-014
+/// Kafka allows both optional fields and does not verify the content checksum.
 #[test]
 fn an_lz4_frame_may_have_a_content_size_and_a_wrong_content_checksum() {
     assert_eq!(read(LZ4_CONTENT_SIZE), Ok(vec![(1, 5), (1, 6)]));
     assert_eq!(read(LZ4_CONTENT_CHECKSUM), Ok(vec![(1, 5), (1, 6)]));
 }
 
-/// FR-014
+/// Kafka's LZ4 reader rejects these frames too.
 #[test]
 fn an_lz4_frame_with_linked_blocks_or_no_end_or_an_oversized_block_is_refused() {
     for hex in [LZ4_LINKED, LZ4_NO_END, LZ4_OVERSIZED] {
@@ -102,21 +101,21 @@ fn an_lz4_frame_with_linked_blocks_or_no_end_or_an_oversized_block_is_refused() 
     }
 }
 
-/// FR-017
+/// A payload may contain more than one frame.
 #[test]
 fn zstd_frames_follow_one_another_with_skippable_ones_between() {
     assert_eq!(read(ZSTD_TWO_FRAMES), Ok(vec![(1, 5), (1, 6)]));
     assert_eq!(read(ZSTD_SKIPPABLE), Ok(vec![(1, 5), (1, 6)]));
 }
 
-/// FR-017
+/// A payload must end exactly at a frame boundary.
 #[test]
-fn zstd_with_junk_behind_or_a_byte_missing_is_refused() {
+fn zstd_with_trailing_or_missing_bytes_is_rejected() {
     assert_refused(ZSTD_JUNK, Codec::Zstd);
-    assert_refused(ZSTD_CUT, Codec::Zstd);
+    assert_refused(ZSTD_TRUNCATED, Codec::Zstd);
 }
 
-/// The library checks the size when it reads a frame at once, and not always when it streams.
+/// libzstd checks the content size in one-shot mode, but not always when streaming.
 #[test]
 fn a_zstd_frame_with_a_false_content_size_or_an_empty_compressed_block_is_refused() {
     let mut decompressor = Decompressor::new();
@@ -144,14 +143,14 @@ fn a_zstd_frame_with_a_false_content_size_or_an_empty_compressed_block_is_refuse
     read("28b52ffd 0058 080000 41 050000").unwrap_err();
 }
 
-/// FR-017
+/// The declared window must be checked before it is allocated.
 #[test]
 fn a_zstd_window_of_two_gibibytes_is_refused_unallocated() {
     let (peak, ()) = peak_of(|| assert_refused(ZSTD_WINDOW, Codec::Zstd));
     assert!(peak < 1 << 20, "{peak} bytes");
 }
 
-/// FR-019
+/// An empty batch can have codec bits set and no payload.
 #[test]
 fn a_batch_without_records_makes_no_decompressor() {
     let bytes = hex::bytes(EMPTY_ZSTD);
@@ -162,7 +161,7 @@ fn a_batch_without_records_makes_no_decompressor() {
     assert_eq!((peak, records), (0, Ok(vec![])));
 }
 
-/// FR-019
+/// Only a record count of zero permits an empty payload.
 #[test]
 fn a_count_of_one_over_an_empty_payload_is_an_error_in_every_codec() {
     for codec in CODECS {
@@ -171,7 +170,7 @@ fn a_count_of_one_over_an_empty_payload_is_an_error_in_every_codec() {
     }
 }
 
-/// FR-024
+/// An unknown codec makes the records unreadable, but the batch can still be skipped.
 #[test]
 fn codecs_five_to_seven_are_named_by_both_readers_and_the_header_still_works() {
     for id in 5..=7 {
@@ -188,7 +187,7 @@ fn codecs_five_to_seven_are_named_by_both_readers_and_the_header_still_works() {
     }
 }
 
-/// One record in gzip, of 2^31 - 1 that the header counts.
+/// One gzip record, with a record count of 2^31 - 1.
 const GZIP_OF_MANY: &str = "00000000000000000000004e00000000028daa2c5c00010000000000000000000003e8000000\
      00000003e8ffffffffffffffffffffffffffff7fffffff1f8b08000000000000ff1360606060\
      ca662a630000a37fcfa609000000";
@@ -218,7 +217,7 @@ const SNAPPY_FRAMED_CLAIM: &str = "00000000000000000000004a00000000026c17e355000
      0100000005ffffffff07";
 
 /// Two records in a stored lz4 block.
-const LZ4_SOUND: &str = "00000000000000000000005b0000000002290892b800030000000100000000000003e8000000\
+const LZ4_VALID: &str = "00000000000000000000005b0000000002290892b800030000000100000000000003e8000000\
      00000003e8ffffffffffffffffffffffffffff0000000204224d186040821b00008018000000\
      026b0a6669727374001a000002026b0c7365636f6e640000000000";
 
@@ -232,7 +231,7 @@ const LZ4_RANDOM: &str = "00000000000000000000005b00000000022c1bed4e000300000001
      00000003e8ffffffffffffffffffffffffffff0000000204224d186040d81b00008018000000\
      026b0a6669727374001a000002026b0c7365636f6e640000000000";
 
-/// The size of the content stands in the header.
+/// The frame header declares the content size.
 const LZ4_CONTENT_SIZE: &str = "0000000000000000000000630000000002f8561a8800030000000100000000000003e8000000\
      00000003e8ffffffffffffffffffffffffffff0000000204224d1868401b00000000000000fa\
      1b00008018000000026b0a6669727374001a000002026b0c7365636f6e640000000000";
@@ -257,7 +256,7 @@ const LZ4_OVERSIZED: &str = "00000000000000000000005b000000000211730d21000300000
      00000003e8ffffffffffffffffffffffffffff0000000204224d186040820100018118000000\
      026b0a6669727374001a000002026b0c7365636f6e640000000000";
 
-/// A record a frame.
+/// Two frames with one record each.
 const ZSTD_TWO_FRAMES: &str = "00000000000000000000005e0000000002394d7c0900040000000100000000000003e8000000\
      00000003e8ffffffffffffffffffffffffffff0000000228b52ffd200d69000018000000026b\
      0a66697273740028b52ffd200e7100001a000002026b0c7365636f6e6400";
@@ -268,13 +267,13 @@ const ZSTD_SKIPPABLE: &str = "00000000000000000000006a0000000002e1402d8900040000
      0a666972737400502a4d18040000000102030428b52ffd200e7100001a000002026b0c736563\
      6f6e6400";
 
-/// One frame, then four bytes that are none.
+/// One frame followed by four bytes of garbage.
 const ZSTD_JUNK: &str = "00000000000000000000004b0000000002af33204900040000000000000000000003e8000000\
      00000003e8ffffffffffffffffffffffffffff0000000128b52ffd200d69000018000000026b\
      0a666972737400deadbeef";
 
 /// One frame without its last byte.
-const ZSTD_CUT: &str = "0000000000000000000000460000000002fc3d189700040000000000000000000003e8000000\
+const ZSTD_TRUNCATED: &str = "0000000000000000000000460000000002fc3d189700040000000000000000000003e8000000\
      00000003e8ffffffffffffffffffffffffffff0000000128b52ffd200d69000018000000026b\
      0a6669727374";
 
@@ -282,6 +281,6 @@ const ZSTD_CUT: &str = "0000000000000000000000460000000002fc3d189700040000000000
 const ZSTD_WINDOW: &str = "00000000000000000000003a000000000220ed938b00040000000000000000000003e8000000\
      00000003e8ffffffffffffffffffffffffffff0000000128b52ffd00a8010000";
 
-/// No record and no payload, with the bits of zstd.
+/// An empty batch with the zstd codec bits set.
 const EMPTY_ZSTD: &str = "000000000000000000000031000000000246c7fe9300040000000900000000000003e8000000\
      00000003e8ffffffffffffffffffffffffffff00000000";

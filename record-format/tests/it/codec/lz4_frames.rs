@@ -11,7 +11,7 @@ const CONTENT_CHECKSUM: u8 = 0x04;
 
 const KIB_64: u8 = 0x40;
 
-/// The content, or `None` where it is refused as no such stream.
+/// Decompresses a frame, or returns `None` if it is malformed.
 fn read(frame: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     match decompress(Codec::Lz4, frame, 8 << 20, &mut out) {
@@ -21,7 +21,7 @@ fn read(frame: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// A frame of stored blocks, every checksum right.
+/// Builds a frame of uncompressed blocks with valid checksums.
 fn frame(flags: u8, block_size: u8, blocks: &[&[u8]]) -> Vec<u8> {
     let content = blocks.concat();
     let mut descriptor = vec![flags, block_size];
@@ -59,9 +59,9 @@ fn an_lz4_frame_may_have_any_of_its_options() {
 
 #[test]
 fn the_checksum_of_an_lz4_block_is_compared_with_it() {
-    let sound = frame(PLAIN | BLOCK_CHECKSUMS, KIB_64, &[b"one"]);
+    let valid = frame(PLAIN | BLOCK_CHECKSUMS, KIB_64, &[b"one"]);
     for at in 11..18 {
-        let mut damaged = sound.clone();
+        let mut damaged = valid.clone();
         damaged[at] ^= 1;
         assert_eq!(read(&damaged), None, "byte {at}");
     }

@@ -1,4 +1,4 @@
-//! Any bytes are read without a panic, and any flipped bit is seen or is one that nothing guards.
+//! Arbitrary input never panics, and bit flips in checksummed fields are detected.
 
 use alluvium_record_format::{
     Batch, BatchMut, ControlRecord, CorruptKind, Decompressor, Entries, Entry, LegacyEntry, Offset,
@@ -17,7 +17,7 @@ const CONTROL: &[u8] = include_bytes!("../golden/4.4.0/control/00000000000000000
 const MAGIC0: &[u8] = include_bytes!("../golden/4.4.0/magic0/00000000000000000000.log");
 const MAGIC1: &[u8] = include_bytes!("../golden/4.4.0/magic1/00000000000000000000.log");
 
-/// Calls everything that reads, whatever the checksums say. Ends, whatever the bytes.
+/// Calls every reader on `bytes`, ignoring checksum failures.
 fn read_all(bytes: &[u8]) {
     let mut decompressor = Decompressor::new();
     for entry in Entries::new(bytes, START) {
@@ -87,7 +87,7 @@ proptest! {
         read_all(&bytes);
     }
 
-    /// Past the length and the magic, where random bytes seldom come.
+    /// A valid length and magic let random input reach the record decoder.
     #[test]
     fn any_payload_is_read_without_a_panic(
         magic in 0..=2_u8, attributes in any::<u8>(), count in -1..6_i32, payload in vec(any::<u8>(), 0..200),
@@ -117,8 +117,7 @@ proptest! {
     }
 }
 
-/// FR-009: what the checksum of a batch leaves out. Its length and magic are guarded by other
-/// checks.
+/// The CRC does not cover the base offset or leader epoch. Other checks cover the length and magic.
 #[test]
 fn any_flipped_bit_of_a_batch_is_seen_but_in_offset_and_leader_epoch() {
     let whole = hex::one_record();

@@ -1,8 +1,8 @@
-//! Compressed batches to test with.
+//! Builders for compressed test batches.
 
 use alluvium_record_format::{Batch, BatchMut, Codec, Position, compress};
 
-/// A batch of `record_count` records with this payload, whatever is in it.
+/// Builds a batch around an arbitrary payload.
 pub(crate) fn batch(codec: Codec, record_count: i32, payload: &[u8]) -> Vec<u8> {
     let length = i32::try_from(49 + payload.len()).unwrap();
     let mut bytes = [0; 61].to_vec();
@@ -24,7 +24,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Batch<'_> {
     batch
 }
 
-/// `content` as `codec` packs it.
+/// Compresses `content` at the default level.
 pub(crate) fn pack(codec: Codec, content: &[u8]) -> Vec<u8> {
     let mut payload = Vec::new();
     compress(codec, None, content, &mut payload).unwrap();
@@ -36,7 +36,7 @@ pub(crate) fn record(value: &[u8]) -> Vec<u8> {
     field(&[&[0, 0, 0, 1], field(value).as_slice(), &[0]].concat())
 }
 
-/// Bytes behind their length.
+/// Prefixes `bytes` with their varint length.
 pub(crate) fn field(bytes: &[u8]) -> Vec<u8> {
     [varint(i32::try_from(bytes.len()).unwrap()).as_slice(), bytes].concat()
 }

@@ -1,4 +1,4 @@
-//! Batches whose CRC is right and whose records break the rules.
+//! Batches with a valid CRC and malformed records.
 
 use alluvium_record_format::{
     Batch, BatchMut, Codec, CorruptClass, CorruptKind, Corruption, Offset, Position,
@@ -8,7 +8,7 @@ use crate::hex;
 
 const START: Position = Position::new(0);
 
-/// Reads the batch of `hex` by iterator, keys and check; the first error of the iterator.
+/// Returns the first error in a batch, checking that every reader reports the same one.
 fn error_of(hex: &str) -> Corruption {
     let bytes = hex::bytes(hex);
     let batch = Batch::parse(&bytes, START).unwrap();
@@ -26,7 +26,7 @@ fn error_of(hex: &str) -> Corruption {
     error
 }
 
-/// The batch with one record whose bytes after the count are `payload`, CRC renewed.
+/// Builds a batch with a record count of 1, the given payload and a valid CRC.
 fn with_payload(payload: &str) -> Vec<u8> {
     let mut bytes = hex::one_record();
     bytes.truncate(61);
@@ -45,7 +45,7 @@ fn payload_error(payload: &str) -> CorruptKind {
     error.kind()
 }
 
-/// FR-001
+/// A negative count must not be converted to a huge unsigned one.
 #[test]
 fn a_negative_record_count_is_refused_and_the_header_still_works() {
     let hex =
@@ -58,7 +58,7 @@ fn a_negative_record_count_is_refused_and_the_header_still_works() {
     assert_eq!(Batch::parse(&bytes, START).unwrap().header().next_offset(), Offset::new(1));
 }
 
-/// FR-002
+/// The record count is untrusted.
 #[test]
 fn a_record_count_beyond_the_payload_is_refused_where_the_payload_ends() {
     let hex =
@@ -72,7 +72,7 @@ fn a_record_count_beyond_the_payload_is_refused_where_the_payload_ends() {
     assert!(records.size_hint().1.unwrap() <= 2, "no room for 2^31 records");
 }
 
-/// FR-004
+/// The header count is mandatory even if it is zero.
 #[test]
 fn a_record_without_a_header_count_is_refused() {
     let body = "00 f0e7f7dd5b 06 0e 746573744b6579 12 7465737456616c7565";
@@ -81,7 +81,7 @@ fn a_record_without_a_header_count_is_refused() {
     assert_eq!(payload_error(&format!("32 {body}")), CorruptKind::RecordCut);
 }
 
-/// FR-005
+/// Every byte has the continuation bit set.
 #[test]
 fn an_endless_varint_is_refused() {
     let error = error_of(
@@ -92,14 +92,14 @@ fn an_endless_varint_is_refused() {
     assert_eq!(error.position(), Position::new(61));
 }
 
-/// FR-005
+/// Padding may not extend a 32-bit varint past five bytes.
 #[test]
 fn a_32_bit_field_of_six_bytes_is_refused() {
     let kind = payload_error("908080808000 000000026b027600");
     assert!(matches!(kind, CorruptKind::Varint { max_bits: 32, .. }));
 }
 
-/// FR-005: Kafka 4.4 drops the bits beyond 32; here they are an error.
+/// Kafka 4.4 silently discards the overflowing bits.
 #[test]
 fn bits_beyond_the_32nd_are_refused() {
     let error = error_of(
@@ -109,7 +109,7 @@ fn bits_beyond_the_32nd_are_refused() {
     assert!(matches!(error.kind(), CorruptKind::Varint { max_bits: 32, .. }));
 }
 
-/// FR-005
+/// Nine bytes hold 63 bits, which leaves one for the tenth.
 #[test]
 fn a_64_bit_field_takes_ten_bytes_and_one_bit_in_the_tenth() {
     let bytes = with_payload("22 00 ffffffffffffffffff01 00 026b 0276 00");
@@ -122,7 +122,7 @@ fn a_64_bit_field_takes_ten_bytes_and_one_bit_in_the_tenth() {
     }
 }
 
-/// FR-007
+/// The header key is the only length-prefixed field that cannot be null.
 #[test]
 fn a_null_header_key_is_refused() {
     let error = error_of(
@@ -132,7 +132,7 @@ fn a_null_header_key_is_refused() {
     assert!(matches!(error.kind(), CorruptKind::RecordLength { found: -1, .. }));
 }
 
-/// FR-024
+/// Codec IDs 5 to 7 are undefined.
 #[test]
 fn an_unknown_codec_is_refused_by_iterators_and_stepped_over_by_headers() {
     let head = "00000000000000000000003a00000000021de7089d000";
@@ -151,7 +151,7 @@ fn an_unknown_codec_is_refused_by_iterators_and_stepped_over_by_headers() {
 }
 
 #[test]
-fn a_compressed_batch_wants_to_be_inflated_first() {
+fn records_rejects_a_compressed_batch() {
     let mut bytes = hex::one_record();
     bytes[22] = Codec::Zstd.id();
     let batch = Batch::parse(&bytes, START).unwrap();
@@ -159,7 +159,7 @@ fn a_compressed_batch_wants_to_be_inflated_first() {
     assert!(matches!(error.kind(), CorruptKind::NotInflated { codec: Codec::Zstd, .. }));
 }
 
-/// FR-019
+/// Only a record count of zero permits an empty payload.
 #[test]
 fn a_batch_that_counts_a_record_and_has_no_payload_is_refused() {
     assert!(matches!(payload_error(""), CorruptKind::RecordCount { found: 1, .. }));

@@ -1,21 +1,21 @@
-//! Damage that lies behind the key of a record: who wants keys alone is told of it, too.
+//! Corruption after a record's key is reported even when only keys are read.
 
 use alluvium_record_format::{Batch, Codec, CorruptKind, Decompressor, RecordStream};
 
-use super::packed::{CODECS, batch, field, pack, parse, record};
+use super::support::{CODECS, batch, field, pack, parse, record};
 
 /// Records without their length: no attributes, both deltas 0, then key, value and headers.
-const DAMAGED: [(&str, &[u8]); 7] = [
+const MALFORMED: [(&str, &[u8]); 7] = [
     ("the header count is negative", &[0, 0, 0, 2, b'k', 2, b'v', 1]),
     ("there is no header count", &[0, 0, 0, 2, b'k', 2, b'v']),
     ("a header key is null", &[0, 0, 0, 2, b'k', 2, b'v', 2, 1, 1]),
     ("a header value is longer than the record", &[0, 0, 0, 2, b'k', 2, b'v', 2, 2, b'h', 9 << 1]),
-    ("bytes are left behind a header", &[0, 0, 0, 2, b'k', 2, b'v', 2, 2, b'h', 1, 7]),
-    ("bytes are left where no header is", &[0, 0, 0, 2, b'k', 2, b'v', 0, b'z', b'z']),
-    ("bytes are left behind a null key", &[0, 0, 0, 3, 2, b'v', 0, b'z']),
+    ("trailing bytes after a header", &[0, 0, 0, 2, b'k', 2, b'v', 2, 2, b'h', 1, 7]),
+    ("trailing bytes without headers", &[0, 0, 0, 2, b'k', 2, b'v', 0, b'z', b'z']),
+    ("trailing bytes after a null key", &[0, 0, 0, 3, 2, b'v', 0, b'z']),
 ];
 
-/// A batch of three records, of which this is the second.
+/// Builds a batch of three records with `body` as the second.
 fn around(codec: Codec, body: &[u8]) -> Vec<u8> {
     let payload = [record(b"first"), field(body), record(b"last")].concat();
     batch(codec, 3, &if codec == Codec::None { payload } else { pack(codec, &payload) })
@@ -25,7 +25,7 @@ fn all_codecs() -> impl Iterator<Item = Codec> {
     CODECS.into_iter().chain([Codec::None])
 }
 
-/// The error of a stream, after one record.
+/// Returns the error that a stream reports for the second record.
 fn streamed<T>(
     batch: &Batch<'_>,
     mut next: impl FnMut(&mut RecordStream<'_>) -> Option<Result<T, CorruptKind>>,
@@ -37,9 +37,10 @@ fn streamed<T>(
 }
 
 #[test]
-fn damage_behind_a_key_is_told_with_keys_alone_in_every_codec() {
+fn the_key_iterator_reports_corruption_after_the_key() {
     let mut decompressor = Decompressor::new();
-    for (codec, (name, body)) in all_codecs().flat_map(|codec| DAMAGED.map(|body| (codec, body))) {
+    for (codec, (name, body)) in all_codecs().flat_map(|codec| MALFORMED.map(|body| (codec, body)))
+    {
         let bytes = around(codec, body);
         let mut buffer = Vec::new();
         let records = decompressor.inflate(&parse(&bytes), 1 << 20, &mut buffer).unwrap();
@@ -52,8 +53,9 @@ fn damage_behind_a_key_is_told_with_keys_alone_in_every_codec() {
 }
 
 #[test]
-fn damage_behind_a_key_is_told_by_streams_in_every_codec() {
-    for (codec, (name, body)) in all_codecs().flat_map(|codec| DAMAGED.map(|body| (codec, body))) {
+fn streams_report_corruption_after_the_key() {
+    for (codec, (name, body)) in all_codecs().flat_map(|codec| MALFORMED.map(|body| (codec, body)))
+    {
         let bytes = around(codec, body);
         let batch = parse(&bytes);
         let kind = |error: alluvium_record_format::Corruption| error.kind();
@@ -64,7 +66,7 @@ fn damage_behind_a_key_is_told_by_streams_in_every_codec() {
     }
 }
 
-/// As Kafka reads it.
+/// This matches Kafka.
 #[test]
 fn a_key_length_below_minus_one_is_a_null_key_in_every_codec() {
     let mut decompressor = Decompressor::new();
