@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alluvium_record_format::{Corruption, Entry, Offset, Position};
+use alluvium_record_format::{CorruptKind, Corruption, Entry, Offset, Position};
 use alluvium_segment::{FileKind, Segment};
 
 use crate::aborted::collect_aborted;
@@ -25,8 +25,28 @@ pub(crate) struct MapSummary {
     pub(crate) records: u64,
     /// Number of bytes read.
     pub(crate) bytes: u64,
-    /// Whether the map filled up before the end of the dirty range.
-    pub(crate) is_full: bool,
+    /// Offset of the first record that did not fit in the map.
+    pub(crate) first_unmapped: Option<Offset>,
+}
+
+impl MapSummary {
+    /// Returns `true` if the map filled up before the end of the dirty range.
+    pub(crate) const fn is_full(&self) -> bool {
+        self.first_unmapped.is_some()
+    }
+
+    /// Checks the record offsets on both sides of the point in `entry` where the map filled up.
+    ///
+    /// The cleaned range ends there. An offset past the end of the entry could extend that range
+    /// over uncleanable segments, including the active one.
+    fn check_boundary(&self, entry: &Entry<'_>) -> Result<(), Corruption> {
+        match self.latest.max(self.first_unmapped) {
+            Some(offset) if offset > entry.last_offset() => {
+                Err(CorruptKind::out_of_range(offset.get()).at(entry.position()))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Records the latest offset of every key in the dirty range, until the map is full.
@@ -61,7 +81,7 @@ pub(crate) fn build(
     for (index, segment) in dirty.iter().enumerate() {
         let next = dirty.get(index + 1).map_or(to, |next| next.base_offset());
         build.segment(segment, BatchValidator::within(segment, segments), host)?;
-        if build.summary.is_full {
+        if build.summary.is_full() {
             break;
         }
         build.summary.latest = Some(Offset::new(next.get().saturating_sub(1)));
@@ -105,7 +125,8 @@ impl MapBuilder<'_> {
             unreported += entry.bytes().len() as u64;
             validator.check(&entry).map_err(corrupt)?;
             self.entry(&entry).map_err(corrupt)?;
-            if self.summary.is_full {
+            if self.summary.is_full() {
+                self.summary.check_boundary(&entry).map_err(corrupt)?;
                 break;
             }
             let last = entry.last_offset();
@@ -120,7 +141,7 @@ impl MapBuilder<'_> {
         self.summary.bytes += unreported;
         host.progress(Progress::read(unreported))?;
         match walker.tail() {
-            Some(corruption) if !self.summary.is_full => Err(corrupt(corruption)),
+            Some(corruption) if !self.summary.is_full() => Err(corrupt(corruption)),
             _ => Ok(()),
         }
     }
@@ -201,7 +222,7 @@ impl KeyInserter<'_> {
             if let Some(place) = place {
                 match self.map.put_at(place, record.offset) {
                     Put::Full => {
-                        self.summary.is_full = true;
+                        self.summary.first_unmapped = Some(record.offset);
                         break;
                     }
                     Put::Replaced(before) => self.replaced.push(before),
@@ -216,6 +237,6 @@ impl KeyInserter<'_> {
         }
         self.queue.clear();
         self.status.replaced(self.replaced.drain(..));
-        !self.summary.is_full
+        !self.summary.is_full()
     }
 }

@@ -158,7 +158,7 @@ impl Cleaner {
         let after = |latest: Offset| Offset::new(latest.get().saturating_add(1));
         CleanReport {
             next_dirty_offset: summary.latest.map_or(options.first_dirty, after),
-            is_map_full: summary.is_full,
+            is_map_full: summary.is_full(),
             key_count: self.map.len(),
             map_records: summary.records,
             map_bytes: summary.bytes,

@@ -19,7 +19,7 @@ pub(crate) fn walk(segment: &Segment, from: Position) -> Result<BatchWalker, Cle
 /// The cleaned output of such a segment stays cached too.
 pub(crate) fn is_cached(segment: &Segment) -> bool {
     let Ok(found) = segment.residency() else { return true };
-    2 * found.resident_count() >= found.page_count
+    found.resident_count().saturating_mul(2) >= found.page_count
 }
 
 /// Evicts synced byte ranges from the page cache. Errors are ignored: they only cost memory.
@@ -38,7 +38,8 @@ pub(crate) fn evict(segment: &Segment, bytes: &[Range<u64>]) {
 pub(crate) struct BatchValidator {
     /// The next batch must start after this offset.
     last: Offset,
-    end: Option<Offset>,
+    /// Every batch must end before this offset, which also keeps its next offset from wrapping.
+    end: Offset,
 }
 
 impl BatchValidator {
@@ -48,7 +49,7 @@ impl BatchValidator {
         let after = segments.partition_point(|other| other.base_offset() <= base);
         Self {
             last: Offset::new(base.get().saturating_sub(1)),
-            end: segments.get(after).map(|next| next.base_offset()),
+            end: segments.get(after).map_or(Offset::MAX, |next| next.base_offset()),
         }
     }
 
@@ -62,7 +63,7 @@ impl BatchValidator {
         if first <= self.last {
             return Err(wrong(first));
         }
-        if last < first || self.end.is_some_and(|end| last >= end) {
+        if last < first || last >= self.end {
             return Err(wrong(last));
         }
         self.last = last;

@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use alluvium_cleaner::{CleanError, CleanOptions};
+use alluvium_cleaner::{CleanError, CleanOptions, CleanerConfig};
 use alluvium_record_format::{
-    Batch, Codec, CorruptKind, Corruption, Decompressor, Position, compress,
+    Batch, BatchBuilder, BatchSettings, Codec, CorruptKind, Corruption, Decompressor, Offset,
+    Position, SimpleRecord, compress,
 };
 
 use crate::support::{Fixture, batch, options};
@@ -213,4 +214,34 @@ fn a_record_with_a_key_length_below_minus_one_is_cleaned() {
         fixture.clean(&options(0, 20)).unwrap();
         assert_eq!(fixture.records().len(), 10, "{codec}");
     }
+}
+
+/// The offset after such a batch cannot be represented.
+#[test]
+fn a_batch_that_reaches_the_maximum_offset_is_rejected() {
+    let base = i64::MAX - 1;
+    for (delta, reported) in [(1, i64::MAX), (2, i64::MIN)] {
+        let fixture = log(&[(base, &[ending(records(base, 1), delta)])]);
+        assert_rejected(&fixture, options(base, i64::MAX), (base, 0), reported);
+    }
+}
+
+/// A full map ends the cleaned range at a record's offset. If that offset were trusted, it could
+/// extend the range over the active segment.
+#[test]
+fn a_record_offset_past_its_batch_cannot_end_the_cleaned_range() {
+    let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+    for (offset, key) in [(50, b"a"), (51, b"b")] {
+        builder
+            .append_with_offset(Offset::new(offset), &SimpleRecord::new().key(key).value(b"v"))
+            .unwrap();
+    }
+    let invalid = ending(builder.finish().unwrap().to_vec(), 1);
+    let fixture = log(&[(0, &[invalid]), (2, &[batch(2, &[("a", Some("active"))])])]);
+    let before = fixture.files();
+    let one_key = CleanerConfig::new().map_bytes(24).load_factor(1.0);
+    let error = fixture.clean_with(one_key, &options(0, 2)).unwrap_err();
+    let CleanError::Corrupt { source, .. } = error else { panic!("{error:?}") };
+    assert_eq!(source.kind(), CorruptKind::out_of_range(51));
+    assert_eq!(fixture.files(), before);
 }

@@ -4,6 +4,7 @@ mod broker;
 mod choosing;
 mod concurrency;
 mod crash;
+mod extremes;
 mod faults;
 mod field_reports;
 mod invalid_batches;
