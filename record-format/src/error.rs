@@ -68,7 +68,7 @@ pub enum CorruptClass {
 #[non_exhaustive]
 pub enum CorruptKind {
     /// The buffer or file ends before the structure does.
-    #[error("the data ends early: {need} bytes needed, {have} there")]
+    #[error("unexpected end of data: need {need} bytes, found {have}")]
     #[non_exhaustive]
     Truncated {
         /// Number of bytes required.
