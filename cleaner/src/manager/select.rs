@@ -116,7 +116,7 @@ impl Shared {
             let offset = candidate.range.first_dirty;
             if !candidate.view.config.cleanup_policy().deletes() {
                 // Without the delete policy, retention does not explain the invalid checkpoint.
-                tracing::warn!(%partition, %offset, "reset invalid cleaner checkpoint to log start");
+                tracing::warn!(%partition, %offset, "resetting out-of-range cleaner checkpoint");
             }
             self.set_checkpoint(partition, offset)?;
         }

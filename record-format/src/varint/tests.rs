@@ -68,7 +68,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_depends_on_the_varint_alone(value in any::<i32>(), shift in 0_u32..32, after: [u8; 3]) {
+    fn trailing_bytes_are_not_consumed(value in any::<i32>(), shift in 0_u32..32, after: [u8; 3]) {
         let value = value >> shift;
         let mut bytes = written(i64::from(value));
         bytes.extend(after);

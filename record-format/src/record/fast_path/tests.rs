@@ -15,7 +15,8 @@ fn varint() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         8 => (0_u8..0x80).prop_map(|byte| vec![byte]),
         4 => (0x80_u8.., 0_u8..0x80).prop_map(|(a, b)| vec![a, b]),
-        1 => (vec(0x80_u8.., 0..11), 0_u8..0x80).prop_map(|(more, last)| [more, vec![last]].concat()),
+        1 => (vec(0x80_u8.., 0..11), 0_u8..0x80)
+            .prop_map(|(more, last)| [more, vec![last]].concat()),
     ]
 }
 
