@@ -10,7 +10,7 @@ use alluvium_cleaner::{
     CleanError, CleanHost, CleanOptions, CleanReport, Cleaner, CleanerConfig, CompactionLags,
     Offline, Progress,
 };
-use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::{CleanupPolicy, ConfigSource, LogConfig, Node, UnknownConfig};
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::CheckpointKind;
 use alluvium_segment::replace::Replacement;
@@ -18,13 +18,13 @@ use alluvium_segment::{DirLock, FilePool, PartitionDir, Segment, SegmentError, S
 use alluvium_sparse_index::IndexError;
 use clap::Args;
 
+use crate::changes::CheckpointChange;
 use crate::cleaning_range::CleaningRange;
 use crate::console::Console;
-use crate::data_dir::DataDir;
 use crate::error::CliError;
 use crate::partition::{Partition, must_be_partition};
-use crate::settings::{Settings, TopicArgs};
-use crate::topic_settings::TopicSettings;
+use crate::session::Session;
+use crate::settings::{TopicArgs, check_metadata_log, print_assumed, source_of};
 use crate::{log_end, progress};
 
 /// Compact a partition as a broker's cleaner would
@@ -81,17 +81,15 @@ Exit codes: 0 good, 1 damage found (the partition stays as it is from the damage
 /// Runs the command.
 pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliError> {
     must_be_partition(&args.dir)?;
-    let settings = args.topic.settings(console)?;
-    let (mut data, lock) = DataDir::locked(&args.dir, args.dry_run, console)?;
-    let partition = Partition::read(&args.dir)?;
+    let Session { dir, node, data, lock } =
+        Session::open(&args.dir, &args.topic, args.dry_run, console)?;
+    let partition = Partition::read(&dir)?;
     let half_done = |suffix| matches!(suffix, Suffix::Cleaned | Suffix::Swap);
     if let Some((_, path)) = partition.suffixed.iter().find(|(name, _)| half_done(name.suffix)) {
         return Err(CliError::HalfDone { path: path.clone() });
     }
-    let topics = TopicSettings::read(&data.path)?;
-    topics.name_damage(args.dry_run, console)?;
-    let settings = settings.with_broker(topics.of_broker())?;
-    let config = config(&partition, &topics, &settings)?;
+    check_metadata_log(&node, args.dry_run, console)?;
+    let config = config(args, &node, &partition, console)?;
     let log_start = partition.log_start(console)?;
     let ends = log_end::of(&partition, log_start)?;
     let mut range = CleaningRange::of(&partition, log_start, &ends)?;
@@ -119,41 +117,65 @@ pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliEr
         .high_watermark(range.high_watermark)
         .active_producers(producers::active(&partition, ends.end, now)?)
         .dry_run(args.dry_run);
-    if args.dry_run {
-        return match clean(args, &segments, &options) {
-            Ok(report) => {
-                show::report(&report, true, console);
-                Ok(())
-            }
-            Err(error) => damage_or_error(error, console),
-        };
-    }
-    data.unmarked(console, |data, console| {
+    let work = |console: &mut Console| {
         let report = match clean(args, &segments, &options) {
             Ok(report) => report,
             Err(error) => return damage_or_error(error, console),
         };
-        show::report(&report, false, console);
-        match partition.key() {
-            Some(key) => data.note(CheckpointKind::Cleaner, &key, report.next_dirty_offset),
-            None => Ok(()),
+        show::report(&report, args.dry_run, console);
+        let (kind, to) = (CheckpointKind::Cleaner, report.next_dirty_offset);
+        let checkpoint = partition.key().map(|key| CheckpointChange {
+            kind,
+            from: data.offset(kind, &key),
+            key,
+            to,
+        });
+        if args.dry_run {
+            show::changes(&partition, &report, checkpoint, console);
+            return Ok(());
         }
-    })
+        data.apply(checkpoint.as_slice())
+    };
+    if args.dry_run { work(console) } else { data.unmarked(console, |_, console| work(console)) }
 }
 
-/// The settings of the partition's topic, as far as they are known.
+/// Returns the config to compact with, or the reason why the partition must not be compacted.
 fn config(
+    args: &CompactArgs,
+    node: &Node,
     partition: &Partition,
-    topics: &TopicSettings,
-    settings: &Settings,
+    console: &mut Console,
 ) -> Result<LogConfig, CliError> {
-    let topic = partition.key().map(|key| key.topic().to_owned()).unwrap_or_default();
-    let own = topics.of(&topic).cloned();
-    let is_known = own.is_some() || settings.says(&["cleanup.policy", "log.cleanup.policy"]);
-    let config = settings.of_topic(&topic, &own.unwrap_or_default())?;
-    if is_known && !config.cleanup_policy().compacts() {
-        return Err(CliError::NotCompacted { path: partition.path.clone() });
+    let topic = args.topic.valid_config(node, partition)?;
+    let path = partition.path.clone();
+    if partition.is_metadata_log() || topic.is_tiered() {
+        let what =
+            if partition.is_metadata_log() { "the metadata log" } else { "a tiered partition" };
+        return Err(CliError::Unsupported { path, reason: format!("{what} cannot be compacted") });
     }
+    let source = source_of(&topic, "cleanup.policy");
+    let is_explicit = matches!(source, ConfigSource::Override | ConfigSource::InternalTopic);
+    let mut config = topic.config().clone();
+    match topic.unknown().filter(|_| !is_explicit) {
+        Some(UnknownConfig::LooksCompacted) => {}
+        Some(unknown) => {
+            let (reason, overrides) = (unknown.to_string(), "--set cleanup.policy=compact");
+            let refusal = CliError::UnknownConfig { path, reason, overrides };
+            if !args.dry_run {
+                return Err(refusal);
+            }
+            console.estimate(&refusal)?;
+        }
+        None if config.cleanup_policy().compacts() => {}
+        // Nothing on this disk can state a policy, so running the command states it.
+        None if source == ConfigSource::Default && node.metadata_log().is_none() => {}
+        None => return Err(CliError::NotCompacted { path }),
+    }
+    if !config.cleanup_policy().compacts() {
+        config = config.to_builder().cleanup_policy(CleanupPolicy::COMPACT).build()?;
+    }
+    let keys = ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
+    print_assumed(partition, &topic, &config, keys, console)?;
     Ok(config)
 }
 
@@ -179,7 +201,7 @@ pub(crate) fn open(
 ) -> Result<Vec<Arc<Segment>>, SegmentError> {
     let pool = FilePool::for_this_process();
     let dir = match lock {
-        Some(lock) => PartitionDir::open(&partition.path, lock, &pool)?,
+        Some(lock) => PartitionDir::open(partition.location.path(), lock, &pool)?,
         None => PartitionDir::read_only(&partition.path, &pool),
     };
     partition.logs().map(|(files, _)| Segment::open(&dir, files.base, config.segment())).collect()

@@ -139,6 +139,11 @@ impl Console {
         self.message(path, byte.into(), &what)
     }
 
+    /// Warns that a dry run continues on assumptions where a real run would stop.
+    pub(crate) fn estimate(&mut self, refusal: &CliError) -> Result<(), CliError> {
+        self.report(format_args!("alluvium: estimate only, a real run would stop: {refusal}"))
+    }
+
     /// Prints a line of a report on standard error, as it is.
     pub(crate) fn report(&mut self, line: fmt::Arguments<'_>) -> Result<(), CliError> {
         self.flush()?;

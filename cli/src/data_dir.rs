@@ -1,26 +1,26 @@
 //! The log directory around a partition: its lock, its marker, its checkpoints. For the commands
 //! that change something, or tell what a start of the broker would change.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::fs;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{CheckpointKeeper, Clock, Log, LogConfig, LogOptions, SystemClock};
+use alluvium_log_manager::{
+    CheckpointKeeper, Checkpoints, Clock, DirKind, Log, LogConfig, LogDir, LogOptions, LogState,
+    SystemClock,
+};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
-    CheckpointKind, CleanShutdown, LoadConfig, MetaProperties, OffsetCheckpoint, Reason,
+    CheckpointKind, CleanShutdown, LoadConfig, LoadPlan, MetaProperties, OffsetCheckpoint, Reason,
     TopicPartition, plan,
 };
-use alluvium_segment::{
-    DirLock, FilePool, Io, LOCK_FILE, LockError, PartitionDir, PartitionDirName,
-};
-use rustix::process::{FlockType, fcntl_getlk};
+use alluvium_segment::{DirLock, FilePool, Io, LOCK_FILE, LockError, PartitionDir, ownership};
 
+use crate::changes::CheckpointChange;
 use crate::console::Console;
 use crate::error::CliError;
-use crate::partition::{DirKind, Partition, is_loaded, kind_of};
+use crate::partition::Partition;
 
 /// A log directory.
 #[derive(Debug)]
@@ -28,30 +28,38 @@ pub(crate) struct DataDir {
     pub(crate) path: PathBuf,
     /// Whether the last stop was a clean one.
     pub(crate) is_clean: bool,
-    checkpoints: Vec<(CheckpointKind, OffsetCheckpoint)>,
-    /// The high watermarks were there and cannot be read: each may lie anywhere in its log.
-    has_unknown_watermarks: bool,
+    checkpoints: Checkpoints,
+}
+
+/// The offset range of a log after a command, from which its checkpoint entries follow.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    /// `None` for a tiered partition: raising its log start offset makes Kafka delete remote data.
+    pub(crate) start: Option<Offset>,
+    pub(crate) end: Offset,
+    /// Whether the recovery point advances to `end`.
+    pub(crate) is_flushed: bool,
+    /// Whether to add a log start entry if the partition has none.
+    pub(crate) records_start: bool,
+}
+
+impl Bounds {
+    pub(crate) fn new(config: &LogConfig, start: Offset, end: Offset) -> Self {
+        let start = (!config.remote_storage()).then_some(start);
+        Self { start, end, is_flushed: false, records_start: false }
+    }
 }
 
 impl DataDir {
     /// Reads marker and checkpoints. A damaged checkpoint is named, and taken for empty.
     pub(crate) fn read(path: &Path, console: &mut Console) -> Result<Self, CliError> {
-        let io = Io::new();
-        let marker = CleanShutdown::read(&io, path).map_err(|source| CliError::File { source })?;
-        let (mut checkpoints, mut has_unknown_watermarks) = (Vec::new(), false);
-        for kind in CheckpointKind::ALL {
-            match OffsetCheckpoint::read(&io, kind, path) {
-                Ok(checkpoint) => checkpoints.push((kind, checkpoint)),
-                Err(error) if error.is_not_found() => {}
-                Err(error) if error.damage().is_some() => {
-                    has_unknown_watermarks |= kind == CheckpointKind::HighWatermark;
-                    console.shared_file_error(error)?;
-                }
-                Err(source) => return Err(CliError::File { source }),
-            }
+        let read = LogDir::new(path).checkpoints(&Io::new());
+        let mut checkpoints = read.map_err(|source| CliError::File { source })?;
+        for error in checkpoints.take_errors() {
+            console.shared_file_error(error)?;
         }
-        let (path, is_clean) = (path.to_path_buf(), marker.is_some());
-        Ok(Self { path, is_clean, checkpoints, has_unknown_watermarks })
+        let is_clean = checkpoints.clean_shutdown().is_some();
+        Ok(Self { path: path.to_path_buf(), is_clean, checkpoints })
     }
 
     /// Takes the lock of the log directory of `dir`, as a broker does, and only then reads it: what
@@ -77,67 +85,63 @@ impl DataDir {
 
     /// What a checkpoint says of a partition.
     pub(crate) fn offset(&self, kind: CheckpointKind, key: &TopicPartition) -> Option<Offset> {
-        let (_, checkpoint) = self.checkpoints.iter().find(|(other, _)| *other == kind)?;
-        checkpoint.offset(key)
+        self.checkpoints.offset(kind, key)
     }
 
-    /// The high watermark of a partition: `None` where no file says it, so that no broker has run,
-    /// and 0 where the file is damaged.
-    pub(crate) fn high_watermark(&self, partition: &Partition) -> Option<Offset> {
-        let noted =
-            partition.key().and_then(|key| self.offset(CheckpointKind::HighWatermark, &key));
-        noted.or_else(|| self.has_unknown_watermarks.then(Offset::default))
+    /// Returns the persisted state of a log: its checkpoint entries, or its own state file.
+    fn state(&self, partition: &Partition) -> Result<LogState, CliError> {
+        LogState::read(&Io::new(), &partition.location, &self.checkpoints)
+            .map_err(|source| CliError::File { source })
     }
 
-    /// How a broker would open a partition of this directory.
-    pub(crate) fn options(&self, partition: &Partition, config: LogConfig) -> LogOptions {
-        let offset = |kind| partition.key().and_then(|key| self.offset(kind, &key));
-        let zero = Offset::new(0);
-        let options = match partition.key() {
-            Some(partition) => {
-                let kept = CheckpointKeeper::new(&self.path, partition);
-                Log::options().offset_keeper(Arc::new(kept))
-            }
-            None => Log::options(),
-        };
-        options
+    /// Returns the high watermark: `None` if it was never recorded, 0 if its file is corrupt.
+    pub(crate) fn high_watermark(&self, partition: &Partition) -> Result<Option<Offset>, CliError> {
+        let is_lost = self.checkpoints.is_corrupt(CheckpointKind::HighWatermark);
+        Ok(self.state(partition)?.high_watermark.or_else(|| is_lost.then(Offset::default)))
+    }
+
+    /// Returns the options with which a broker would open the partition.
+    pub(crate) fn options(
+        &self,
+        partition: &Partition,
+        config: LogConfig,
+    ) -> Result<LogOptions, CliError> {
+        let state = self.state(partition)?;
+        let options = Log::options()
             .config(config)
-            .clean(self.is_clean)
-            .recovery_point(offset(CheckpointKind::RecoveryPoint).unwrap_or(zero))
-            .log_start_offset(offset(CheckpointKind::LogStart).unwrap_or(zero))
-            .high_watermark(offset(CheckpointKind::HighWatermark).unwrap_or(zero))
-            .pool(FilePool::for_this_process())
+            .clean(state.clean)
+            .recovery_point(state.recovery_point)
+            .log_start_offset(state.log_start_offset)
+            .high_watermark(state.high_watermark.unwrap_or_default())
+            .pool(FilePool::for_this_process());
+        Ok(match partition.key() {
+            Some(key) => options.offset_keeper(Arc::new(CheckpointKeeper::new(&self.path, key))),
+            None => options,
+        })
     }
 
-    /// How a start of a broker would load a partition of this directory.
-    pub(crate) fn load_config(&self, partition: &Partition, config: &LogConfig) -> LoadConfig {
-        let offset =
-            |kind| partition.key().and_then(|key| self.offset(kind, &key)).unwrap_or_default();
-        LoadConfig::new(SystemClock::default().now())
-            .segment(config.segment())
-            .clean_shutdown(self.is_clean)
-            .recovery_point(offset(CheckpointKind::RecoveryPoint))
-            .log_start_offset(offset(CheckpointKind::LogStart))
-    }
-
-    /// Refuses a partition of which a start would drop records, as opening it would do so in
-    /// passing. Scans what a start scans, and changes nothing.
-    pub(crate) fn refuse_unrecovered(
+    /// Returns the config with which a broker would load the partition at startup.
+    pub(crate) fn load_config(
         &self,
         partition: &Partition,
         config: &LogConfig,
-    ) -> Result<(), CliError> {
-        let dir = PartitionDir::read_only(&partition.path, &FilePool::for_this_process());
-        let load = self.load_config(partition, config);
-        let found = plan(&dir, &load, &mut |_| ControlFlow::Continue(()));
-        let planned = found.map_err(|source| CliError::Load { source })?;
-        match planned.report().steps.iter().find(|step| drops_records(&step.reason)) {
-            Some(step) => {
-                let (path, step) = (partition.path.clone(), Box::new(step.clone()));
-                Err(CliError::Unrecovered { path, step })
-            }
-            None => Ok(()),
-        }
+    ) -> Result<LoadConfig, CliError> {
+        let state = self.state(partition)?;
+        Ok(LoadConfig::new(SystemClock::default().now())
+            .segment(config.segment())
+            .tiered(config.remote_storage())
+            .clean_shutdown(state.clean)
+            .recovery_point(state.recovery_point)
+            .log_start_offset(state.log_start_offset))
+    }
+
+    /// Returns what opening the partition would repair, without modifying it.
+    pub(crate) fn plan_load(
+        &self,
+        partition: &Partition,
+        config: &LogConfig,
+    ) -> Result<LoadPlan, CliError> {
+        plan_load(partition, &self.load_config(partition, config)?)
     }
 
     /// Runs work that a crash may leave half done: a start after it must not take the directory for
@@ -145,102 +149,88 @@ impl DataDir {
     /// all of it is done and durable; after a failure it stays away. That nobody reads the output
     /// any more is no failure of the work, and ends the command only behind it.
     pub(crate) fn unmarked<T>(
-        &mut self,
+        &self,
         console: &mut Console,
-        work: impl FnOnce(&mut Self, &mut Console) -> Result<T, CliError>,
+        work: impl FnOnce(&Self, &mut Console) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
         let (io, file) = (Io::new(), |source| CliError::File { source });
         let marker = CleanShutdown::read(&io, &self.path).map_err(file)?;
+        let path = self.path.join(CleanShutdown::FILE_NAME);
+        let original = fs::metadata(&path).ok();
         CleanShutdown::remove(&io, &self.path).map_err(file)?;
         console.hold_errors();
         let done = work(self, console)?;
-        if let Some(marker) = marker {
+        if let Some((marker, original)) = marker.zip(original) {
             marker.write(&io, &self.path).map_err(file)?;
+            let restored = fs::File::open(&path).and_then(|new| ownership::copy(&original, &new));
+            restored.map_err(CliError::io("restore the owner and mode of", &path))?;
         }
         Ok(done)
     }
 
-    /// Sets what a checkpoint says of a partition.
-    pub(crate) fn set(
-        &mut self,
-        kind: CheckpointKind,
-        key: &TopicPartition,
-        offset: Offset,
-    ) -> Result<(), CliError> {
-        let Some(mut checkpoint) = self.as_it_is(kind)? else { return Ok(()) };
-        checkpoint.insert(key.clone(), offset);
-        self.write(kind, checkpoint)
-    }
-
-    /// A checkpoint, read anew, as logs keep lines in it on their own; `None` where it is damaged.
-    fn as_it_is(&self, kind: CheckpointKind) -> Result<Option<OffsetCheckpoint>, CliError> {
-        match OffsetCheckpoint::read(&Io::new(), kind, &self.path) {
-            Err(error) if error.damage().is_some() => Ok(None),
-            read => read.map(Some).map_err(|source| CliError::File { source }),
-        }
-    }
-
-    fn write(
-        &mut self,
-        kind: CheckpointKind,
-        checkpoint: OffsetCheckpoint,
-    ) -> Result<(), CliError> {
-        let written = checkpoint.write(&Io::new(), kind, &self.path);
-        self.checkpoints.retain(|(other, _)| *other != kind);
-        self.checkpoints.push((kind, checkpoint));
-        written.map_err(|source| CliError::File { source })
-    }
-
-    /// Sets what a checkpoint says of a partition, in a new file where it is damaged.
-    pub(crate) fn note(
-        &mut self,
-        kind: CheckpointKind,
-        key: &TopicPartition,
-        offset: Offset,
-    ) -> Result<(), CliError> {
-        let mut checkpoint = self.as_it_is(kind)?.unwrap_or_default();
-        checkpoint.insert(key.clone(), offset);
-        self.write(kind, checkpoint)
-    }
-
-    /// Lowers what the checkpoints say of a partition to its new end, and raises its start.
-    pub(crate) fn move_checkpoints(
-        &mut self,
-        key: &TopicPartition,
-        log_start: Offset,
-        log_end: Offset,
-    ) -> Result<(), CliError> {
-        for kind in CheckpointKind::ALL {
-            let Some(mut checkpoint) = self.as_it_is(kind)? else { continue };
-            let Some(offset) = checkpoint.offset(key) else { continue };
-            let moved = match kind {
-                CheckpointKind::LogStart => offset.max(log_start).min(log_end),
-                _ => offset.min(log_end),
+    /// Returns the checkpoint entries that must change for a log with these bounds. A corrupt
+    /// checkpoint is left alone, because rewriting it would drop the other partitions' entries.
+    pub(crate) fn checkpoint_changes(
+        &self,
+        partition: &Partition,
+        bounds: Bounds,
+    ) -> Vec<CheckpointChange> {
+        let change = |kind| {
+            let key = partition.key().filter(|_| !self.checkpoints.is_corrupt(kind))?;
+            let from = self.offset(kind, &key);
+            let to = match kind {
+                CheckpointKind::RecoveryPoint if bounds.is_flushed => bounds.end,
+                CheckpointKind::LogStart if from.is_some() || bounds.records_start => {
+                    from.max(bounds.start)?.min(bounds.end)
+                }
+                _ => from?.min(bounds.end),
             };
-            if moved != offset {
-                checkpoint.insert(key.clone(), moved);
-                self.write(kind, checkpoint)?;
-            }
+            (from != Some(to)).then_some(CheckpointChange { kind, key, from, to })
+        };
+        CheckpointKind::ALL.into_iter().filter_map(change).collect()
+    }
+
+    /// Writes checkpoint entries. Each file is reread, because open logs update their own entries.
+    pub(crate) fn apply(&self, changes: &[CheckpointChange]) -> Result<(), CliError> {
+        let (io, failed) = (Io::new(), |source| CliError::File { source });
+        for change in changes {
+            let mut checkpoint = match OffsetCheckpoint::read(&io, change.kind, &self.path) {
+                Err(error) if error.damage().is_some() => OffsetCheckpoint::default(),
+                read => read.map_err(failed)?,
+            };
+            checkpoint.insert(change.key.clone(), change.to);
+            checkpoint.write(&io, change.kind, &self.path).map_err(failed)?;
         }
         Ok(())
     }
 }
 
+/// Plans a load without modifying the partition.
+pub(crate) fn plan_load(partition: &Partition, load: &LoadConfig) -> Result<LoadPlan, CliError> {
+    let dir = PartitionDir::read_only(&partition.path, &FilePool::for_this_process());
+    plan(&dir, load, &mut |_| ControlFlow::Continue(())).map_err(|source| CliError::Load { source })
+}
+
+/// Fails if opening the partition would remove records as a side effect.
+pub(crate) fn refuse_unrecovered(partition: &Partition, plan: &LoadPlan) -> Result<(), CliError> {
+    match plan.report().steps.iter().find(|step| drops_records(&step.reason)) {
+        Some(step) => Err(CliError::unrecovered(&partition.path, step)),
+        None => Ok(()),
+    }
+}
+
 /// Takes the lock of a log directory, as a broker does.
 pub(crate) fn lock(log_dir: &Path) -> Result<DirLock, CliError> {
-    DirLock::acquire(log_dir).map_err(|source| CliError::Lock { source })
+    LogDir::new(log_dir).lock().map_err(|source| CliError::Lock { source })
 }
 
 /// Refuses a log directory that somebody uses, without making a lock file. Returns why that could
 /// not be told, where it could not.
 pub(crate) fn refuse_if_in_use(log_dir: &Path) -> Result<Option<LockError>, CliError> {
-    if !is_there(log_dir, LOCK_FILE) {
-        return Ok(None);
-    }
-    match hold(log_dir) {
-        Ok(_) => Ok(None),
-        Err(CliError::Lock { source: unknown @ LockError::Io { .. } }) => Ok(Some(unknown)),
-        Err(error) => Err(error),
+    match DirLock::holder(log_dir) {
+        Ok(None) => Ok(None),
+        Ok(Some(holder)) => Err(CliError::Lock { source: LockError::held(log_dir, holder) }),
+        Err(unknown) => Ok(Some(unknown)),
     }
 }
 
@@ -251,27 +241,19 @@ pub(crate) fn hold(log_dir: &Path) -> Result<Option<DirLock>, CliError> {
     if !is_there(log_dir, LOCK_FILE) && !is_there(log_dir, MetaProperties::FILE_NAME) {
         return Ok(None);
     }
-    match DirLock::acquire(log_dir) {
+    match LogDir::new(log_dir).lock() {
         Ok(lock) => Ok(Some(lock)),
         Err(source @ LockError::Held { .. }) => Err(CliError::Lock { source }),
         // Who may not write the file may still ask who holds it.
-        Err(source) => match is_held(&log_dir.join(LOCK_FILE)) {
-            Ok(true) => Err(CliError::InUse { path: log_dir.join(LOCK_FILE) }),
-            Ok(false) => Ok(None),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(_) => Err(CliError::Lock { source }),
+        Err(source) => match refuse_if_in_use(log_dir)? {
+            None => Ok(None),
+            Some(_) => Err(CliError::Lock { source }),
         },
     }
 }
 
 fn is_there(dir: &Path, name: &str) -> bool {
     fs::symlink_metadata(dir.join(name)).is_ok()
-}
-
-/// Whether another process holds the lock of a file.
-fn is_held(path: &Path) -> io::Result<bool> {
-    let held = fcntl_getlk(File::open(path)?, &FlockType::WriteLock.into())?;
-    Ok(held.is_some())
 }
 
 /// Whether a start drops records for this reason.
@@ -296,22 +278,26 @@ pub(crate) fn readable(dir: &Path, console: &mut Console) -> Result<Vec<Partitio
 
 /// As [`readable`], not listed yet.
 pub(crate) fn partition_paths(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
-    match kind_of(dir)? {
-        DirKind::Partition => Ok(vec![dir.to_path_buf()]),
-        DirKind::Neither => Err(CliError::NotKafka { path: dir.to_path_buf() }),
-        DirKind::LogDir => {
-            let mut paths = Vec::new();
-            for entry in fs::read_dir(dir).map_err(CliError::io("list", dir))? {
-                let name = entry.map_err(CliError::io("list", dir))?.file_name();
-                let path = dir.join(&name);
-                let name = name.to_str().and_then(PartitionDirName::parse);
-                if name.is_some_and(|name| is_loaded(&name)) && path.is_dir() {
-                    paths.push(path);
-                }
-            }
-            paths.sort();
-            Ok(paths)
+    if DirKind::of(dir)? == DirKind::Partition {
+        return Ok(vec![dir.to_path_buf()]);
+    }
+    let mut paths = Vec::new();
+    for log_dir in log_dirs(dir)? {
+        let partitions = LogDir::new(&log_dir).partitions()?;
+        let names = partitions.iter().filter_map(|partition| partition.path().file_name());
+        paths.extend(names.map(|name| log_dir.join(name)));
+    }
+    Ok(paths)
+}
+
+/// Returns the log directories of a partition, log directory or volume.
+pub(crate) fn log_dirs(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
+    match DirKind::of(dir)? {
+        DirKind::LogDir => Ok(vec![dir.to_path_buf()]),
+        DirKind::Partition | DirKind::Volume => {
+            Ok(LogDir::find(dir)?.iter().map(|found| found.path().to_path_buf()).collect())
         }
+        _ => Err(CliError::NotKafka { path: dir.to_path_buf() }),
     }
 }
 
@@ -322,13 +308,9 @@ pub(crate) fn data_dir(dir: &Path, console: &mut Console) -> Result<DataDir, Cli
 
 /// As [`data_dir`], not read yet.
 pub(crate) fn log_dir_of(dir: &Path) -> Result<PathBuf, CliError> {
-    match kind_of(dir)? {
-        DirKind::LogDir => Ok(dir.to_path_buf()),
-        DirKind::Partition => {
-            let absolute = fs::canonicalize(dir).map_err(CliError::io("open", dir))?;
-            Ok(absolute.parent().unwrap_or(&absolute).to_path_buf())
-        }
-        DirKind::Neither => Err(CliError::NotKafka { path: dir.to_path_buf() }),
+    match &log_dirs(dir)?[..] {
+        [only] => Ok(only.clone()),
+        _ => Err(CliError::SeveralLogDirs { path: dir.to_path_buf() }),
     }
 }
 
@@ -346,13 +328,14 @@ mod tests {
         for name in [start, point] {
             fs::write(dir.path().join(name), "0\n2\nt 0 8\nu 3 5\n").unwrap();
         }
-        let mut data = DataDir::read(dir.path(), &mut Console::default()).unwrap();
+        let data = DataDir::read(dir.path(), &mut Console::default()).unwrap();
         let kept = CheckpointKeeper::new(dir.path(), TopicPartition::new("t", 0));
         let other = TopicPartition::new("u", 3);
         kept.lower(Offset::new(3)).unwrap();
         kept.lower_log_start(Offset::new(2)).unwrap();
-        data.set(CheckpointKind::RecoveryPoint, &other, Offset::new(7)).unwrap();
-        data.move_checkpoints(&other, Offset::new(6), Offset::new(6)).unwrap();
+        let change =
+            |kind| CheckpointChange { kind, key: other.clone(), from: None, to: Offset::new(6) };
+        data.apply(&[CheckpointKind::RecoveryPoint, CheckpointKind::LogStart].map(change)).unwrap();
         let noted = |name| fs::read_to_string(dir.path().join(name)).unwrap();
         assert_eq!(noted(point), "0\n2\nt 0 3\nu 3 6\n");
         assert_eq!(noted(start), "0\n2\nt 0 2\nu 3 6\n");

@@ -2,6 +2,7 @@
 
 mod block;
 mod disk;
+mod files;
 mod logs;
 mod machine;
 mod pitfall;
@@ -11,7 +12,7 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{Clock, SystemClock};
+use alluvium_log_manager::{Clock, DirKind, SystemClock};
 use alluvium_record_format::Timestamp;
 use anstyle::{AnsiColor, Style};
 use clap::Args;
@@ -27,11 +28,11 @@ use crate::data_dir::{data_dir, readable};
 use crate::each::each_listed;
 use crate::error::CliError;
 use crate::parallel::{self, default_jobs};
-use crate::partition::{DirKind, Partition, kind_of};
+use crate::partition::Partition;
 use crate::progress::Progress;
 use crate::readable::Count;
-use crate::settings::TopicArgs;
-use crate::topic_settings::TopicSettings;
+use crate::session::listed_path;
+use crate::settings::{TopicArgs, check_metadata_log};
 use crate::verify::wrap;
 
 /// Look for what operators of such logs regret later
@@ -104,38 +105,49 @@ struct Counts {
 
 /// Runs the command.
 pub(crate) fn run(args: &DoctorArgs, console: &mut Console) -> Result<(), CliError> {
-    let data = data_dir(&args.dir, console)?;
-    let topics = TopicSettings::read(&data.path)?;
-    topics.name_damage(true, console)?;
-    let (given, refused) = args.topic.but_refused()?;
-    let (settings, refused_of_broker) = given.with_broker_but_refused(topics.of_broker());
-    refused.iter().chain(&refused_of_broker).try_for_each(|error| console.failure(error))?;
-    let checked = readable(&args.dir, console)?;
+    let target = listed_path(&args.dir, &args.topic)?;
+    let data = data_dir(&target, console)?;
+    let node = args.topic.open(&target)?;
+    check_metadata_log(&node, true, console)?;
+    let checked = readable(&target, console)?;
     // Limits hold for a whole broker, so all that shares the log directory counts.
-    let counts = match (kind_of(&args.dir)?, kind_of(&data.path)?) {
+    let counts = match (DirKind::of(&target)?, DirKind::of(&data.path)?) {
         (DirKind::Partition, DirKind::LogDir) => counts(&readable(&data.path, console)?),
         _ => counts(&checked),
     };
     let dir = fs::canonicalize(&data.path).map_err(CliError::io("open", &data.path))?;
     let pid = args.pid.map_or_else(|| "self".to_owned(), |pid| pid.to_string());
     let machine = Machine::probe(&args.root, &pid, &dir);
-    let segment_bytes = settings.log.roll_bytes().into();
+    let segment_bytes = node.topic_config("").config().roll_bytes().into();
     let wanted = Wanted { free_percent: args.min_free, segment_bytes };
     let mut found = disk::check(&data.path, &machine, counts, wanted);
-    let file = args.topic.file().unwrap_or_else(|| Path::new("the settings"));
-    found.extend(settings::check(file, &given, &settings));
-    found.extend(settings::check_topics(&topics, &settings, console)?);
+    found.extend(files::ownership(&data.path, &checked));
+    found.extend(settings::check(&args.topic, &node, console)?);
     let times = if args.quick { Vec::new() } else { times(&checked, console)? };
     let now = args.now.map_or_else(|| SystemClock::default().now(), Timestamp::new);
-    let context = Context { data: &data, settings: &settings, topics: &topics, now };
+    let is_cleaner_disabled = settings::is_cleaner_disabled(&args.topic)?;
+    let context = Context { data: &data, node: &node, is_cleaner_disabled, now };
     let mut times = times.iter();
     each_listed(&checked, console, |partition, console| {
         let times = times.next().map_or(&[][..], Vec::as_slice);
+        found.extend(files::quarantine(partition)?);
         found.extend(logs::check(partition, times, &context, console)?);
         Ok(())
     })?;
     found.retain(|finding| args.ignore.iter().all(|id| id != finding.pitfall.id()));
     found.sort_by_key(|finding| finding.pitfall);
+    let unknown = checked.iter().filter(|partition| context.is_policy_unknown(partition)).count();
+    report(args, &found, counts, unknown as u64, console)
+}
+
+/// Prints the findings and the summary. `unknown` counts partitions without a known topic config.
+fn report(
+    args: &DoctorArgs,
+    found: &[Finding],
+    counts: Counts,
+    unknown: u64,
+    console: &mut Console,
+) -> Result<(), CliError> {
     for same in found.chunk_by(|one, next| one.pitfall == next.pitfall) {
         for finding in same {
             show(finding, args.json, console);
@@ -150,12 +162,20 @@ pub(crate) fn run(args: &DoctorArgs, console: &mut Console) -> Result<(), CliErr
     }
     let Counts { partitions, segments, .. } = counts;
     if args.json {
+        let checks = ids().iter().filter(|id| args.ignore.iter().all(|it| it != *id)).count();
         let summary = json!({
-            "findings": found.len(), "checks": Pitfall::ALL.len() - args.ignore.len(),
-            "partitions": partitions, "segments": segments,
+            "findings": found.len(), "checks": checks,
+            "partitions": partitions, "segments": segments, "unknown_configs": unknown,
         });
         console.print(format_args!("{}\n", json!({ "summary": summary })));
     } else {
+        if unknown > 0 {
+            console.print(format_args!(
+                "not checked: retention and compaction of {} with an unknown topic config; pass \
+                 --metadata-log-dir or --set cleanup.policy=POLICY\n",
+                Count(unknown, "partition")
+            ));
+        }
         let findings = Count(found.len() as u64, "finding");
         let (partitions, segments) = (Count(partitions, "partition"), Count(segments, "segment"));
         console.print(format_args!("{findings} on {partitions}, {segments}\n"));

@@ -1,11 +1,11 @@
 //! What stops a command: the disk, the output, or the way it was called.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 use alluvium_cleaner::CleanError;
-use alluvium_log_manager::{ConfigError, LogError};
-use alluvium_recovery::{Damage, FileError, LoadError, Step};
+use alluvium_log_manager::{ConfigError, LogError, NodeError};
+use alluvium_recovery::{FileError, LoadError, Step};
 use alluvium_segment::{LockError, SegmentError};
 
 /// Why a command cannot go on with a file, or at all. Damage is not an error here: commands
@@ -38,17 +38,33 @@ pub(crate) enum CliError {
     #[error("{} is no file, partition or log directory of Kafka", path.display())]
     NotKafka { path: PathBuf },
     /// The log directory is in use, or cannot be locked.
-    #[error("{}", lock_advice(source))]
+    #[error(transparent)]
     Lock { source: LockError },
-    /// Another process holds the lock of the log directory, which is not ours to take.
-    #[error("stop the broker first: {} is held by somebody else", path.display())]
-    InUse { path: PathBuf },
     /// A setting is unknown or out of bounds.
-    #[error("cannot use the settings {whence}")]
-    Config { whence: Whence, source: ConfigError },
-    /// A properties file is no such file.
-    #[error("{} is no properties file", path.display())]
-    Properties { path: PathBuf, source: Damage },
+    #[error("invalid config {origin}: {reason}")]
+    Config { origin: String, reason: String },
+    /// A config derived by the command is invalid.
+    #[error(transparent)]
+    DerivedConfig(#[from] ConfigError),
+    /// A path or properties file could not be resolved.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The command would have to guess the topic's config.
+    #[error(
+        "{}: the topic's config is unknown: {reason}. Locate the metadata log with \
+         --metadata-log-dir DIR or --config server.properties, or pass {overrides}",
+        path.display()
+    )]
+    UnknownConfig { path: PathBuf, reason: String, overrides: &'static str },
+    /// The operation is unsafe on this kind of partition.
+    #[error("{}: {reason}", path.display())]
+    Unsupported { path: PathBuf, reason: String },
+    /// A volume was given to a command that works on one log directory.
+    #[error("{} holds several log directories; pass one of them", path.display())]
+    SeveralLogDirs { path: PathBuf },
+    /// `--quarantine-only` found nothing to read.
+    #[error("{} has no quarantine files", path.display())]
+    NoQuarantine { path: PathBuf },
     /// A partition could not be loaded.
     #[error(transparent)]
     Load { source: LoadError },
@@ -103,36 +119,12 @@ pub(crate) enum CliError {
     Output { source: io::Error },
 }
 
-/// Where settings come from.
-#[derive(Clone, Debug)]
-pub(crate) enum Whence {
-    CommandLine,
-    File(PathBuf),
-    /// What the metadata log says of the broker.
-    Broker,
-    /// What it says of a topic.
-    Topic(String),
-}
-
-impl fmt::Display for Whence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::CommandLine => f.write_str("of the command line"),
-            Self::File(path) => write!(f, "in {}", path.display()),
-            Self::Broker => f.write_str("of the broker in the metadata log"),
-            Self::Topic(topic) => write!(f, "of topic {topic} in the metadata log"),
-        }
-    }
-}
-
-impl Whence {
-    /// Adds where settings come from, for `map_err`.
-    pub(crate) fn refused(self) -> impl FnOnce(ConfigError) -> CliError {
-        move |source| CliError::Config { whence: self, source }
-    }
-}
-
 impl CliError {
+    /// Refuses a partition because of a pending recovery step.
+    pub(crate) fn unrecovered(path: &Path, step: &Step) -> Self {
+        Self::Unrecovered { path: path.to_path_buf(), step: Box::new(step.clone()) }
+    }
+
     /// Adds what was tried on which path, for `map_err`.
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { action, path: path.to_path_buf(), source }
@@ -146,13 +138,5 @@ impl CliError {
     /// Whether the reader of our output has gone: the end, but no fault.
     pub(crate) fn is_closed_pipe(&self) -> bool {
         matches!(self, Self::Output { source } if source.kind() == io::ErrorKind::BrokenPipe)
-    }
-}
-
-/// What to do where a lock cannot be had.
-fn lock_advice(error: &LockError) -> &'static str {
-    match error {
-        LockError::Held { .. } => "stop the broker first",
-        _ => "the log directory cannot be locked",
     }
 }

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod app;
+mod changes;
 mod checkpoints;
 mod cleaning_range;
 mod compact;
@@ -29,11 +30,11 @@ mod residency;
 mod resync;
 mod retain;
 mod salvage;
+mod session;
 mod settings;
 mod shell;
 mod stat;
 mod text;
-mod topic_settings;
 mod truncate;
 mod verify;
 mod walk;

@@ -1,16 +1,15 @@
 //! Lists a partition directory: its segments, snapshots, and what else lies there.
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::{DirKind, LogDir, LogState, PartitionPath};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
-use alluvium_segment::{
-    FileKind, Io, PartitionDirName, PartitionDirState, SegmentFileName, Suffix,
-};
+use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
 
 use crate::console::Console;
 use crate::error::CliError;
@@ -37,8 +36,12 @@ pub(crate) struct SegmentFiles {
 impl SegmentFiles {
     /// Bytes of all files.
     pub(crate) fn bytes(&self) -> u64 {
-        let files = [&self.log, &self.index, &self.time_index, &self.txn_index];
-        files.into_iter().flatten().map(|file| file.bytes).sum()
+        self.all().map(|file| file.bytes).sum()
+    }
+
+    /// Returns the files that exist, the `.log` first.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &FileInfo> {
+        [&self.log, &self.index, &self.time_index, &self.txn_index].into_iter().flatten()
     }
 }
 
@@ -62,8 +65,8 @@ impl Other {
 #[derive(Debug)]
 pub(crate) struct Partition {
     pub(crate) path: PathBuf,
-    /// What the directory's name says; `None` when it is no name of a partition.
-    pub(crate) name: Option<PartitionDirName>,
+    /// The name and log directory under which the broker knows the partition.
+    pub(crate) location: PartitionPath,
     /// By base offset. Indexes without a log are here too, logs of other names are not.
     pub(crate) segments: Vec<SegmentFiles>,
     /// By offset.
@@ -86,11 +89,9 @@ impl Partition {
 
     /// Lists `path`. The caller names what among [`others`](Self::others) should be a file.
     pub(crate) fn survey(path: &Path) -> Result<Self, CliError> {
-        let absolute = fs::canonicalize(path).map_err(CliError::io("open", path))?;
-        let name = absolute.file_name().and_then(|name| name.to_str());
         let mut partition = Self {
             path: path.to_path_buf(),
-            name: name.and_then(PartitionDirName::parse),
+            location: PartitionPath::resolve(path)?,
             segments: Vec::new(),
             snapshots: Vec::new(),
             suffixed: Vec::new(),
@@ -116,33 +117,54 @@ impl Partition {
     /// The key of this partition in checkpoints; `None` for a stray and one that waits for
     /// deletion, as those lines are of the partition that took its place.
     pub(crate) fn key(&self) -> Option<TopicPartition> {
-        let name = self.name.as_ref().filter(|name| is_loaded(name))?;
-        Some(TopicPartition::new(&*name.topic, name.partition))
+        self.location.topic_partition()
+    }
+
+    /// Returns the topic, or an empty string if the directory is not named like a partition.
+    pub(crate) fn topic(&self) -> &str {
+        self.location.name().map_or("", |name| &name.topic)
+    }
+
+    /// Returns whether a standalone `Log` keeps its offsets in this directory.
+    pub(crate) fn has_state_file(&self) -> bool {
+        self.others.iter().any(|file| file.name == LogState::FILE_NAME)
+    }
+
+    /// Returns whether this is the KRaft metadata log.
+    pub(crate) fn is_metadata_log(&self) -> bool {
+        self.topic() == "__cluster_metadata"
     }
 
     /// The log start offset: the base offset of the first segment, or what the checkpoint of
     /// the log directory says when that is more.
     pub(crate) fn log_start(&self, console: &mut Console) -> Result<Offset, CliError> {
         let first = self.logs().next().map_or(Offset::new(0), |(segment, _)| segment.base);
-        let parent = fs::canonicalize(&self.path).map_err(CliError::io("open", &self.path))?;
-        let (Some(key), Some(parent)) = (self.key(), parent.parent()) else { return Ok(first) };
-        let stated = match OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, parent) {
-            Ok(checkpoint) => checkpoint.offset(&key),
-            Err(error) if error.is_not_found() => None,
-            Err(error) if error.damage().is_some() => {
-                console.shared_file_error(error)?;
+        let stated = match self.noted(CheckpointKind::LogStart) {
+            Err(CliError::File { source }) if source.damage().is_some() => {
+                console.shared_file_error(source)?;
                 None
             }
-            Err(source) => return Err(CliError::File { source }),
+            other => other?,
         };
         Ok(stated.map_or(first, |stated| stated.max(first)))
     }
 
     /// What a checkpoint of the log directory says of the partition.
     pub(crate) fn noted(&self, kind: CheckpointKind) -> Result<Option<Offset>, CliError> {
-        let absolute = fs::canonicalize(&self.path).map_err(CliError::io("open", &self.path))?;
-        let (Some(key), Some(log_dir)) = (self.key(), absolute.parent()) else { return Ok(None) };
-        match OffsetCheckpoint::read(&Io::new(), kind, log_dir) {
+        if self.has_state_file() && kind != CheckpointKind::Cleaner {
+            let io = Io::new();
+            let state = LogDir::new(self.location.log_dir())
+                .checkpoints(&io)
+                .and_then(|checkpoints| LogState::read(&io, &self.location, &checkpoints))
+                .map_err(|source| CliError::File { source })?;
+            return Ok(match kind {
+                CheckpointKind::LogStart => Some(state.log_start_offset),
+                CheckpointKind::HighWatermark => state.high_watermark,
+                _ => Some(state.recovery_point),
+            });
+        }
+        let Some(key) = self.key() else { return Ok(None) };
+        match OffsetCheckpoint::read(&Io::new(), kind, self.location.log_dir()) {
             Ok(checkpoint) => Ok(checkpoint.offset(&key)),
             Err(error) if error.is_not_found() => Ok(None),
             Err(source) => Err(CliError::File { source }),
@@ -211,50 +233,12 @@ impl Partition {
     }
 }
 
-/// Whether a start of the broker loads a partition from a directory of this name.
-pub(crate) const fn is_loaded(name: &PartitionDirName) -> bool {
-    matches!(name.state, PartitionDirState::Current | PartitionDirState::Future(_))
-}
-
-/// What a directory is.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum DirKind {
-    Partition,
-    LogDir,
-    Neither,
-}
-
-/// Refuses what is no partition directory.
+/// Fails unless `path` is a partition directory.
 pub(crate) fn must_be_partition(path: &Path) -> Result<(), CliError> {
-    match kind_of(path)? {
+    match DirKind::of(path)? {
         DirKind::Partition => Ok(()),
-        DirKind::LogDir | DirKind::Neither => {
-            Err(CliError::NotAPartition { path: path.to_path_buf() })
-        }
+        _ => Err(CliError::NotAPartition { path: path.to_path_buf() }),
     }
-}
-
-/// What `path` is, by what lies in it.
-pub(crate) fn kind_of(path: &Path) -> Result<DirKind, CliError> {
-    let names = list(path)?;
-    let names: Vec<&str> = names.iter().filter_map(|name| name.to_str()).collect();
-    let is_partition = |name: &&str| {
-        SegmentFileName::parse(name).is_some()
-            || matches!(*name, "partition.metadata" | "leader-epoch-checkpoint")
-    };
-    if names.iter().any(is_partition) {
-        return Ok(DirKind::Partition);
-    }
-    let is_log_dir = |name: &&str| {
-        is_small_file(name) || (PartitionDirName::parse(name).is_some() && path.join(name).is_dir())
-    };
-    if names.iter().any(is_log_dir) {
-        return Ok(DirKind::LogDir);
-    }
-    let absolute = fs::canonicalize(path).map_err(CliError::io("open", path))?;
-    let name = absolute.file_name().and_then(OsStr::to_str).unwrap_or_default();
-    let is_empty_partition = PartitionDirName::parse(name).is_some();
-    Ok(if is_empty_partition { DirKind::Partition } else { DirKind::Neither })
 }
 
 /// Whether a file is one of the small ones that stand beside partitions or segments.

@@ -1,17 +1,15 @@
 //! `alluvium producers`: who wrote to a partition, and which transactions are open.
 
-use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use alluvium_log_manager::{Clock, SystemClock};
 use alluvium_record_format::Offset;
-use alluvium_recovery::{LoadConfig, ProducerEntry, plan};
-use alluvium_segment::{FilePool, PartitionDir};
+use alluvium_recovery::{LoadConfig, ProducerEntry, Warning};
 use clap::Args;
 use serde_json::json;
 
 use crate::console::Console;
-use crate::data_dir::partition_paths;
+use crate::data_dir::{partition_paths, plan_load};
 use crate::each::each;
 use crate::error::CliError;
 use crate::readable::Time;
@@ -40,14 +38,18 @@ pub(crate) struct ProducersArgs {
 pub(crate) fn run(args: &ProducersArgs, console: &mut Console) -> Result<(), CliError> {
     let mut is_empty = true;
     each(&partition_paths(&args.dir)?, console, |partition, console| {
-        let dir = PartitionDir::read_only(&partition.path, &FilePool::for_this_process());
         let log_start = partition.log_start(console)?;
         let config = LoadConfig::new(SystemClock::default().now())
             .clean_shutdown(true)
             .log_start_offset(log_start)
             .recovery_point(Offset::MAX);
-        let loaded = plan(&dir, &config, &mut |_| ControlFlow::Continue(()));
-        let loaded = loaded.map_err(|source| CliError::Load { source })?;
+        let loaded = plan_load(partition, &config)?;
+        let report = loaded.report();
+        let is_skipped = |warning: &Warning| matches!(warning, Warning::DamageKept { .. });
+        if report.quarantined().next().is_some() || report.warnings.iter().any(is_skipped) {
+            let text = "the log is corrupt, so producers may be missing; run `alluvium verify`";
+            console.damage(&partition.path, None, text)?;
+        }
         let mut producers: Vec<_> = loaded.producers().producers().collect();
         producers.retain(|entry| !args.open || entry.current_txn_first_offset.is_some());
         producers.sort_by_key(|entry| entry.producer_id);

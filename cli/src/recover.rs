@@ -3,23 +3,23 @@
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
-use alluvium_log_manager::LogOptions;
+use alluvium_log_manager::LogConfig;
 use alluvium_record_format::Offset;
-use alluvium_recovery::{
-    CheckpointKind, LoadConfig, LoadReport, Progress as LoadProgress, Warning, plan,
-};
-use alluvium_segment::{FilePool, PartitionDir};
+use alluvium_recovery::{LoadReport, Progress as LoadProgress, Reason, Warning, plan, read_epochs};
+use alluvium_segment::{DirLock, FilePool, Io, PartitionDir};
 use clap::Args;
 use serde_json::json;
 
+use crate::changes::Changes;
 use crate::console::Console;
-use crate::data_dir::{DataDir, drops_records, partition_paths};
+use crate::data_dir::{Bounds, DataDir, drops_records, partition_paths};
 use crate::each::each;
 use crate::error::CliError;
 use crate::partition::Partition;
 use crate::progress::Progress;
 use crate::readable::Bytes;
-use crate::settings::TopicArgs;
+use crate::session::Session;
+use crate::settings::{TopicArgs, log_config};
 
 /// Bring partitions into order as a start of the broker does, or say what it would do
 ///
@@ -60,61 +60,77 @@ directory in use, or one that cannot be read or written.";
 
 /// Runs the command.
 pub(crate) fn run(args: &RecoverArgs, console: &mut Console) -> Result<(), CliError> {
-    let config = args.topic.config(console)?;
-    let (mut data, lock) = DataDir::locked(&args.dir, args.dry_run, console)?;
-    if args.all {
-        data.is_clean = false;
-    }
-    let paths = partition_paths(&args.dir)?;
-    let Some(lock) = lock else {
-        return each(&paths, console, |partition, console| {
-            let mut load = data.load_config(partition, &config);
-            if args.all {
-                load = load.recovery_point(Offset::default());
-            }
-            let report = look_at(partition, &load)?;
-            show(args, partition, &report, console)
-        });
-    };
-    data.unmarked(console, |data, console| {
+    let Session { dir, node, data, lock } =
+        Session::open(&args.dir, &args.topic, args.dry_run, console)?;
+    let paths = partition_paths(&dir)?;
+    let work = |data: &DataDir, console: &mut Console| {
         each(&paths, console, |partition, console| {
-            let options = data.options(partition, config.clone()).lock(lock.clone());
-            let report = recover(args, data, partition, options)?;
-            show(args, partition, &report, console)
+            let config = log_config(&node, partition);
+            let (report, changes) = match &lock {
+                None => preview(args, data, partition, &config)?,
+                Some(lock) => recover(args, data, partition, &config, lock)?,
+            };
+            show(args, partition, &report, &changes, console)
         })
-    })
+    };
+    if lock.is_some() { data.unmarked(console, work) } else { work(&data, console) }
 }
 
-/// What a recovery of one partition would find and do.
-fn look_at(partition: &Partition, load: &LoadConfig) -> Result<LoadReport, CliError> {
+/// Returns what recovery would do to the segments, and to the checkpoint files.
+fn preview(
+    args: &RecoverArgs,
+    data: &DataDir,
+    partition: &Partition,
+    config: &LogConfig,
+) -> Result<(LoadReport, Changes), CliError> {
+    let mut load = data.load_config(partition, config)?;
+    if args.all {
+        load = load.clean_shutdown(false).recovery_point(Offset::default());
+    }
     let dir = PartitionDir::read_only(&partition.path, &FilePool::for_this_process());
     let bar = Bar::new(partition);
-    let found = plan(&dir, load, &mut |progress| bar.show(progress));
+    let found = plan(&dir, &load, &mut |progress| bar.show(progress));
     bar.finish();
-    found.map(|plan| plan.report().clone()).map_err(|source| CliError::Load { source })
+    let plan = found.map_err(|source| CliError::Load { source })?;
+    let bounds = bounds(partition, config, plan.log_start_offset(), plan.log_end_offset());
+    let mut changes = Changes::default();
+    changes.epochs(plan.epochs().is_dirty());
+    changes.extend(data.checkpoint_changes(partition, bounds));
+    changes.state_file(partition);
+    Ok((plan.report().clone(), changes))
 }
 
-/// Brings one partition into order, and its checkpoints.
+/// Recovers one partition and updates its checkpoint entries.
 fn recover(
     args: &RecoverArgs,
-    data: &mut DataDir,
+    data: &DataDir,
     partition: &Partition,
-    mut options: LogOptions,
-) -> Result<LoadReport, CliError> {
+    config: &LogConfig,
+    lock: &DirLock,
+) -> Result<(LoadReport, Changes), CliError> {
+    let mut options = data.options(partition, config.clone())?.lock(lock.clone());
     if args.all {
-        options = options.recovery_point(Offset::default());
+        options = options.clean(false).recovery_point(Offset::default());
     }
+    let epochs = || read_epochs(&Io::new(), &partition.path).ok();
+    let epochs_before = epochs();
     let bar = Bar::new(partition);
-    let opened = options.open_with_progress(&partition.path, &mut |step| bar.show(step));
+    let opened = options.open_with_progress(partition.location.path(), &mut |step| bar.show(step));
     bar.finish();
     let (log, report) = opened.map_err(|source| CliError::Log { source })?;
     let closed = log.close().map_err(|source| CliError::Log { source })?;
-    let end = log.log_end_offset();
-    if let Some(key) = partition.key() {
-        data.set(CheckpointKind::RecoveryPoint, &key, closed.recovery_point)?;
-        data.move_checkpoints(&key, closed.log_start_offset, end)?;
-    }
-    Ok(report)
+    let bounds = bounds(partition, config, closed.log_start_offset, log.log_end_offset());
+    let checkpoints = data.checkpoint_changes(partition, bounds);
+    data.apply(&checkpoints)?;
+    let mut changes = Changes::default();
+    changes.epochs(epochs() != epochs_before);
+    changes.extend(checkpoints);
+    Ok((report, changes))
+}
+
+fn bounds(partition: &Partition, config: &LogConfig, start: Offset, end: Offset) -> Bounds {
+    // Kafka keeps no checkpoint entries for the metadata log.
+    Bounds { is_flushed: !partition.is_metadata_log(), ..Bounds::new(config, start, end) }
 }
 
 /// A bar over the segments that are scanned.
@@ -145,11 +161,15 @@ fn show(
     args: &RecoverArgs,
     partition: &Partition,
     report: &LoadReport,
+    changes: &Changes,
     console: &mut Console,
 ) -> Result<(), CliError> {
     let is_damaged = report.recovered.iter().any(|segment| segment.damage.is_some())
         || report.warnings.iter().any(|warning| matches!(warning, Warning::DamageKept { .. }))
-        || report.steps.iter().any(|step| drops_records(&step.reason));
+        || report.steps.iter().any(|step| {
+            drops_records(&step.reason) || matches!(step.reason, Reason::InvalidSwap { .. })
+        });
+    let quarantined: Vec<_> = report.quarantined().map(|file| file.name.to_string()).collect();
     if is_damaged {
         console.mark_damaged();
     }
@@ -162,14 +182,15 @@ fn show(
             .collect();
         let object = json!({
             "partition": name.to_string(), "dry_run": args.dry_run, "steps": steps,
-            "warnings": report.warnings.iter().map(warning).collect::<Vec<_>>(),
+            "warnings": report.warnings.iter().map(Warning::to_string).collect::<Vec<_>>(),
             "scanned_bytes": report.scanned_bytes(), "cut_bytes": report.cut_bytes(),
+            "changes": changes.lines(), "quarantined": quarantined,
         });
         console.print(format_args!("{object}\n"));
         return console.spill();
     }
     let verb = if args.dry_run { "would " } else { "" };
-    if report.steps.is_empty() && report.warnings.is_empty() {
+    if report.steps.is_empty() && report.warnings.is_empty() && changes.lines().is_empty() {
         console.print(format_args!("{name}: in order\n"));
         return console.spill();
     }
@@ -181,32 +202,16 @@ fn show(
     for step in &report.steps {
         console.print(format_args!("  {verb}{}\n    because: {}\n", step.change, step.reason));
     }
-    for found in &report.warnings {
-        console.print(format_args!("  found: {}\n", warning(found)));
+    changes.print(args.dry_run, console);
+    for warning in &report.warnings {
+        console.print(format_args!("  warning: {warning}\n"));
+    }
+    if !quarantined.is_empty() {
+        let bytes = Bytes(report.quarantined().map(|file| file.bytes).sum());
+        let verb = if args.dry_run { "would quarantine" } else { "quarantined" };
+        console.print(format_args!(
+            "  {verb} {bytes}; `alluvium salvage {name} OUT` restores the valid batches\n"
+        ));
     }
     console.spill()
-}
-
-fn warning(warning: &Warning) -> String {
-    match warning {
-        Warning::ForeignName(name) => format!("{name}, which no log writes"),
-        Warning::DamageKept { base_offset, damage, .. } => {
-            format!("damage in segment {base_offset}, kept: {damage}")
-        }
-        Warning::Overlap { base_offset, reaches, end, .. } => format!(
-            "segment {base_offset} reaches to offset {reaches}, the last segment to {end}: the log \
-             ends at {reaches}"
-        ),
-        Warning::Covered { base_offset, reaches, next, .. } => format!(
-            "segment {base_offset} reaches to offset {reaches}, the next one begins at {next}: \
-             readers do not see what it holds from there on"
-        ),
-        Warning::EpochsRebuilt(damage) => {
-            format!("damaged leader epochs, rebuilt from the log: {damage}")
-        }
-        Warning::ProducerBatch { offset, error, .. } => {
-            format!("a batch at offset {offset} that no leader would take: {error}")
-        }
-        other => format!("{other:?}"),
-    }
 }

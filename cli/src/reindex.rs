@@ -5,17 +5,20 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::LogConfig;
 use alluvium_record_format::{CorruptKind, Offset};
-use alluvium_segment::{DirLock, FilePool, PartitionDir, Segment, SegmentError};
+use alluvium_segment::{DirLock, FilePool, Io, PartitionDir, Segment, SegmentError};
 use alluvium_sparse_index::{BatchInfo, BuiltIndexes, IndexBuilder};
 use clap::Args;
 
+use crate::changes::Changes;
 use crate::console::Console;
-use crate::data_dir::{DataDir, partition_paths};
+use crate::data_dir::{DataDir, partition_paths, plan_load, refuse_unrecovered};
 use crate::each::each;
 use crate::error::CliError;
 use crate::log_file::LogFile;
 use crate::partition::{FileInfo, Partition, SegmentFiles};
-use crate::settings::TopicArgs;
+use crate::session::Session;
+use crate::settings::{TopicArgs, log_config};
+use crate::verify;
 use crate::walk::{Step, Walk, position_of};
 
 /// Build the offset and time indexes of partitions anew from their logs
@@ -50,27 +53,21 @@ read or written.";
 
 /// Runs the command.
 pub(crate) fn run(args: &ReindexArgs, console: &mut Console) -> Result<(), CliError> {
-    let config = args.topic.config(console)?;
-    let (mut data, lock) = DataDir::locked(&args.dir, args.dry_run, console)?;
-    let paths = partition_paths(&args.dir)?;
-    match lock {
-        None => reindex(&paths, &config, None, console),
-        Some(lock) => {
-            data.unmarked(console, |_, console| reindex(&paths, &config, Some(&lock), console))
-        }
+    let session = Session::open(&args.dir, &args.topic, args.dry_run, console)?;
+    let paths = partition_paths(&session.dir)?;
+    if args.dry_run {
+        return reindex(&paths, &session, console);
     }
+    session.data.unmarked(console, |_, console| reindex(&paths, &session, console))
 }
 
-/// Rebuilds what is stale under a lock, or says what would be.
-fn reindex(
-    paths: &[PathBuf],
-    config: &LogConfig,
-    lock: Option<&DirLock>,
-    console: &mut Console,
-) -> Result<(), CliError> {
+/// Rebuilds stale indexes, or lists them in a dry run.
+fn reindex(paths: &[PathBuf], session: &Session, console: &mut Console) -> Result<(), CliError> {
+    let lock = session.lock.as_ref();
     let verb = if lock.is_some() { "rebuilt" } else { "would rebuild" };
     each(paths, console, |partition, console| {
-        let Found { stale, left } = look(partition, config, console)?;
+        let config = &log_config(&session.node, partition);
+        let Found { stale, left, has_transactions } = look(partition, config, console)?;
         if let Some(lock) = lock
             && !stale.is_empty()
         {
@@ -87,11 +84,48 @@ fn reindex(
                 log.display()
             ));
         }
-        if stale.is_empty() && left.is_empty() {
+        if has_transactions && verify::has_bad_txn_index(&partition.path) {
+            rebuild_txn_indexes(partition, &session.data, config, lock, console)?;
+        } else if stale.is_empty() && left.is_empty() {
             console.print(format_args!("{}: in order\n", partition.path.display()));
         }
         console.spill()
     })
+}
+
+/// Rebuilds the transaction indexes, which takes a replay of producer state by the loader.
+fn rebuild_txn_indexes(
+    partition: &Partition,
+    data: &DataDir,
+    config: &LogConfig,
+    lock: Option<&DirLock>,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let load = data.load_config(partition, config)?.clean_shutdown(true).rebuild_indexes(true);
+    let plan = plan_load(partition, &load)?;
+    refuse_unrecovered(partition, &plan)?;
+    if plan.report().recovered.iter().any(|segment| segment.damage.is_some()) {
+        let text = "transaction indexes not rebuilt: a corrupt batch may hide an abort marker; \
+                    run `alluvium verify`";
+        return console.damage(&partition.path, None, text);
+    }
+    let changes = Changes::of_load(&plan);
+    if let Some(lock) = lock {
+        let failed = |source| CliError::Segment { source };
+        let (path, pool) = (partition.location.path(), FilePool::for_this_process());
+        let dir = PartitionDir::open(path, lock, &pool).map_err(failed)?;
+        let mut loaded = plan.apply(&dir).map_err(|source| CliError::Load { source })?;
+        for file in loaded.unsynced.iter().map(|name| dir.file_path(*name)) {
+            let synced = fs::File::open(&file).and_then(|opened| opened.sync_all());
+            synced.map_err(CliError::io("fsync", &file))?;
+        }
+        loaded.epochs.flush(&Io::new(), path).map_err(|source| CliError::File { source })?;
+        dir.sync_names().map_err(failed)?;
+    }
+    let verb = if lock.is_some() { "rebuilt" } else { "would rebuild" };
+    console.print(format_args!("{verb} the transaction indexes of {}\n", partition.path.display()));
+    changes.print(lock.is_none(), console);
+    Ok(())
 }
 
 fn rebuild(
@@ -100,7 +134,7 @@ fn rebuild(
     config: &LogConfig,
     lock: &DirLock,
 ) -> Result<(), SegmentError> {
-    let dir = PartitionDir::open(&partition.path, lock, &FilePool::for_this_process())?;
+    let dir = PartitionDir::open(partition.location.path(), lock, &FilePool::for_this_process())?;
     for (files, _) in stale {
         let segment = Segment::open(&dir, files.base, config.segment())?;
         segment.rebuild_indexes()?;
@@ -116,6 +150,7 @@ struct Found {
     stale: Vec<(SegmentFiles, &'static str)>,
     /// Damaged logs whose indexes know more than a rebuild would.
     left: Vec<PathBuf>,
+    has_transactions: bool,
 }
 
 fn look(
@@ -125,13 +160,15 @@ fn look(
 ) -> Result<Found, CliError> {
     let mut found = Found::default();
     for (files, log) in partition.logs() {
-        let (built, is_whole) = build(files, &log.path, config, console)?;
+        found.has_transactions |= files.txn_index.is_some();
+        let (built, is_whole) =
+            build(files, &log.path, config, &mut found.has_transactions, console)?;
         if !is_whole && (files.index.is_some() || files.time_index.is_some()) {
             found.left.push(log.path.clone());
             continue;
         }
-        let offsets = is_same(files.index.as_ref(), &built.offset_index)?;
-        let times = is_same(files.time_index.as_ref(), &built.time_index)?;
+        let offsets = is_same(files.index.as_ref(), &built.offset_index, log)?;
+        let times = is_same(files.time_index.as_ref(), &built.time_index, log)?;
         let which = match (offsets, times) {
             (true, true) => continue,
             (false, true) => "the offset index",
@@ -149,6 +186,7 @@ fn build(
     files: &SegmentFiles,
     log: &Path,
     config: &LogConfig,
+    has_transactions: &mut bool,
     console: &mut Console,
 ) -> Result<(BuiltIndexes, bool), CliError> {
     let file = LogFile::open(log)?;
@@ -163,6 +201,7 @@ fn build(
                 break;
             }
         };
+        *has_transactions |= head.header.is_some_and(|it| it.attributes().is_transactional());
         if head.last_offset < next_offset {
             console.damage(
                 log,
@@ -185,9 +224,9 @@ fn build(
     Ok((builder.finish().unwrap_or_default(), is_whole))
 }
 
-/// Whether the file holds these bytes; a missing one is the same as an empty one.
-fn is_same(file: Option<&FileInfo>, bytes: &[u8]) -> Result<bool, CliError> {
-    let Some(file) = file else { return Ok(bytes.is_empty()) };
+/// Returns whether the index holds `bytes`. Only an empty segment may lack its indexes.
+fn is_same(file: Option<&FileInfo>, bytes: &[u8], log: &FileInfo) -> Result<bool, CliError> {
+    let Some(file) = file else { return Ok(log.bytes == 0) };
     if file.bytes != bytes.len() as u64 {
         return Ok(false);
     }

@@ -1,27 +1,24 @@
 //! `alluvium retain`: which old segments go, and why the others stay.
 
+mod decision;
+mod rules;
 mod show;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use alluvium_log_manager::{
-    CleanupPolicy, Clock, Inline, LogConfig, ManualClock, RetentionPlan, RetentionState,
-    SystemClock,
-};
-use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::CheckpointKind;
-use alluvium_segment::{DirLock, FilePool, PartitionDir, Segment, SegmentConfig, SegmentError};
+use alluvium_log_manager::{Clock, SystemClock, UnknownConfig};
+use alluvium_record_format::Timestamp;
 use clap::Args;
 
+use self::decision::Decision;
+use self::rules::Rules;
 use crate::console::Console;
-use crate::data_dir::{DataDir, readable};
+use crate::data_dir::readable;
 use crate::each::each_of;
-use crate::error::{CliError, Whence};
-use crate::log_end;
+use crate::error::CliError;
 use crate::partition::Partition;
-use crate::settings::{RETENTION_BYTES, RETENTION_MS, Settings, TopicArgs};
-use crate::topic_settings::{Keys, TopicSettings};
+use crate::session::Session;
+use crate::settings::{TopicArgs, check_metadata_log, print_assumed};
 
 /// Drop the old segments that the settings no longer keep, or say what would go and why
 ///
@@ -71,196 +68,82 @@ Examples:
 Exit codes: 0 good, 1 damage found, 2 wrong usage, a directory in use, or one that cannot be read
 or written.";
 
-/// What was decided for a partition.
-#[derive(Debug)]
-struct Decision<'a> {
-    partition: &'a Partition,
-    policy: Policy,
-    /// What the topic sets itself.
-    own: Option<&'a Keys>,
-    state: RetentionState,
-    plan: RetentionPlan,
-}
-
-/// What holds for a partition.
-#[derive(Debug)]
-struct Rules<'a> {
-    policy: Policy,
-    /// What the topic sets itself.
-    own: Option<&'a Keys>,
-    config: LogConfig,
-    /// Whether somebody said what is kept, so that a run may drop the rest.
-    is_known: bool,
-}
-
-/// Where the cleanup policy of a partition comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Policy {
-    /// What was given, or Kafka's default.
-    Given,
-    /// The metadata log.
-    Topic,
-    /// The cleaner's checkpoint lists the partition.
-    InCheckpoint,
-    /// The topic is one of Kafka's own.
-    Internal,
-}
-
 /// Runs the command.
 pub(crate) fn run(args: &RetainArgs, console: &mut Console) -> Result<(), CliError> {
-    let settings = args.topic.settings(console)?;
-    let (mut data, lock) = DataDir::locked(&args.dir, args.dry_run, console)?;
-    let partitions = readable(&args.dir, console)?;
-    let topics = TopicSettings::read(&data.path)?;
-    topics.name_damage(args.dry_run, console)?;
-    let settings = settings.with_broker(topics.of_broker())?;
-    let rules = |partition| (partition, Rules::of(partition, &topics, &data, &settings));
-    let mut all: Vec<(&Partition, Result<Rules<'_>, CliError>)> =
-        partitions.iter().map(rules).collect();
+    let session = Session::open(&args.dir, &args.topic, args.dry_run, console)?;
+    let partitions = readable(&session.dir, console)?;
+    check_metadata_log(&session.node, args.dry_run, console)?;
     if !args.dry_run {
-        // Nothing changes unless it is known for all what to keep.
-        let is_unknown = |(partition, rules): &(&Partition, Result<Rules<'_>, CliError>)| {
-            !is_metadata(partition) && rules.as_ref().map_or(true, |rules| !rules.is_known)
-        };
-        if let Some(index) = all.iter().position(is_unknown) {
-            let (partition, rules) = all.swap_remove(index);
-            let path = partition.path.clone();
-            return Err(rules.err().unwrap_or(CliError::NoRetention { path }));
-        }
+        console.hold_errors();
     }
-    let now = args.now.map_or_else(|| SystemClock::default().now(), Timestamp::new);
-    let work = |data: &mut DataDir, console: &mut Console| {
-        each_of(all, console, |(partition, rules), console| {
-            if is_metadata(partition) {
-                if !args.json {
-                    let name = partition.path.display();
-                    console.print(format_args!(
-                        "{name}: left alone, it keeps snapshots, not records\n"
-                    ));
-                }
-                return Ok(());
-            }
-            let Rules { policy, own, config, .. } = rules?;
-            if let Err(error) = data.refuse_unrecovered(partition, &config) {
-                // Nothing has changed: no reason to keep the marker of a clean stop away.
-                return console.failure(&error);
-            }
-            let decided = match &lock {
-                None => plan(partition, data, &config, now, console)?,
-                Some(lock) => apply(partition, data, config, now, lock)?,
-            };
-            let (state, plan) = decided;
-            let decision = Decision { partition, policy, own, state, plan };
-            show::decision(&decision, args, console);
-            console.spill()
-        })
+    let mut decisions = decide(args, &session, &partitions, console)?;
+    let show = |decision: &Decision<'_>, console: &mut Console| {
+        show::decision(decision, &session.node, args, console);
+        if decision.has_torn_tail {
+            let text =
+                "the active segment has a torn tail; run `alluvium recover` or start the broker";
+            console.note(&decision.partition.path, None, text)?;
+        }
+        console.spill()
     };
-    if lock.is_some() { data.unmarked(console, work) } else { work(&mut data, console) }
+    let has_work = decisions.iter().any(|decision| decision.count() > 0);
+    let Some(lock) = session.lock.as_ref().filter(|_| has_work) else {
+        return each_of(&decisions, console, show);
+    };
+    session.data.unmarked(console, |data, console| {
+        // On a full disk, all partitions release space before any of them needs some.
+        let freed: Vec<_> = decisions.iter_mut().map(Decision::free_space).collect();
+        each_of(decisions.iter_mut().zip(freed), console, |(decision, freed), console| {
+            freed?;
+            decision.apply(data, lock)?;
+            show(decision, console)
+        })
+    })
 }
 
-/// Whether this is the metadata log, which keeps snapshots instead of records.
-fn is_metadata(partition: &Partition) -> bool {
-    partition.name.as_ref().is_some_and(|name| &*name.topic == "__cluster_metadata")
-}
-
-impl<'a> Rules<'a> {
-    fn of(
-        partition: &Partition,
-        topics: &'a TopicSettings,
-        data: &DataDir,
-        settings: &Settings,
-    ) -> Result<Self, CliError> {
-        let topic = partition.key().map(|key| key.topic().to_owned()).unwrap_or_default();
-        let own = topics.of(&topic);
-        let none = Keys::new();
-        let says = |keys: &[&str]| {
-            settings.says(keys)
-                || own.is_some_and(|own| keys.iter().any(|key| own.contains_key(*key)))
-        };
-        // The broker's log.cleanup.policy is a default behind what the topic may have.
-        let is_stated = says(&["cleanup.policy"]);
-        let (has_ms, has_bytes) = (says(RETENTION_MS), says(RETENTION_BYTES));
-        let config = settings.of_topic(&topic, own.unwrap_or(&none))?;
-        let is_known = has_ms || has_bytes || (is_stated && !config.cleanup_policy().deletes());
-        let mut builder = config.to_builder();
-        let policy = match evidence(partition, data).filter(|_| !is_stated) {
-            Some(policy) => {
-                builder = builder.cleanup_policy(CleanupPolicy::COMPACT);
-                policy
-            }
-            None if own.is_some() => Policy::Topic,
-            None => Policy::Given,
-        };
-        // With nothing said at all, a dry run shows what Kafka's defaults would do.
-        if has_ms != has_bytes {
-            let unsaid = if has_ms { "retention.bytes" } else { "retention.ms" };
-            let off = builder.properties([(unsaid, "-1")]);
-            builder = off.map_err(Whence::CommandLine.refused())?;
-        }
-        let config = builder.build().map_err(Whence::CommandLine.refused())?;
-        Ok(Self { policy, own, config, is_known })
-    }
-}
-
-/// What speaks for compaction, whatever a broker's default is.
-fn evidence(partition: &Partition, data: &DataDir) -> Option<Policy> {
-    let noted = partition.key().and_then(|key| data.offset(CheckpointKind::Cleaner, &key));
-    if noted.is_some() {
-        return Some(Policy::InCheckpoint);
-    }
-    let name = partition.name.as_ref()?;
-    name.topic.starts_with("__").then_some(Policy::Internal)
-}
-
-/// Decides from the files as they lie there.
-fn plan(
-    partition: &Partition,
-    data: &DataDir,
-    config: &LogConfig,
-    now: Timestamp,
+/// Plans all partitions before any is modified, so that a missing config stops the whole run.
+fn decide<'a>(
+    args: &RetainArgs,
+    Session { node, data, .. }: &Session,
+    partitions: &'a [Partition],
     console: &mut Console,
-) -> Result<(RetentionState, RetentionPlan), CliError> {
-    let log_start = partition.log_start(console)?;
-    let end = log_end::of(partition, log_start)?.end;
-    let stated = data.high_watermark(partition).map_or(end, |stated| stated.min(end));
-    let state = RetentionState::new(log_start, end, now).high_watermark(stated);
-    let dir = PartitionDir::read_only(&partition.path, &FilePool::for_this_process());
-    let open = |base| Segment::open(&dir, base, SegmentConfig::new());
-    let plan = partition
-        .logs()
-        .map(|(files, _)| open(files.base))
-        .collect::<Result<Vec<Arc<Segment>>, SegmentError>>()
-        .and_then(|segments| RetentionPlan::new(&segments, config, state))
-        .map_err(|source| CliError::Segment { source })?;
-    Ok((state, plan))
-}
-
-/// Opens the log as a broker does, and drops what its settings do not keep.
-fn apply(
-    partition: &Partition,
-    data: &mut DataDir,
-    config: LogConfig,
-    now: Timestamp,
-    lock: &DirLock,
-) -> Result<(RetentionState, RetentionPlan), CliError> {
-    let noted = data.high_watermark(partition);
-    let options = data
-        .options(partition, config)
-        .clock(Arc::new(ManualClock::new(now)))
-        .background(Arc::new(Inline::default()))
-        .high_watermark(noted.unwrap_or(Offset::MAX))
-        .lock(lock.clone());
-    let failed = |source| CliError::Log { source };
-    let log = options.open(&partition.path).map_err(failed)?;
-    let state = RetentionState::new(log.log_start_offset(), log.log_end_offset(), now)
-        .high_watermark(log.high_watermark());
-    let plan = log.retention_plan().map_err(failed)?;
-    log.delete_old_segments().map_err(failed)?;
-    let end = log.log_end_offset();
-    let closed = log.close().map_err(failed)?;
-    if let Some(key) = partition.key() {
-        data.set(CheckpointKind::RecoveryPoint, &key, closed.recovery_point)?;
-        data.move_checkpoints(&key, closed.log_start_offset, end)?;
+) -> Result<Vec<Decision<'a>>, CliError> {
+    let now = args.now.map_or_else(|| SystemClock::default().now(), Timestamp::new);
+    let mut decisions = Vec::new();
+    for partition in partitions {
+        if partition.is_metadata_log() {
+            if !args.json {
+                let name = partition.path.display();
+                console.print(format_args!("{name}: skipped, KRaft manages its retention\n"));
+            }
+            continue;
+        }
+        let topic = match args.topic.valid_config(node, partition) {
+            Err(error) if args.dry_run => {
+                console.failure(&error)?;
+                continue;
+            }
+            topic => topic?,
+        };
+        let mut rules = Rules::of(partition, &topic, data)?;
+        match (rules.refusal.take(), topic.unknown()) {
+            (None, _) => {}
+            (Some(refusal), _) if args.dry_run => console.estimate(&refusal)?,
+            // A leftover of a deleted topic must not block retention for the rest of the disk.
+            (Some(refusal), Some(UnknownConfig::NotInMetadataLog)) => {
+                console.failure(&refusal)?;
+                continue;
+            }
+            (Some(refusal), _) => return Err(refusal),
+        }
+        if rules.exemption.is_none() {
+            let keys = ["cleanup.policy", "retention.ms", "retention.bytes"];
+            print_assumed(partition, &topic, &rules.config, keys, console)?;
+        }
+        match Decision::new(partition, rules, data, now) {
+            Ok(decision) => decisions.push(decision),
+            Err(error) => console.failure(&error)?,
+        }
     }
-    Ok((state, plan))
+    Ok(decisions)
 }

@@ -1,15 +1,19 @@
 //! `alluvium salvage`: every sound batch of a damaged partition into a new one.
 
 mod neighbours;
+mod output;
 mod scan;
+mod sources;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{AppendError, Log, LogOptions};
-use alluvium_record_format::{Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, Position};
+use alluvium_record_format::{
+    Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, Offset, Position,
+};
 use alluvium_recovery::PartitionMetadata;
-use alluvium_segment::{Io, PartitionDirName};
+use alluvium_segment::{Io, PartitionDirName, ownership};
 use clap::Args;
 use serde_json::json;
 
@@ -21,9 +25,10 @@ use crate::data_dir::{DataDir, hold, lock, log_dir_of};
 use crate::error::CliError;
 use crate::inflate::{Checked, Inflater};
 use crate::log_file::LogFile;
-use crate::partition::{Partition, must_be_partition};
+use crate::partition::{FileInfo, Partition, must_be_partition};
 use crate::readable::Count;
-use crate::settings::TopicArgs;
+use crate::session::listed_path;
+use crate::settings::{TopicArgs, log_config};
 use crate::walk::Head;
 
 /// Copy every sound batch of a damaged partition into a new directory that Kafka opens
@@ -44,6 +49,10 @@ pub(crate) struct SalvageArgs {
     /// New partition directory, such as /mnt/rescue/orders-0; must not exist
     #[arg(value_name = "OUT")]
     out: PathBuf,
+
+    /// Copy only the batches in quarantine files, not those in the segments
+    #[arg(long)]
+    quarantine_only: bool,
 
     /// Print a JSON object a line
     #[arg(long)]
@@ -70,32 +79,39 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
         let error = std::io::ErrorKind::AlreadyExists.into();
         return Err(CliError::io("make", &args.out)(error));
     }
-    let config = args.topic.config(console)?;
-    let held = hold(&log_dir_of(&args.dir)?)?;
-    let partition = Partition::read(&args.dir)?;
+    let dir = listed_path(&args.dir, &args.topic)?;
+    let held = hold(&log_dir_of(&dir)?)?;
+    let partition = Partition::read(&dir)?;
+    let config = log_config(&args.topic.open_checked(&dir, console)?, &partition);
+    let is_tiered = config.remote_storage();
+    let sources = sources::list(&partition, args.quarantine_only, console)?;
     let parent = match args.out.parent() {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
     };
-    fs::create_dir_all(parent).map_err(CliError::io("make", parent))?;
+    ownership::create_dir_all(parent).map_err(CliError::io("make", parent))?;
     // The copy may lie in a log directory that was closed properly; half of a copy was not.
     let absolute = fs::canonicalize(parent).map_err(CliError::io("open", parent))?;
     let lock = match &held {
         Some(held) if held.dir() == absolute => held.clone(),
         _ => lock(parent)?,
     };
-    let mut around = DataDir::read(parent, console)?;
-    let options = Log::options().config(config).lock(lock);
+    let around = DataDir::read(parent, console)?;
+    let options = Log::options().config(config).clean(false).lock(lock);
     around.unmarked(console, |_, console| {
-        fs::create_dir(&args.out).map_err(CliError::io("make", &args.out))?;
-        copy(args, &partition, options, console)
+        output::create(&dir, &args.out)?;
+        copy(args, &sources, options, console)?;
+        if is_tiered && let Err(error) = output::keep_remote_epochs(&partition, &args.out) {
+            console.file_error(error)?;
+        }
+        output::copy_state_files(&partition, &args.out)
     })
 }
 
 /// Copies what is sound.
 fn copy(
     args: &SalvageArgs,
-    partition: &Partition,
+    sources: &[(Offset, FileInfo)],
     options: LogOptions,
     console: &mut Console,
 ) -> Result<(), CliError> {
@@ -115,13 +131,12 @@ fn copy(
     let log = options.open(&args.out).map_err(|source| CliError::Log { source })?;
     let inflater = Inflater::default();
     let mut salvage = Salvage { args, log, inflater, kept: 0, lost, mended: 0, epoch: None };
-    let mut later = partition.logs().skip(1);
-    for (segment, file) in partition.logs() {
+    for (index, (base, file)) in sources.iter().enumerate() {
         let file = LogFile::open(&file.path)?;
-        let next = later.next().map(|(segment, file)| (segment.base, file));
-        let near = Near::new(segment.base, next)?;
-        if salvage.kept == 0 && segment.base.get() > 0 {
-            let start = salvage.log.truncate_fully_and_start_at(segment.base, None);
+        let next = sources[index..].iter().find(|(next, _)| next > base);
+        let near = Near::new(*base, next.map(|(next, file)| (*next, file)))?;
+        if salvage.kept == 0 && base.get() > 0 {
+            let start = salvage.log.truncate_fully_and_start_at(*base, None);
             start.map_err(|source| CliError::Log { source })?;
         }
         salvage.segment(&file, &near, console)?;

@@ -3,18 +3,21 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use alluvium_log_manager::Inline;
+use alluvium_log_manager::{Inline, LogConfig};
 use alluvium_record_format::Offset;
+use alluvium_recovery::LoadPlan;
+use alluvium_segment::{FileKind, SegmentFileName};
 use clap::Args;
 
+use crate::changes::Changes;
 use crate::console::Console;
-use crate::data_dir::DataDir;
+use crate::data_dir::{Bounds, DataDir, refuse_unrecovered};
 use crate::error::CliError;
 use crate::log_end;
 use crate::log_file::LogFile;
 use crate::partition::{Partition, must_be_partition};
-use crate::readable::Bytes;
-use crate::settings::TopicArgs;
+use crate::session::Session;
+use crate::settings::{TopicArgs, log_config};
 use crate::walk::{Step, Walk};
 
 /// Cut all records from an offset on off the end of a partition
@@ -53,28 +56,34 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
     if target.get() < 0 {
         return Err(CliError::NegativeOffset);
     }
-    let config = args.topic.config(console)?;
-    let (mut data, lock) = DataDir::locked(&args.dir, args.dry_run, console)?;
-    let partition = Partition::read(&args.dir)?;
+    let Session { dir, node, data, lock } =
+        Session::open(&args.dir, &args.topic, args.dry_run, console)?;
+    let partition = Partition::read(&dir)?;
+    let config = log_config(&node, &partition);
+    let load = data.plan_load(&partition, &config)?;
+    refuse_unrecovered(&partition, &load)?;
+    if config.remote_storage() {
+        check_tiered(&partition, target, console)?;
+    }
     let Some(lock) = lock else {
-        data.refuse_unrecovered(&partition, &config)?;
-        return tell(&partition, target, console);
+        return preview(&partition, &data, &config, &load, target, console);
     };
-    data.refuse_unrecovered(&partition, &config)?;
-    let options =
-        data.options(&partition, config).background(Arc::new(Inline::default())).lock(lock);
+    let options = data.options(&partition, config.clone())?;
+    let options = options.background(Arc::new(Inline::default())).lock(lock);
     let (before, is_cut, end) = data.unmarked(console, |data, _| {
-        let log = options.open(&partition.path).map_err(|source| CliError::Log { source })?;
+        let log =
+            options.open(partition.location.path()).map_err(|source| CliError::Log { source })?;
         let before = log.log_end_offset();
         let is_cut = log.truncate_to(target).map_err(|source| CliError::Log { source })?;
         // Of a log without records the next start knows the end by the name of its segment, and of
         // one whose records all lie below its start it drops every segment.
         let is_below_start = || -> Result<bool, CliError> {
-            let stays = log_end::of(&Partition::read(&args.dir)?, Offset::default())?.end;
+            let stays = log_end::of(&Partition::read(&dir)?, Offset::default())?.end;
             Ok(stays < log.log_start_offset())
         };
         let anew = match is_cut {
-            true if log.size_bytes() == 0 => Some(target),
+            // Restarting clears the leader epochs, by which Kafka finds remote segments.
+            true if log.size_bytes() == 0 && !config.remote_storage() => Some(target),
             true if is_below_start()? => Some(log.log_start_offset()),
             _ => None,
         };
@@ -85,10 +94,8 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
         log.close().map_err(|source| CliError::Log { source })?;
         let log_start = log.log_start_offset();
         // A batch that held the offset is gone as a whole: the log ends before it from now on.
-        let end = log_end::of(&Partition::read(&args.dir)?, log_start)?.end;
-        if let Some(key) = partition.key() {
-            data.move_checkpoints(&key, log_start, end)?;
-        }
+        let end = log_end::of(&Partition::read(&dir)?, log_start)?.end;
+        data.apply(&data.checkpoint_changes(&partition, Bounds::new(&config, log_start, end)))?;
         Ok((before, is_cut, end))
     })?;
     let name = partition.path.display();
@@ -100,21 +107,85 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
     Ok(())
 }
 
-/// Says what would go.
-fn tell(partition: &Partition, target: Offset, console: &mut Console) -> Result<(), CliError> {
-    let log_start = partition.log_start(console)?;
-    let end = log_end::of(partition, log_start)?.end;
+/// Refuses to truncate into the part of a tiered log that exists only in remote storage.
+fn check_tiered(
+    partition: &Partition,
+    target: Offset,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let local_start = partition.log_start(console)?;
+    if target < local_start {
+        let reason = format!(
+            "the partition is tiered and offset {target} is below its local log start offset \
+             {local_start}; remote segments cannot be truncated"
+        );
+        return Err(CliError::Unsupported { path: partition.path.clone(), reason });
+    }
+    console.note(&partition.path, None, "tiered: segments already uploaded are not truncated")
+}
+
+/// Prints the changes that a real run would make.
+fn preview(
+    partition: &Partition,
+    data: &DataDir,
+    config: &LogConfig,
+    load: &LoadPlan,
+    target: Offset,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let (start, end) = (load.log_start_offset(), load.log_end_offset());
     let name = partition.path.display();
+    let mut changes = Changes::of_load(load);
+    let mut bounds = Bounds::new(config, start, end);
     if target >= end {
         console.print(format_args!("{name}: ends at offset {end}, nothing to cut\n"));
-        return Ok(());
+    } else {
+        let first = partition.logs().next().map(|(files, _)| files.base);
+        let mut truncation = Changes::default();
+        let kept = list_truncation(partition, target, &mut truncation)?;
+        let kept = kept.or(first.filter(|_| config.remote_storage()));
+        // If the log start offset is inside the deleted batch, the log ends there.
+        let left = kept.unwrap_or(target).max(start.min(target));
+        console.print(format_args!("{name}: would cut from offset {end} to {left}\n"));
+        if target <= start {
+            console.print(format_args!("  the log starts at {start}: all of its records go\n"));
+        }
+        let restarts = kept != Some(left);
+        if restarts {
+            let files = partition.logs().flat_map(|(files, _)| files.all());
+            files.for_each(|file| changes.file("delete", &file.path));
+            changes.new_segment(left);
+            changes.epochs(true);
+        } else {
+            changes.extend(truncation.lines());
+        }
+        for (offset, file) in &partition.snapshots {
+            if restarts || *offset > target {
+                changes.file("delete", &file.path);
+            }
+        }
+        if !restarts && partition.snapshots.iter().all(|(offset, _)| *offset != target) {
+            changes.add(format_args!("write {}", SegmentFileName::new(target, FileKind::Snapshot)));
+        }
+        bounds = Bounds::new(config, start.min(target), left);
     }
-    // Where the last batch that stays ends, or a segment begins behind it.
-    let (mut lines, mut kept) = (Vec::new(), None::<Offset>);
+    changes.epochs(load.epochs().clone().truncate_from_end(target.min(end)));
+    changes.extend(data.checkpoint_changes(partition, bounds));
+    changes.state_file(partition);
+    changes.print(true, console);
+    Ok(())
+}
+
+/// Lists the segment files to delete or shorten. Returns the end of the remaining batches, if any.
+fn list_truncation(
+    partition: &Partition,
+    target: Offset,
+    changes: &mut Changes,
+) -> Result<Option<Offset>, CliError> {
+    let mut kept = None::<Offset>;
     for (segment, log) in partition.logs() {
-        let path = log.path.display();
         if segment.base > target {
-            lines.push(format!("would delete {path} ({})", Bytes(log.bytes)));
+            segment.all().for_each(|file| changes.file("delete", &file.path));
             continue;
         }
         kept = kept.max(kept.map(|_| segment.base));
@@ -123,8 +194,9 @@ fn tell(partition: &Partition, target: Offset, console: &mut Console) -> Result<
         loop {
             match walk.step()? {
                 Step::Entry(head) if head.last_offset >= target => {
-                    let cut = head.position;
-                    lines.push(format!("would cut {path} from {} to {cut} bytes", log.bytes));
+                    let (path, cut) = (log.path.display(), head.position);
+                    changes.add(format_args!("cut {path} from {} to {cut} bytes", log.bytes));
+                    segment.all().skip(1).for_each(|index| changes.file("truncate", &index.path));
                     break;
                 }
                 Step::Entry(head) => kept = head.last_offset.checked_add(1),
@@ -133,14 +205,5 @@ fn tell(partition: &Partition, target: Offset, console: &mut Console) -> Result<
             }
         }
     }
-    // A log start inside the batch that goes is where the log ends then.
-    let left = kept.unwrap_or(target).max(log_start.min(target));
-    console.print(format_args!("{name}: would cut from offset {end} to {left}\n"));
-    if target <= log_start {
-        console.print(format_args!("  the log starts at {log_start}: all of its records go\n"));
-    }
-    for line in lines {
-        console.print(format_args!("  {line}\n"));
-    }
-    Ok(())
+    Ok(kept)
 }

@@ -13,7 +13,7 @@ mod txn_index;
 
 use std::fmt::Write;
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
@@ -68,6 +68,20 @@ pub(crate) fn run(args: &VerifyArgs, console: &mut Console) -> Result<(), CliErr
 pub fn verify(paths: &[PathBuf], jobs: NonZeroUsize) -> VerifySummary {
     let quiet = &mut |_: &Progress, _: Event| Ok(());
     run::check(paths, jobs, quiet).unwrap_or_default()
+}
+
+/// Returns whether a transaction index of the partition disagrees with the log.
+pub(crate) fn has_bad_txn_index(partition: &Path) -> bool {
+    let mut is_bad = false;
+    let checked = run::check(&[partition.to_path_buf()], default_jobs(), &mut |_, event| {
+        if let Event::Finding(finding) = event {
+            let is_txn_index = finding.path.extension().is_some_and(|it| it == "txnindex");
+            is_bad |= finding.kind == Kind::TxnIndexEntry
+                || (finding.kind == Kind::IndexLength && is_txn_index);
+        }
+        Ok(())
+    });
+    checked.is_ok() && is_bad
 }
 
 /// The help of all findings, for the end of `--help`.

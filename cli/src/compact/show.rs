@@ -3,9 +3,10 @@
 use alluvium_cleaner::{CleanReport, CleanedSegment, CompactionLags};
 use alluvium_log_manager::LogConfig;
 
+use crate::changes::{Changes, CheckpointChange};
 use crate::cleaning_range::{Begin, CleaningRange, End};
 use crate::console::Console;
-use crate::partition::Partition;
+use crate::partition::{Partition, SegmentFiles};
 use crate::readable::{Bytes, Count, Span};
 
 /// Says from where to where is cleaned.
@@ -110,6 +111,29 @@ pub(super) fn report(report: &CleanReport, dry_run: bool, console: &mut Console)
             "the map of keys was full before the end: clean again, or give --map-bytes\n"
         ));
     }
+}
+
+/// Lists the files and the checkpoint entry that a real run would change.
+pub(super) fn changes(
+    partition: &Partition,
+    report: &CleanReport,
+    checkpoint: Option<CheckpointChange>,
+    console: &mut Console,
+) {
+    let mut changes = Changes::default();
+    let cleaned = report.groups.iter().flat_map(|group| group.segments.iter().enumerate());
+    for (index, segment) in cleaned {
+        let files = partition.segments.iter().find(|files| files.base == segment.base_offset);
+        for file in files.into_iter().flat_map(SegmentFiles::all) {
+            changes.file(if index == 0 { "rewrite" } else { "delete" }, &file.path);
+        }
+        let snapshot = partition.snapshots.iter().find(|(at, _)| *at == segment.base_offset);
+        if let Some((_, file)) = snapshot.filter(|_| index > 0) {
+            changes.file("delete", &file.path);
+        }
+    }
+    changes.extend(checkpoint);
+    changes.print(true, console);
 }
 
 fn segment(segment: &CleanedSegment, console: &mut Console) {

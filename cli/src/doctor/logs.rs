@@ -3,7 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use alluvium_cleaner::CompactionLags;
-use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::{ConfigSource, LogConfig, Node, NodeKind};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::CheckpointKind;
 
@@ -20,16 +20,15 @@ use crate::log_file::LogFile;
 use crate::partition::{FileInfo, Partition, SegmentFiles};
 use crate::progress::Progress;
 use crate::readable::{Bytes, Span, Time};
-use crate::settings::Settings;
-use crate::topic_settings::TopicSettings;
+use crate::settings::source_of;
 use crate::walk::{Step, Walk};
 
 /// What the checks go by.
 #[derive(Debug)]
 pub(super) struct Context<'a> {
     pub(super) data: &'a DataDir,
-    pub(super) settings: &'a Settings,
-    pub(super) topics: &'a TopicSettings,
+    pub(super) node: &'a Node,
+    pub(super) is_cleaner_disabled: bool,
     pub(super) now: Timestamp,
 }
 
@@ -37,19 +36,21 @@ impl Context<'_> {
     /// The settings of a partition that is compacted, else `None`. Where nobody says how its topic
     /// is cleaned, an entry in the cleaner's checkpoint does. What is refused was named before.
     fn compacted(&self, partition: &Partition) -> Option<LogConfig> {
-        let key = partition.key()?;
-        let own = self.topics.of(key.topic());
-        let config = match own {
-            Some(own) => self.settings.of_topic_but_refused(key.topic(), own).0,
-            None => self.settings.log.clone(),
-        };
-        let is_noted = self.data.offset(CheckpointKind::Cleaner, &key).is_some();
-        let is_controllers = key.topic() == "__cluster_metadata";
-        let is_compacted = match own {
-            Some(_) => config.cleanup_policy().compacts(),
-            None => is_noted || config.cleanup_policy().compacts() && !is_controllers,
-        };
-        is_compacted.then_some(config)
+        let key = partition.key().filter(|_| !partition.is_metadata_log())?;
+        let config = self.node.config(&partition.location).config().clone();
+        let is_listed =
+            self.node.metadata_log().is_some_and(|log| log.image().topic(key.topic()).is_some());
+        let was_cleaned = self.data.offset(CheckpointKind::Cleaner, &key).is_some();
+        (config.cleanup_policy().compacts() || (was_cleaned && !is_listed)).then_some(config)
+    }
+
+    /// Returns whether the partition could be compacted without any file on this disk saying so.
+    pub(super) fn is_policy_unknown(&self, partition: &Partition) -> bool {
+        let topic = self.node.config(&partition.location);
+        (topic.unknown().is_some() || self.node.kind() == NodeKind::ZooKeeper)
+            && source_of(&topic, "cleanup.policy") != ConfigSource::Override
+            && !partition.is_metadata_log()
+            && self.compacted(partition).is_none()
     }
 }
 
@@ -125,7 +126,10 @@ pub(super) fn check(
             );
         }
     }
-    if let Some(config) = compacted {
+    if compacted.is_some() && context.is_cleaner_disabled {
+        let text = "the topic is compacted, but the broker config disables the log cleaner";
+        add(Pitfall::StuckCleaner, text.to_owned());
+    } else if let Some(config) = compacted {
         let range = CleaningRange::if_known(partition, log_start, &ends, console)?;
         if let (Some(range), Some(active)) = (range, activity(partition)) {
             check_cleaner(partition, range, &config, active, &mut add);
@@ -286,14 +290,15 @@ fn cleanable<'a>(
     partition: &'a Partition,
     range: &CleaningRange,
 ) -> impl Iterator<Item = (&'a SegmentFiles, &'a FileInfo)> {
-    let bases = range.first_dirty..range.first_uncleanable;
+    let floor =
+        partition.logs().map(|(files, _)| files.base).rfind(|base| *base <= range.first_dirty);
+    let bases = floor.unwrap_or(range.first_dirty)..range.first_uncleanable;
     partition.logs().filter(move |(files, _)| bases.contains(&files.base))
 }
 
 /// When the broker last did something in the log directory: a stopped one keeps nobody waiting.
 fn activity(partition: &Partition) -> Option<Timestamp> {
-    let absolute = std::fs::canonicalize(&partition.path).ok()?;
-    let log_dir = absolute.parent()?;
+    let log_dir = partition.location.log_dir();
     CheckpointKind::ALL
         .iter()
         .map(|kind| log_dir.join(kind.file_name()))

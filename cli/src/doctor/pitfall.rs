@@ -32,89 +32,96 @@ macro_rules! pitfalls {
 
 pitfalls! {
     Atime "atime"
-        "Without noatime a read of a file also writes its inode: consumers cause writes, and the \
-         active segment, which changes all the time, pays under relatime too."
-        "Mount the disk with noatime, in /etc/fstab for good. Nothing in a log directory looks at \
-         access times."
+        "Without noatime, reading a file also writes its inode. relatime does not help the active \
+         segment, which changes constantly."
+        "Mount the disk with noatime and add the option to /etc/fstab. Kafka does not use access \
+         times."
     Barriers "barriers"
-        "The file system does not make the disk write its cache at a sync. What a flush reported \
-         as durable can be lost in a power cut, in any order."
-        "Take the option out of /etc/fstab. Only a disk whose write cache survives a power cut may \
-         go without barriers."
+        "Without write barriers, fsync does not flush the disk's cache. A power failure can lose \
+         data that was reported as durable."
+        "Remove the mount option, unless the disk's write cache survives a power failure."
     FileSystem "file-system"
-        "Logs want a local file system that keeps names and data in order over a crash, locks \
-         files and maps them. ext4 and XFS are the ones that brokers are run on everywhere."
-        "Move the log directory to ext4 or XFS on a local disk. Replication between brokers, not \
-         the file system, makes the data safe."
+        "Kafka relies on a local file system for crash consistency, file locks and memory \
+         mapping. ext4 and XFS are the widely tested choices."
+        "Move the log directory to ext4 or XFS on a local disk. Use replication for redundancy."
     ParityRaid "parity-raid"
-        "With RAID 4, 5 or 6 each small write reads and writes parity as well, and a rebuild takes \
-         most of what the disks can do."
-        "Use RAID 10, or give the broker the single disks as several log.dirs and let replicas do \
-         the rest."
+        "On RAID 4, 5 and 6, each small write also reads and writes parity, and a rebuild \
+         consumes most of the I/O capacity."
+        "Use RAID 10, or list the individual disks in log.dirs and rely on replication."
     Rotational "rotational"
-        "Each partition is one sequential stream, many of them on one disk are seeks: a rotating \
-         disk does about a hundred in a second."
-        "Use flash, or keep few partitions with large batches on each disk and catch-up consumers \
-         away from it. A virtual disk may claim to rotate: then pass --ignore rotational."
+        "Many partitions on one disk turn sequential I/O into seeks. A hard disk manages about \
+         100 seeks per second."
+        "Use SSDs, or keep few partitions with large batches on each disk. If a virtual disk only \
+         claims to be rotational, pass --ignore rotational."
     FreeSpace "free-space"
-        "A full disk takes the whole log directory offline, and the partitions with it. Cleaning \
-         needs room for a copy of the segments that it merges before it frees the old ones."
-        "Lower retention.bytes or retention.ms for the largest topics, move partitions away, or \
-         add space. alluvium retain --dry-run says what a setting would free."
+        "A full disk takes the whole log directory offline. Compaction also needs room for a copy \
+         of the segments that it merges."
+        "Add space, move partitions, or lower retention for the largest topics. With the broker \
+         stopped, `alluvium retain --set retention.bytes=BYTES PARTITION` frees space even on a \
+         full disk; preview it with --dry-run."
     Descriptors "descriptors"
-        "A broker keeps the log of every segment open, and a socket for every client. At the limit \
-         it can neither roll a segment nor take a connection."
-        "Raise LimitNOFILE of the service, or ulimit -n, to 100000 or more. Fewer, larger segments \
-         need fewer descriptors."
+        "A broker holds a file descriptor for every segment and connection. At the limit it \
+         cannot roll segments or accept connections."
+        "Raise the service's LimitNOFILE, or ulimit -n, to at least 100000. Larger segments need \
+         fewer descriptors."
     Maps "maps"
-        "A broker maps two index files for every segment. At vm.max_map_count a roll or a start \
-         fails with `Map failed`, as if memory were out."
-        "Raise it: sysctl -w vm.max_map_count=262144, and in /etc/sysctl.d for good. Fewer, larger \
-         segments need fewer maps."
+        "A broker maps two index files per segment. At vm.max_map_count, a roll or startup fails \
+         with `Map failed`."
+        "Run sysctl -w vm.max_map_count=262144 and add the setting to /etc/sysctl.d. Larger \
+         segments need fewer mappings."
     FlushEveryMessage "flush-every-message"
-        "flush.messages=1 syncs the disk in every append: throughput falls to what the disk syncs \
-         in a second. Replicas on other machines already keep what one machine loses."
-        "Leave flush.messages and flush.ms at their defaults, and use acks=all with \
+        "flush.messages=1 calls fsync on every append, which limits throughput to the disk's \
+         fsync rate."
+        "Leave flush.messages and flush.ms at their defaults. For durability, use acks=all with \
          min.insync.replicas=2."
     TinySegments "tiny-segments"
-        "Every segment costs a descriptor, two maps, and work at each start, retention and \
-         cleaning. Small ones come of a small segment.bytes or segment.ms, and of record times \
-         that jump."
-        "Raise segment.bytes and segment.ms; on topics with old record times see \
-         out-of-order-timestamps. Existing segments go with retention."
+        "Each segment costs a file descriptor, two mappings, and time at startup. Small segments \
+         result from a low segment.bytes or segment.ms, or from erratic timestamps."
+        "Raise segment.bytes and segment.ms, and check for out-of-order-timestamps. Retention \
+         deletes the existing segments over time."
     LargeCompactedSegments "large-compacted-segments"
-        "The active segment is never cleaned. With the default of 1 GiB or a week, old values and \
-         deleted keys stay that long, and readers of the whole topic read them all."
-        "Set segment.bytes to about 100 MiB, as Kafka does for its own compacted topics, or \
-         max.compaction.lag.ms to what the topic may lag."
+        "The active segment is never compacted. With the defaults of 1 GiB and 7 days, old values \
+         and deleted keys remain that long."
+        "Set segment.bytes to about 100 MiB, as Kafka does for its internal topics, or set \
+         max.compaction.lag.ms to a day or less."
     RetentionBelowRoll "retention-below-roll"
-        "Only whole segments go, and the active one takes records until it rolls: with \
-         retention.ms below segment.ms records stay for up to segment.ms plus retention.ms."
-        "Set segment.ms to a fraction of retention.ms, at most a half."
+        "Retention deletes whole segments, so records can remain for segment.ms plus \
+         retention.ms."
+        "Set segment.ms to at most half of retention.ms."
     OutOfOrderTimestamps "out-of-order-timestamps"
-        "A segment is as old as its newest record. One late time holds the segment and all behind \
-         it back from retention; old times among new ones make segments roll early; a look-up by \
-         time goes by the first record that is late enough."
-        "Correct the producers' clocks, or set message.timestamp.type=LogAppendTime. alluvium \
-         retain --dry-run --explain names the segments that are held back."
+        "Retention uses a segment's largest timestamp, so one high timestamp delays the deletion \
+         of that segment and all later ones. Old timestamps cause early rolls. Both skew lookups \
+         by time."
+        "Fix the producers' clocks, or set message.timestamp.type=LogAppendTime. The finding \
+         remains until retention deletes the affected segments."
     FutureTimestamps "future-timestamps"
-        "Retention by time keeps a segment until its newest record is old enough: with a time in \
-         the future that is later than anybody expects, and later segments wait for it."
-        "Set message.timestamp.after.max.ms so that such records are refused. Those that are there \
-         go by retention.bytes, or by kafka-delete-records."
+        "A future timestamp blocks time-based retention for its segment and all later ones."
+        "Set message.timestamp.after.max.ms to reject such records. Remove existing ones with \
+         retention.bytes or kafka-delete-records.sh."
     StuckCleaner "stuck-cleaner"
-        "A compacted partition is dirtier than min.cleanable.dirty.ratio allows, or later than \
-         max.compaction.lag.ms, and has been for more than a day while the broker ran: the \
-         cleaner's thread has died, the partition is marked uncleanable, or its checkpoint points \
-         outside the log."
-        "Look for the partition in log-cleaner.log. alluvium verify finds damage that stops the \
-         cleaner, alluvium compact --dry-run --explain what bounds it; after the repair, or with \
-         the broker stopped, alluvium compact cleans."
+        "A compacted partition has exceeded min.cleanable.dirty.ratio or max.compaction.lag.ms \
+         for over a day of broker activity, or cannot be cleaned. The cleaner is disabled or \
+         dead, has marked the partition uncleanable, or has an invalid checkpoint."
+        "Make sure that the cleaner is enabled, and search log-cleaner.log for the partition. \
+         Check for corruption with `alluvium verify PARTITION`. Then restart the broker, or stop \
+         it and run `alluvium compact PARTITION`."
     HangingTransaction "hanging-transaction"
-        "A transaction that its producer never ended holds back read_committed consumers, and the \
-         cleaner, at its first offset."
-        "End it with kafka-transactions.sh abort. alluvium producers --open names the producer."
+        "An open transaction blocks read_committed consumers and the log cleaner at its first \
+         offset."
+        "Find the producer with `alluvium producers --open PARTITION`, then end the transaction \
+         with kafka-transactions.sh abort."
     MisspelledSetting "misspelled-setting"
-        "A broker passes over keys that it does not know, so a misspelled setting has its default."
+        "Kafka ignores unknown keys, so a misspelled config keeps its default."
         "Correct the key in the file."
+    ForeignOwner "foreign-owner"
+        "Files belong to another user than the broker, typically after a copy or repair as root. \
+         Kafka takes the log directory offline if it cannot write them."
+        "Stop the broker and run chown -R -L with the broker's user and group on the log \
+         directory."
+    Quarantine "quarantine"
+        "Recovery removed valid batches from the log and kept them in quarantine files. Consumers \
+         cannot read these records, and retention never deletes the files."
+        "If another replica has the records, delete the quarantine-*.bin files. Otherwise stop \
+         the broker, run `alluvium salvage PARTITION OUT` and replace the partition with OUT. \
+         Keep the original if salvage reports skipped files."
 }

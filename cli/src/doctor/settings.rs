@@ -2,76 +2,84 @@
 
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::{ConfigSource, LogConfig, Node, ServerProperties};
 
 use super::Finding;
 use super::pitfall::Pitfall;
 use crate::console::Console;
 use crate::error::CliError;
 use crate::readable::{Bytes, Span};
-use crate::settings::Settings;
-use crate::topic_settings::TopicSettings;
+use crate::settings::{TopicArgs, source_of};
 
-/// Checks the settings of the broker: those `given`, in `file` or on the command line, and those
-/// that the cluster has besides.
-pub(super) fn check(file: &Path, given: &Settings, settings: &Settings) -> Vec<Finding> {
-    let of_given = check_log(file, &given.log);
-    let mut found = check_log(Path::new("the broker's settings in the cluster"), &settings.log);
-    for finding in &mut found {
-        if is_in(&of_given, finding) {
-            finding.subject = file.to_path_buf();
-        }
-    }
-    for key in &given.misspelled {
-        let (key, nearest) = (&key.key, key.nearest);
-        let text = format!("{key}: did you mean {nearest}?");
-        found.push(Finding::new(Pitfall::MisspelledSetting, file, text));
-    }
-    found
-}
-
-/// Checks what topics set themselves, if it is another pitfall than the broker's. What is refused
-/// is named, and does not count.
-pub(super) fn check_topics(
-    topics: &TopicSettings,
-    settings: &Settings,
+/// Checks the broker defaults and each topic's overrides. Invalid values are reported and skipped.
+pub(super) fn check(
+    args: &TopicArgs,
+    node: &Node,
     console: &mut Console,
 ) -> Result<Vec<Finding>, CliError> {
-    let of_broker = check_log(Path::new(""), &settings.log);
+    node.errors().iter().try_for_each(|error| console.failure(&args.invalid(error, "")))?;
+    let file = args.file().unwrap_or_else(|| Path::new("the settings"));
+    let defaults = node.topic_config("");
+    let is_dynamic = |key: &&str| {
+        matches!(
+            source_of(&defaults, key),
+            ConfigSource::DynamicBroker | ConfigSource::DynamicCluster
+        )
+    };
     let mut found = Vec::new();
-    for (topic, own) in topics.iter().filter(|(_, own)| !own.is_empty()) {
-        let subject = PathBuf::from(format!("topic {topic}"));
-        let (log, refused) = settings.of_topic_but_refused(topic, own);
-        refused.iter().try_for_each(|error| console.failure(error))?;
-        let of_topic = check_log(&subject, &log).into_iter();
-        found.extend(of_topic.filter(|finding| !is_in(&of_broker, finding)));
+    check_log(defaults.config(), |pitfall, keys, text| {
+        let dynamic = Path::new("the broker's settings in the cluster");
+        let subject = if keys.iter().any(is_dynamic) { dynamic } else { file };
+        found.push(Finding::new(pitfall, subject, text));
+    });
+    let inherited = found.len();
+    for key in node.misspelled() {
+        let text = format!("{}: did you mean {}?", key.key, key.nearest);
+        found.push(Finding::new(Pitfall::MisspelledSetting, file, text));
+    }
+    for topic in node.metadata_log().into_iter().flat_map(|log| log.image().topics()) {
+        let config = node.topic_config(topic.name());
+        for error in config.errors() {
+            console.failure(&args.invalid(error, topic.name()))?;
+        }
+        let subject = PathBuf::from(format!("topic {}", topic.name()));
+        check_log(config.config(), |pitfall, _, text| {
+            if found[..inherited].iter().all(|finding| finding.text != text) {
+                found.push(Finding::new(pitfall, &subject, text));
+            }
+        });
     }
     Ok(found)
 }
 
-/// Whether this was found elsewhere too.
-fn is_in(others: &[Finding], finding: &Finding) -> bool {
-    others.iter().any(|other| other.text == finding.text)
+/// Returns whether the `--config` file turns the log cleaner off.
+pub(super) fn is_cleaner_disabled(args: &TopicArgs) -> Result<bool, CliError> {
+    let Some(file) = args.file().map(ServerProperties::read).transpose()? else { return Ok(false) };
+    let is = |key, off| file.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case(off));
+    Ok(is("log.cleaner.enable", "false") || is("log.cleaner.threads", "0"))
 }
 
-fn check_log(subject: &Path, log: &LogConfig) -> Vec<Finding> {
-    let mut found = Vec::new();
-    let mut add = |pitfall, text: String| found.push(Finding::new(pitfall, subject, text));
+/// Calls `add` for each pitfall in `log`, with the keys that cause it.
+fn check_log(log: &LogConfig, mut add: impl FnMut(Pitfall, &[&str], String)) {
     if log.flush_messages() == 1 {
-        add(Pitfall::FlushEveryMessage, "flush.messages is 1".to_owned());
+        add(Pitfall::FlushEveryMessage, &["flush.messages"], "flush.messages is 1".to_owned());
     }
     let bytes = log.roll_bytes().into();
     if bytes < TINY_SETTING_BYTES {
-        add(Pitfall::TinySegments, format!("segment.bytes is {bytes}, {}", Bytes(bytes)));
+        add(
+            Pitfall::TinySegments,
+            &["segment.bytes"],
+            format!("segment.bytes is {bytes}, {}", Bytes(bytes)),
+        );
     }
     if log.roll_ms() < TINY_SETTING_MS {
         let (ms, span) = (log.roll_ms(), Span(log.roll_ms()));
-        add(Pitfall::TinySegments, format!("segments roll after {ms} ms, {span}"));
+        add(Pitfall::TinySegments, &["segment.ms"], format!("segments roll after {ms} ms, {span}"));
     }
     let policy = log.cleanup_policy();
     if policy.compacts() && bytes >= LARGE_BYTES && log.roll_ms() > LARGE_MS {
         let text = format!("cleanup.policy has compact, and segment.bytes is {bytes}");
-        add(Pitfall::LargeCompactedSegments, text);
+        add(Pitfall::LargeCompactedSegments, &["cleanup.policy", "segment.bytes"], text);
     }
     if let Some(keep_ms) = log.retention_ms()
         && policy.deletes()
@@ -81,13 +89,13 @@ fn check_log(subject: &Path, log: &LogConfig) -> Vec<Finding> {
         let (roll_ms, most) = (log.roll_ms(), Span(log.roll_ms().saturating_add(keep_ms)));
         add(
             Pitfall::RetentionBelowRoll,
+            &["retention.ms", "segment.ms"],
             format!(
                 "retention.ms is {keep_ms} ({keep}), segment.ms {roll_ms} ({roll}): records stay \
                  for up to {most}"
             ),
         );
     }
-    found
 }
 
 /// Segments of a compacted topic that are as large as the default.

@@ -75,6 +75,7 @@ pub(crate) fn run(
         match partition(dir, options, console) {
             Err(
                 error @ (CliError::Io { .. }
+                | CliError::Node(_)
                 | CliError::File { .. }
                 | CliError::NotAFile { .. }
                 | CliError::NotAPartition { .. }),

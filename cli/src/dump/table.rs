@@ -5,6 +5,8 @@ mod log;
 
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::{LogState, StoredConfig};
+use alluvium_recovery::QuarantineName;
 use alluvium_segment::SegmentFileName;
 use clap::Args;
 
@@ -52,6 +54,7 @@ pub(crate) fn run(
         match dump(path, options, console) {
             Err(
                 error @ (CliError::Io { .. }
+                | CliError::Node(_)
                 | CliError::NotAPartition { .. }
                 | CliError::NotKafka { .. }),
             ) => console.failure(&error)?,
@@ -84,6 +87,9 @@ fn dump_file(path: &Path, options: &Options, console: &mut Console) -> Result<()
         Some("timeindex") => index::times(&file, console),
         Some("txnindex") => index::transactions(&file, console),
         Some("snapshot") => index::producers(&file, console),
+        _ if path.file_name().and_then(|name| QuarantineName::parse(name.to_str()?)).is_some() => {
+            log::dump(&file, options, console)
+        }
         _ if is_of_kafka(path) => {
             console.note(path, None, "neither log, index nor snapshot: not shown")
         }
@@ -94,5 +100,7 @@ fn dump_file(path: &Path, options: &Options, console: &mut Console) -> Result<()
 /// Whether a file that has no table may come along with `DIR/*`.
 fn is_of_kafka(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    is_small_file(name) || SegmentFileName::parse(name).is_some()
+    is_small_file(name)
+        || [LogState::FILE_NAME, StoredConfig::FILE_NAME].contains(&name)
+        || SegmentFileName::parse(name).is_some()
 }

@@ -1,17 +1,28 @@
 //! What `retain` says.
 
-use alluvium_log_manager::{RetentionFinding, RetentionRule, RetentionVerdict, SegmentFate};
+use std::collections::BTreeMap;
+
+use alluvium_log_manager::{Node, RetentionFinding, RetentionRule, RetentionVerdict, SegmentFate};
 use alluvium_record_format::{Offset, Timestamp};
 use serde_json::{Value, json};
 
-use super::{Decision, Policy, RetainArgs};
+use super::rules::Exemption;
+use super::{Decision, RetainArgs};
 use crate::console::Console;
 use crate::readable::{Bytes, Count, Span, Time};
 
 /// Prints what goes, and why the rest stays.
-pub(super) fn decision(decision: &Decision<'_>, args: &RetainArgs, console: &mut Console) {
+pub(super) fn decision(
+    decision: &Decision<'_>,
+    node: &Node,
+    args: &RetainArgs,
+    console: &mut Console,
+) {
+    let topic = decision.partition.topic();
+    let log = node.metadata_log().filter(|log| log.image().topic(topic).is_some());
+    let own = log.map(|log| log.image().topic_configs(topic));
     if args.json {
-        return console.print(format_args!("{}\n", object(decision, args.dry_run)));
+        return console.print(format_args!("{}\n", object(decision, own, args.dry_run)));
     }
     let (count, bytes) = dropped(decision);
     let name = decision.partition.path.display();
@@ -21,26 +32,28 @@ pub(super) fn decision(decision: &Decision<'_>, args: &RetainArgs, console: &mut
         (0, _) => console.print(format_args!("all stay\n")),
         (_, dry) => {
             let verb = if dry { "would drop" } else { "dropped" };
-            let from = new_start(decision);
+            let from = decision.new_start();
             let bytes = Bytes(bytes);
             console.print(format_args!("{verb} {count} with {bytes}; log start {from}\n"));
         }
     }
-    match decision.policy {
-        Policy::Given => {}
-        Policy::Topic if !args.explain => {}
-        Policy::Topic => {
+    match decision.rules.exemption {
+        Some(Exemption::Tiered) => console.print(format_args!(
+            "  tiered: retention is left to the broker, which knows what has been uploaded\n"
+        )),
+        None if !args.explain || own.is_none() => {}
+        None => {
             console.print(format_args!("  set at the topic:"));
-            let own = decision.own.into_iter().flatten();
+            let own = own.into_iter().flatten();
             let texts: Vec<_> = own.map(|(key, value)| format!(" {key}={value}")).collect();
             let texts = if texts.is_empty() { " nothing".to_owned() } else { texts.join(",") };
             console.print(format_args!("{texts}\n"));
         }
-        Policy::InCheckpoint => console.print(format_args!(
+        Some(Exemption::InCheckpoint) => console.print(format_args!(
             "  taken for compacted: cleaner-offset-checkpoint lists it (--set cleanup.policy=... \
              says otherwise)\n"
         )),
-        Policy::Internal => console.print(format_args!(
+        Some(Exemption::Internal) => console.print(format_args!(
             "  taken for compacted: a topic of Kafka's own (--set cleanup.policy=... says \
              otherwise)\n"
         )),
@@ -49,6 +62,9 @@ pub(super) fn decision(decision: &Decision<'_>, args: &RetainArgs, console: &mut
         if args.explain || segment.dropped_by().is_some() {
             fate(segment, decision, args, console);
         }
+    }
+    if args.dry_run {
+        decision.changes.print(true, console);
     }
 }
 
@@ -128,15 +144,7 @@ fn dropped(decision: &Decision<'_>) -> (usize, u64) {
     (decision.plan.dropped().count(), bytes)
 }
 
-/// Where the log starts once the segments are gone.
-fn new_start(decision: &Decision<'_>) -> Offset {
-    let (count, _) = dropped(decision);
-    let first = decision.plan.segments.get(count);
-    let base = first.map_or(decision.state.log_end_offset, |fate| fate.base_offset);
-    base.max(decision.state.log_start_offset)
-}
-
-fn object(decision: &Decision<'_>, dry_run: bool) -> Value {
+fn object(decision: &Decision<'_>, own: Option<&BTreeMap<String, String>>, dry_run: bool) -> Value {
     let (count, bytes) = dropped(decision);
     let segments: Vec<_> = decision
         .plan
@@ -168,12 +176,13 @@ fn object(decision: &Decision<'_>, dry_run: bool) -> Value {
     json!({
         "partition": decision.partition.path.display().to_string(), "dry_run": dry_run,
         "log_start_offset": decision.state.log_start_offset.get(),
-        "new_log_start_offset": new_start(decision).get(),
+        "new_log_start_offset": decision.new_start().get(),
         "log_end_offset": decision.state.log_end_offset.get(),
         "high_watermark": decision.state.high_watermark.get(),
         "taken_for_compacted":
-            matches!(decision.policy, Policy::InCheckpoint | Policy::Internal),
-        "topic_settings": decision.own,
+            matches!(decision.rules.exemption, Some(Exemption::InCheckpoint | Exemption::Internal)),
+        "topic_settings": own, "changes": decision.changes.lines(),
+        "tiered": decision.rules.exemption == Some(Exemption::Tiered),
         "dropped_segments": count, "dropped_bytes": bytes, "segments": segments,
     })
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::Path;
 
+use alluvium_log_manager::MetadataLog;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
     CheckpointKind, FileError, MetaProperties, OffsetCheckpoint, PartitionMetadata, TopicPartition,
@@ -25,6 +26,9 @@ pub(super) fn partition(
     findings: &mut Findings,
 ) -> Result<(), CliError> {
     names(partition, findings);
+    if partition.is_metadata_log() {
+        metadata_log(&partition.path, findings);
+    }
     for (offset, file) in &partition.snapshots {
         named(read_snapshot(&Io::new(), &file.path), Kind::Snapshot, findings)?;
         if *offset > end && end.get() > 0 {
@@ -34,6 +38,28 @@ pub(super) fn partition(
     }
     named(PartitionMetadata::read(&Io::new(), &partition.path), Kind::Metadata, findings)?;
     epochs(&partition.path, end, findings)
+}
+
+/// Checks that the latest snapshot and the log together yield a complete metadata image.
+fn metadata_log(dir: &Path, findings: &mut Findings) {
+    for problem in MetadataLog::read(dir).problems() {
+        // Corrupt batches in segments have their own findings.
+        let is_in_segment = problem.path().extension().is_some_and(|suffix| suffix == "log");
+        if !is_in_segment || problem.corruption().is_none() {
+            findings.add(Kind::MetadataLog, problem.path(), None, problem);
+        }
+    }
+}
+
+/// Checks that `meta.properties` identifies a node, and exists next to a metadata log.
+fn meta_properties(dir: &Path, findings: &mut Findings) -> Result<(), CliError> {
+    let detail = match named(MetaProperties::read(&Io::new(), dir), Kind::Metadata, findings)? {
+        Some(Some(meta)) if meta.node_id.is_none() => "the file is empty or has no node ID",
+        Some(None) if dir.join("__cluster_metadata-0").is_dir() => "the file is missing",
+        _ => return Ok(()),
+    };
+    findings.add(Kind::Metadata, &dir.join(MetaProperties::FILE_NAME), None, detail);
+    Ok(())
 }
 
 /// Names of files, and segments that lack some.
@@ -108,7 +134,7 @@ fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), CliErr
 
 /// Checks the files of a log directory against its partitions.
 pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Result<(), CliError> {
-    named(MetaProperties::read(&Io::new(), dir), Kind::Metadata, findings)?;
+    meta_properties(dir, findings)?;
     for kind in CheckpointKind::ALL {
         let read = match OffsetCheckpoint::read(&Io::new(), kind, dir) {
             Err(error) if error.is_not_found() => continue,
@@ -139,9 +165,8 @@ pub(super) fn above(
     end: Offset,
     findings: &mut Findings,
 ) -> Result<(), CliError> {
-    let absolute = std::fs::canonicalize(&partition.path);
-    let absolute = absolute.map_err(CliError::io("open", &partition.path))?;
-    let (Some(key), Some(dir)) = (partition.key(), absolute.parent()) else { return Ok(()) };
+    let Some(key) = partition.key() else { return Ok(()) };
+    let dir = partition.location.log_dir();
     for kind in CheckpointKind::ALL {
         // The checkpoints themselves are not what was asked about.
         let Ok(checkpoint) = OffsetCheckpoint::read(&Io::new(), kind, dir) else { continue };
@@ -175,7 +200,7 @@ pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), CliError>
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match name {
         "meta.properties" => {
-            named(MetaProperties::read(&Io::new(), dir), Kind::Metadata, findings)?;
+            meta_properties(dir, findings)?;
         }
         "partition.metadata" => {
             named(PartitionMetadata::read(&Io::new(), dir), Kind::Metadata, findings)?;

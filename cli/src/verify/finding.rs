@@ -23,7 +23,7 @@ impl Severity {
 
 /// Declares the kinds: variant, code, severity, meaning, advice.
 macro_rules! kinds {
-    ($($variant:ident $code:literal $severity:ident $meaning:literal $advice:literal)*) => {
+    ($($variant:ident $code:literal $severity:ident $meaning:literal $advice:tt)*) => {
         /// What is wrong.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Kind { $($variant),* }
@@ -54,126 +54,142 @@ macro_rules! kinds {
     };
 }
 
+const SALVAGE: &str = "Stop the broker and restore the partition from another replica. Without one, run `alluvium \
+     salvage PARTITION OUT`, replace the partition with OUT, then run `alluvium recover \
+     PARTITION`.";
+const FIX_PRODUCER: &str = "Fix the producer that wrote the batch. To remove the batch, stop the broker, run `alluvium \
+     salvage PARTITION OUT`, replace the partition with OUT, then run `alluvium recover \
+     PARTITION`.";
+const REINDEX: &str = "Stop the broker and run `alluvium reindex PARTITION`.";
+const OPTIONAL_REINDEX: &str =
+    "No action is needed. `alluvium reindex PARTITION` rewrites the index.";
+const AT_STARTUP: &str =
+    "No action is needed. Broker startup or `alluvium recover PARTITION` removes it.";
+const NO_ACTION: &str = "No action is needed.";
+
 kinds! {
     BatchBroken "batch-broken" Damage
-        "At this byte a batch should begin, but its length or magic cannot be."
-        "Take the segment from another replica. Without one, recovery cuts the log here and all \
-         later offsets are lost."
+        "A batch should start at this position, but its length or magic byte is invalid."
+        SALVAGE
     TornTail "torn-tail" Damage
-        "The file ends inside a batch, as a crash in the middle of a write leaves it."
-        "Start the broker without the clean-shutdown marker: recovery cuts the tail. The records \
-         in it were not acknowledged by all replicas unless this one was alone."
+        "The file ends in the middle of a batch, typically after a crash during a write."
+        "Stop the broker and run `alluvium recover PARTITION` to truncate the tail. If the file \
+         is not the last segment, follow the remedy for batch-broken instead."
     ZeroTail "zero-tail" Damage
-        "Zeros follow the last batch: a preallocated file that was not trimmed, or blocks that \
-         a power loss kept from the disk."
-        "Nothing, if the broker is running with preallocate=true. Else start it without the \
-         clean-shutdown marker: recovery cuts the zeros."
+        "Zeros follow the last batch: untrimmed preallocation, or blocks lost in a power failure."
+        "Expected on a running broker with preallocate=true. Otherwise stop the broker and run \
+         `alluvium recover PARTITION`. If the file is not the last segment, follow the remedy for \
+         batch-broken instead."
     BatchCrc "batch-crc" Damage
-        "The bytes of a batch do not match its checksum: they changed after they were written."
-        "Take the segment from another replica, and check the disk. Consumers fail at these \
-         offsets."
+        "A batch does not match its checksum, so it changed after it was written. Consumers fail \
+         at these offsets. The disk may be failing."
+        SALVAGE
     BatchPayload "batch-payload" Damage
-        "The checksum is right, but the records cannot be decompressed or read: the batch was \
-         broken before it was written."
-        "Look for the client that wrote it. Consumers fail at these offsets and have to seek \
-         behind them."
+        "The checksum is valid, but the records cannot be decompressed or parsed: the producer \
+         sent a malformed batch. Consumers must seek past it."
+        FIX_PRODUCER
     BatchCount "batch-count" Damage
-        "A batch counts no record and holds a payload. Readers pass over it: what is in it is \
-         lost to them, without an error."
-        "Look for the client that wrote it, or take the segment from another replica."
+        "A batch has a payload but a record count of 0. Consumers silently skip it."
+        FIX_PRODUCER
     RecordOffsets "record-offsets" Note
-        "Records whose offsets fall, repeat or leave the range of their batch. Kafka accepts \
-         that from clients when a batch is not compressed."
-        "Nothing; look at the client that wrote it."
+        "Record offsets decrease, repeat or leave the range of their batch. Kafka accepts this \
+         from producers in uncompressed batches."
+        NO_ACTION
     BatchOrder "batch-order" Damage
-        "The offsets of a batch overlap those of the one before or of a neighbour segment, or \
-         lie outside the range of the segment. The base offset has no checksum."
-        "Take the segment from another replica."
+        "A batch overlaps the previous batch or is outside its segment's offset range. The \
+         checksum does not cover the base offset."
+        SALVAGE
     BatchEpoch "batch-epoch" Damage
-        "The leader epoch of a batch is below the one before, or not the one that \
-         leader-epoch-checkpoint gives for its offset. The epoch has no checksum."
-        "Take the segment from another replica; if only the checkpoint is wrong, delete it, and \
-         recovery rebuilds it."
+        "A batch's leader epoch decreases or contradicts leader-epoch-checkpoint. The checksum \
+         does not cover the epoch."
+        SALVAGE
     ControlRecord "control-record" Damage
-        "A control batch whose record is no control record."
-        "Take the segment from another replica."
+        "A control batch holds an invalid control record."
+        SALVAGE
     SegmentSize "segment-size" Damage
-        "A segment file of more than 2 GiB. Kafka cannot open it."
-        "Take the segment from another replica."
+        "A segment is larger than 2 GiB. Kafka cannot open it."
+        "Stop the broker and restore the partition from another replica."
     IndexEntry "index-entry" Damage
-        "An entry of the offset index does not name a batch and its last offset."
-        "Delete the .index file while the broker is stopped, and the clean-shutdown marker with \
-         it: recovery rebuilds the index from the log."
+        "An offset index entry does not match the position and last offset of a batch."
+        REINDEX
     IndexOld "index-old-style" Note
-        "Entries of the offset index name the last offset of a later batch, as brokers before \
-         4.1 wrote them. Look-ups work."
-        "Nothing."
+        "Index entries follow the convention of brokers before Kafka 4.1. Lookups work."
+        OPTIONAL_REINDEX
     IndexLength "index-length" Damage
-        "The file does not hold whole entries."
-        "As for index-entry."
+        "The size of an index is not a multiple of its entry size, or exceeds any valid index."
+        REINDEX
     IndexPadding "index-padding" Note
-        "An index of a sealed segment still has its zero padding. Look-ups work but are slow."
-        "Nothing; recovery trims it."
+        "An index of a sealed segment still has its zero padding. Lookups work but are slower."
+        OPTIONAL_REINDEX
     IndexMissing "index-missing" Note
-        "A segment without offset or time index."
-        "Nothing; the broker rebuilds it at its next start."
+        "A segment has no offset index or no time index. Kafka rebuilds a missing offset index at \
+         startup."
+        REINDEX
     IndexOrphan "index-orphan" Note
-        "An index file without the log of its segment."
-        "Nothing; the broker deletes it at its next start."
+        "An index has no matching .log file."
+        AT_STARTUP
     TimeIndexEntry "time-index-entry" Damage
-        "An entry of the time index does not name the batch that first reached its timestamp."
-        "Delete the .timeindex file while the broker is stopped, and the clean-shutdown marker \
-         with it: recovery rebuilds the index from the log."
+        "A time index entry does not point to the first batch that reached its timestamp."
+        REINDEX
     TimeIndexEnd "time-index-end" Damage
         "The time index of a sealed segment does not end with the segment's largest timestamp. \
-         Retention and look-ups by time take its last entry for that."
-        "As for time-index-entry."
+         Retention and lookups by time rely on that entry."
+        REINDEX
     TxnIndexEntry "txn-index-entry" Damage
-        "An entry of the transaction index does not match the log, or a transaction that was \
-         aborted has none: read_committed consumers would see its records."
-        "Stop the broker, delete the .txnindex file and the clean-shutdown marker: recovery \
-         rebuilds it."
+        "A transaction index entry is wrong or missing, so read_committed consumers may see \
+         aborted records."
+        "Stop the broker and run `alluvium reindex PARTITION`. Do not delete the .txnindex file: \
+         Kafka does not rebuild it, and aborted records become visible."
     Snapshot "snapshot" Damage
-        "A producer snapshot that cannot be read. Kafka falls back to the one before it."
-        "Delete it while the broker is stopped; it is rebuilt from the log."
+        "A producer snapshot is corrupt. Kafka falls back to the previous one."
+        "Stop the broker, delete the file, then run `alluvium recover PARTITION` to rebuild the \
+         producer state."
     SnapshotAhead "snapshot-ahead" Note
-        "A producer snapshot beyond the end of the log."
-        "Nothing; the broker deletes it at its next start."
+        "A producer snapshot is past the log end offset."
+        AT_STARTUP
     EpochFile "epoch-file" Damage
-        "leader-epoch-checkpoint cannot be read, or its epochs or offsets do not rise."
-        "Delete it while the broker is stopped, and the clean-shutdown marker with it: recovery \
-         rebuilds it from the log."
+        "leader-epoch-checkpoint is corrupt, or its epochs or offsets are out of order."
+        "Stop the broker, delete the file, then run `alluvium recover PARTITION` to rebuild it. \
+         For a tiered partition, copy the file from another replica instead."
     EpochAhead "epoch-ahead" Note
-        "leader-epoch-checkpoint names an epoch that begins beyond the end of the log."
-        "Nothing; the broker cuts it off at its next start."
+        "leader-epoch-checkpoint lists an epoch that starts past the log end offset."
+        AT_STARTUP
     Metadata "metadata" Damage
-        "partition.metadata or meta.properties cannot be read. The broker does not start on it."
-        "Write it anew: topic ids are shown by kafka-topics.sh --describe, cluster and node id \
-         are those of the other directories."
+        "partition.metadata or meta.properties is corrupt, empty or missing. The broker does not \
+         start."
+        "Rewrite the file. kafka-topics.sh --describe shows topic IDs; the node's other log \
+         directories have the cluster ID and node ID."
+    MetadataLog "metadata-log" Damage
+        "The KRaft metadata cannot be loaded: a snapshot is missing or corrupt, or the log has a \
+         gap. The node does not start."
+        "Stop the node and restore the metadata log's segments and .checkpoint snapshots from \
+         another controller. Keep this node's quorum-state file."
     Checkpoint "checkpoint" Damage
-        "A checkpoint file of the log directory cannot be read."
-        "Delete it while the broker is stopped. Without recovery points the logs are scanned at \
-         the next start; without log start offsets deleted records come back."
+        "An offset checkpoint file of the log directory is corrupt."
+        "Stop the broker and delete the file. Without recovery points, startup may scan all logs. \
+         Without log start offsets, deleted records in each first segment become visible again."
     CheckpointAhead "checkpoint-ahead" Damage
-        "A checkpoint names an offset beyond the end of the log: records that had been flushed \
-         or replicated are gone."
-        "Take the partition from another replica. Check the disk and how the directory was \
-         copied."
+        "A checkpointed offset is past the log end offset: flushed or replicated records are \
+         missing. Suspect the disk or an incomplete copy."
+        "Stop the broker and restore the partition from another replica. To accept the loss \
+         instead, run `alluvium recover PARTITION` and `alluvium reindex PARTITION`."
     LogStart "log-start" Damage
-        "The log start offset lies beyond the end of the log. The broker would drop all \
-         segments of the partition."
-        "Take the partition from another replica, or take its line out of \
-         log-start-offset-checkpoint while the broker is stopped."
+        "The log start offset is past the log end offset. Kafka would delete all segments of the \
+         partition at startup."
+        "Stop the broker and restore the partition from another replica, or set its offset in \
+         log-start-offset-checkpoint to 0."
     CheckpointStranger "checkpoint-stranger" Note
-        "A checkpoint names a partition that is not in the directory."
-        "Nothing, if the partition was deleted or moved; else its directory is missing."
+        "A checkpoint lists a partition that is not in the log directory."
+        "No action is needed if the partition was deleted or moved. Otherwise restore the \
+         partition from another replica."
     Name "name" Damage
-        "A name that Kafka trips over: a directory that is no partition, or a file that looks \
-         like a segment and is none."
+        "A directory is not named like a partition, or a file looks like a segment file but is \
+         not one. Kafka may fail to start."
         "Move it out of the log directory."
     LeftOver "left-over" Note
-        "A .cleaned or .swap file of a cleaning or split that was interrupted."
-        "Nothing; the broker completes or removes it at its next start."
+        "An interrupted compaction or segment split left a .cleaned or .swap file."
+        "Expected while a broker is compacting. On a stopped broker, run `alluvium recover \
+         PARTITION`, which validates a .swap file before it replaces a segment."
 }
 
 /// One finding.

@@ -5,14 +5,16 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::DirKind;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{EpochEntry, read_epochs};
 use alluvium_segment::{FileKind, Io, PartitionDirName, PartitionDirState, SegmentFileName};
 
 use super::finding::{Findings, Kind};
 use super::segment::SegmentJob;
+use crate::data_dir::log_dirs;
 use crate::error::CliError;
-use crate::partition::{DirKind, FileInfo, Partition, is_small_file, kind_of, list};
+use crate::partition::{FileInfo, Partition, is_small_file, list};
 
 /// What is to be done, in the order of the report.
 #[derive(Debug, Default)]
@@ -54,10 +56,9 @@ impl Plan {
         if metadata.is_file() {
             return self.add_file(path, metadata.len());
         }
-        match kind_of(path)? {
+        match DirKind::of(path)? {
             DirKind::Partition => self.add_partition(path, true),
-            DirKind::LogDir => self.add_log_dir(path),
-            DirKind::Neither => Err(CliError::NotKafka { path: path.to_path_buf() }),
+            _ => log_dirs(path)?.iter().try_for_each(|dir| self.add_log_dir(dir)),
         }
     }
 
@@ -116,6 +117,11 @@ impl Plan {
             if text == "bootstrap.checkpoint" {
                 let bytes = fs::metadata(&child).map_err(CliError::io("look at", &child))?.len();
                 self.add_file(&child, bytes)?;
+            }
+            // A dangling symlink is a partition on a disk that is not mounted.
+            if PartitionDirName::parse(text).is_some() && child.is_symlink() {
+                self.failures
+                    .extend(fs::metadata(&child).map_err(CliError::io("open", &child)).err());
             }
             if !child.is_dir() || text == "remote-log-index-cache" {
                 continue;

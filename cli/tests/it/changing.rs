@@ -18,7 +18,7 @@ const MARKER: &str = ".kafka_cleanshutdown";
 
 /// Every command that changes something, called so that it has something to change.
 const CHANGING: &[&[&str]] = &[
-    &["compact", "--now", "1900000000000", "plain-0"],
+    &["compact", "--set", "cleanup.policy=compact", "--now", "1900000000000", "plain-0"],
     &["recover", "--all", "."],
     &["recover", "--all", "plain-0"],
     &["reindex", "--set", "index.interval.bytes=100", "."],
@@ -139,7 +139,7 @@ fn a_lock_that_cannot_be_opened_is_not_blamed_on_a_broker() {
     for args in CHANGING.iter().filter(|args| args[0] != "salvage") {
         let run = run(dir.path(), args);
         assert_eq!(run.code, Some(2), "{args:?}: {}", run.stderr);
-        assert!(run.stderr.contains("cannot be locked"), "{args:?}: {}", run.stderr);
+        assert!(run.stderr.contains("cannot lock"), "{args:?}: {}", run.stderr);
         assert!(!run.stderr.contains("broker"), "{args:?}: {}", run.stderr);
     }
 }
@@ -203,14 +203,17 @@ fn a_dry_run_says_where_it_cannot_tell_who_uses_the_disk_and_salvage_is_refused(
     }
     let refused = run(dir.path(), &["salvage", "plain-0", "elsewhere/rescue-0"]);
     assert_eq!(refused.code, Some(2), "{}", refused.stderr);
-    assert!(refused.stderr.contains("cannot be locked"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("cannot lock"), "{}", refused.stderr);
     assert!(!dir.path().join("elsewhere").exists());
 }
 
 /// What makes each command fail after it has begun to change the disk: a file that cannot be
 /// written, or read. It is as good as a crash at that moment.
 const OBSTACLES: &[(&[&str], &str)] = &[
-    (&["compact", "--now", "1900000000000", "plain-0"], "cleaner-offset-checkpoint.tmp"),
+    (
+        &["compact", "--set", "cleanup.policy=compact", "--now", "1900000000000", "plain-0"],
+        "cleaner-offset-checkpoint.tmp",
+    ),
     (&["recover", "--all", "plain-0"], "recovery-point-offset-checkpoint.tmp"),
     (
         &["reindex", "--set", "index.interval.bytes=100", "."],
@@ -229,6 +232,8 @@ fn a_command_that_stops_half_way_leaves_no_marker_of_a_clean_stop() {
         let dir = disk();
         let marker = dir.path().join(MARKER);
         let kept = fs::read(&marker).unwrap();
+        // A checkpoint is written only if it changes.
+        fs::write(dir.path().join("recovery-point-offset-checkpoint"), "0\n0\n").unwrap();
         let obstacle = dir.path().join(obstacle);
         if obstacle.exists() {
             fs::remove_file(&obstacle).unwrap();

@@ -11,14 +11,10 @@ use tempfile::TempDir;
 use crate::disk::{self, metadata};
 use crate::process::{Run, run};
 
-/// A copy of the clean disk.
+/// A copy of the clean disk, relabelled as a `ZooKeeper` broker's because it has no metadata log.
 fn copy() -> TempDir {
-    let dir = tempfile::tempdir().unwrap();
-    for file in disk::files(&disk::clean()) {
-        let to = dir.path().join(&file);
-        fs::create_dir_all(to.parent().unwrap()).unwrap();
-        fs::write(to, fs::read(disk::clean().join(file)).unwrap()).unwrap();
-    }
+    let dir = disk::copy("disk/clean");
+    fs::write(dir.path().join("meta.properties"), "version=0\nbroker.id=1\n").unwrap();
     dir
 }
 

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
+use alluvium_recovery::PartitionMetadata;
+use alluvium_segment::Io;
 use tempfile::TempDir;
 
 /// The disk that Kafka closed cleanly.
@@ -107,7 +109,9 @@ pub(crate) fn metadata_of(topics: &[&str], settings: &[(u8, &str, &str, &str)]) 
     let text = |text: &str| [&[u8::try_from(text.len() + 1).unwrap()], text.as_bytes()].concat();
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     for (id, topic) in (1..).zip(topics) {
-        let record = [&[1, 2, 0][..], &text(topic), &[id; 16], &[0]].concat();
+        let golden = PartitionMetadata::read(&Io::new(), &clean().join(format!("{topic}-0")));
+        let id = golden.unwrap().map_or([id; 16], |file| file.topic_id.into_bytes());
+        let record = [&[1, 2, 0][..], &text(topic), &id, &[0]].concat();
         builder.append(&SimpleRecord::new().value(&record)).unwrap();
     }
     for (kind, name, key, value) in settings {

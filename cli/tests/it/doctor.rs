@@ -16,7 +16,7 @@ use crate::process::{Run, run};
 
 /// A machine, settings and a disk that are as they should be, to spoil.
 pub(crate) struct Patient {
-    dir: TempDir,
+    pub(crate) dir: TempDir,
     args: Vec<String>,
 }
 
@@ -47,7 +47,7 @@ impl Patient {
         self.args.extend([name.to_owned(), value.to_owned()]);
     }
 
-    fn mount(&self, options: &str, fs: &str) {
+    pub(crate) fn mount(&self, options: &str, fs: &str) {
         let line = format!("22 1 8:1 / / {options} shared:1 - {fs}\n");
         self.write("machine/proc/self/mountinfo", line);
     }
@@ -63,7 +63,7 @@ impl Patient {
 }
 
 /// What was found, by id.
-fn found(run: &Run) -> BTreeSet<String> {
+pub(crate) fn found(run: &Run) -> BTreeSet<String> {
     assert_eq!(run.stderr, "");
     let lines = run.text().lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     lines.filter_map(|line| Some(line["id"].as_str()?.to_owned())).collect()
@@ -105,7 +105,7 @@ fn uncleaned_of(patient: &Patient, batches: &[u8], since: Duration) {
 }
 
 /// The metadata log says of the topic `t` that it is compacted, and this beside it.
-fn says_compact(patient: &Patient, more: &[(&str, &str)]) {
+pub(crate) fn says_compact(patient: &Patient, more: &[(&str, &str)]) {
     let own = [&[("cleanup.policy", "compact")], more].concat();
     let own: Vec<_> = own.into_iter().map(|(key, value)| ("t", key, value)).collect();
     let path = "disk/__cluster_metadata-0/00000000000000000000.log";
@@ -148,10 +148,10 @@ fn copy_partition(patient: &Patient, name: &str) {
     }
 }
 
-type Spoil = fn(&mut Patient);
+pub(crate) type Spoil = fn(&mut Patient);
 
 /// For each pitfall what has it. Some have it in more than one way.
-const PITFALLS: &[(&str, Spoil)] = &[
+pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
     ("atime", |patient| patient.mount("rw,relatime", "ext4 /dev/sda1 rw")),
     ("atime", |patient| patient.mount("rw", "ext4 /dev/sda1 rw")),
     ("barriers", |patient| patient.mount("rw,noatime", "ext4 /dev/sda1 rw,nobarrier")),
@@ -263,6 +263,9 @@ const PITFALLS: &[(&str, Spoil)] = &[
         says_of_broker(patient, &[("log.cleaner.min.cleanable.ratio", "0.5")]);
     }),
     ("misspelled-setting", |patient| patient.setting("log.retention.hour=1")),
+    ("quarantine", |patient| {
+        patient.write("disk/t-0/quarantine-00000000000000000000-0-0.bin", three_batches());
+    }),
 ];
 
 #[test]
@@ -390,7 +393,9 @@ fn every_pitfall_has_a_case_here() {
     let ignore = doctor.get_arguments().find(|arg| arg.get_id() == "ignore").unwrap();
     let known: BTreeSet<String> =
         ignore.get_possible_values().iter().map(|id| id.get_name().to_owned()).collect();
-    let tried: BTreeSet<String> = PITFALLS.iter().map(|(id, _)| (*id).to_owned()).collect();
+    let mut tried: BTreeSet<String> = PITFALLS.iter().map(|(id, _)| (*id).to_owned()).collect();
+    // Needs a second user: see `doctor_remedies`.
+    tried.insert("foreign-owner".to_owned());
     assert_eq!(tried, known);
 }
 

@@ -63,6 +63,8 @@ fn a_setting_of_the_command_line_that_is_refused_ends_the_doctor() {
     assert_eq!(run.stderr.lines().count(), 1, "{}", run.stderr);
 }
 
+const CLUSTER: &str = "the broker's settings in the cluster";
+
 /// The subject says who has to change it.
 #[test]
 fn a_setting_of_the_cluster_is_not_told_of_the_file() {
@@ -74,6 +76,9 @@ fn a_setting_of_the_cluster_is_not_told_of_the_file() {
         lines.filter_map(|line| Some(line["subject"].as_str()?.to_owned())).collect()
     };
     assert_eq!(subjects(), ["server.properties"]);
+    says_of_broker(&patient, &[("log.roll.ms", "60000")]);
+    assert_eq!(subjects(), ["server.properties", CLUSTER]);
+    // The dynamic value wins, so editing the file would not help.
     says_of_broker(&patient, &[("log.flush.interval.messages", "1"), ("log.roll.ms", "60000")]);
-    assert_eq!(subjects(), ["server.properties", "the broker's settings in the cluster"]);
+    assert_eq!(subjects(), [CLUSTER, CLUSTER]);
 }

@@ -135,7 +135,9 @@ fn a_compacted_partition_and_an_internal_one_lose_nothing_by_age() {
     for name in ["__consumer_offsets-0", "__cluster_metadata-0"] {
         let to = dir.path().join(name);
         fs::create_dir(&to).unwrap();
-        fs::write(to.join("00000000000000000000.log"), three_batches()).unwrap();
+        let log =
+            if name.contains("metadata") { metadata(&["plain"], &[]) } else { three_batches() };
+        fs::write(to.join("00000000000000000000.log"), log).unwrap();
     }
     let args = ["retain", "--dry-run", "--json", "--set", "retention.ms=1", "."];
     let partitions = objects(&run(dir.path(), &args));
@@ -234,6 +236,8 @@ fn without_a_setting_of_retention_nothing_is_dropped() {
     assert!(state_but_lock(dir.path()) == before, "no byte changes");
     fs::write(dir.path().join("server.properties"), "log.retention.hours=1\n").unwrap();
     let args = ["retain", "--config", "server.properties", "plain-0"];
+    assert_eq!(run(dir.path(), &args).code, Some(2), "the metadata log may override the file");
+    fs::write(dir.path().join("meta.properties"), "version=0\nbroker.id=1\n").unwrap();
     assert_eq!(run(dir.path(), &args).code, Some(0));
 }
 
@@ -379,13 +383,13 @@ fn a_setting_that_is_refused_is_told_with_where_it_stands() {
         assert_eq!(run.code, Some(2), "{}", run.text());
         run.stderr
     };
-    let whence = |text: &str| format!("alluvium: cannot use the settings {text}: ");
+    let whence = |text: &str| format!("alluvium: invalid config {text}: ");
     let file = refused("retention.ms=-2", &[], &[]);
     assert_eq!(file, whence("in server.properties") + "`retention.ms` is -2, " + bad + "\n");
     let said = refused("", &["--set", "retention.ms=-3"], &[]);
-    assert_eq!(said, whence("of the command line") + "`retention.ms` is -3, " + bad + "\n");
+    assert_eq!(said, whence("on the command line") + "`retention.ms` is -3, " + bad + "\n");
     let topic = refused("", &[], &[(TOPIC, "plain", "retention.ms", "-4")]);
-    let of_topic = whence("of topic plain in the metadata log");
+    let of_topic = whence("for topic plain in the metadata log");
     assert_eq!(topic, of_topic.clone() + "`retention.ms` is -4, " + bad + "\n");
     let lags = [(TOPIC, "plain", "max.compaction.lag.ms", "4")];
     let above = "`min.compaction.lag.ms` is above `max.compaction.lag.ms`\n";
@@ -393,10 +397,10 @@ fn a_setting_that_is_refused_is_told_with_where_it_stands() {
     let in_file = refused("min.compaction.lag.ms=5\nmax.compaction.lag.ms=4", &other, &[]);
     assert_eq!(in_file, whence("in server.properties") + above);
     let said = refused("", &["--set", "min.compaction.lag.ms=5"], &lags);
-    assert_eq!(said, whence("of the command line") + above);
+    assert_eq!(said, whence("on the command line") + above);
     let of_both = refused("min.compaction.lag.ms=5", &other, &lags);
     assert_eq!(of_both, of_topic + above);
     let broker = refused("", &[], &[(BROKER, "", "log.retention.ms", "0")]);
-    let of_broker = whence("of the broker in the metadata log");
+    let of_broker = whence("for the broker in the metadata log");
     assert!(broker.starts_with(&(of_broker + "`log.retention.ms` is 0, expected")), "{broker}");
 }

@@ -1,0 +1,60 @@
+//! Creates the output directory and carries over the state that batches cannot rebuild.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use alluvium_log_manager::StoredConfig;
+use alluvium_recovery::{FileError, LeaderEpochCache, read_epochs, sync_directory};
+use alluvium_segment::{Io, ownership};
+
+use crate::error::CliError;
+use crate::partition::Partition;
+
+/// Creates `out` with the owner, group and mode of `source`, so that the broker can use the copy.
+pub(super) fn create(source: &Path, out: &Path) -> Result<(), CliError> {
+    let created = fs::create_dir(out).and_then(|()| copy_ownership(source, out));
+    created.map_err(CliError::io("create", out))
+}
+
+/// Copies the stored topic config, and a metadata log's snapshots and quorum state.
+pub(super) fn copy_state_files(partition: &Partition, out: &Path) -> Result<(), CliError> {
+    for file in partition.others.iter().filter(|file| file.path.is_file()) {
+        let is_snapshot = file.path.extension().is_some_and(|suffix| suffix == "checkpoint");
+        if is_snapshot || file.name == StoredConfig::FILE_NAME || file.name == "quorum-state" {
+            let to = out.join(&file.name);
+            fs::copy(&file.path, &to)
+                .and_then(|_| copy_ownership(&file.path, &to))
+                .map_err(CliError::io("copy", &file.path))?;
+        }
+    }
+    sync_directory(&Io::new(), out).map_err(|source| CliError::File { source })
+}
+
+/// Restores the leader epochs below the first local segment of a tiered partition. Kafka looks up
+/// remote segments by epoch, and deletes those whose epochs the leader no longer lists.
+pub(super) fn keep_remote_epochs(partition: &Partition, out: &Path) -> Result<(), FileError> {
+    let Some((first, _)) = partition.logs().next() else { return Ok(()) };
+    let io = Io::new();
+    let mut remote = read_epochs(&io, &partition.path)?;
+    remote.retain(|entry| entry.start_offset < first.base);
+    let mut epochs = LeaderEpochCache::default();
+    for entry in remote.into_iter().chain(read_epochs(&io, out)?) {
+        if epochs.latest().is_none_or(|latest| entry.epoch > latest.epoch) {
+            epochs.assign(entry.epoch, entry.start_offset);
+        }
+    }
+    epochs.flush(&io, out)
+}
+
+/// Gives `to` the owner, group and mode of `from`, but keeps a read-only source's copy writable.
+fn copy_ownership(from: &Path, to: &Path) -> io::Result<()> {
+    let file = fs::File::open(to)?;
+    ownership::copy(&fs::metadata(from)?, &file)?;
+    let mode = file.metadata()?.permissions().mode();
+    if mode & 0o200 == 0 {
+        file.set_permissions(fs::Permissions::from_mode(mode | 0o200))?;
+    }
+    file.sync_all()
+}

@@ -1,0 +1,92 @@
+//! `retain` and `compact` find each topic's config, and never delete on a guess.
+
+use crate::fixture::Host;
+
+#[test]
+fn retention_follows_a_metadata_log_on_another_disk() {
+    for (properties, flag) in [
+        ("log.dirs=m,d", ""),
+        ("\u{feff}log.dirs = m , d/\r", ""),
+        ("log.dirs=d\nmetadata.log.dir=m", ""),
+        ("", "--metadata-log-dir m"),
+        ("", "--metadata-log-dir m/__cluster_metadata-0"),
+    ] {
+        let host = Host::new();
+        host.write("server", format!("{properties}\nlog.retention.hours=168\n"));
+        for (config, left) in [
+            (("retention.ms", "-1"), 9),
+            (("cleanup.policy", "compact"), 9),
+            (("retention.ms", "5"), 0),
+        ] {
+            host.metadata("m", &[config]);
+            host.exits(0, &format!("retain --config server {flag} d"));
+            assert_eq!(host.offsets("d/t-0").len(), left, "{properties} {flag} {config:?}");
+        }
+    }
+}
+
+#[test]
+fn a_kraft_node_without_its_metadata_log_needs_explicit_values() {
+    let host = Host::new();
+    host.write("server", "log.retention.hours=1\nlog.cleanup.policy=compact,delete\n");
+    for command in ["retain", "compact"] {
+        for flags in ["", "--config server", "--config server --set segment.ms=9"] {
+            host.refuses(&format!("{command} {flags} d/t-0"), "--metadata-log-dir");
+        }
+        host.refuses(&format!("{command} --metadata-log-dir typo d/t-0"), "typo");
+        let dry = host.exits(0, &format!("{command} --dry-run d/t-0"));
+        assert!(dry.stderr.contains("a real run would stop"), "{}", dry.stderr);
+    }
+    // The file's time limit does not come along, and one run does not block the next.
+    for (bytes, first) in [(400, 3), (1, 6)] {
+        host.exits(0, &format!("retain --config server --set retention.bytes={bytes} d"));
+        assert_eq!(host.offsets("d/t-0")[0], first);
+    }
+}
+
+#[test]
+fn a_zookeeper_disk_works_and_prints_its_assumptions() {
+    for (line, assumed, left) in
+        [("retain", "retention.ms=3600000", 0), ("compact", "cleanup.policy=compact", 4)]
+    {
+        let host = Host::new();
+        host.write("d/meta.properties", "version=0\nbroker.id=1\n");
+        host.write("server", "log.retention.hours=1\n");
+        let run = host.exits(0, &format!("{line} --config server d/t-0"));
+        assert!(run.stderr.contains("assuming") && run.stderr.contains(assumed), "{}", run.stderr);
+        assert_eq!(host.offsets("d/t-0").len(), left);
+    }
+}
+
+#[test]
+fn coordinator_topics_are_compacted_whatever_the_broker_default() {
+    let host = Host::new();
+    host.write("server", "log.cleanup.policy=delete\nlog.retention.hours=1\n");
+    for dir in ["d/__consumer_offsets-7", "d/__transaction_state-0"] {
+        host.partition(dir);
+        host.exits(0, &format!("retain --config server {dir}"));
+        host.exits(0, &format!("compact --config server {dir}"));
+        assert_eq!(host.offsets(dir), [5, 6, 7, 8]);
+    }
+    host.metadata("d", &[]);
+    let line = "compact --set cleanup.policy=compact d/__cluster_metadata-0";
+    host.refuses(line, "the metadata log cannot be compacted");
+}
+
+#[test]
+fn a_partition_missing_from_the_metadata_is_kept_and_blocks_no_other() {
+    let host = Host::new();
+    host.partition("d/other-0");
+    host.metadata("d", &[]);
+    host.write("server", "log.retention.hours=1\n");
+    assert!(host.exits(2, "retain --config server d").stderr.contains("other-0"));
+    assert_eq!((host.offsets("d/other-0").len(), host.offsets("d/t-0").len()), (9, 0));
+}
+
+#[test]
+fn reindex_uses_the_topics_index_interval() {
+    let host = Host::new();
+    host.metadata("m", &[("index.interval.bytes", "1")]);
+    host.exits(0, "reindex --metadata-log-dir m d");
+    assert_eq!(host.path(&crate::fixture::file(0, "index")).metadata().unwrap().len(), 16);
+}
