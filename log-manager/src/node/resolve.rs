@@ -126,7 +126,7 @@ impl Node {
         let log_start = file.ok().and_then(|checkpoint| checkpoint.offset(&key));
         let names = names(partition.path()).unwrap_or_default();
         let local_start = names.iter().find_map(|name| segment_base(name));
-        log_start.zip(local_start).is_some_and(|(log_start, local)| log_start <= local)
+        log_start.zip(local_start).is_some_and(|(log_start, local)| log_start < local)
     }
 }
 
