@@ -32,6 +32,11 @@ xflags::xflags! {
         cmd house {}
         /// Checks that every format page section cited in the code exists.
         cmd spec {}
+        /// Generates the field tables and test vectors of the metadata crate from Kafka's jars.
+        cmd schemas {
+            /// Fails if a generated file is out of date, without writing it.
+            optional --check
+        }
         /// Builds every feature of every crate alone, and record-format without `std`.
         cmd features {}
         /// Checks dependency licences, sources and duplicates against `deny.toml`.

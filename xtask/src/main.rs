@@ -34,6 +34,7 @@ mod proof;
 mod replay;
 mod replay_compaction;
 mod schedules;
+mod schemas;
 mod semver;
 mod spec;
 mod stage;
@@ -64,6 +65,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Layers(_) => layers::run(),
         Cmd::House(_) => house::run(),
         Cmd::Spec(_) => spec::run(),
+        Cmd::Schemas(flags) => schemas::run(flags.check),
         Cmd::Features(_) => features::run(),
         Cmd::Deny(deny) => deny::run(deny.advisories),
         Cmd::Compat(compat) => compat::run(&compat),

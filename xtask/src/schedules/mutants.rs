@@ -21,7 +21,7 @@ struct Mutant {
 }
 
 const LOOK_UPS: &str = "published::schedules::\
-    words_that_a_reader_takes_belong_together_whatever_the_writer_takes_back";
+    reads_are_consistent_across_truncation";
 
 const ENTRIES: &str = "published::schedules::\
     what_reads_learn_of_an_entry_is_not_believed_of_the_one_that_comes_in_its_place";
@@ -34,8 +34,8 @@ const MUTANTS: [Mutant; 13] = [
         name: "a lookup misses a concurrent index truncation",
         checked: INDEX,
         file: "sparse-index/src/published.rs",
-        right: "times_taken_back: state.times_taken_back.wrapping_add(1)",
-        wrong: "times_taken_back: state.times_taken_back",
+        right: "generation: state.generation.wrapping_add(1)",
+        wrong: "generation: state.generation",
         found_by: LOOK_UPS,
     },
     Mutant {
@@ -50,8 +50,8 @@ const MUTANTS: [Mutant; 13] = [
         name: "index words become visible after their count",
         checked: INDEX,
         file: "sparse-index/src/published.rs",
-        right: "self.0.store(next.pack(), Ordering::Release);\n    }\n\n    /// Takes",
-        wrong: "self.0.store(next.pack(), Ordering::Relaxed);\n    }\n\n    /// Takes",
+        right: "self.0.store(next.pack(), Ordering::Release);\n    }\n\n    /// Reduces",
+        wrong: "self.0.store(next.pack(), Ordering::Relaxed);\n    }\n\n    /// Reduces",
         found_by: LOOK_UPS,
     },
     Mutant {
