@@ -71,7 +71,7 @@ impl Log {
     /// Runs `work` under the writer lock, then schedules its deferred effects and wakes waiters.
     pub(super) fn change<T>(
         &self,
-        work: impl FnOnce(&mut Writer, &Arc<Shared>, &LogConfig, &mut Effects) -> Result<T, LogError>,
+        work: impl FnOnce(&mut Writer, &Shared, &LogConfig, &mut Effects) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         self.change_holding(self.shared.writer.lock(), (), work)
     }
@@ -82,7 +82,7 @@ impl Log {
         &self,
         offset: Offset,
         start: Offset,
-        work: impl FnOnce(&mut Writer, &Arc<Shared>, &LogConfig, &mut Effects) -> Result<T, LogError>,
+        work: impl FnOnce(&mut Writer, &Shared, &LogConfig, &mut Effects) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         let shared = &self.shared;
         shared.check_open()?;
@@ -109,7 +109,7 @@ impl Log {
         &self,
         mut writer: MutexGuard<'_, Writer>,
         held: H,
-        work: impl FnOnce(&mut Writer, &Arc<Shared>, &LogConfig, &mut Effects) -> Result<T, LogError>,
+        work: impl FnOnce(&mut Writer, &Shared, &LogConfig, &mut Effects) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         let shared = &self.shared;
         let config = shared.config.load();

@@ -11,7 +11,6 @@ use alluvium_recovery::{
 use alluvium_segment::{DirLock, Io};
 use parking_lot::Mutex;
 
-use crate::checkpoint_keeper::fits_checkpoint;
 use crate::{DirHealth, LogError, LogState, OffsetKeeper};
 
 /// One log directory.
@@ -355,10 +354,6 @@ impl Written {
         dir: &Path,
         offsets: OffsetCheckpoint,
     ) -> Result<(), FileError> {
-        // A directory with an invalid topic name may exist. Its entry would corrupt the file.
-        let valid = offsets.iter().filter(|(partition, _)| fits_checkpoint(partition));
-        let offsets: OffsetCheckpoint =
-            valid.map(|(partition, offset)| (partition.clone(), offset)).collect();
         offsets.write(io, kind, dir)?;
         *self = Self { offsets, is_in_doubt: false };
         Ok(())
