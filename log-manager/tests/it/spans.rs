@@ -197,7 +197,7 @@ fn a_start_that_forgets_producers_of_old_records_says_so_once() {
     let closed = log.close().unwrap();
     drop(log);
     let lines = seen(|| drop(disk.options().after_close(&closed).open(disk.dir()).unwrap()));
-    let told = lines.iter().filter(|line| line.contains("left out producers"));
+    let told = lines.iter().filter(|line| line.contains("expired producers"));
     assert_eq!(told.collect::<Vec<_>>().len(), 1, "{lines:#?}");
-    assert!(has(&lines, &["left out producers", "expired=3"]), "{lines:#?}");
+    assert!(has(&lines, &["expired producers", "expired=3"]), "{lines:#?}");
 }
