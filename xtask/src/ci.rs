@@ -61,8 +61,11 @@ fn fault_stages(stages: &mut Stages) {
         let repeat = format!("cargo xtask crash --budget 30 --kafka {KAFKA_STATES}");
         stages.run("crash", &repeat, || crash::run(&explore(false, Some(KAFKA_STATES))));
         stages.run("mutants", "cargo xtask crash --mutants", || crash::run(&explore(true, None)));
-        let calls = flags::Inject { budget: Some(30), seed: None };
-        stages.run("inject", "cargo xtask inject --budget 30", || inject::run(&calls));
+        for seed in [1, crash::STANDALONE_SEED] {
+            let calls = flags::Inject { budget: Some(30), seed: Some(seed) };
+            let repeat = format!("cargo xtask inject --budget 30 --seed {seed}");
+            stages.run("inject", &repeat, || inject::run(&calls));
+        }
     }
     match fuzz::missing() {
         Some(reason) => stages.skip("fuzz", &reason),

@@ -9,6 +9,7 @@ mod history;
 mod invariants;
 mod kafka_loader;
 mod known_differences;
+mod logs;
 mod marks;
 mod mutants;
 mod nested;
@@ -30,6 +31,7 @@ use self::crash_points::CrashPoints;
 use self::disk::{Disk, State};
 pub(crate) use self::history::History;
 use self::kafka_loader::KafkaLoader;
+pub(crate) use self::logs::STANDALONE_SEED;
 pub(crate) use self::marks::MARKS;
 use self::trace::Event;
 

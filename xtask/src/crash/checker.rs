@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{LeaderRequest, Log, LogManager, ManagerError, ManualClock};
+use alluvium_log_manager::{LeaderRequest, Log, ManagerError, ManualClock};
 use alluvium_record_format::{Codec, LeaderEpoch, Timestamp};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result, ensure};
@@ -13,8 +13,9 @@ use anyhow::{Context, Result, ensure};
 use super::disk::State;
 use super::history::History;
 use super::invariants;
+use super::logs::{Logs, topic_config};
 use super::producers::Producer;
-use super::workload::{self, NOW, TOPICS};
+use super::workload::{NOW, TOPICS};
 use crate::proof::{Found, read_all, read_contents, stamped_batch};
 use crate::workspace;
 
@@ -34,40 +35,38 @@ pub(super) fn check(state: &State, history: &History, dir: &Path) -> Result<()> 
 /// Recovers the logs in `dir` and checks all invariants.
 pub(crate) fn check_disk(dir: &Path, history: &History) -> Result<()> {
     let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
-    let (manager, tasks) = match workload::start(dir, &clock) {
+    let logs = match Logs::start_with(dir, &clock, &[]) {
         Ok(started) => started,
         // As in Kafka, the operator must resolve a partition that is in two log directories.
         Err(error) if history.is_moving() && is_same_partition(&error) => return Ok(()),
         Err(error) => return Err(error.context("first startup")),
     };
-    let first = contents(&manager, history, true).context("after the first startup")?;
-    drop((manager, tasks));
+    let first = contents(&logs, history, true).context("after the first startup")?;
+    drop(logs);
     let files = log_files(dir)?;
 
     // A second unclean startup must find nothing to repair.
-    let (mut manager, mut tasks) = workload::start(dir, &clock).context("second startup")?;
-    let mut second = contents(&manager, history, false).context("after the second startup")?;
+    let mut logs = Logs::start(dir, &clock).context("second startup")?;
+    let mut second = contents(&logs, history, false).context("after the second startup")?;
     ensure!(
         is_same(&first, &second),
         "the second startup changed the records: {first:?} {second:?}"
     );
     ensure!(files == log_files(dir)?, "the second startup modified a segment");
     if files.values().map(Vec::len).sum::<usize>() % STOPPED == 0 {
-        manager.stop(None).context("first shutdown")?;
-        drop((manager, tasks));
-        (manager, tasks) = workload::start(dir, &clock).context("third startup")?;
-        second = contents(&manager, history, false).context("after the third startup")?;
+        logs.stop().context("first shutdown")?;
+        drop(logs);
+        logs = Logs::start(dir, &clock).context("third startup")?;
+        second = contents(&logs, history, false).context("after the third startup")?;
         ensure!(is_same(&first, &second), "a clean restart changed the records: {second:?}");
     }
     for (name, content) in second {
-        let log = manager.log(&TopicPartition::new(topic_of(&name), 0))?;
+        let log = logs.get_or_create(topic_of(&name))?;
         invariants::check_producer_appends(&log, &content.producers, APPENDED + 1..APPENDED + 100)
             .and_then(|()| append_and_read(&log))
             .with_context(|| format!("cannot append to {name}"))?;
     }
-    manager.stop(None).context("the shutdown")?;
-    drop(tasks);
-    Ok(())
+    logs.stop().context("final shutdown")
 }
 
 fn is_same_partition(error: &anyhow::Error) -> bool {
@@ -93,19 +92,22 @@ fn is_same(one: &Contents, other: &Contents) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(same)
 }
 
-fn contents(manager: &LogManager, history: &History, check_records: bool) -> Result<Contents> {
+fn contents(logs: &Logs, history: &History, check_records: bool) -> Result<Contents> {
     let mut contents = BTreeMap::new();
     for name in TOPICS {
         let partition = TopicPartition::new(name, 0);
         let model = history.log(&partition.to_string());
-        let Ok(log) = manager.log(&partition) else {
+        let Some(log) = logs.get(name) else {
             if let Some(model) = model {
-                model.check(0, 0, &[]).with_context(|| format!("{partition} is gone"))?;
+                model.check(0, 0, &[]).with_context(|| format!("{partition} is missing"))?;
             }
             continue;
         };
         let found = read_contents(&log, false).with_context(|| partition.to_string())?;
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
+        // The config must be durable before the first record, or default retention could delete it.
+        let has_config = log.config().to_properties() == topic_config(None)?.to_properties();
+        ensure!(end == 0 || has_config, "{partition} lost its config: {:?}", log.config());
         let mut producers = BTreeMap::new();
         if let Some(model) = model {
             if check_records {

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 
+use alluvium_log_manager::LogState;
 use alluvium_recovery::{CheckpointKind, CleanShutdown};
 
 use super::trace::Event;
@@ -80,6 +81,7 @@ fn rarity(event: &Event) -> Option<u64> {
         Event::Rename { to, .. } if to.ends_with(CheckpointKind::RecoveryPoint.file_name()) => {
             Some(3)
         }
+        Event::Rename { to, .. } if to.ends_with(LogState::FILE_NAME) => Some(3),
         Event::Mkdir { .. } => Some(3),
         _ => None,
     }

@@ -15,7 +15,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::disk::State;
 use super::known_differences;
-use super::workload::{self, NOW, TOPICS};
+use super::logs::Logs;
+use super::workload::{NOW, TOPICS};
 use crate::kafka::{Kafka, Storage};
 use crate::workspace;
 
@@ -83,7 +84,9 @@ impl KafkaLoader {
             state.write(dir)?;
         }
         let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
-        let (manager, _tasks) = workload::start(&ours, &clock)?;
+        let logs = Logs::start(&ours, &clock)?;
+        // Kafka does not read a standalone log's state file, so it would start from other offsets.
+        let Some(manager) = &logs.manager else { return Ok(()) };
         self.states += 1;
         for name in TOPICS {
             let partition = TopicPartition::new(name, 0);

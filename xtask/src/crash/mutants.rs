@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use super::logs::is_standalone;
 use super::trace::Event;
 use super::{Explorer, Failure, recorded_by};
 use crate::workspace;
@@ -38,7 +39,7 @@ const SECONDS: &str = "60";
 const STATES: u64 = 512;
 
 /// The number of traces per mutant. The rarest fault appears in one of three or four.
-const TRACES: u64 = 24;
+const TRACES: usize = 24;
 
 /// Runs every mutant, and fails if one survives.
 pub(super) fn explore(seed: u64) -> Result<()> {
@@ -67,7 +68,8 @@ pub(super) fn explore(seed: u64) -> Result<()> {
 
 fn found(program: &Path, name: &str, seed: u64) -> Result<(u64, Option<Failure>)> {
     let mut states = 0;
-    for seed in seed..seed + TRACES {
+    // Several mutants are in the manager, which a standalone workload does not use.
+    for seed in (seed..).filter(|seed| !is_standalone(*seed)).take(TRACES) {
         let events: Vec<Event> = recorded_by(program, seed, Some(name))?;
         let mut explorer = Explorer::new(&events, seed)?;
         let failure = explorer.check_at_least(STATES)?;

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use alluvium_log_manager::ManualClock;
 use alluvium_record_format::Timestamp;
-use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result};
 
 use super::disk::{Disk, State};
 use super::history::History;
+use super::logs::Logs;
 use super::marks::{MARKS, Marks};
 use super::trace::{self, Event};
-use super::workload::{self, NOW, TOPICS};
+use super::workload::{NOW, TOPICS};
 use super::{strace, tmpfs};
 use crate::proof::Rng;
 use crate::workspace;
@@ -72,15 +72,15 @@ fn recorded(state: &State) -> Result<Vec<Event>> {
 /// Runs the traced child: recovers the logs, flushes them and writes the checkpoints.
 pub(super) fn recover(root: &Path) -> Result<()> {
     let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
-    let (manager, tasks) = workload::start(root, &clock)?;
+    let logs = Logs::start(root, &clock)?;
     let mut marks = Marks::new(root)?;
     marks.report_indexes()?;
-    tasks.run_due();
+    logs.tasks.run_due();
     for name in TOPICS {
-        if let Ok(log) = manager.log(&TopicPartition::new(name, 0)) {
+        if let Some(log) = logs.get(name) {
             log.flush(true)?;
         }
     }
-    manager.write_checkpoints();
+    logs.checkpoint()?;
     marks.report_indexes()
 }

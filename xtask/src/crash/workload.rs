@@ -7,9 +7,7 @@ use std::sync::Arc;
 use alluvium_cleaner::{
     ActiveProducers, CleanError, CleanHost, CleanOptions, Cleaner, CleanerConfig, Progress,
 };
-use alluvium_log_manager::{
-    BrokerConfig, Log, LogConfig, LogError, LogManager, ManualClock, NewLog, TaskQueue,
-};
+use alluvium_log_manager::{Log, LogError, ManualClock};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::SegmentConfig;
@@ -17,6 +15,7 @@ use alluvium_segment::replace::Replacement;
 use anyhow::{Context, Result};
 
 use super::history::History;
+use super::logs::{Logs, is_standalone, select_standalone, topic_config};
 use super::marks::Marks;
 use crate::inject::{BEGUN, REFUSED};
 use crate::proof::Rng;
@@ -75,95 +74,26 @@ pub(super) fn run_with_faults(root: &Path, seed: u64) -> Result<()> {
 
 fn run_all(workload: &mut Workload, root: &Path) -> Result<()> {
     for run_index in 0..RUNS {
-        let mut live = Live::start(root, &workload.clock)?;
-        workload.report_end_offsets(&live)?;
+        let mut logs = Logs::start(root, &workload.clock)?;
+        workload.report_end_offsets(&logs)?;
         for action in workload.shuffled_actions() {
-            if let Err(error) = workload.perform(action, &mut live) {
-                workload.probe_after_failure(&live, &error)?;
+            if let Err(error) = workload.perform(action, &mut logs) {
+                workload.probe_after_failure(&logs, &error)?;
                 return Err(error);
             }
-            live.tasks.run_due();
+            logs.tasks.run_due();
             workload.report_indexes()?;
         }
         if run_index == 0 {
-            workload.move_directory(&live)?;
+            workload.move_directory(&mut logs)?;
         }
         if run_index + 1 == RUNS || workload.rng.one_in(2) {
-            workload.stop(&live)?;
+            workload.stop(&mut logs)?;
         }
-        drop(live);
+        drop(logs);
         workload.report_indexes()?;
     }
     Ok(())
-}
-
-/// Returns the broker config, with two log directories under `root`.
-pub(super) fn broker(root: &Path) -> Result<BrokerConfig> {
-    let dirs = format!("{0}/a,{0}/b", root.display());
-    let properties = [
-        ("log.dirs", dirs.as_str()),
-        ("log.flush.offset.checkpoint.interval.ms", "1000"),
-        ("log.flush.start.offset.checkpoint.interval.ms", "1000"),
-        ("replica.high.watermark.checkpoint.interval.ms", "1000"),
-        ("log.initial.task.delay.ms", "100"),
-        ("log.cleaner.enable", "false"),
-        ("num.recovery.threads.per.data.dir", "1"),
-        // There is no coordinator to verify transactions with.
-        ("transaction.partition.verification.enable", "false"),
-    ];
-    Ok(BrokerConfig::from_properties(properties)?.0)
-}
-
-/// Returns the topic config: small segments, small indexes and an index entry every few batches.
-fn topic(retention_bytes: Option<u64>) -> Result<LogConfig> {
-    let config = LogConfig::builder()
-        .internal_segment_bytes(Some(2500))
-        .segment_index_bytes(1024)
-        .index_interval_bytes(300)
-        .retention_ms(None)
-        .retention_bytes(retention_bytes)
-        .file_delete_delay_ms(500);
-    Ok(config.build()?)
-}
-
-/// Opens the logs under `root`.
-pub(super) fn start(root: &Path, clock: &Arc<ManualClock>) -> Result<(LogManager, Arc<TaskQueue>)> {
-    let tasks = Arc::new(TaskQueue::new(Arc::<ManualClock>::clone(clock)));
-    let mut options = LogManager::options(broker(root)?)
-        .clock(Arc::<ManualClock>::clone(clock))
-        .background(Arc::<TaskQueue>::clone(&tasks));
-    for name in TOPICS {
-        options = options.topic(name, topic(None)?);
-    }
-    let (manager, report) = options.start()?;
-    let failed = report.dirs.iter().find_map(|dir| dir.failure.clone());
-    anyhow::ensure!(failed.is_none(), "a log directory is offline: {failed:?}");
-    Ok((manager, tasks))
-}
-
-/// The logs between a startup and a shutdown.
-struct Live {
-    manager: LogManager,
-    tasks: Arc<TaskQueue>,
-    root: PathBuf,
-}
-
-impl Live {
-    fn start(root: &Path, clock: &Arc<ManualClock>) -> Result<Self> {
-        let (manager, tasks) = start(root, clock)?;
-        Ok(Self { manager, tasks, root: root.to_path_buf() })
-    }
-
-    /// Returns a log if it exists.
-    fn known(&self, name: &str) -> Option<Log> {
-        self.manager.log(&TopicPartition::new(name, 0)).ok()
-    }
-
-    /// Returns a log, creating it if necessary.
-    fn log(&self, name: &str) -> Result<Log> {
-        let new = NewLog::new().dir(self.root.join("a"));
-        Ok(self.manager.get_or_create(&TopicPartition::new(name, 0), &new)?)
-    }
 }
 
 /// The state that outlasts a restart.
@@ -182,6 +112,9 @@ pub(super) struct Workload {
 
 impl Workload {
     fn new(root: &Path, seed: u64) -> Result<Self> {
+        if is_standalone(seed) {
+            select_standalone(root)?;
+        }
         Ok(Self {
             rng: Rng::new(seed),
             clock: Arc::new(ManualClock::new(Timestamp::new(NOW))),
@@ -204,7 +137,7 @@ impl Workload {
     }
 
     /// Tries an append to each log after a failure. An offline log directory must reject it.
-    fn probe_after_failure(&mut self, live: &Live, error: &anyhow::Error) -> Result<()> {
+    fn probe_after_failure(&mut self, logs: &Logs, error: &anyhow::Error) -> Result<()> {
         if !self.goes_on {
             return Ok(());
         }
@@ -218,7 +151,7 @@ impl Workload {
             "{offline:?} is not a configured log directory"
         );
         for name in TOPICS {
-            let Some(log) = live.known(name) else { continue };
+            let Some(log) = logs.get(name) else { continue };
             let end = log.log_end_offset();
             // The batch may be visible although a step after the write failed.
             let is_there = self.end_of(&log).is_some_and(|expected| expected == end.get());
@@ -237,13 +170,13 @@ impl Workload {
                 Err(_refused) => self.mark(&format!("failed {}", log.name()))?,
             }
         }
-        drop(live.manager.stop(None));
+        drop(logs.stop());
         Ok(())
     }
 
     /// Reports each log end offset, because a restart drops the gap left by a mid-batch truncation.
-    fn report_end_offsets(&mut self, live: &Live) -> Result<()> {
-        for log in TOPICS.iter().filter_map(|name| live.known(name)) {
+    fn report_end_offsets(&mut self, logs: &Logs) -> Result<()> {
+        for log in TOPICS.iter().filter_map(|name| logs.get(name)) {
             self.mark(&format!("end {} {}", log.name(), log.log_end_offset()))?;
         }
         Ok(())
@@ -258,7 +191,7 @@ impl Workload {
         actions
     }
 
-    fn perform(&mut self, action: Action, live: &mut Live) -> Result<()> {
+    fn perform(&mut self, action: Action, logs: &mut Logs) -> Result<()> {
         let name = match action {
             Action::Truncate => "plain",
             Action::DeleteRecords | Action::Retain => "trimmed",
@@ -267,8 +200,8 @@ impl Workload {
                 TOPICS[self.rng.index(TOPICS.len())]
             }
         };
-        let is_new = live.known(name).is_none();
-        let log = live.log(name)?;
+        let is_new = logs.get(name).is_none();
+        let log = logs.get_or_create(name)?;
         if is_new {
             // Flushed records must not be lost with the new directory's entry.
             self.append(&log)?;
@@ -279,19 +212,17 @@ impl Workload {
             Action::Burst => {
                 self.burst(&log)?;
                 self.clock.advance_ms(1000);
-                live.manager.tick();
-                Ok(())
+                logs.tick()
             }
             Action::Flush => self.flush(&log),
             Action::Roll => self.roll(&log),
-            Action::Truncate => self.truncate(live, &log),
-            Action::DeleteRecords => self.delete_records(&log),
+            Action::Truncate => self.truncate(logs, &log),
+            Action::DeleteRecords => self.delete_records(logs, &log),
             Action::Retain => self.retain(&log),
             Action::Compact => self.compact(&log),
             Action::Tick => {
                 self.clock.advance_ms(400);
-                live.manager.tick();
-                Ok(())
+                logs.tick()
             }
         }
     }
@@ -317,7 +248,7 @@ impl Workload {
         self.mark(&format!("rolled {}", log.name()))
     }
 
-    fn truncate(&mut self, live: &Live, log: &Log) -> Result<()> {
+    fn truncate(&mut self, logs: &Logs, log: &Log) -> Result<()> {
         if !self.rng.one_in(3) {
             // Checkpoint a recovery point above the truncation offset.
             self.burst(log)?;
@@ -325,7 +256,7 @@ impl Workload {
             log.flush(false)?;
             self.mark(&format!("flushed {} {end}", log.name()))?;
             self.clock.advance_ms(1000);
-            live.manager.tick();
+            logs.tick()?;
         }
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let back = i64::try_from(1 + self.rng.below(6))?;
@@ -351,12 +282,16 @@ impl Workload {
         }
     }
 
-    fn delete_records(&mut self, log: &Log) -> Result<()> {
+    fn delete_records(&mut self, logs: &Logs, log: &Log) -> Result<()> {
         let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let to = start + (end - start) / 3;
         self.mark(&format!("delete {} {to}", log.name()))?;
         log.update_high_watermark(log.log_end_offset())?;
         log.delete_records(Some(Offset::new(to)))?;
+        // A standalone log persists its start offset before it returns, unless the disk is full.
+        if logs.manager.is_none() && !self.goes_on {
+            self.mark(&format!("gone {} {to}", log.name()))?;
+        }
         Ok(())
     }
 
@@ -374,9 +309,9 @@ impl Workload {
         // Until retention returns, any prefix may be deleted.
         self.mark(&format!("delete {} {}", log.name(), log.log_end_offset()))?;
         log.update_high_watermark(log.log_end_offset())?;
-        log.set_config(topic(Some(keep))?);
+        log.set_config(topic_config(Some(keep))?);
         log.delete_old_segments()?;
-        log.set_config(topic(None)?);
+        log.set_config(topic_config(None)?);
         self.mark(&format!("deleted {} {}", log.name(), log.log_start_offset()))?;
         match log.segments().first() {
             Some((base, _)) => self.mark(&format!("gone {} {base}", log.name())),
@@ -412,11 +347,12 @@ impl Workload {
         Ok(())
     }
 
-    /// Moves a log to the other log directory through a future replica.
-    fn move_directory(&mut self, live: &Live) -> Result<()> {
+    /// Moves a managed log to the other log directory through a future replica.
+    fn move_directory(&mut self, logs: &mut Logs) -> Result<()> {
         let partition = TopicPartition::new("moved", 0);
-        let log = live.log("moved")?;
-        let future = live.manager.create_future(&partition, live.root.join("b"))?;
+        let log = logs.get_or_create("moved")?;
+        let Some(manager) = &logs.manager else { return Ok(()) };
+        let future = manager.create_future(&partition, self.root.join("b"))?;
         while future.log_end_offset() < log.log_end_offset() {
             let from = future.log_end_offset().max(log.log_start_offset());
             let isolation = alluvium_log_manager::Isolation::LogEnd;
@@ -427,20 +363,20 @@ impl Workload {
         }
         self.report_indexes()?;
         self.mark("moving moved-0")?;
-        live.manager.promote_future(&partition)?;
+        manager.promote_future(&partition)?;
         self.mark("moved moved-0")?;
         self.report_indexes()
     }
 
-    fn stop(&mut self, live: &Live) -> Result<()> {
-        let log = live.log(TOPICS[self.rng.index(TOPICS.len())])?;
+    fn stop(&mut self, logs: &mut Logs) -> Result<()> {
+        let log = logs.get_or_create(TOPICS[self.rng.index(TOPICS.len())])?;
         self.burst(&log)?;
         let ends: Vec<_> = TOPICS
             .iter()
-            .filter_map(|name| live.known(name))
+            .filter_map(|name| logs.get(name))
             .map(|log| (log.name().to_owned(), log.log_end_offset()))
             .collect();
-        live.manager.stop(None)?;
+        logs.stop()?;
         for (name, end) in ends {
             self.mark(&format!("flushed {name} {end}"))?;
         }

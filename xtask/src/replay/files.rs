@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use alluvium_record_format::{Batch, Decompressor, Entries, Entry, Offset, Position, Timestamp};
+use alluvium_recovery::QuarantineName;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::tally::Tally;
@@ -38,7 +39,9 @@ pub(super) fn compare(
         tally.check(&at, same_records(ours, theirs));
         return Ok(());
     }
-    let (our_names, their_names) = (names(ours)?, names(theirs)?);
+    let (mut our_names, their_names) = (names(ours)?, names(theirs)?);
+    // Recovery quarantines valid batches that Kafka deletes.
+    our_names.retain(|name| QuarantineName::parse(name).is_none());
     for file in our_names.union(&their_names) {
         let at = format!("{name} file {file}");
         if allowed.forgotten && is_forgotten(&ours.join(file), &theirs.join(file)) {
