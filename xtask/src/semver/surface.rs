@@ -19,8 +19,8 @@ const OMITTED_KEYS: [&str; 9] = [
     "is_const",
 ];
 
-/// Auto traits that stable Rust cannot name.
-const UNSTABLE_TRAITS: [&str; 2] = ["Freeze", "UnsafeUnpin"];
+/// Traits that callers cannot use: stable Rust cannot name the first two or call `Drop::drop`.
+const IGNORED_TRAITS: [&str; 3] = ["Freeze", "UnsafeUnpin", "Drop"];
 
 /// The public items of a crate, keyed by `path (kind)`.
 #[derive(Debug, Default)]
@@ -149,8 +149,8 @@ impl Surface {
         if implemented.is_null() {
             return self.visit_all(scope, &inner["items"], path, false);
         }
-        let is_unstable = UNSTABLE_TRAITS.iter().any(|name| implemented["path"] == *name);
-        if is_unstable || inner["is_negative"] == true || !inner["blanket_impl"].is_null() {
+        let is_ignored = IGNORED_TRAITS.iter().any(|name| implemented["path"] == *name);
+        if is_ignored || inner["is_negative"] == true || !inner["blanket_impl"].is_null() {
             return;
         }
         let entry = Entry { signature: scope.signature(&inner["generics"]), is_required: false };
@@ -189,7 +189,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Renders `[name, type]` pairs, or the bare types of an `Fn` bound. Only `self` keeps its name.
+    /// Renders `[name, type]` pairs, or the bare types of an `Fn` bound.
+    /// Only `self` keeps its name.
     fn parameters(self, inputs: &Value) -> String {
         let inputs = inputs.as_array().into_iter().flatten();
         let types = inputs.map(|it| it.get(1).filter(|_| it[0] != "self").unwrap_or(it));
