@@ -1,4 +1,4 @@
-//! The requests that are served, one module each.
+//! Request dispatch, with one handler module per Kafka API.
 
 mod api_versions;
 mod codes;
@@ -25,31 +25,31 @@ use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest};
 use kafka_protocol::protocol::{Encodable, Request};
 
 use crate::broker::Node;
-use crate::net::{Hangup, Header, Peer, Reply, ReplyBuilder};
+use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
 use crate::observe;
 use crate::wire::{self, Reader};
 
-/// The versions of a request that are served.
+/// The supported version range of one API.
 #[derive(Clone, Copy, Debug)]
-struct Served {
+struct SupportedApi {
     key: ApiKey,
-    /// What clients are told.
+    /// The lowest version that `ApiVersions` advertises.
     advertised_min: i16,
-    /// What is answered.
+    /// The lowest version that the broker accepts.
     min: i16,
     max: i16,
 }
 
-const fn served(key: ApiKey, min: i16, max: i16) -> Served {
-    Served { key, advertised_min: min, min, max }
+const fn served(key: ApiKey, min: i16, max: i16) -> SupportedApi {
+    SupportedApi { key, advertised_min: min, min, max }
 }
 
-/// All that is served, in the order of the keys.
+/// The supported APIs, ordered by API key.
 ///
-/// Versions 0 to 2 of Produce are not served but advertised, as by Kafka: librdkafka takes the
-/// lowest version of Produce for a sign of which codecs a broker knows.
-const SERVED: &[Served] = &[
-    Served { key: ApiKey::Produce, advertised_min: 0, min: 3, max: 13 },
+/// As in Kafka, Produce versions 0 to 2 are advertised but rejected: librdkafka infers the
+/// supported compression codecs from the lowest Produce version.
+const SUPPORTED_APIS: &[SupportedApi] = &[
+    SupportedApi { key: ApiKey::Produce, advertised_min: 0, min: 3, max: 13 },
     served(ApiKey::Fetch, 4, 18),
     served(ApiKey::ListOffsets, 1, 11),
     served(ApiKey::Metadata, 0, 13),
@@ -67,71 +67,71 @@ const SERVED: &[Served] = &[
     served(ApiKey::DescribeCluster, 0, 2),
 ];
 
-/// Whether this version of a request is answered.
-pub(crate) fn serves(key: ApiKey, version: i16) -> bool {
-    let known = SERVED.iter().find(|served| served.key == key);
+/// Returns whether the broker supports this API version.
+pub(crate) fn supports(key: ApiKey, version: i16) -> bool {
+    let known = SUPPORTED_APIS.iter().find(|served| served.key == key);
     known.is_some_and(|served| (served.min..=served.max).contains(&version))
 }
 
-/// Answers a request; `None` where its client wants no answer.
-pub(crate) async fn answer(
+/// Handles a request. Returns `None` if the client expects no response (`acks=0`).
+pub(crate) async fn handle(
     node: &Node,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
-) -> Result<Option<Reply>, Hangup> {
+) -> Result<Option<Reply>, Disconnect> {
     observe::requested(header.key);
     match header.key {
-        ApiKey::Fetch => fetch::answer(node, peer, header, frame).await.map(Some),
-        ApiKey::Produce => produce::answer(node, header, frame).await,
-        ApiKey::ApiVersions => node.usage.busy(|| api_versions::answer(header)).map(Some),
+        ApiKey::Fetch => fetch::handle(node, peer, header, frame).await.map(Some),
+        ApiKey::Produce => produce::handle(node, header, frame).await,
+        ApiKey::ApiVersions => node.usage.busy(|| api_versions::handle(header)).map(Some),
         _ => {
-            let answer = || answer_at_once(node, peer, header, frame);
-            node.in_turn(&node.answer_turns, answer).await.map(Some)
+            let handle = || handle_blocking(node, peer, header, frame);
+            node.run_blocking(&node.request_permits, handle).await.map(Some)
         }
     }
 }
 
-/// Answers what neither waits nor carries records, but may take its time.
-fn answer_at_once(
+/// Handles a request that carries no records but may block on disk I/O.
+fn handle_blocking(
     node: &Node,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
-) -> Result<Reply, Hangup> {
+) -> Result<Reply, Disconnect> {
     let version = header.version;
     match header.key {
-        ApiKey::ListOffsets => typed(header, frame, |q| list_offsets::answer(node, version, &q)),
-        ApiKey::Metadata => typed(header, frame, |q| metadata::answer(node, peer, version, &q)),
+        ApiKey::ListOffsets => typed(header, frame, |q| list_offsets::handle(node, version, &q)),
+        ApiKey::Metadata => typed(header, frame, |q| metadata::handle(node, peer, version, &q)),
         ApiKey::FindCoordinator => {
-            typed(header, frame, |_: FindCoordinatorRequest| find_coordinator::answer())
+            typed(header, frame, |_: FindCoordinatorRequest| find_coordinator::handle())
         }
-        ApiKey::CreateTopics => typed(header, frame, |q| create_topics::answer(node, &q)),
-        ApiKey::DeleteTopics => typed(header, frame, |q| delete_topics::answer(node, &q)),
-        ApiKey::DeleteRecords => typed(header, frame, |q| delete_records::answer(node, &q)),
-        ApiKey::InitProducerId => typed(header, frame, |q| init_producer_id::answer(node, &q)),
+        ApiKey::CreateTopics => typed(header, frame, |q| create_topics::handle(node, &q)),
+        ApiKey::DeleteTopics => typed(header, frame, |q| delete_topics::handle(node, &q)),
+        ApiKey::DeleteRecords => typed(header, frame, |q| delete_records::handle(node, &q)),
+        ApiKey::InitProducerId => typed(header, frame, |q| init_producer_id::handle(node, &q)),
         ApiKey::OffsetForLeaderEpoch => {
-            typed(header, frame, |q| offset_for_leader_epoch::answer(node, &q))
+            typed(header, frame, |q| offset_for_leader_epoch::handle(node, &q))
         }
-        ApiKey::DescribeConfigs => typed(header, frame, |q| describe_configs::answer(node, &q)),
-        ApiKey::DescribeLogDirs => typed(header, frame, |q| describe_log_dirs::answer(node, &q)),
-        ApiKey::CreatePartitions => typed(header, frame, |q| create_partitions::answer(node, &q)),
+        ApiKey::DescribeConfigs => typed(header, frame, |q| describe_configs::handle(node, &q)),
+        ApiKey::DescribeLogDirs => typed(header, frame, |q| describe_log_dirs::handle(node, &q)),
+        ApiKey::CreatePartitions => typed(header, frame, |q| create_partitions::handle(node, &q)),
         ApiKey::IncrementalAlterConfigs => {
-            typed(header, frame, |q| incremental_alter_configs::answer(node, &q))
+            typed(header, frame, |q| incremental_alter_configs::handle(node, &q))
         }
         ApiKey::DescribeCluster => {
-            typed(header, frame, |q| describe_cluster::answer(node, peer, version, &q))
+            typed(header, frame, |q| describe_cluster::handle(node, peer, version, &q))
         }
-        key => Err(Hangup::NotServed { key: key as i16, version }),
+        key => Err(Disconnect::Unsupported { key: key as i16, version }),
     }
 }
 
-/// Decodes a request, checked first, and encodes its answer.
+/// Validates and decodes a request, runs its handler and encodes the response.
 fn typed<Q: Request>(
     header: &Header,
     frame: &mut BytesMut,
-    answer: impl FnOnce(Q) -> Q::Response,
-) -> Result<Reply, Hangup> {
+    handle: impl FnOnce(Q) -> Q::Response,
+) -> Result<Reply, Disconnect> {
     let key = header.key;
     let version = schema_version(header);
     let mut reader = Reader::new(frame, false);
@@ -139,19 +139,19 @@ fn typed<Q: Request>(
     wire::check(key, version, reader)?;
     let mut body = frame.split().freeze();
     body.advance(header.len);
-    let request = Q::decode(&mut body, version).map_err(|source| Hangup::Decode { key, source })?;
-    encode(header, version, &answer(request))
+    let request = Q::decode(&mut body, version).map_err(|source| Disconnect::Decode { key, source })?;
+    encode(header, version, &handle(request))
 }
 
-fn encode<R: Encodable>(header: &Header, version: i16, response: &R) -> Result<Reply, Hangup> {
+fn encode<R: Encodable>(header: &Header, version: i16, response: &R) -> Result<Reply, Disconnect> {
     let mut reply = ReplyBuilder::new(header, version);
     response
         .encode(&mut reply.bytes, version)
-        .map_err(|source| Hangup::Encode { key: header.key, source })?;
+        .map_err(|source| Disconnect::Encode { key: header.key, source })?;
     Ok(reply.finish())
 }
 
-/// The version whose schema a request has. `ListOffsets` 11 brought a special time, no field.
+/// Returns the schema version to decode with. `ListOffsets` 11 has the same fields as 10.
 fn schema_version(header: &Header) -> i16 {
     match header.key {
         ApiKey::ListOffsets => header.version.min(10),

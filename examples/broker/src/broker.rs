@@ -1,4 +1,4 @@
-//! The broker: its parts, started and stopped in order.
+//! Broker startup and shutdown.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ pub struct Broker {
     metrics: Option<observe::Endpoint>,
 }
 
-/// What all connections share.
+/// State shared by all connections.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) settings: Settings,
     pub(crate) identity: Identity,
     pub(crate) manager: LogManager,
-    /// Is told that no log directory is left in service.
+    /// Notified when the last log directory goes offline.
     all_offline: Arc<Notify>,
     /// Compacts topics in the background.
     cleaner: LogCleaner,
@@ -38,15 +38,15 @@ pub(crate) struct Node {
     pub(crate) producer_ids: ProducerIds,
     pub(crate) budget: Budget,
     pub(crate) usage: Usage,
-    /// Turns of appends that may take long: no more at once than there are threads.
-    pub(crate) append_turns: Semaphore,
-    /// The same for other requests.
-    pub(crate) answer_turns: Semaphore,
+    /// Limits concurrent blocking appends to the number of CPUs.
+    pub(crate) append_permits: Semaphore,
+    /// Limits other concurrent blocking requests to the number of CPUs.
+    pub(crate) request_permits: Semaphore,
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<crate::net::TlsAcceptor>,
 }
 
-/// Why the broker did not start or stop.
+/// An error during broker startup or shutdown.
 #[derive(Debug, thiserror::Error)]
 #[error("the broker cannot {action}")]
 #[non_exhaustive]
@@ -65,7 +65,7 @@ enum Reason {
     Logs(ManagerError),
     #[error(transparent)]
     Topics(TopicError),
-    #[error("there is no thread to be had")]
+    #[error("cannot spawn a thread")]
     Threads(#[source] std::io::Error),
     #[error("the socket is refused")]
     Socket(#[source] std::io::Error),
@@ -79,11 +79,11 @@ fn fail<E>(action: &'static str, reason: fn(E) -> Reason) -> impl FnOnce(E) -> S
 }
 
 impl Broker {
-    /// Loads the logs, recovering them where the last stop was not clean, and listens.
+    /// Loads the logs, recovers them after an unclean shutdown, and starts listening.
     ///
     /// # Errors
     ///
-    /// Where the directories, the logs or the sockets cannot be had.
+    /// Fails if a log directory cannot be loaded or a socket cannot be bound.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let node = block_in_place(|| Node::load(settings))?;
         let node = Arc::new(node);
@@ -100,36 +100,38 @@ impl Broker {
         Ok(Self { node, server, metrics })
     }
 
-    /// Where it listens.
+    /// Returns the address that the broker listens on.
     #[must_use]
     pub const fn addr(&self) -> SocketAddr {
         self.server.addr
     }
 
-    /// Where Prometheus asks, if it may.
+    /// Returns the address of the Prometheus endpoint, if enabled.
     #[must_use]
     pub fn metrics_addr(&self) -> Option<SocketAddr> {
         self.metrics.as_ref().map(|endpoint| endpoint.addr)
     }
 
-    /// The id of the cluster.
+    /// Returns the cluster ID.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         &self.node.identity.cluster_id
     }
 
-    /// Waits until no log directory is left in service: a broker that serves nothing should end, as
-    /// its cluster takes it for alive otherwise. Kafka halts then.
+    /// Waits until every log directory is offline.
+    ///
+    /// The caller should then exit, as Kafka does, so that the broker does not appear healthy.
     pub async fn all_offline(&self) {
         self.node.all_offline.notified().await;
     }
 
-    /// Ends all connections, closes the logs and marks the directories as properly stopped;
-    /// returns whether the next start may do without recovery.
+    /// Closes all connections and logs and writes the clean-shutdown markers.
+    ///
+    /// Returns whether the next startup can skip recovery.
     ///
     /// # Errors
     ///
-    /// Where the logs are closed already.
+    /// Fails if the logs are already closed.
     pub async fn stop(self) -> Result<bool, StartError> {
         self.server.stop().await;
         if let Some(metrics) = self.metrics {
@@ -143,7 +145,7 @@ impl Broker {
             tokio::task::block_in_place(stop).map_err(fail("close the logs", Reason::Logs))?;
         for dir in &stopped.dirs {
             for (partition, error) in &dir.failed {
-                tracing::error!(%partition, error = error as &dyn std::error::Error, "not closed");
+                tracing::error!(%partition, error = error as &dyn std::error::Error, "close failed");
             }
         }
         Ok(stopped.dirs.iter().all(|dir| dir.is_clean))
@@ -151,10 +153,10 @@ impl Broker {
 }
 
 impl Node {
-    /// Waits for a turn, then does what may take long: the thread is left to other connections.
-    pub(crate) async fn in_turn<T>(&self, turns: &Semaphore, work: impl FnOnce() -> T) -> T {
-        // Never closed: all who wait get a turn.
-        let _turn = turns.acquire().await.ok();
+    /// Acquires a permit and runs blocking work without stalling other connections.
+    pub(crate) async fn run_blocking<T>(&self, permits: &Semaphore, work: impl FnOnce() -> T) -> T {
+        // The semaphore is never closed, so this cannot fail.
+        let _permit = permits.acquire().await.ok();
         self.usage.busy(|| block_in_place(work))
     }
 
@@ -193,10 +195,10 @@ impl Node {
             tracing::info!(dir = %dir.path.display(), logs, was_clean = dir.was_clean, "loaded");
             for (partition, reason) in &dir.not_loaded {
                 let error = &**reason as &dyn std::error::Error;
-                tracing::error!(dir = %dir.path.display(), %partition, error, "not loaded");
+                tracing::error!(dir = %dir.path.display(), %partition, error, "failed to load log");
             }
             if let Some(failure) = &dir.failure {
-                tracing::error!(dir = %dir.path.display(), failure, "offline");
+                tracing::error!(dir = %dir.path.display(), failure, "log directory is offline");
             }
         }
         let cleaner = LogCleaner::new(manager.clone(), gate, LogCleanerConfig::of(&settings.logs));
@@ -218,14 +220,14 @@ impl Node {
             producer_ids,
             budget,
             usage: Usage::new(),
-            append_turns: Semaphore::new(threads),
-            answer_turns: Semaphore::new(threads),
+            append_permits: Semaphore::new(threads),
+            request_permits: Semaphore::new(threads),
             #[cfg(feature = "tls")]
             tls,
         })
     }
 
-    /// What a client is told to connect to, if it came to `local`.
+    /// Returns the host and port to advertise to a client that connected to `local`.
     pub(crate) fn advertised(&self, local: SocketAddr) -> (String, i32) {
         match &self.settings.advertise {
             Some((host, port)) => (host.clone(), i32::from(*port)),

@@ -1,4 +1,4 @@
-//! Starts the broker and runs it until it is told to end.
+//! Runs the broker until it receives SIGINT or SIGTERM.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
@@ -10,8 +10,8 @@ use tokio::signal::unix::{SignalKind, signal};
 fn main() -> ExitCode {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env()
         .unwrap_or_else(|_unset| tracing_subscriber::EnvFilter::new("info,alluvium_recovery=warn"));
-    // Never in colour: who reads these lines is a file or a program, and whether the library can
-    // colour them depends on what else is built beside.
+    // Disable colour explicitly: the log is parsed by programs, and the default depends on Cargo
+    // feature unification.
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(false)
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// A request that still computes when the logs are closed does not keep the process.
+/// Runs the broker, then returns without waiting for requests stuck in blocking code.
 fn start(args: &Args) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     let ended = runtime.block_on(run(args));
@@ -45,8 +45,8 @@ async fn run(args: &Args) -> anyhow::Result<()> {
         _ = interrupt.recv() => Some("interrupted"),
         () = broker.all_offline() => None,
     };
-    tracing::info!("stopping: {}", signal.unwrap_or("nothing is left to serve"));
-    // Its connections end before the runtime does: their timers would panic.
+    tracing::info!("stopping: {}", signal.unwrap_or("no log directory is online"));
+    // Close connections before the runtime shuts down, or their timers panic.
     let stopped = broker.stop().await;
     anyhow::ensure!(signal.is_some(), "every log directory is offline");
     tracing::info!(is_clean = stopped?, "stopped");

@@ -1,4 +1,4 @@
-//! Connections: frames in, answers out, limits on both.
+//! The network layer: connections, request framing, responses and resource limits.
 
 mod budget;
 mod connection;
@@ -24,43 +24,43 @@ use kafka_protocol::messages::ApiKey;
 
 use crate::wire::Malformed;
 
-/// Why a connection ends before its client closes it. Other connections go on.
+/// The reason for closing a connection. Other connections are unaffected.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Hangup {
-    #[error("a frame of {size} bytes, at most {max} are accepted")]
+pub(crate) enum Disconnect {
+    #[error("request size {size} is out of range (0..={max}); see `socket.request.max.bytes`")]
     FrameSize { size: i64, max: u32 },
-    #[error("the rest of a frame did not come in time")]
+    #[error("timed out reading a request")]
     Stalled,
-    #[error("the client asked for nothing for long")]
+    #[error("idle for longer than `connections.max.idle.ms`")]
     Idle,
-    #[error("the client does not read its answer")]
-    NotRead,
-    #[error("no memory became free for the rest of a frame")]
-    Crowded,
-    #[error("no request that is served: key {key}, version {version}")]
-    NotServed { key: i16, version: i16 },
-    #[error("a request that cannot be read")]
+    #[error("timed out sending a response")]
+    SendTimeout,
+    #[error("timed out waiting for request memory; see `queued.max.request.bytes`")]
+    MemoryTimeout,
+    #[error("unsupported request: API key {key}, version {version}")]
+    Unsupported { key: i16, version: i16 },
+    #[error("malformed request")]
     Malformed { source: Malformed },
-    #[error("a request of kind {key:?} that cannot be decoded")]
+    #[error("cannot decode the {key:?} request")]
     Decode { key: ApiKey, source: anyhow::Error },
-    #[error("the answer to a request of kind {key:?} cannot be encoded")]
+    #[error("cannot encode the {key:?} response")]
     Encode { key: ApiKey, source: anyhow::Error },
-    #[error("an append that nobody waits for failed with error {code}")]
+    #[error("a produce request with acks=0 failed with error code {code}")]
     Unacknowledged { code: i16 },
-    #[error("the socket failed")]
+    #[error("socket error")]
     Socket { source: io::Error },
-    #[error("an answer cannot be sent")]
+    #[error("cannot send a response")]
     Send { source: alluvium_zerocopy_net::SendError },
-    #[error("TLS failed")]
+    #[error("TLS handshake failed")]
     #[cfg(feature = "tls")]
     Tls { source: io::Error },
-    #[error("the client is gone")]
+    #[error("the client disconnected")]
     Gone,
-    #[error("the broker stops")]
+    #[error("the broker is shutting down")]
     Stopping,
 }
 
-impl From<Malformed> for Hangup {
+impl From<Malformed> for Disconnect {
     fn from(source: Malformed) -> Self {
         Self::Malformed { source }
     }

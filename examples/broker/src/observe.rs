@@ -1,4 +1,4 @@
-//! What the broker counts, and where Prometheus asks for it.
+//! Broker metrics and the Prometheus endpoint.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,12 +16,12 @@ use tokio::time::timeout;
 
 use crate::broker::Node;
 
-/// How busy the threads that answer requests are: `RequestHandlerAvgIdlePercent` in Kafka.
+/// Idle fraction of the request handler threads: `RequestHandlerAvgIdlePercent` in Kafka.
 const IDLE: &str = "broker_request_handler_idle_percent";
 const REQUESTS: &str = "broker_requests_total";
 const CONNECTIONS: &str = "broker_connections";
 
-/// How much of the time went into requests.
+/// Tracks the time spent handling requests.
 #[derive(Debug)]
 pub(crate) struct Usage {
     busy_ns: AtomicU64,
@@ -39,7 +39,7 @@ impl Usage {
         }
     }
 
-    /// Counts work of a request, without what it waits.
+    /// Runs `work` and counts its duration as busy time.
     pub(crate) fn busy<T>(&self, work: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         let done = work();
@@ -48,7 +48,7 @@ impl Usage {
         done
     }
 
-    /// The idle part of the handlers' time since the last call, 0 to 1.
+    /// Returns the handlers' idle fraction since the last call, from 0 to 1.
     fn idle_since_last(&self) -> f64 {
         let (now, busy) = (Instant::now(), self.busy_ns.load(Ordering::Relaxed));
         let mut last = self.last.lock();
@@ -76,12 +76,12 @@ impl Drop for Open {
     }
 }
 
-/// Counts a request of a kind.
+/// Increments the request counter for an API.
 pub(crate) fn requested(key: kafka_protocol::messages::ApiKey) {
     counter!(REQUESTS, "api" => format!("{key:?}")).increment(1);
 }
 
-/// A plain HTTP endpoint that answers every request with the metrics.
+/// A minimal HTTP endpoint that returns the metrics for any request.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     pub(crate) addr: SocketAddr,
@@ -98,8 +98,8 @@ impl Endpoint {
                 if let Ok((socket, _peer)) = listener.accept().await {
                     gauge!(IDLE).set(node.usage.idle_since_last());
                     handle.run_upkeep();
-                    // A scraper that fails asks again.
-                    timeout(PATIENCE, answer(socket, handle.render())).await.ok();
+                    // Ignore errors: the scraper retries.
+                    timeout(SCRAPE_TIMEOUT, respond(socket, handle.render())).await.ok();
                 }
             }
         });
@@ -111,7 +111,7 @@ impl Endpoint {
     }
 }
 
-async fn answer(mut socket: TcpStream, body: String) -> io::Result<()> {
+async fn respond(mut socket: TcpStream, body: String) -> io::Result<()> {
     let mut request = [0; 1024];
     let read = socket.read(&mut request).await?;
     if read == 0 {
@@ -127,26 +127,26 @@ async fn answer(mut socket: TcpStream, body: String) -> io::Result<()> {
     socket.shutdown().await
 }
 
-/// The recorder of this process: there can be but one.
+/// Returns the process-wide recorder, installing it on first use.
 fn recorder() -> &'static PrometheusHandle {
     static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
     HANDLE.get_or_init(|| {
         let recorder = PrometheusBuilder::new().build_recorder();
         let handle = recorder.handle();
         if metrics::set_global_recorder(recorder).is_err() {
-            tracing::warn!("metrics go to another recorder of this process");
+            tracing::warn!("another metrics recorder is installed; the endpoint will be empty");
         }
         alluvium_log_manager::metrics::describe_metrics();
         alluvium_cleaner::metrics::describe_metrics();
         alluvium_zerocopy_net::describe_metrics();
-        describe_gauge!(IDLE, "idle part of the time of the threads that answer, 0 to 1");
-        describe_counter!(REQUESTS, "requests, by kind");
-        describe_gauge!(CONNECTIONS, "open connections");
+        describe_gauge!(IDLE, "Idle fraction of the request handler threads, from 0 to 1");
+        describe_counter!(REQUESTS, "Requests received, by API");
+        describe_gauge!(CONNECTIONS, "Open client connections");
         handle
     })
 }
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,4 @@
-//! Settings of the broker: flags, a properties file with Kafka's keys, defaults.
+//! Broker settings from command-line flags and a Kafka properties file.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -8,96 +8,96 @@ use alluvium_log_manager::{BrokerConfig, ConfigError};
 use alluvium_recovery::{Damage, Properties};
 use clap::{Parser, ValueEnum};
 
-/// One Kafka broker on one node, over the log storage of Alluvium.
+/// A single-node Kafka broker built on Alluvium's log storage.
 #[derive(Clone, Debug, Default, Parser)]
 #[command(name = "alluvium-broker", version)]
 #[non_exhaustive]
 pub struct Args {
-    /// Directory for the data: the same as `log.dirs`. Enough to start.
+    /// Log directory; overrides `log.dirs`.
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Address to listen on, by default 127.0.0.1:9092; port 0 takes a free one.
+    /// Address to listen on (default 127.0.0.1:9092); port 0 picks a free port.
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<SocketAddr>,
-    /// Name and port that clients are told to connect to, by default the address that they came to.
+    /// Host and port to advertise to clients (default: the address they connected to).
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Properties file with Kafka's keys, such as a `server.properties`.
+    /// Kafka broker config file, such as `server.properties`.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// One property with Kafka's key; wins over the file.
+    /// Set a Kafka broker config; overrides --config and can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
-    /// Address of the Prometheus endpoint; none without.
+    /// Serve Prometheus metrics on this address.
     #[arg(long, value_name = "ADDRESS")]
     pub metrics: Option<SocketAddr>,
-    /// What the kernel is told about fetches in order.
+    /// Page cache hints for sequential consumers.
     #[arg(long, value_name = "MODE", default_value = "ahead")]
     pub read_ahead: ReadAheadMode,
-    /// Certificate chain for TLS, a PEM file.
+    /// PEM file with the TLS certificate chain.
     #[cfg(feature = "tls")]
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
-    /// Private key for TLS, a PEM file.
+    /// PEM file with the TLS private key.
     #[cfg(feature = "tls")]
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
 }
 
-/// What the kernel is told about consumers that fetch a log in order.
+/// Page cache hints for consumers that fetch a log sequentially.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
 pub enum ReadAheadMode {
-    /// Nothing.
+    /// Give no hints.
     None,
-    /// What comes next is asked for.
+    /// Prefetch the data after each fetch.
     #[default]
     Ahead,
-    /// The same, and pages that were brought in for a consumer are let go behind it.
+    /// Prefetch, and evict the prefetched pages once they are consumed.
     DropBehind,
 }
 
-/// What the broker runs with.
+/// The broker's settings.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The settings of the logs.
+    /// The log storage config.
     pub logs: BrokerConfig,
-    /// Where to listen; port 0 takes a free one.
+    /// The address to listen on. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// What clients are told to connect to; the address that they came to where not set.
+    /// The advertised host and port. Defaults to the address that the client connected to.
     pub advertise: Option<(String, u16)>,
-    /// `node.id`: that of the data, or 1, where not set.
+    /// `node.id`. Defaults to the ID in `meta.properties`, or 1.
     pub node_id: Option<i32>,
-    /// `cluster.id` for new data; a random one where not set.
+    /// `cluster.id` for unformatted log directories. Defaults to a random ID.
     pub cluster_id: Option<String>,
-    /// Where Prometheus asks for metrics.
+    /// The address of the Prometheus endpoint.
     pub metrics: Option<SocketAddr>,
     /// `auto.create.topics.enable`.
     pub auto_create_topics: bool,
-    /// `num.partitions`: partitions of topics that do not say.
+    /// `num.partitions`: the default partition count of new topics.
     pub partition_count: u32,
     /// `socket.request.max.bytes`: a larger frame closes the connection.
     pub max_request_bytes: u32,
-    /// `fetch.max.bytes`: bytes of one answer to a fetch, beyond its first batch.
+    /// `fetch.max.bytes`: the size limit of a fetch response. The first batch may exceed it.
     pub max_fetch_bytes: u32,
     /// `max.connections`.
     pub max_connections: u32,
-    /// `queued.max.request.bytes`: bytes of requests that are in memory at a time.
+    /// `queued.max.request.bytes`: the memory limit for in-flight requests.
     pub max_in_flight_bytes: u32,
-    /// `connections.max.idle.ms`: milliseconds without a request after which a connection ends.
+    /// `connections.max.idle.ms`: the time without a request after which a connection is closed.
     pub max_idle_ms: u64,
-    /// Milliseconds in which the next MiB of a frame, or its rest, must have come, and in which
-    /// some of an answer must have been read.
+    /// The timeout in milliseconds to receive each MiB of a request, or to make progress on sending
+    /// a response.
     pub stall_ms: u64,
-    /// What the kernel is told about fetches in order.
+    /// Page cache hints for sequential consumers.
     pub read_ahead: ReadAheadMode,
-    /// Certificate and key for TLS.
+    /// The PEM files with the TLS certificate chain and private key.
     #[cfg(feature = "tls")]
     pub tls: Option<(PathBuf, PathBuf)>,
 }
 
-/// Why the settings were refused.
+/// An error reading or validating the settings.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettingsError {
@@ -107,26 +107,26 @@ pub enum SettingsError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The properties file is no properties file.
-    #[error("{} is no properties file", path.display())]
+    /// The properties file cannot be parsed.
+    #[error("{} is not a valid properties file", path.display())]
     #[non_exhaustive]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The parse error.
         source: Damage,
     },
-    /// A setting of the logs is refused.
+    /// A log storage config is invalid.
     #[error(transparent)]
     #[non_exhaustive]
     Logs {
-        /// Why.
+        /// The validation error.
         source: ConfigError,
     },
-    /// A setting of the broker is refused.
+    /// A broker config or flag has an invalid value.
     #[error("`{key}` is {value}, expected {expected}")]
     #[non_exhaustive]
     Value {
@@ -134,13 +134,13 @@ pub enum SettingsError {
         key: &'static str,
         /// The value as given.
         value: String,
-        /// What is accepted.
+        /// The accepted values.
         expected: &'static str,
     },
 }
 
 impl Settings {
-    /// The defaults, for logs with these settings: a free port of this machine alone.
+    /// Returns the default settings, which listen on a free loopback port.
     #[must_use]
     pub fn new(logs: BrokerConfig) -> Self {
         Self {
@@ -164,11 +164,11 @@ impl Settings {
         }
     }
 
-    /// Reads the properties file, the flags on top of it.
+    /// Reads the properties file and applies the flags on top of it.
     ///
     /// # Errors
     ///
-    /// The first setting that is refused.
+    /// Returns an error for the first invalid setting.
     pub fn read(args: &Args) -> Result<Self, SettingsError> {
         let mut properties = match &args.config {
             Some(path) => read_file(path)?,
@@ -207,7 +207,7 @@ impl Settings {
         let (logs, unknown) = BrokerConfig::from_properties(properties.iter())
             .map_err(|source| SettingsError::Logs { source })?;
         for key in unknown {
-            tracing::warn!(key.key, nearest = key.nearest, "an unknown setting");
+            tracing::warn!(key.key, nearest = key.nearest, "ignoring unknown config");
         }
         let mut settings = Self::new(logs);
         settings.listen.set_port(DEFAULT_PORT);
@@ -259,11 +259,11 @@ fn integer(properties: &Properties, key: &'static str, default: u32) -> Result<u
     if let Ok(number @ 1..=0x7fff_ffff) = text.trim().parse() {
         return Ok(number);
     }
-    let expected = "a whole number from 1 to 2147483647";
+    let expected = "an integer from 1 to 2147483647";
     Err(SettingsError::Value { key, value: text.to_owned(), expected })
 }
 
-/// As in Kafka, below 0 is never.
+/// Parses the idle timeout. As in Kafka, a negative value disables it.
 fn idle_ms(text: &str) -> Result<u64, SettingsError> {
     let parsed = text.trim().parse::<i64>().map_err(|_no_number| SettingsError::Value {
         key: "connections.max.idle.ms",
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_wins_over_the_file_and_a_file_that_is_none_is_named() {
+    fn flags_override_the_file_and_a_missing_file_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("server.properties");
         let text = "# Kafka's\nlog.dirs=/file\nnum.partitions = 4\nnode.id=3\n";

@@ -1,4 +1,4 @@
-//! What the broker keeps on disk beside the records: who it is, its topics, their settings.
+//! Persistent broker state: node identity, topics, topic configs and producer IDs.
 
 mod error;
 mod identity;

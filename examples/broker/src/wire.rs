@@ -1,4 +1,4 @@
-//! Bytes of the protocol: what is read and written by hand, and a check of what is not.
+//! Wire protocol primitives and request validation.
 
 mod reader;
 mod shape;

@@ -1,16 +1,17 @@
-//! `ApiVersions`: what is served.
+//! `ApiVersions`: lists the supported APIs and versions.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 
-use super::{SERVED, codes, encode};
-use crate::net::{Hangup, Header, Reply};
+use super::{SUPPORTED_APIS, codes, encode};
+use crate::net::{Disconnect, Header, Reply};
 
-/// Answers a version that is too high in version 0, so that the client can ask again.
-pub(super) fn answer(header: &Header) -> Result<Reply, Hangup> {
+/// Lists the APIs. An unsupported request version gets a version 0 response, so that the client can
+/// retry with a lower version.
+pub(super) fn handle(header: &Header) -> Result<Reply, Disconnect> {
     let response = ApiVersionsResponse::default().with_api_keys(all());
-    if super::serves(header.key, header.version) {
+    if super::supports(header.key, header.version) {
         return encode(header, header.version, &response.with_error_code(codes::NONE));
     }
     let response = response.with_error_code(ResponseError::UnsupportedVersion.code());
@@ -18,11 +19,11 @@ pub(super) fn answer(header: &Header) -> Result<Reply, Hangup> {
 }
 
 fn all() -> Vec<ApiVersion> {
-    let of = |served: &super::Served| {
+    let of = |served: &super::SupportedApi| {
         ApiVersion::default()
             .with_api_key(served.key as i16)
             .with_min_version(served.advertised_min)
             .with_max_version(served.max)
     };
-    SERVED.iter().map(of).collect()
+    SUPPORTED_APIS.iter().map(of).collect()
 }

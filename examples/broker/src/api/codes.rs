@@ -1,4 +1,4 @@
-//! Kafka's numbers for what can go wrong.
+//! Mapping from storage and topic errors to Kafka error codes.
 
 use alluvium_log_manager::{AppendError, LogError};
 use kafka_protocol::ResponseError;
@@ -9,43 +9,43 @@ use crate::store::TopicError;
 /// No error.
 pub(super) const NONE: i16 = 0;
 
-/// Why something was refused, as clients are told.
+/// The error code and message returned to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ApiError {
     pub(super) code: i16,
     pub(super) message: Option<String>,
 }
 
-impl Refusal {
+impl ApiError {
     pub(super) fn new(error: ResponseError, message: impl Into<String>) -> Self {
         Self { code: error.code(), message: Some(message.into()) }
     }
 
-    /// The message as the protocol has it.
+    /// Returns the message as a protocol string.
     pub(super) fn text(&self) -> Option<StrBytes> {
         self.message.clone().map(StrBytes::from_string)
     }
 }
 
-impl From<ResponseError> for Refusal {
+impl From<ResponseError> for ApiError {
     fn from(error: ResponseError) -> Self {
         Self { code: error.code(), message: None }
     }
 }
 
-impl From<&AppendError> for Refusal {
+impl From<&AppendError> for ApiError {
     fn from(error: &AppendError) -> Self {
         Self { code: error.code().code(), message: Some(chain(error)) }
     }
 }
 
-impl From<&LogError> for Refusal {
+impl From<&LogError> for ApiError {
     fn from(error: &LogError) -> Self {
         Self { code: error.code().code(), message: Some(chain(error)) }
     }
 }
 
-impl From<&TopicError> for Refusal {
+impl From<&TopicError> for ApiError {
     fn from(error: &TopicError) -> Self {
         let code = match error {
             TopicError::Exists { .. } => ResponseError::TopicAlreadyExists.code(),
@@ -67,7 +67,7 @@ impl From<&TopicError> for Refusal {
     }
 }
 
-/// An error with all its causes.
+/// Formats an error and its chain of sources.
 pub(super) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

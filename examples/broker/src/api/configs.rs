@@ -1,4 +1,4 @@
-//! Settings of topics as clients see them: key, value as Kafka's text, kind, origin.
+//! Topic and broker configs in protocol form: key, value, type and source.
 
 use alluvium_log_manager::{CleanupPolicy, CompressionType, LogConfig};
 use alluvium_record_format::{Codec, TimestampType};
@@ -6,20 +6,20 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_response::CreatableTopicConfigs;
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::Refusal;
+use super::codes::ApiError;
 use crate::broker::Node;
 use crate::store::Overrides;
 
-/// Where a value comes from, by Kafka's numbers.
+/// The source of a config value. Discriminants are Kafka's `ConfigSource` IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Topic = 1,
-    /// The properties of the broker.
+    /// The static broker config.
     Broker = 4,
     Default = 5,
 }
 
-/// What has settings, by Kafka's numbers.
+/// A config resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resource {
     Topic,
@@ -36,23 +36,23 @@ impl Resource {
     }
 }
 
-/// A setting with its value.
+/// A config entry.
 #[derive(Clone, Debug)]
-pub(super) struct Described {
+pub(super) struct ConfigEntry {
     pub(super) key: &'static str,
     pub(super) value: String,
     pub(super) source: Source,
-    /// Kafka's number for the kind of the value.
+    /// Kafka's `ConfigType` ID.
     pub(super) kind: i8,
 }
 
-/// All settings of a topic, in the order of the keys.
-pub(super) fn of_topic(defaults: &LogConfig, overrides: &Overrides) -> Vec<Described> {
+/// Returns a topic's effective config, sorted by key.
+pub(super) fn of_topic(defaults: &LogConfig, overrides: &Overrides) -> Vec<ConfigEntry> {
     let own = crate::store::config_with(defaults, overrides);
     let config = own.as_ref().unwrap_or(defaults);
     let of = |(key, kind, value): (&'static str, i8, String)| {
         let source = if overrides.contains_key(key) { Source::Topic } else { Source::Default };
-        Described { key, value, source, kind }
+        ConfigEntry { key, value, source, kind }
     };
     let min_in_sync = overrides.get("min.insync.replicas").cloned();
     let min_in_sync = ("min.insync.replicas", INT, min_in_sync.unwrap_or_else(|| "1".to_owned()));
@@ -61,9 +61,9 @@ pub(super) fn of_topic(defaults: &LogConfig, overrides: &Overrides) -> Vec<Descr
     all
 }
 
-/// The settings of a new topic.
+/// Returns the config entries for a `CreateTopics` response.
 pub(super) fn created(node: &Node, overrides: &Overrides) -> Vec<CreatableTopicConfigs> {
-    let of = |described: Described| {
+    let of = |described: ConfigEntry| {
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_static_str(described.key))
             .with_value(Some(StrBytes::from_string(described.value)))
@@ -72,20 +72,20 @@ pub(super) fn created(node: &Node, overrides: &Overrides) -> Vec<CreatableTopicC
     of_topic(node.topics.defaults(), overrides).into_iter().map(of).collect()
 }
 
-/// Refuses a name that is not this broker's; no name stands for all brokers.
-pub(super) fn check_broker(node: &Node, name: &str) -> Result<(), Refusal> {
+/// Checks that a resource name is this broker's ID, or empty for the cluster default.
+pub(super) fn check_broker(node: &Node, name: &str) -> Result<(), ApiError> {
     if name.is_empty() || name == node.identity.node_id.to_string() {
         return Ok(());
     }
-    Err(Refusal::new(ResponseError::InvalidRequest, "there is no such broker"))
+    Err(ApiError::new(ResponseError::InvalidRequest, format!("unknown broker ID `{name}`")))
 }
 
-/// Settings of the broker itself, in the order of the keys.
-pub(super) fn of_broker(node: &Node) -> Vec<Described> {
+/// Returns the broker config, sorted by key.
+pub(super) fn of_broker(node: &Node) -> Vec<ConfigEntry> {
     let settings = &node.settings;
     let dirs: Vec<_> =
         settings.logs.log_dirs().iter().map(|dir| dir.to_string_lossy().into_owned()).collect();
-    let described = |key, kind, value| Described { key, value, source: Source::Broker, kind };
+    let described = |key, kind, value| ConfigEntry { key, value, source: Source::Broker, kind };
     vec![
         described("auto.create.topics.enable", BOOLEAN, settings.auto_create_topics.to_string()),
         described("fetch.max.bytes", INT, settings.max_fetch_bytes.to_string()),
@@ -98,7 +98,7 @@ pub(super) fn of_broker(node: &Node) -> Vec<Described> {
     ]
 }
 
-/// The words of a setting that is a list; `None` where it is none.
+/// Returns the items of a list config, or `None` if `key` is not a list.
 pub(super) fn list(defaults: &LogConfig, overrides: &Overrides, key: &str) -> Option<Vec<String>> {
     let described = of_topic(defaults, overrides);
     let found =
@@ -107,7 +107,7 @@ pub(super) fn list(defaults: &LogConfig, overrides: &Overrides, key: &str) -> Op
     Some(words.map(str::to_owned).collect())
 }
 
-/// Key, kind and value of each setting.
+/// Returns the key, type and value of each log config.
 fn values(config: &LogConfig) -> Vec<(&'static str, i8, String)> {
     let or_minus_1 = |value: Option<u64>| value.map_or_else(|| "-1".to_owned(), |v| v.to_string());
     vec![
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_value_is_read_back_as_it_is() {
+    fn described_values_round_trip() {
         let own = Overrides::from([
             ("cleanup.policy".to_owned(), "compact,delete".to_owned()),
             ("compression.type".to_owned(), "lz4".to_owned()),

@@ -1,4 +1,4 @@
-//! `CreateTopics`.
+//! `CreateTopics`: creates topics with a replication factor of 1.
 
 use std::collections::HashMap;
 
@@ -7,11 +7,11 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
-use super::codes::{self, Refusal};
+use super::codes::{self, ApiError};
 use crate::broker::Node;
 use crate::store::{NewTopic, Overrides};
 
-pub(super) fn answer(node: &Node, request: &CreateTopicsRequest) -> CreateTopicsResponse {
+pub(super) fn handle(node: &Node, request: &CreateTopicsRequest) -> CreateTopicsResponse {
     let mut named: HashMap<&str, u32> = HashMap::new();
     for topic in &request.topics {
         *named.entry(topic.name.as_str()).or_default() += 1;
@@ -22,17 +22,17 @@ pub(super) fn answer(node: &Node, request: &CreateTopicsRequest) -> CreateTopics
         let created = if too_many {
             Err(ResponseError::PolicyViolation.into())
         } else if twice {
-            Err(Refusal::new(
+            Err(ApiError::new(
                 ResponseError::InvalidRequest,
-                "the topic stands twice in the request",
+                "duplicate topic name in the request",
             ))
         } else {
             create(node, topic, request.validate_only)
         };
-        created.unwrap_or_else(|refusal| {
+        created.unwrap_or_else(|api_error| {
             result(topic)
-                .with_error_code(refusal.code)
-                .with_error_message(refusal.text())
+                .with_error_code(api_error.code)
+                .with_error_message(api_error.text())
                 .with_num_partitions(-1)
                 .with_replication_factor(-1)
         })
@@ -48,18 +48,18 @@ fn create(
     node: &Node,
     topic: &CreatableTopic,
     validate_only: bool,
-) -> Result<CreatableTopicResult, Refusal> {
+) -> Result<CreatableTopicResult, ApiError> {
     let new = NewTopic {
         name: topic.name.to_string(),
         partition_count: partition_count(node, topic)?,
         overrides: overrides(topic),
     };
     let id = if validate_only {
-        node.topics.check_new(&new).map_err(|error| Refusal::from(&error))?;
+        node.topics.check_new(&new).map_err(|error| ApiError::from(&error))?;
         uuid::Uuid::nil()
     } else {
         let created = node.topics.create(&new);
-        let created = created.map_err(|error| Refusal::from(&error))?;
+        let created = created.map_err(|error| ApiError::from(&error))?;
         uuid::Uuid::from_bytes(created.id.into_bytes())
     };
     Ok(result(topic)
@@ -70,28 +70,28 @@ fn create(
         .with_configs(Some(super::configs::created(node, &new.overrides))))
 }
 
-fn partition_count(node: &Node, topic: &CreatableTopic) -> Result<u32, Refusal> {
+fn partition_count(node: &Node, topic: &CreatableTopic) -> Result<u32, ApiError> {
     if topic.assignments.is_empty() {
         if !matches!(topic.replication_factor, 1 | -1) {
-            let message = "there is one broker, so one replica";
-            return Err(Refusal::new(ResponseError::InvalidReplicationFactor, message));
+            let message = "the replication factor must be 1: the cluster has one broker";
+            return Err(ApiError::new(ResponseError::InvalidReplicationFactor, message));
         }
         return match topic.num_partitions {
             -1 => Ok(node.settings.partition_count),
             count => u32::try_from(count).map_err(|_negative| {
-                Refusal::new(ResponseError::InvalidPartitions, "fewer than one partition")
+                ApiError::new(ResponseError::InvalidPartitions, "partition count must be at least 1")
             }),
         };
     }
-    let refuse = |message| Err(Refusal::new(ResponseError::InvalidReplicaAssignment, message));
+    let refuse = |message| Err(ApiError::new(ResponseError::InvalidReplicaAssignment, message));
     let mut indexes: Vec<i32> = topic.assignments.iter().map(|a| a.partition_index).collect();
     indexes.sort_unstable();
     if !indexes.iter().copied().eq(0..i32::try_from(indexes.len()).unwrap_or(i32::MAX)) {
-        return refuse("partitions are not numbered from 0 without a gap");
+        return refuse("partitions must be numbered consecutively from 0");
     }
     let mine = |broker_ids: &[kafka_protocol::messages::BrokerId]| matches!(broker_ids, [id] if id.0 == node.identity.node_id);
     if !topic.assignments.iter().all(|assignment| mine(&assignment.broker_ids)) {
-        return refuse("a replica on a broker that does not exist");
+        return refuse("each partition must have exactly one replica, on this broker");
     }
     Ok(u32::try_from(indexes.len()).unwrap_or(u32::MAX))
 }
@@ -103,5 +103,6 @@ fn overrides(topic: &CreatableTopic) -> Overrides {
     topic.configs.iter().filter_map(of).collect()
 }
 
-/// As many as Kafka makes changes for one request; each is answered with all its settings.
+/// Kafka's limit on changes per request. It also bounds the response, which lists each topic's full
+/// config.
 const MAX_TOPICS: usize = 10_000;

@@ -1,4 +1,4 @@
-//! `DeleteRecords`: the log start moves up.
+//! `DeleteRecords`: advances the log start offset.
 
 use alluvium_log_manager::Log;
 use alluvium_record_format::Offset;
@@ -8,10 +8,10 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
-use super::codes::{self, Refusal};
+use super::codes::{self, ApiError};
 use crate::broker::Node;
 
-pub(super) fn answer(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub(super) fn handle(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecordsResponse {
     let topics = request.topics.iter().map(|topic| {
         let known = node.topics.by_name(topic.name.as_str());
         let partitions = topic.partitions.iter().map(|partition| {
@@ -22,7 +22,7 @@ pub(super) fn answer(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecor
             };
             let (code, low_watermark) = match deleted {
                 Ok(offset) => (codes::NONE, offset.get()),
-                Err(refusal) => (refusal.code, -1),
+                Err(api_error) => (api_error.code, -1),
             };
             DeleteRecordsPartitionResult::default()
                 .with_partition_index(partition.partition_index)
@@ -36,8 +36,8 @@ pub(super) fn answer(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecor
     DeleteRecordsResponse::default().with_topics(topics.collect())
 }
 
-/// Deletes what lies below an offset; -1 is the high watermark.
-fn delete(log: &Log, offset: i64) -> Result<Offset, Refusal> {
+/// Deletes the records before `offset`, where -1 means the high watermark.
+fn delete(log: &Log, offset: i64) -> Result<Offset, ApiError> {
     let offset = (offset != -1).then(|| Offset::new(offset));
-    log.delete_records(offset).map_err(|error| Refusal::from(&error))
+    log.delete_records(offset).map_err(|error| ApiError::from(&error))
 }

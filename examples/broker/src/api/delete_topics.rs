@@ -1,4 +1,4 @@
-//! `DeleteTopics`: by name, or from version 6 on by id.
+//! `DeleteTopics`: deletes topics by name or, since version 6, by ID.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, Refusal};
+use super::codes::{self, ApiError};
 use crate::broker::Node;
 
-pub(super) fn answer(node: &Node, request: &DeleteTopicsRequest) -> DeleteTopicsResponse {
+pub(super) fn handle(node: &Node, request: &DeleteTopicsRequest) -> DeleteTopicsResponse {
     let by_name = request
         .topic_names
         .iter()
@@ -22,10 +22,10 @@ pub(super) fn answer(node: &Node, request: &DeleteTopicsRequest) -> DeleteTopics
         let (name, deleted) = match resolve(node, &wanted) {
             Ok(name) => {
                 let deleted = node.topics.delete(&name);
-                (Some(name), deleted.map_err(|error| Refusal::from(&error)))
+                (Some(name), deleted.map_err(|error| ApiError::from(&error)))
             }
-            Err(refusal) => {
-                (wanted.name.as_ref().map(|name| Arc::from(name.as_str())), Err(refusal))
+            Err(api_error) => {
+                (wanted.name.as_ref().map(|name| Arc::from(name.as_str())), Err(api_error))
             }
         };
         let result = DeletableTopicResult::default()
@@ -33,13 +33,13 @@ pub(super) fn answer(node: &Node, request: &DeleteTopicsRequest) -> DeleteTopics
             .with_topic_id(wanted.topic_id);
         match deleted {
             Ok(()) => result.with_error_code(codes::NONE),
-            Err(refusal) => result.with_error_code(refusal.code).with_error_message(refusal.text()),
+            Err(api_error) => result.with_error_code(api_error.code).with_error_message(api_error.text()),
         }
     });
     DeleteTopicsResponse::default().with_responses(results.collect())
 }
 
-fn resolve(node: &Node, wanted: &DeleteTopicState) -> Result<Arc<str>, Refusal> {
+fn resolve(node: &Node, wanted: &DeleteTopicState) -> Result<Arc<str>, ApiError> {
     if let Some(name) = &wanted.name {
         return Ok(Arc::from(name.as_str()));
     }

@@ -1,4 +1,4 @@
-//! `DescribeCluster`: the one broker.
+//! `DescribeCluster`: describes the single-node cluster.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -10,7 +10,7 @@ use super::metadata::{CLUSTER_OPERATIONS, NO_OPERATIONS};
 use crate::broker::Node;
 use crate::net::Peer;
 
-pub(super) fn answer(
+pub(super) fn handle(
     node: &Node,
     peer: &Peer<'_>,
     version: i16,
@@ -19,7 +19,7 @@ pub(super) fn answer(
     if version >= 1 && request.endpoint_type != BROKERS {
         return DescribeClusterResponse::default()
             .with_error_code(ResponseError::MismatchedEndpointType.code())
-            .with_error_message(Some(StrBytes::from_static_str("there are brokers alone here")));
+            .with_error_message(Some(StrBytes::from_static_str("this is a broker endpoint")));
     }
     let (host, port) = node.advertised(peer.local);
     let id = BrokerId(node.identity.node_id);
@@ -43,5 +43,5 @@ pub(super) fn answer(
         .with_cluster_authorized_operations(operations)
 }
 
-/// Kafka's number for "brokers", where 2 are controllers.
+/// Kafka's `EndpointType` ID for brokers. Controllers are 2.
 const BROKERS: i8 = 1;

@@ -1,4 +1,4 @@
-//! `DescribeConfigs`: the settings of topics, and what there is of the broker's.
+//! `DescribeConfigs`: returns topic configs and a subset of the broker config.
 
 use std::collections::HashSet;
 
@@ -10,12 +10,12 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, Refusal};
-use super::configs::{self, Described, Resource};
+use super::codes::{self, ApiError};
+use super::configs::{self, ConfigEntry, Resource};
 use crate::broker::Node;
 
-pub(super) fn answer(node: &Node, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
-    // What stands twice in the request stands once in the answer.
+pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+    // Deduplicate resources to bound the response size.
     let mut seen = HashSet::new();
     let mut is_new = |resource: &&DescribeConfigsResource| {
         seen.insert((resource.resource_type, resource.resource_name.clone()))
@@ -31,13 +31,13 @@ pub(super) fn answer(node: &Node, request: &DescribeConfigsRequest) -> DescribeC
                 resource,
                 request.include_synonyms,
             )),
-            Err(refusal) => result.with_error_code(refusal.code).with_error_message(refusal.text()),
+            Err(api_error) => result.with_error_code(api_error.code).with_error_message(api_error.text()),
         }
     });
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-fn describe(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<Described>, Refusal> {
+fn describe(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<ConfigEntry>, ApiError> {
     let name = resource.resource_name.as_str();
     match Resource::from_kafka(resource.resource_type) {
         Some(Resource::Topic) => match node.topics.by_name(name) {
@@ -48,21 +48,21 @@ fn describe(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<Descr
             configs::check_broker(node, name)?;
             Ok(configs::of_broker(node))
         }
-        None => Err(Refusal::new(ResponseError::InvalidRequest, "neither a topic nor a broker")),
+        None => Err(ApiError::new(ResponseError::InvalidRequest, "unsupported resource type")),
     }
 }
 
 fn shown(
-    all: Vec<Described>,
+    all: Vec<ConfigEntry>,
     resource: &DescribeConfigsResource,
     with_synonyms: bool,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let is_wanted = |described: &Described| match &resource.configuration_keys {
+    let is_wanted = |described: &ConfigEntry| match &resource.configuration_keys {
         Some(keys) => keys.iter().any(|key| key.as_str() == described.key),
         None => true,
     };
     let is_broker = Resource::from_kafka(resource.resource_type) == Some(Resource::Broker);
-    let show = |described: Described| {
+    let show = |described: ConfigEntry| {
         let value = Some(StrBytes::from_string(described.value));
         let synonym = DescribeConfigsSynonym::default()
             .with_name(StrBytes::from_static_str(described.key))

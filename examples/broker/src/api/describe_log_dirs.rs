@@ -1,4 +1,4 @@
-//! `DescribeLogDirs`: the disks, and the logs on each.
+//! `DescribeLogDirs`: lists each log directory's capacity and partitions.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
@@ -15,7 +15,7 @@ use rustix::fs::statvfs;
 use super::codes;
 use crate::broker::Node;
 
-pub(super) fn answer(node: &Node, request: &DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+pub(super) fn handle(node: &Node, request: &DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let wanted = wanted(request);
     let mut results: Vec<_> = node
         .manager
@@ -50,7 +50,7 @@ fn describe(node: &Node, dir: &Path, wanted: &Wanted<'_>) -> DescribeLogDirsResu
             .with_name(TopicName(StrBytes::from_string(name)))
             .with_partitions(partitions)
     });
-    let (total, usable) = room(dir).unwrap_or((UNKNOWN, UNKNOWN));
+    let (total, usable) = capacity(dir).unwrap_or((UNKNOWN, UNKNOWN));
     DescribeLogDirsResult::default()
         .with_log_dir(text(dir))
         .with_topics(topics.collect())
@@ -58,20 +58,20 @@ fn describe(node: &Node, dir: &Path, wanted: &Wanted<'_>) -> DescribeLogDirsResu
         .with_usable_bytes(usable)
 }
 
-/// The bytes of the disk in all, and those that are left to others than root.
-fn room(dir: &Path) -> Option<(i64, i64)> {
-    let told = statvfs(dir).inspect_err(|error| {
-        tracing::debug!(%error, dir = %dir.display(), "a disk does not tell how much room it has");
+/// Returns the file system's total bytes and the bytes available to unprivileged users.
+fn capacity(dir: &Path) -> Option<(i64, i64)> {
+    let stats = statvfs(dir).inspect_err(|error| {
+        tracing::debug!(%error, dir = %dir.display(), "failed to read disk capacity");
     });
-    let told = told.ok()?;
+    let stats = stats.ok()?;
     let bytes =
-        |blocks: u64| i64::try_from(blocks.saturating_mul(told.f_frsize)).unwrap_or(i64::MAX);
-    Some((bytes(told.f_blocks), bytes(told.f_bavail)))
+        |blocks: u64| i64::try_from(blocks.saturating_mul(stats.f_frsize)).unwrap_or(i64::MAX);
+    Some((bytes(stats.f_blocks), bytes(stats.f_bavail)))
 }
 
 const UNKNOWN: i64 = -1;
 
-/// The partitions that are asked for; `None` for all.
+/// The requested partitions, or `None` for all.
 type Wanted<'a> = Option<HashSet<(&'a str, i32)>>;
 
 fn wanted(request: &DescribeLogDirsRequest) -> Wanted<'_> {

@@ -1,13 +1,13 @@
-//! Fencing: a client that knows another leader than this one must learn of it.
+//! Leader epoch fencing.
 
 use alluvium_log_manager::Log;
 use kafka_protocol::ResponseError;
 
-use super::codes::Refusal;
+use super::codes::ApiError;
 use crate::store::leader_epoch;
 
-/// Compares the epoch that a client knows with that of the log; below 0 it knows none.
-pub(super) fn check(log: &Log, known: i32) -> Result<(), Refusal> {
+/// Checks the client's leader epoch against the log's. A negative epoch skips the check.
+pub(super) fn check(log: &Log, known: i32) -> Result<(), ApiError> {
     let ours = leader_epoch(log).get();
     match known {
         ..0 => Ok(()),

@@ -1,4 +1,4 @@
-//! Fetch: slices of logs, at once or once there is enough to send.
+//! Fetch: returns log slices, long-polling until enough data is available.
 
 mod request;
 mod response;
@@ -15,23 +15,24 @@ use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep_until};
 
-use self::request::{Asked, Request};
-use super::codes::Refusal;
+use self::request::{FetchPartition, Request};
+use super::codes::ApiError;
 use super::epoch;
 use crate::broker::Node;
-use crate::net::{Hangup, Header, Peer, Reply};
+use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::store::Topic;
 
-/// Reads what is there, and where that is less than the client wants to have at least, waits for
-/// more until its time is over. A read of many partitions leaves the thread to other connections.
-pub(super) async fn answer(
+/// Reads the requested partitions, waiting up to `max_wait_ms` for `min_bytes` of data.
+///
+/// A fetch of many partitions runs as blocking work so that it does not stall other connections.
+pub(super) async fn handle(
     node: &Node,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
-) -> Result<Reply, Hangup> {
+) -> Result<Reply, Disconnect> {
     let request = Request::read(header, frame)?;
-    // Sessions are declined: a client that believes to have one must begin anew.
+    // Fetch sessions are unsupported. This error makes the client fall back to a full fetch.
     if request.session_id != 0 {
         return Ok(response::refused(header, ResponseError::FetchSessionIdNotFound.code()));
     }
@@ -47,13 +48,13 @@ pub(super) async fn answer(
                 || waits.is_empty()
                 || Instant::now() >= deadline;
             is_done.then(|| {
-                // System calls for each partition: they belong where the reads are.
+                // Read-ahead makes system calls per partition, so it runs on the reading thread.
                 job.note_readers(peer, &read.partitions);
                 response::build(header, &request, &read.partitions)
             })
         };
         let reply = if request.is_wide() {
-            node.in_turn(&node.answer_turns, attempt).await
+            node.run_blocking(&node.request_permits, attempt).await
         } else {
             node.usage.busy(attempt)
         };
@@ -63,12 +64,12 @@ pub(super) async fn answer(
         tokio::select! {
             () = any_of(waits) => {}
             () = sleep_until(deadline) => {}
-            hangup = peer.gone() => return Err(hangup),
+            reason = peer.gone() => return Err(reason),
         }
     }
 }
 
-/// Ready once one of the logs has changed.
+/// Waits until any of the logs changes.
 async fn any_of(mut waits: Vec<Changed>) {
     poll_fn(|context| {
         let mut changed = waits.iter_mut().map(|wait| Pin::new(wait).poll(context));
@@ -77,23 +78,23 @@ async fn any_of(mut waits: Vec<Changed>) {
     .await;
 }
 
-/// What was read of one partition.
+/// The result of reading one partition.
 struct PartitionRead {
-    outcome: Result<Found, Refusal>,
+    outcome: Result<Found, ApiError>,
 }
 
-/// Bounds of a log, and the bytes of it.
+/// A partition's offsets and fetched data.
 struct Found {
     high_watermark: Offset,
     last_stable_offset: Offset,
     log_start_offset: Offset,
-    /// Where the log parts from that of a client which has read another one.
+    /// The epoch and end offset at which the client's log diverges from this one.
     diverging: Option<(i32, i64)>,
     fetched: Option<Fetched>,
 }
 
 struct Reads {
-    /// In the order of the request, one for each partition of each topic.
+    /// One entry per partition, in request order.
     partitions: Vec<PartitionRead>,
     bytes: u64,
     has_error: bool,
@@ -101,7 +102,7 @@ struct Reads {
 
 struct Job<'a> {
     request: &'a Request,
-    /// For each topic of the request.
+    /// One entry per topic, in request order.
     topics: Vec<Result<Arc<Topic>, ResponseError>>,
     isolation: Isolation,
     max_bytes: u32,
@@ -111,7 +112,7 @@ struct Job<'a> {
 impl<'a> Job<'a> {
     fn new(node: &Node, header: &Header, request: &'a Request) -> Self {
         let by_id = header.version >= 13;
-        let find = |topic: &request::TopicAsked| {
+        let find = |topic: &request::FetchTopic| {
             if by_id {
                 node.topics.by_id(topic.id).ok_or(ResponseError::UnknownTopicId)
             } else {
@@ -133,39 +134,39 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// The logs that are asked for.
+    /// Returns the requested logs that exist.
     fn logs(&self) -> impl Iterator<Item = &Log> {
         let topics = self.request.topics.iter().zip(&self.topics);
-        topics.filter_map(|(asked, topic)| Some((asked, topic.as_ref().ok()?))).flat_map(
-            |(asked, topic)| asked.partitions.iter().filter_map(|asked| topic.log(asked.partition)),
+        topics.filter_map(|(requested, topic)| Some((requested, topic.as_ref().ok()?))).flat_map(
+            |(requested, topic)| requested.partitions.iter().filter_map(|requested| topic.log(requested.partition)),
         )
     }
 
-    /// Notes what is about to be sent, so that what follows is asked for.
+    /// Reports the slices about to be sent to the connection's read-ahead state.
     fn note_readers(&self, peer: &Peer<'_>, reads: &[PartitionRead]) {
         let mut reads = reads.iter();
-        for (asked, topic) in self.request.topics.iter().zip(&self.topics) {
-            for (asked, read) in asked.partitions.iter().zip(&mut reads) {
+        for (requested, topic) in self.request.topics.iter().zip(&self.topics) {
+            for (requested, read) in requested.partitions.iter().zip(&mut reads) {
                 let (Ok(topic), Ok(found)) = (topic, &read.outcome) else { continue };
                 let fetched = found.fetched.as_ref();
                 if let Some(slice) = fetched.and_then(|fetched| fetched.slice.as_ref()) {
-                    peer.readers.note(topic.id, asked.partition, slice);
+                    peer.readers.note(topic.id, requested.partition, slice);
                 }
             }
         }
     }
 
-    /// Reads all partitions in order, as long as the limit on bytes allows; the first batch of
-    /// all is whole in any case. Source: `ReplicaManager.readFromLog` in Kafka.
+    /// Reads the partitions in order, up to the byte limit. The first batch is returned even if it
+    /// exceeds the limit. Source: `ReplicaManager.readFromLog` in Kafka.
     fn read(&self) -> Reads {
         let mut reads = Reads { partitions: Vec::new(), bytes: 0, has_error: false };
-        for (asked, topic) in self.request.topics.iter().zip(&self.topics) {
-            for partition in &asked.partitions {
+        for (requested, topic) in self.request.topics.iter().zip(&self.topics) {
+            for partition in &requested.partitions {
                 let left = u64::from(self.max_bytes).saturating_sub(reads.bytes);
                 let limit = u32::try_from(left).unwrap_or(u32::MAX);
                 let outcome = match topic {
                     Ok(topic) => self.read_one(topic, partition, limit, reads.bytes == 0),
-                    Err(error) => Err(Refusal::from(*error)),
+                    Err(error) => Err(ApiError::from(*error)),
                 };
                 match &outcome {
                     Ok(found) => {
@@ -184,12 +185,12 @@ impl<'a> Job<'a> {
     fn read_one(
         &self,
         topic: &Topic,
-        asked: &Asked,
+        requested: &FetchPartition,
         limit: u32,
         is_first: bool,
-    ) -> Result<Found, Refusal> {
-        let log = topic.log(asked.partition).ok_or(ResponseError::UnknownTopicOrPartition)?;
-        epoch::check(log, asked.current_leader_epoch)?;
+    ) -> Result<Found, ApiError> {
+        let log = topic.log(requested.partition).ok_or(ResponseError::UnknownTopicOrPartition)?;
+        epoch::check(log, requested.current_leader_epoch)?;
         let bounds = |diverging, fetched| Found {
             high_watermark: log.high_watermark(),
             last_stable_offset: log.last_stable_offset(),
@@ -197,36 +198,36 @@ impl<'a> Job<'a> {
             diverging,
             fetched,
         };
-        if let Some(diverging) = diverging(log, asked)? {
+        if let Some(diverging) = diverging(log, requested)? {
             return Ok(bounds(Some(diverging), None));
         }
-        let max_bytes = at_least_0(asked.max_bytes).min(limit);
-        let start = Offset::new(asked.fetch_offset);
+        let max_bytes = at_least_0(requested.max_bytes).min(limit);
+        let start = Offset::new(requested.fetch_offset);
         let fetched = log
             .read(start, max_bytes, self.isolation, is_first)
-            .map_err(|error| Refusal::from(&error))?;
+            .map_err(|error| ApiError::from(&error))?;
         Ok(bounds(None, Some(fetched)))
     }
 }
 
-/// Where the log parts from what the client has read before.
+/// Returns the epoch and end offset at which the client's log diverges, if it does.
 ///
 /// Source: `Partition.fetchRecords` in Kafka.
-fn diverging(log: &Log, asked: &Asked) -> Result<Option<(i32, i64)>, Refusal> {
-    if asked.last_fetched_epoch < 0 {
+fn diverging(log: &Log, requested: &FetchPartition) -> Result<Option<(i32, i64)>, ApiError> {
+    if requested.last_fetched_epoch < 0 {
         return Ok(None);
     }
-    let last = LeaderEpoch::new(asked.last_fetched_epoch);
+    let last = LeaderEpoch::new(requested.last_fetched_epoch);
     let (epoch, end) = log
         .end_offset_for_epoch(last)
-        .ok_or_else(|| Refusal::from(ResponseError::OffsetOutOfRange))?;
-    let parts = epoch < last || end.get() < asked.fetch_offset;
-    Ok(parts.then(|| (epoch.get(), end.get())))
+        .ok_or_else(|| ApiError::from(ResponseError::OffsetOutOfRange))?;
+    let diverges = epoch < last || end.get() < requested.fetch_offset;
+    Ok(diverges.then(|| (epoch.get(), end.get())))
 }
 
 fn at_least_0(number: i32) -> u32 {
     u32::try_from(number).unwrap_or(0)
 }
 
-/// No answer is put off for longer, whatever the client says.
+/// Upper bound on a request's `max_wait_ms`.
 const MAX_WAIT: Duration = Duration::from_mins(5);

@@ -1,4 +1,4 @@
-//! `IncrementalAlterConfigs`: settings of topics change, and their logs follow at once.
+//! `IncrementalAlterConfigs`: changes topic configs with immediate effect.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -9,12 +9,12 @@ use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, Refusal};
+use super::codes::{self, ApiError};
 use super::configs::{self, Resource};
 use crate::broker::Node;
 use crate::store::Overrides;
 
-pub(super) fn answer(
+pub(super) fn handle(
     node: &Node,
     request: &IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
@@ -24,18 +24,18 @@ pub(super) fn answer(
             .with_resource_name(resource.resource_name.clone());
         match alter(node, resource, request.validate_only) {
             Ok(()) => response.with_error_code(codes::NONE),
-            Err(refusal) => {
-                response.with_error_code(refusal.code).with_error_message(refusal.text())
+            Err(api_error) => {
+                response.with_error_code(api_error.code).with_error_message(api_error.text())
             }
         }
     });
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-fn alter(node: &Node, resource: &AlterConfigsResource, validate_only: bool) -> Result<(), Refusal> {
+fn alter(node: &Node, resource: &AlterConfigsResource, validate_only: bool) -> Result<(), ApiError> {
     if Resource::from_kafka(resource.resource_type) != Some(Resource::Topic) {
-        let message = "the settings of topics alone can be changed while the broker runs";
-        return Err(Refusal::new(ResponseError::InvalidRequest, message));
+        let message = "only topic configs can be altered at runtime";
+        return Err(ApiError::new(ResponseError::InvalidRequest, message));
     }
     let name = resource.resource_name.as_str();
     if node.topics.by_name(name).is_none() {
@@ -45,14 +45,14 @@ fn alter(node: &Node, resource: &AlterConfigsResource, validate_only: bool) -> R
     for change in &resource.configs {
         apply(node, &mut overrides, change)?;
     }
-    node.topics.check_overrides(&overrides).map_err(|error| Refusal::from(&error))?;
+    node.topics.check_overrides(&overrides).map_err(|error| ApiError::from(&error))?;
     if validate_only {
         return Ok(());
     }
-    node.topics.alter(name, overrides).map_err(|error| Refusal::from(&error))
+    node.topics.alter(name, overrides).map_err(|error| ApiError::from(&error))
 }
 
-fn apply(node: &Node, overrides: &mut Overrides, change: &AlterableConfig) -> Result<(), Refusal> {
+fn apply(node: &Node, overrides: &mut Overrides, change: &AlterableConfig) -> Result<(), ApiError> {
     let key = change.name.as_str();
     let value = change.value.as_ref().map(StrBytes::as_str);
     match (change.config_operation, value) {
@@ -65,8 +65,8 @@ fn apply(node: &Node, overrides: &mut Overrides, change: &AlterableConfig) -> Re
         (APPEND | SUBTRACT, Some(value)) => {
             let present = configs::list(node.topics.defaults(), overrides, key);
             let Some(mut words) = present else {
-                let message = format!("`{key}` is no list");
-                return Err(Refusal::new(ResponseError::InvalidConfig, message));
+                let message = format!("`{key}` is not a list, so APPEND and SUBTRACT do not apply");
+                return Err(ApiError::new(ResponseError::InvalidConfig, message));
             };
             for word in value.split(',').map(str::trim) {
                 words.retain(|present| present != word);
@@ -77,12 +77,12 @@ fn apply(node: &Node, overrides: &mut Overrides, change: &AlterableConfig) -> Re
             overrides.insert(key.to_owned(), words.join(","));
         }
         (SET | APPEND | SUBTRACT, None) => {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ResponseError::InvalidConfig,
                 format!("no value for `{key}`"),
             ));
         }
-        _ => return Err(Refusal::new(ResponseError::InvalidRequest, "an unknown operation")),
+        _ => return Err(ApiError::new(ResponseError::InvalidRequest, "unknown config operation")),
     }
     Ok(())
 }

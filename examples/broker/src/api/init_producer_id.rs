@@ -1,4 +1,4 @@
-//! `InitProducerId`: an id of its own for every idempotent producer.
+//! `InitProducerId`: allocates IDs for idempotent producers.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
@@ -6,7 +6,7 @@ use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, Pr
 use super::codes;
 use crate::broker::Node;
 
-pub(super) fn answer(node: &Node, request: &InitProducerIdRequest) -> InitProducerIdResponse {
+pub(super) fn handle(node: &Node, request: &InitProducerIdRequest) -> InitProducerIdResponse {
     let refused = |error: ResponseError| {
         InitProducerIdResponse::default()
             .with_error_code(error.code())
@@ -22,7 +22,7 @@ pub(super) fn answer(node: &Node, request: &InitProducerIdRequest) -> InitProduc
             .with_producer_id(ProducerId(id))
             .with_producer_epoch(0),
         Err(error) => {
-            tracing::error!(error = &error as &dyn std::error::Error, "no producer id");
+            tracing::error!(error = &error as &dyn std::error::Error, "producer ID allocation failed");
             refused(ResponseError::KafkaStorageError)
         }
     }

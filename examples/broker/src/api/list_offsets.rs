@@ -1,4 +1,4 @@
-//! `ListOffsets`: offsets by time, and the special times below 0.
+//! `ListOffsets`: looks up offsets by timestamp or by a negative sentinel.
 
 use alluvium_log_manager::{FoundOffset, Log, OffsetQuery};
 use alluvium_record_format::{Offset, Timestamp};
@@ -9,12 +9,12 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
-use super::codes::{self, Refusal};
+use super::codes::{self, ApiError};
 use super::epoch;
 use crate::broker::Node;
 use crate::store::leader_epoch;
 
-pub(super) fn answer(
+pub(super) fn handle(
     node: &Node,
     version: i16,
     request: &ListOffsetsRequest,
@@ -37,7 +37,7 @@ pub(super) fn answer(
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
-/// How far the one who asks sees.
+/// The upper bound of the offsets visible to the client.
 #[derive(Clone, Copy, Debug)]
 enum Bound {
     LogEnd,
@@ -63,7 +63,7 @@ impl Bound {
     }
 }
 
-/// What is found: a record or a bound, or nothing.
+/// The timestamp, offset and leader epoch found, if any.
 type Found = Option<(i64, i64, i32)>;
 
 fn look_up(
@@ -71,18 +71,18 @@ fn look_up(
     version: i16,
     bound: Bound,
     partition: &ListOffsetsPartition,
-) -> Result<Found, Refusal> {
+) -> Result<Found, ApiError> {
     epoch::check(log, partition.current_leader_epoch)?;
-    if !special_times_of(version).contains(&partition.timestamp) && partition.timestamp < 0 {
+    if !sentinel_timestamps(version).contains(&partition.timestamp) && partition.timestamp < 0 {
         return Err(ResponseError::UnsupportedVersion.into());
     }
-    // Nothing is tiered, and so nothing waits to be.
+    // Tiered storage is unsupported, so no offset is tiered or pending upload.
     let Some(query) = OffsetQuery::from_kafka(partition.timestamp) else { return Ok(None) };
     let end = bound.in_log(log);
     if query == OffsetQuery::Latest {
         return Ok(Some((-1, end.get(), leader_epoch(log).get())));
     }
-    let found = log.offset_for(query).map_err(|error| Refusal::from(&error))?;
+    let found = log.offset_for(query).map_err(|error| ApiError::from(&error))?;
     let is_record = matches!(query, OffsetQuery::MaxTimestamp | OffsetQuery::AtOrAfter(_));
     let is_visible = |found: &FoundOffset| !is_record || found.offset < end;
     Ok(found.filter(is_visible).map(|found| {
@@ -92,12 +92,12 @@ fn look_up(
     }))
 }
 
-/// The special times that a version knows, from -1 down.
-fn special_times_of(version: i16) -> std::ops::RangeInclusive<i64> {
+/// Returns the sentinel timestamps that this version defines.
+fn sentinel_timestamps(version: i16) -> std::ops::RangeInclusive<i64> {
     let lowest = match version {
         ..=6 => -2, // earliest
-        7 => -3,    // largest time
-        8 => -4,    // earliest on this disk
+        7 => -3,    // max timestamp
+        8 => -4,    // earliest local
         9..=10 => -5,
         _ => -6,
     };
@@ -107,11 +107,11 @@ fn special_times_of(version: i16) -> std::ops::RangeInclusive<i64> {
 fn describe(
     version: i16,
     partition: &ListOffsetsPartition,
-    found: Result<Found, Refusal>,
+    found: Result<Found, ApiError>,
 ) -> ListOffsetsPartitionResponse {
     let (code, (timestamp, offset, epoch)) = match found {
         Ok(found) => (codes::NONE, found.unwrap_or((-1, -1, -1))),
-        Err(refusal) => (refusal.code, (-1, -1, -1)),
+        Err(api_error) => (api_error.code, (-1, -1, -1)),
     };
     ListOffsetsPartitionResponse::default()
         .with_partition_index(partition.partition_index)

@@ -1,4 +1,4 @@
-//! Metadata: the one broker, the topics, their partitions.
+//! Metadata: describes the broker, topics and partitions.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, Refusal};
+use super::codes::{self, ApiError};
 use crate::broker::Node;
 use crate::net::Peer;
 use crate::store::{NewTopic, Topic, TopicError, leader_epoch};
 
-/// What everybody may do, as there are no access lists: Kafka's bits for a cluster.
+/// Bit set of all cluster operations. There is no authorizer, so all are allowed.
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
-/// The same for a topic.
+/// Bit set of all topic operations.
 const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
-/// "Nobody asked".
+/// Sentinel for a client that did not request authorized operations.
 pub(super) const NO_OPERATIONS: i32 = i32::MIN;
 
-pub(super) fn answer(
+pub(super) fn handle(
     node: &Node,
     peer: &Peer<'_>,
     version: i16,
@@ -39,14 +39,14 @@ pub(super) fn answer(
     let with_operations = request.include_topic_authorized_operations;
     let mut topics = match wanted(version, request) {
         Wanted::All => node.topics.all().iter().map(|topic| found(node, topic)).collect(),
-        Wanted::These(topics) => once_each(topics)
+        Wanted::These(topics) => deduplicate(topics)
             .map(|topic| look_up(node, topic, request.allow_auto_topic_creation))
             .collect::<Vec<_>>(),
     };
     for topic in &mut topics {
         topic.topic_authorized_operations =
             if with_operations { TOPIC_OPERATIONS } else { NO_OPERATIONS };
-        // Versions without a null name have ids neither.
+        // The topic name is not nullable before version 12.
         if version < 12 && topic.name.is_none() {
             topic.name = Some(TopicName::default());
         }
@@ -69,7 +69,7 @@ enum Wanted<'a> {
     These(&'a [MetadataRequestTopic]),
 }
 
-/// Version 0 has no null: there, no topics are all topics.
+/// Returns the requested topics. In version 0, an empty list means all topics.
 fn wanted(version: i16, request: &MetadataRequest) -> Wanted<'_> {
     match request.topics.as_deref() {
         None => Wanted::All,
@@ -78,8 +78,8 @@ fn wanted(version: i16, request: &MetadataRequest) -> Wanted<'_> {
     }
 }
 
-/// A topic that stands twice in the request stands once in the answer, as in Kafka.
-fn once_each(topics: &[MetadataRequestTopic]) -> impl Iterator<Item = &MetadataRequestTopic> {
+/// Deduplicates the requested topics, as Kafka does.
+fn deduplicate(topics: &[MetadataRequestTopic]) -> impl Iterator<Item = &MetadataRequestTopic> {
     let mut seen = HashSet::new();
     topics.iter().filter(move |topic| seen.insert((topic.name.as_ref(), topic.topic_id)))
 }
@@ -97,13 +97,13 @@ fn look_up(node: &Node, wanted: &MetadataRequestTopic, may_create: bool) -> Meta
     };
     match find_or_create(node, name.as_str(), may_create) {
         Ok(topic) => found(node, &topic),
-        Err(refusal) => MetadataResponseTopic::default()
+        Err(api_error) => MetadataResponseTopic::default()
             .with_name(Some(name.clone()))
-            .with_error_code(refusal.code),
+            .with_error_code(api_error.code),
     }
 }
 
-fn find_or_create(node: &Node, name: &str, may_create: bool) -> Result<Arc<Topic>, Refusal> {
+fn find_or_create(node: &Node, name: &str, may_create: bool) -> Result<Arc<Topic>, ApiError> {
     if let Some(topic) = node.topics.by_name(name) {
         return Ok(topic);
     }
@@ -114,7 +114,7 @@ fn find_or_create(node: &Node, name: &str, may_create: bool) -> Result<Arc<Topic
     };
     if !(may_create && node.settings.auto_create_topics) {
         return Err(match node.topics.check_new(&new) {
-            Err(error @ TopicError::Name { .. }) => Refusal::from(&error),
+            Err(error @ TopicError::Name { .. }) => ApiError::from(&error),
             _ => ResponseError::UnknownTopicOrPartition.into(),
         });
     }
@@ -123,7 +123,7 @@ fn find_or_create(node: &Node, name: &str, may_create: bool) -> Result<Arc<Topic
         Err(TopicError::Exists { .. }) => {
             node.topics.by_name(name).ok_or_else(|| ResponseError::LeaderNotAvailable.into())
         }
-        Err(error) => Err(Refusal::from(&error)),
+        Err(error) => Err(ApiError::from(&error)),
     }
 }
 

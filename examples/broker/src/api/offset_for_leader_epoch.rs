@@ -1,4 +1,4 @@
-//! `OffsetForLeaderEpoch`: where an epoch ended.
+//! `OffsetForLeaderEpoch`: returns the end offset of a leader epoch.
 
 use alluvium_log_manager::Log;
 use alluvium_record_format::LeaderEpoch;
@@ -9,11 +9,11 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-use super::codes::{self, Refusal};
+use super::codes::{self, ApiError};
 use super::epoch;
 use crate::broker::Node;
 
-pub(super) fn answer(
+pub(super) fn handle(
     node: &Node,
     request: &OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
@@ -27,7 +27,7 @@ pub(super) fn answer(
             };
             let (code, (epoch, end)) = match found {
                 Ok(found) => (codes::NONE, found.unwrap_or((-1, -1))),
-                Err(refusal) => (refusal.code, (-1, -1)),
+                Err(api_error) => (api_error.code, (-1, -1)),
             };
             EpochEndOffset::default()
                 .with_partition(partition.partition)
@@ -42,8 +42,8 @@ pub(super) fn answer(
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
-fn end_of(log: &Log, asked: &OffsetForLeaderPartition) -> Result<Option<(i32, i64)>, Refusal> {
-    epoch::check(log, asked.current_leader_epoch)?;
-    let end = log.end_offset_for_epoch(LeaderEpoch::new(asked.leader_epoch));
+fn end_of(log: &Log, requested: &OffsetForLeaderPartition) -> Result<Option<(i32, i64)>, ApiError> {
+    epoch::check(log, requested.current_leader_epoch)?;
+    let end = log.end_offset_for_epoch(LeaderEpoch::new(requested.leader_epoch));
     Ok(end.map(|(epoch, end)| (epoch.get(), end.get())))
 }

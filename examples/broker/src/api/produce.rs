@@ -1,4 +1,4 @@
-//! Produce: the records are appended where they lie in the frame, nothing of them is copied.
+//! Produce: appends records directly from the request buffer, without copying.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,25 +13,25 @@ use kafka_protocol::messages::produce_response::{
 use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, Refusal, chain};
+use super::codes::{self, ApiError, chain};
 use super::encode;
 use crate::broker::Node;
-use crate::net::{Hangup, Header, Reply};
+use crate::net::{Disconnect, Header, Reply};
 use crate::store::{Topic, leader_epoch};
 use crate::wire::{Malformed, Reader};
 
-/// Appends, in the order of the request.
+/// Appends each partition's records in request order.
 ///
-/// What may take long waits for its turn, and leaves the thread to other connections.
-pub(super) async fn answer(
+/// Large or compressed requests run as blocking work so that they do not stall other connections.
+pub(super) async fn handle(
     node: &Node,
     header: &Header,
     frame: &mut BytesMut,
-) -> Result<Option<Reply>, Hangup> {
+) -> Result<Option<Reply>, Disconnect> {
     let request = Request::read(header, frame)?;
     if frame.len() > LARGE || request.is_compressed(frame) {
         let append = || append_all(node, header, &request, frame);
-        node.in_turn(&node.append_turns, append).await
+        node.run_blocking(&node.append_permits, append).await
     } else {
         node.usage.busy(|| append_all(node, header, &request, frame))
     }
@@ -42,7 +42,7 @@ fn append_all(
     header: &Header,
     request: &Request,
     frame: &mut BytesMut,
-) -> Result<Option<Reply>, Hangup> {
+) -> Result<Option<Reply>, Disconnect> {
     let mut first_error = codes::NONE;
     let mut responses = Vec::with_capacity(request.topics.len());
     for data in &request.topics {
@@ -60,16 +60,16 @@ fn append_all(
         responses.push(data.response(results));
     }
     if request.acks == 0 {
-        // As in Kafka: a client that hears nothing learns of an error by the end of the connection.
+        // As in Kafka, closing the connection signals an error to an `acks=0` producer.
         return match first_error {
             codes::NONE => Ok(None),
-            code => Err(Hangup::Unacknowledged { code }),
+            code => Err(Disconnect::Unacknowledged { code }),
         };
     }
     encode(header, header.version, &ProduceResponse::default().with_responses(responses)).map(Some)
 }
 
-/// A request, its records still in the frame.
+/// A decoded Produce request. Records are byte ranges of the frame.
 #[derive(Debug)]
 struct Request {
     is_transactional: bool,
@@ -96,7 +96,7 @@ impl Request {
         reader.skip(header.len)?;
         let is_transactional = reader.string()?.is_some();
         let acks = reader.i16()?;
-        reader.i32()?; // the timeout: nobody is waited for
+        reader.i32()?; // timeout: unused without followers
         let mut topics = Vec::new();
         for _ in 0..reader.count()?.unwrap_or(0) {
             topics.push(TopicData::read(header, &mut reader)?);
@@ -105,7 +105,7 @@ impl Request {
         Ok(Self { is_transactional, acks, topics })
     }
 
-    /// Whether records must be decompressed, to who knows what.
+    /// Returns whether any records are compressed, which makes the validation cost unpredictable.
     fn is_compressed(&self, frame: &[u8]) -> bool {
         let mut partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.any(|partition| {
@@ -136,7 +136,7 @@ impl TopicData {
         Ok(Self { name, id, partitions })
     }
 
-    /// The topic, or the error that says that there is none.
+    /// Looks up the topic by ID or name.
     fn find(&self, node: &Node) -> Result<Arc<Topic>, ResponseError> {
         if self.id == Uuid::default() {
             node.topics.by_name(&self.name).ok_or(ResponseError::UnknownTopicOrPartition)
@@ -153,7 +153,7 @@ impl TopicData {
     }
 }
 
-/// What an append needs to know of its request.
+/// The request context of one append.
 #[derive(Clone, Copy)]
 struct Job<'a> {
     node: &'a Node,
@@ -170,7 +170,7 @@ impl Job<'_> {
                 let done = append(log, records);
                 (Some(log), done)
             }
-            Err(refusal) => (None, Err(Failure { refusal, records: Vec::new() })),
+            Err(api_error) => (None, Err(Failure { api_error, records: Vec::new() })),
         };
         let response = PartitionProduceResponse::default().with_index(index);
         match done {
@@ -184,42 +184,42 @@ impl Job<'_> {
                     topic = data.name,
                     index,
                     node = self.node.identity.node_id,
-                    error = ?failure.refusal,
-                    "an append was refused"
+                    error = ?failure.api_error,
+                    "append rejected"
                 );
                 response
-                    .with_error_code(failure.refusal.code)
+                    .with_error_code(failure.api_error.code)
                     .with_base_offset(-1)
                     .with_log_append_time_ms(-1)
                     .with_log_start_offset(-1)
-                    .with_error_message(failure.refusal.text())
+                    .with_error_message(failure.api_error.text())
                     .with_record_errors(failure.records)
             }
         }
     }
 
-    /// What is refused before the log is asked. Source: `ProduceRequest.validateRecords` in Kafka.
-    fn check(&self, index: i32, records: &[u8]) -> Result<&Log, Refusal> {
+    /// Runs the checks that precede an append. Source: `ProduceRequest.validateRecords` in Kafka.
+    fn check(&self, index: i32, records: &[u8]) -> Result<&Log, ApiError> {
         if !matches!(self.request.acks, -1..=1) {
             return Err(ResponseError::InvalidRequiredAcks.into());
         }
-        let topic = self.topic.map_err(|error| Refusal::from(*error))?;
+        let topic = self.topic.map_err(|error| ApiError::from(*error))?;
         let log = topic.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
         if self.request.is_transactional {
-            let message = "this broker coordinates no transactions";
-            return Err(Refusal::new(ResponseError::InvalidTxnState, message));
+            let message = "transactions are not supported";
+            return Err(ApiError::new(ResponseError::InvalidTxnState, message));
         }
         if self.request.acks == -1 && self.node.topics.min_in_sync(&topic.name) > 1 {
             return Err(ResponseError::NotEnoughReplicas.into());
         }
         match first_batch(records) {
             FirstBatch::None => {
-                let message = "not one whole batch of records";
-                Err(Refusal::new(ResponseError::InvalidRecord, message))
+                let message = "the request must contain a complete record batch";
+                Err(ApiError::new(ResponseError::InvalidRecord, message))
             }
             FirstBatch::Old => {
-                let message = "batches of magic 2 alone are accepted";
-                Err(Refusal::new(ResponseError::InvalidRecord, message))
+                let message = "only record batches with magic 2 are accepted";
+                Err(ApiError::new(ResponseError::InvalidRecord, message))
             }
             FirstBatch::Current(Some(Codec::Zstd)) if self.header.version < 7 => {
                 Err(ResponseError::UnsupportedCompressionType.into())
@@ -229,9 +229,9 @@ impl Job<'_> {
     }
 }
 
-/// What lies in front of the records.
+/// The format of a partition's first batch.
 enum FirstBatch {
-    /// Not even one whole batch.
+    /// No complete batch.
     None,
     /// A batch of magic 0 or 1.
     Old,
@@ -243,7 +243,7 @@ fn first_batch(records: &[u8]) -> FirstBatch {
         return FirstBatch::Old;
     }
     match BatchHeader::parse(records, Position::new(0)) {
-        // One of another magic, or with an impossible size: the log says what is wrong with it.
+        // Unknown magic or invalid size: the append reports the exact error.
         Err(_) if records.len() >= BatchHeader::LEN => FirstBatch::Current(None),
         Err(_) => FirstBatch::None,
         Ok(header) => match usize::try_from(header.size_bytes()) {
@@ -253,26 +253,26 @@ fn first_batch(records: &[u8]) -> FirstBatch {
     }
 }
 
-/// Why an append failed, and which records are to blame.
+/// An append error with its per-record errors.
 struct Failure {
-    refusal: Refusal,
+    api_error: ApiError,
     records: Vec<BatchIndexAndErrorMessage>,
 }
 
-/// Appends; the only replica has it, so all of it is committed at once.
+/// Appends the records and advances the high watermark, since this is the only replica.
 fn append(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
     let appended = log
         .append_as_leader(records, LeaderRequest::new(leader_epoch(log)))
-        .map_err(|error| Failure { refusal: Refusal::from(&error), records: blamed(&error) })?;
+        .map_err(|error| Failure { api_error: ApiError::from(&error), records: record_errors(&error) })?;
     if let Some(last) = appended.last_offset.filter(|_| !appended.is_duplicate) {
         let end = last.checked_add(1).unwrap_or(last);
         log.increment_high_watermark(end)
-            .map_err(|error| Failure { refusal: Refusal::from(&error), records: Vec::new() })?;
+            .map_err(|error| Failure { api_error: ApiError::from(&error), records: Vec::new() })?;
     }
     Ok(appended)
 }
 
-fn blamed(error: &AppendError) -> Vec<BatchIndexAndErrorMessage> {
+fn record_errors(error: &AppendError) -> Vec<BatchIndexAndErrorMessage> {
     let AppendError::Refused { source: ValidationError::Records { records, .. }, .. } = error
     else {
         return Vec::new();
@@ -285,7 +285,7 @@ fn blamed(error: &AppendError) -> Vec<BatchIndexAndErrorMessage> {
     records.iter().map(of).collect()
 }
 
-/// Bytes of a frame from which on leaving the thread costs nothing beside the append.
+/// Frame size above which a thread handoff is cheap compared with the append.
 const LARGE: usize = 1 << 20;
-/// Where every format has its magic.
+/// Position of the magic byte in every message format.
 const MAGIC_AT: usize = 16;

@@ -1,4 +1,4 @@
-//! What a connection reads in order is asked for ahead of it.
+//! Per-connection read-ahead for sequential consumers.
 
 use std::collections::HashMap;
 
@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 
 use crate::settings::ReadAheadMode;
 
-/// Logs that are kept in mind for one connection; beyond that all are forgotten.
+/// Maximum number of logs tracked per connection. Exceeding it resets the state.
 const MAX_LOGS: usize = 1000;
 
-/// The logs that a connection reads.
+/// Read-ahead state for each log that a connection fetches.
 #[derive(Debug)]
 pub(crate) struct Readers {
     mode: ReadAheadMode,
@@ -24,7 +24,7 @@ impl Readers {
         Self { mode, by_log: Mutex::default() }
     }
 
-    /// Notes that a slice of this partition is about to be sent.
+    /// Records that a slice of this partition is about to be sent.
     pub(crate) fn note(&self, topic: Uuid, partition: i32, slice: &SegmentSlice) {
         if self.mode == ReadAheadMode::None || slice.is_empty() {
             return;

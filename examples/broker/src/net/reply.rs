@@ -1,4 +1,4 @@
-//! An answer: bytes of its own, and slices of logs between them.
+//! Response assembly from encoded bytes and log slices.
 
 use alluvium_segment::SegmentSlice;
 use alluvium_zerocopy_net::Response;
@@ -6,11 +6,11 @@ use bytes::{BufMut, BytesMut};
 
 use super::Header;
 
-/// An answer in the order of its parts, with length and header.
+/// A complete response, including its length prefix and header.
 #[derive(Debug)]
 pub(crate) struct Reply(pub(super) Response);
 
-/// Puts an answer together. Slices are not copied: they go from the page cache to the socket.
+/// Builds a response. Slices are sent from the page cache without copying.
 #[derive(Debug)]
 pub(crate) struct ReplyBuilder {
     /// Bytes since the last slice.
@@ -20,10 +20,10 @@ pub(crate) struct ReplyBuilder {
 }
 
 impl ReplyBuilder {
-    /// Begins the answer to a request.
+    /// Starts a response to the request with this header.
     pub(crate) fn new(header: &Header, version: i16) -> Self {
         let mut bytes = BytesMut::with_capacity(128);
-        bytes.put_i32(0); // the length, once it is known
+        bytes.put_i32(0); // length prefix, set by `finish`
         bytes.put_i32(header.correlation_id);
         if header.key.response_header_version(version) >= 1 {
             bytes.put_u8(0); // no tagged fields
@@ -31,14 +31,14 @@ impl ReplyBuilder {
         Self { bytes, parts: Vec::new(), len: 0 }
     }
 
-    /// Adds a slice of a log behind what is there.
+    /// Appends a log slice.
     pub(crate) fn slice(&mut self, slice: SegmentSlice) {
         let before = std::mem::take(&mut self.bytes);
         self.len += before.len() + usize::try_from(slice.len()).unwrap_or(usize::MAX);
         self.parts.push((before, slice));
     }
 
-    /// Ends the answer: its length goes in front.
+    /// Fills in the length prefix and returns the response.
     pub(crate) fn finish(mut self) -> Reply {
         let len = self.len.saturating_add(self.bytes.len()).saturating_sub(LENGTH_LEN);
         let len = i32::try_from(len).unwrap_or(i32::MAX).to_be_bytes();

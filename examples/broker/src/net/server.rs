@@ -1,4 +1,4 @@
-//! Accepts connections, as many as are allowed.
+//! The accept loop and graceful connection shutdown.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,13 +10,13 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::Hangup;
+use super::Disconnect;
 use super::connection::serve;
 use super::stream::Stream;
 use crate::broker::Node;
 use crate::observe::Open;
 
-/// The listening socket and all connections that came through it.
+/// The listening socket and its connections.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) addr: SocketAddr,
@@ -25,7 +25,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Listens, and serves from now on.
+    /// Starts accepting connections.
     pub(crate) async fn start(node: Arc<Node>) -> io::Result<Self> {
         let listener = TcpListener::bind(node.settings.listen).await?;
         let addr = listener.local_addr()?;
@@ -34,7 +34,7 @@ impl Server {
         Ok(Self { addr, stop, accepting })
     }
 
-    /// Accepts no more, lets requests that are under way end, and closes every connection.
+    /// Stops accepting, waits for in-flight requests and closes every connection.
     pub(crate) async fn stop(self) {
         self.stop.send(true).ok();
         self.accepting.await.ok();
@@ -54,72 +54,74 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
         let (socket, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of descriptors, most likely: others must end first.
+                // Usually the file descriptor limit: back off until connections close.
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
         let Ok(seat) = Arc::clone(&seats).try_acquire_owned() else {
-            tracing::warn!(%peer, max, "a connection too many");
+            tracing::warn!(%peer, max, "connection limit reached");
             continue;
         };
         let (node, stopping) = (Arc::clone(&node), stopping.clone());
         connections.spawn(async move {
             let open = Open::count();
-            match talk(Arc::clone(&node), socket, stopping).await {
-                Ok(()) | Err(Hangup::Gone | Hangup::Stopping) => {}
-                Err(hangup) => {
-                    tracing::info!(%peer, error = &hangup as &dyn std::error::Error, "hung up");
+            match run_connection(Arc::clone(&node), socket, stopping).await {
+                Ok(()) | Err(Disconnect::Gone | Disconnect::Stopping) => {}
+                Err(reason) => {
+                    tracing::info!(%peer, error = &reason as &dyn std::error::Error, "disconnected");
                 }
             }
             drop((open, seat));
         });
     }
     drop(listener);
-    end_all(connections, STOP_PATIENCE).await;
+    drain_connections(connections, SHUTDOWN_TIMEOUT).await;
 }
 
-/// Waits for connections to end; those that do not are aborted, and at last left alone: a task
-/// that is within a long computation cannot be aborted, and the logs must be closed.
-async fn end_all(mut connections: JoinSet<()>, patience: Duration) {
+/// Waits for connections to finish, then aborts the rest.
+///
+/// A task in blocking code cannot be aborted. It is abandoned after a second timeout so that the
+/// logs can still be closed.
+async fn drain_connections(mut connections: JoinSet<()>, limit: Duration) {
     let all_ended = async { while connections.join_next().await.is_some() {} };
-    if timeout(patience, all_ended).await.is_ok() {
+    if timeout(limit, all_ended).await.is_ok() {
         return;
     }
-    tracing::warn!(connections = connections.len(), "connections that did not end");
-    if timeout(patience, connections.shutdown()).await.is_err() {
-        tracing::error!(connections = connections.len(), "connections that cannot be ended");
+    tracing::warn!(connections = connections.len(), "aborting connections after shutdown timeout");
+    if timeout(limit, connections.shutdown()).await.is_err() {
+        tracing::error!(connections = connections.len(), "abandoning blocked connections");
     }
 }
 
-async fn talk(
+async fn run_connection(
     node: Arc<Node>,
     socket: TcpStream,
     stopping: watch::Receiver<bool>,
-) -> Result<(), Hangup> {
-    socket.set_nodelay(true).map_err(|source| Hangup::Socket { source })?;
+) -> Result<(), Disconnect> {
+    socket.set_nodelay(true).map_err(|source| Disconnect::Socket { source })?;
     #[cfg(feature = "tls")]
     if let Some(acceptor) = &node.tls {
-        let patience = Duration::from_millis(node.settings.stall_ms);
-        let accepted = timeout(patience, acceptor.accept(socket)).await;
+        let limit = Duration::from_millis(node.settings.stall_ms);
+        let accepted = timeout(limit, acceptor.accept(socket)).await;
         let stream = accepted
-            .map_err(|_elapsed| Hangup::Stalled)?
-            .map_err(|source| Hangup::Tls { source })?;
+            .map_err(|_elapsed| Disconnect::Stalled)?
+            .map_err(|source| Disconnect::Tls { source })?;
         return serve(node, stream, stopping).await;
     }
     serve(node, Stream::Plain(socket), stopping).await
 }
 
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_request_that_computes_without_end_does_not_keep_the_broker_from_stopping() {
+    async fn blocked_request_does_not_prevent_shutdown() {
         let (release, held) = std::sync::mpsc::channel::<()>();
         let (tell, mut began) = tokio::sync::oneshot::channel();
         let mut connections = JoinSet::new();
@@ -130,7 +132,7 @@ mod tests {
         while began.try_recv().is_err() {
             tokio::task::yield_now().await;
         }
-        let ended = timeout(Duration::from_secs(5), end_all(connections, ACCEPT_PAUSE)).await;
+        let ended = timeout(Duration::from_secs(5), drain_connections(connections, ACCEPT_PAUSE)).await;
         drop(release);
         assert!(ended.is_ok());
     }

@@ -1,4 +1,4 @@
-//! A connection's bytes, as they are or through TLS.
+//! A plaintext or TLS byte stream.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use super::Reply;
 
-/// A connection.
+/// A client connection. Kernel TLS uses the `Plain` variant.
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(TcpStream),
@@ -19,7 +19,7 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// The socket below.
+    /// Returns the underlying socket.
     pub(crate) fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
@@ -28,8 +28,9 @@ impl Stream {
         }
     }
 
-    /// Sends the rest of an answer: slices by `sendfile`, or through TLS by a buffer. May be
-    /// dropped and called again.
+    /// Sends the rest of a response. Slices use `sendfile`, or a buffer with userspace TLS.
+    ///
+    /// This method is cancel safe.
     pub(crate) async fn send(
         &mut self,
         sender: &mut SocketSender,
@@ -42,7 +43,7 @@ impl Stream {
         }
     }
 
-    /// Ends when the client has closed its side and nothing of it is left to read.
+    /// Waits until the client has closed the connection and no unread bytes remain.
     pub(crate) async fn closed(&self) {
         match self.socket().peek(&mut [0]).await {
             Ok(0) | Err(_) => {}

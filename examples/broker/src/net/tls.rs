@@ -1,4 +1,4 @@
-//! TLS by rustls: certificate and key from PEM files.
+//! TLS with rustls, configured from PEM files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,8 +23,8 @@ impl std::fmt::Debug for TlsAcceptor {
 }
 
 impl TlsAcceptor {
-    /// Shakes hands with a client. Encryption is the kernel's where it can, so that logs are sent
-    /// from the page cache; else rustls's.
+    /// Performs the handshake. Uses kernel TLS if available, which keeps fetches zero-copy, and
+    /// falls back to rustls.
     pub(crate) async fn accept(&self, mut socket: TcpStream) -> io::Result<Stream> {
         let Ok(kernel) = KernelTls::attach(&socket) else {
             let acceptor = tokio_rustls::TlsAcceptor::from(Arc::clone(&self.0));
@@ -38,7 +38,7 @@ impl TlsAcceptor {
     }
 }
 
-/// Why TLS cannot be spoken.
+/// An error loading the certificate or private key.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TlsError {
     #[error("cannot read {} as PEM", path.display())]
@@ -47,7 +47,7 @@ pub(crate) enum TlsError {
     Unusable { path: PathBuf, source: rustls::Error },
 }
 
-/// Reads certificate and key.
+/// Loads the certificate chain and private key.
 pub(crate) fn tls_acceptor(cert: &Path, key: &Path) -> Result<TlsAcceptor, TlsError> {
     let bad = |path: &Path| {
         let path = path.to_path_buf();
@@ -63,7 +63,7 @@ pub(crate) fn tls_acceptor(cert: &Path, key: &Path) -> Result<TlsAcceptor, TlsEr
         .map(rustls::ConfigBuilder::<ServerConfig, rustls::WantsVerifier>::with_no_client_auth)
         .and_then(|builder| builder.with_single_cert(chain, private))
         .map_err(|source| TlsError::Unusable { path: cert.to_path_buf(), source })?;
-    // For the kernel, which encrypts in our place where it can.
+    // Kernel TLS needs the session keys.
     config.enable_secret_extraction = true;
     Ok(TlsAcceptor(Arc::new(config)))
 }

@@ -1,4 +1,4 @@
-//! Which cluster and node this is: `meta.properties` of every log directory.
+//! The cluster ID and node ID, stored in each log directory's `meta.properties`.
 
 use std::fs;
 use std::io::{self, Read};
@@ -8,30 +8,30 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, MetaConflict, MetaProperties};
 use alluvium_segment::Io;
 
-/// The cluster and the node.
+/// The cluster ID and node ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) cluster_id: String,
     pub(crate) node_id: i32,
 }
 
-/// Why the log directories do not say who this is.
+/// An error reading or writing the node identity.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IdentityError {
     #[error("cannot create the log directory {}", path.display())]
     Create { path: PathBuf, source: io::Error },
     #[error(transparent)]
     File { source: FileError },
-    #[error("{} belongs to another broker than {}", path.display(), first.display())]
+    #[error("log directories {} and {} have conflicting `meta.properties`", path.display(), first.display())]
     Conflict { first: PathBuf, path: PathBuf, source: MetaConflict },
-    #[error("{} belongs to node {found}, not to {expected}", path.display())]
+    #[error("{} belongs to node {found}, but `node.id` is {expected}", path.display())]
     OtherNode { path: PathBuf, found: i32, expected: i32 },
-    #[error("cannot draw a random number")]
+    #[error("cannot read /dev/urandom")]
     Random { source: io::Error },
 }
 
 impl Identity {
-    /// Reads who this is, and writes it into directories that do not say so yet.
+    /// Reads the identity and writes it to any unformatted log directory.
     pub(crate) fn establish(
         dirs: &[PathBuf],
         node_id: Option<i32>,
@@ -83,15 +83,15 @@ fn random_text() -> Result<String, IdentityError> {
     random_uuid().map(|uuid| uuid.to_string())
 }
 
-/// A random id: version 4, and like Kafka's never one that begins with a dash.
+/// Generates a version 4 UUID whose text form does not start with a dash, as Kafka does.
 pub(crate) fn random_uuid() -> Result<Uuid, IdentityError> {
-    let draw = || -> io::Result<[u8; 16]> {
+    let random_bytes = || -> io::Result<[u8; 16]> {
         let mut bytes = [0; 16];
         fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
         Ok(bytes)
     };
     loop {
-        let bytes = draw().map_err(|source| IdentityError::Random { source })?;
+        let bytes = random_bytes().map_err(|source| IdentityError::Random { source })?;
         let uuid =
             Uuid::from_bytes(uuid::Builder::from_random_bytes(bytes).into_uuid().into_bytes());
         if !uuid.to_string().starts_with('-') {

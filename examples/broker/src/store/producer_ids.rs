@@ -1,4 +1,4 @@
-//! Ids for idempotent producers: none is ever given twice.
+//! Allocation of unique producer IDs.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::StoreError;
 use super::topic_settings::read_properties;
 
-/// Gives ids out of blocks; the next block is on disk before an id of this one is given.
+/// Allocates IDs in blocks. A block's end is persisted before any of its IDs is used.
 #[derive(Debug)]
 pub(crate) struct ProducerIds {
     path: PathBuf,
@@ -24,8 +24,8 @@ struct State {
 }
 
 impl ProducerIds {
-    /// Goes on where the last start stopped. Where nothing is known the time decides, so that the
-    /// ids lie above those of another broker that had used the directory.
+    /// Resumes after the last persisted block. Without one, starts at the current time in
+    /// milliseconds, which is above any ID that Kafka allocated for this directory.
     pub(crate) fn open(data_dir: &Path, clock: &dyn Clock) -> Result<Self, StoreError> {
         let path = data_dir.join(FILE_NAME);
         let known = read_properties(&path)?;
@@ -34,7 +34,7 @@ impl ProducerIds {
         Ok(Self { path, state: Mutex::new(State { next, block_end: next }) })
     }
 
-    /// The next id.
+    /// Allocates the next ID.
     pub(crate) fn allocate(&self) -> Result<i64, StoreError> {
         let mut state = self.state.lock();
         if state.next >= state.block_end {
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_not_given_again_after_a_kill() {
+    fn ids_are_not_reused_after_a_crash() {
         let disk = tempfile::tempdir().unwrap();
         let clock = ManualClock::new(Timestamp::new(5_000));
         let first = ProducerIds::open(disk.path(), &clock).unwrap();

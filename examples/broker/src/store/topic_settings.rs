@@ -1,4 +1,4 @@
-//! Settings of topics that are not the broker's defaults, in one file of the first log directory.
+//! Topic config overrides, stored in one properties file.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 
 use super::StoreError;
 
-/// The settings of one topic, by Kafka's keys.
+/// One topic's config overrides, by Kafka's keys.
 pub(crate) type Overrides = BTreeMap<String, String>;
 
-/// The settings of all topics.
+/// The config overrides of all topics.
 #[derive(Debug)]
 pub(crate) struct TopicSettings {
     path: PathBuf,
@@ -22,7 +22,7 @@ pub(crate) struct TopicSettings {
 }
 
 impl TopicSettings {
-    /// Reads the file; without one, every topic has the defaults.
+    /// Reads the file. A missing file means no overrides.
     pub(crate) fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let path = data_dir.join(FILE_NAME);
         let mut topics: HashMap<String, Overrides> = HashMap::new();
@@ -37,22 +37,22 @@ impl TopicSettings {
         Ok(Self { path, topics: Mutex::new(topics) })
     }
 
-    /// The settings of a topic that differ from the defaults.
+    /// Returns a topic's overrides.
     pub(crate) fn of(&self, topic: &str) -> Overrides {
         self.topics.lock().get(topic).cloned().unwrap_or_default()
     }
 
-    /// A whole number among the settings of a topic.
+    /// Returns an integer override.
     pub(crate) fn number(&self, topic: &str, key: &str) -> Option<u32> {
         self.topics.lock().get(topic)?.get(key)?.parse().ok()
     }
 
-    /// All topics that have settings of their own.
+    /// Returns every topic that has overrides.
     pub(crate) fn all(&self) -> Vec<(String, Overrides)> {
         self.topics.lock().iter().map(|(topic, own)| (topic.clone(), own.clone())).collect()
     }
 
-    /// Replaces the settings of a topic, durably; empty ones forget it.
+    /// Durably replaces a topic's overrides. An empty map removes the topic.
     pub(crate) fn set(&self, topic: &str, overrides: Overrides) -> Result<(), StoreError> {
         let mut topics = self.topics.lock();
         let unchanged = match topics.get(topic) {
@@ -81,7 +81,7 @@ impl TopicSettings {
     }
 }
 
-/// The defaults with these settings on top.
+/// Applies `overrides` to `defaults`.
 pub(crate) fn config_with(
     defaults: &LogConfig,
     overrides: &Overrides,
@@ -90,7 +90,7 @@ pub(crate) fn config_with(
     defaults.to_builder().properties(pairs)?.build()
 }
 
-/// A properties file; an absent one is empty.
+/// Reads a properties file, treating a missing file as empty.
 pub(super) fn read_properties(path: &Path) -> Result<Properties, StoreError> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_survive_a_restart_and_go_with_their_topic() {
+    fn overrides_and_their_removal_survive_a_restart() {
         let disk = tempfile::tempdir().unwrap();
         let own = Overrides::from([("cleanup.policy".to_owned(), "compact".to_owned())]);
         let settings = TopicSettings::open(disk.path()).unwrap();

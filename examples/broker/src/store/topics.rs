@@ -1,4 +1,4 @@
-//! The topics: which partitions each has, found again at a start by the directories of the logs.
+//! The topic registry, rebuilt from the partition directories at startup.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,28 +13,28 @@ use parking_lot::{Mutex, RwLock};
 use super::topic_settings::{Overrides, config_with};
 use super::{IdentityError, StoreError, TopicSettings, random_uuid};
 
-/// A topic. Immutable: a change puts another one in its place.
+/// An immutable snapshot of a topic.
 #[derive(Clone, Debug)]
 pub(crate) struct Topic {
     pub(crate) name: Arc<str>,
     pub(crate) id: Uuid,
-    /// The logs in the order of the partitions; `None` where a log is missing or offline.
+    /// The logs by partition number. A missing or offline log is `None`.
     pub(crate) logs: Vec<Option<Log>>,
 }
 
 impl Topic {
-    /// The log of a partition.
+    /// Returns a partition's log.
     pub(crate) fn log(&self, partition: i32) -> Option<&Log> {
         self.logs.get(usize::try_from(partition).ok()?)?.as_ref()
     }
 
-    /// The numbers of the partitions, with their logs.
+    /// Iterates over the partition numbers and their logs.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = (i32, Option<&Log>)> {
         (0..).zip(self.logs.iter().map(Option::as_ref))
     }
 }
 
-/// The topic to be made.
+/// A topic to create.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NewTopic {
     pub(crate) name: String,
@@ -42,58 +42,58 @@ pub(crate) struct NewTopic {
     pub(crate) overrides: Overrides,
 }
 
-/// Why topics could not be changed.
+/// An error from a topic operation.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TopicError {
-    #[error("topic `{name}` exists already")]
+    #[error("topic `{name}` already exists")]
     Exists { name: String },
-    #[error("there is no such topic")]
+    #[error("the topic does not exist")]
     Unknown,
-    #[error("`{name}` is no name of a topic: 1 to 249 of the characters a-z A-Z 0-9 . _ -")]
+    #[error("invalid topic name `{name}`: use 1 to 249 of the characters a-z A-Z 0-9 . _ -")]
     Name { name: String },
-    #[error("`{name}` is the log of Kafka's controllers, no topic of clients")]
+    #[error("topic name `{name}` is reserved for the KRaft metadata log")]
     Reserved { name: String },
-    #[error("`{name}` differs from `{other}` by `.` and `_` alone: metrics cannot tell them apart")]
+    #[error("topic `{name}` collides with `{other}`: metric names treat `.` and `_` as equal")]
     Collides { name: String, other: String },
-    #[error("{count} partitions, a topic may have 1 to {max}")]
+    #[error("partition count {count} is out of range (1..={max})")]
     PartitionCount { count: i64, max: u32 },
-    #[error("the topic has {current} partitions, it cannot have {wanted}")]
+    #[error("the new partition count {wanted} must be greater than the current count {current}")]
     FewerPartitions { current: usize, wanted: i32 },
     #[error(transparent)]
     Config { source: ConfigError },
     #[error(transparent)]
     Manager { source: ManagerError },
-    #[error("a new log failed")]
+    #[error("cannot initialize the partition's log")]
     Log { source: LogError },
     #[error(transparent)]
     File { source: FileError },
     #[error(transparent)]
     Store { source: StoreError },
-    #[error("no id for the topic")]
+    #[error("cannot generate a topic ID")]
     Id { source: IdentityError },
 }
 
-/// All topics of the broker.
+/// The broker's topics.
 #[derive(Debug)]
 pub(crate) struct Topics {
     manager: LogManager,
     defaults: LogConfig,
     settings: TopicSettings,
-    known: RwLock<Known>,
-    /// Held while topics change: one at a time.
-    changing: Mutex<()>,
+    known: RwLock<Registry>,
+    /// Serializes topic changes.
+    change_lock: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct Registry {
     by_name: HashMap<Arc<str>, Arc<Topic>>,
     by_id: HashMap<Uuid, Arc<str>>,
 }
 
 impl Topics {
-    /// Finds the topics of the logs that were loaded.
+    /// Builds the registry from the manager's logs.
     ///
-    /// A single replica is in sync with itself, so all that is in a log is committed.
+    /// This broker is the only replica, so every record in a log is committed.
     pub(crate) fn load(
         manager: LogManager,
         defaults: LogConfig,
@@ -101,19 +101,19 @@ impl Topics {
     ) -> Result<Self, TopicError> {
         let mut found: HashMap<String, Vec<TopicPartition>> = HashMap::new();
         for partition in manager.partitions() {
-            if !has_place(&partition) {
-                tracing::error!(%partition, max = MAX_PARTITIONS, "left out: its number is too high");
+            if !is_within_limit(&partition) {
+                tracing::error!(%partition, max = MAX_PARTITIONS, "skipping: number exceeds limit");
                 continue;
             }
             found.entry(partition.topic().to_owned()).or_default().push(partition);
         }
-        let mut known = Known::default();
+        let mut known = Registry::default();
         for (name, partitions) in found {
             let topic = load_topic(&manager, &name, &partitions)?;
             known.insert(Arc::new(topic));
         }
         let known = RwLock::new(known);
-        Ok(Self { manager, defaults, settings, known, changing: Mutex::new(()) })
+        Ok(Self { manager, defaults, settings, known, change_lock: Mutex::new(()) })
     }
 
     pub(crate) fn by_name(&self, name: &str) -> Option<Arc<Topic>> {
@@ -125,19 +125,19 @@ impl Topics {
         known.by_name.get(known.by_id.get(&id)?).cloned()
     }
 
-    /// All topics, by name.
+    /// Returns all topics, sorted by name.
     pub(crate) fn all(&self) -> Vec<Arc<Topic>> {
         let mut all: Vec<_> = self.known.read().by_name.values().cloned().collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
     }
 
-    /// The settings of a topic that are not the defaults.
+    /// Returns a topic's config overrides.
     pub(crate) fn overrides(&self, name: &str) -> Overrides {
         self.settings.of(name)
     }
 
-    /// `min.insync.replicas` of a topic: above 1 it refuses appends to all replicas.
+    /// Returns a topic's `min.insync.replicas`. Above 1, `acks=all` requests fail.
     pub(crate) fn min_in_sync(&self, name: &str) -> u32 {
         self.settings.number(name, "min.insync.replicas").unwrap_or(1)
     }
@@ -146,7 +146,7 @@ impl Topics {
         &self.defaults
     }
 
-    /// Says what [`create`](Self::create) would refuse.
+    /// Validates a [`create`](Self::create) call without applying it.
     pub(crate) fn check_new(&self, new: &NewTopic) -> Result<LogConfig, TopicError> {
         check_name(&new.name)?;
         if self.by_name(&new.name).is_some() {
@@ -163,9 +163,9 @@ impl Topics {
         config_with(&self.defaults, overrides).map_err(|source| TopicError::Config { source })
     }
 
-    /// Makes a topic and the logs of its partitions.
+    /// Creates a topic and its partition logs.
     pub(crate) fn create(&self, new: &NewTopic) -> Result<Arc<Topic>, TopicError> {
-        let _one_at_a_time = self.changing.lock();
+        let _guard = self.change_lock.lock();
         let config = self.check_new(new)?;
         let id = random_uuid().map_err(|source| TopicError::Id { source })?;
         self.store_settings(&new.name, new.overrides.clone())?;
@@ -177,7 +177,7 @@ impl Topics {
         Ok(topic)
     }
 
-    /// Says what [`grow`](Self::grow) would refuse.
+    /// Validates a [`grow`](Self::grow) call without applying it.
     pub(crate) fn check_grow(&self, name: &str, wanted: i32) -> Result<Arc<Topic>, TopicError> {
         let topic = self.by_name(name).ok_or(TopicError::Unknown)?;
         let count = check_count(i64::from(wanted))?;
@@ -188,18 +188,18 @@ impl Topics {
         Ok(topic)
     }
 
-    /// Adds partitions to a topic until it has as many as wanted.
+    /// Increases a topic's partition count to `wanted`.
     pub(crate) fn grow(&self, name: &str, wanted: i32) -> Result<(), TopicError> {
-        let _one_at_a_time = self.changing.lock();
+        let _guard = self.change_lock.lock();
         let mut topic = Topic::clone(&*self.check_grow(name, wanted)?);
         self.add_partitions(&mut topic, u32::try_from(wanted).unwrap_or(0))?;
         self.known.write().insert(Arc::new(topic));
         Ok(())
     }
 
-    /// Deletes a topic with its logs and settings. Reads that are under way end undisturbed.
+    /// Deletes a topic, its logs and its config. Reads in progress complete normally.
     pub(crate) fn delete(&self, name: &str) -> Result<(), TopicError> {
-        let _one_at_a_time = self.changing.lock();
+        let _guard = self.change_lock.lock();
         let topic = self.known.write().remove(name).ok_or(TopicError::Unknown)?;
         for (partition, log) in topic.partitions() {
             if log.is_some() {
@@ -211,9 +211,9 @@ impl Topics {
         self.store_settings(name, Overrides::new())
     }
 
-    /// Changes the settings of a topic; its logs follow at once.
+    /// Replaces a topic's overrides and applies them to its logs.
     pub(crate) fn alter(&self, name: &str, overrides: Overrides) -> Result<(), TopicError> {
-        let _one_at_a_time = self.changing.lock();
+        let _guard = self.change_lock.lock();
         self.by_name(name).ok_or(TopicError::Unknown)?;
         let config = self.check_overrides(&overrides)?;
         self.store_settings(name, overrides)?;
@@ -233,20 +233,20 @@ impl Topics {
                 .manager
                 .get_or_create(&partition, &NewLog::new().topic_id(topic.id).is_new())
                 .map_err(|source| TopicError::Manager { source })?;
-            lead(&log).map_err(|source| TopicError::Log { source })?;
+            become_leader(&log).map_err(|source| TopicError::Log { source })?;
             topic.logs.push(Some(log));
         }
         Ok(())
     }
 }
 
-impl Known {
+impl Registry {
     fn insert(&mut self, topic: Arc<Topic>) {
         self.by_id.insert(topic.id, Arc::clone(&topic.name));
         self.by_name.insert(Arc::clone(&topic.name), topic);
     }
 
-    /// A topic whose name is the same but for `.` and `_`. Source: `Topic.hasCollision` in Kafka.
+    /// Finds a topic whose name differs only in `.` and `_`. Source: `Topic.hasCollision` in Kafka.
     fn colliding(&self, name: &str) -> Option<&str> {
         if !name.contains(['.', '_']) {
             return None;
@@ -263,13 +263,13 @@ impl Known {
     }
 }
 
-/// The epoch in which this broker leads a partition: the one in which it was last written.
+/// Returns the partition's leader epoch, which is the latest epoch in its log.
 pub(crate) fn leader_epoch(log: &Log) -> LeaderEpoch {
     log.latest_epoch().unwrap_or(LeaderEpoch::new(0))
 }
 
-/// Whether a log can be in a topic: the number in the name of a directory costs memory.
-fn has_place(partition: &TopicPartition) -> bool {
+/// Returns whether the partition number is within the limit. It sizes the topic's log vector.
+fn is_within_limit(partition: &TopicPartition) -> bool {
     u32::try_from(partition.partition()).is_ok_and(|number| number < MAX_PARTITIONS)
 }
 
@@ -290,14 +290,14 @@ fn load_topic(
         let metadata = match PartitionMetadata::read(&io, &log.dir().path()) {
             Ok(metadata) => metadata,
             Err(source) => {
-                // Whose log this is cannot be told: the others are served.
+                // The topic ID is unknown, so skip this partition and serve the others.
                 let error = &source as &dyn std::error::Error;
-                tracing::error!(%partition, error, "left out");
+                tracing::error!(%partition, error, "skipping partition with unreadable topic ID");
                 continue;
             }
         };
         id = id.or(metadata.map(|metadata| metadata.topic_id));
-        lead(&log).map_err(|source| TopicError::Log { source })?;
+        become_leader(&log).map_err(|source| TopicError::Log { source })?;
         if let Some(slot) = logs.get_mut(index) {
             *slot = Some(log);
         }
@@ -314,8 +314,8 @@ fn load_topic(
     Ok(Topic { name: Arc::from(name), id, logs })
 }
 
-/// Makes this broker the leader of a log: it has an epoch, and all of it is committed.
-fn lead(log: &Log) -> Result<(), LogError> {
+/// Becomes the leader: assigns an epoch if there is none and commits the whole log.
+fn become_leader(log: &Log) -> Result<(), LogError> {
     let end = log.log_end_offset();
     if log.latest_epoch().is_none() {
         log.assign_epoch(LeaderEpoch::new(0), end)?;
@@ -342,10 +342,10 @@ fn check_count(count: i64) -> Result<u32, TopicError> {
     }
 }
 
-/// The log of Kafka's controllers: tools read the settings of topics from it.
+/// The name of the `KRaft` metadata log.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
 const MAX_NAME_LEN: usize = 249;
-/// Neither a request nor the name of a directory may cost directories or memory without end.
+/// Bounds the directories and memory that one request or directory name can consume.
 const MAX_PARTITIONS: u32 = 10_000;
 
 #[cfg(test)]

@@ -1,23 +1,23 @@
-//! Reads the primitive types of the protocol from a frame, without a copy.
+//! Zero-copy decoding of the protocol's primitive types.
 
 use std::ops::Range;
 
 use alluvium_record_format::Uuid;
 
-/// The bytes are not what the protocol allows, or are more elements than a request may have.
+/// A request that violates the protocol or exceeds the element limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the request breaks the protocol or has too many elements at byte {at}")]
+#[error("invalid encoding or too many elements at byte {at}")]
 pub(crate) struct Malformed {
-    /// The byte of the frame.
+    /// The byte position in the frame.
     pub(crate) at: usize,
 }
 
-/// Reads from the front. No length is believed before it is compared with the bytes at hand.
+/// A cursor over a frame that checks every length against the remaining bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
-    /// How many elements and tagged fields the request may still have.
+    /// The remaining allowance of array elements and tagged fields.
     elements_left: usize,
     /// Whether lengths are varints, and structs end with tagged fields.
     is_flexible: bool,
@@ -28,13 +28,13 @@ impl<'a> Reader<'a> {
         Self { bytes, at: 0, elements_left: MAX_ELEMENTS, is_flexible }
     }
 
-    /// Changes the encoding of lengths: the header of a request has its own.
+    /// Switches the length encoding, which can differ between header and body.
     pub(crate) const fn flexible(mut self, is_flexible: bool) -> Self {
         self.is_flexible = is_flexible;
         self
     }
 
-    /// The next byte.
+    /// Returns the position of the next byte.
     pub(crate) const fn at(&self) -> usize {
         self.at
     }
@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
         Err(self.malformed())
     }
 
-    /// A count or length; `None` for null.
+    /// Reads a nullable count or length.
     fn length(&mut self, short: bool) -> Result<Option<usize>, Malformed> {
         let at = self.at;
         let length = if self.is_flexible {
@@ -115,10 +115,10 @@ impl<'a> Reader<'a> {
         Ok(Some(length))
     }
 
-    /// How many elements an array has, each of at least one byte; `None` for null.
+    /// Reads a nullable array length. Each element takes at least one byte.
     ///
-    /// An element of two bytes costs a hundred once decoded and answered: those of all arrays of
-    /// a request together are bounded.
+    /// The total across a request's arrays is limited, because a two-byte element can take a
+    /// hundred bytes of memory to decode and respond to.
     pub(crate) fn count(&mut self) -> Result<Option<usize>, Malformed> {
         let at = self.at;
         let count = self.length(false)?;
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         Some(())
     }
 
-    /// Where the bytes of a field lie; `None` for null.
+    /// Reads a nullable bytes field and returns its range in the frame.
     pub(crate) fn bytes(&mut self) -> Result<Option<Range<usize>>, Malformed> {
         match self.length(false)? {
             Some(length) => self.skip(length).map(Some),
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A string; `None` for null.
+    /// Reads a nullable string.
     pub(crate) fn string(&mut self) -> Result<Option<&'a str>, Malformed> {
         let at = self.at;
         let Some(length) = self.length(true)? else { return Ok(None) };
@@ -148,8 +148,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(bytes).map(Some).map_err(|_no_text| Malformed { at })
     }
 
-    /// Passes over the tagged fields at the end of a struct; before flexible versions there are
-    /// none.
+    /// Skips the tagged fields that end a struct in flexible versions.
     pub(crate) fn tagged_fields(&mut self) -> Result<(), Malformed> {
         if !self.is_flexible {
             return Ok(());
@@ -166,7 +165,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// More than any client has partitions to ask for at once.
+/// Element limit per request, well above the partition count of a real client's request.
 const MAX_ELEMENTS: usize = 100_000;
 
 #[cfg(test)]
@@ -196,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn tagged_fields_are_passed_over() {
+    fn tagged_fields_are_skipped() {
         let mut reader = Reader::new(&[1, 5, 2, 9, 9, 7], true);
         reader.tagged_fields().unwrap();
         assert_eq!(reader.remaining(), 1);

@@ -1,7 +1,7 @@
-//! Checks that a request has the form of its kind before it is decoded.
+//! Validates a request against its schema before decoding.
 //!
-//! The decoders of `kafka-protocol` allocate as many elements as an array claims to have. Here
-//! every count is compared with the bytes at hand first, and every element is walked.
+//! The `kafka-protocol` decoders allocate from an array's declared length. This pass first checks
+//! every length against the frame and visits every element.
 
 use kafka_protocol::messages::ApiKey;
 
@@ -10,17 +10,17 @@ use super::{Malformed, Reader, shapes};
 /// The type of a field.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Fixed(usize),
-    /// A string, perhaps null.
+    /// A nullable string.
     Text,
-    /// An array, perhaps null.
+    /// A nullable array.
     Array(&'static Self),
     /// Fields in order.
     Struct(&'static [Field]),
 }
 
-/// A field, and the versions that have it.
+/// A field and its version range.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Field {
     pub(super) from: i16,
@@ -28,14 +28,14 @@ pub(super) struct Field {
     pub(super) kind: Kind,
 }
 
-/// The form of a request.
+/// A request schema.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
     pub(super) flexible_from: i16,
     pub(super) fields: &'static [Field],
 }
 
-/// Walks the body of a request from `reader` on.
+/// Validates the request body that starts at `reader`.
 pub(crate) fn check(key: ApiKey, version: i16, reader: Reader<'_>) -> Result<(), Malformed> {
     let Some(shape) = shapes::of(key) else { return Err(reader.malformed()) };
     let mut reader = reader.flexible(version >= shape.flexible_from);

@@ -1,10 +1,10 @@
-//! The form of each request that is decoded by `kafka-protocol`, as in the schemas of Kafka.
+//! Field layouts of the requests that `kafka-protocol` decodes, following Kafka's schemas.
 
 use kafka_protocol::messages::ApiKey;
 
 use super::shape::{Field, Kind, Shape};
 
-/// The form of a request; `None` for those that are read by hand or not at all.
+/// Returns a request's schema, or `None` if `kafka-protocol` does not decode the request.
 pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
     Some(match key {
         ApiKey::ListOffsets => &LIST_OFFSETS,

@@ -1,9 +1,9 @@
-//! Writes the primitive types of the protocol.
+//! Encoding of the protocol's primitive types.
 
 use alluvium_record_format::Uuid;
 use bytes::{BufMut, BytesMut};
 
-/// Appends to a buffer, in the encoding of one version.
+/// Appends to a buffer in the classic or flexible encoding.
 #[derive(Debug)]
 pub(crate) struct Writer<'a> {
     out: &'a mut BytesMut,
@@ -39,7 +39,7 @@ impl<'a> Writer<'a> {
         self.out.put_u8(value.to_le_bytes()[0]);
     }
 
-    /// A count of elements or bytes; `None` for null.
+    /// Writes a nullable element or byte count.
     pub(crate) fn count(&mut self, count: Option<usize>) {
         let count = count.map(|count| u32::try_from(count).unwrap_or(u32::MAX - 1));
         if self.is_flexible {
@@ -58,19 +58,18 @@ impl<'a> Writer<'a> {
         self.out.put_slice(text.as_bytes());
     }
 
-    /// The tagged fields of a partition in the answer to a fetch: where the log of the client
-    /// parts from ours, if it does.
+    /// Writes a Fetch response partition's tagged fields: the diverging epoch, if any.
     pub(crate) fn diverging_epoch(&mut self, diverging: Option<(i32, i64)>) {
         let Some((epoch, end_offset)) = diverging.filter(|_| self.is_flexible) else {
             return self.no_tagged_fields();
         };
-        self.out.put_slice(&[1, 0, 13]); // one field, its tag, its bytes
+        self.out.put_slice(&[1, 0, 13]); // field count, tag, size
         self.i32(epoch);
         self.i64(end_offset);
         self.out.put_u8(0);
     }
 
-    /// The end of a struct without tagged fields.
+    /// Ends a struct that has no tagged fields.
     pub(crate) fn no_tagged_fields(&mut self) {
         if self.is_flexible {
             self.out.put_u8(0);

@@ -1,14 +1,14 @@
-//! Builds the answer: fields by hand, records as slices between them.
+//! Fetch response encoding. Records are attached as file slices, without copying.
 
 use kafka_protocol::ResponseError;
 
-use super::request::{Asked, Request};
+use super::request::{FetchPartition, Request};
 use super::{Found, PartitionRead};
-use crate::api::codes::{self, Refusal};
+use crate::api::codes::{self, ApiError};
 use crate::net::{Header, Reply, ReplyBuilder};
 use crate::wire::Writer;
 
-/// An answer with an error and no topic.
+/// Builds a response with a top-level error and no topics.
 pub(super) fn refused(header: &Header, code: i16) -> Reply {
     let mut reply = ReplyBuilder::new(header, header.version);
     head(&mut reply, header.version, code);
@@ -18,7 +18,7 @@ pub(super) fn refused(header: &Header, code: i16) -> Reply {
     reply.finish()
 }
 
-/// The answer to a request, with what was read for each of its partitions in order.
+/// Builds the response from one read result per partition, in request order.
 pub(super) fn build(header: &Header, request: &Request, reads: &[PartitionRead]) -> Reply {
     let version = header.version;
     let is_flexible = version >= 12;
@@ -34,8 +34,8 @@ pub(super) fn build(header: &Header, request: &Request, reads: &[PartitionRead])
             writer.string(&topic.name);
         }
         writer.count(Some(topic.partitions.len()));
-        for (asked, read) in topic.partitions.iter().zip(&mut reads) {
-            partition(&mut reply, version, asked, read);
+        for (requested, read) in topic.partitions.iter().zip(&mut reads) {
+            partition(&mut reply, version, requested, read);
         }
         Writer::new(&mut reply.bytes, is_flexible).no_tagged_fields();
     }
@@ -45,23 +45,23 @@ pub(super) fn build(header: &Header, request: &Request, reads: &[PartitionRead])
 
 fn head(reply: &mut ReplyBuilder, version: i16, code: i16) {
     let mut writer = Writer::new(&mut reply.bytes, version >= 12);
-    writer.i32(0); // throttled for so many milliseconds
+    writer.i32(0); // throttle time
     if version >= 7 {
         writer.i16(code);
         writer.i32(0); // no session
     }
 }
 
-fn partition(reply: &mut ReplyBuilder, version: i16, asked: &Asked, read: &PartitionRead) {
+fn partition(reply: &mut ReplyBuilder, version: i16, requested: &FetchPartition, read: &PartitionRead) {
     let mut writer = Writer::new(&mut reply.bytes, version >= 12);
-    writer.i32(asked.partition);
+    writer.i32(requested.partition);
     let found = match &read.outcome {
         Ok(found) => {
             writer.i16(codes::NONE);
             Some(found)
         }
-        Err(refusal) => {
-            writer.i16(code_for(version, refusal));
+        Err(api_error) => {
+            writer.i16(code_for(version, api_error));
             None
         }
     };
@@ -74,7 +74,7 @@ fn partition(reply: &mut ReplyBuilder, version: i16, asked: &Asked, read: &Parti
     let fetched = found.and_then(|found| found.fetched.as_ref());
     aborted(&mut writer, version, fetched.and_then(|fetched| fetched.aborted.as_deref()));
     if version >= 11 {
-        writer.i32(-1); // no other replica is preferred
+        writer.i32(-1); // no preferred read replica
     }
     let slice = fetched.and_then(|fetched| fetched.slice.clone()).filter(|slice| !slice.is_empty());
     let len = slice.as_ref().map_or(0, |slice| usize::try_from(slice.len()).unwrap_or(usize::MAX));
@@ -101,10 +101,10 @@ fn aborted(
     }
 }
 
-/// Older clients know fewer errors. Source: `FetchResponse` and its versions in Kafka.
-fn code_for(version: i16, refusal: &Refusal) -> i16 {
-    if version < 6 && refusal.code == ResponseError::KafkaStorageError.code() {
+/// Returns an error code that this version defines. Source: `FetchResponse` in Kafka.
+fn code_for(version: i16, api_error: &ApiError) -> i16 {
+    if version < 6 && api_error.code == ResponseError::KafkaStorageError.code() {
         return ResponseError::NotLeaderOrFollower.code();
     }
-    refusal.code
+    api_error.code
 }
