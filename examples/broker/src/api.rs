@@ -139,7 +139,8 @@ fn typed<Q: Request>(
     wire::check(key, version, reader)?;
     let mut body = frame.split().freeze();
     body.advance(header.len);
-    let request = Q::decode(&mut body, version).map_err(|source| Disconnect::Decode { key, source })?;
+    let request =
+        Q::decode(&mut body, version).map_err(|source| Disconnect::Decode { key, source })?;
     encode(header, version, &handle(request))
 }
 

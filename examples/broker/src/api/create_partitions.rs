@@ -13,7 +13,9 @@ pub(super) fn handle(node: &Node, request: &CreatePartitionsRequest) -> CreatePa
         let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
         match grow(node, topic, request.validate_only) {
             Ok(()) => result.with_error_code(codes::NONE).with_error_message(None),
-            Err(api_error) => result.with_error_code(api_error.code).with_error_message(api_error.text()),
+            Err(api_error) => {
+                result.with_error_code(api_error.code).with_error_message(api_error.text())
+            }
         }
     });
     CreatePartitionsResponse::default().with_results(results.collect())

@@ -22,10 +22,7 @@ pub(super) fn handle(node: &Node, request: &CreateTopicsRequest) -> CreateTopics
         let created = if too_many {
             Err(ResponseError::PolicyViolation.into())
         } else if twice {
-            Err(ApiError::new(
-                ResponseError::InvalidRequest,
-                "duplicate topic name in the request",
-            ))
+            Err(ApiError::new(ResponseError::InvalidRequest, "duplicate topic name in the request"))
         } else {
             create(node, topic, request.validate_only)
         };
@@ -79,7 +76,10 @@ fn partition_count(node: &Node, topic: &CreatableTopic) -> Result<u32, ApiError>
         return match topic.num_partitions {
             -1 => Ok(node.settings.partition_count),
             count => u32::try_from(count).map_err(|_negative| {
-                ApiError::new(ResponseError::InvalidPartitions, "partition count must be at least 1")
+                ApiError::new(
+                    ResponseError::InvalidPartitions,
+                    "partition count must be at least 1",
+                )
             }),
         };
     }

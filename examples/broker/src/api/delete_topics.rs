@@ -33,7 +33,9 @@ pub(super) fn handle(node: &Node, request: &DeleteTopicsRequest) -> DeleteTopics
             .with_topic_id(wanted.topic_id);
         match deleted {
             Ok(()) => result.with_error_code(codes::NONE),
-            Err(api_error) => result.with_error_code(api_error.code).with_error_message(api_error.text()),
+            Err(api_error) => {
+                result.with_error_code(api_error.code).with_error_message(api_error.text())
+            }
         }
     });
     DeleteTopicsResponse::default().with_responses(results.collect())

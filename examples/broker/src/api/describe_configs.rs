@@ -31,7 +31,9 @@ pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeC
                 resource,
                 request.include_synonyms,
             )),
-            Err(api_error) => result.with_error_code(api_error.code).with_error_message(api_error.text()),
+            Err(api_error) => {
+                result.with_error_code(api_error.code).with_error_message(api_error.text())
+            }
         }
     });
     DescribeConfigsResponse::default().with_results(results.collect())

@@ -138,7 +138,9 @@ impl<'a> Job<'a> {
     fn logs(&self) -> impl Iterator<Item = &Log> {
         let topics = self.request.topics.iter().zip(&self.topics);
         topics.filter_map(|(requested, topic)| Some((requested, topic.as_ref().ok()?))).flat_map(
-            |(requested, topic)| requested.partitions.iter().filter_map(|requested| topic.log(requested.partition)),
+            |(requested, topic)| {
+                requested.partitions.iter().filter_map(|requested| topic.log(requested.partition))
+            },
         )
     }
 

@@ -32,7 +32,11 @@ pub(super) fn handle(
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-fn alter(node: &Node, resource: &AlterConfigsResource, validate_only: bool) -> Result<(), ApiError> {
+fn alter(
+    node: &Node,
+    resource: &AlterConfigsResource,
+    validate_only: bool,
+) -> Result<(), ApiError> {
     if Resource::from_kafka(resource.resource_type) != Some(Resource::Topic) {
         let message = "only topic configs can be altered at runtime";
         return Err(ApiError::new(ResponseError::InvalidRequest, message));

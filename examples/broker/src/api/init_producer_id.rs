@@ -22,7 +22,10 @@ pub(super) fn handle(node: &Node, request: &InitProducerIdRequest) -> InitProduc
             .with_producer_id(ProducerId(id))
             .with_producer_epoch(0),
         Err(error) => {
-            tracing::error!(error = &error as &dyn std::error::Error, "producer ID allocation failed");
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "producer ID allocation failed"
+            );
             refused(ResponseError::KafkaStorageError)
         }
     }

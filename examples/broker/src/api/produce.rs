@@ -261,9 +261,10 @@ struct Failure {
 
 /// Appends the records and advances the high watermark, since this is the only replica.
 fn append(log: &Log, records: &mut [u8]) -> Result<Appended, Failure> {
-    let appended = log
-        .append_as_leader(records, LeaderRequest::new(leader_epoch(log)))
-        .map_err(|error| Failure { api_error: ApiError::from(&error), records: record_errors(&error) })?;
+    let appended =
+        log.append_as_leader(records, LeaderRequest::new(leader_epoch(log))).map_err(|error| {
+            Failure { api_error: ApiError::from(&error), records: record_errors(&error) }
+        })?;
     if let Some(last) = appended.last_offset.filter(|_| !appended.is_duplicate) {
         let end = last.checked_add(1).unwrap_or(last);
         log.increment_high_watermark(end)

@@ -36,9 +36,8 @@ impl Budget {
         let most = bytes.saturating_mul(MAX_OVERSIZE_RATIO);
         let mut pool = self.pool.lock();
         let last = pool.iter().rposition(|buffer| buffer.capacity() <= most);
-        let fits = last.filter(|at| {
-            pool.get(*at).is_some_and(|buffer| share.try_grow_to(buffer.capacity()))
-        });
+        let fits = last
+            .filter(|at| pool.get(*at).is_some_and(|buffer| share.try_grow_to(buffer.capacity())));
         fits.map(|at| pool.swap_remove(at)).unwrap_or_default()
     }
 
@@ -131,7 +130,11 @@ mod tests {
         budget.recycle(BytesMut::with_capacity(HUGE));
         for bytes in [100, TINY + 1, SMALL] {
             let buffer = budget.buffer(bytes, &mut budget.share());
-            assert!(buffer.capacity() <= MAX_OVERSIZE_RATIO * bytes, "{} for {bytes}", buffer.capacity());
+            assert!(
+                buffer.capacity() <= MAX_OVERSIZE_RATIO * bytes,
+                "{} for {bytes}",
+                buffer.capacity()
+            );
         }
         let mut share = budget.share();
         assert_eq!(budget.buffer(1 << 20, &mut share).capacity(), HUGE);

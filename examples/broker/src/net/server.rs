@@ -43,7 +43,7 @@ impl Server {
 
 async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Receiver<bool>) {
     let max = usize::try_from(node.settings.max_connections).unwrap_or(usize::MAX);
-    let seats = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
+    let slots = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -60,7 +60,7 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
                 continue;
             }
         };
-        let Ok(seat) = Arc::clone(&seats).try_acquire_owned() else {
+        let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
             tracing::warn!(%peer, max, "connection limit reached");
             continue;
         };
@@ -73,7 +73,7 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
                     tracing::info!(%peer, error = &reason as &dyn std::error::Error, "disconnected");
                 }
             }
-            drop((open, seat));
+            drop((open, slot));
         });
     }
     drop(listener);
@@ -132,7 +132,8 @@ mod tests {
         while began.try_recv().is_err() {
             tokio::task::yield_now().await;
         }
-        let ended = timeout(Duration::from_secs(5), drain_connections(connections, ACCEPT_PAUSE)).await;
+        let ended =
+            timeout(Duration::from_secs(5), drain_connections(connections, ACCEPT_PAUSE)).await;
         drop(release);
         assert!(ended.is_ok());
     }

@@ -342,7 +342,7 @@ fn check_count(count: i64) -> Result<u32, TopicError> {
     }
 }
 
-/// The name of the `KRaft` metadata log.
+/// The name of the KRaft metadata log.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
 const MAX_NAME_LEN: usize = 249;
 /// Bounds the directories and memory that one request or directory name can consume.

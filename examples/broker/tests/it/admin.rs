@@ -1,4 +1,4 @@
-//! What administrators ask for.
+//! Admin APIs: topics, partitions, configs and log directories.
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{
@@ -37,7 +37,7 @@ fn text(text: &'static str) -> StrBytes {
 }
 
 #[test]
-fn topics_that_cannot_be_are_refused_with_the_numbers_of_kafka() {
+fn invalid_topics_get_kafkas_error_codes() {
     let (_disk, _broker, mut client) = started();
     let topic = |topic_name: &'static str, partitions, replicas| {
         CreatableTopic::default()
@@ -71,7 +71,7 @@ fn topics_that_cannot_be_are_refused_with_the_numbers_of_kafka() {
 }
 
 #[test]
-fn a_topic_that_stands_twice_in_a_request_is_not_created() {
+fn duplicate_topic_in_a_request_is_not_created() {
     let (_disk, _broker, mut client) = started();
     let topic = CreatableTopic::default().with_name(name("twice")).with_num_partitions(1);
     let request = CreateTopicsRequest::default()
@@ -166,7 +166,7 @@ fn described(client: &mut Client, key: &str) -> (String, i8) {
 }
 
 #[test]
-fn settings_change_at_once_and_bad_ones_change_nothing() {
+fn valid_config_changes_apply_immediately_and_invalid_ones_fail() {
     let (disk, broker, mut client) = started();
     assert_eq!(described(&mut client, "max.message.bytes"), ("1048588".into(), 5));
     let alter = |client: &mut Client, version, key, operation, value: Option<&'static str>| {
@@ -217,7 +217,7 @@ fn every_version_describes_settings_of_topic_and_broker() {
 }
 
 #[test]
-fn log_dirs_tell_the_size_of_each_log() {
+fn describe_log_dirs_reports_partition_sizes() {
     let (_disk, _broker, mut client) = started();
     client.append("t", &["a"]);
     for version in 1..=4 {
@@ -225,16 +225,16 @@ fn log_dirs_tell_the_size_of_each_log() {
         let [dir] = &response.results[..] else { panic!("{response:?}") };
         let size = i64::try_from(crate::client::batch(&["a"]).len()).unwrap();
         assert_eq!(dir.topics[0].partitions[0].partition_size, size);
-        // From version 4 on also the room on the disk.
+        // Version 4 adds the disk capacity.
         let (total, usable) = (dir.total_bytes, dir.usable_bytes);
-        let is_told = usable >= 0 && total > usable && total >= 1 << 20;
-        assert_eq!(is_told, version >= 4, "{total} {usable}");
+        let has_capacity = usable >= 0 && total > usable && total >= 1 << 20;
+        assert_eq!(has_capacity, version >= 4, "{total} {usable}");
     }
 }
 
-/// Tools believe what stands in it: nobody writes it through the broker.
+/// Tools trust the metadata log, so clients must not be able to write to it.
 #[test]
-fn the_log_of_the_controllers_is_no_topic_of_clients() {
+fn metadata_log_name_is_reserved() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();
@@ -250,7 +250,7 @@ fn the_log_of_the_controllers_is_no_topic_of_clients() {
 }
 
 #[test]
-fn a_topic_that_differs_from_another_by_a_dot_and_an_underscore_alone_is_refused() {
+fn colliding_topic_names_are_rejected() {
     let (_disk, _broker, mut client) = started();
     client.create("a.b_c", 1);
     for (topic, code) in [("a_b.c", 17), ("a_b_c", 17), ("a-b_c", 0), ("a.b_cd", 0)] {

@@ -1,4 +1,4 @@
-//! A broker of its own for each test, and a client that sends any request in any version.
+//! An in-process test broker and a client that can send any request version.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -64,14 +64,14 @@ impl TestBroker {
         self.broker.as_ref().unwrap().metrics_addr().unwrap()
     }
 
-    /// Stops gracefully; returns whether the next start may do without recovery.
+    /// Shuts down and returns whether the shutdown was clean.
     pub(crate) fn stop(mut self) -> bool {
         let broker = self.broker.take().unwrap();
         self.runtime.block_on(async { tokio::spawn(broker.stop()).await.unwrap().unwrap() })
     }
 }
 
-/// One connection, of a socket or through TLS.
+/// A plaintext or TLS connection.
 pub(crate) struct Client<S = TcpStream> {
     pub(crate) socket: S,
     correlation_id: i32,
@@ -91,7 +91,7 @@ impl<S: Read + Write> Client<S> {
         Self { socket, correlation_id: 0 }
     }
 
-    /// Sends a request and reads its answer.
+    /// Sends a request and reads its response.
     pub(crate) fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Q::Response {
         self.send(version, request);
         self.receive::<Q>(version)
@@ -102,7 +102,7 @@ impl<S: Read + Write> Client<S> {
         self.socket.write_all(&frame).unwrap();
     }
 
-    /// A request with its length.
+    /// Encodes a request with its length prefix.
     pub(crate) fn frame<Q: Request>(&mut self, version: i16, request: &Q) -> BytesMut {
         self.correlation_id += 1;
         let header = RequestHeader::default()
@@ -138,8 +138,7 @@ impl<S: Read + Write> Client<S> {
         Bytes::from(body)
     }
 
-    /// Whether the broker closes the connection, and says nothing more. Panics where it does
-    /// neither.
+    /// Returns whether the broker closes the connection without sending more. Panics on timeout.
     pub(crate) fn is_closed(&mut self) -> bool {
         match self.socket.read(&mut [0]) {
             Ok(len) => len == 0,
@@ -147,7 +146,7 @@ impl<S: Read + Write> Client<S> {
         }
     }
 
-    /// Whether the broker closes the connection instead of answering.
+    /// Sends a request and returns whether the broker disconnects instead of responding.
     pub(crate) fn is_closed_now(&mut self) -> bool {
         let request = MetadataRequest::default().with_topics(Some(Vec::new()));
         let frame = self.frame(12, &request);
@@ -196,10 +195,10 @@ impl<S: Read + Write> Client<S> {
     }
 }
 
-/// Whether this is how a connection ends. Panics where nothing came in time.
+/// Asserts that the error is a disconnect and not a timeout.
 fn is_end(error: &io::Error) -> bool {
     let kinds = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
-    assert!(kinds.contains(&error.kind()), "the connection stays: {error}");
+    assert!(kinds.contains(&error.kind()), "the connection is still open: {error}");
     true
 }
 
@@ -218,7 +217,7 @@ pub(crate) fn produce(topic: &str, acks: i16, records: Bytes) -> ProduceRequest 
         .with_topic_data(vec![topic])
 }
 
-/// Asks for what is there, waiting for nothing.
+/// Builds a Fetch request that returns immediately.
 pub(crate) fn fetch(topic: &str, offset: i64) -> FetchRequest {
     let partition = FetchPartition::default()
         .with_partition(0)
@@ -234,12 +233,12 @@ pub(crate) fn fetch(topic: &str, offset: i64) -> FetchRequest {
         .with_topics(vec![topic])
 }
 
-/// A batch as a client sends it.
+/// Builds a batch as a producer sends it.
 pub(crate) fn batch(values: &[&str]) -> Bytes {
     batch_with(BatchSettings::new(Offset::new(0)), TIME, values)
 }
 
-/// A batch of an idempotent producer.
+/// Builds an idempotent producer's batch.
 pub(crate) fn batch_of(producer: i64, epoch: i16, sequence: i32, values: &[&str]) -> Bytes {
     let settings = BatchSettings::new(Offset::new(0)).producer(
         ProducerId::new(producer),
@@ -249,7 +248,7 @@ pub(crate) fn batch_of(producer: i64, epoch: i16, sequence: i32, values: &[&str]
     batch_with(settings, TIME, values)
 }
 
-/// A batch in a codec.
+/// Builds a compressed batch.
 pub(crate) fn batch_in(codec: Codec, values: &[&str]) -> Bytes {
     batch_with(BatchSettings::new(Offset::new(0)).codec(codec), TIME, values)
 }
@@ -263,5 +262,5 @@ pub(crate) fn batch_with(settings: BatchSettings, first_ms: i64, values: &[&str]
     Bytes::copy_from_slice(builder.finish().unwrap())
 }
 
-/// A time in the past.
+/// A timestamp older than the default retention time.
 pub(crate) const TIME: i64 = 1_700_000_000_000;

@@ -58,7 +58,7 @@ fn the_first_batch_is_whole_whatever_the_limits_and_the_next_partition_gets_noth
 }
 
 #[test]
-fn a_partition_is_cut_at_its_own_limit() {
+fn partition_max_bytes_limits_the_response() {
     let (_disk, _broker, mut client) = started();
     for _ in 0..10 {
         client.append("t", &["a"]);
@@ -99,7 +99,7 @@ fn a_fetch_at_the_end_waits_until_a_record_comes() {
 }
 
 #[test]
-fn a_fetch_that_finds_too_little_answers_when_its_time_is_over() {
+fn fetch_below_min_bytes_returns_after_max_wait() {
     let (_disk, _broker, mut client) = started();
     client.append("t", &["a"]);
     let mut request = fetch("t", 0);
@@ -112,7 +112,7 @@ fn a_fetch_that_finds_too_little_answers_when_its_time_is_over() {
 }
 
 #[test]
-fn errors_are_told_at_once_and_leave_other_partitions_alone() {
+fn partition_errors_return_immediately_and_are_isolated() {
     let (_disk, _broker, mut client) = started();
     client.append("t", &["a"]);
     let mut request = fetch("t", 0);
@@ -145,7 +145,7 @@ fn another_leader_epoch_is_fenced() {
 }
 
 #[test]
-fn a_session_that_nobody_gave_is_refused_and_a_new_one_declined() {
+fn unknown_session_is_rejected_and_a_new_one_declined() {
     let (_disk, _broker, mut client) = started();
     let mut request = fetch("t", 0);
     request.session_epoch = 0;
@@ -168,7 +168,7 @@ fn read_committed_names_aborted_transactions_even_if_there_are_none() {
 }
 
 #[test]
-fn a_client_that_leaves_a_long_poll_is_let_go() {
+fn disconnect_cancels_a_long_poll() {
     let (_disk, broker, mut client) = started();
     let mut waiting = broker.client();
     waiting.send(12, &fetch("t", 0).with_max_wait_ms(i32::MAX));

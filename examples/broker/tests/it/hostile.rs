@@ -1,4 +1,4 @@
-//! Bytes that no client would send: the connection ends, and the broker goes on.
+//! Malformed and abusive requests close their connection and leave the broker running.
 
 use std::io::Write;
 use std::time::Duration;
@@ -44,7 +44,7 @@ fn framed(body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn garbage_lengths_and_unknown_requests_end_the_connection_alone() {
+fn invalid_frames_close_only_their_connection() {
     let (_disk, broker) = started();
     let mut bystander = broker.client();
     let cases: Vec<(&str, Vec<u8>)> = vec![
@@ -70,7 +70,7 @@ fn garbage_lengths_and_unknown_requests_end_the_connection_alone() {
 }
 
 #[test]
-fn a_client_that_stops_within_a_frame_is_not_waited_for() {
+fn partial_frame_times_out() {
     let (_disk, broker) = started();
     let mut client = broker.client();
     let frame = client.frame(9, &produce("t", 1, batch(&["a"])));
@@ -79,9 +79,9 @@ fn a_client_that_stops_within_a_frame_is_not_waited_for() {
     assert_good_round_trip(&broker);
 }
 
-/// Nothing but a few of the bytes ever come.
+/// The clients declare large frames but send only a few bytes.
 #[test]
-fn frames_that_are_only_announced_keep_nobody_from_memory() {
+fn declared_frame_length_reserves_no_memory() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start_with(disk.path(), |settings| {
         settings.max_request_bytes = 1 << 20;
@@ -99,7 +99,7 @@ fn frames_that_are_only_announced_keep_nobody_from_memory() {
 }
 
 #[test]
-fn a_frame_that_comes_by_drops_is_not_waited_for() {
+fn trickled_frame_times_out() {
     let (_disk, broker) = started();
     let mut client = broker.client();
     client.socket.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
@@ -114,7 +114,7 @@ fn a_frame_that_comes_by_drops_is_not_waited_for() {
     assert_good_round_trip(&broker);
 }
 
-/// The decoders of the protocol allocate what a count claims: it is compared first.
+/// The decoders allocate from declared counts, so counts must be validated first.
 #[test]
 fn counts_of_billions_are_refused_without_an_allocation() {
     let (_disk, broker) = started();
@@ -147,8 +147,8 @@ fn counts_of_billions_are_refused_without_an_allocation() {
 }
 
 #[test]
-fn a_request_of_very_many_elements_ends_its_connection_alone() {
-    // Patient: all of it is to be there.
+fn exceeding_the_element_limit_closes_only_that_connection() {
+    // Use the default timeouts so that each request arrives in full.
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     broker.client().create("t", 1);
@@ -174,7 +174,7 @@ fn a_request_of_very_many_elements_ends_its_connection_alone() {
 }
 
 #[test]
-fn what_stands_twice_in_a_request_is_answered_once() {
+fn duplicate_request_entries_get_one_result() {
     let (_disk, broker) = started();
     let mut client = broker.client();
     let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
@@ -193,7 +193,7 @@ fn what_stands_twice_in_a_request_is_answered_once() {
 }
 
 #[test]
-fn very_many_topics_at_once_are_refused_each() {
+fn exceeding_the_topic_limit_rejects_every_topic() {
     let (_disk, broker) = started();
     let topic = |number| {
         let topic = CreatableTopic::default().with_name(name(&format!("n{number}")));
@@ -205,7 +205,7 @@ fn very_many_topics_at_once_are_refused_each() {
     assert!(response.topics.iter().all(|topic| topic.error_code == 44));
 }
 
-/// Each request cut at every byte, and each with every byte turned round.
+/// Truncates each request at every position and corrupts every byte.
 #[test]
 fn requests_with_any_byte_changed_or_missing_leave_the_broker_alive() {
     let (_disk, broker) = started();
@@ -236,13 +236,13 @@ fn send_and_forget(broker: &TestBroker, bytes: &[u8]) {
     socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     socket.write_all(bytes).unwrap();
     socket.shutdown(std::net::Shutdown::Write).unwrap();
-    // Whatever comes, it ends.
+    // Any response is acceptable, as long as the connection closes.
     let mut answer = Vec::new();
     std::io::Read::read_to_end(&mut socket, &mut answer).ok();
 }
 
 #[test]
-fn a_connection_too_many_is_refused_and_its_seat_is_free_again_later() {
+fn max_connections_is_enforced_and_slots_are_reused() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start_with(disk.path(), |settings| settings.max_connections = 2);
     let mut first = broker.client();
@@ -251,11 +251,11 @@ fn a_connection_too_many_is_refused_and_its_seat_is_free_again_later() {
     assert_eq!(second.metadata("t").error_code, 0);
     assert!(broker.client().is_closed());
     drop(first);
-    assert_a_seat_becomes_free(&broker);
+    assert_a_slot_becomes_free(&broker);
 }
 
 #[test]
-fn a_client_that_does_not_read_its_answers_loses_its_seat() {
+fn client_that_does_not_read_responses_is_disconnected() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start_with(disk.path(), |settings| {
         settings.stall_ms = 1000;
@@ -266,22 +266,22 @@ fn a_client_that_does_not_read_its_answers_loses_its_seat() {
     client.append("t", &[&"x".repeat(900 << 10)]);
     for _ in 0..64 {
         let frame = client.frame(12, &fetch("t", 0));
-        // The seat may be lost before all are sent.
+        // The broker may disconnect before all requests are sent.
         client.socket.write_all(&frame).ok();
     }
-    assert_a_seat_becomes_free(&broker);
+    assert_a_slot_becomes_free(&broker);
     drop(client);
 }
 
 #[test]
-fn a_client_that_asks_for_nothing_is_hung_up_on() {
+fn idle_client_is_disconnected() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start_with(disk.path(), |settings| settings.max_idle_ms = 50);
     let mut client = broker.client();
     assert_eq!(std::io::Read::read(&mut client.socket, &mut [0]).unwrap(), 0);
 }
 
-fn assert_a_seat_becomes_free(broker: &TestBroker) {
+fn assert_a_slot_becomes_free(broker: &TestBroker) {
     let patience = std::time::Instant::now() + Duration::from_secs(10);
     loop {
         let mut third = broker.client();

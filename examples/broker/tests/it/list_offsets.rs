@@ -1,4 +1,4 @@
-//! `ListOffsets`: times, special times, and which version knows which.
+//! `ListOffsets`: timestamps and the sentinels of each version.
 
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
@@ -18,7 +18,7 @@ fn ask(client: &mut Client, version: i16, timestamp: i64) -> ListOffsetsPartitio
 }
 
 #[test]
-fn times_are_found_in_every_version() {
+fn every_version_looks_up_timestamps() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();
@@ -44,7 +44,7 @@ fn times_are_found_in_every_version() {
 }
 
 #[test]
-fn a_special_time_that_a_version_does_not_know_is_refused() {
+fn sentinel_from_a_later_version_is_rejected() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();

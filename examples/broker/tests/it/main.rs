@@ -1,4 +1,4 @@
-//! The broker over loopback, asked by a client of a few lines.
+//! Integration tests that drive the broker over loopback with a minimal client.
 
 mod admin;
 #[path = "../../../../zerocopy-net/tests/it/calls.rs"]

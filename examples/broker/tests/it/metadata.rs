@@ -1,4 +1,4 @@
-//! `ApiVersions`, Metadata, `FindCoordinator`, `InitProducerId`: what a client asks first.
+//! Bootstrap APIs: `ApiVersions`, Metadata, `FindCoordinator` and `InitProducerId`.
 
 use bytes::Buf;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -10,7 +10,7 @@ use kafka_protocol::protocol::{Decodable, StrBytes};
 
 use crate::client::{TestBroker, name};
 
-/// A version above those that are known is answered in version 0, on an open connection.
+/// An unsupported version gets a version 0 response, and the connection stays open.
 #[test]
 fn a_version_of_api_versions_that_is_too_high_gets_a_body_of_version_0() {
     let disk = tempfile::tempdir().unwrap();
@@ -35,7 +35,7 @@ fn a_version_of_api_versions_that_is_too_high_gets_a_body_of_version_0() {
 }
 
 #[test]
-fn the_ranges_begin_where_those_of_kafka_do() {
+fn minimum_versions_match_kafka() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let response = broker.client().call(0, &ApiVersionsRequest::default());
@@ -76,7 +76,7 @@ fn every_version_of_metadata_names_the_topic_and_a_controller_that_is_a_broker()
 }
 
 #[test]
-fn no_topics_are_all_topics_in_version_0_and_none_later() {
+fn empty_topic_list_means_all_only_in_version_0() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();
@@ -89,7 +89,7 @@ fn no_topics_are_all_topics_in_version_0_and_none_later() {
 }
 
 #[test]
-fn a_topic_is_created_by_asking_for_it_only_where_both_sides_want_that() {
+fn auto_creation_requires_client_and_broker_to_allow_it() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let ask = |topic, may_create| {
@@ -127,7 +127,7 @@ fn a_topic_is_found_by_its_id() {
 }
 
 #[test]
-fn nobody_coordinates_and_every_version_says_so() {
+fn every_version_reports_coordinator_not_available() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     for version in 0..=2 {

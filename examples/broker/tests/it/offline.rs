@@ -1,4 +1,4 @@
-//! A broker whose disks have failed.
+//! Log directory failures.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -9,10 +9,10 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 
 use crate::client::{Client, name};
 
-/// FR-059: with nothing to serve from it ends, and says so to whoever runs it.
+/// Like Kafka, the broker exits when its last log directory goes offline.
 #[test]
-#[expect(clippy::disallowed_methods, reason = "a disk that fails keeps nothing")]
-fn a_broker_whose_last_disk_is_gone_ends_with_an_error() {
+#[expect(clippy::disallowed_methods, reason = "simulates a disk failure; no fsync needed")]
+fn broker_exits_with_an_error_when_its_last_disk_fails() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     fs::create_dir(&data).unwrap();
@@ -28,19 +28,19 @@ fn a_broker_whose_last_disk_is_gone_ends_with_an_error() {
         let (_, rest) = line.split_once("listening=")?;
         rest.split(' ').next()?.parse().ok()
     });
-    let mut client = Client::connect(addr.expect("the broker says where it listens"));
+    let mut client = Client::connect(addr.expect("the broker logs its address"));
     client.create("t", 1);
-    // Moved away in one step: the broker may make a file in it at any time.
+    // Rename atomically, because the broker may create a file at any time.
     fs::rename(&data, folder.path().join("gone")).unwrap();
     let topic = CreatableTopic::default()
         .with_name(name("u"))
         .with_num_partitions(1)
         .with_replication_factor(1);
-    // Whether it is answered is left open: the broker ends meanwhile.
+    // The broker may exit before it responds.
     client.send(7, &CreateTopicsRequest::default().with_topics(vec![topic]));
-    let said: Vec<_> = lines.collect();
-    assert_eq!(broker.wait().unwrap().code(), Some(1), "{said:#?}");
-    assert!(!said.iter().any(|line| line.contains("panicked")), "{said:#?}");
-    let last = said.last().unwrap();
-    assert!(last.contains("every log directory is offline"), "{said:#?}");
+    let output: Vec<_> = lines.collect();
+    assert_eq!(broker.wait().unwrap().code(), Some(1), "{output:#?}");
+    assert!(!output.iter().any(|line| line.contains("panicked")), "{output:#?}");
+    let last = output.last().unwrap();
+    assert!(last.contains("every log directory is offline"), "{output:#?}");
 }

@@ -1,4 +1,4 @@
-//! Produce: what is accepted, what is refused and with which number.
+//! Produce: validation and error codes.
 
 use alluvium_record_format::{BatchSettings, Codec, Offset};
 use bytes::{Bytes, BytesMut};
@@ -33,7 +33,7 @@ fn every_version_appends_and_offsets_rise_without_gap() {
 }
 
 #[test]
-fn without_acks_there_is_no_answer_and_an_error_ends_the_connection() {
+fn acks_0_gets_no_response_and_an_error_disconnects() {
     let (_disk, broker, mut client) = started();
     client.send(9, &produce("t", 0, batch(&["unheard"])));
     assert_eq!(client.append("t", &["heard"]), 1);
@@ -43,7 +43,7 @@ fn without_acks_there_is_no_answer_and_an_error_ends_the_connection() {
 }
 
 #[test]
-fn damage_is_refused_with_the_numbers_of_kafka() {
+fn corrupt_batches_get_kafkas_error_codes() {
     let (_disk, _broker, mut client) = started();
     let whole = batch(&["a", "b", "c"]);
     let edit = |at: usize, byte: u8| {
@@ -54,9 +54,9 @@ fn damage_is_refused_with_the_numbers_of_kafka() {
     let twice = [whole.clone(), whole.clone()].concat();
     for (what, records, code) in [
         ("a wrong checksum", edit(whole.len() - 1, 1), 2),
-        ("a wrong checksum in its place", edit(17, 1), 2),
+        ("a corrupt checksum field", edit(17, 1), 2),
         ("cut short", whole.slice(..whole.len() - 1), 87),
-        ("cut within the header", whole.slice(..30), 87),
+        ("truncated header", whole.slice(..30), 87),
         ("nothing", Bytes::new(), 87),
         ("two batches", Bytes::from(twice), 87),
         ("magic 1", edit(16, 3), 87),
@@ -94,7 +94,7 @@ fn a_record_without_key_is_refused_on_a_compacted_topic_and_named() {
 }
 
 #[test]
-fn a_time_far_ahead_is_refused() {
+fn far_future_timestamp_is_rejected() {
     let (_disk, _broker, mut client) = started();
     let far = batch_with(BatchSettings::new(Offset::new(0)), 32_503_680_000_000, &["year 3000"]);
     assert_eq!(client.produce("t", far).error_code, 32);
@@ -109,7 +109,7 @@ fn a_batch_above_the_limit_is_refused_and_the_connection_goes_on() {
 }
 
 #[test]
-fn a_producer_that_repeats_itself_gets_the_first_offset_again() {
+fn duplicate_batch_returns_its_original_offset() {
     let (_disk, _broker, mut client) = started();
     let given = client.call(4, &InitProducerIdRequest::default().with_transactional_id(None));
     let id = given.producer_id.0;
@@ -134,7 +134,7 @@ fn every_codec_is_kept_as_it_came_and_zstd_needs_version_7() {
         let appended = client.produce("t", sent.clone());
         assert_eq!(appended.error_code, 0, "{codec:?}");
         let kept = client.fetch("t", appended.base_offset).records.unwrap();
-        // The base offset and the leader epoch are the broker's.
+        // The broker assigns the base offset and leader epoch.
         assert_eq!(kept[16..], sent[16..], "{codec:?}");
     }
     let old = client.call(6, &produce("t", 1, batch_in(Codec::Zstd, &["a"])));
@@ -157,9 +157,9 @@ fn unknown_topics_partitions_and_acks_are_refused() {
     assert_eq!(response.responses[0].partition_responses[0].error_code, 100);
 }
 
-/// As many such requests as the broker has threads, each of 2 GiB once decompressed.
+/// Sends one request per worker thread, each of which decompresses to 2 GiB.
 #[test]
-fn appends_that_take_long_to_decompress_keep_nobody_waiting() {
+fn slow_decompression_does_not_block_other_connections() {
     let (_disk, broker, mut bystander) = started();
     let zeros = batch_in(Codec::Zstd, &["\0".repeat(1 << 20).as_str()]);
     let mut request = produce("t", 1, zeros);
@@ -179,7 +179,7 @@ fn appends_that_take_long_to_decompress_keep_nobody_waiting() {
     }
 }
 
-/// More than there are turns: those that wait for one are answered in the end, each.
+/// Sends more requests than there are append permits.
 #[test]
 fn many_compressed_appends_at_once_are_all_answered() {
     let (_disk, broker, _client) = started();

@@ -1,4 +1,4 @@
-//! What is in memory ahead of a consumer and behind it.
+//! Page cache residency before and after a consumer's position.
 
 use std::fs::File;
 use std::path::Path;
@@ -10,14 +10,14 @@ use crate::client::{TestBroker, batch};
 
 const MIB: u64 = 1 << 20;
 
-/// What is in memory after half of a log was fetched in order, of which nothing was before.
+/// Page cache residency after sequentially fetching half of a cold log.
 struct InMemory {
     bytes_behind: u64,
-    /// Whether all of what comes half a MiB ahead is there, or on its way.
+    /// Whether the data half a MiB ahead is cached or being read.
     is_ahead: bool,
 }
 
-/// `None` where the file system keeps all pages in memory, as tmpfs does.
+/// Returns `None` if the file system cannot evict pages, such as tmpfs.
 fn fetch_cold(mode: ReadAheadMode) -> Option<InMemory> {
     let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let broker = TestBroker::start_with(disk.path(), |settings| settings.read_ahead = mode);
@@ -44,7 +44,7 @@ fn fetch_cold(mode: ReadAheadMode) -> Option<InMemory> {
     })
 }
 
-/// The only log, written to disk and dropped from memory.
+/// Flushes the only log and evicts it from the page cache.
 fn cold_log(data: &Path) -> Option<File> {
     let log = File::open(data.join("t-0/00000000000000000000.log")).unwrap();
     log.sync_all().unwrap();
@@ -54,12 +54,11 @@ fn cold_log(data: &Path) -> Option<File> {
     (left == 0).then_some(log)
 }
 
-/// Whether the machine shows what the broker asks for. A kernel that reads as far ahead by itself
-/// leaves nothing to ask for, and nothing that was brought in for one consumer alone.
-#[expect(clippy::print_stderr, reason = "a test that is skipped says so")]
-fn is_told_apart() -> bool {
+/// Returns whether the broker's hints are observable. A large kernel read-ahead masks them.
+#[expect(clippy::print_stderr, reason = "reports a skipped test")]
+fn hints_are_observable() -> bool {
     match fetch_cold(ReadAheadMode::None) {
-        None => eprintln!("skipped: the file system of the build directory lets no page go"),
+        None => eprintln!("skipped: the file system of the build directory cannot evict pages"),
         Some(found) if found.is_ahead => {
             eprintln!("skipped: the kernel reads a MiB ahead by itself (read_ahead_kb)");
         }
@@ -69,20 +68,20 @@ fn is_told_apart() -> bool {
 }
 
 #[test]
-fn what_a_consumer_fetches_next_is_in_memory_if_it_goes_in_order() {
-    if is_told_apart() {
+fn sequential_fetches_are_prefetched() {
+    if hints_are_observable() {
         assert!(fetch_cold(ReadAheadMode::Ahead).unwrap().is_ahead);
     }
 }
 
 #[test]
-fn pages_go_behind_a_consumer_if_that_is_asked_for() {
-    if !is_told_apart() {
+fn drop_behind_evicts_consumed_pages() {
+    if !hints_are_observable() {
         return;
     }
     let kept = fetch_cold(ReadAheadMode::Ahead).unwrap().bytes_behind;
     let left = fetch_cold(ReadAheadMode::DropBehind).unwrap();
     assert!(left.is_ahead);
     let left = left.bytes_behind;
-    assert!(left + 2 * MIB <= kept, "{left} of {kept} bytes stay behind");
+    assert!(left + 2 * MIB <= kept, "{left} of {kept} bytes remain cached");
 }

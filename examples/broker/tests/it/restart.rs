@@ -1,4 +1,4 @@
-//! What is left after a stop, and the metrics.
+//! State across restarts, and the metrics endpoint.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::client::{TestBroker, batch_with};
 
-/// A producer that was silent for a day would be forgotten, so this one wrote just now.
+/// Uses the current time, because producer state expires after a day.
 fn batch_of_producer() -> Bytes {
     let id = ProducerId::new(7);
     let settings = BatchSettings::new(Offset::new(0)).producer(
@@ -40,13 +40,13 @@ fn a_stopped_broker_leaves_a_clean_marker_and_all_its_records() {
     assert_eq!((topic.topic_id, topic.partitions.len()), (id, 2));
     let read = client.fetch("t", 0);
     assert_eq!((read.error_code, read.high_watermark), (0, 3));
-    // The producer is remembered: its batch is not written twice.
+    // The producer state survives, so the retry is deduplicated.
     assert_eq!(client.produce("t", sent).base_offset, 2);
     assert_eq!(client.append("t", &["d"]), 3);
 }
 
 #[test]
-fn a_directory_with_an_absurd_number_is_left_out_and_its_topic_keeps_the_others() {
+fn partition_number_above_the_limit_is_skipped() {
     let disk = tempfile::tempdir().unwrap();
     for dir in ["t-1", "t-2147483647", "t-10000", "alone-2147483647"] {
         std::fs::create_dir(disk.path().join(dir)).unwrap();
@@ -62,22 +62,22 @@ fn a_directory_with_an_absurd_number_is_left_out_and_its_topic_keeps_the_others(
 }
 
 #[test]
-fn a_log_whose_topic_cannot_be_told_is_left_out_and_the_others_are_served() {
+fn partition_with_corrupt_topic_id_is_skipped() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();
-    for topic in ["sound", "spoilt"] {
+    for topic in ["valid", "corrupt"] {
         client.create(topic, 1);
         client.append(topic, &["a"]);
     }
     assert!(broker.stop());
-    let metadata = disk.path().join("spoilt-0/partition.metadata");
+    let metadata = disk.path().join("corrupt-0/partition.metadata");
     std::fs::write(&metadata, "nothing of the kind\n").unwrap();
 
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();
-    assert_eq!(client.append("sound", &["b"]), 1);
-    assert_ne!(client.fetch("spoilt", 0).error_code, 0);
+    assert_eq!(client.append("valid", &["b"]), 1);
+    assert_ne!(client.fetch("corrupt", 0).error_code, 0);
     assert!(broker.stop());
     assert_eq!(std::fs::read_to_string(metadata).unwrap(), "nothing of the kind\n");
 }
@@ -92,7 +92,7 @@ fn a_second_broker_on_the_same_directory_is_refused() {
 }
 
 #[test]
-fn metrics_tell_how_idle_the_broker_is() {
+fn metrics_report_idle_time_and_requests() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start_with(disk.path(), |settings| {
         settings.metrics = Some("127.0.0.1:0".parse().unwrap());

@@ -1,4 +1,4 @@
-//! The broker through TLS by rustls.
+//! TLS connections.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -27,7 +27,7 @@ impl Certificate {
         Self { der: made.cert.der().clone(), files }
     }
 
-    /// A connection of a client that trusts it.
+    /// Connects as a client that trusts this certificate.
     pub(crate) fn connect(&self, addr: SocketAddr) -> StreamOwned<ClientConnection, TcpStream> {
         let mut roots = RootCertStore::empty();
         roots.add(self.der.clone()).unwrap();
@@ -41,7 +41,7 @@ impl Certificate {
 }
 
 #[test]
-fn a_client_produces_and_fetches_through_tls_and_one_without_it_is_hung_up_on() {
+fn tls_client_is_served_and_plaintext_client_is_disconnected() {
     let disk = tempfile::tempdir().unwrap();
     let certificate = Certificate::new(disk.path());
     let [cert, key] = certificate.files.clone();
@@ -61,11 +61,11 @@ fn a_client_produces_and_fetches_through_tls_and_one_without_it_is_hung_up_on() 
     let read = client.fetch("t", 1);
     assert_eq!((read.error_code, read.high_watermark), (0, 9));
     let records = read.records.unwrap();
-    // The base offset in front and the epoch behind the length are the broker's.
+    // Skip the base offset and leader epoch, which the broker assigns.
     assert!(records.len() == sent.len() && records[16..] == sent[16..]);
 
     let mut answer = Vec::new();
-    // At most the alert of TLS comes, then the end, or a reset.
+    // Expect at most a TLS alert before the connection closes.
     plain.socket.read_to_end(&mut answer).ok();
     assert!(answer.len() < 10, "{answer:?}");
     assert!(broker.stop());

@@ -1,7 +1,7 @@
-//! What the kernel saw: the system calls of the broker while a consumer fetches a whole log.
+//! Traces the broker's system calls while a consumer fetches a whole log.
 //!
-//! 64 MiB as a rule; `cargo xtask strace` asks for a GiB by `ALLUVIUM_STRACE_MIB`. Says so where
-//! `strace` does not work.
+//! The log is 64 MiB by default. `cargo xtask strace` sets `ALLUVIUM_STRACE_MIB` for 1 GiB. The
+//! tests print a notice if `strace` is unavailable.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -19,11 +19,11 @@ use tempfile::TempDir;
 use crate::calls::bytes_by_call;
 use crate::client::{TestBroker, batch, fetch};
 
-/// Records of a batch, and bytes of the value of each: nearly a MiB together.
+/// Records per batch and bytes per value, for batches of nearly 1 MiB.
 const RECORDS: usize = 64;
 const VALUE_BYTES: usize = 16_000;
 
-/// The version of Fetch that is spoken: the last one with names of topics.
+/// The last Fetch version that uses topic names.
 const VERSION: i16 = 12;
 
 #[test]
@@ -67,8 +67,8 @@ struct Traced {
 }
 
 impl Traced {
-    /// Fills a log, then starts the broker over it; `None` where there is no `strace`.
-    #[expect(clippy::print_stdout, reason = "a test that cannot look says why")]
+    /// Fills a log and starts the broker on it. Returns `None` if `strace` is unavailable.
+    #[expect(clippy::print_stdout, reason = "reports a skipped test")]
     fn start(flags: &[&str]) -> Option<Self> {
         match Command::new("strace").args(["-o", "/dev/null", "true"]).status() {
             Ok(status) if status.success() => {}
@@ -99,12 +99,12 @@ impl Traced {
             let (_, rest) = line.split_once("listening=")?;
             rest.split(' ').next()?.parse().ok()
         });
-        // What the broker says later goes nowhere, and it does not wait for a reader.
+        // Discard further log output so that the broker never blocks on the pipe.
         std::thread::spawn(move || lines.map_while(Result::ok).for_each(drop));
-        Some(Self { addr: addr.expect("the broker says where it listens"), strace, folder })
+        Some(Self { addr: addr.expect("the broker logs its address"), strace, folder })
     }
 
-    /// Ends the broker. Returns the bytes that each kind of call moved.
+    /// Stops the broker and returns the bytes transferred by each system call.
     fn stop(mut self) -> BTreeMap<String, u64> {
         let path = self.folder.path().join("trace");
         let first = fs::read_to_string(&path).unwrap();
@@ -130,7 +130,7 @@ fn fill(data: &Path) {
     assert!(broker.stop());
 }
 
-/// The consumer: fetches until there is no more. Returns how many bytes of records came.
+/// Fetches the whole log and returns the number of record bytes received.
 fn fetch_all(mut stream: impl Read + Write) -> u64 {
     let mut received = 0;
     let mut next = 0;
@@ -140,7 +140,7 @@ fn fetch_all(mut stream: impl Read + Write) -> u64 {
             return received;
         }
         received += u64::try_from(records.len()).unwrap();
-        next = behind(&records);
+        next = next_offset(&records);
     }
 }
 
@@ -168,8 +168,8 @@ fn fetch_one(stream: &mut (impl Read + Write), offset: i64) -> Bytes {
     partition.records.unwrap_or_default()
 }
 
-/// The offset behind the last whole batch.
-fn behind(records: &[u8]) -> i64 {
+/// Returns the offset after the last complete batch.
+fn next_offset(records: &[u8]) -> i64 {
     let (mut rest, mut next) = (records, 0);
     while rest.len() > 12 {
         let base = i64::from_be_bytes(rest[..8].try_into().unwrap());

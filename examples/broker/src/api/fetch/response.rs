@@ -52,7 +52,12 @@ fn head(reply: &mut ReplyBuilder, version: i16, code: i16) {
     }
 }
 
-fn partition(reply: &mut ReplyBuilder, version: i16, requested: &FetchPartition, read: &PartitionRead) {
+fn partition(
+    reply: &mut ReplyBuilder,
+    version: i16,
+    requested: &FetchPartition,
+    read: &PartitionRead,
+) {
     let mut writer = Writer::new(&mut reply.bytes, version >= 12);
     writer.i32(requested.partition);
     let found = match &read.outcome {
