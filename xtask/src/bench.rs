@@ -1,11 +1,10 @@
-//! `bench`: each bar of ours against its bare twin, in one process.
+//! `bench`: measures each operation against a minimal baseline in the same process.
 
 mod append;
 mod batches;
 mod commit;
 mod compact;
 mod crc_pass;
-mod crew;
 mod growing;
 mod io_count;
 mod iterate;
@@ -22,17 +21,18 @@ mod serve;
 mod verify;
 mod vs_kafka;
 mod walk;
+mod workers;
 
 use anyhow::{Result, bail};
 
 use self::pair::{Bench, Outcome};
 use crate::{flags, workspace};
 
-/// Runs the benches, in a release build.
+/// Runs the benchmarks in a release build.
 ///
 /// # Errors
 ///
-/// When a check inside a bench did not run, or with `--strict` when a bar is not reached.
+/// Fails if a benchmark's validation is inactive or, with `--strict`, if a target is missed.
 pub(crate) fn run(flags: &flags::Bench) -> Result<()> {
     if cfg!(debug_assertions) {
         return again_in_release(flags);
@@ -42,27 +42,27 @@ pub(crate) fn run(flags: &flags::Bench) -> Result<()> {
     }
     let only = flags.only.as_deref().unwrap_or_default();
     let mut below = 0;
-    let mut tell = |outcome: &Outcome| {
+    let mut report = |outcome: &Outcome| {
         below += usize::from(!outcome.reached());
         println!("{}", if flags.json { outcome.json() } else { outcome.line() });
     };
     if flags.vs_kafka {
-        vs_kafka::run(only, &mut tell)?;
+        vs_kafka::run(only, &mut report)?;
     } else {
-        let bench = Bench::new(flags.slices.unwrap_or(pair::LEAST_SLICES));
+        let bench = Bench::new(flags.slices.unwrap_or(pair::MIN_ROUNDS));
         for (name, run) in GROUPS.into_iter().flatten().filter(|(name, _)| name.contains(only)) {
-            tell(&run(&bench, name)?);
+            report(&run(&bench, name)?);
         }
     }
     if below > 0 && flags.strict {
-        bail!("{below} bars are not reached");
+        bail!("{below} targets missed");
     }
     Ok(())
 }
 
 type Run = fn(&Bench, &'static str) -> Result<Outcome>;
 
-/// What each file measures, in the order of the layers.
+/// The benchmarks of each module, lowest layer first.
 const GROUPS: [&[(&str, Run)]; 12] = [
     walk::BENCHES,
     iterate::BENCHES,

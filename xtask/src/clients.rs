@@ -1,4 +1,4 @@
-//! `clients`: real Kafka clients talk to the example broker.
+//! `clients`: tests the example broker with real Kafka clients.
 
 mod bench;
 mod broker;
@@ -15,11 +15,11 @@ use self::install::Installed;
 use crate::tally::Tally;
 use crate::{flags, workspace};
 
-/// Runs the cases, or what the flags ask for.
+/// Runs the test cases, the benchmark or the soak test.
 ///
 /// # Errors
 ///
-/// As [`run_cases`]; when a bar is missed, or a record.
+/// Fails if a case fails, a target is missed or a record is lost.
 pub(crate) fn run(flags: &flags::Clients) -> Result<()> {
     if flags.bench {
         return bench::run(flags.quick);
@@ -30,11 +30,11 @@ pub(crate) fn run(flags: &flags::Clients) -> Result<()> {
     }
 }
 
-/// Lets 50 clients work on a broker for so many seconds, kills some of them all the time.
+/// Runs 50 clients for `seconds`, continually killing and restarting them.
 ///
 /// # Errors
 ///
-/// When a record is missing, memory grows, or the broker does not stop cleanly.
+/// Fails if a record is missing, memory grows, or the broker does not stop cleanly.
 pub(crate) fn soak(seconds: u64) -> Result<()> {
     soak::run(seconds)
 }
@@ -43,7 +43,7 @@ pub(crate) fn soak(seconds: u64) -> Result<()> {
 ///
 /// # Errors
 ///
-/// When a case failed, or fewer ran than are listed.
+/// Fails if a case failed, or fewer ran than are listed.
 pub(crate) fn run_cases() -> Result<()> {
     let scratch = workspace::scratch().join("clients");
     let (clients, missing) = Installed::all(&scratch)?;
@@ -59,16 +59,16 @@ pub(crate) fn run_cases() -> Result<()> {
     cases::run(&clients, &server, &mut tally);
     hostile::run(&clients, &server, &mut tally);
     let server = cases::kill_in_the_middle(&clients, server, &mut tally)?;
-    tally.check("a stop by SIGTERM leaves the clean marker", server.stop_cleanly(&data));
+    tally.check("SIGTERM leaves the clean-shutdown marker", server.stop_cleanly(&data));
     let (ran, listed) = (tally.checks(), listed());
     tally.finish()?;
     if ran < listed {
-        bail!("{ran} cases ran of {listed} that are listed");
+        bail!("only {ran} of {listed} cases ran");
     }
     Ok(())
 }
 
-/// Cases where every client is here.
+/// Returns the expected case count with every client installed.
 fn listed() -> usize {
     let kill_and_stop = 2;
     matrix::listed() + cases::listed() + hostile::listed() + kill_and_stop

@@ -1,6 +1,5 @@
-//! `demo`: the main job in under a minute. A million records in every codec over several
-//! segments, read back by offset and by time; a process killed while it appends; the log opened
-//! again and every record checked.
+//! `demo`: writes a million records in every codec and reads them by offset and timestamp. Then
+//! kills a writer mid-append, recovers the log and verifies every record.
 
 mod kill;
 mod read;
@@ -18,14 +17,14 @@ use self::records::RECORDS;
 use self::table::Table;
 use crate::{flags, workspace};
 
-/// How often the process that appends is killed.
+/// Number of crash and recovery cycles.
 const KILLS: usize = 3;
 
-/// Runs the demo, or, as the process that is to be killed, appends to a log without end.
+/// Runs the demo or, with `--append-to`, its child writer process.
 ///
 /// # Errors
 ///
-/// When anything is not as it should be.
+/// Fails on an I/O error or a failed check.
 pub(crate) fn run(flags: &flags::Demo) -> Result<()> {
     if let Some(dir) = &flags.append_to {
         return kill::append_until_killed(dir);
@@ -45,8 +44,8 @@ pub(crate) fn run(flags: &flags::Demo) -> Result<()> {
         killed(&partition, &mut table)?;
     }
     println!("{}", table.text());
-    println!("All of it is right. It took {:.1} s.\n", start.elapsed().as_secs_f64());
-    println!("The log is in {}. Look into it with", partition.display());
+    println!("All checks passed in {:.1} s.\n", start.elapsed().as_secs_f64());
+    println!("The log is in {}. Inspect it with", partition.display());
     let path = partition.display();
     for command in [format!("stat {path}"), format!("lookup {path} --offset {}", RECORDS / 2)] {
         println!("  cargo run --release -p alluvium -- {command}");
@@ -54,12 +53,12 @@ pub(crate) fn run(flags: &flags::Demo) -> Result<()> {
     Ok(())
 }
 
-/// Writes the million, closes, opens again and reads.
+/// Writes the records, reopens the log and reads them back.
 fn fill(partition: &Path, table: &mut Table) -> Result<()> {
     let log = Log::open(partition, config()?)?;
     write::all_codecs(&log, table)?;
     let segments = log.segments().len();
-    ensure!(segments >= 3, "{segments} segments are not several");
+    ensure!(segments >= 3, "expected at least 3 segments, found {segments}");
     let closed = log.close()?;
     drop(log);
     let log = Log::options().config(config()?).after_close(&closed).open(partition)?;
@@ -71,7 +70,7 @@ fn fill(partition: &Path, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// Has another process append, kills it, and looks at what it left.
+/// Kills a child writer, then recovers and verifies the log.
 fn killed(partition: &PathBuf, table: &mut Table) -> Result<()> {
     let acknowledged = kill::while_it_appends(partition, table)?;
     let start = Instant::now();
@@ -84,7 +83,7 @@ fn killed(partition: &PathBuf, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// Small segments, so that there are several.
+/// Returns a config with small segments, so that the log rolls.
 fn config() -> Result<LogConfig> {
     Ok(LogConfig::builder().segment_bytes(8 << 20).build()?)
 }

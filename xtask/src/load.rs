@@ -1,9 +1,9 @@
-//! `load`: appenders, readers at the high watermark, and everything that may disturb them, at the
-//! same time. Every batch that a reader gets is compared with what was committed.
+//! `load`: a stress test with concurrent appends, reads, truncation, rolls and retention. Every
+//! batch read is compared with the committed batch.
 
 mod append;
-mod disturb;
 mod ledger;
+mod maintenance;
 mod read;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,12 +20,12 @@ use crate::workspace;
 const LOGS: i32 = 4;
 const READERS_OF_EACH: usize = 2;
 
-/// Puts four logs under load for so many seconds.
+/// Stresses four logs for `seconds`.
 ///
 /// # Errors
 ///
-/// When a reader sees anything but the committed records, gapless and in order, when something
-/// never happened, or when anything fails.
+/// Fails if a reader sees anything but the committed records in order, if an operation fails, or if
+/// a kind of event never occurred.
 pub(crate) fn run(seconds: u64) -> Result<()> {
     if cfg!(debug_assertions) {
         let mut again = workspace::cargo();
@@ -33,7 +33,7 @@ pub(crate) fn run(seconds: u64) -> Result<()> {
         again.args(["--seconds", &seconds.to_string()]);
         return workspace::run(&mut again);
     }
-    read::prove_that_checks_fail()?;
+    read::test_checker()?;
     let dir = workspace::scratch().join("load");
     workspace::empty_dir(&dir)?;
     let defaults = LogConfig::builder()
@@ -59,12 +59,12 @@ pub(crate) fn run(seconds: u64) -> Result<()> {
     counts.print(started.elapsed());
     counts.check()?;
     let stopped = manager.stop(None)?;
-    ensure!(stopped.dirs.iter().all(|dir| dir.is_clean), "not a clean stop: {stopped:?}");
+    ensure!(stopped.dirs.iter().all(|dir| dir.is_clean), "unclean shutdown: {stopped:?}");
     drop(logs);
     workspace::empty_dir(&dir)
 }
 
-/// One of the logs, and what was committed to it.
+/// A log and its committed batches.
 struct Loaded {
     log: Log,
     ledger: Ledger,
@@ -79,13 +79,15 @@ fn all_at_once(manager: &LogManager, logs: &[Loaded], counts: &Counts, done: &Do
         let mut threads = Vec::new();
         for loaded in logs {
             threads.push(scope.spawn(|| done.unless_failed(append::run(loaded, counts, done))));
-            threads.push(scope.spawn(|| done.unless_failed(disturb::log(loaded, counts, done))));
+            threads
+                .push(scope.spawn(|| done.unless_failed(maintenance::log(loaded, counts, done))));
             for _ in 0..READERS_OF_EACH {
                 threads.push(scope.spawn(|| done.unless_failed(read::run(loaded, counts, done))));
             }
         }
-        threads
-            .push(scope.spawn(|| done.unless_failed(disturb::other_logs(manager, counts, done))));
+        threads.push(
+            scope.spawn(|| done.unless_failed(maintenance::other_logs(manager, counts, done))),
+        );
         threads.into_iter().try_for_each(|thread| {
             thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
@@ -93,7 +95,7 @@ fn all_at_once(manager: &LogManager, logs: &[Loaded], counts: &Counts, done: &Do
     .context("under load")
 }
 
-/// When everybody stops: at the end of the time, or when something is wrong.
+/// The stop condition: the deadline or the first failure.
 struct Done {
     end: Instant,
     failed: AtomicBool,
@@ -116,13 +118,13 @@ impl Done {
     }
 }
 
-/// How often each thing happened.
+/// Event counters.
 #[derive(Default)]
 struct Counts {
     appends: AtomicU64,
     records_appended: AtomicU64,
     truncations: AtomicU64,
-    batches_cut: AtomicU64,
+    batches_truncated: AtomicU64,
     reads: AtomicU64,
     records_read: AtomicU64,
     starts_over: AtomicU64,
@@ -140,13 +142,13 @@ impl Counts {
             ("appends", &self.appends),
             ("records appended", &self.records_appended),
             ("truncations at or above the high watermark", &self.truncations),
-            ("batches cut off by them", &self.batches_cut),
+            ("batches truncated", &self.batches_truncated),
             ("reads", &self.reads),
             ("records read and compared", &self.records_read),
             ("readers that started over at the log start", &self.starts_over),
             ("readers that retention overtook", &self.overtaken),
             ("rolls on demand", &self.rolls),
-            ("segments dropped", &self.segments_dropped),
+            ("segments deleted", &self.segments_dropped),
             ("deletions of records", &self.deletions_of_records),
             ("flushes", &self.flushes),
             ("logs deleted while they were read", &self.logs_deleted),
@@ -160,7 +162,7 @@ impl Counts {
         }
     }
 
-    /// Nothing proves anything that never happened.
+    /// Checks that every kind of event occurred, so that the run covered it.
     fn check(&self) -> Result<()> {
         for (name, count) in self.all() {
             ensure!(count.load(Ordering::Relaxed) > 0, "no {name}");

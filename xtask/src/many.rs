@@ -1,10 +1,9 @@
-//! `many-partitions`: thousands of partitions, and one log of very many segments, by a process
-//! that may have 1,024 descriptors.
+//! `many-partitions`: thousands of partitions and segments with a limit of 1,024 file descriptors.
 
+mod baseline;
 mod disk;
 mod one_log;
 mod process;
-mod twin;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,20 +21,20 @@ use self::disk::{Layout, TOPIC};
 use self::process::Process;
 use crate::{allocations, flags, workspace};
 
-/// Descriptors that the process may have.
+/// The file descriptor limit.
 const DESCRIPTORS: u64 = 1024;
 
-/// A clean open may take so many times as long as the bare system calls.
+/// Maximum ratio of a clean startup's duration to the baseline's.
 const MAX_RATIO: f64 = 4.0;
 
-/// Bytes of memory that an idle partition may take.
+/// Maximum memory per idle partition.
 const MAX_BYTES: u64 = 8192;
 
-/// Makes the disk, and puts a manager through everything.
+/// Creates the log directories and runs all measurements.
 ///
 /// # Errors
 ///
-/// When a bar is missed, a descriptor too many is open, or anything fails.
+/// Fails if a target is missed, the descriptor limit is exceeded or an operation fails.
 pub(crate) fn run(flags: &flags::ManyPartitions) -> Result<()> {
     if cfg!(debug_assertions) {
         let mut again = workspace::cargo();
@@ -51,8 +50,8 @@ pub(crate) fn run(flags: &flags::ManyPartitions) -> Result<()> {
     println!("open files allowed, from /proc/self/limits: {}", process::limit()?);
     let dir = workspace::scratch().join("many-partitions");
     workspace::empty_dir(&dir)?;
-    // Each part in its own directory, all removed at the end: right after a hundred thousand
-    // files are gone, ext4 takes milliseconds to find a number for a new one.
+    // Use separate directories and delete them last: after 100,000 unlinks, ext4 takes milliseconds
+    // to allocate an inode.
     let (wide, deep) = (dir.join("partitions"), dir.join("segments"));
     std::fs::create_dir(&wide)?;
     std::fs::create_dir(&deep)?;
@@ -63,8 +62,8 @@ pub(crate) fn run(flags: &flags::ManyPartitions) -> Result<()> {
     if let Some(missed) = missed {
         return Err(missed);
     }
-    println!("descriptors open at most, from /proc/self/fd: {}", process.most_descriptors());
-    ensure!(process.most_descriptors() <= DESCRIPTORS, "too many descriptors");
+    println!("peak open descriptors, from /proc/self/fd: {}", process.peak_descriptors());
+    ensure!(process.peak_descriptors() <= DESCRIPTORS, "too many descriptors");
     Ok(())
 }
 
@@ -75,35 +74,35 @@ fn partitions(dir: &Path, layout: Layout, process: &Process) -> Result<()> {
     let ratio = clean_opens(dir, layout, process)?;
     let bytes = idle_memory(dir, layout, process)?;
     unclean_open(dir, layout)?;
-    ensure!(ratio <= MAX_RATIO, "a clean open takes {ratio:.2} x the bare calls");
+    ensure!(ratio <= MAX_RATIO, "a clean open takes {ratio:.2} x the baseline");
     ensure!(bytes <= MAX_BYTES, "an idle partition takes {bytes} bytes");
     Ok(())
 }
 
-/// Opens the disk thrice after a clean stop, each beside the bare calls; returns the median ratio.
+/// Times three clean startups against the baseline and returns the median ratio.
 fn clean_opens(dir: &Path, layout: Layout, process: &Process) -> Result<f64> {
     let mut ratios = Vec::new();
     for round in 1..=3 {
-        let bare = twin::bare_calls(dir)?;
+        let bare = baseline::measure(dir)?;
         let (took, (manager, report)) = timed(|| start(dir, FilePool::for_this_process()))?;
         check(&report, layout, true)?;
         process.sample();
         let ratio = took.as_secs_f64() / bare.as_secs_f64();
         println!(
-            "clean open {round}: {} ms, bare calls {} ms, ratio {ratio:.2}",
+            "clean open {round}: {} ms, baseline {} ms, ratio {ratio:.2}",
             took.as_millis(),
             bare.as_millis()
         );
         ratios.push(ratio);
-        let (took, stopped) = timed(|| manager.stop(None).context("the stop"))?;
-        ensure!(stopped.dirs.iter().all(|dir| dir.is_clean), "the stop is not clean");
-        println!("clean stop {round}: {} ms", took.as_millis());
+        let (took, stopped) = timed(|| manager.stop(None).context("shutdown failed"))?;
+        ensure!(stopped.dirs.iter().all(|dir| dir.is_clean), "unclean shutdown");
+        println!("clean shutdown {round}: {} ms", took.as_millis());
     }
     ratios.sort_by(f64::total_cmp);
     Ok(ratios[1])
 }
 
-/// Opens the disk, measures memory, and uses every partition. Ends without a stop.
+/// Measures idle memory and uses every partition, then drops the manager without a shutdown.
 fn idle_memory(dir: &Path, layout: Layout, process: &Process) -> Result<u64> {
     let before = (process::anonymous_bytes()?, allocations::live_bytes());
     let (manager, _) = start(dir, FilePool::for_this_process())?;
@@ -114,7 +113,7 @@ fn idle_memory(dir: &Path, layout: Layout, process: &Process) -> Result<u64> {
     println!("an idle partition: {heap} bytes of heap, {resident} of anonymous memory");
     println!("maps, from /proc/self/maps: {}", process::maps()?);
     let (took, ()) = timed(|| use_all(&manager, layout, process))?;
-    println!("an append, a read and a look-up in each: {} ms", took.as_millis());
+    println!("append to and read every partition: {} ms", took.as_millis());
     manager.tick();
     process.sample();
     Ok(resident.max(heap))
@@ -159,9 +158,9 @@ fn unclean_open(dir: &Path, layout: Layout) -> Result<()> {
         count.syncs.load(Ordering::Relaxed)
     );
     ensure!(recovered == usize::try_from(layout.partitions * layout.segments)?, "too few");
-    let (took, _) = timed(|| manager.stop(None).context("the stop"))?;
+    let (took, _) = timed(|| manager.stop(None).context("shutdown failed"))?;
     println!(
-        "and a clean stop, which makes all of it durable: {} ms, {} fsyncs",
+        "clean shutdown after recovery: {} ms, {} fsyncs",
         took.as_millis(),
         count.syncs.load(Ordering::Relaxed)
     );
@@ -170,10 +169,10 @@ fn unclean_open(dir: &Path, layout: Layout) -> Result<()> {
 
 fn start(dir: &Path, pool: Arc<FilePool>) -> Result<(LogManager, StartReport)> {
     let options: ManagerOptions = LogManager::options(config(dir)?).pool(pool);
-    options.start().context("the start")
+    options.start().context("startup failed")
 }
 
-/// Kafka's defaults.
+/// Returns Kafka's default config without time-based retention.
 fn config(dir: &Path) -> Result<BrokerConfig> {
     let defaults = LogConfig::builder().retention_ms(None).build()?;
     Ok(BrokerConfig::builder().log_dirs(vec![dir.to_path_buf()]).log_defaults(defaults).build()?)

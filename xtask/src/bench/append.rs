@@ -1,5 +1,4 @@
-//! Appending prepared 16 KiB batches to a segment, index included, against `pwrite` of the same
-//! buffers to a file that grows.
+//! Segment appends of 16 KiB batches, including indexing. Baseline: `pwrite` to a growing file.
 
 use alluvium_record_format::{BatchMut, Offset, Position};
 use alluvium_segment::{ActiveSegment, SegmentConfig};
@@ -9,30 +8,30 @@ use super::Run;
 use super::batches::{Batches, RECORDS};
 use super::growing::{FILE_BYTES, GrowingFile};
 use super::log_dir::LogDir;
-use super::pair::{Bar, Bench, Outcome, Slice, must_refuse};
+use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[("segment-append-16KiB", run)];
 
-/// Batches a slice: 1 MiB.
+/// Batches per slice (1 MiB).
 const COUNT: usize = 64;
 
-/// The twin writes each buffer at the end of its file with one `pwrite`.
+/// The baseline appends each buffer with one `pwrite`.
 fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let batches = Batches::build(COUNT, RECORDS)?;
     let dir = LogDir::new("append")?;
-    prove(&dir, &batches)?;
+    check_validation(&dir, &batches)?;
     let mut ours = Ours { dir: &dir, batches: batches.copies(), active: None, next: 0 };
-    let mut twin = GrowingFile::new(dir.path().join("twin"), &batches);
-    bench.sides(name, (batches.mib(), "MiB/s"), Bar(0.93), &mut ours, &mut twin)
+    let mut baseline = GrowingFile::new(dir.path().join("baseline"), &batches);
+    bench.sides(name, (batches.mib(), "MiB/s"), Target(0.93), &mut ours, &mut baseline)
 }
 
-/// A batch with an offset that was there already is refused: the headers are looked at.
-fn prove(dir: &LogDir, batches: &Batches) -> Result<()> {
+/// Checks that validation is active: a duplicate offset must be rejected.
+fn check_validation(dir: &LogDir, batches: &Batches) -> Result<()> {
     let mut active = dir.segment("proof-0", SegmentConfig::new())?;
-    let first = batches.iter().next().context("there are batches")?;
+    let first = batches.iter().next().context("no batches")?;
     active.append(first)?;
-    must_refuse("append", &active.append(first).map_err(anyhow::Error::from))
+    ensure_rejected("append", &active.append(first).map_err(anyhow::Error::from))
 }
 
 struct Ours<'a> {
@@ -43,11 +42,11 @@ struct Ours<'a> {
 }
 
 impl Slice for Ours<'_> {
-    /// Outside the measured time: offsets that go on, and a new segment when one is full.
+    /// Assigns the next offsets and replaces a full segment. Not timed.
     fn prepare(&mut self) -> Result<()> {
         let full = |active: &ActiveSegment| active.segment().size_bytes() as usize >= FILE_BYTES;
         if self.active.as_ref().is_none_or(full) {
-            // The old one is let go first: a partition has one object over it at a time.
+            // Drop the old segment first: a partition can only be open once.
             self.active = None;
             self.active = Some(self.dir.segment("ours-0", SegmentConfig::new())?);
             self.next = 0;
@@ -61,7 +60,7 @@ impl Slice for Ours<'_> {
     }
 
     fn run(&mut self) -> Result<u64> {
-        let active = self.active.as_mut().context("prepared")?;
+        let active = self.active.as_mut().context("slice not prepared")?;
         for batch in &self.batches {
             active.append(batch)?;
         }

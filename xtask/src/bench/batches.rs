@@ -1,4 +1,4 @@
-//! Batches to measure with: 100-byte values, about 16 KiB each.
+//! Benchmark input: record batches with 100-byte values.
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
 use anyhow::{Context, Result};
@@ -8,13 +8,13 @@ use super::random::Random;
 /// Records in a batch of about 16 KiB.
 pub(super) const RECORDS: usize = 150;
 
-/// The time of the first record; each later one is a millisecond on.
+/// The timestamp of the first record.
 pub(super) const FIRST_TIMESTAMP: i64 = 1_750_000_000_000;
 
 /// Bytes of each value.
 const VALUE_BYTES: usize = 100;
 
-/// Some batches in one buffer, offsets from 0 without a gap, and where each begins and ends.
+/// Contiguous batches with consecutive offsets from 0, and each batch's end position.
 #[derive(Debug)]
 pub(super) struct Batches {
     pub(super) bytes: Vec<u8>,
@@ -26,16 +26,16 @@ impl Batches {
     ///
     /// # Errors
     ///
-    /// When the builder refuses.
+    /// Fails if a batch cannot be built.
     pub(super) fn build(count: usize, records: usize) -> Result<Self> {
         Self::timed(count, records, 1)
     }
 
-    /// The same with so many records to the millisecond.
+    /// Like [`Self::build`], with `per_ms` records per millisecond.
     ///
     /// # Errors
     ///
-    /// When the builder refuses.
+    /// Fails if a batch cannot be built.
     pub(super) fn timed(count: usize, records: usize, per_ms: i64) -> Result<Self> {
         let mut random = Random::new(7);
         let mut built = Self { bytes: Vec::new(), ends: Vec::new() };
@@ -56,25 +56,25 @@ impl Batches {
         Ok(built)
     }
 
-    /// All bytes in MiB.
-    #[expect(clippy::cast_precision_loss, reason = "a few megabytes")]
+    /// Returns the total size in MiB.
+    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
     pub(super) fn mib(&self) -> f64 {
         self.bytes.len() as f64 / f64::from(1 << 20)
     }
 
-    /// How many batches.
-    #[expect(clippy::cast_precision_loss, reason = "some thousands")]
+    /// Returns the number of batches.
+    #[expect(clippy::cast_precision_loss, reason = "the count is small")]
     pub(super) fn count(&self) -> f64 {
         self.ends.len() as f64
     }
 
-    /// Each batch.
+    /// Iterates over the batches.
     pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, &end)| &self.bytes[start..end])
     }
 
-    /// Each batch in a buffer of its own.
+    /// Copies each batch into its own buffer.
     pub(super) fn copies(&self) -> Vec<Vec<u8>> {
         self.iter().map(<[u8]>::to_vec).collect()
     }

@@ -1,5 +1,4 @@
-//! Group commit: 64 writers share syncs, against a lock around a write and a sync for each; and
-//! one writer alone, against a write and a sync.
+//! Group commit with 64 writers and with one. Baseline: a write and an fsync under a mutex.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,21 +10,21 @@ use anyhow::{Context, Result, ensure};
 
 use super::Run;
 use super::batches::Batches;
-use super::crew::Crew;
 use super::io_count::IoCount;
 use super::log_dir::LogDir;
-use super::pair::{Bar, Bench, Outcome, Slice};
+use super::pair::{Bench, Outcome, Slice, Target};
+use super::workers::Workers;
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] =
     &[("group-commit-64-writers", shared), ("group-commit-1-writer", alone)];
 
 const WRITERS: usize = 64;
 
-/// Appends of each writer in a slice.
+/// Appends per writer per slice.
 const APPENDS: usize = 16;
 
-/// Records of a batch: about a kilobyte.
+/// Records per batch (about 1 KiB).
 const RECORDS: usize = 10;
 
 fn shared(bench: &Bench, name: &'static str) -> Result<Outcome> {
@@ -33,44 +32,50 @@ fn shared(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let dir = LogDir::with_io("commit", io)?;
     let log = dir.log("ours-0", dir.options().durability(Durability::GroupCommit))?;
     let batches = Batches::build(WRITERS, RECORDS)?;
-    let mut ours = Crew::start(batches.copies().into_iter().map(|it| writer(&log, it)).collect());
-    let file = File::create(dir.path().join("twin")).context("cannot make the twin's file")?;
+    let mut ours =
+        Workers::start(batches.copies().into_iter().map(|it| writer(&log, it)).collect());
+    let file =
+        File::create(dir.path().join("baseline")).context("cannot create the baseline file")?;
     let file = Arc::new(Mutex::new((file, 0)));
-    let twins = batches.copies().into_iter().map(|batch| locked_writer(&file, batch));
-    let mut twin = Crew::start(twins.collect());
+    let baselines = batches.copies().into_iter().map(|batch| locked_writer(&file, batch));
+    let mut baseline = Workers::start(baselines.collect());
     ours.run()?;
     let before = count.syncs();
     let work = f64::from(u32::try_from(WRITERS * APPENDS)?);
     let bench = bench.fewer(25);
     let appends_before = log.log_end_offset();
-    let outcome = bench.sides(name, (work, "/s"), Bar(10.0), &mut ours, &mut twin)?;
+    let outcome = bench.sides(name, (work, "/s"), Target(10.0), &mut ours, &mut baseline)?;
     let records = log.log_end_offset().get() - appends_before.get();
     let appends = f64::from(u32::try_from(records)?) / f64::from(u32::try_from(RECORDS)?);
     let syncs = f64::from(u32::try_from(count.syncs() - before)?);
-    Ok(outcome.at_least("appends a sync", appends / syncs, 24.0))
+    Ok(outcome.at_least(("appends a sync", "appends per fsync"), appends / syncs, 24.0))
 }
 
-/// One writer waits for nobody, and for one sync each time.
+/// A single writer must see no batching delay and exactly one fsync per append.
 fn alone(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let (count, io) = IoCount::watched();
     let dir = LogDir::with_io("commit-alone", io)?;
     let log = dir.log("ours-0", dir.options().durability(Durability::GroupCommit))?;
     let batches = Batches::build(1, RECORDS)?;
     let mut ours = writer(&log, batches.bytes.clone());
-    let file = File::create(dir.path().join("twin")).context("cannot make the twin's file")?;
-    let mut twin = locked_writer(&Arc::new(Mutex::new((file, 0))), batches.bytes.clone());
+    let file =
+        File::create(dir.path().join("baseline")).context("cannot create the baseline file")?;
+    let mut baseline = locked_writer(&Arc::new(Mutex::new((file, 0))), batches.bytes.clone());
     ours()?;
     let (syncs_before, appends_before) = (count.syncs(), log.log_end_offset());
     let outcome = bench.pair(
         name,
         (f64::from(u32::try_from(APPENDS)?), "/s"),
-        Bar(0.9),
+        Target(0.9),
         &mut ours,
-        &mut twin,
+        &mut baseline,
     )?;
     let records = log.log_end_offset().get() - appends_before.get();
     let appends = records / i64::try_from(RECORDS)?;
-    ensure!(i64::try_from(count.syncs() - syncs_before)? == appends, "not a sync for each append");
+    ensure!(
+        i64::try_from(count.syncs() - syncs_before)? == appends,
+        "expected one fsync per append"
+    );
     Ok(outcome)
 }
 
@@ -82,7 +87,7 @@ fn writer(log: &Log, mut batch: Vec<u8>) -> impl FnMut() -> Result<u64> + Send +
             batch[..8].fill(0);
             let request = LeaderRequest::new(LeaderEpoch::new(0));
             let appended = log.append_as_leader(&mut batch, request)?;
-            let last = appended.last_offset.context("a batch was appended")?;
+            let last = appended.last_offset.context("the append returned no offset")?;
             ensure!(appended.durable_offset > last, "the append returned before it was durable");
             sum += last.get().unsigned_abs();
         }

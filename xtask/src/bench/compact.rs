@@ -1,6 +1,6 @@
-//! Compacting a log of a million keys, against copying its files: both sync what they write.
+//! Compaction of a log with a million keys. Baseline: copying its files. Both sides fsync.
 //!
-//! Old files stay until the next round on our side too, as a log keeps them for its readers.
+//! Deleting the old files is not timed, because a log also defers that for its readers.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,19 +14,19 @@ use alluvium_segment::{
 use anyhow::{Context, Result, ensure};
 
 use super::Run;
-use super::crc_pass::{LOG, damage};
+use super::crc_pass::{LOG, corrupt};
 use super::log_dir::LogDir;
-use super::pair::{Bar, Bench, Outcome, Slice, must_refuse};
+use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
 use super::random::Random;
 use crate::workspace;
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] =
     &[("compact-1GiB", plain), ("compact-1GiB-zstd", compressed)];
 
 const LOG_BYTES: u64 = 1 << 30;
 
-/// zstd takes ten times as long.
+/// A smaller log, because zstd takes ten times as long.
 const ZSTD_BYTES: u64 = 128 << 20;
 
 const SEGMENT_BYTES: u32 = 128 << 20;
@@ -36,24 +36,30 @@ const KEYS: u64 = 1_000_000;
 const RECORDS: usize = 100;
 
 fn plain(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, Codec::None, LOG_BYTES, Bar(0.35))
+    run(bench, name, Codec::None, LOG_BYTES, Target(0.35))
 }
 
 fn compressed(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, Codec::Zstd, ZSTD_BYTES, Bar::NONE)
+    run(bench, name, Codec::Zstd, ZSTD_BYTES, Target::NONE)
 }
 
-fn run(bench: &Bench, name: &'static str, codec: Codec, bytes: u64, bar: Bar) -> Result<Outcome> {
+fn run(
+    bench: &Bench,
+    name: &'static str,
+    codec: Codec,
+    bytes: u64,
+    target: Target,
+) -> Result<Outcome> {
     let dir = LogDir::new("compact")?;
-    prove(&dir)?;
+    check_validation(&dir)?;
     let bytes = fill(&dir, "source-0", bytes, codec)?;
     let peak = peak_mib(&dir)?;
     let mut ours = Ours { dir: &dir, cleaner: Cleaner::new(CleanerConfig::new()) };
-    let mut twin = Twin { dir: &dir };
-    #[expect(clippy::cast_precision_loss, reason = "a gigabyte")]
+    let mut baseline = Baseline { dir: &dir };
+    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
     let mib = bytes as f64 / f64::from(1 << 20);
-    let outcome = bench.fewer(64).sides(name, (mib, "MiB/s"), bar, &mut ours, &mut twin)?;
-    Ok(outcome.at_most("MiB of memory at most", peak, 128.0 + 16.0 + 1.0))
+    let outcome = bench.fewer(64).sides(name, (mib, "MiB/s"), target, &mut ours, &mut baseline)?;
+    Ok(outcome.at_most(("MiB of memory at most", "MiB peak memory"), peak, 128.0 + 16.0 + 1.0))
 }
 
 struct Ours<'a> {
@@ -73,19 +79,19 @@ impl Slice for Ours<'_> {
     }
 }
 
-struct Twin<'a> {
+struct Baseline<'a> {
     dir: &'a LogDir,
 }
 
-impl Slice for Twin<'_> {
+impl Slice for Baseline<'_> {
     fn prepare(&mut self) -> Result<()> {
-        workspace::empty_dir(&self.dir.path().join("twin-0"))
+        workspace::empty_dir(&self.dir.path().join("baseline-0"))
     }
 
     fn run(&mut self) -> Result<u64> {
         let mut bytes = 0;
         for path in workspace::entries(&self.dir.path().join("source-0"))? {
-            let target = self.dir.path().join("twin-0").join(workspace::name(&path));
+            let target = self.dir.path().join("baseline-0").join(workspace::name(&path));
             bytes += fs::copy(&path, &target).context("cannot copy")?;
             File::open(&target).and_then(|file| file.sync_all()).context("cannot sync")?;
         }
@@ -93,19 +99,19 @@ impl Slice for Twin<'_> {
     }
 }
 
-/// A flipped byte ends the cleaning: checksums are compared.
-fn prove(dir: &LogDir) -> Result<()> {
+/// Checks that validation is active: a corrupt byte must fail the compaction.
+fn check_validation(dir: &LogDir) -> Result<()> {
     fill(dir, "proof-0", 1 << 20, Codec::None)?;
-    damage(&dir.path().join("proof-0").join(LOG))?;
+    corrupt(&dir.path().join("proof-0").join(LOG))?;
     let mut cleaner = Cleaner::new(CleanerConfig::new().map_bytes(1 << 20));
-    must_refuse("the cleaner", &clean(dir, "proof-0", &mut cleaner))
+    ensure_rejected("the cleaner", &clean(dir, "proof-0", &mut cleaner))
 }
 
-/// What a cleaning adds to the memory of the process, its map included.
+/// Returns the peak memory that one compaction adds, including the offset map.
 fn peak_mib(dir: &LogDir) -> Result<f64> {
     link(dir.path(), "source-0", "ours-0")?;
     let before = status_mib("VmRSS")?;
-    fs::write("/proc/self/clear_refs", "5").context("cannot reset the peak of memory")?;
+    fs::write("/proc/self/clear_refs", "5").context("cannot reset peak RSS")?;
     clean(dir, "ours-0", &mut Cleaner::new(CleanerConfig::new()))?;
     Ok(status_mib("VmHWM")? - before)
 }
@@ -117,7 +123,7 @@ fn status_mib(field: &str) -> Result<f64> {
     Ok(kib / 1024.0)
 }
 
-/// Cleans all of a log but its last segment.
+/// Compacts every segment except the last.
 pub(super) fn clean(dir: &LogDir, partition: &str, cleaner: &mut Cleaner) -> Result<CleanReport> {
     let segments = open(&dir.partition(partition)?)?;
     let end = segments.last().context("no segment")?.base_offset();
@@ -139,7 +145,7 @@ fn open(dir: &Arc<PartitionDir>) -> Result<Vec<Arc<Segment>>> {
     bases.into_iter().map(open).collect()
 }
 
-/// The same log again: the bytes of the logs, which no cleaning changes, are shared.
+/// Clones a partition. The `.log` files are hard-linked, since compaction never modifies them.
 pub(super) fn link(dir: &Path, from: &str, to: &str) -> Result<()> {
     let target = dir.join(to);
     workspace::empty_dir(&target)?;
@@ -154,7 +160,7 @@ pub(super) fn link(dir: &Path, from: &str, to: &str) -> Result<()> {
     Ok(())
 }
 
-/// Writes sealed segments, and an empty one behind. Returns their bytes.
+/// Writes sealed segments followed by an empty one, and returns their total size.
 fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> Result<u64> {
     workspace::empty_dir(&dir.path().join(partition))?;
     let partition = dir.partition(partition)?;

@@ -1,4 +1,4 @@
-//! The bare twin of an append: `pwrite` at the end of a file that grows.
+//! The append baseline: `pwrite` at the end of a growing file.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use super::batches::Batches;
 use super::pair::Slice;
 
-/// Bytes of a file, after which a new one takes its place: on both sides of a pair.
+/// The size at which both sides start a new file.
 pub(super) const FILE_BYTES: usize = 128 << 20;
 
 /// Writes each buffer with one `pwrite`.
@@ -22,7 +22,7 @@ pub(super) struct GrowingFile<'a> {
 }
 
 impl<'a> GrowingFile<'a> {
-    /// Over a file that it makes.
+    /// Creates a baseline that writes to `path`.
     pub(super) const fn new(path: PathBuf, batches: &'a Batches) -> Self {
         Self { path, batches, file: None, at: 0 }
     }
@@ -31,14 +31,14 @@ impl<'a> GrowingFile<'a> {
 impl Slice for GrowingFile<'_> {
     fn prepare(&mut self) -> Result<()> {
         if self.file.is_none() || self.at >= FILE_BYTES as u64 {
-            self.file = Some(File::create(&self.path).context("cannot make the twin's file")?);
+            self.file = Some(File::create(&self.path).context("cannot create the baseline file")?);
             self.at = 0;
         }
         Ok(())
     }
 
     fn run(&mut self) -> Result<u64> {
-        let file = self.file.as_ref().context("prepared")?;
+        let file = self.file.as_ref().context("slice not prepared")?;
         for batch in self.batches.iter() {
             file.write_all_at(batch, self.at).context("cannot write")?;
             self.at += batch.len() as u64;

@@ -1,4 +1,4 @@
-//! Counts system calls: where a bar is a number of them.
+//! System call counters for count-based targets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,19 +13,19 @@ pub(super) struct IoCount {
 }
 
 impl IoCount {
-    /// A way to the files that counts.
+    /// Returns the counters and an `Io` that updates them.
     pub(super) fn watched() -> (Arc<Self>, Io) {
         let count = Arc::<Self>::default();
         let hook: Arc<dyn IoHook> = count.clone();
         (count, Io::with_hook(hook))
     }
 
-    /// Reads so far.
+    /// Returns the number of reads.
     pub(super) fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
 
-    /// Syncs of files so far, directories left out.
+    /// Returns the number of file syncs, excluding directories.
     pub(super) fn syncs(&self) -> u64 {
         self.syncs.load(Ordering::Relaxed)
     }

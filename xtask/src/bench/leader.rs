@@ -1,5 +1,4 @@
-//! Appends to a log, as the leader with every check and as a follower, against `pwrite` of the
-//! same buffers to a file that grows.
+//! Leader and follower appends with full validation. Baseline: `pwrite` to a growing file.
 
 use alluvium_log_manager::{LeaderRequest, Log};
 use alluvium_record_format::{BatchMut, LeaderEpoch, Offset, Position, crc32c};
@@ -9,9 +8,9 @@ use super::Run;
 use super::batches::{Batches, RECORDS};
 use super::growing::{FILE_BYTES, GrowingFile};
 use super::log_dir::LogDir;
-use super::pair::{Bar, Bench, Outcome, Slice, must_refuse};
+use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
     ("leader-append-16KiB", leader),
     ("follower-append-16KiB", follower),
@@ -19,31 +18,31 @@ pub(super) const BENCHES: &[(&str, Run)] = &[
     ("leader-append-watched-twice", watched),
 ];
 
-/// Batches of about 16 KiB a slice: 1 MiB.
+/// 16 KiB batches per slice (1 MiB).
 const COUNT: usize = 64;
 
-/// Batches of one record a slice: 170 KiB.
+/// Single-record batches per slice (170 KiB).
 const COUNT_OF_ONE: usize = 1_000;
 
 const EPOCH: LeaderEpoch = LeaderEpoch::new(0);
 
 fn leader(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let batches = Batches::build(COUNT, RECORDS)?;
-    run(bench, name, &batches, Role::Leader, (batches.mib(), "MiB/s"), Bar(0.65))
+    run(bench, name, &batches, Role::Leader, (batches.mib(), "MiB/s"), Target(0.65))
 }
 
 fn follower(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let batches = Batches::build(COUNT, RECORDS)?;
-    run(bench, name, &batches, Role::Follower, (batches.mib(), "MiB/s"), Bar(0.8))
+    run(bench, name, &batches, Role::Follower, (batches.mib(), "MiB/s"), Target(0.8))
 }
 
 fn leader_of_one(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let batches = Batches::build(COUNT_OF_ONE, 1)?;
-    run(bench, name, &batches, Role::Leader, (batches.count() / 1e6, "M/s"), Bar(0.4))
+    run(bench, name, &batches, Role::Leader, (batches.count() / 1e6, "M/s"), Target(0.4))
 }
 
-/// What an append costs that passes each counter, span and event once more while nobody listens:
-/// were it to show, the ones that it passes anyway would too.
+/// Estimates the cost of instrumentation without a subscriber by adding a second counter, span and
+/// event to each append.
 fn watched(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let batches = Batches::build(COUNT_OF_ONE, 1)?;
     let dir = LogDir::new("watched")?;
@@ -54,12 +53,12 @@ fn watched(bench: &Bench, name: &'static str) -> Result<Outcome> {
         partition,
         log: None,
     };
-    let mut ours = WatchedTwice(side("ours-0"));
+    let mut ours = Instrumented(side("ours-0"));
     let work = (batches.count() / 1e6, "M/s");
-    bench.sides(name, work, Bar(0.98), &mut ours, &mut side("twin-0"))
+    bench.sides(name, work, Target(0.98), &mut ours, &mut side("baseline-0"))
 }
 
-/// As whom a slice appends.
+/// The append path to measure.
 #[derive(Clone, Copy, Debug)]
 enum Role {
     Leader,
@@ -72,31 +71,32 @@ fn run(
     batches: &Batches,
     role: Role,
     work: (f64, &'static str),
-    bar: Bar,
+    target: Target,
 ) -> Result<Outcome> {
     let dir = LogDir::new("leader")?;
-    prove(&dir, batches, role)?;
+    check_validation(&dir, batches, role)?;
     let partition = "ours-0";
     let mut ours = Appends { dir: &dir, batches: batches.copies(), role, partition, log: None };
-    let mut twin = GrowingFile::new(dir.path().join("twin"), batches);
-    bench.sides(name, work, bar, &mut ours, &mut twin)
+    let mut baseline = GrowingFile::new(dir.path().join("baseline"), batches);
+    bench.sides(name, work, target, &mut ours, &mut baseline)
 }
 
-/// A flipped bit is refused, and to a leader also a record that is wrong under a right checksum.
-fn prove(dir: &LogDir, batches: &Batches, role: Role) -> Result<()> {
+/// Checks that validation is active. Both roles must reject a flipped bit, and the leader must also
+/// reject an invalid record with a valid CRC.
+fn check_validation(dir: &LogDir, batches: &Batches, role: Role) -> Result<()> {
     let log = dir.log("proof-0", dir.options())?;
-    let first = batches.iter().next().context("there are batches")?;
+    let first = batches.iter().next().context("no batches")?;
     role.append(&log, &mut first.to_vec())?;
     let mut flipped = first.to_vec();
     let middle = 61 + (flipped.len() - 61) / 2;
     flipped[middle] ^= 1;
-    must_refuse("the append", &role.append(&log, &mut flipped))?;
+    ensure_rejected("the append", &role.append(&log, &mut flipped))?;
     if matches!(role, Role::Leader) {
         let mut wrong = first.to_vec();
         wrong[61] ^= 2; // the length of the first record
         let crc = crc32c(&wrong[21..]).to_be_bytes();
         wrong[17..21].copy_from_slice(&crc);
-        must_refuse("the leader", &role.append(&log, &mut wrong))?;
+        ensure_rejected("the leader", &role.append(&log, &mut wrong))?;
     }
     Ok(())
 }
@@ -120,11 +120,10 @@ struct Appends<'a> {
 }
 
 impl Slice for Appends<'_> {
-    /// Outside the measured time: the offsets that a client or a leader sends, and a new log when
-    /// one has as many bytes as the twin's file.
+    /// Sets the incoming base offsets and replaces a full log. Not timed.
     fn prepare(&mut self) -> Result<()> {
         if self.log.as_ref().is_none_or(|log| log.size_bytes() >= FILE_BYTES as u64) {
-            // The old one is let go first: a partition has one object over it at a time.
+            // Drop the old log first: a partition can only be open once.
             self.log = None;
             self.log = Some(self.dir.log(self.partition, self.dir.options())?);
         }
@@ -143,7 +142,7 @@ impl Slice for Appends<'_> {
     }
 
     fn run(&mut self) -> Result<u64> {
-        let log = self.log.as_ref().context("prepared")?;
+        let log = self.log.as_ref().context("slice not prepared")?;
         for batch in &mut self.batches {
             self.role.append(log, batch)?;
         }
@@ -151,17 +150,17 @@ impl Slice for Appends<'_> {
     }
 }
 
-/// An append that passes as much again of what reports on it.
-struct WatchedTwice<'a>(Appends<'a>);
+/// Appends with doubled instrumentation.
+struct Instrumented<'a>(Appends<'a>);
 
-impl Slice for WatchedTwice<'_> {
+impl Slice for Instrumented<'_> {
     fn prepare(&mut self) -> Result<()> {
         self.0.prepare()
     }
 
     fn run(&mut self) -> Result<u64> {
         let Appends { batches, role, log, .. } = &mut self.0;
-        let log = log.as_ref().context("prepared")?;
+        let log = log.as_ref().context("slice not prepared")?;
         for batch in batches {
             let _span = tracing::debug_span!("append", log = log.name()).entered();
             role.append(log, batch)?;

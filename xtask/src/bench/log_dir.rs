@@ -1,4 +1,4 @@
-//! A log directory to measure in: on the disk that the build uses, gone afterwards.
+//! A temporary log directory on the build's disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,11 +13,11 @@ use anyhow::{Context, Result};
 
 use crate::workspace;
 
-/// More than any bench needs: closing files is not measured.
+/// High enough that no benchmark evicts a file from the pool.
 const MAX_OPEN_FILES: usize = 10_000;
 
-/// How long a flush in the background may take.
-const LET_GO: Duration = Duration::from_secs(30);
+/// Timeout for background flushes to release a log.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An empty log directory, locked.
 #[derive(Debug)]
@@ -28,20 +28,20 @@ pub(super) struct LogDir {
 }
 
 impl LogDir {
-    /// Makes it, in place of what a run before has left.
+    /// Creates the directory, replacing any left by an earlier run.
     ///
     /// # Errors
     ///
-    /// When the disk refuses.
+    /// Fails on an I/O error.
     pub(super) fn new(name: &str) -> Result<Self> {
         Self::with_io(name, Io::new())
     }
 
-    /// The same, with system calls that are watched.
+    /// Like [`Self::new`], with a custom `Io`.
     ///
     /// # Errors
     ///
-    /// When the disk refuses.
+    /// Fails on an I/O error.
     pub(super) fn with_io(name: &str, io: Io) -> Result<Self> {
         let path = workspace::scratch().join("bench").join(name);
         workspace::empty_dir(&path)?;
@@ -49,21 +49,21 @@ impl LogDir {
         Ok(Self { path, lock, pool: FilePool::with_io(MAX_OPEN_FILES, io) })
     }
 
-    /// Its path.
+    /// Returns the directory's path.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// How a log here is opened: under our lock, with our files, and clean.
+    /// Returns log options that share this lock and file pool and skip recovery.
     pub(super) fn options(&self) -> LogOptions {
         Log::options().lock(self.lock.clone()).pool(Arc::clone(&self.pool)).clean(true)
     }
 
-    /// A new log in a new partition.
+    /// Creates an empty log, replacing any existing partition.
     ///
     /// # Errors
     ///
-    /// When the disk refuses.
+    /// Fails on an I/O error.
     pub(super) fn log(&self, partition: &str, options: LogOptions) -> Result<Log> {
         let path = self.path.join(partition);
         if path.exists() {
@@ -73,13 +73,13 @@ impl LogDir {
         Ok(options.open(path)?)
     }
 
-    /// Waits until work in the background has let go of a log that was closed.
+    /// Waits until background work has released a closed log.
     ///
     /// # Errors
     ///
-    /// When it does not.
+    /// Fails on timeout.
     pub(super) fn wait_for(&self, partition: &str) -> Result<()> {
-        let deadline = Instant::now() + LET_GO;
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
         while let Err(error) = self.partition(partition) {
             if Instant::now() > deadline {
                 return Err(error);
@@ -89,11 +89,11 @@ impl LogDir {
         Ok(())
     }
 
-    /// A new segment 0 in a new partition.
+    /// Creates a segment at offset 0, replacing any existing partition.
     ///
     /// # Errors
     ///
-    /// When the disk refuses.
+    /// Fails on an I/O error.
     pub(super) fn segment(&self, partition: &str, config: SegmentConfig) -> Result<ActiveSegment> {
         workspace::empty_dir(&self.path.join(partition))?;
         let dir = self.partition(partition)?;
@@ -101,11 +101,11 @@ impl LogDir {
         Ok(ActiveSegment::create(&dir, Offset::new(0), config, birth)?)
     }
 
-    /// A partition that is there.
+    /// Opens an existing partition directory.
     ///
     /// # Errors
     ///
-    /// When the disk refuses.
+    /// Fails on an I/O error.
     pub(super) fn partition(&self, partition: &str) -> Result<Arc<PartitionDir>> {
         let path = self.path.join(partition);
         PartitionDir::open(&path, &self.lock, &self.pool)

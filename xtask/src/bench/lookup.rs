@@ -1,5 +1,5 @@
-//! Looking up offsets among 1.3 million entries of a mapped index, against a binary search in a
-//! `Vec` of the same entries.
+//! Offset lookups in a memory-mapped index of 1.3 million entries. Baseline: binary search in a
+//! `Vec`.
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
 use alluvium_segment::{ActiveSegment, SegmentConfig};
@@ -7,19 +7,19 @@ use anyhow::{Context, Result, ensure};
 
 use super::Run;
 use super::log_dir::LogDir;
-use super::pair::{Bar, Bench, Outcome};
+use super::pair::{Bench, Outcome, Target};
 use super::random::Random;
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[("index-lookup-1.3M", run)];
 
-/// Entries of the index: a default index file, almost full.
+/// Enough entries to almost fill an index of the default size.
 const ENTRIES: u32 = 1_300_000;
 
-/// Look-ups a slice.
+/// Lookups per slice.
 const COUNT: usize = 2_000;
 
-/// The twin is `partition_point`. Each slice of each side has targets of its own.
+/// The baseline is `partition_point`. Every slice looks up different offsets.
 fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let dir = LogDir::new("lookup")?;
     let active = fill(&dir)?;
@@ -31,12 +31,12 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     bench.pair(
         name,
         (f64::from(count) / 1e6, "M/s"),
-        Bar(1.0 / 1.3),
+        Target(1.0 / 1.3),
         || {
             let mut sum = 0;
             for _ in 0..COUNT {
-                let target = i64::try_from(random.0.below(span))?;
-                let found = segment.index_entry(Offset::new(target))?;
+                let wanted = i64::try_from(random.0.below(span))?;
+                let found = segment.index_entry(Offset::new(wanted))?;
                 sum += found.map_or(0, |entry| u64::from(entry.position.get()));
             }
             Ok(sum)
@@ -44,8 +44,8 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
         || {
             let mut sum = 0;
             for _ in 0..COUNT {
-                let target = u32::try_from(random.1.below(span))?;
-                let above = entries.partition_point(|(offset, _)| *offset <= target);
+                let wanted = u32::try_from(random.1.below(span))?;
+                let above = entries.partition_point(|(offset, _)| *offset <= wanted);
                 sum += above.checked_sub(1).map_or(0, |at| u64::from(entries[at].1));
             }
             Ok(sum)
@@ -53,7 +53,7 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     )
 }
 
-/// A segment of one-record batches with an entry for each but the first.
+/// Writes single-record batches, with an index entry for each but the first.
 fn fill(dir: &LogDir) -> Result<ActiveSegment> {
     let config = SegmentConfig::new().index_interval_bytes(0);
     let mut active = dir.segment("ours-0", config)?;
@@ -72,7 +72,7 @@ fn fill(dir: &LogDir) -> Result<ActiveSegment> {
     Ok(active)
 }
 
-/// The same entries as numbers.
+/// Copies the index entries into a `Vec`.
 fn collect(active: &ActiveSegment) -> Result<Vec<(u32, u32)>> {
     let mut entries = Vec::new();
     for offset in 1..=i64::from(ENTRIES) {

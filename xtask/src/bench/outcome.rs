@@ -1,37 +1,40 @@
-//! What comes of a bench: a figure beside its bar, and what was counted on the way.
+//! Benchmark results and their text and JSON output.
 
-/// What a bar asks for: our speed as a share of the twin's, at least.
+/// The minimum speed as a ratio to the baseline.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bar(pub(super) f64);
+pub(super) struct Target(pub(super) f64);
 
-impl Bar {
-    /// For what is measured and has no bar.
+impl Target {
+    /// No target: the result is informational.
     pub(super) const NONE: Self = Self(0.0);
 }
 
-/// What came of one bench.
+/// The result of one benchmark.
 #[derive(Debug)]
 pub(super) struct Outcome {
     name: &'static str,
     unit: &'static str,
     ours: f64,
-    twin: f64,
+    baseline: f64,
     speed: Quartiles,
     noise: Quartiles,
-    bar: Bar,
+    target: Target,
     rounds: usize,
     counts: Vec<Count>,
 }
 
-/// A figure beside the speed.
+/// A secondary measurement's stable JSON key and its display label.
+type Metric = (&'static str, &'static str);
+
+/// A secondary measurement.
 #[derive(Debug)]
 struct Count {
-    what: &'static str,
+    what: Metric,
     figure: f64,
     limit: Limit,
 }
 
-/// What a count must keep.
+/// The bound on a secondary measurement.
 #[derive(Clone, Copy, Debug)]
 enum Limit {
     None,
@@ -39,7 +42,7 @@ enum Limit {
     Most(f64),
 }
 
-/// The middle of many figures, and what half of them lie between.
+/// The quartiles of a sample.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quartiles {
     pub(super) low: f64,
@@ -48,15 +51,15 @@ pub(super) struct Quartiles {
 }
 
 impl Outcome {
-    /// The head of the table that [`Self::line`] fills.
-    pub(super) const HEAD: &'static str = "bench                            ours       twin  unit       \
-        speed (quartiles)      twin/twin (quartiles)  bar";
+    /// The header for the rows that [`Self::line`] formats.
+    pub(super) const HEAD: &'static str = "bench                            ours   baseline  unit       \
+        speed (quartiles)      noise (quartiles)      target";
 
-    /// Nothing measured yet.
+    /// Creates an empty result.
     pub(super) const fn new(
         name: &'static str,
         unit: &'static str,
-        bar: Bar,
+        target: Target,
         rounds: usize,
     ) -> Self {
         let none = Quartiles { low: 0.0, median: 0.0, high: 0.0 };
@@ -64,82 +67,83 @@ impl Outcome {
             name,
             unit,
             ours: 0.0,
-            twin: 0.0,
+            baseline: 0.0,
             speed: none,
             noise: none,
-            bar,
+            target,
             rounds,
             counts: Vec::new(),
         }
     }
 
-    /// What each side does in a second.
-    pub(super) const fn rates(mut self, ours: f64, twin: f64) -> Self {
-        (self.ours, self.twin) = (ours, twin);
+    /// Sets each side's throughput.
+    pub(super) const fn rates(mut self, ours: f64, baseline: f64) -> Self {
+        (self.ours, self.baseline) = (ours, baseline);
         self
     }
 
-    /// Our speed as a share of the twin's, and the twin's as a share of itself.
+    /// Sets the speed ratio to the baseline, and the baseline's ratio to itself.
     pub(super) const fn speed(mut self, speed: Quartiles, noise: Quartiles) -> Self {
         (self.speed, self.noise) = (speed, noise);
         self
     }
 
-    /// A figure that is only told.
-    pub(super) fn count(self, what: &'static str, figure: f64) -> Self {
+    /// Adds an informational measurement.
+    pub(super) fn count(self, what: Metric, figure: f64) -> Self {
         self.counted(what, figure, Limit::None)
     }
 
-    /// A figure that must not be below `least`.
-    pub(super) fn at_least(self, what: &'static str, figure: f64, least: f64) -> Self {
+    /// Adds a measurement with a lower bound.
+    pub(super) fn at_least(self, what: Metric, figure: f64, least: f64) -> Self {
         self.counted(what, figure, Limit::Least(least))
     }
 
-    /// A figure that must not be above `most`.
-    pub(super) fn at_most(self, what: &'static str, figure: f64, most: f64) -> Self {
+    /// Adds a measurement with an upper bound.
+    pub(super) fn at_most(self, what: Metric, figure: f64, most: f64) -> Self {
         self.counted(what, figure, Limit::Most(most))
     }
 
-    fn counted(mut self, what: &'static str, figure: f64, limit: Limit) -> Self {
+    fn counted(mut self, what: Metric, figure: f64, limit: Limit) -> Self {
         self.counts.push(Count { what, figure, limit });
         self
     }
 
-    /// Whether the bar is met, and every count within its limit.
+    /// Returns whether the speed target and all bounds are met.
     pub(super) fn reached(&self) -> bool {
-        self.speed.median >= self.bar.0 && self.counts.iter().all(Count::is_kept)
+        self.speed.median >= self.target.0 && self.counts.iter().all(Count::is_within_limit)
     }
 
-    /// A line for people, and one for each count.
+    /// Formats a table row, followed by one line per secondary measurement.
     pub(super) fn line(&self) -> String {
-        let Self { name, unit, ours, twin, speed, noise, bar, .. } = self;
-        let verdict = match bar.0 {
+        let Self { name, unit, ours, baseline, speed, noise, target, .. } = self;
+        let verdict = match target.0 {
             0.0 => "-".to_owned(),
             least => format!("{least:.2} {}", verdict(speed.median >= least)),
         };
         let (speed, noise) = (speed.shown(), noise.shown());
-        let mut line =
-            format!("{name:<27} {ours:>9.1}  {twin:>9.1}  {unit:<9} {speed}   {noise}   {verdict}");
+        let mut line = format!(
+            "{name:<27} {ours:>9.1}  {baseline:>9.1}  {unit:<9} {speed}   {noise}   {verdict}"
+        );
         for count in &self.counts {
             line.push_str(&count.line());
         }
         line
     }
 
-    /// A line for programs.
+    /// Formats a JSON line. In its stable keys, `twin` is the baseline and `bar` is the target.
     pub(super) fn json(&self) -> String {
-        let counts = self.counts.iter().map(|count| (count.what.to_owned(), count.figure.into()));
+        let counts = self.counts.iter().map(|count| (count.what.0.to_owned(), count.figure.into()));
         let counts: serde_json::Map<String, serde_json::Value> = counts.collect();
         serde_json::json!({
             "bench": self.name,
             "unit": self.unit,
             "ours": self.ours,
-            "twin": self.twin,
+            "twin": self.baseline,
             "speed": self.speed.median,
             "speed_quartiles": [self.speed.low, self.speed.high],
             "twin_against_itself": self.noise.median,
             "twin_quartiles": [self.noise.low, self.noise.high],
-            "bar": self.bar.0,
+            "bar": self.target.0,
             "counts": counts,
             "reached": self.reached(),
             "rounds": self.rounds,
@@ -149,7 +153,7 @@ impl Outcome {
 }
 
 impl Count {
-    fn is_kept(&self) -> bool {
+    fn is_within_limit(&self) -> bool {
         match self.limit {
             Limit::None => true,
             Limit::Least(least) => self.figure >= least,
@@ -158,8 +162,8 @@ impl Count {
     }
 
     fn line(&self) -> String {
-        let Self { what, figure, .. } = self;
-        let verdict = verdict(self.is_kept());
+        let Self { what: (_, what), figure, .. } = self;
+        let verdict = verdict(self.is_within_limit());
         match self.limit {
             Limit::None => format!("\n    {figure:>10.2} {what}"),
             Limit::Least(least) => {
@@ -177,7 +181,7 @@ const fn verdict(reached: bool) -> &'static str {
 }
 
 impl Quartiles {
-    /// Of at least one figure.
+    /// Computes the quartiles of a non-empty sample.
     pub(super) fn of(mut figures: Vec<f64>) -> Self {
         figures.sort_by(f64::total_cmp);
         let at = |quarter: usize| figures[(figures.len() - 1) * quarter / 4];

@@ -1,97 +1,96 @@
-//! Two ways to do the same work, measured in turns.
+//! Paired, interleaved measurement of Alluvium and a baseline.
 //!
-//! A slice is about a millisecond of work. In each round ours, the twin, and the twin once more
-//! run one slice each, in an order that is drawn: a slice pays for the caches as the one before
-//! left them, and so none follows the same one always. The figure is the median of the ratios of
-//! the rounds. The twin against itself shows what is noise.
+//! A slice is about a millisecond of work. Each round runs one Alluvium slice and two baseline
+//! slices in random order, so that cache effects favour neither side. The result is the median of
+//! the per-round ratios. The ratio between the two baseline slices shows the noise.
 
 use std::hint::black_box;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
-pub(super) use super::outcome::{Bar, Outcome, Quartiles};
+pub(super) use super::outcome::{Outcome, Quartiles, Target};
 use super::random::Random;
 
-/// The fewest rounds whose median counts.
-pub(super) const LEAST_SLICES: usize = 501;
+/// The minimum number of rounds.
+pub(super) const MIN_ROUNDS: usize = 501;
 
-/// Runs pairs.
+/// The benchmark runner.
 #[derive(Debug)]
 pub(super) struct Bench {
     rounds: usize,
 }
 
 impl Bench {
-    /// At least [`LEAST_SLICES`] rounds.
+    /// Creates a runner with at least [`MIN_ROUNDS`] rounds.
     pub(super) fn new(rounds: usize) -> Self {
-        Self { rounds: rounds.max(LEAST_SLICES) }
+        Self { rounds: rounds.max(MIN_ROUNDS) }
     }
 
-    /// The same with so much fewer rounds, an odd number: for slices that take much longer.
+    /// Divides the round count for long slices, keeping it odd.
     pub(super) fn fewer(&self, divisor: usize) -> Self {
         Self { rounds: self.rounds.div_ceil(divisor) | 1 }
     }
 
-    /// The same with at least so many rounds.
-    pub(super) fn of_rounds(&self, least: usize) -> Self {
+    /// Raises the round count to at least `least`.
+    pub(super) fn with_min_rounds(&self, least: usize) -> Self {
         Self { rounds: self.rounds.max(least) }
     }
 
-    /// Measures both sides. Each returns a figure that depends on all of its work; `work` is what
-    /// one slice does, in `unit`.
+    /// Measures both sides. Each returns a value that depends on all of its work, so that none is
+    /// optimized away. `work` is the amount per slice and its unit.
     ///
     /// # Errors
     ///
-    /// When a side fails.
+    /// Returns the first error from either side.
     pub(super) fn pair(
         &self,
         name: &'static str,
         work: (f64, &'static str),
-        bar: Bar,
+        target: Target,
         ours: impl FnMut() -> Result<u64>,
-        twin: impl FnMut() -> Result<u64>,
+        baseline: impl FnMut() -> Result<u64>,
     ) -> Result<Outcome> {
-        self.sides(name, work, bar, &mut Bare(ours), &mut Bare(twin))
+        self.sides(name, work, target, &mut NoSetup(ours), &mut NoSetup(baseline))
     }
 
-    /// As [`Self::pair`], for sides that have something to prepare outside the measured time.
+    /// Like [`Self::pair`], for sides with untimed setup.
     ///
     /// # Errors
     ///
-    /// When a side fails.
+    /// Returns the first error from either side.
     pub(super) fn sides(
         &self,
         name: &'static str,
         (work, unit): (f64, &'static str),
-        bar: Bar,
+        target: Target,
         ours: &mut dyn Slice,
-        twin: &mut dyn Slice,
+        baseline: &mut dyn Slice,
     ) -> Result<Outcome> {
-        let [ours, twin, again] = self.times(&mut [ours, twin], [0, 1, 1])?;
+        let [ours, baseline, again] = self.times(&mut [ours, baseline], [0, 1, 1])?;
         let rate = |times: &[f64]| work / Quartiles::of(times.to_vec()).median;
-        Ok(Outcome::new(name, unit, bar, self.rounds)
-            .rates(rate(&ours), rate(&twin))
-            .speed(Quartiles::of(divided(&twin, &ours)), Quartiles::of(divided(&again, &twin))))
+        Ok(Outcome::new(name, unit, target, self.rounds).rates(rate(&ours), rate(&baseline)).speed(
+            Quartiles::of(divided(&baseline, &ours)),
+            Quartiles::of(divided(&again, &baseline)),
+        ))
     }
 
-    /// Measures what two threads gain over one, ours beside the twin's: the figure is our gain as
-    /// a share of the twin's. Each side is one thread, and two threads that do the same work
-    /// together: `work` tells ours and the twin's.
+    /// Measures the two-thread speedup as a ratio to the baseline's speedup. Each side has a
+    /// one-thread and a two-thread variant that do the same total `work`.
     ///
     /// # Errors
     ///
-    /// When a side fails.
+    /// Returns the first error from either side.
     pub(super) fn scaling<'a>(
         &self,
         name: &'static str,
         (work, unit): ([f64; 2], &'static str),
-        bar: Bar,
+        target: Target,
         ours: [&'a mut dyn Slice; 2],
-        twin: [&'a mut dyn Slice; 2],
+        baseline: [&'a mut dyn Slice; 2],
     ) -> Result<Outcome> {
-        let ([ours_one, ours_two], [twin_one, twin_two]) = (ours, twin);
-        let mut sides = [ours_one, ours_two, twin_one, twin_two];
+        let ([ours_one, ours_two], [baseline_one, baseline_two]) = (ours, baseline);
+        let mut sides = [ours_one, ours_two, baseline_one, baseline_two];
         let [one, two, bare_one, bare_two, again_one, again_two] =
             self.times(&mut sides, [0, 1, 2, 3, 2, 3])?;
         let gain = divided(&one, &two);
@@ -100,15 +99,15 @@ impl Bench {
         let rate = |work: f64, times: &[f64]| work / Quartiles::of(times.to_vec()).median;
         let speed = Quartiles::of(divided(&gain, &bare_gain));
         let noise = Quartiles::of(divided(&bare_gain, &again_gain));
-        Ok(Outcome::new(name, unit, bar, self.rounds)
+        Ok(Outcome::new(name, unit, target, self.rounds)
             .rates(rate(work[0], &two), rate(work[1], &bare_two))
             .speed(speed, noise)
-            .count("our gain", Quartiles::of(gain).median)
-            .count("the twin's gain", Quartiles::of(bare_gain).median))
+            .count(("our gain", "speedup"), Quartiles::of(gain).median)
+            .count(("the twin's gain", "baseline speedup"), Quartiles::of(bare_gain).median))
     }
 
-    /// The seconds of each turn: in every round all of them come once, in an order that is drawn.
-    /// `turns` names the side of each.
+    /// Returns the seconds that each turn took in each round. `turns` maps turns to sides, and
+    /// every round runs them in random order.
     fn times<const TURNS: usize>(
         &self,
         sides: &mut [&mut dyn Slice],
@@ -134,32 +133,32 @@ impl Bench {
     }
 }
 
-/// The ratio of each round.
+/// Returns the per-round ratios.
 fn divided(over: &[f64], under: &[f64]) -> Vec<f64> {
     over.iter().zip(under).map(|(over, under)| over / under).collect()
 }
 
 /// One side of a pair.
 pub(super) trait Slice {
-    /// What must happen before a slice, not measured.
+    /// Runs untimed setup before a slice.
     ///
     /// # Errors
     ///
-    /// When it fails.
+    /// Returns any setup error.
     fn prepare(&mut self) -> Result<()>;
 
-    /// One slice of work.
+    /// Runs one slice of work.
     ///
     /// # Errors
     ///
-    /// When it fails.
+    /// Returns any error from the measured operation.
     fn run(&mut self) -> Result<u64>;
 
-    /// Runs a slice by the clock that counts: the one on the wall, where nothing else is said.
+    /// Runs and times a slice, by default in wall-clock seconds.
     ///
     /// # Errors
     ///
-    /// When the slice fails.
+    /// Returns any error from the measured operation.
     fn timed(&mut self) -> Result<(u64, f64)> {
         let start = Instant::now();
         let figure = self.run()?;
@@ -167,10 +166,10 @@ pub(super) trait Slice {
     }
 }
 
-/// A side without anything to prepare.
-struct Bare<F>(F);
+/// A side without setup.
+struct NoSetup<F>(F);
 
-impl<F: FnMut() -> Result<u64>> Slice for Bare<F> {
+impl<F: FnMut() -> Result<u64>> Slice for NoSetup<F> {
     fn prepare(&mut self) -> Result<()> {
         Ok(())
     }
@@ -180,12 +179,12 @@ impl<F: FnMut() -> Result<u64>> Slice for Bare<F> {
     }
 }
 
-/// The proof that a check ran: with one byte flipped, the same call must refuse.
+/// Checks that an operation rejected corrupt input, which shows that its validation is active.
 ///
 /// # Errors
 ///
-/// When it does not.
-pub(super) fn must_refuse<T>(what: &str, result: &Result<T>) -> Result<()> {
-    ensure!(result.is_err(), "{what} takes a flipped byte: no check ran");
+/// Fails if the operation succeeded.
+pub(super) fn ensure_rejected<T>(what: &str, result: &Result<T>) -> Result<()> {
+    ensure!(result.is_err(), "{what} accepted corrupt input");
     Ok(())
 }

@@ -1,16 +1,16 @@
-//! Numbers that look random and are the same every time.
+//! A deterministic pseudorandom number generator.
 
-/// Xorshift of 64 bits.
+/// An xorshift64 generator.
 #[derive(Clone, Debug)]
 pub(super) struct Random(u64);
 
 impl Random {
-    /// `seed` is not 0.
+    /// Creates a generator from a non-zero seed.
     pub(super) const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number.
+    /// Returns the next number.
     pub(super) const fn next(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -18,12 +18,12 @@ impl Random {
         self.0
     }
 
-    /// The next number below `bound`.
+    /// Returns a number below `bound`.
     pub(super) const fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
 
-    /// Puts the items in an order of which each is about as likely.
+    /// Shuffles the items (Fisher-Yates).
     pub(super) fn shuffle<T>(&mut self, items: &mut [T]) {
         for (bound, last) in (2..).zip(1..items.len()) {
             let other = usize::try_from(self.below(bound)).expect("below a length");
@@ -31,7 +31,7 @@ impl Random {
         }
     }
 
-    /// Bytes that no codec shortens.
+    /// Fills a buffer with incompressible bytes.
     pub(super) fn fill(&mut self, bytes: &mut [u8]) {
         for byte in bytes {
             *byte = self.next().to_be_bytes()[0];

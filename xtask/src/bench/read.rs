@@ -1,4 +1,4 @@
-//! From an offset to a slice of the log, against one `pread` of a batch header.
+//! Resolving an offset to a log slice. Baseline: one `pread` of a batch header.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,32 +11,32 @@ use anyhow::{Context, Result, ensure};
 
 use super::Run;
 use super::batches::{Batches, RECORDS};
-use super::crew::Crew;
 use super::io_count::IoCount;
 use super::log_dir::LogDir;
-use super::pair::{Bar, Bench, Outcome};
+use super::pair::{Bench, Outcome, Target};
 use super::random::Random;
+use super::workers::Workers;
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
     ("read-offset-to-slice", one_thread),
     ("read-offset-small-batches", small_batches),
     ("read-2-threads-scaling", two_threads),
 ];
 
-/// Bytes of the log: four segments, an index entry for each batch of 16 KiB.
+/// Log size: four segments, with one index entry per 16 KiB batch.
 const LOG_BYTES: u64 = 256 << 20;
 
 const SEGMENT_BYTES: u32 = 64 << 20;
 
-/// Reads of a thread in a slice.
+/// Reads per slice.
 const COUNT: usize = 1_000;
 
-/// Reads of each of two threads in a slice.
+/// Reads per thread per slice in the two-thread benchmark.
 const COUNT_OF_TWO: usize = 4_000;
 
-/// So many of ours take the time of one bare read. Each slice wakes its threads and fills the
-/// caches of their processors anew: what that takes must be the same share of both sides.
+/// Alluvium reads that take as long as one baseline read. Slices must be equally long on both
+/// sides, so that thread wakeup and cache warmup weigh the same.
 const OURS_TO_ONE: usize = 6;
 
 fn one_thread(bench: &Bench, name: &'static str) -> Result<Outcome> {
@@ -44,50 +44,50 @@ fn one_thread(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let outcome = bench.pair(
         name,
         (f64::from(u32::try_from(COUNT)?) / 1e6, "M/s"),
-        Bar(1.0 / 1.6),
+        Target(1.0 / 1.6),
         filled.reader(COUNT, 3),
-        filled.bare_reader(COUNT, 5),
+        filled.baseline_reader(COUNT, 5),
     )?;
-    Ok(outcome.at_most("preads a read", preads(RECORDS)?, 1.0))
+    Ok(outcome.at_most(("preads a read", "preads per read"), preads(RECORDS)?, 1.0))
 }
 
-/// Not in the bar: batches of one record, of which an index entry has some twenty behind it.
+/// Uses single-record batches, about twenty per index entry. Has no speed target.
 fn small_batches(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let filled = Filled::make(Io::new(), LOG_BYTES / 4, 1)?;
     let outcome = bench.pair(
         name,
         (f64::from(u32::try_from(COUNT)?) / 1e6, "M/s"),
-        Bar::NONE,
+        Target::NONE,
         filled.reader(COUNT, 3),
-        filled.bare_reader(COUNT, 5),
+        filled.baseline_reader(COUNT, 5),
     )?;
-    Ok(outcome.at_most("preads a read", preads(1)?, 1.0))
+    Ok(outcome.at_most(("preads a read", "preads per read"), preads(1)?, 1.0))
 }
 
 fn two_threads(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let filled = Filled::make(Io::new(), LOG_BYTES, RECORDS)?;
     let count = OURS_TO_ONE * COUNT_OF_TWO;
-    let mut ours = Crew::start_apart(vec![filled.reader(2 * count, 3)])?;
+    let mut ours = Workers::start_pinned(vec![filled.reader(2 * count, 3)])?;
     let ours_two = [7, 9].map(|seed| filled.reader(count, seed));
-    let mut ours_two = Crew::start_apart(ours_two.into_iter().collect())?;
-    let mut bare = Crew::start_apart(vec![filled.bare_reader(2 * COUNT_OF_TWO, 3)])?;
-    let bare_two = [7, 9].map(|seed| filled.bare_reader(COUNT_OF_TWO, seed));
-    let mut bare_two = Crew::start_apart(bare_two.into_iter().collect())?;
+    let mut ours_two = Workers::start_pinned(ours_two.into_iter().collect())?;
+    let mut bare = Workers::start_pinned(vec![filled.baseline_reader(2 * COUNT_OF_TWO, 3)])?;
+    let bare_two = [7, 9].map(|seed| filled.baseline_reader(COUNT_OF_TWO, seed));
+    let mut bare_two = Workers::start_pinned(bare_two.into_iter().collect())?;
     bench.scaling(
         name,
         ([2 * count, 2 * COUNT_OF_TWO].map(millions), "M/s"),
-        Bar(0.9),
+        Target(0.9),
         [&mut ours, &mut ours_two],
         [&mut bare, &mut bare_two],
     )
 }
 
-#[expect(clippy::cast_precision_loss, reason = "some thousands")]
+#[expect(clippy::cast_precision_loss, reason = "the count is small")]
 fn millions(count: usize) -> f64 {
     count as f64 / 1e6
 }
 
-/// How many `pread`s a read makes, counted at each call.
+/// Returns the mean number of `pread` calls per read.
 fn preads(records: usize) -> Result<f64> {
     let (count, io) = IoCount::watched();
     let filled = Filled::make(io, LOG_BYTES / 8, records)?;
@@ -99,7 +99,7 @@ fn preads(records: usize) -> Result<f64> {
     Ok(f64::from(reads) / f64::from(u32::try_from(COUNT)?))
 }
 
-/// A log to read from, and where its batches are for the bare reads.
+/// A populated log, with its batch positions for the baseline.
 struct Filled {
     log: Log,
     batches: Arc<Vec<(Arc<File>, u64)>>,
@@ -118,7 +118,7 @@ impl Filled {
                 batch[..8].fill(0);
                 let request = LeaderRequest::new(LeaderEpoch::new(0));
                 let appended = log.append_as_leader(batch, request)?;
-                places.push(appended.first_offset.context("a batch was appended")?);
+                places.push(appended.first_offset.context("the append returned no offset")?);
             }
         }
         let batches = places.into_iter().map(|first| place(&log, first)).collect::<Result<_>>()?;
@@ -133,16 +133,20 @@ impl Filled {
             for _ in 0..count {
                 let offset = Offset::new(i64::try_from(random.below(end))?);
                 let found = log.read(offset, 1 << 20, Isolation::LogEnd, true)?;
-                let slice = found.slice.context("every offset is there")?;
-                ensure!(slice.base_offset() <= offset, "{offset} is not in what it found");
+                let slice = found.slice.context("the read returned no data")?;
+                ensure!(slice.base_offset() <= offset, "{offset} is before the returned slice");
                 sum += u64::from(slice.position().get());
             }
             Ok(sum)
         }
     }
 
-    /// One `pread` of the header of some batch.
-    fn bare_reader(&self, count: usize, seed: u64) -> impl FnMut() -> Result<u64> + Send + use<> {
+    /// Returns a reader that issues one `pread` per random batch header.
+    fn baseline_reader(
+        &self,
+        count: usize,
+        seed: u64,
+    ) -> impl FnMut() -> Result<u64> + Send + use<> {
         let (batches, mut random) = (Arc::clone(&self.batches), Random::new(seed));
         move || {
             let mut sum = 0;
@@ -159,6 +163,6 @@ impl Filled {
 
 fn place(log: &Log, first: Offset) -> Result<(Arc<File>, u64)> {
     let found = log.read(first, 1, Isolation::LogEnd, true)?;
-    let slice = found.slice.context("every offset is there")?;
+    let slice = found.slice.context("the read returned no data")?;
     Ok((Arc::clone(slice.file()), slice.position().get().into()))
 }

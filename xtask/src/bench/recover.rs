@@ -1,5 +1,4 @@
-//! A start after a crash, against reading the log in pieces of 256 KiB with a CRC over each piece,
-//! by as many threads.
+//! Crash recovery. Baseline: reading and checksumming 256 KiB chunks on as many threads.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,11 +11,11 @@ use anyhow::{Context, Result, ensure};
 
 use super::Run;
 use super::batches::{Batches, RECORDS};
-use super::crc_pass::{Crc, LOG, PIECE, damage, read_range, sum};
+use super::crc_pass::{CHUNK_BYTES, Crc, LOG, corrupt, read_range, sum};
 use super::log_dir::LogDir;
-use super::pair::{Bar, Bench, Outcome};
+use super::pair::{Bench, Outcome, Target};
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
     ("recover-1GiB-1-thread", one_thread),
     ("recover-1GiB-2-threads", two_threads),
@@ -24,7 +23,7 @@ pub(super) const BENCHES: &[(&str, Run)] = &[
     ("recover-1GiB-2-threads-crate", two_threads_crate),
 ];
 
-/// Bytes of the one segment: just below its limit of a gigabyte.
+/// Log size, just under the 1 GiB segment limit.
 const LOG_BYTES: u64 = (1 << 30) - (32 << 20);
 
 fn one_thread(bench: &Bench, name: &'static str) -> Result<Outcome> {
@@ -46,16 +45,16 @@ fn two_threads_crate(bench: &Bench, name: &'static str) -> Result<Outcome> {
 fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Outcome> {
     let dir = LogDir::new("recover")?;
     let (path, end) = fill(&dir, "ours-0", LOG_BYTES)?;
-    prove(&dir, threads)?;
+    check_validation(&dir, threads)?;
     let log = path.join(LOG);
-    let bytes = fs::metadata(&log).context("cannot look at the log")?.len();
-    #[expect(clippy::cast_precision_loss, reason = "a gigabyte")]
+    let bytes = fs::metadata(&log).context("cannot stat the log")?.len();
+    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
     let mib = bytes as f64 / f64::from(1 << 20);
-    let bar = if threads == 1 { Bar(0.8) } else { Bar(0.9) };
+    let target = if threads == 1 { Target(0.8) } else { Target(0.9) };
     bench.fewer(16).pair(
         name,
         (mib, "MiB/s"),
-        bar,
+        target,
         || {
             let recovered = recover(&dir, &path, threads)?;
             ensure!(recovered == end, "the log ends at {recovered}, not at {end}");
@@ -65,7 +64,7 @@ fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Ou
     )
 }
 
-/// A log that nobody closed. Returns its folder and its end.
+/// Writes a log without closing it, and returns its directory and end offset.
 fn fill(dir: &LogDir, partition: &str, bytes: u64) -> Result<(PathBuf, u64)> {
     let config = LogConfig::builder().segment_bytes(1 << 30).build()?;
     let log = dir.log(partition, dir.options().config(config))?;
@@ -80,13 +79,13 @@ fn fill(dir: &LogDir, partition: &str, bytes: u64) -> Result<(PathBuf, u64)> {
     Ok((dir.path().join(partition), log.log_end_offset().get().unsigned_abs()))
 }
 
-/// One flipped bit in the middle cuts the log there.
-fn prove(dir: &LogDir, threads: usize) -> Result<()> {
+/// Checks that validation is active: recovery must truncate at a flipped bit.
+fn check_validation(dir: &LogDir, threads: usize) -> Result<()> {
     let (path, end) = fill(dir, "proof-0", 16 << 20)?;
     let log = path.join(LOG);
-    damage(&log)?;
+    corrupt(&log)?;
     let recovered = recover(dir, &path, threads)?;
-    ensure!(recovered > 0 && recovered < end, "a flipped bit is not found: no check ran");
+    ensure!(recovered > 0 && recovered < end, "recovery missed a flipped bit");
     Ok(())
 }
 
@@ -98,8 +97,8 @@ fn recover(dir: &LogDir, path: &Path, threads: usize) -> Result<u64> {
 
 fn read(log: &Path, bytes: u64, threads: usize, crc: Crc) -> Result<u64> {
     let file = File::open(log).context("cannot open the log")?;
-    let pieces = bytes.div_ceil(PIECE as u64).div_ceil(threads as u64);
-    let share = pieces * PIECE as u64;
+    let chunks = bytes.div_ceil(CHUNK_BYTES as u64).div_ceil(threads as u64);
+    let share = chunks * CHUNK_BYTES as u64;
     thread::scope(|scope| {
         let read = |thread: u64| {
             let (start, end) = (thread * share, ((thread + 1) * share).min(bytes));

@@ -1,5 +1,5 @@
-//! The slowest appends while a log rolls, beside a bare twin that makes a new file as often and
-//! syncs the old one in the background.
+//! Append tail latency across segment rolls. The baseline creates a file at the same rate and
+//! fsyncs the previous one in the background.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -15,9 +15,9 @@ use anyhow::{Context, Result, ensure};
 use super::Run;
 use super::batches::{Batches, RECORDS};
 use super::log_dir::LogDir;
-use super::pair::{Bar, Bench, Outcome, Slice};
+use super::pair::{Bench, Outcome, Slice, Target};
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[("append-across-1000-rolls", run)];
 
 const ROLLS: usize = 1_000;
@@ -25,7 +25,7 @@ const ROLLS: usize = 1_000;
 /// Appends between two rolls: a segment of 64 KiB.
 const APPENDS: usize = 4;
 
-/// Rolls after which a side starts anew: so many files stay at once.
+/// Rolls after which a side starts over, to bound the number of files.
 const FILES: usize = 250;
 
 fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
@@ -40,36 +40,39 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
         logs: 0,
         latencies: Vec::new(),
     };
-    let mut twin = Twin {
-        dir: dir.path().join("twin"),
+    let mut baseline = Baseline {
+        dir: dir.path().join("baseline"),
         batches: batches.copies(),
         syncing: None,
         files: 0,
         latencies: Vec::new(),
     };
     let work = f64::from(u32::try_from(APPENDS)?);
-    let bench = bench.of_rounds(ROLLS);
-    let outcome = bench.sides(name, (work, "/s"), Bar::NONE, &mut ours, &mut twin)?;
-    let (ours, twin) = (&mut ours.latencies, &mut twin.latencies);
+    let bench = bench.with_min_rounds(ROLLS);
+    let outcome = bench.sides(name, (work, "/s"), Target::NONE, &mut ours, &mut baseline)?;
+    let (ours, baseline) = (&mut ours.latencies, &mut baseline.latencies);
     let rolling = |all: &[f64]| all.iter().copied().step_by(APPENDS).collect::<Vec<f64>>();
-    let (mut our_rolls, mut twin_rolls) = (rolling(ours), rolling(twin));
+    let (mut our_rolls, mut baseline_rolls) = (rolling(ours), rolling(baseline));
     Ok(outcome
-        .count("us: our append, median", at(ours, 0.5))
-        .count("us: our append that rolls, median", at(&mut our_rolls, 0.5))
-        .count("us: our append, 99 of 100", at(ours, 0.99))
-        .count("us: our append, slowest", at(ours, 1.0))
-        .count("us: the twin's append, median", at(twin, 0.5))
-        .count("us: the twin's append that makes a file, median", at(&mut twin_rolls, 0.5))
-        .count("us: the twin's append, 99 of 100", at(twin, 0.99))
-        .count("us: the twin's append, slowest", at(twin, 1.0)))
+        .count(("us: our append, median", "us p50"), at(ours, 0.5))
+        .count(("us: our append that rolls, median", "us p50 with roll"), at(&mut our_rolls, 0.5))
+        .count(("us: our append, 99 of 100", "us p99"), at(ours, 0.99))
+        .count(("us: our append, slowest", "us max"), at(ours, 1.0))
+        .count(("us: the twin's append, median", "us baseline p50"), at(baseline, 0.5))
+        .count(
+            ("us: the twin's append that makes a file, median", "us baseline p50 with roll"),
+            at(&mut baseline_rolls, 0.5),
+        )
+        .count(("us: the twin's append, 99 of 100", "us baseline p99"), at(baseline, 0.99))
+        .count(("us: the twin's append, slowest", "us baseline max"), at(baseline, 1.0)))
 }
 
-/// The latency in microseconds that this share of the appends does not pass.
+/// Returns a latency quantile in microseconds.
 #[expect(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "an index of some thousands"
+    reason = "the index is small and non-negative"
 )]
 fn at(latencies: &mut [f64], share: f64) -> f64 {
     latencies.sort_by(f64::total_cmp);
@@ -99,7 +102,7 @@ impl Slice for Ours<'_> {
                 log.close()?;
             }
             let options = self.dir.options().config(self.config.clone());
-            // Work in the background may still hold the old one: the new one has its own folder.
+            // Use a new directory, because background work may still hold the old log.
             self.logs += 1;
             self.log = Some(self.dir.log(&format!("ours-{}", self.logs), options)?);
         }
@@ -110,7 +113,7 @@ impl Slice for Ours<'_> {
     }
 
     fn run(&mut self) -> Result<u64> {
-        let log = self.log.as_ref().context("prepared")?;
+        let log = self.log.as_ref().context("slice not prepared")?;
         for batch in &mut self.batches {
             let start = Instant::now();
             log.append_as_leader(batch, LeaderRequest::new(LeaderEpoch::new(0)))?;
@@ -120,8 +123,8 @@ impl Slice for Ours<'_> {
     }
 }
 
-/// A new file and four writes; a thread syncs the file before.
-struct Twin {
+/// Creates a file and writes four batches while a thread fsyncs the previous file.
+struct Baseline {
     dir: PathBuf,
     batches: Vec<Vec<u8>>,
     syncing: Option<(Sender<File>, JoinHandle<std::io::Result<()>>)>,
@@ -129,7 +132,7 @@ struct Twin {
     latencies: Vec<f64>,
 }
 
-impl Slice for Twin {
+impl Slice for Baseline {
     fn prepare(&mut self) -> Result<()> {
         if self.files.is_multiple_of(FILES) {
             if let Some((sender, thread)) = self.syncing.take() {
@@ -146,7 +149,7 @@ impl Slice for Twin {
     }
 
     fn run(&mut self) -> Result<u64> {
-        let (sender, _) = self.syncing.as_ref().context("prepared")?;
+        let (sender, _) = self.syncing.as_ref().context("slice not prepared")?;
         let mut start = Instant::now();
         let file = File::create_new(self.dir.join(format!("{:020}.log", self.files)))?;
         let mut at = 0;
@@ -157,7 +160,7 @@ impl Slice for Twin {
             self.latencies.push((end - start).as_secs_f64());
             start = end;
         }
-        sender.send(file).ok().context("the syncing thread is gone")?;
+        sender.send(file).ok().context("the syncing thread has exited")?;
         Ok(at)
     }
 }

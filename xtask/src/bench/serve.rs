@@ -1,8 +1,8 @@
-//! Fetches of 1 MiB sent by `SocketSender`, against a bare loop of `sendfile` over the same file
-//! and socket: a blocking one, and one of tokio. The same for processor time; beside it other ways.
+//! Sending 1 MiB fetches with `SocketSender`, blocking and on tokio, by wall-clock and CPU time.
+//! Baseline: a `sendfile` loop on the same file and socket.
 //!
-//! The client throws away what comes (`MSG_TRUNC`), so that the sender is what is measured. A
-//! slice of work ends when the client has said that all of it came.
+//! The client discards the data with `MSG_TRUNC`, so the sender is the bottleneck. A slice ends
+//! when the client acknowledges all of its bytes.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -23,9 +23,9 @@ use tokio::io::Interest;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Run;
-use super::pair::{Bar, Bench, Outcome, Slice};
+use super::pair::{Bench, Outcome, Slice, Target};
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
     ("serve-1MiB", blocking),
     ("serve-1MiB-cpu", blocking_processor),
@@ -43,72 +43,72 @@ const MIB: u64 = 1 << 20;
 /// Bytes of one fetch.
 const FETCH_BYTES: u64 = MIB;
 
-/// What stands before them in a response.
+/// The response header that precedes the data.
 const HEADER: [u8; 64] = [7; 64];
 
-/// Fetches a slice of work.
+/// Fetches per slice.
 const FETCHES: u64 = 8;
 
-/// Bytes of the file that is served again and again.
+/// Size of the file that is served repeatedly.
 const FILE_BYTES: u64 = 64 * MIB;
 
-/// The bar: the time of the bare loop as a share of ours.
-const WALL: Bar = Bar(0.95);
+/// The wall-clock target.
+const WALL: Target = Target(0.95);
 
-/// The bar of processor time: ours at most 1.05 of the bare loop's.
-const PROCESSOR: Bar = Bar(1.0 / 1.05);
+/// The CPU time target: at most 1.05 times the baseline.
+const PROCESSOR: Target = Target(1.0 / 1.05);
 
-/// Shown beside, without a bar.
-const BESIDE: Bar = Bar(0.0);
+/// No target.
+const NO_TARGET: Target = Target(0.0);
 
-/// Blocking code, by time.
+/// Measures the blocking sender's wall-clock time.
 fn blocking(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    measure(bench, name, WALL, sender_way, bare_way)
+    measure(bench, name, WALL, blocking_sender, blocking_baseline)
 }
 
-/// Blocking code, by processor time.
+/// Measures the blocking sender's CPU time.
 fn blocking_processor(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    measure(bench, name, PROCESSOR, sender_way, bare_way)
+    measure(bench, name, PROCESSOR, blocking_sender, blocking_baseline)
 }
 
-/// From tokio, by time.
+/// Measures the async sender's wall-clock time.
 fn tokio(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    measure(bench, name, WALL, tokio_way, bare_tokio_way)
+    measure(bench, name, WALL, async_sender, async_baseline)
 }
 
-/// From tokio, by processor time.
+/// Measures the async sender's CPU time.
 fn tokio_processor(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    measure(bench, name, PROCESSOR, tokio_way, bare_tokio_way)
+    measure(bench, name, PROCESSOR, async_sender, async_baseline)
 }
 
-/// From tokio, against blocking code.
+/// Compares the async sender with the blocking baseline.
 fn tokio_or_blocking(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    measure(bench, name, BESIDE, tokio_way, bare_way)
+    measure(bench, name, NO_TARGET, async_sender, blocking_baseline)
 }
 
-/// A header that leaves at once, then `sendfile`.
+/// Sends the header without `MSG_MORE`, then calls `sendfile`.
 fn pushed(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let way = |wire: Rc<Wire>| -> Result<Way> {
+    let strategy = |wire: Rc<Wire>| -> Result<SendFn> {
         Ok(Box::new(move |at| bare(&wire, at, SendFlags::empty())))
     };
-    measure(bench, name, BESIDE, way, bare_way)
+    measure(bench, name, NO_TARGET, strategy, blocking_baseline)
 }
 
-/// Cork, header, `sendfile`, no cork.
+/// Sets `TCP_CORK` around the header and `sendfile`.
 fn corked(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let way = |wire: Rc<Wire>| -> Result<Way> {
+    let strategy = |wire: Rc<Wire>| -> Result<SendFn> {
         Ok(Box::new(move |at| {
             set_tcp_cork(&wire.socket, true)?;
             bare(&wire, at, SendFlags::empty())?;
             Ok(set_tcp_cork(&wire.socket, false)?)
         }))
     };
-    measure(bench, name, BESIDE, way, bare_way)
+    measure(bench, name, NO_TARGET, strategy, blocking_baseline)
 }
 
-/// `pread` into a buffer, then a write.
+/// Copies through a buffer with `pread` and `write`.
 fn copied(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let way = |wire: Rc<Wire>| -> Result<Way> {
+    let strategy = |wire: Rc<Wire>| -> Result<SendFn> {
         let mut buffer = vec![0; 128 * 1024];
         Ok(Box::new(move |at| {
             send(&wire.socket, &HEADER, SendFlags::MORE)?;
@@ -121,14 +121,14 @@ fn copied(bench: &Bench, name: &'static str) -> Result<Outcome> {
             Ok(())
         }))
     };
-    measure(bench, name, BESIDE, way, bare_way)
+    measure(bench, name, NO_TARGET, strategy, blocking_baseline)
 }
 
-/// Sends the fetch at a byte of the file.
-type Way = Box<dyn FnMut(u64) -> Result<()>>;
+/// Sends the fetch that starts at a file position.
+type SendFn = Box<dyn FnMut(u64) -> Result<()>>;
 
-#[expect(clippy::unnecessary_wraps, reason = "one of several ways, of which others may fail")]
-fn sender_way(wire: Rc<Wire>) -> Result<Way> {
+#[expect(clippy::unnecessary_wraps, reason = "shares a signature with fallible strategies")]
+fn blocking_sender(wire: Rc<Wire>) -> Result<SendFn> {
     let mut sender = SocketSender::new();
     Ok(Box::new(move |at| {
         sender.send(&wire.socket, &mut response(&wire, at))?;
@@ -137,8 +137,8 @@ fn sender_way(wire: Rc<Wire>) -> Result<Way> {
     }))
 }
 
-fn tokio_way(wire: Rc<Wire>) -> Result<Way> {
-    let (runtime, socket) = watched(&wire)?;
+fn async_sender(wire: Rc<Wire>) -> Result<SendFn> {
+    let (runtime, socket) = register(&wire)?;
     let mut sender = SocketSender::new();
     Ok(Box::new(move |at| {
         wire.socket.set_nonblocking(true)?;
@@ -148,9 +148,9 @@ fn tokio_way(wire: Rc<Wire>) -> Result<Way> {
     }))
 }
 
-/// The twin from tokio: waits until the socket takes bytes, and looks at nothing else.
-fn bare_tokio_way(wire: Rc<Wire>) -> Result<Way> {
-    let (runtime, socket) = watched(&wire)?;
+/// The async baseline: waits for writability, then calls `sendfile`.
+fn async_baseline(wire: Rc<Wire>) -> Result<SendFn> {
+    let (runtime, socket) = register(&wire)?;
     Ok(Box::new(move |at| {
         wire.socket.set_nonblocking(true)?;
         runtime.block_on(bare_async(&socket, &wire.file, at))?;
@@ -159,18 +159,18 @@ fn bare_tokio_way(wire: Rc<Wire>) -> Result<Way> {
 }
 
 async fn bare_async(socket: &tokio::net::TcpStream, file: &File, at: u64) -> Result<()> {
-    tried(socket, || Ok(send(socket, &HEADER, SendFlags::MORE)?)).await?;
+    when_writable(socket, || Ok(send(socket, &HEADER, SendFlags::MORE)?)).await?;
     let mut position = at;
     while position < at + FETCH_BYTES {
         let left = usize::try_from(at + FETCH_BYTES - position)?;
         let call = || Ok(sendfile(socket, file, Some(&mut position), left)?);
-        ensure!(tried(socket, call).await? > 0, "short file");
+        ensure!(when_writable(socket, call).await? > 0, "short file");
     }
     Ok(())
 }
 
-/// Makes a call until the socket takes something.
-async fn tried(
+/// Retries a call until it does not return `WouldBlock`.
+async fn when_writable(
     socket: &tokio::net::TcpStream,
     mut call: impl FnMut() -> io::Result<usize>,
 ) -> io::Result<usize> {
@@ -183,8 +183,8 @@ async fn tried(
     }
 }
 
-/// The socket once more, watched by a runtime of one thread.
-fn watched(wire: &Wire) -> Result<(Runtime, tokio::net::TcpStream)> {
+/// Clones the socket and registers it with a single-threaded runtime.
+fn register(wire: &Wire) -> Result<(Runtime, tokio::net::TcpStream)> {
     let runtime = Builder::new_current_thread().enable_io().build()?;
     let socket = wire.socket.try_clone()?;
     socket.set_nonblocking(true)?;
@@ -200,9 +200,9 @@ fn response(wire: &Wire, at: u64) -> Response {
     Response::new().bytes(HEADER).slice(slice)
 }
 
-/// The twin: what somebody writes who needs nothing else.
-#[expect(clippy::unnecessary_wraps, reason = "one of several ways, of which others may fail")]
-fn bare_way(wire: Rc<Wire>) -> Result<Way> {
+/// The blocking baseline: a minimal `sendfile` loop.
+#[expect(clippy::unnecessary_wraps, reason = "shares a signature with fallible strategies")]
+fn blocking_baseline(wire: Rc<Wire>) -> Result<SendFn> {
     Ok(Box::new(move |at| bare(&wire, at, SendFlags::MORE)))
 }
 
@@ -219,21 +219,21 @@ fn bare(wire: &Wire, at: u64, flags: SendFlags) -> Result<()> {
 fn measure(
     bench: &Bench,
     name: &'static str,
-    bar: Bar,
-    ours: impl FnOnce(Rc<Wire>) -> Result<Way>,
-    twin: impl FnOnce(Rc<Wire>) -> Result<Way>,
+    target: Target,
+    ours: impl FnOnce(Rc<Wire>) -> Result<SendFn>,
+    baseline: impl FnOnce(Rc<Wire>) -> Result<SendFn>,
 ) -> Result<Outcome> {
     let wire = Rc::new(Wire::new()?);
     let by_processor = name.ends_with("-cpu");
     let side = |send| Side { wire: Rc::clone(&wire), send, by_processor, next: 0 };
     let mut ours = side(ours(Rc::clone(&wire))?);
-    let mut twin = side(twin(Rc::clone(&wire))?);
-    #[expect(clippy::cast_precision_loss, reason = "a few megabytes")]
+    let mut baseline = side(baseline(Rc::clone(&wire))?);
+    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
     let mib = (FETCHES * FETCH_BYTES / MIB) as f64;
-    bench.sides(name, (mib, "MiB/s"), bar, &mut ours, &mut twin)
+    bench.sides(name, (mib, "MiB/s"), target, &mut ours, &mut baseline)
 }
 
-/// A file in memory and a connection to a client that takes whatever comes.
+/// A cached file and a connection to a client that discards its input.
 struct Wire {
     file: Arc<File>,
     socket: TcpStream,
@@ -250,13 +250,13 @@ impl Wire {
         let client = TcpStream::connect(listener.local_addr()?)?;
         let (socket, _) = listener.accept()?;
         // Ends when the socket is closed.
-        let _client = thread::spawn(move || take_all(&client));
+        let _client = thread::spawn(move || discard_all(&client));
         Ok(Self { file: Arc::new(file), socket })
     }
 }
 
-/// Takes slices of work, and says after each that it came.
-fn take_all(mut client: &TcpStream) -> Result<()> {
+/// Discards incoming data and acknowledges each slice.
+fn discard_all(mut client: &TcpStream) -> Result<()> {
     let mut buffer = vec![0; usize::try_from(MIB)?];
     let all = FETCHES * (FETCH_BYTES + u64::try_from(HEADER.len())?);
     loop {
@@ -264,17 +264,17 @@ fn take_all(mut client: &TcpStream) -> Result<()> {
         while left > 0 {
             let len = usize::try_from(left.min(MIB))?;
             let (_, taken) = recv(client, &mut buffer[..len], RecvFlags::TRUNC)?;
-            ensure!(taken > 0, "the sender has gone");
+            ensure!(taken > 0, "the sender disconnected");
             left -= u64::try_from(taken)?;
         }
         client.write_all(&[1])?;
     }
 }
 
-/// One way to send, and its clock.
+/// A send strategy and the clock that measures it.
 struct Side {
     wire: Rc<Wire>,
-    send: Way,
+    send: SendFn,
     by_processor: bool,
     next: u64,
 }
@@ -302,7 +302,7 @@ impl Slice for Side {
     }
 }
 
-/// What this thread has used of a processor.
+/// Returns this thread's CPU time.
 fn processor_seconds() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     #[expect(clippy::cast_precision_loss, reason = "some minutes in nanoseconds")]

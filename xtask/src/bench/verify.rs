@@ -1,6 +1,5 @@
-//! `verify` over a gigabyte of uncompressed batches, against reading the logs in pieces of 256 KiB
-//! with a CRC over each piece, by as many threads. The CRC is ours in one pair of benches, and the
-//! `crc32c` crate's, which takes twice as long, in the other: both stand for a bare pass.
+//! `verify` on 1 GiB of uncompressed batches. Baseline: reading and checksumming 256 KiB chunks on
+//! as many threads, with Alluvium's CRC or with the `crc32c` crate's, which is half as fast.
 
 use std::fs::File;
 use std::num::NonZeroUsize;
@@ -13,11 +12,11 @@ use anyhow::{Context, Result, ensure};
 
 use super::Run;
 use super::batches::{Batches, RECORDS};
-use super::crc_pass::{Crc, LOG, damage, read_range, sum};
+use super::crc_pass::{Crc, LOG, corrupt, read_range, sum};
 use super::log_dir::LogDir;
-use super::pair::{Bar, Bench, Outcome, must_refuse};
+use super::pair::{Bench, Outcome, Target, ensure_rejected};
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
     ("verify-1GiB-1-thread", one_thread),
     ("verify-1GiB-2-threads", two_threads),
@@ -25,14 +24,14 @@ pub(super) const BENCHES: &[(&str, Run)] = &[
     ("verify-1GiB-2-threads-crate", two_threads_crate),
 ];
 
-/// Partitions of one segment each: with [`BATCHES`], a gigabyte.
+/// Single-segment partitions, 1 GiB in total.
 const PARTITIONS: usize = 64;
 
-/// Batches of 16 KiB in each.
+/// 16 KiB batches per partition.
 const BATCHES: usize = 1_024;
 
-/// Partitions that each thread gets in a slice: 64 MiB, so that starting threads does not count.
-const A_THREAD: usize = 4;
+/// Partitions per thread per slice. 64 MiB amortizes thread creation.
+const PARTITIONS_PER_THREAD: usize = 4;
 
 /// One thread on both sides, our CRC.
 fn one_thread(bench: &Bench, name: &'static str) -> Result<Outcome> {
@@ -44,12 +43,12 @@ fn two_threads(bench: &Bench, name: &'static str) -> Result<Outcome> {
     run(bench, name, 2, alluvium_record_format::crc32c)
 }
 
-/// One thread on both sides, the CRC of the `crc32c` crate in the twin.
+/// One thread on both sides, with the `crc32c` crate in the baseline.
 fn one_thread_crate(bench: &Bench, name: &'static str) -> Result<Outcome> {
     run(bench, name, 1, crc32c::crc32c)
 }
 
-/// Two threads on both sides, the CRC of the `crc32c` crate in the twin.
+/// Two threads on both sides, with the `crc32c` crate in the baseline.
 fn two_threads_crate(bench: &Bench, name: &'static str) -> Result<Outcome> {
     run(bench, name, 2, crc32c::crc32c)
 }
@@ -60,17 +59,17 @@ fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Ou
     let partitions: Vec<PathBuf> = (0..PARTITIONS)
         .map(|number| fill(&dir, &format!("part-{number}"), &batches))
         .collect::<Result<_>>()?;
-    prove(&dir, &batches)?;
-    #[expect(clippy::cast_precision_loss, reason = "some megabytes")]
-    let mib = (batches.bytes.len() * A_THREAD * threads) as f64 / f64::from(1 << 20);
-    let groups: Vec<&[PathBuf]> = partitions.chunks(A_THREAD * threads).collect();
-    let (mut ours, mut twins) = (groups.iter().cycle(), groups.iter().cycle());
+    check_validation(&dir, &batches)?;
+    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
+    let mib = (batches.bytes.len() * PARTITIONS_PER_THREAD * threads) as f64 / f64::from(1 << 20);
+    let groups: Vec<&[PathBuf]> = partitions.chunks(PARTITIONS_PER_THREAD * threads).collect();
+    let (mut ours, mut baselines) = (groups.iter().cycle(), groups.iter().cycle());
     bench.pair(
         name,
         (mib, "MiB/s"),
-        Bar(0.75),
+        Target(0.75),
         || check(ours.next().context("cycles")?, threads),
-        || read(twins.next().context("cycles")?, threads, crc),
+        || read(baselines.next().context("cycles")?, threads, crc),
     )
 }
 
@@ -84,15 +83,15 @@ fn fill(dir: &LogDir, partition: &str, batches: &Batches) -> Result<PathBuf> {
     Ok(dir.path().join(partition))
 }
 
-/// One flipped bit among the records is found.
-fn prove(dir: &LogDir, batches: &Batches) -> Result<()> {
+/// Checks that validation is active: a flipped bit must be reported.
+fn check_validation(dir: &LogDir, batches: &Batches) -> Result<()> {
     let partition = fill(dir, "proof-0", batches)?;
-    damage(&partition.join(LOG))?;
-    must_refuse("verify", &check(&[partition], 1))
+    corrupt(&partition.join(LOG))?;
+    ensure_rejected("verify", &check(&[partition], 1))
 }
 
 fn check(partitions: &[PathBuf], threads: usize) -> Result<u64> {
-    let jobs = NonZeroUsize::new(threads).context("there are threads")?;
+    let jobs = NonZeroUsize::new(threads).context("thread count is 0")?;
     let summary = verify(partitions, jobs);
     ensure!(summary.damage == 0 && summary.failures == 0, "verify finds {summary:?}");
     ensure!(summary.batches == (BATCHES * partitions.len()) as u64, "verify saw {summary:?}");
@@ -110,6 +109,6 @@ fn read(partitions: &[PathBuf], threads: usize, crc: Crc) -> Result<u64> {
 
 fn read_one(partition: &Path, crc: Crc) -> Result<u64> {
     let file = File::open(partition.join(LOG)).context("cannot open a log")?;
-    let bytes = file.metadata().context("cannot look at a log")?.len();
+    let bytes = file.metadata().context("cannot stat a log")?.len();
     read_range(&file, 0, bytes, crc)
 }

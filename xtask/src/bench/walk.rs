@@ -1,32 +1,32 @@
-//! Walking the headers of 16 KiB batches with their CRC, against the CRC alone.
+//! Parsing and checksumming 16 KiB batches. Baseline: the CRC alone.
 
 use alluvium_record_format::{Batch, Position};
 use anyhow::Result;
 
 use super::Run;
 use super::batches::{Batches, RECORDS};
-use super::pair::{Bar, Bench, Outcome, must_refuse};
+use super::pair::{Bench, Outcome, Target, ensure_rejected};
 
-/// What is measured here.
+/// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[("walk-16KiB-batches", run)];
 
-/// Batches in the buffer: 4 MiB, more than the inner caches hold.
+/// Batches in the buffer (4 MiB, larger than the L2 cache).
 const COUNT: usize = 256;
 
-/// The bare twin is one call of the `crc32c` crate over the same bytes.
+/// The baseline is one call to the `crc32c` crate on the same bytes.
 fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let mut batches = Batches::build(COUNT, RECORDS)?;
     let middle = batches.bytes.len() / 2 + 1_000; // among the records of a batch
     batches.bytes[middle] ^= 1;
-    must_refuse("the walk", &walk(&batches.bytes))?;
+    ensure_rejected("the walk", &walk(&batches.bytes))?;
     batches.bytes[middle] ^= 1;
     let bytes = &batches.bytes;
-    #[expect(clippy::cast_precision_loss, reason = "a few megabytes")]
+    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
     let mib = bytes.len() as f64 / f64::from(1 << 20);
     bench.pair(
         name,
         (mib, "MiB/s"),
-        Bar(0.8),
+        Target(0.8),
         || walk(bytes),
         || Ok(u64::from(crc32c::crc32c(bytes))),
     )

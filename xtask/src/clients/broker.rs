@@ -1,4 +1,4 @@
-//! The example broker as a process of its own.
+//! The example broker as a child process.
 
 use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
@@ -12,8 +12,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::workspace;
 
-/// How long a broker may take to start or to stop.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Startup and shutdown timeout.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running broker; killed when dropped.
 #[derive(Debug)]
@@ -25,11 +25,11 @@ pub(super) struct Server {
     port: u16,
 }
 
-/// Builds the broker and returns where it lies.
+/// Builds the broker and returns the binary's path.
 ///
 /// # Errors
 ///
-/// When it does not build.
+/// Fails if the build fails.
 pub(super) fn build(profile: &str) -> Result<PathBuf> {
     let mut cargo = workspace::cargo();
     cargo.args(["build", "--quiet", "--package", "alluvium-broker", "--profile", profile]);
@@ -43,7 +43,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// When it does not come up in half a minute.
+    /// Fails if the broker exits or startup times out.
     pub(super) fn start(binary: &Path, data: &Path, log: &Path) -> Result<Self> {
         let free = TcpListener::bind("127.0.0.1:0").context("no free port")?;
         let port = free.local_addr().context("no port")?.port();
@@ -55,7 +55,7 @@ impl Server {
         let file = File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
         let mut command = workspace::command(binary);
         command.arg("--data").arg(data).args(["--listen", &format!("127.0.0.1:{port}")]);
-        // The name of a file that was deleted is free at once: a soak deletes many.
+        // Delete files promptly, because the soak test deletes many topics.
         command.args(["--set", "log.segment.delete.delay.ms=1000"]);
         command.args(["--set", "log.retention.check.interval.ms=1000"]);
         command.stdout(Stdio::null()).stderr(Stdio::from(file));
@@ -65,12 +65,12 @@ impl Server {
         let start = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             if let Some(status) = server.child.try_wait().context("cannot wait for the broker")? {
-                let said = fs::read_to_string(&server.log).unwrap_or_default();
-                bail!("the broker ended ({status}): {said}");
+                let output = fs::read_to_string(&server.log).unwrap_or_default();
+                bail!("the broker exited ({status}): {output}");
             }
             ensure!(
-                start.elapsed() < PATIENCE,
-                "the broker does not come up: {}",
+                start.elapsed() < TIMEOUT,
+                "broker startup timed out; see {}",
                 server.log.display()
             );
             thread::sleep(Duration::from_millis(2));
@@ -78,49 +78,49 @@ impl Server {
         Ok(server)
     }
 
-    /// What clients connect to.
+    /// Returns the bootstrap address.
     pub(super) fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// The process.
+    /// Returns the process ID.
     pub(super) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Kills it without a word, and starts it again on the same port.
+    /// Sends SIGKILL and restarts the broker on the same port.
     ///
     /// # Errors
     ///
-    /// When it does not come up again.
+    /// Fails if the broker does not restart.
     pub(super) fn kill_and_start(mut self) -> Result<Self> {
         self.child.kill().context("cannot kill the broker")?;
         self.child.wait().context("cannot wait for the broker")?;
         Self::start_on(&self.binary, &self.data, &self.log, self.port)
     }
 
-    /// Stops it as an operator does, and looks for the marker of a clean stop.
+    /// Sends SIGTERM and checks for the clean-shutdown marker.
     ///
     /// # Errors
     ///
-    /// When it does not stop, or leaves no marker.
+    /// Fails if shutdown times out or leaves no marker.
     pub(super) fn stop_cleanly(mut self, data: &Path) -> Result<()> {
         let id = i32::try_from(self.child.id()).context("a process id is an i32")?;
         let pid = Pid::from_raw(id).context("a process id is not 0")?;
         kill_process(pid, Signal::TERM).context("cannot stop the broker")?;
         let start = Instant::now();
         while self.child.try_wait().context("cannot wait for the broker")?.is_none() {
-            ensure!(start.elapsed() < PATIENCE, "the broker does not stop");
+            ensure!(start.elapsed() < TIMEOUT, "broker shutdown timed out");
             thread::sleep(Duration::from_millis(10));
         }
-        ensure!(data.join(".kafka_cleanshutdown").is_file(), "no clean marker");
+        ensure!(data.join(".kafka_cleanshutdown").is_file(), "no clean-shutdown marker");
         Ok(())
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended already: then there is nothing to do.
+        // Ignore errors: the process may have exited already.
         let _ended = self.child.kill();
         let _reaped = self.child.wait();
     }

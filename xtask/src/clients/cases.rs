@@ -1,4 +1,4 @@
-//! What each client checks by itself, Kafka's command-line tools, and a kill in the middle.
+//! Per-client test cases, Kafka's command-line tools, and a crash during production.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -14,7 +14,7 @@ use crate::kafka::Kafka;
 use crate::tally::Tally;
 use crate::workspace;
 
-/// Kafka's command-line tools: class, arguments, what it prints. `@` is the bootstrap address.
+/// Kafka's tools as class, arguments and expected output. `@` is the bootstrap address.
 const TOOLS: [(&str, &str, &str); 8] = [
     (
         "org.apache.kafka.tools.TopicCommand",
@@ -54,12 +54,12 @@ const TOOLS: [(&str, &str, &str); 8] = [
     ),
 ];
 
-/// How many cases there are where every client is here.
+/// Returns the expected case count with every client installed.
 pub(super) fn listed() -> usize {
     LISTED.iter().map(|client| client.cases().count()).sum::<usize>() + TOOLS.len()
 }
 
-/// Runs the cases of all clients, and the tools; prints what each client did.
+/// Runs every client's cases and Kafka's tools, and prints a summary per client.
 pub(super) fn run(clients: &[Installed], server: &Server, tally: &mut Tally) {
     let bootstrap = server.bootstrap();
     for client in clients {
@@ -75,7 +75,7 @@ pub(super) fn run(clients: &[Installed], server: &Server, tally: &mut Tally) {
         }
         println!("{name:<14} {} of {} cases", tally.passed() - before, CASES.len());
         for (case, why) in client.listed.lacks {
-            println!("{:<14} not {case}: {why}", "");
+            println!("{:<14} skips {case}: {why}", "");
         }
     }
     match Kafka::ready() {
@@ -89,7 +89,7 @@ pub(super) fn run(clients: &[Installed], server: &Server, tally: &mut Tally) {
     }
 }
 
-/// What a client said of one of its cases.
+/// Parses the result of one case from a client's output.
 fn outcome(out: &str, case: &str) -> Result<()> {
     for line in out.lines() {
         if line.strip_prefix("ok ") == Some(case) {
@@ -109,7 +109,7 @@ fn tool(kafka: &Kafka, class: &str, args: &str, expected: &str) -> Result<()> {
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("cannot start java")?;
     let mut input = child.stdin.take().context("no pipe")?;
-    // A tool that does not read has closed it: all the same.
+    // Ignore errors: a tool that takes no input may have closed the pipe.
     input.write_all(b"from a console 1\nfrom a console 2\n").ok();
     drop(input);
     let done = child.wait_with_output().context("cannot wait for java")?;
@@ -120,11 +120,11 @@ fn tool(kafka: &Kafka, class: &str, args: &str, expected: &str) -> Result<()> {
     Ok(())
 }
 
-/// Kills the broker while librdkafka writes, and looks for everything that was acknowledged.
+/// Kills the broker while librdkafka produces, then checks every acknowledged record.
 ///
 /// # Errors
 ///
-/// When the broker does not start again.
+/// Fails if the broker does not start again.
 pub(super) fn kill_in_the_middle(
     clients: &[Installed],
     server: Server,
@@ -144,7 +144,7 @@ pub(super) fn kill_in_the_middle(
     }
     let written = writer.wait_with_output().context("cannot wait for the writer")?;
     let written = String::from_utf8_lossy(&written.stdout).into_owned();
-    let name = "nothing acknowledged is lost or doubled by a kill";
+    let name = "SIGKILL loses and duplicates no acknowledged record";
     tally.check(name, check_all_there(&bootstrap, &written));
     Ok(server)
 }
@@ -159,6 +159,6 @@ fn check_all_there(bootstrap: &str, written: &str) -> Result<()> {
     ensure!(acknowledged.len() > 10_000, "{} were acknowledged of 20000", acknowledged.len());
     let lost = acknowledged.difference(&found).count();
     ensure!(lost == 0, "{lost} of {} acknowledged records are lost", acknowledged.len());
-    ensure!(read.lines().count() == found.len(), "records are there twice");
+    ensure!(read.lines().count() == found.len(), "found duplicate records");
     Ok(())
 }

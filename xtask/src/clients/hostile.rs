@@ -1,4 +1,4 @@
-//! Frames that no client sends, each followed by a good round trip of kcat.
+//! Malformed requests, each followed by a kcat round trip to check that the broker still works.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -23,15 +23,15 @@ const ATTACKS: [(&str, Attack); 5] = [
     ("a batch with a wrong checksum", wrong_checksum),
 ];
 
-/// How many cases there are.
+/// Returns the number of cases.
 pub(super) const fn listed() -> usize {
     ATTACKS.len()
 }
 
-/// Sends each, and lets kcat write and read after it.
+/// Runs every case.
 pub(super) fn run(clients: &[Installed], server: &Server, tally: &mut Tally) {
     if !clients.iter().any(|client| client.listed.name == "kcat") {
-        println!("missing: kcat, to look whether the broker goes on");
+        println!("missing: kcat, needed for the malformed request cases");
         return;
     }
     for (at, (name, attack)) in ATTACKS.into_iter().enumerate() {
@@ -46,7 +46,7 @@ pub(super) fn run(clients: &[Installed], server: &Server, tally: &mut Tally) {
 }
 
 fn ends(socket: &mut TcpStream) -> Result<()> {
-    ensure!(!matches!(socket.read(&mut [0]), Ok(1)), "an answer instead of the end");
+    ensure!(!matches!(socket.read(&mut [0]), Ok(1)), "expected a disconnect, got a response");
     Ok(())
 }
 
@@ -92,7 +92,7 @@ fn wrong_checksum(socket: &mut TcpStream) -> Result<()> {
     Ok(())
 }
 
-/// A request with its length.
+/// Encodes a request with its length prefix.
 fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut request = Vec::new();
     request.extend_from_slice(&key.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Where the clients come from: each is installed below `target/` once.
+//! Installs the test clients under `target/`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use anyhow::{Context, Result, ensure};
 use crate::kafka::Kafka;
 use crate::workspace;
 
-/// What each client writes and reads.
+/// The codecs that each client writes and reads.
 pub(super) const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// What each client checks by itself.
+/// The test cases that each client program implements.
 pub(super) const CASES: [&str; 8] = [
     "seek",
     "timestamps",
@@ -24,7 +24,7 @@ pub(super) const CASES: [&str; 8] = [
     "admin",
 ];
 
-/// Every client, with the cases that it cannot do, and why.
+/// Every client, with its unsupported cases and the reasons.
 pub(super) const LISTED: [Listed; 8] = [
     Listed { name: "librdkafka", lacks: &[] },
     Listed { name: "kafka-python", lacks: &[] },
@@ -45,7 +45,7 @@ pub(super) const LISTED: [Listed; 8] = [
     },
 ];
 
-/// A client that is wanted.
+/// A client in the test matrix.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Listed {
     pub(super) name: &'static str,
@@ -53,13 +53,13 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    /// The cases that it can do.
+    /// Returns the cases that the client supports.
     pub(super) fn cases(&self) -> impl Iterator<Item = &'static str> {
         CASES.into_iter().filter(|case| self.lacks.iter().all(|(lacking, _)| lacking != case))
     }
 }
 
-/// A client that is here.
+/// An installed client.
 #[derive(Debug)]
 pub(super) struct Installed {
     pub(super) listed: Listed,
@@ -69,14 +69,14 @@ pub(super) struct Installed {
 }
 
 impl Installed {
-    /// Installs what is not there yet; also returns why some are missing.
+    /// Installs missing clients. Returns the available clients and the errors of the others.
     ///
     /// # Errors
     ///
-    /// When the folder cannot be made.
+    /// Fails if the scratch directory cannot be created.
     pub(super) fn all(scratch: &Path) -> Result<(Vec<Self>, Vec<String>)> {
         fs::create_dir_all(scratch)
-            .with_context(|| format!("cannot make {}", scratch.display()))?;
+            .with_context(|| format!("cannot create {}", scratch.display()))?;
         let (mut here, mut missing) = (Vec::new(), Vec::new());
         for listed in LISTED {
             let line = match listed.name {
@@ -96,14 +96,14 @@ impl Installed {
         Ok((here, missing))
     }
 
-    /// The client with these arguments; ended after two minutes.
+    /// Returns a command that runs the client with a two-minute timeout.
     pub(super) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new("timeout");
         command.arg("120").args(&self.line).args(args).current_dir(&self.dir);
         command
     }
 
-    /// The client itself, which nobody ends but the caller.
+    /// Returns a command that runs the client without a timeout.
     pub(super) fn program(&self, args: &[&str]) -> Command {
         let (program, first) = self.line.split_first().expect("a line has a program");
         let mut command = Command::new(program);
@@ -125,14 +125,14 @@ fn python(scratch: &Path, program: &str) -> Result<Vec<String>> {
     let (python, wanted) = (venv.join("bin/python"), sources.join("requirements.txt"));
     let installed = venv.join("requirements.txt");
     if fs::read(&installed).ok() != fs::read(&wanted).ok() {
-        ensure!(workspace::has("python3"), "no python3 here");
+        ensure!(workspace::has("python3"), "python3 is not installed");
         workspace::run(Command::new("python3").args(["-m", "venv"]).arg(&venv))?;
         let mut pip = Command::new(&python);
-        // What is there must do: no compiler for it is asked for.
+        // Use prebuilt wheels only, so that no compiler is needed.
         pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]);
         pip.args(["--only-binary", ":all:", "--requirement"]).arg(&wanted);
         workspace::run(&mut pip)?;
-        fs::copy(&wanted, &installed).context("cannot note what is installed")?;
+        fs::copy(&wanted, &installed).context("cannot record the installed requirements")?;
     }
     Ok(vec![text(&python), text(&sources.join(program))])
 }
@@ -140,7 +140,7 @@ fn python(scratch: &Path, program: &str) -> Result<Vec<String>> {
 fn java(scratch: &Path) -> Result<Vec<String>> {
     let class_path = Kafka::ready()?.class_path().to_owned();
     let classes = scratch.join("java");
-    fs::create_dir_all(&classes).context("cannot make a folder for classes")?;
+    fs::create_dir_all(&classes).context("cannot create the class directory")?;
     let mut javac = Command::new("javac");
     javac.args(["-nowarn", "-cp", &class_path, "-d"]).arg(&classes);
     workspace::run(javac.arg(sources().join("java/Client.java")))?;
@@ -166,7 +166,7 @@ fn go(scratch: &Path, program: &str) -> Result<Vec<String>> {
     let binary = dir.join("bin").join(program);
     let newer = |source: &str| is_newer(&binary, &dir.join(source));
     if !newer("go.mod") || !newer("program/program.go") || !newer(&format!("{program}/main.go")) {
-        ensure!(runs("go", "version"), "no go here");
+        ensure!(runs("go", "version"), "go is not installed");
         let package = format!("./{program}");
         let mut go = Command::new("go");
         workspace::run(go.args(["build", "-mod=mod", "-o", "bin/", &package]).current_dir(&dir))?;
@@ -178,7 +178,7 @@ fn js(scratch: &Path) -> Result<Vec<String>> {
     let dir = scratch.join("js");
     copy(&sources().join("js"), &dir)?;
     if !is_newer(&dir.join("node_modules/.package-lock.json"), &dir.join("package.json")) {
-        ensure!(workspace::has("npm"), "no npm here");
+        ensure!(workspace::has("npm"), "npm is not installed");
         let mut npm = Command::new("npm");
         npm.args(["install", "--silent", "--no-audit", "--no-fund"]).current_dir(&dir);
         workspace::run(&mut npm)?;
@@ -194,14 +194,14 @@ fn kcat() -> Result<Vec<String>> {
     Ok(vec!["python3".to_owned(), text(&sources().join("python/kcat.py"))])
 }
 
-/// Whether a program that knows no `--version` can be started.
+/// Returns whether a program without `--version` runs successfully.
 fn runs(program: &str, argument: &str) -> bool {
     Command::new(program).arg(argument).output().is_ok_and(|done| done.status.success())
 }
 
-/// Copies the files of a folder that have changed.
+/// Copies a directory's changed files.
 fn copy(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
+    fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
     for path in workspace::entries(from)?.into_iter().filter(|path| path.is_file()) {
         let target = to.join(workspace::name(&path));
         if !is_newer(&target, &path) {

@@ -1,4 +1,4 @@
-//! Every codec written by each client, and read by each.
+//! The codec matrix: every client reads every codec from every client.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,13 +15,13 @@ use crate::workspace;
 /// Records in each topic: enough for a batch to be worth compressing.
 const COUNT: usize = 100;
 
-/// How many cases there are where every client is here.
+/// Returns the expected case count with every client installed.
 pub(super) const fn listed() -> usize {
-    // One more for each writer: that it has really used the codec.
+    // The extra case per writer checks that it used the codec.
     LISTED.len() * CODECS.len() * (LISTED.len() + 1)
 }
 
-/// Writes with each client, then reads all with each; prints how many codecs came through.
+/// Writes with each client, reads everything with each client, and prints the matrix.
 pub(super) fn run(clients: &[Installed], server: &Server, data: &Path, tally: &mut Tally) {
     for writer in clients {
         let wrote = write(writer, server);
@@ -39,7 +39,7 @@ pub(super) fn run(clients: &[Installed], server: &Server, data: &Path, tally: &m
     for reader in clients {
         lines.push(line(reader.listed.name, &read_all(reader, clients, server, tally)));
     }
-    println!("codecs read by (down) of what was written by (across):\n{}", lines.join("\n"));
+    println!("passing codecs (rows: reader, columns: writer):\n{}", lines.join("\n"));
 }
 
 fn line(name: &str, cells: &[String]) -> String {
@@ -47,7 +47,7 @@ fn line(name: &str, cells: &[String]) -> String {
     format!("{name:<14}{}", cells.collect::<String>())
 }
 
-/// Reads what all have written; returns how many codecs of each it could read.
+/// Reads every writer's topics and returns the number of passing codecs per writer.
 fn read_all(
     reader: &Installed,
     writers: &[Installed],
@@ -120,7 +120,7 @@ fn check_records(found: &[(String, String, String)]) -> Result<()> {
     Ok(())
 }
 
-/// Whether the log holds a batch in this codec: some clients fall back to none in silence.
+/// Checks that the log has a batch in this codec. Some clients silently fall back to none.
 fn check_codec(partition: &Path, codec: &str) -> Result<()> {
     let log = partition.join("00000000000000000000.log");
     let bytes = fs::read(&log).with_context(|| format!("cannot read {}", log.display()))?;

@@ -1,5 +1,5 @@
-//! `clients --soak`: 50 clients, of which some are killed all the time, beside topics that come
-//! and go. In the end everything that was acknowledged is there, and memory has not grown.
+//! `clients --soak`: runs 50 clients with random kills and topic churn, then checks that no
+//! acknowledged record is lost and that memory is bounded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,18 +19,18 @@ const WRITERS: usize = 36;
 const READERS: usize = 10;
 const CHURNERS: usize = 4;
 const TOPICS: usize = 6;
-/// How often memory is looked at.
+/// Number of memory samples.
 const SAMPLES: u64 = 12;
-/// How many times the memory of the third quarter that of the last may be.
+/// Maximum ratio of the last quarter's memory to the third quarter's.
 const GROWTH: f64 = 1.1;
-/// What it may be more than that.
+/// Absolute tolerance on top of that ratio.
 const SLACK_KIB: f64 = 512.0;
 
-/// Runs for so many seconds.
+/// Runs the soak test for `seconds`.
 ///
 /// # Errors
 ///
-/// When a record is missing, memory grows, or the broker does not stop cleanly.
+/// Fails if a record is missing, memory grows, or the broker does not stop cleanly.
 pub(super) fn run(seconds: u64) -> Result<()> {
     let scratch = workspace::scratch().join("clients-soak");
     workspace::empty_dir(&scratch)?;
@@ -44,7 +44,7 @@ pub(super) fn run(seconds: u64) -> Result<()> {
     let acknowledged = soak.check()?;
     let series: Vec<_> = memory_kib.iter().map(|kib| format!("{:.1}", kib / 1024.0)).collect();
     println!(
-        "{acknowledged} acknowledged records are there, {} clients were started, {} topics deleted; \
+        "{acknowledged} acknowledged records verified, {} clients started, {} topics deleted; \
          resident memory in MiB, every {} s: {}",
         soak.started,
         soak.deleted()?,
@@ -55,8 +55,7 @@ pub(super) fn run(seconds: u64) -> Result<()> {
     server.stop_cleanly(&data)
 }
 
-/// That memory grows little once it is warm: the first half of the samples is left out, and the
-/// mean of the last quarter is held against that of the third one.
+/// Compares the mean memory of the last two quarters. The first half is warmup.
 fn check_bounded(memory_kib: &[f64]) -> Result<()> {
     let (_warm_up, rest) = memory_kib.split_at(memory_kib.len() / 2);
     let (third, last) = rest.split_at(rest.len() / 2);
@@ -84,16 +83,16 @@ impl Soak<'_> {
     /// Returns the resident memory of the broker over time.
     fn run(&mut self, server: &Server, lasts: Duration) -> Result<Vec<f64>> {
         let mut running = Vec::new();
-        for seat in 0..WRITERS + READERS + CHURNERS {
-            running.push(self.start(seat)?);
+        for slot in 0..WRITERS + READERS + CHURNERS {
+            running.push(self.start(slot)?);
         }
         let (began, mut memory_kib) = (Instant::now(), Vec::new());
         while began.elapsed() < lasts {
             thread::sleep(Duration::from_millis(100));
-            let seat = self.random_below(running.len());
-            if let Some(client) = running.get_mut(seat) {
+            let slot = self.random_below(running.len());
+            if let Some(client) = running.get_mut(slot) {
                 end(client)?;
-                *client = self.start(seat)?;
+                *client = self.start(slot)?;
             }
             let samples = u32::try_from(memory_kib.len())? + 1;
             if began.elapsed() * u32::try_from(SAMPLES)? >= lasts * samples {
@@ -107,18 +106,18 @@ impl Soak<'_> {
         Ok(memory_kib)
     }
 
-    /// Starts the client of a seat anew, under a name of its own.
-    fn start(&mut self, seat: usize) -> Result<Child> {
+    /// Starts a uniquely named client in a slot.
+    fn start(&mut self, slot: usize) -> Result<Child> {
         self.started += 1;
         let name = format!("c{}", self.started);
-        let topic = format!("soak-{}", seat % TOPICS);
+        let topic = format!("soak-{}", slot % TOPICS);
         let notes = self.scratch.join(format!("{topic}.{name}.acks")).display().to_string();
-        // What a killed one leaves behind is deleted by the next on its seat.
-        let churned = format!("churn-{seat}");
+        // The slot's next client deletes any topic that a killed client leaves.
+        let churned = format!("churn-{slot}");
         let deleted = self.scratch.join(format!("{name}.deleted")).display().to_string();
-        let args: Vec<&str> = match seat {
+        let args: Vec<&str> = match slot {
             ..WRITERS => vec![&self.bootstrap, "stream", &topic, &name, &notes],
-            seat if seat < WRITERS + READERS => vec![&self.bootstrap, "follow", &topic],
+            slot if slot < WRITERS + READERS => vec![&self.bootstrap, "follow", &topic],
             _ => vec![&self.bootstrap, "churn", &churned, &deleted],
         };
         let mut command = self.go.program(&args);
@@ -126,7 +125,7 @@ impl Soak<'_> {
         command.spawn().context("cannot start a client")
     }
 
-    /// Compares what the clients noted with what the topics hold; returns how much that is.
+    /// Checks that the topics contain every acknowledged record, and returns the count.
     fn check(&self) -> Result<usize> {
         let mut noted: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
         for path in workspace::entries(&self.scratch)? {
@@ -141,7 +140,7 @@ impl Soak<'_> {
             let out = String::from_utf8_lossy(&out);
             let held: BTreeSet<_> = out.lines().collect();
             for path in paths {
-                let notes = fs::read_to_string(&path).context("cannot read notes")?;
+                let notes = fs::read_to_string(&path).context("cannot read client log")?;
                 // A killed client may have written half of its last line.
                 let whole = notes.rsplit_once('\n').map_or("", |(whole, _)| whole);
                 for value in whole.lines() {
@@ -154,12 +153,13 @@ impl Soak<'_> {
         Ok(count)
     }
 
-    /// How many topics the clients know to be deleted.
+    /// Returns the number of acknowledged topic deletions.
     fn deleted(&self) -> Result<usize> {
         let mut count = 0;
         for path in workspace::entries(&self.scratch)? {
             if has_ending(&path, "deleted") {
-                count += fs::read_to_string(&path).context("cannot read notes")?.lines().count();
+                count +=
+                    fs::read_to_string(&path).context("cannot read client log")?.lines().count();
             }
         }
         Ok(count)
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_that_grows_as_fast_at_the_end_as_before_is_found() {
+    fn steady_leak_is_detected() {
         let leak = |mib_a_sample: f64| (0..13).map(move |at| 11.0 + mib_a_sample * f64::from(at));
         assert!(!is_bounded(leak(1.0)));
         assert!(!is_bounded(leak(50.0)));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_that_grows_while_it_is_warmed_up_is_not_blamed() {
+    fn growth_during_warmup_is_ignored() {
         assert!(is_bounded((0..13).map(|at| f64::from(11 * (1 + at.min(6))))));
         assert!(!is_bounded((0..13).map(|at| if at < 10 { 13.0 } else { 20.0 })));
     }

@@ -1,4 +1,4 @@
-//! A process that appends, and its end.
+//! The child writer process that the demo kills.
 
 use std::env;
 use std::io::{self, BufRead, BufReader, Write};
@@ -32,15 +32,15 @@ pub(super) fn while_it_appends(partition: &Path, table: &mut Table) -> Result<i6
     for line in &mut lines {
         last = number(line)?;
         if start.elapsed() >= LIFETIME {
-            child.kill().context("cannot kill it")?;
+            child.kill().context("cannot kill the writer")?;
             break;
         }
     }
-    // What it reported before it died is still in the pipe; a line may be cut.
+    // Drain the remaining acknowledgements. The last line may be incomplete.
     while let Some(Ok(offset)) = lines.next().map(number) {
         last = last.max(offset);
     }
-    child.wait().context("cannot wait for it")?;
+    child.wait().context("cannot wait for the writer")?;
     let count = (last - first).unsigned_abs();
     table.timed("a second process appends, until SIGKILL", "records", count, start.elapsed());
     Ok(last)
@@ -50,7 +50,7 @@ fn number(line: io::Result<String>) -> Result<i64> {
     line.context("cannot read from the process")?.parse().context("not an offset")
 }
 
-/// Appends batch after batch and reports the last offset of each once the log has taken it.
+/// Appends batches forever and prints each one's last offset after the append returns.
 pub(super) fn append_until_killed(partition: &Path) -> Result<()> {
     let log = Log::open(partition, config()?)?;
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
@@ -59,9 +59,9 @@ pub(super) fn append_until_killed(partition: &Path) -> Result<()> {
         let mut batch = build(&mut builder, log.log_end_offset().get(), codec)?;
         let request = LeaderRequest::new(LeaderEpoch::new(0));
         let appended = log.append_as_leader(&mut batch, request)?;
-        let last = appended.last_offset.context("a batch was appended")?;
-        writeln!(stdout, "{last}").context("nobody listens")?;
-        stdout.flush().context("nobody listens")?;
+        let last = appended.last_offset.context("the append returned no offset")?;
+        writeln!(stdout, "{last}").context("cannot write to the parent process")?;
+        stdout.flush().context("cannot write to the parent process")?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Reads what was written: all of it, by offset, by time.
+//! Full scans, offset lookups and timestamp lookups.
 
 use std::time::Instant;
 
@@ -6,20 +6,19 @@ use alluvium_log_manager::{Fetched, Isolation, Log, OffsetQuery};
 use alluvium_record_format::{Batch, Decompressor, Entries, Entry, Offset, Position, Timestamp};
 use anyhow::{Context, Result, bail, ensure};
 
-use super::records::{DAY_ONE, check};
+use super::records::{FIRST_TIMESTAMP, check};
 use super::table::Table;
 
 /// Bytes of a fetch.
 const FETCH_BYTES: u32 = 1 << 20;
 
-/// No batch of the demo inflates to more.
-const INFLATED_BYTES: usize = 1 << 20;
+/// Upper bound on a demo batch's decompressed size.
+const MAX_DECOMPRESSED_BYTES: usize = 1 << 20;
 
-/// Look-ups of each kind.
+/// Lookups of each kind.
 const LOOKUPS: i64 = 20_000;
 
-/// Reads from the log start to the end: checksums, offsets without a gap, every byte of every
-/// record.
+/// Reads the whole log and verifies checksums, offset continuity and record contents.
 pub(super) fn every_record(log: &Log, what: &str, table: &mut Table) -> Result<()> {
     let start = Instant::now();
     let end = log.log_end_offset().get();
@@ -39,7 +38,7 @@ pub(super) fn every_record(log: &Log, what: &str, table: &mut Table) -> Result<(
     Ok(())
 }
 
-/// Reads the batch of offsets all over the log.
+/// Reads the batches at scattered offsets.
 pub(super) fn by_offset(log: &Log, table: &mut Table) -> Result<()> {
     let start = Instant::now();
     let mut bytes = Vec::new();
@@ -52,34 +51,24 @@ pub(super) fn by_offset(log: &Log, table: &mut Table) -> Result<()> {
         let holds = (first.get()..=last.get()).contains(&offset);
         ensure!(holds, "offset {offset} gave the batch {first}..={last}");
     }
-    table.timed(
-        "read the batch of an offset, scattered",
-        "reads",
-        LOOKUPS.unsigned_abs(),
-        start.elapsed(),
-    );
+    table.timed("random reads by offset", "reads", LOOKUPS.unsigned_abs(), start.elapsed());
     Ok(())
 }
 
-/// Looks up times all over the log.
+/// Looks up scattered timestamps.
 pub(super) fn by_time(log: &Log, table: &mut Table) -> Result<()> {
     let start = Instant::now();
     for offset in scattered(log) {
-        let time = Timestamp::new(DAY_ONE + offset);
+        let time = Timestamp::new(FIRST_TIMESTAMP + offset);
         let found = log.offset_for(OffsetQuery::AtOrAfter(time))?;
         let found = found.with_context(|| format!("nothing at time {time}"))?;
         ensure!(found.offset.get() == offset, "time {time} gave offset {}", found.offset);
     }
-    table.timed(
-        "look up the offset of a time, scattered",
-        "look-ups",
-        LOOKUPS.unsigned_abs(),
-        start.elapsed(),
-    );
+    table.timed("random lookups by timestamp", "lookups", LOOKUPS.unsigned_abs(), start.elapsed());
     Ok(())
 }
 
-/// Offsets that jump about.
+/// Returns offsets spread across the log in pseudorandom order.
 fn scattered(log: &Log) -> impl Iterator<Item = i64> {
     let end = log.log_end_offset().get();
     (0..LOOKUPS).map(move |turn| turn * 7_919_993 % end)
@@ -93,11 +82,11 @@ fn take(fetched: &Fetched, bytes: &mut Vec<u8>) -> Result<()> {
     }
 }
 
-/// Inflates batches with one set of buffers.
+/// Decompresses and verifies batches, reusing its buffers.
 #[derive(Debug, Default)]
 struct Reader {
     decompressor: Decompressor,
-    inflated: Vec<u8>,
+    decompressed: Vec<u8>,
     key: Vec<u8>,
     value: Vec<u8>,
 }
@@ -105,7 +94,8 @@ struct Reader {
 impl Reader {
     fn check(&mut self, batch: &Batch<'_>) -> Result<()> {
         batch.verify_crc()?;
-        let records = self.decompressor.inflate(batch, INFLATED_BYTES, &mut self.inflated)?;
+        let records =
+            self.decompressor.inflate(batch, MAX_DECOMPRESSED_BYTES, &mut self.decompressed)?;
         for record in records {
             check(&record?, &mut self.key, &mut self.value)?;
         }

@@ -1,4 +1,4 @@
-//! The records of the demo: each follows from its offset, so that every one can be checked.
+//! Demo records. Each is derived from its offset, so that it can be verified.
 
 use std::io::Write;
 
@@ -7,18 +7,18 @@ use alluvium_record_format::{
 };
 use anyhow::{Context, Result, ensure};
 
-/// How many the demo writes.
+/// Number of records that the demo writes.
 pub(super) const RECORDS: i64 = 1_000_000;
 
 /// Records in a batch.
 pub(super) const PER_BATCH: i64 = 400;
 
-/// Every codec, in turns.
+/// The codecs, used round-robin.
 pub(super) const CODECS: [Codec; 5] =
     [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-/// The time of the record at offset 0; the others follow, a millisecond apart.
-pub(super) const DAY_ONE: i64 = 1_750_000_000_000;
+/// The timestamp at offset 0. Records are one millisecond apart.
+pub(super) const FIRST_TIMESTAMP: i64 = 1_750_000_000_000;
 
 /// Writes the key and the value of the record at `offset` into the buffers.
 fn content(offset: i64, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<()> {
@@ -32,26 +32,26 @@ fn content(offset: i64, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// Builds the batch that begins at `base` into `builder`, offsets from 0: the log assigns them.
+/// Builds the batch for offset `base`. Its own offsets start at 0, since the log assigns them.
 pub(super) fn build(builder: &mut BatchBuilder, base: i64, codec: Codec) -> Result<Vec<u8>> {
     builder.reset(BatchSettings::new(Offset::new(0)).codec(codec));
     let (mut key, mut value) = (Vec::new(), Vec::new());
     for offset in base..base + PER_BATCH {
         content(offset, &mut key, &mut value)?;
-        let time = Timestamp::new(DAY_ONE + offset);
+        let time = Timestamp::new(FIRST_TIMESTAMP + offset);
         let record = SimpleRecord::new().timestamp(time).key(&key).value(&value);
         builder.append(&record).context("cannot append to a batch")?;
     }
     Ok(builder.finish().context("cannot build a batch")?.to_vec())
 }
 
-/// Compares a record with what it must be.
+/// Checks a record against its expected contents.
 pub(super) fn check(record: &Record<'_>, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<()> {
     let offset = record.offset().get();
     content(offset, key, value)?;
-    ensure!(record.key() == Some(key.as_slice()), "the key at offset {offset} is another");
-    ensure!(record.value() == Some(value.as_slice()), "the value at offset {offset} is another");
+    ensure!(record.key() == Some(key.as_slice()), "the key at offset {offset} is wrong");
+    ensure!(record.value() == Some(value.as_slice()), "the value at offset {offset} is wrong");
     let time = record.timestamp().map(Timestamp::get);
-    ensure!(time == Some(DAY_ONE + offset), "the time at offset {offset} is another");
+    ensure!(time == Some(FIRST_TIMESTAMP + offset), "the time at offset {offset} is wrong");
     Ok(())
 }

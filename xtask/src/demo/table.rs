@@ -1,17 +1,17 @@
-//! What was done, at what rate.
+//! The demo's results table.
 
 use std::time::Duration;
 
-/// Lines of work.
+/// One row per step.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     lines: Vec<String>,
 }
 
 impl Table {
-    /// Adds work that took time: so many of a unit.
+    /// Adds a row with a count, duration and rate.
     pub(super) fn timed(&mut self, what: &str, unit: &str, count: u64, time: Duration) {
-        #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+        #[expect(clippy::cast_precision_loss, reason = "only used for display")]
         let rate = count as f64 / time.as_secs_f64();
         let shown = if unit == "bytes" {
             format!("{:.0} MiB/s", rate / f64::from(1 << 20))
@@ -22,12 +22,12 @@ impl Table {
         self.lines.push(format!("{what:<44} {count:>12} {unit:<9} {seconds:>7.3} s  {shown:>20}"));
     }
 
-    /// Adds a fact.
+    /// Adds a row with only a count.
     pub(super) fn fact(&mut self, what: &str, count: u64, unit: &str) {
         self.lines.push(format!("{what:<44} {count:>12} {unit}"));
     }
 
-    /// The table.
+    /// Formats the table.
     pub(super) fn text(&self) -> String {
         self.lines.join("\n")
     }

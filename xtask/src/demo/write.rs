@@ -1,4 +1,4 @@
-//! Writes a million records, all codecs in turns.
+//! Writes a million records, alternating between codecs.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use anyhow::Result;
 use super::records::{CODECS, PER_BATCH, RECORDS, build};
 use super::table::Table;
 
-/// Appends every batch as a leader does, and notes the rate of each codec.
+/// Appends every batch as the leader and records each codec's rate.
 pub(super) fn all_codecs(log: &Log, table: &mut Table) -> Result<()> {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     let mut building = [Duration::ZERO; CODECS.len()];
@@ -33,7 +33,7 @@ pub(super) fn all_codecs(log: &Log, table: &mut Table) -> Result<()> {
     for (codec, time) in CODECS.iter().zip(building) {
         table.timed(&format!("build batches, {}", codec.name()), "records", turns, time);
     }
-    table.timed("append them as a leader: check, assign, write", "records", records, appending);
+    table.timed("append as leader: validate, assign, write", "records", records, appending);
     table.timed("  of which bytes on disk", "bytes", bytes, appending);
     table.fact("  in segments", log.segments().len() as u64, "files");
     let start = Instant::now();

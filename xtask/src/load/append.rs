@@ -1,4 +1,4 @@
-//! The one who appends, moves the high watermark behind, and now and then cuts off what is above.
+//! The writer: appends, advances the high watermark and sometimes truncates uncommitted batches.
 
 use alluvium_log_manager::LeaderRequest;
 use alluvium_record_format::{
@@ -20,13 +20,13 @@ pub(super) fn run(loaded: &Loaded, counts: &Counts, done: &Done) -> Result<()> {
             waiting.push(append(loaded, number, 1 + random.below(16), counts)?);
         }
         if random.below(40) == 0 {
-            // At the high watermark or above, where a batch begins or the log ends.
+            // Truncate at a batch boundary at or above the high watermark.
             let keep = random.below(waiting.len() + 1);
-            let cut = waiting.get(keep).map_or(log.log_end_offset(), |batch| batch.base);
-            ensure!(cut >= log.high_watermark(), "{cut} is below the watermark");
-            log.truncate_to(cut)?;
+            let offset = waiting.get(keep).map_or(log.log_end_offset(), |batch| batch.base);
+            ensure!(offset >= log.high_watermark(), "{offset} is below the watermark");
+            log.truncate_to(offset)?;
             count(&counts.truncations, 1);
-            count(&counts.batches_cut, waiting.len() - keep);
+            count(&counts.batches_truncated, waiting.len() - keep);
             waiting.truncate(keep);
         }
         ledger.commit(&waiting);
@@ -36,7 +36,7 @@ pub(super) fn run(loaded: &Loaded, counts: &Counts, done: &Done) -> Result<()> {
     Ok(())
 }
 
-/// Appends records that no other append has.
+/// Appends a batch with unique contents.
 fn append(loaded: &Loaded, number: u64, records: usize, counts: &Counts) -> Result<Committed> {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     let value = [number.to_be_bytes(); 12].concat();
@@ -56,7 +56,7 @@ fn append(loaded: &Loaded, number: u64, records: usize, counts: &Counts) -> Resu
     Ok(Committed { base: header.base_offset(), last: header.last_offset(), crc: header.crc() })
 }
 
-/// Good enough to vary what is done (xorshift).
+/// An xorshift64 generator.
 struct Random(u64);
 
 impl Random {

@@ -1,10 +1,10 @@
-//! What was committed: what every reader must find.
+//! The record of committed batches that readers are checked against.
 
 use std::sync::{PoisonError, RwLock};
 
 use alluvium_record_format::Offset;
 
-/// A batch that was appended: its ends and the checksum of its bytes.
+/// A batch's offset range and CRC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Committed {
     pub(super) base: Offset,
@@ -17,12 +17,12 @@ pub(super) struct Committed {
 pub(super) struct Ledger(RwLock<Vec<Committed>>);
 
 impl Ledger {
-    /// Adds what is about to be below the high watermark.
+    /// Records batches just before the high watermark passes them.
     pub(super) fn commit(&self, batches: &[Committed]) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).extend_from_slice(batches);
     }
 
-    /// The batch that holds the offset.
+    /// Returns the batch that contains `offset`.
     pub(super) fn at(&self, offset: Offset) -> Option<Committed> {
         let batches = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let at = batches.partition_point(|batch| batch.last < offset);

@@ -1,4 +1,4 @@
-//! Those who read up to the high watermark, and what they must find.
+//! The readers and their consistency check.
 
 use std::thread;
 
@@ -11,15 +11,15 @@ use anyhow::{Context, Result, bail, ensure};
 use super::ledger::{Committed, Ledger};
 use super::{Counts, Done, Loaded, count};
 
-/// Bytes that a read asks for.
+/// Maximum bytes per read.
 const MAX_BYTES: u32 = 32 << 10;
 
-/// Reads from the log start to the high watermark, and on, and over again.
+/// Follows the high watermark, periodically restarting from the log start offset.
 pub(super) fn run(loaded: &Loaded, counts: &Counts, done: &Done) -> Result<()> {
     let mut next = loaded.log.log_start_offset();
     let mut rounds = 0_u32;
     while !done.is_over() {
-        next = on(loaded, next, counts, done)?;
+        next = read_from(loaded, next, counts, done)?;
         rounds += 1;
         if rounds.is_multiple_of(200) {
             next = loaded.log.log_start_offset();
@@ -30,18 +30,18 @@ pub(super) fn run(loaded: &Loaded, counts: &Counts, done: &Done) -> Result<()> {
     Ok(())
 }
 
-/// Reads all that is there now, after everybody has stopped.
+/// Reads the whole log after the other threads have stopped.
 pub(super) fn to_the_end(loaded: &Loaded, counts: &Counts) -> Result<()> {
     let start = loaded.log.log_start_offset();
     let end = loaded.log.high_watermark();
     let over = Done::after(std::time::Duration::from_mins(10));
-    let reached = on(loaded, start, counts, &over)?;
-    ensure!(reached == end, "a read of all ends at {reached}, the high watermark is {end}");
+    let reached = read_from(loaded, start, counts, &over)?;
+    ensure!(reached == end, "the full read ends at {reached}, the high watermark is {end}");
     Ok(())
 }
 
 /// Reads from an offset to the high watermark; returns the offset after the last record.
-fn on(loaded: &Loaded, mut next: Offset, counts: &Counts, done: &Done) -> Result<Offset> {
+fn read_from(loaded: &Loaded, mut next: Offset, counts: &Counts, done: &Done) -> Result<Offset> {
     let Loaded { log, ledger } = loaded;
     let mut bytes = Vec::new();
     while !done.is_over() {
@@ -76,22 +76,22 @@ fn check(bytes: &[u8], mut next: Offset, ledger: &Ledger) -> Result<(Offset, usi
         let header = batch.header();
         batch.verify_crc().context("the checksum of a batch")?;
         let (base, last) = (header.base_offset(), header.last_offset());
-        // The first batch may begin before what was asked for; later ones follow each other.
-        ensure!(base <= next && next <= last, "{base} to {last} where {next} is due");
+        // The first batch may start before the requested offset.
+        ensure!(base <= next && next <= last, "{base} to {last} where {next} is expected");
         let found = Committed { base, last, crc: header.crc() };
-        let due = ledger.at(next).with_context(|| format!("{next} was never committed"))?;
-        ensure!(found == due, "{found:?} where {due:?} was committed");
+        let expected = ledger.at(next).with_context(|| format!("{next} was never committed"))?;
+        ensure!(found == expected, "{found:?} where {expected:?} was committed");
         let count = last.get() - base.get() + 1;
         records += usize::try_from(count)?;
         next = header.next_offset();
     }
-    ensure!(records > 0, "not one whole batch at {next}");
+    ensure!(records > 0, "no complete batch at {next}");
     Ok((next, records))
 }
 
-/// Has the check look at reads that are wrong: each must be found.
-pub(super) fn prove_that_checks_fail() -> Result<()> {
-    let batches = [(0, 3), (3, 2), (5, 4)].map(|(base, records)| made(base, records));
+/// Tests the checker: it must reject each kind of incorrect read.
+pub(super) fn test_checker() -> Result<()> {
+    let batches = [(0, 3), (3, 2), (5, 4)].map(|(base, records)| build_batch(base, records));
     let [first, second, third] = batches.each_ref().map(|(bytes, _)| bytes.as_slice());
     let ledger = Ledger::default();
     ledger.commit(&batches.each_ref().map(|(_, committed)| *committed));
@@ -109,16 +109,16 @@ pub(super) fn prove_that_checks_fail() -> Result<()> {
         ("a batch twice", [first, first, second].concat()),
         ("another order", [second, first].concat()),
         ("a flipped bit", [first, &flipped].concat()),
-        ("a batch that was cut off", [first, &replaced].concat()),
+        ("a stale batch after truncation", [first, &replaced].concat()),
     ];
     for (name, bytes) in &wrong {
-        ensure!(check(bytes, Offset::new(0), &ledger).is_err(), "the check passes {name}");
+        ensure!(check(bytes, Offset::new(0), &ledger).is_err(), "the checker missed {name}");
     }
-    println!("the check finds each of {} wrong reads", wrong.len());
+    println!("the checker detected all {} incorrect reads", wrong.len());
     Ok(())
 }
 
-fn made(base: i64, records: usize) -> (Vec<u8>, Committed) {
+fn build_batch(base: i64, records: usize) -> (Vec<u8>, Committed) {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(base)));
     for _ in 0..records {
         let record = SimpleRecord::new().value(b"value").timestamp(Timestamp::new(1));

@@ -1,4 +1,4 @@
-//! Thousands of partitions, as a broker leaves them after a clean stop.
+//! Generates a cleanly shut down log directory with thousands of partitions.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ use anyhow::{Context, Result};
 
 pub(super) const TOPIC: &str = "many";
 
-/// How many of each.
+/// The number of partitions and of segments per partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Layout {
     pub(super) partitions: u32,
@@ -26,7 +26,7 @@ pub(super) fn partition(number: u32) -> TopicPartition {
     TopicPartition::new(TOPIC, i32::try_from(number).unwrap_or(i32::MAX))
 }
 
-/// A batch of one record of a hundred bytes at this offset.
+/// Builds a batch with one 100-byte record.
 pub(super) fn batch(offset: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(offset)));
     let record = SimpleRecord::new().key(b"key").value(&[b'v'; 100]);
@@ -35,7 +35,7 @@ pub(super) fn batch(offset: i64) -> Vec<u8> {
     builder.finish().expect("a batch of one record").to_vec()
 }
 
-/// Has one log write its files and copies them; returns how many files there are.
+/// Writes one partition, copies it for the others and returns the total file count.
 pub(super) fn make(dir: &Path, layout: Layout) -> Result<usize> {
     let first = dir.join(partition(0).to_string());
     let log = Log::open(&first, LogConfig::builder().retention_ms(None).build()?)?;

@@ -1,4 +1,4 @@
-//! A few logs of very many segments.
+//! A few logs with tens of thousands of segments each.
 
 use std::fs;
 use std::path::Path;
@@ -12,16 +12,15 @@ use anyhow::{Context, Result, ensure};
 use super::process::Process;
 use super::{disk, timed};
 
-/// The logs that share the segments.
+/// Number of logs that the segments are divided among.
 const LOGS: u32 = 4;
 
-/// Opens `segments` segments in a few logs, reads all of them in order and here and there,
-/// appends, rolls and drops them.
+/// Times opening, sequential and random reads, appends, rolls and retention.
 pub(super) fn run(dir: &Path, segments: u32, process: &Process) -> Result<()> {
     let each = segments / LOGS;
     println!("{LOGS} logs with {each} segments");
     let (took, ()) = timed(|| make_all(dir, each))?;
-    println!("make their files: {} ms", took.as_millis());
+    println!("create files: {} ms", took.as_millis());
     let lock = DirLock::acquire(dir)?;
     let pool = FilePool::for_this_process();
     let config = LogConfig::builder().retention_ms(None).retention_bytes(Some(1)).build()?;
@@ -36,14 +35,14 @@ pub(super) fn run(dir: &Path, segments: u32, process: &Process) -> Result<()> {
                     .pool(pool.clone())
                     .offset_keeper(Arc::new(CheckpointKeeper::new(dir, disk::partition(number))))
                     .open(dir.join(disk::partition(number).to_string()))
-                    .context("a log does not open")
+                    .context("cannot open a log")
             })
             .collect::<Result<Vec<Log>>>()
     })?;
     process.sample();
     println!("open: {} ms", took.as_millis());
     let (took, ()) = timed(|| logs.iter().try_for_each(|log| read_all(log, each, process)))?;
-    println!("read every segment in order, then here and there: {} ms", took.as_millis());
+    println!("read every segment in order, then randomly: {} ms", took.as_millis());
     let grown = dir.join(disk::partition(LOGS).to_string());
     let log = Log::options().lock(lock).pool(pool).open(grown)?;
     let (took, ()) = timed(|| grow(&log, each, process))?;
@@ -67,7 +66,7 @@ fn make_all(dir: &Path, segments: u32) -> Result<()> {
     })
 }
 
-/// Segments of one batch each.
+/// Writes segments of one batch each.
 fn make(dir: &Path, segments: u32) -> Result<()> {
     fs::create_dir(dir)?;
     for number in 0..segments {
@@ -83,8 +82,8 @@ fn make(dir: &Path, segments: u32) -> Result<()> {
 
 fn read_all(log: &Log, segments: u32, process: &Process) -> Result<()> {
     ensure!(log.log_end_offset() == Offset::new(i64::from(segments)), "{}", log.log_end_offset());
-    let here_and_there = (0..segments).map(|number| number.wrapping_mul(7919) % segments);
-    for number in (0..segments).chain(here_and_there) {
+    let scattered = (0..segments).map(|number| number.wrapping_mul(7919) % segments);
+    for number in (0..segments).chain(scattered) {
         let offset = Offset::new(i64::from(number));
         let fetched = log.read(offset, 1 << 16, Isolation::LogEnd, true)?;
         let found = fetched.slice.as_ref().map(alluvium_segment::SegmentSlice::base_offset);
@@ -96,7 +95,7 @@ fn read_all(log: &Log, segments: u32, process: &Process) -> Result<()> {
     Ok(())
 }
 
-/// A log of so many segments that it made itself: the last rolls are as quick as the first.
+/// Rolls a log `segments` times and prints early and late roll latencies for comparison.
 fn grow(log: &Log, segments: u32, process: &Process) -> Result<()> {
     let mut latencies = Vec::new();
     for _ in 0..segments {
@@ -125,6 +124,6 @@ fn drop_all(log: &Log, process: &Process) -> Result<()> {
     log.update_high_watermark(log.log_end_offset())?;
     let dropped = log.delete_old_segments()?;
     process.sample();
-    ensure!(dropped >= before - 1, "{dropped} of {before} went");
+    ensure!(dropped >= before - 1, "deleted only {dropped} of {before} segments");
     Ok(())
 }

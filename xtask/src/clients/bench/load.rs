@@ -1,4 +1,4 @@
-//! What clients do to a broker, and how fast it went.
+//! Producer and consumer workloads.
 
 use std::net::TcpStream;
 use std::process::Command;
@@ -15,19 +15,19 @@ pub(super) const SMALL: Records = Records { count: 4_000_000, bytes: 100, per_se
 /// Records of 1 KiB.
 pub(super) const LARGE: Records = Records { count: 800_000, bytes: 1024, per_second: None };
 
-/// How often a consumer reads a topic: once is over in a second.
+/// Consumer passes per topic. A single pass takes only about a second.
 pub(super) const PASSES: u32 = 3;
 
-/// What a producer sends.
+/// A producer workload.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Records {
     count: u32,
     bytes: u32,
-    /// As fast as it goes, unless said otherwise.
+    /// The rate limit, if any.
     per_second: Option<f64>,
 }
 
-/// What a producer came to, its first quarter left out.
+/// Producer results, excluding the first quarter as warmup.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Produced {
     pub(super) per_second: f64,
@@ -43,12 +43,12 @@ pub(super) struct Load<'a> {
 }
 
 impl Records {
-    /// A part of them, up to 1.
+    /// Scales the record count by a fraction.
     pub(super) fn part(self, part: f64) -> Self {
         Self { count: whole(f64::from(self.count) * part), ..self }
     }
 
-    /// As many as fill so many seconds at a rate.
+    /// Returns a workload that runs for `seconds` at a fixed rate.
     pub(super) fn at(self, per_second: f64, seconds: f64) -> Self {
         Self { count: whole(per_second * seconds), per_second: Some(per_second), ..self }
     }
@@ -57,7 +57,7 @@ impl Records {
         f64::from(self.count) * f64::from(self.bytes) / f64::from(1 << 20)
     }
 
-    /// Bytes of all values.
+    /// Returns the total value size in GiB.
     pub(super) fn gib(self) -> f64 {
         self.mib() / 1024.0
     }
@@ -68,7 +68,7 @@ impl<'a> Load<'a> {
         Self { kafka, bootstrap: running.bootstrap() }
     }
 
-    /// Kafka's own `ProducerPerformance` with acks=1 and a topic of one partition.
+    /// Runs Kafka's `ProducerPerformance` with `acks=1` on a single partition.
     pub(super) fn produce(&self, topic: &str, records: &Records) -> Result<Produced> {
         let mut java = self.kafka.java("org.apache.kafka.tools.ProducerPerformance");
         java.args(["--topic", topic, "--num-records", &records.count.to_string()]);
@@ -81,15 +81,14 @@ impl<'a> Load<'a> {
         Produced::read(&String::from_utf8_lossy(&out))
     }
 
-    /// kcat, which is librdkafka, from the beginning to the end, some times over: MiB of values a
-    /// second.
+    /// Consumes the whole topic repeatedly with kcat and returns MiB of values per second.
     pub(super) fn consume(&self, topic: &str, records: &Records) -> Result<f64> {
         let began = Instant::now();
         for _ in 0..PASSES {
             let mut kcat = Command::new("kcat");
             kcat.args(["-b", &self.bootstrap, "-C", "-t", topic, "-o", "beginning"]);
             kcat.args(["-e", "-q", "-f", "x", "-X", "check.crcs=false"]);
-            // It learns of the end by a Fetch that finds nothing: half a second, by default.
+            // kcat detects the end with an empty fetch, which waits 500 ms by default.
             kcat.args(["-X", "fetch.wait.max.ms=5"]);
             let read = workspace::output(&mut kcat)?.len();
             ensure!(read == usize::try_from(records.count)?, "{read} records of {topic} were read");
@@ -99,8 +98,8 @@ impl<'a> Load<'a> {
 }
 
 impl Produced {
-    /// The last of its lines: "N steady state records sent, R records/sec (M MB/sec), ... A ms
-    /// 50th, B ms 95th, C ms 99th, ...". Its MB are MiB.
+    /// Parses the summary line: "N steady state records sent, R records/sec (M MB/sec), ... C ms
+    /// 99th, ...". Its MB are MiB.
     fn read(out: &str) -> Result<Self> {
         let line = out.lines().rfind(|line| line.contains("steady state"));
         let line = line.context("no line about the steady state")?;
@@ -116,7 +115,7 @@ impl Produced {
     }
 }
 
-/// Opens connections that have asked once.
+/// Opens connections and sends one request on each.
 pub(super) fn idle_connections(bootstrap: &str, count: u16) -> Result<Vec<TcpStream>> {
     let mut open = Vec::new();
     for _ in 0..count {

@@ -1,30 +1,31 @@
-//! What the kernel counts of a process.
+//! Process statistics from `/proc`.
 
 use std::fs;
 
 use anyhow::{Context, Result};
 
-/// CPU time of all threads of a process so far, user and system.
+/// Returns the user and system CPU time of all threads.
 ///
 /// # Errors
 ///
-/// When the process is gone.
+/// Fails if the process has exited.
 pub(super) fn cpu_seconds(pid: u32) -> Result<f64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the broker is gone")?;
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the broker has exited")?;
     let (_, fields) = stat.rsplit_once(')').context("no stat line")?;
     let ticks = |at: usize| -> Option<f64> { fields.split_whitespace().nth(at)?.parse().ok() };
     let (user, system) = ticks(11).zip(ticks(12)).context("no times")?;
     Ok((user + system) / TICKS_PER_S)
 }
 
-/// KiB of a process that are in memory. The page cache of its files is not among them; pages of
-/// files that it has mapped, as indexes, are.
+/// Returns the resident set size in KiB. It includes mapped files, such as indexes, but no other
+/// page cache.
 ///
 /// # Errors
 ///
-/// When the process is gone.
+/// Fails if the process has exited.
 pub(in crate::clients) fn resident_kib(pid: u32) -> Result<f64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).context("the broker is gone")?;
+    let status =
+        fs::read_to_string(format!("/proc/{pid}/status")).context("the broker has exited")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }

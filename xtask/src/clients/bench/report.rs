@@ -1,8 +1,8 @@
-//! What the rounds came to, beside the bars.
+//! The table of results and targets.
 
 use anyhow::{Result, bail};
 
-/// What a round measured.
+/// One round's measurements.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Figures {
     pub(super) start_ms: f64,
@@ -18,59 +18,59 @@ pub(super) struct Figures {
     pub(super) idle_kib: f64,
 }
 
-/// A figure, what it is called, and its bar.
-type Row = (&'static str, fn(&Figures) -> f64, Bar);
+/// A metric's name, accessor and target.
+type Row = (&'static str, fn(&Figures) -> f64, Target);
 
-/// What is asked of ours over Kafka's.
+/// A bound on the ratio of Alluvium's value to Kafka's.
 #[derive(Clone, Copy, Debug)]
-enum Bar {
+enum Target {
     AtLeast(f64),
     AtMost(f64),
-    /// Ours alone.
+    /// An absolute bound on Alluvium's value.
     OursAtMost(f64),
-    /// Told, not judged.
+    /// Informational only.
     None,
 }
 
 const ROWS: [Row; 11] = [
-    ("producer, 100-byte records, MiB/s", |f| f.small_mib_s, Bar::AtLeast(1.3)),
-    ("producer, 1-KiB records, MiB/s", |f| f.large_mib_s, Bar::AtLeast(1.3)),
-    ("consumer (librdkafka), MiB/s", |f| f.consumed_mib_s, Bar::AtLeast(1.3)),
-    ("CPU seconds of the broker per GiB", |f| f.cpu_s_per_gib, Bar::AtMost(1.0 / 3.0)),
-    ("  100-byte records produced", |f| f.small_cpu_s_per_gib, Bar::None),
-    ("  1-KiB records produced", |f| f.large_cpu_s_per_gib, Bar::None),
-    ("  1-KiB records consumed", |f| f.consumed_cpu_s_per_gib, Bar::None),
-    ("resident memory, MiB", |f| f.resident_mib, Bar::AtMost(1.0 / 8.0)),
-    ("start to first answer, ms", |f| f.start_ms, Bar::AtMost(0.1)),
-    ("p99 of produce at half load, ms", |f| f.half_load_p99_ms, Bar::AtMost(1.0)),
-    ("an idle connection, KiB", |f| f.idle_kib, Bar::OursAtMost(64.0)),
+    ("producer, 100-byte records, MiB/s", |f| f.small_mib_s, Target::AtLeast(1.3)),
+    ("producer, 1-KiB records, MiB/s", |f| f.large_mib_s, Target::AtLeast(1.3)),
+    ("consumer (librdkafka), MiB/s", |f| f.consumed_mib_s, Target::AtLeast(1.3)),
+    ("CPU seconds of the broker per GiB", |f| f.cpu_s_per_gib, Target::AtMost(1.0 / 3.0)),
+    ("  100-byte records produced", |f| f.small_cpu_s_per_gib, Target::None),
+    ("  1-KiB records produced", |f| f.large_cpu_s_per_gib, Target::None),
+    ("  1-KiB records consumed", |f| f.consumed_cpu_s_per_gib, Target::None),
+    ("resident memory, MiB", |f| f.resident_mib, Target::AtMost(1.0 / 8.0)),
+    ("startup to first response, ms", |f| f.start_ms, Target::AtMost(0.1)),
+    ("p99 of produce at half load, ms", |f| f.half_load_p99_ms, Target::AtMost(1.0)),
+    ("an idle connection, KiB", |f| f.idle_kib, Target::OursAtMost(64.0)),
 ];
 
 /// Prints the medians of the rounds.
 ///
 /// # Errors
 ///
-/// When a bar is missed.
+/// Fails if a target is missed.
 pub(super) fn print(ours: &[Figures], theirs: &[Figures]) -> Result<()> {
-    println!("{:<36} {:>10} {:>10} {:>8}  bar", "median", "ours", "Kafka", "ratio");
+    println!("{:<36} {:>10} {:>10} {:>8}  target", "median", "ours", "Kafka", "ratio");
     let mut missed = 0;
-    for (name, figure, bar) in ROWS {
+    for (name, figure, target) in ROWS {
         let (our, their) = (median(ours, figure), median(theirs, figure));
         let ratio = our / their;
-        let (is_reached, bar) = bar.judge(our, ratio);
+        let (is_reached, target) = target.evaluate(our, ratio);
         let mark = if is_reached { "" } else { "  MISSED" };
         missed += usize::from(!is_reached);
-        println!("{name:<36} {our:>10.2} {their:>10.2} {ratio:>8.3}  {bar}{mark}");
+        println!("{name:<36} {our:>10.2} {their:>10.2} {ratio:>8.3}  {target}{mark}");
     }
     if missed > 0 {
-        bail!("{missed} bars are missed");
+        bail!("{missed} targets missed");
     }
     Ok(())
 }
 
-impl Bar {
-    /// Whether it is reached, and how it is shown.
-    fn judge(self, our: f64, ratio: f64) -> (bool, String) {
+impl Target {
+    /// Returns whether the target is met, and its display text.
+    fn evaluate(self, our: f64, ratio: f64) -> (bool, String) {
         match self {
             Self::AtLeast(least) => (ratio >= least, format!(">= {least:.3}")),
             Self::AtMost(most) => (ratio <= most, format!("<= {most:.3}")),

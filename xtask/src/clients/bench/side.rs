@@ -13,7 +13,7 @@ use super::super::broker::{self, Server};
 use crate::kafka::{Broker, Kafka};
 use crate::workspace;
 
-/// Whose broker.
+/// The broker under test.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Side {
     Ours,
@@ -32,15 +32,15 @@ impl Side {
     }
 }
 
-/// Where the brokers live.
+/// The broker binaries and their scratch directory.
 #[derive(Debug)]
-pub(super) struct Arena {
+pub(super) struct Harness {
     pub(super) kafka: Kafka,
     binary: PathBuf,
     scratch: PathBuf,
 }
 
-/// A broker that serves; ended, and its data deleted, when dropped.
+/// A running broker. Dropping it kills the process and deletes its data.
 #[derive(Debug)]
 pub(super) struct Running {
     // Dropped in this order.
@@ -48,7 +48,7 @@ pub(super) struct Running {
     _data: Data,
 }
 
-/// A folder that goes when this is dropped.
+/// A directory that is deleted on drop.
 #[derive(Debug)]
 struct Data(PathBuf);
 
@@ -58,15 +58,15 @@ enum Process {
     Kafka(Broker),
 }
 
-impl Arena {
-    /// Builds ours and finds Kafka's jars.
+impl Harness {
+    /// Builds the example broker and finds Kafka's jars.
     pub(super) fn ready() -> Result<Self> {
         let kafka = Kafka::ready()?;
         let binary = broker::build("release")?;
         Ok(Self { kafka, binary, scratch: workspace::scratch().join("clients-bench") })
     }
 
-    /// Starts a broker; also returns the milliseconds until it answered its first request.
+    /// Starts a broker and also returns the milliseconds until its first response.
     pub(super) fn start(&self, side: Side) -> Result<(Running, f64)> {
         let dir = self.scratch.join(side.name());
         workspace::empty_dir(&dir)?;
@@ -88,7 +88,7 @@ impl Arena {
 }
 
 impl Running {
-    /// What clients connect to.
+    /// Returns the bootstrap address.
     pub(super) fn bootstrap(&self) -> String {
         match &self.process {
             Process::Ours(server) => server.bootstrap(),
@@ -96,7 +96,7 @@ impl Running {
         }
     }
 
-    /// The process.
+    /// Returns the process ID.
     pub(super) fn pid(&self) -> u32 {
         match &self.process {
             Process::Ours(server) => server.pid(),
@@ -107,30 +107,30 @@ impl Running {
 
 impl Drop for Data {
     fn drop(&mut self) {
-        // Pages that nobody will read are not written to disk under the feet of the next broker.
+        // Discard dirty pages, so that their writeback does not slow the next broker.
         let _deleted = fs::remove_dir_all(&self.0);
     }
 }
 
-/// Asks for the versions until there is an answer.
+/// Retries `ApiVersions` until the broker responds.
 fn wait_for_answer(bootstrap: &str) -> Result<()> {
-    let patience = Instant::now() + Duration::from_mins(2);
-    while Instant::now() < patience {
+    let deadline = Instant::now() + Duration::from_mins(2);
+    while Instant::now() < deadline {
         if TcpStream::connect(bootstrap).is_ok_and(|socket| ask_versions(&socket).is_ok()) {
             return Ok(());
         }
         thread::sleep(Duration::from_millis(1));
     }
-    bail!("{bootstrap} does not answer")
+    bail!("{bootstrap} did not respond")
 }
 
-/// Asks once for the versions, and reads all of the answer.
+/// Sends one `ApiVersions` request and reads the response.
 pub(super) fn ask_versions(mut socket: &TcpStream) -> Result<()> {
-    socket.write_all(&ASK_VERSIONS).context("cannot ask")?;
+    socket.write_all(&ASK_VERSIONS).context("cannot send the request")?;
     let mut length = [0; 4];
-    socket.read_exact(&mut length).context("no answer")?;
+    socket.read_exact(&mut length).context("no response")?;
     let mut rest = vec![0; usize::try_from(u32::from_be_bytes(length))?];
-    socket.read_exact(&mut rest).context("half an answer")
+    socket.read_exact(&mut rest).context("truncated response")
 }
 
 /// `ApiVersions` in its version 0, without a client id.

@@ -1,5 +1,4 @@
-//! The system calls that no open can do without: every directory is listed, every file opened,
-//! its length asked for and its end read.
+//! The startup baseline: lists each directory, then opens, stats and reads the tail of each file.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -10,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-/// Threads that a start has for a directory, by default.
+/// The default of `num.recovery.threads.per.data.dir`.
 const THREADS: usize = 2;
 
-/// Makes the calls for all partitions of a log directory, by as many threads as a start has.
-pub(super) fn bare_calls(dir: &Path) -> Result<Duration> {
+/// Times the baseline for every partition in a log directory.
+pub(super) fn measure(dir: &Path) -> Result<Duration> {
     let start = Instant::now();
     let mut partitions = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -36,7 +35,7 @@ pub(super) fn bare_calls(dir: &Path) -> Result<Duration> {
         let threads: Vec<_> = (0..THREADS).map(|_| scope.spawn(work)).collect();
         threads.into_iter().try_for_each(|thread| {
             let sum = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-            // Looked at, so that nothing is left out.
+            // Keep the work from being optimized away.
             std::hint::black_box(sum);
             anyhow::Ok(())
         })

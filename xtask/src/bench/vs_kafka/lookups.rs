@@ -1,4 +1,4 @@
-//! From an offset, and from a time, to a place in the log: both sides over the same bytes.
+//! Offset and timestamp lookups on identical logs.
 
 use std::time::Instant;
 
@@ -6,67 +6,66 @@ use alluvium_log_manager::{Isolation, Log, OffsetQuery};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use anyhow::{Context, Result, ensure};
 
-use super::Arena;
+use super::Harness;
 use crate::bench::batches::{Batches, FIRST_TIMESTAMP, RECORDS};
 use crate::bench::log_dir::LogDir;
-use crate::bench::outcome::{Bar, Outcome};
+use crate::bench::outcome::{Outcome, Target};
 use crate::bench::random::Random;
 use crate::kafka::copy_tree;
 
-/// Batches of the log: 64 MiB.
+/// Batches in the log (64 MiB).
 const BATCHES: usize = 4_096;
 
-/// Batches of the log of the last second: a gigabyte, in one segment.
+/// Batches in the log whose timestamps span one second (1 GiB, one segment).
 const RECENT_BATCHES: usize = 62_000;
 
 const TEN_MINUTES_MS: i64 = 600_000;
 
-/// Reads in a slice of ours and of Kafka's.
+/// Reads per slice.
 const READS: u32 = 50_000;
 
-/// Look-ups by time in a slice.
+/// Timestamp lookups per slice.
 const TIMES: u32 = 5_000;
 
-/// Bytes that a read asks for.
+/// Maximum bytes per read.
 const READ_BYTES: u32 = 4_096;
 
-pub(super) fn by_offset(arena: &mut Arena, name: &'static str) -> Result<Outcome> {
-    fill(&arena.dir)?;
-    let kafkas = format!("read {} {READS}", arena.dir.path().join("kafka-0").display());
+pub(super) fn by_offset(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
+    fill(&harness.dir)?;
+    let command = format!("read {} {READS}", harness.dir.path().join("kafka-0").display());
     let mut random = Random::new(3);
-    arena.contest((name, "k/s", 1e3), Bar(5.0), &mut |dir| read(dir, &mut random), &kafkas)
+    harness.compare((name, "k/s", 1e3), Target(5.0), &mut |dir| read(dir, &mut random), &command)
 }
 
-/// As after an append at full speed: all records of the last second, and look-ups of any time of
-/// the last ten minutes.
-pub(super) fn by_recent_time(arena: &mut Arena, name: &'static str) -> Result<Outcome> {
+/// Looks up times from the last ten minutes in a log written entirely in the last second.
+pub(super) fn by_recent_time(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
     let records = i64::try_from(RECENT_BATCHES * RECORDS)?;
-    fill_with(&arena.dir, &Batches::timed(RECENT_BATCHES, RECORDS, records / 1_000)?)?;
+    fill_with(&harness.dir, &Batches::timed(RECENT_BATCHES, RECORDS, records / 1_000)?)?;
     let end = FIRST_TIMESTAMP + 1_000;
-    by_time(arena, name, Bar(8.0), (end - TEN_MINUTES_MS, end), &|time| {
+    by_time(harness, name, Target(8.0), (end - TEN_MINUTES_MS, end), &|time| {
         (time <= FIRST_TIMESTAMP).then_some(0)
     })
 }
 
-/// A time that one record has, anywhere in the log.
-pub(super) fn by_scattered_time(arena: &mut Arena, name: &'static str) -> Result<Outcome> {
-    let records = fill(&arena.dir)?;
+/// Looks up the timestamps of random records.
+pub(super) fn by_scattered_time(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
+    let records = fill(&harness.dir)?;
     let span = (FIRST_TIMESTAMP, FIRST_TIMESTAMP + i64::try_from(records)?);
-    by_time(arena, name, Bar::NONE, span, &|time| Some(time - FIRST_TIMESTAMP))
+    by_time(harness, name, Target::NONE, span, &|time| Some(time - FIRST_TIMESTAMP))
 }
 
 fn by_time(
-    arena: &mut Arena,
+    harness: &mut Harness,
     name: &'static str,
-    bar: Bar,
+    target: Target,
     (from, to): (i64, i64),
     offset_of: &dyn Fn(i64) -> Option<i64>,
 ) -> Result<Outcome> {
-    let path = arena.dir.path().join("kafka-0");
-    let kafkas = format!("times {} {TIMES} {from} {to}", path.display());
+    let path = harness.dir.path().join("kafka-0");
+    let command = format!("times {} {TIMES} {from} {to}", path.display());
     let mut random = Random::new(3);
     let mut ours = |dir: &LogDir| look_up(dir, &mut random, (from, to), offset_of);
-    arena.contest((name, "k/s", 1e3), bar, &mut ours, &kafkas)
+    harness.compare((name, "k/s", 1e3), target, &mut ours, &command)
 }
 
 /// Writes a log whose records are a millisecond apart, and gives Kafka a copy. Returns how many
@@ -82,8 +81,8 @@ fn fill_with(dir: &LogDir, batches: &Batches) -> Result<()> {
     for batch in batches.iter() {
         log.append_as_follower(batch, LeaderEpoch::new(0))?;
     }
-    // Kafka's bare close leaves zeros behind the entries of the active segment, and its next
-    // search runs into them: the records are to be in a sealed one.
+    // Seal the segment: closing a Kafka log leaves zero padding in the active index, which breaks
+    // its next search.
     log.roll()?;
     log.close()?;
     drop(log);
@@ -97,7 +96,7 @@ fn open(dir: &LogDir) -> Result<Log> {
     Ok(dir.options().open(dir.path().join("ours-0"))?)
 }
 
-/// Reads a second.
+/// Returns reads per second.
 fn read(dir: &LogDir, random: &mut Random) -> Result<f64> {
     let log = open(dir)?;
     let end = log.log_end_offset().get().unsigned_abs();
@@ -110,7 +109,7 @@ fn read(dir: &LogDir, random: &mut Random) -> Result<f64> {
     Ok(f64::from(READS) / start.elapsed().as_secs_f64())
 }
 
-/// Look-ups a second, each of which must find the offset that `offset_of` names.
+/// Returns lookups per second, checking each result against `offset_of`.
 fn look_up(
     dir: &LogDir,
     random: &mut Random,

@@ -1,4 +1,4 @@
-//! Those who roll, flush, drop segments and delete whole logs beside the readers.
+//! Rolls, flushes, retention and log deletion, run concurrently with the readers.
 
 use std::thread;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(super) fn log(loaded: &Loaded, counts: &Counts, done: &Done) -> Result<()> {
     Ok(())
 }
 
-/// Makes logs, reads them, deletes them while they are read, and has the manager tick.
+/// Creates logs and deletes them mid-read while running the manager's periodic tasks.
 pub(super) fn other_logs(manager: &LogManager, counts: &Counts, done: &Done) -> Result<()> {
     let mut number = 0;
     while !done.is_over() {
@@ -60,7 +60,10 @@ pub(super) fn other_logs(manager: &LogManager, counts: &Counts, done: &Done) -> 
         let mut found = Vec::new();
         slice.read_to(&mut found)?;
         ensure!(found == bytes, "a slice changed when its log was deleted");
-        ensure!(log.read(Offset::new(0), 1, Isolation::LogEnd, true).is_err(), "it reads on");
+        ensure!(
+            log.read(Offset::new(0), 1, Isolation::LogEnd, true).is_err(),
+            "read a deleted log"
+        );
         count(&counts.logs_deleted, 1);
         number += 1;
         thread::sleep(Duration::from_millis(20));

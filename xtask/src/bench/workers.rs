@@ -1,4 +1,4 @@
-//! Threads that work in step: started once, so that a slice measures their work alone.
+//! Persistent worker threads, which keep thread creation out of the measurements.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier, mpsc};
@@ -9,17 +9,17 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::pair::Slice;
 
-/// A slice of each worker at the same time.
+/// Threads that each run one slice concurrently.
 #[derive(Debug)]
-pub(super) struct Crew {
+pub(super) struct Workers {
     start: Arc<Barrier>,
     stop: Arc<AtomicBool>,
     results: mpsc::Receiver<Result<u64>>,
     workers: Vec<JoinHandle<()>>,
 }
 
-impl Crew {
-    /// Starts the threads, which wait.
+impl Workers {
+    /// Spawns the threads, which wait for the first slice.
     pub(super) fn start<F>(workers: Vec<F>) -> Self
     where
         F: FnMut() -> Result<u64> + Send + 'static,
@@ -39,17 +39,17 @@ impl Crew {
         Self { start, stop, results, workers }
     }
 
-    /// Starts the threads, which wait, each bound to a processor of its own. Of two that are woken
-    /// on one processor the second goes on milliseconds later.
+    /// Like [`Self::start`], but pins each thread to its own CPU. If two threads wake on the same
+    /// CPU, the second is delayed by milliseconds.
     ///
     /// # Errors
     ///
-    /// When there are fewer processors than threads, or one cannot be had.
-    pub(super) fn start_apart<F>(workers: Vec<F>) -> Result<Self>
+    /// Fails if there are fewer CPUs than threads or a thread cannot be pinned.
+    pub(super) fn start_pinned<F>(workers: Vec<F>) -> Result<Self>
     where
         F: FnMut() -> Result<u64> + Send + 'static,
     {
-        let allowed = sched_getaffinity(None).context("cannot ask for the processors")?;
+        let allowed = sched_getaffinity(None).context("cannot read the CPU affinity")?;
         let mut processors = (0..CpuSet::MAX_CPU).filter(|&number| allowed.is_set(number));
         let bind = |mut work: F| {
             let mut own = CpuSet::new();
@@ -57,20 +57,20 @@ impl Crew {
             let mut is_bound = false;
             Ok(move || {
                 if !is_bound {
-                    sched_setaffinity(None, &own).context("cannot bind a thread")?;
+                    sched_setaffinity(None, &own).context("cannot pin a thread")?;
                     is_bound = true;
                 }
                 work()
             })
         };
-        let mut crew = Self::start(workers.into_iter().map(bind).collect::<Result<_>>()?);
-        // The first slice binds them.
-        crew.run()?;
-        Ok(crew)
+        let mut workers = Self::start(workers.into_iter().map(bind).collect::<Result<_>>()?);
+        // The first slice pins the threads.
+        workers.run()?;
+        Ok(workers)
     }
 }
 
-impl Slice for Crew {
+impl Slice for Workers {
     fn prepare(&mut self) -> Result<()> {
         Ok(())
     }
@@ -79,18 +79,18 @@ impl Slice for Crew {
         self.start.wait();
         let mut sum = 0_u64;
         for _ in &self.workers {
-            sum = sum.wrapping_add(self.results.recv().context("a worker is gone")??);
+            sum = sum.wrapping_add(self.results.recv().context("a worker has exited")??);
         }
         Ok(sum)
     }
 }
 
-impl Drop for Crew {
+impl Drop for Workers {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Release);
         self.start.wait();
         for worker in self.workers.drain(..) {
-            // A panic of a worker has been reported by its thread.
+            // A panicking worker has already printed its message.
             let _joined = worker.join();
         }
     }
