@@ -24,6 +24,7 @@ use bytes::{Buf, BytesMut};
 use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest};
 use kafka_protocol::protocol::{Encodable, Request};
 
+pub(crate) use self::codes::chain;
 use crate::broker::Node;
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
 use crate::observe;
@@ -107,7 +108,7 @@ fn handle_blocking(
             typed(header, frame, |_: FindCoordinatorRequest| find_coordinator::handle())
         }
         ApiKey::CreateTopics => typed(header, frame, |q| create_topics::handle(node, &q)),
-        ApiKey::DeleteTopics => typed(header, frame, |q| delete_topics::handle(node, &q)),
+        ApiKey::DeleteTopics => typed(header, frame, |q| delete_topics::handle(node, version, &q)),
         ApiKey::DeleteRecords => typed(header, frame, |q| delete_records::handle(node, &q)),
         ApiKey::InitProducerId => typed(header, frame, |q| init_producer_id::handle(node, &q)),
         ApiKey::OffsetForLeaderEpoch => {

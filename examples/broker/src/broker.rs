@@ -4,19 +4,38 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
-use alluvium_log_manager::{LogManager, ManagerError, SystemClock};
+use alluvium_log_manager::{ConfigError, LogManager, ManagerError, StartReport, SystemClock};
+use alluvium_recovery::FileError;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::block_in_place;
 
-use crate::net::{Budget, Server};
+use crate::net::{Budget, Server, bind};
 use crate::observe::{self, Usage};
 use crate::settings::Settings;
 use crate::store::{
-    Identity, IdentityError, ProducerIds, StoreError, TopicError, TopicSettings, Topics,
-    config_with,
+    ConfigFile, DiskError, Identity, IdentityError, ProducerIds, TopicConfigs, TopicError, Topics,
+    inspect,
 };
 
-/// A running broker.
+/// A running broker. It requires tokio's multi-threaded runtime.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_broker::{Broker, Settings};
+/// use alluvium_log_manager::BrokerConfig;
+///
+/// # #[tokio::main]
+/// # async fn main() -> anyhow::Result<()> {
+/// let dir = tempfile::tempdir()?;
+/// let logs = BrokerConfig::builder().log_dirs(vec![dir.path().into()]).build()?;
+/// let broker = Broker::start(Settings::new(logs)).await?;
+/// println!("bootstrap.servers={}", broker.addr());
+/// assert!(broker.stop().await?);
+/// # Ok(())
+/// # }
+/// ```
+#[doc(alias = "BrokerServer")]
 #[derive(Debug)]
 pub struct Broker {
     node: Arc<Node>,
@@ -60,15 +79,19 @@ enum Reason {
     #[error(transparent)]
     Identity(IdentityError),
     #[error(transparent)]
-    Store(StoreError),
+    Store(FileError),
+    #[error(transparent)]
+    Disk(DiskError),
+    #[error(transparent)]
+    Config(ConfigError),
     #[error(transparent)]
     Logs(ManagerError),
     #[error(transparent)]
     Topics(TopicError),
     #[error("cannot spawn a thread")]
     Threads(#[source] std::io::Error),
-    #[error("the socket is refused")]
-    Socket(#[source] std::io::Error),
+    #[error(transparent)]
+    Socket(std::io::Error),
     #[cfg(feature = "tls")]
     #[error(transparent)]
     Tls(crate::net::TlsError),
@@ -83,20 +106,19 @@ impl Broker {
     ///
     /// # Errors
     ///
-    /// Fails if a log directory cannot be loaded or a socket cannot be bound.
+    /// Fails without writing anything if a socket cannot be bound, the TLS files are invalid, or
+    /// the disk has Kafka metadata that the broker cannot honour. Also fails if the logs cannot be
+    /// loaded.
+    #[expect(clippy::unused_async, reason = "must run inside the runtime")]
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
-        let node = block_in_place(|| Node::load(settings))?;
-        let node = Arc::new(node);
-        let metrics = match node.settings.metrics {
-            Some(addr) => Some(
-                observe::Endpoint::start(addr, Arc::clone(&node))
-                    .await
-                    .map_err(fail("serve metrics", Reason::Socket))?,
-            ),
-            None => None,
-        };
-        let server =
-            Server::start(Arc::clone(&node)).await.map_err(fail("listen", Reason::Socket))?;
+        let socket_error = |action| fail(action, Reason::Socket);
+        let socket = bind(settings.listen).map_err(socket_error("listen"))?;
+        let metrics =
+            settings.metrics.map(bind).transpose().map_err(socket_error("serve metrics"))?;
+        let node = Arc::new(block_in_place(|| Node::load(settings))?);
+        let metrics = metrics.map(|socket| observe::Endpoint::start(socket, Arc::clone(&node)));
+        let metrics = metrics.transpose().map_err(socket_error("serve metrics"))?;
+        let server = Server::start(socket, Arc::clone(&node)).map_err(socket_error("listen"))?;
         Ok(Self { node, server, metrics })
     }
 
@@ -145,7 +167,8 @@ impl Broker {
             tokio::task::block_in_place(stop).map_err(fail("close the logs", Reason::Logs))?;
         for dir in &stopped.dirs {
             for (partition, error) in &dir.failed {
-                tracing::error!(%partition, error = error as &dyn std::error::Error, "close failed");
+                let error = error as &dyn std::error::Error;
+                tracing::error!(%partition, error, "failed to close log");
             }
         }
         Ok(stopped.dirs.iter().all(|dir| dir.is_clean))
@@ -160,54 +183,55 @@ impl Node {
         self.usage.busy(|| block_in_place(work))
     }
 
-    fn load(settings: Settings) -> Result<Self, StartError> {
-        let dirs = settings.logs.log_dirs();
-        let identity = Identity::establish(&dirs, settings.node_id, settings.cluster_id.as_deref())
-            .map_err(fail("say who it is", Reason::Identity))?;
+    fn load(mut settings: Settings) -> Result<Self, StartError> {
         #[cfg(feature = "tls")]
         let tls = match &settings.tls {
             Some((cert, key)) => {
-                Some(crate::net::tls_acceptor(cert, key).map_err(fail("speak TLS", Reason::Tls))?)
+                Some(crate::net::tls_acceptor(cert, key).map_err(fail("set up TLS", Reason::Tls))?)
             }
             None => None,
         };
+        let dirs = settings.logs.log_dirs();
+        let disk_error = || fail("serve this disk", Reason::Disk);
+        let file = ConfigFile::read(&dirs).map_err(fail("read topic configs", Reason::Disk))?;
+        let disk = inspect(&mut settings).map_err(disk_error())?;
+        let metadata_log = disk.metadata_log().map(|log| log.path().to_path_buf());
+        let configs = TopicConfigs::resolve(disk, file, &settings).map_err(disk_error())?;
+        let by_topic = configs.all().map_err(fail("apply topic configs", Reason::Config))?;
         let first = dirs.first().cloned().unwrap_or_default();
-        let store = |action| fail(action, Reason::Store);
-        let own = TopicSettings::open(&first).map_err(store("read the settings of topics"))?;
         let producer_ids = ProducerIds::open(&first, &SystemClock::default())
-            .map_err(store("read the next producer id"))?;
-        let defaults = settings.logs.log_defaults();
+            .map_err(fail("read the next producer ID", Reason::Store))?;
+        if settings.min_in_sync_replicas > 1 {
+            tracing::warn!("`min.insync.replicas` is above 1, so requests with acks=all will fail");
+        }
+
+        // Everything above is read-only.
+        let identity = Identity::establish(&dirs, settings.node_id, settings.cluster_id.as_deref())
+            .map_err(fail("determine its node ID", Reason::Identity))?;
         let gate = CleanerGate::new();
         let all_offline = Arc::new(Notify::new());
-        let told = Arc::clone(&all_offline);
+        let notifier = Arc::clone(&all_offline);
         let mut options = LogManager::options(settings.logs.clone())
+            // A full config per partition would freeze the defaults and shadow the metadata log.
+            .store_configs(false)
             .cleaning_gate(Arc::clone(&gate) as _)
-            .when_all_offline(move || told.notify_one());
-        for (topic, overrides) in own.all() {
-            match config_with(&defaults, &overrides) {
-                Ok(config) => options = options.topic(topic, config),
-                Err(error) => tracing::error!(topic, %error, "settings of a topic are refused"),
-            }
+            .when_all_offline(move || notifier.notify_one());
+        if let Some(dir) = metadata_log {
+            options = options.metadata_log_dir(dir);
+        }
+        for (topic, config) in by_topic {
+            options = options.topic(topic, config);
         }
         let (manager, report) = options.start().map_err(fail("load the logs", Reason::Logs))?;
-        for dir in &report.dirs {
-            let logs = dir.loaded.len();
-            tracing::info!(dir = %dir.path.display(), logs, was_clean = dir.was_clean, "loaded");
-            for (partition, reason) in &dir.not_loaded {
-                let error = &**reason as &dyn std::error::Error;
-                tracing::error!(dir = %dir.path.display(), %partition, error, "failed to load log");
-            }
-            if let Some(failure) = &dir.failure {
-                tracing::error!(dir = %dir.path.display(), failure, "log directory is offline");
-            }
-        }
+        log_report(&report);
+        configs.sync();
         let cleaner = LogCleaner::new(manager.clone(), gate, LogCleanerConfig::of(&settings.logs));
         if settings.logs.cleaner_enable() {
             cleaner.start_threads().map_err(fail("start its cleaner", Reason::Threads))?;
         }
         manager.tick_in_background(TICK_MS);
-        let topics = Topics::load(manager.clone(), defaults, own)
-            .map_err(fail("find its topics", Reason::Topics))?;
+        let topics = Topics::load(manager.clone(), configs)
+            .map_err(fail("load its topics", Reason::Topics))?;
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let budget = Budget::new(settings.max_in_flight_bytes);
         Ok(Self {
@@ -232,6 +256,20 @@ impl Node {
         match &self.settings.advertise {
             Some((host, port)) => (host.clone(), i32::from(*port)),
             None => (local.ip().to_string(), i32::from(local.port())),
+        }
+    }
+}
+
+fn log_report(report: &StartReport) {
+    for dir in &report.dirs {
+        let logs = dir.loaded.len();
+        tracing::info!(dir = %dir.path.display(), logs, was_clean = dir.was_clean, "loaded");
+        for (partition, reason) in &dir.not_loaded {
+            let error = &**reason as &dyn std::error::Error;
+            tracing::error!(dir = %dir.path.display(), %partition, error, "failed to load log");
+        }
+        if let Some(failure) = &dir.failure {
+            tracing::error!(dir = %dir.path.display(), failure, "log directory is offline");
         }
     }
 }

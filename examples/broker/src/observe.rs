@@ -10,7 +10,7 @@ use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -89,9 +89,9 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(crate) async fn start(addr: SocketAddr, node: Arc<Node>) -> io::Result<Self> {
+    pub(crate) fn start(socket: TcpSocket, node: Arc<Node>) -> io::Result<Self> {
         let handle = recorder();
-        let listener = TcpListener::bind(addr).await?;
+        let listener = socket.listen(crate::net::BACKLOG)?;
         let addr = listener.local_addr()?;
         let serving = tokio::spawn(async move {
             loop {

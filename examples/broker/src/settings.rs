@@ -1,63 +1,35 @@
 //! Broker settings from command-line flags and a Kafka properties file.
 
+mod args;
+mod listeners;
+mod unsupported;
+
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
-use std::{fs, io};
+use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{BrokerConfig, ConfigError};
-use alluvium_recovery::{Damage, Properties};
-use clap::{Parser, ValueEnum};
+use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig, ServerProperties};
+use alluvium_recovery::{Damage, FileError, Properties};
 
-/// A single-node Kafka broker built on Alluvium's log storage.
-#[derive(Clone, Debug, Default, Parser)]
-#[command(name = "alluvium-broker", version)]
-#[non_exhaustive]
-pub struct Args {
-    /// Log directory; overrides `log.dirs`.
-    #[arg(long, value_name = "DIR")]
-    pub data: Option<PathBuf>,
-    /// Address to listen on (default 127.0.0.1:9092); port 0 picks a free port.
-    #[arg(long, value_name = "ADDRESS")]
-    pub listen: Option<SocketAddr>,
-    /// Host and port to advertise to clients (default: the address they connected to).
-    #[arg(long, value_name = "HOST:PORT")]
-    pub advertise: Option<String>,
-    /// Kafka broker config file, such as `server.properties`.
-    #[arg(long, value_name = "FILE")]
-    pub config: Option<PathBuf>,
-    /// Set a Kafka broker config; overrides --config and can be repeated.
-    #[arg(long = "set", value_name = "KEY=VALUE")]
-    pub set: Vec<String>,
-    /// Serve Prometheus metrics on this address.
-    #[arg(long, value_name = "ADDRESS")]
-    pub metrics: Option<SocketAddr>,
-    /// Page cache hints for sequential consumers.
-    #[arg(long, value_name = "MODE", default_value = "ahead")]
-    pub read_ahead: ReadAheadMode,
-    /// PEM file with the TLS certificate chain.
-    #[cfg(feature = "tls")]
-    #[arg(long, value_name = "FILE", requires = "tls_key")]
-    pub tls_cert: Option<PathBuf>,
-    /// PEM file with the TLS private key.
-    #[cfg(feature = "tls")]
-    #[arg(long, value_name = "FILE", requires = "tls_cert")]
-    pub tls_key: Option<PathBuf>,
-}
-
-/// Page cache hints for consumers that fetch a log sequentially.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-#[non_exhaustive]
-pub enum ReadAheadMode {
-    /// Give no hints.
-    None,
-    /// Prefetch the data after each fetch.
-    #[default]
-    Ahead,
-    /// Prefetch, and evict the prefetched pages once they are consumed.
-    DropBehind,
-}
+pub use self::args::{Args, ReadAheadMode};
+use self::listeners::{Listeners, host_and_port};
 
 /// The broker's settings.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_broker::{Args, Settings};
+/// use clap::Parser;
+///
+/// let read = |set| Settings::read(&Args::parse_from(["broker", "--data", "data", "--set", set]));
+/// assert_eq!(read("num.partitions=3")?.partition_count, 3);
+/// assert!(read("listeners=SASL_SSL://localhost:9093").is_err());
+/// # Ok::<(), alluvium_broker::SettingsError>(())
+/// ```
+#[doc(alias = "KafkaConfig")]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
+#[expect(clippy::partial_pub_fields, reason = "the private fields record what `read` was given")]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Settings {
@@ -75,6 +47,14 @@ pub struct Settings {
     pub metrics: Option<SocketAddr>,
     /// `auto.create.topics.enable`.
     pub auto_create_topics: bool,
+    /// `delete.topic.enable`.
+    pub delete_topics: bool,
+    /// `min.insync.replicas` for topics without an override. Above 1, `acks=all` requests fail.
+    pub min_in_sync_replicas: u32,
+    /// `metadata.log.dir`: the location of Kafka's metadata log, if not in a log directory.
+    pub metadata_log_dir: Option<PathBuf>,
+    /// See [`Args::allow_unsupported_metadata`].
+    pub allow_unsupported_metadata: bool,
     /// `num.partitions`: the default partition count of new topics.
     pub partition_count: u32,
     /// `socket.request.max.bytes`: a larger frame closes the connection.
@@ -95,6 +75,9 @@ pub struct Settings {
     /// The PEM files with the TLS certificate chain and private key.
     #[cfg(feature = "tls")]
     pub tls: Option<(PathBuf, PathBuf)>,
+    /// The config file and `--set` values.
+    static_config: ServerProperties,
+    has_config_file: bool,
 }
 
 /// An error reading or validating the settings.
@@ -137,6 +120,21 @@ pub enum SettingsError {
         /// The accepted values.
         expected: &'static str,
     },
+    /// A security or safety setting asks for protection that the broker does not provide.
+    #[error("cannot honour `{key}`: {reason}")]
+    #[non_exhaustive]
+    Unsupported {
+        /// Kafka's key.
+        key: String,
+        /// The missing feature and the next step.
+        reason: String,
+    },
+}
+
+impl SettingsError {
+    fn value(key: &'static str, value: &str, expected: &'static str) -> Self {
+        Self::Value { key, value: value.to_owned(), expected }
+    }
 }
 
 impl Settings {
@@ -151,6 +149,10 @@ impl Settings {
             cluster_id: None,
             metrics: None,
             auto_create_topics: true,
+            delete_topics: true,
+            min_in_sync_replicas: 1,
+            metadata_log_dir: None,
+            allow_unsupported_metadata: false,
             partition_count: 1,
             max_request_bytes: 100 << 20,
             max_fetch_bytes: 55 << 20,
@@ -161,6 +163,8 @@ impl Settings {
             read_ahead: ReadAheadMode::default(),
             #[cfg(feature = "tls")]
             tls: None,
+            static_config: ServerProperties::default(),
+            has_config_file: false,
         }
     }
 
@@ -168,99 +172,164 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// Returns an error for the first invalid setting.
+    /// Fails on the first invalid setting, and with [`SettingsError::Unsupported`] on a security or
+    /// safety setting that the broker does not implement.
     pub fn read(args: &Args) -> Result<Self, SettingsError> {
-        let mut properties = match &args.config {
-            Some(path) => read_file(path)?,
-            None => Properties::new(),
-        };
-        for pair in &args.set {
-            let (key, value) = pair.split_once('=').ok_or_else(|| SettingsError::Value {
-                key: "--set",
-                value: pair.clone(),
-                expected: "KEY=VALUE",
-            })?;
-            properties.set(key.trim(), value.trim());
-        }
-        if let Some(data) = &args.data {
-            properties.set("log.dirs", data.to_string_lossy());
-        }
-        if properties.value("log.dirs").or_else(|| properties.value("log.dir")).is_none() {
-            let (key, value) = ("--data", "not given".to_owned());
-            return Err(SettingsError::Value { key, value, expected: "a directory" });
-        }
-        let mut settings = Self::from_properties(&properties)?;
-        settings.listen = args.listen.unwrap_or(settings.listen);
-        settings.metrics = args.metrics;
-        settings.read_ahead = args.read_ahead;
-        if let Some(text) = &args.advertise {
-            settings.advertise = Some(host_and_port("--advertise", text)?);
-        }
-        #[cfg(feature = "tls")]
-        {
-            settings.tls = args.tls_cert.clone().zip(args.tls_key.clone());
-        }
-        Ok(settings)
-    }
-
-    fn from_properties(properties: &Properties) -> Result<Self, SettingsError> {
-        let (logs, unknown) = BrokerConfig::from_properties(properties.iter())
+        let config = static_config(args)?;
+        let (logs, unknown) = BrokerConfig::from_properties(config.iter())
             .map_err(|source| SettingsError::Logs { source })?;
         for key in unknown {
             tracing::warn!(key.key, nearest = key.nearest, "ignoring unknown config");
         }
         let mut settings = Self::new(logs);
-        settings.listen.set_port(DEFAULT_PORT);
-        if let Some(text) = properties.value("listeners") {
-            settings.listen = listener(text)?;
+        #[cfg(feature = "tls")]
+        {
+            settings.tls = args.tls_cert.clone().zip(args.tls_key.clone());
         }
-        if let Some(text) = properties.value("advertised.listeners") {
-            let address = plaintext("advertised.listeners", text)?;
-            settings.advertise = Some(host_and_port("advertised.listeners", address)?);
+        let listeners = settings.apply_protections(&config)?;
+        for closed in &listeners.closed {
+            tracing::warn!(closed = closed.name, "only the first client listener is opened");
         }
-        let number = |key, default| integer(properties, key, default);
-        settings.node_id = match properties.value("node.id") {
-            Some(_) => Some(i32::try_from(number("node.id", 1)?).unwrap_or(i32::MAX)),
-            None => None,
+        settings.listen = args.listen.map_or_else(|| listeners.served.socket_addr(), Ok)?;
+        settings.advertise = match (&args.advertise, listeners.advertised) {
+            (Some(text), _) => Some(host_and_port("--advertise", text)?),
+            (None, Some(it)) => Some(host_and_port("advertised.listeners", it.address)?),
+            (None, None) => None,
         };
-        settings.cluster_id = properties.value("cluster.id").map(str::to_owned);
-        settings.auto_create_topics = match properties.value("auto.create.topics.enable") {
-            None | Some("true") => true,
-            Some("false") => false,
-            Some(value) => {
-                let (key, value) = ("auto.create.topics.enable", value.to_owned());
-                return Err(SettingsError::Value { key, value, expected: "true or false" });
-            }
-        };
-        settings.partition_count = number("num.partitions", settings.partition_count)?;
-        settings.max_request_bytes =
-            number("socket.request.max.bytes", settings.max_request_bytes)?;
-        settings.max_fetch_bytes = number("fetch.max.bytes", settings.max_fetch_bytes)?;
-        settings.max_connections = number("max.connections", settings.max_connections)?;
-        if let Some(text) = properties.value("connections.max.idle.ms") {
-            settings.max_idle_ms = idle_ms(text)?;
-        }
-        settings.max_in_flight_bytes =
-            number("queued.max.request.bytes", settings.max_in_flight_bytes)?
-                .max(settings.max_request_bytes);
+        settings.apply_static(&config)?;
+        settings.metrics = args.metrics;
+        settings.read_ahead = args.read_ahead;
+        settings.allow_unsupported_metadata = args.allow_unsupported_metadata;
+        settings.has_config_file = args.config.is_some();
+        settings.static_config = config;
         Ok(settings)
     }
-}
 
-fn read_file(path: &PathBuf) -> Result<Properties, SettingsError> {
-    let bytes =
-        fs::read(path).map_err(|source| SettingsError::Read { path: path.clone(), source })?;
-    Properties::parse(&bytes)
-        .map_err(|source| SettingsError::Damaged { path: path.clone(), source })
-}
-
-fn integer(properties: &Properties, key: &'static str, default: u32) -> Result<u32, SettingsError> {
-    let Some(text) = properties.value(key) else { return Ok(default) };
-    if let Ok(number @ 1..=0x7fff_ffff) = text.trim().parse() {
-        return Ok(number);
+    /// Checks and applies dynamic broker configs, which take precedence over static ones.
+    pub(crate) fn apply_dynamic<'a>(
+        &mut self,
+        dynamic: impl Iterator<Item = (&'a String, &'a String)>,
+    ) -> Result<(), SettingsError> {
+        let mut pairs: Vec<_> = self.static_config.iter().collect();
+        for (key, value) in dynamic {
+            pairs.push((key, value));
+        }
+        let merged = pairs.into_iter().collect();
+        self.apply_protections(&merged).map(drop)
     }
-    let expected = "an integer from 1 to 2147483647";
-    Err(SettingsError::Value { key, value: text.to_owned(), expected })
+
+    /// Returns whether the operator chose the default retention time, or supplied a config file.
+    pub(crate) fn has_retention_time(&self) -> bool {
+        let keys = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
+        self.has_config_file
+            || keys.iter().any(|key| self.static_config.get(key).is_some())
+            || self.logs.log_defaults().retention_ms() != LogConfig::default().retention_ms()
+    }
+
+    /// Applies or rejects the security and safety settings that can also be dynamic.
+    fn apply_protections<'a>(
+        &mut self,
+        config: &'a ServerProperties,
+    ) -> Result<Listeners<'a>, SettingsError> {
+        #[cfg(feature = "tls")]
+        let has_tls = self.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        let has_tls = false;
+        self.min_in_sync_replicas =
+            integer(config, "min.insync.replicas", self.min_in_sync_replicas)?;
+        self.max_connections = integer(config, "max.connections", self.max_connections)?;
+        let listeners = Listeners::read(config, has_tls)?;
+        let name = listeners.served.name.to_ascii_lowercase();
+        if let Some(text) = config.get(&format!("listener.name.{name}.max.connections")) {
+            self.max_connections = self.max_connections.min(positive("max.connections", text)?);
+        }
+        unsupported::check(config, has_tls)?;
+        Ok(listeners)
+    }
+
+    fn apply_static(&mut self, config: &ServerProperties) -> Result<(), SettingsError> {
+        // Kafka's default for these keys is -1, which means unset.
+        let given = |key| config.get(key).filter(|text| *text != "-1").map(|text| (key, text));
+        if let Some((key, text)) = given("node.id").or_else(|| given("broker.id")) {
+            let id = text.parse().ok().filter(|id| *id >= 0);
+            self.node_id =
+                Some(id.ok_or_else(|| SettingsError::value(key, text, "a non-negative integer"))?);
+        }
+        if let Some((key, text)) = given("queued.max.request.bytes") {
+            self.max_in_flight_bytes = positive(key, text)?;
+        }
+        self.cluster_id = config.get("cluster.id").map(str::to_owned);
+        self.metadata_log_dir =
+            config.get("metadata.log.dir").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        self.auto_create_topics = is_enabled(config, "auto.create.topics.enable")?;
+        self.delete_topics = is_enabled(config, "delete.topic.enable")?;
+        self.partition_count = integer(config, "num.partitions", self.partition_count)?;
+        self.max_request_bytes =
+            integer(config, "socket.request.max.bytes", self.max_request_bytes)?;
+        self.max_fetch_bytes = integer(config, "fetch.max.bytes", self.max_fetch_bytes)?;
+        self.max_in_flight_bytes = self.max_in_flight_bytes.max(self.max_request_bytes);
+        if let Some(text) = config.get("connections.max.idle.ms") {
+            self.max_idle_ms = idle_ms(text)?;
+        }
+        Ok(())
+    }
+}
+
+/// Merges the config file, `--set` and `--data`. Keys are case-insensitive.
+fn static_config(args: &Args) -> Result<ServerProperties, SettingsError> {
+    let file = args.config.as_deref().map(read_file).transpose()?.unwrap_or_default();
+    let mut pairs: Vec<_> = file.iter().collect();
+    for pair in &args.set {
+        let split = pair.split_once('=');
+        pairs.push(split.ok_or_else(|| SettingsError::value("--set", pair, "KEY=VALUE"))?);
+    }
+    let data = args.data.as_deref().map(Path::to_string_lossy);
+    pairs.extend(data.as_deref().map(|dir| ("log.dirs", dir)));
+    let config: ServerProperties =
+        pairs.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect();
+    match config.get("log.dirs").or_else(|| config.get("log.dir")) {
+        None => Err(SettingsError::value("--data", "missing", "a log directory")),
+        Some(dirs) if data.is_none() && dirs.contains("${") => {
+            Err(SettingsError::value("log.dirs", dirs, "no unresolved `${...}` reference"))
+        }
+        Some(_) => Ok(config),
+    }
+}
+
+fn read_file(path: &Path) -> Result<Properties, SettingsError> {
+    Properties::read(path).map_err(|error| match error {
+        FileError::Corrupt { path, source, .. } => SettingsError::Damaged { path, source },
+        FileError::Io { path, source, .. } => SettingsError::Read { path, source },
+        other => SettingsError::Read { path: path.into(), source: io::Error::other(other) },
+    })
+}
+
+/// Splits a comma-separated list.
+fn list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Parses a boolean that defaults to true.
+fn is_enabled(config: &ServerProperties, key: &'static str) -> Result<bool, SettingsError> {
+    let text = config.get(key).unwrap_or("true");
+    text.to_ascii_lowercase()
+        .parse()
+        .map_err(|_other| SettingsError::value(key, text, "true or false"))
+}
+
+fn integer(
+    config: &ServerProperties,
+    key: &'static str,
+    default: u32,
+) -> Result<u32, SettingsError> {
+    config.get(key).map_or(Ok(default), |text| positive(key, text))
+}
+
+fn positive(key: &'static str, text: &str) -> Result<u32, SettingsError> {
+    match text.parse() {
+        Ok(number @ 1..=0x7fff_ffff) => Ok(number),
+        _ => Err(SettingsError::value(key, text, "an integer from 1 to 2147483647")),
+    }
 }
 
 /// Parses the idle timeout. As in Kafka, a negative value disables it.
@@ -272,45 +341,6 @@ fn idle_ms(text: &str) -> Result<u64, SettingsError> {
     });
     Ok(u64::try_from(parsed?).unwrap_or(u64::MAX))
 }
-
-/// The address behind the first listener that is no controller's: `PLAINTEXT://host:port`.
-fn plaintext<'a>(key: &'static str, text: &'a str) -> Result<&'a str, SettingsError> {
-    let mut listeners = text.split(',').filter_map(|listener| listener.trim().split_once("://"));
-    let found = listeners.find(|(name, _)| !name.eq_ignore_ascii_case("CONTROLLER"));
-    found.map(|(_, address)| address).ok_or_else(|| SettingsError::Value {
-        key,
-        value: text.to_owned(),
-        expected: "PLAINTEXT://HOST:PORT",
-    })
-}
-
-/// An address to listen on; no host is every interface.
-fn listener(text: &str) -> Result<SocketAddr, SettingsError> {
-    let key = "listeners";
-    let (host, port) = host_and_port(key, plaintext(key, text)?)?;
-    let host = match host.as_str() {
-        "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        "localhost" => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        host => host.trim_matches(['[', ']']).parse().map_err(|_name| SettingsError::Value {
-            key,
-            value: text.to_owned(),
-            expected: "an IP address, localhost or nothing as its host",
-        })?,
-    };
-    Ok(SocketAddr::new(host, port))
-}
-
-fn host_and_port(key: &'static str, text: &str) -> Result<(String, u16), SettingsError> {
-    let split = text.rsplit_once(':');
-    let parsed = split.and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
-    parsed.ok_or_else(|| SettingsError::Value {
-        key,
-        value: text.to_owned(),
-        expected: "HOST:PORT",
-    })
-}
-
-const DEFAULT_PORT: u16 = 9092;
 
 #[cfg(test)]
 mod tests {
@@ -352,7 +382,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("server.properties");
         let text = "# Kafka's\nlog.dirs=/file\nnum.partitions = 4\nnode.id=3\n";
-        fs::write(&path, text).unwrap();
+        std::fs::write(&path, text).unwrap();
         let mut args = Args { config: Some(path), ..Args::default() };
         let settings = Settings::read(&args).unwrap();
         assert_eq!(settings.logs.log_dirs(), [PathBuf::from("/file")]);

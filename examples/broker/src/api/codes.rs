@@ -56,10 +56,13 @@ impl From<&TopicError> for ApiError {
             TopicError::PartitionCount { .. } | TopicError::FewerPartitions { .. } => {
                 ResponseError::InvalidPartitions.code()
             }
-            TopicError::Config { .. } => ResponseError::InvalidConfig.code(),
+            TopicError::ReadOnlyConfig => ResponseError::PolicyViolation.code(),
+            TopicError::Config { .. }
+            | TopicError::RemoteStorage
+            | TopicError::MinInSync { .. } => ResponseError::InvalidConfig.code(),
             TopicError::Manager { source } => source.code().code(),
             TopicError::Log { source } => source.code().code(),
-            TopicError::File { .. } | TopicError::Store { .. } | TopicError::Id { .. } => {
+            TopicError::File { .. } | TopicError::Id { .. } => {
                 ResponseError::KafkaStorageError.code()
             }
         };
@@ -68,7 +71,7 @@ impl From<&TopicError> for ApiError {
 }
 
 /// Formats an error and its chain of sources.
-pub(super) fn chain(error: &dyn std::error::Error) -> String {
+pub(crate) fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

@@ -47,7 +47,15 @@ pub(super) struct ConfigEntry {
 }
 
 /// Returns a topic's effective config, sorted by key.
-pub(super) fn of_topic(defaults: &LogConfig, overrides: &Overrides) -> Vec<ConfigEntry> {
+pub(super) fn of_topic(node: &Node, overrides: &Overrides) -> Vec<ConfigEntry> {
+    entries(node.topics.defaults(), node.settings.min_in_sync_replicas, overrides)
+}
+
+fn entries(
+    defaults: &LogConfig,
+    default_min_in_sync: u32,
+    overrides: &Overrides,
+) -> Vec<ConfigEntry> {
     let own = crate::store::config_with(defaults, overrides);
     let config = own.as_ref().unwrap_or(defaults);
     let of = |(key, kind, value): (&'static str, i8, String)| {
@@ -55,7 +63,11 @@ pub(super) fn of_topic(defaults: &LogConfig, overrides: &Overrides) -> Vec<Confi
         ConfigEntry { key, value, source, kind }
     };
     let min_in_sync = overrides.get("min.insync.replicas").cloned();
-    let min_in_sync = ("min.insync.replicas", INT, min_in_sync.unwrap_or_else(|| "1".to_owned()));
+    let min_in_sync = (
+        "min.insync.replicas",
+        INT,
+        min_in_sync.unwrap_or_else(|| default_min_in_sync.to_string()),
+    );
     let mut all: Vec<_> = values(config).into_iter().chain([min_in_sync]).map(of).collect();
     all.sort_by_key(|described| described.key);
     all
@@ -69,7 +81,7 @@ pub(super) fn created(node: &Node, overrides: &Overrides) -> Vec<CreatableTopicC
             .with_value(Some(StrBytes::from_string(described.value)))
             .with_config_source(described.source as i8)
     };
-    of_topic(node.topics.defaults(), overrides).into_iter().map(of).collect()
+    of_topic(node, overrides).into_iter().map(of).collect()
 }
 
 /// Checks that a resource name is this broker's ID, or empty for the cluster default.
@@ -88,9 +100,11 @@ pub(super) fn of_broker(node: &Node) -> Vec<ConfigEntry> {
     let described = |key, kind, value| ConfigEntry { key, value, source: Source::Broker, kind };
     vec![
         described("auto.create.topics.enable", BOOLEAN, settings.auto_create_topics.to_string()),
+        described("delete.topic.enable", BOOLEAN, settings.delete_topics.to_string()),
         described("fetch.max.bytes", INT, settings.max_fetch_bytes.to_string()),
         described("log.dirs", STRING, dirs.join(",")),
         described("max.connections", INT, settings.max_connections.to_string()),
+        described("min.insync.replicas", INT, settings.min_in_sync_replicas.to_string()),
         described("node.id", INT, node.identity.node_id.to_string()),
         described("num.partitions", INT, settings.partition_count.to_string()),
         described("queued.max.request.bytes", LONG, settings.max_in_flight_bytes.to_string()),
@@ -99,8 +113,8 @@ pub(super) fn of_broker(node: &Node) -> Vec<ConfigEntry> {
 }
 
 /// Returns the items of a list config, or `None` if `key` is not a list.
-pub(super) fn list(defaults: &LogConfig, overrides: &Overrides, key: &str) -> Option<Vec<String>> {
-    let described = of_topic(defaults, overrides);
+pub(super) fn list(node: &Node, overrides: &Overrides, key: &str) -> Option<Vec<String>> {
+    let described = of_topic(node, overrides);
     let found =
         described.iter().find(|described| described.key == key && described.kind == LIST)?;
     let words = found.value.split(',').filter(|word| !word.is_empty());
@@ -186,7 +200,7 @@ mod tests {
             ("retention.ms".to_owned(), "-1".to_owned()),
             ("min.insync.replicas".to_owned(), "2".to_owned()),
         ]);
-        let all = of_topic(&LogConfig::default(), &own);
+        let all = entries(&LogConfig::default(), 1, &own);
         let pairs = all.iter().map(|described| (described.key, described.value.as_str()));
         let config = LogConfig::from_properties(pairs).unwrap();
         let expected = crate::store::config_with(&LogConfig::default(), &own).unwrap();

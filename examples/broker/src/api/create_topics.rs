@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
-use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, CreateTopicsResponse};
 
 use super::codes::{self, ApiError};
 use crate::broker::Node;
@@ -89,7 +89,8 @@ fn partition_count(node: &Node, topic: &CreatableTopic) -> Result<u32, ApiError>
     if !indexes.iter().copied().eq(0..i32::try_from(indexes.len()).unwrap_or(i32::MAX)) {
         return refuse("partitions must be numbered consecutively from 0");
     }
-    let mine = |broker_ids: &[kafka_protocol::messages::BrokerId]| matches!(broker_ids, [id] if id.0 == node.identity.node_id);
+    let mine =
+        |broker_ids: &[BrokerId]| matches!(broker_ids, [id] if id.0 == node.identity.node_id);
     if !topic.assignments.iter().all(|assignment| mine(&assignment.broker_ids)) {
         return refuse("each partition must have exactly one replica, on this broker");
     }

@@ -14,9 +14,11 @@ use crate::broker::Node;
 pub(super) fn handle(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecordsResponse {
     let topics = request.topics.iter().map(|topic| {
         let known = node.topics.by_name(topic.name.as_str());
+        let is_internal = known.as_ref().is_some_and(|topic| topic.is_internal());
         let partitions = topic.partitions.iter().map(|partition| {
             let log = known.as_ref().and_then(|topic| topic.log(partition.partition_index));
             let deleted = match log {
+                Some(_) if is_internal => Err(ResponseError::InvalidTopicException.into()),
                 Some(log) => delete(log, partition.offset),
                 None => Err(ResponseError::UnknownTopicOrPartition.into()),
             };

@@ -12,14 +12,18 @@ use kafka_protocol::protocol::StrBytes;
 use super::codes::{self, ApiError};
 use crate::broker::Node;
 
-pub(super) fn handle(node: &Node, request: &DeleteTopicsRequest) -> DeleteTopicsResponse {
+pub(super) fn handle(
+    node: &Node,
+    version: i16,
+    request: &DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
     let by_name = request
         .topic_names
         .iter()
         .map(|name| DeleteTopicState::default().with_name(Some(name.clone())));
     let wanted = request.topics.iter().cloned().chain(by_name);
     let results = wanted.map(|wanted| {
-        let (name, deleted) = match resolve(node, &wanted) {
+        let (name, deleted) = match resolve(node, version, &wanted) {
             Ok(name) => {
                 let deleted = node.topics.delete(&name);
                 (Some(name), deleted.map_err(|error| ApiError::from(&error)))
@@ -41,7 +45,16 @@ pub(super) fn handle(node: &Node, request: &DeleteTopicsRequest) -> DeleteTopics
     DeleteTopicsResponse::default().with_responses(results.collect())
 }
 
-fn resolve(node: &Node, wanted: &DeleteTopicState) -> Result<Arc<str>, ApiError> {
+fn resolve(node: &Node, version: i16, wanted: &DeleteTopicState) -> Result<Arc<str>, ApiError> {
+    if !node.settings.delete_topics {
+        // The specific error code exists since version 3.
+        let error = if version < 3 {
+            ResponseError::InvalidRequest
+        } else {
+            ResponseError::TopicDeletionDisabled
+        };
+        return Err(ApiError::new(error, "topic deletion is disabled by `delete.topic.enable`"));
+    }
     if let Some(name) = &wanted.name {
         return Ok(Arc::from(name.as_str()));
     }

@@ -43,7 +43,7 @@ fn describe(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<Confi
     let name = resource.resource_name.as_str();
     match Resource::from_kafka(resource.resource_type) {
         Some(Resource::Topic) => match node.topics.by_name(name) {
-            Some(_) => Ok(configs::of_topic(node.topics.defaults(), &node.topics.overrides(name))),
+            Some(_) => Ok(configs::of_topic(node, &node.topics.overrides(name))),
             None => Err(ResponseError::UnknownTopicOrPartition.into()),
         },
         Some(Resource::Broker) => {

@@ -49,7 +49,7 @@ fn alter(
     for change in &resource.configs {
         apply(node, &mut overrides, change)?;
     }
-    node.topics.check_overrides(&overrides).map_err(|error| ApiError::from(&error))?;
+    node.topics.check_alter(name, &overrides).map_err(|error| ApiError::from(&error))?;
     if validate_only {
         return Ok(());
     }
@@ -67,7 +67,7 @@ fn apply(node: &Node, overrides: &mut Overrides, change: &AlterableConfig) -> Re
             overrides.remove(key);
         }
         (APPEND | SUBTRACT, Some(value)) => {
-            let present = configs::list(node.topics.defaults(), overrides, key);
+            let present = configs::list(node, overrides, key);
             let Some(mut words) = present else {
                 let message = format!("`{key}` is not a list, so APPEND and SUBTRACT do not apply");
                 return Err(ApiError::new(ResponseError::InvalidConfig, message));

@@ -149,5 +149,6 @@ fn found(node: &Node, topic: &Topic) -> MetadataResponseTopic {
         .with_error_code(codes::NONE)
         .with_name(Some(TopicName(StrBytes::from_string(topic.name.to_string()))))
         .with_topic_id(uuid::Uuid::from_bytes(topic.id.into_bytes()))
+        .with_is_internal(topic.is_internal())
         .with_partitions(topic.partitions().map(partition).collect())
 }

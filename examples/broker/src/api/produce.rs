@@ -209,7 +209,14 @@ impl Job<'_> {
             let message = "transactions are not supported";
             return Err(ApiError::new(ResponseError::InvalidTxnState, message));
         }
-        if self.request.acks == -1 && self.node.topics.min_in_sync(&topic.name) > 1 {
+        if topic.is_internal() {
+            let message = "clients cannot produce to an internal topic";
+            return Err(ApiError::new(ResponseError::InvalidTopicException, message));
+        }
+        let Node { topics, settings, .. } = self.node;
+        if self.request.acks == -1
+            && topics.min_in_sync(&topic.name).unwrap_or(settings.min_in_sync_replicas) > 1
+        {
             return Err(ResponseError::NotEnoughReplicas.into());
         }
         match first_batch(records) {

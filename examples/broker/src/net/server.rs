@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
@@ -26,8 +26,8 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts accepting connections.
-    pub(crate) async fn start(node: Arc<Node>) -> io::Result<Self> {
-        let listener = TcpListener::bind(node.settings.listen).await?;
+    pub(crate) fn start(socket: TcpSocket, node: Arc<Node>) -> io::Result<Self> {
+        let listener = socket.listen(BACKLOG)?;
         let addr = listener.local_addr()?;
         let (stop, stopping) = watch::channel(false);
         let accepting = tokio::spawn(accept(node, listener, stopping));
@@ -39,6 +39,14 @@ impl Server {
         self.stop.send(true).ok();
         self.accepting.await.ok();
     }
+}
+
+/// Binds a socket without listening, so that clients are refused until the logs are loaded.
+pub(crate) fn bind(addr: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(addr).map_err(|error| io::Error::new(error.kind(), format!("{addr}: {error}")))?;
+    Ok(socket)
 }
 
 async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Receiver<bool>) {
@@ -70,7 +78,8 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
             match run_connection(Arc::clone(&node), socket, stopping).await {
                 Ok(()) | Err(Disconnect::Gone | Disconnect::Stopping) => {}
                 Err(reason) => {
-                    tracing::info!(%peer, error = &reason as &dyn std::error::Error, "disconnected");
+                    let error = &reason as &dyn std::error::Error;
+                    tracing::info!(%peer, error, "disconnected");
                 }
             }
             drop((open, slot));
@@ -113,6 +122,8 @@ async fn run_connection(
     serve(node, Stream::Plain(socket), stopping).await
 }
 
+/// Length of the accept queue.
+pub(crate) const BACKLOG: u32 = 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, MetaConflict, MetaProperties};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, ownership};
 
 /// The cluster ID and node ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(crate) enum IdentityError {
     Create { path: PathBuf, source: io::Error },
     #[error(transparent)]
     File { source: FileError },
-    #[error("log directories {} and {} have conflicting `meta.properties`", path.display(), first.display())]
+    #[error("{} and {} have conflicting `meta.properties`", path.display(), first.display())]
     Conflict { first: PathBuf, path: PathBuf, source: MetaConflict },
     #[error("{} belongs to node {found}, but `node.id` is {expected}", path.display())]
     OtherNode { path: PathBuf, found: i32, expected: i32 },
@@ -41,8 +41,6 @@ impl Identity {
         let mut found: Option<(PathBuf, MetaProperties)> = None;
         let mut missing = Vec::new();
         for dir in dirs {
-            fs::create_dir_all(dir)
-                .map_err(|source| IdentityError::Create { path: dir.clone(), source })?;
             let read = MetaProperties::read(&io, dir);
             match (read.map_err(|source| IdentityError::File { source })?, &found) {
                 (None, _) => missing.push(dir),
@@ -70,6 +68,8 @@ impl Identity {
             node_id: known.and_then(|meta| meta.node_id).or(node_id).unwrap_or(FIRST_NODE),
         };
         for dir in missing {
+            ownership::create_dir_all(dir)
+                .map_err(|source| IdentityError::Create { path: dir.clone(), source })?;
             let directory_id = random_uuid()?;
             MetaProperties::new(&identity.cluster_id, identity.node_id, directory_id)
                 .write(&io, dir)

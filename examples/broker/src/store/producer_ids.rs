@@ -3,12 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::Clock;
-use alluvium_recovery::{Properties, replace_file};
+use alluvium_recovery::{FileError, Properties, replace_file};
 use alluvium_segment::Io;
 use parking_lot::Mutex;
-
-use super::StoreError;
-use super::topic_settings::read_properties;
 
 /// Allocates IDs in blocks. A block's end is persisted before any of its IDs is used.
 #[derive(Debug)]
@@ -26,23 +23,22 @@ struct State {
 impl ProducerIds {
     /// Resumes after the last persisted block. Without one, starts at the current time in
     /// milliseconds, which is above any ID that Kafka allocated for this directory.
-    pub(crate) fn open(data_dir: &Path, clock: &dyn Clock) -> Result<Self, StoreError> {
+    pub(crate) fn open(data_dir: &Path, clock: &dyn Clock) -> Result<Self, FileError> {
         let path = data_dir.join(FILE_NAME);
-        let known = read_properties(&path)?;
+        let known = Properties::read_optional(&Io::new(), &path)?.unwrap_or_default();
         let next = known.value(KEY).and_then(|text| text.parse().ok());
         let next = next.unwrap_or_else(|| clock.now().get().max(0));
         Ok(Self { path, state: Mutex::new(State { next, block_end: next }) })
     }
 
     /// Allocates the next ID.
-    pub(crate) fn allocate(&self) -> Result<i64, StoreError> {
+    pub(crate) fn allocate(&self) -> Result<i64, FileError> {
         let mut state = self.state.lock();
         if state.next >= state.block_end {
             let end = state.next.saturating_add(BLOCK);
             let mut properties = Properties::new();
             properties.set(KEY, end.to_string());
-            replace_file(&Io::new(), &self.path, properties.to_text().as_bytes())
-                .map_err(|source| StoreError::Write { source })?;
+            replace_file(&Io::new(), &self.path, properties.to_text().as_bytes())?;
             state.block_end = end;
         }
         let id = state.next;

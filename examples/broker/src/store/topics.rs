@@ -7,11 +7,10 @@ use alluvium_log_manager::Log;
 use alluvium_log_manager::{ConfigError, LogConfig, LogError, LogManager, ManagerError, NewLog};
 use alluvium_record_format::{LeaderEpoch, Uuid};
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, NameError, validate_topic};
 use parking_lot::{Mutex, RwLock};
 
-use super::topic_settings::{Overrides, config_with};
-use super::{IdentityError, StoreError, TopicSettings, random_uuid};
+use super::{CLUSTER_METADATA, IdentityError, Overrides, TopicConfigs, config_with, random_uuid};
 
 /// An immutable snapshot of a topic.
 #[derive(Clone, Debug)]
@@ -23,6 +22,13 @@ pub(crate) struct Topic {
 }
 
 impl Topic {
+    /// Returns whether only Kafka's coordinators may write to the topic.
+    ///
+    /// Source: `Topic.isInternal` in Kafka.
+    pub(crate) fn is_internal(&self) -> bool {
+        matches!(&*self.name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+    }
+
     /// Returns a partition's log.
     pub(crate) fn log(&self, partition: i32) -> Option<&Log> {
         self.logs.get(usize::try_from(partition).ok()?)?.as_ref()
@@ -49,8 +55,8 @@ pub(crate) enum TopicError {
     Exists { name: String },
     #[error("the topic does not exist")]
     Unknown,
-    #[error("invalid topic name `{name}`: use 1 to 249 of the characters a-z A-Z 0-9 . _ -")]
-    Name { name: String },
+    #[error(transparent)]
+    Name { source: NameError },
     #[error("topic name `{name}` is reserved for the KRaft metadata log")]
     Reserved { name: String },
     #[error("topic `{name}` collides with `{other}`: metric names treat `.` and `_` as equal")]
@@ -67,8 +73,12 @@ pub(crate) enum TopicError {
     Log { source: LogError },
     #[error(transparent)]
     File { source: FileError },
-    #[error(transparent)]
-    Store { source: StoreError },
+    #[error("`remote.storage.enable` must be false: tiered storage is not implemented")]
+    RemoteStorage,
+    #[error("`min.insync.replicas` is {value}, expected an integer of at least 1")]
+    MinInSync { value: String },
+    #[error("the topic's config is in Kafka's metadata log, which is read-only for this broker")]
+    ReadOnlyConfig,
     #[error("cannot generate a topic ID")]
     Id { source: IdentityError },
 }
@@ -77,8 +87,7 @@ pub(crate) enum TopicError {
 #[derive(Debug)]
 pub(crate) struct Topics {
     manager: LogManager,
-    defaults: LogConfig,
-    settings: TopicSettings,
+    configs: TopicConfigs,
     known: RwLock<Registry>,
     /// Serializes topic changes.
     change_lock: Mutex<()>,
@@ -94,11 +103,7 @@ impl Topics {
     /// Builds the registry from the manager's logs.
     ///
     /// This broker is the only replica, so every record in a log is committed.
-    pub(crate) fn load(
-        manager: LogManager,
-        defaults: LogConfig,
-        settings: TopicSettings,
-    ) -> Result<Self, TopicError> {
+    pub(crate) fn load(manager: LogManager, configs: TopicConfigs) -> Result<Self, TopicError> {
         let mut found: HashMap<String, Vec<TopicPartition>> = HashMap::new();
         for partition in manager.partitions() {
             if !is_within_limit(&partition) {
@@ -113,7 +118,7 @@ impl Topics {
             known.insert(Arc::new(topic));
         }
         let known = RwLock::new(known);
-        Ok(Self { manager, defaults, settings, known, change_lock: Mutex::new(()) })
+        Ok(Self { manager, configs, known, change_lock: Mutex::new(()) })
     }
 
     pub(crate) fn by_name(&self, name: &str) -> Option<Arc<Topic>> {
@@ -134,16 +139,16 @@ impl Topics {
 
     /// Returns a topic's config overrides.
     pub(crate) fn overrides(&self, name: &str) -> Overrides {
-        self.settings.of(name)
+        self.configs.overrides(name)
     }
 
-    /// Returns a topic's `min.insync.replicas`. Above 1, `acks=all` requests fail.
-    pub(crate) fn min_in_sync(&self, name: &str) -> u32 {
-        self.settings.number(name, "min.insync.replicas").unwrap_or(1)
+    /// Returns a topic's `min.insync.replicas` override.
+    pub(crate) fn min_in_sync(&self, name: &str) -> Option<u32> {
+        self.configs.integer(name, "min.insync.replicas")
     }
 
     pub(crate) const fn defaults(&self) -> &LogConfig {
-        &self.defaults
+        self.configs.defaults()
     }
 
     /// Validates a [`create`](Self::create) call without applying it.
@@ -159,17 +164,26 @@ impl Topics {
         self.check_overrides(&new.overrides)
     }
 
-    pub(crate) fn check_overrides(&self, overrides: &Overrides) -> Result<LogConfig, TopicError> {
-        config_with(&self.defaults, overrides).map_err(|source| TopicError::Config { source })
+    fn check_overrides(&self, overrides: &Overrides) -> Result<LogConfig, TopicError> {
+        let config = config_with(self.defaults(), overrides)
+            .map_err(|source| TopicError::Config { source })?;
+        if config.remote_storage() {
+            return Err(TopicError::RemoteStorage);
+        }
+        match overrides.get("min.insync.replicas") {
+            Some(value) if !matches!(value.trim().parse::<i32>(), Ok(1..)) => {
+                Err(TopicError::MinInSync { value: value.clone() })
+            }
+            _ => Ok(config),
+        }
     }
 
     /// Creates a topic and its partition logs.
     pub(crate) fn create(&self, new: &NewTopic) -> Result<Arc<Topic>, TopicError> {
         let _guard = self.change_lock.lock();
-        let config = self.check_new(new)?;
+        self.check_new(new)?;
         let id = random_uuid().map_err(|source| TopicError::Id { source })?;
-        self.store_settings(&new.name, new.overrides.clone())?;
-        self.manager.set_topic_config(&new.name, config);
+        self.configure(&new.name, new.overrides.clone())?;
         let mut topic = Topic { name: Arc::from(new.name.as_str()), id, logs: Vec::new() };
         self.add_partitions(&mut topic, new.partition_count)?;
         let topic = Arc::new(topic);
@@ -208,24 +222,42 @@ impl Topics {
                     .map_err(|source| TopicError::Manager { source })?;
             }
         }
-        self.store_settings(name, Overrides::new())
+        self.configs.set(name, &Overrides::new()).map_err(|source| TopicError::File { source })
+    }
+
+    /// Validates an [`alter`](Self::alter) call without applying it.
+    pub(crate) fn check_alter(&self, name: &str, overrides: &Overrides) -> Result<(), TopicError> {
+        let topic = self.by_name(name).ok_or(TopicError::Unknown)?;
+        // Kafka would not see the change, and would delete records by the old config.
+        if self.configs.is_in_metadata_log(topic.id) {
+            return Err(TopicError::ReadOnlyConfig);
+        }
+        self.check_overrides(overrides).map(drop)
     }
 
     /// Replaces a topic's overrides and applies them to its logs.
     pub(crate) fn alter(&self, name: &str, overrides: Overrides) -> Result<(), TopicError> {
         let _guard = self.change_lock.lock();
-        self.by_name(name).ok_or(TopicError::Unknown)?;
+        self.check_alter(name, &overrides)?;
+        self.configure(name, overrides)
+    }
+
+    fn configure(&self, name: &str, overrides: Overrides) -> Result<(), TopicError> {
+        let overrides = self.configs.with_implied(name, overrides);
         let config = self.check_overrides(&overrides)?;
-        self.store_settings(name, overrides)?;
+        self.configs.set(name, &overrides).map_err(|source| TopicError::File { source })?;
         self.manager.set_topic_config(name, config);
         Ok(())
     }
 
-    fn store_settings(&self, name: &str, overrides: Overrides) -> Result<(), TopicError> {
-        self.settings.set(name, overrides).map_err(|source| TopicError::Store { source })
-    }
-
     fn add_partitions(&self, topic: &mut Topic, count: u32) -> Result<(), TopicError> {
+        if self.configs.is_kafka_disk() {
+            let topic = &*topic.name;
+            tracing::warn!(
+                topic,
+                "new partitions are not in Kafka's metadata; Kafka discards them"
+            );
+        }
         let present = u32::try_from(topic.logs.len()).unwrap_or(u32::MAX);
         for partition in (present..count).filter_map(|number| i32::try_from(number).ok()) {
             let partition = TopicPartition::new(&*topic.name, partition);
@@ -324,15 +356,10 @@ fn become_leader(log: &Log) -> Result<(), LogError> {
 }
 
 fn check_name(name: &str) -> Result<(), TopicError> {
-    let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if name == CLUSTER_METADATA {
         return Err(TopicError::Reserved { name: name.to_owned() });
     }
-    let fits = (1..=MAX_NAME_LEN).contains(&name.len()) && name != "." && name != "..";
-    if fits && name.chars().all(is_legal) {
-        return Ok(());
-    }
-    Err(TopicError::Name { name: name.to_owned() })
+    validate_topic(name).map_err(|source| TopicError::Name { source })
 }
 
 fn check_count(count: i64) -> Result<u32, TopicError> {
@@ -342,9 +369,6 @@ fn check_count(count: i64) -> Result<u32, TopicError> {
     }
 }
 
-/// The name of the KRaft metadata log.
-const CLUSTER_METADATA: &str = "__cluster_metadata";
-const MAX_NAME_LEN: usize = 249;
 /// Bounds the directories and memory that one request or directory name can consume.
 const MAX_PARTITIONS: u32 = 10_000;
 

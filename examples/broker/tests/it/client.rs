@@ -15,13 +15,17 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{
-    ApiKey, BrokerId, CreateTopicsRequest, FetchRequest, FetchResponse, MetadataRequest,
-    ProduceRequest, RequestHeader, ResponseHeader, TopicName,
+    ApiKey, BrokerId, CreateTopicsRequest, FetchRequest, FetchResponse,
+    IncrementalAlterConfigsRequest, MetadataRequest, ProduceRequest, RequestHeader, ResponseHeader,
+    TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use tokio::runtime::Runtime;
@@ -45,6 +49,10 @@ impl TestBroker {
                 .unwrap();
         let mut settings = Settings::new(logs);
         change(&mut settings);
+        Self::with_settings(settings)
+    }
+
+    pub(crate) fn with_settings(settings: Settings) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
@@ -169,6 +177,18 @@ impl<S: Read + Write> Client<S> {
             .with_replication_factor(1);
         let response = self.call(7, &CreateTopicsRequest::default().with_topics(vec![topic]));
         assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+    }
+
+    /// Sets a topic config and returns the error code.
+    pub(crate) fn set_config(&mut self, topic: &str, key: &str, value: &str) -> i16 {
+        let text = |text: &str| StrBytes::from_string(text.to_owned());
+        let config = AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(2)
+            .with_resource_name(text(topic))
+            .with_configs(vec![config]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        self.call(1, &request).responses[0].error_code
     }
 
     pub(crate) fn metadata(&mut self, topic: &str) -> MetadataResponseTopic {

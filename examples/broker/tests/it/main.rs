@@ -4,14 +4,18 @@ mod admin;
 #[path = "../../../../zerocopy-net/tests/it/calls.rs"]
 mod calls;
 mod client;
+mod disk;
+mod fail_closed;
 mod fetch;
 mod hostile;
+mod kafka_disk;
 mod list_offsets;
 mod metadata;
 mod offline;
 mod produce;
 mod read_ahead;
 mod restart;
+mod state_files;
 #[cfg(feature = "tls")]
 mod tls;
 mod zero_copy;

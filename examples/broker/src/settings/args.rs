@@ -1,0 +1,62 @@
+//! Command-line flags.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::{Parser, ValueEnum};
+
+/// A single-node Kafka broker built on Alluvium's log storage.
+#[derive(Clone, Debug, Default, Parser)]
+#[command(name = "alluvium-broker", version)]
+#[non_exhaustive]
+pub struct Args {
+    /// Log directory; overrides `log.dirs`.
+    #[arg(long, value_name = "DIR")]
+    pub data: Option<PathBuf>,
+    /// Address to listen on (default 127.0.0.1:9092); port 0 picks a free port.
+    #[arg(long, value_name = "ADDRESS")]
+    pub listen: Option<SocketAddr>,
+    /// Host and port to advertise to clients (default: the address they connected to).
+    #[arg(long, value_name = "HOST:PORT")]
+    pub advertise: Option<String>,
+    /// Kafka broker config file, such as `server.properties`.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Set a Kafka broker config; overrides --config and can be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    pub set: Vec<String>,
+    /// Serve Prometheus metrics on this address.
+    #[arg(long, value_name = "ADDRESS")]
+    pub metrics: Option<SocketAddr>,
+    /// Page cache hints for sequential consumers.
+    #[arg(long, value_name = "MODE", default_value = "ahead")]
+    pub read_ahead: ReadAheadMode,
+    /// Serve a Kafka disk whose metadata is unreadable or cannot be enforced.
+    ///
+    /// Every client gets full access, regardless of ACLs, credentials and quotas, and writes
+    /// diverge from replicas on other brokers. Topics with an unknown config keep all of their
+    /// records.
+    #[arg(long)]
+    pub allow_unsupported_metadata: bool,
+    /// PEM file with the TLS certificate chain.
+    #[cfg(feature = "tls")]
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    pub tls_cert: Option<PathBuf>,
+    /// PEM file with the TLS private key.
+    #[cfg(feature = "tls")]
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
+}
+
+/// Page cache hints for consumers that fetch a log sequentially.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum ReadAheadMode {
+    /// Give no hints.
+    None,
+    /// Prefetch the data after each fetch.
+    #[default]
+    Ahead,
+    /// Prefetch, and evict the prefetched pages once they are consumed.
+    DropBehind,
+}

@@ -1,0 +1,121 @@
+//! Read-only startup checks that decide whether the broker can serve a disk safely.
+
+use std::path::PathBuf;
+
+use alluvium_log_manager::{MetadataLog, Node, NodeError, NodeKind};
+use alluvium_recovery::{FileError, MetaProperties};
+use alluvium_segment::Io;
+
+use crate::settings::{Settings, SettingsError};
+
+/// The reason that the broker does not serve a disk.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DiskError {
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("{} is corrupt: every line must be `topic/key=value`", .0.display())]
+    MalformedFile(PathBuf),
+    #[error("{0}")]
+    InvalidConfig(String),
+    #[error("topic `{0}` uses tiered storage, which is not implemented; serve it with Kafka")]
+    Tiered(String),
+    #[error("{0} (--allow-unsupported-metadata serves the disk anyway)")]
+    Unsupported(Unsupported),
+}
+
+/// Cluster metadata that the broker cannot read or cannot enforce.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unsupported {
+    #[error(
+        "Kafka formatted this disk, but its metadata log was not found, so topic configs and ACLs \
+         are unknown; list every directory in `log.dirs`, or set `metadata.log.dir`"
+    )]
+    NoMetadataLog,
+    #[error("this disk's topic configs and ACLs are in ZooKeeper, which the broker cannot read")]
+    ZooKeeper,
+    #[error("the metadata log {} is corrupt or incomplete: {problem}", path.display())]
+    Corrupt { path: PathBuf, problem: String },
+    #[error("the metadata log contains {0}, which this broker cannot enforce")]
+    Unenforced(&'static str),
+    #[error("dynamic broker config in the metadata log: {0}")]
+    DynamicConfig(Box<SettingsError>),
+    #[error("partition {0} has replicas on other brokers, and writes here would diverge from them")]
+    Replicated(String),
+    #[error("partition {0} is in a log directory that is missing from `log.dirs`")]
+    MissingDir(String),
+}
+
+/// Reads the node model, applies its dynamic broker configs to `settings`, and checks it.
+pub(crate) fn inspect(settings: &mut Settings) -> Result<Node, DiskError> {
+    let mut options = Node::options().defaults(settings.logs.log_defaults());
+    // A directory that only this broker has used has no metadata log, whatever the config says.
+    let has_log = |dir: &&PathBuf| dir.join(MetadataLog::DIR_NAME).exists();
+    if let Some(dir) = settings.metadata_log_dir.as_ref().filter(has_log) {
+        options = options.metadata_log_dir(dir);
+    }
+    let node = options.open_dirs(&settings.logs.log_dirs())?;
+    if let Some(error) = node.errors().first() {
+        return Err(DiskError::InvalidConfig(crate::api::chain(error)));
+    }
+    let found = match (node.metadata_log(), node.kind()) {
+        (Some(log), _) => check_metadata(&node, log, settings),
+        (None, NodeKind::Standalone) => return Ok(node),
+        (None, NodeKind::ZooKeeper) => vec![Unsupported::ZooKeeper],
+        (None, _) => vec![Unsupported::NoMetadataLog],
+    };
+    for unsupported in found {
+        if !settings.allow_unsupported_metadata {
+            return Err(DiskError::Unsupported(unsupported));
+        }
+        tracing::warn!("continuing because of --allow-unsupported-metadata: {unsupported}");
+    }
+    Ok(node)
+}
+
+fn check_metadata(node: &Node, log: &MetadataLog, settings: &mut Settings) -> Vec<Unsupported> {
+    let image = log.image();
+    let mut found = Vec::new();
+    if let Some(problem) = log.problems().first() {
+        found.push(Unsupported::Corrupt { path: log.path().into(), problem: problem.to_string() });
+    }
+    for (is_present, name) in [
+        (image.has_acls(), "ACLs"),
+        (image.has_scram_credentials(), "SCRAM credentials"),
+        (image.has_client_quotas(), "client quotas"),
+    ] {
+        found.extend(is_present.then_some(Unsupported::Unenforced(name)));
+    }
+    let per_broker = node.node_id().into_iter().flat_map(|id| image.broker_configs(id));
+    if let Err(error) = settings.apply_dynamic(image.cluster_configs().iter().chain(per_broker)) {
+        found.push(Unsupported::DynamicConfig(Box::new(error)));
+    }
+    found.extend(check_assignments(node, log).err());
+    found
+}
+
+/// Checks that each of this node's partitions is unreplicated and in a configured directory.
+///
+/// With a directory missing, a client could recreate one of its partitions on another disk.
+fn check_assignments(node: &Node, log: &MetadataLog) -> Result<(), Unsupported> {
+    let Some(id) = node.node_id() else { return Ok(()) };
+    let mut missing = log.image().broker(id).map(|it| it.log_dirs.clone()).unwrap_or_default();
+    for dir in node.log_dirs() {
+        if let Ok(Some(meta)) = MetaProperties::read(&Io::new(), dir.path()) {
+            missing.retain(|registered| Some(*registered) != meta.directory_id);
+        }
+    }
+    for topic in log.image().topics() {
+        for (index, partition) in topic.partitions().filter(|(_, it)| it.replicas.contains(&id)) {
+            let name = || format!("{}-{index}", topic.name());
+            if partition.replicas.len() > 1 {
+                return Err(Unsupported::Replicated(name()));
+            }
+            if partition.directories.iter().any(|dir| missing.contains(dir)) {
+                return Err(Unsupported::MissingDir(name()));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,213 @@
+//! The config overrides of every topic, resolved from the node model at startup.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use alluvium_log_manager::{
+    ConfigError, ConfigSource, LogConfig, Node, NodeKind, TopicConfig, UnknownConfig,
+};
+use alluvium_recovery::FileError;
+use parking_lot::{Mutex, RwLock};
+
+use super::config_file::{ByTopic, ConfigFile};
+use super::{CLUSTER_METADATA, DiskError};
+use crate::settings::Settings;
+
+/// One topic's config overrides, by Kafka's keys.
+pub(crate) type Overrides = BTreeMap<String, String>;
+
+/// Overrides under which neither retention nor compaction deletes a record.
+const KEEP_EVERYTHING: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+
+/// The topic defaults and each topic's overrides.
+#[derive(Debug)]
+pub(crate) struct TopicConfigs {
+    node: Node,
+    defaults: LogConfig,
+    /// The overrides in effect, from every source.
+    effective: RwLock<ByTopic>,
+    /// The file and the overrides that belong in it. Values from the metadata log never do, because
+    /// a copy would go stale when Kafka changes them.
+    stored: Mutex<(ConfigFile, ByTopic)>,
+}
+
+impl TopicConfigs {
+    /// Resolves the config of every topic on disk, without writing anything.
+    ///
+    /// A topic whose config is uncertain gets [`KEEP_EVERYTHING`].
+    pub(crate) fn resolve(
+        node: Node,
+        file: ConfigFile,
+        settings: &Settings,
+    ) -> Result<Self, DiskError> {
+        let mut stored: ByTopic = file.copies().flat_map(Clone::clone).collect();
+        let mut effective = ByTopic::new();
+        let mut uncertain = BTreeSet::new();
+        for (topic, config) in partition_configs(&node)? {
+            let mut overrides = overrides_of(&config);
+            // In the broker's own file this key never had an effect: nothing was uploaded.
+            let is_inert = stored.get(&topic).is_some_and(|it| it.contains_key(REMOTE_STORAGE));
+            if config.is_tiered() && !(is_inert && node.kind() == NodeKind::Standalone) {
+                return Err(DiskError::Tiered(topic));
+            }
+            overrides.remove(REMOTE_STORAGE);
+            let first = effective.entry(topic.clone()).or_insert_with(|| overrides.clone());
+            let copies = file.copies().map(|copy| copy.get(&topic));
+            let reason = match config.unknown() {
+                _ if !agree(copies) || !agree([Some(&*first), Some(&overrides)]) => {
+                    "the copies of its config disagree".to_owned()
+                }
+                // The file is authoritative: a client has changed the topic's cleanup policy.
+                Some(UnknownConfig::LooksCompacted)
+                    if node.kind() == NodeKind::Standalone && file.copies().next().is_some() =>
+                {
+                    continue;
+                }
+                Some(unknown) => unknown.to_string(),
+                None if node.kind() == NodeKind::ZooKeeper && !stored.contains_key(&topic) => {
+                    "its config is in ZooKeeper".to_owned()
+                }
+                None => continue,
+            };
+            if uncertain.insert(topic.clone()) {
+                tracing::warn!(topic, "retention and compaction are disabled: {reason}");
+            }
+        }
+        for topic in uncertain {
+            let keep = KEEP_EVERYTHING.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            // Persist the result: rewriting the file hides that a copy was lost or outdated.
+            let is_lost = node.kind() == NodeKind::Standalone && file.copies().next().is_none();
+            if is_lost || !agree(file.copies().map(|copy| copy.get(&topic))) {
+                stored.entry(topic.clone()).or_default().extend(keep.clone());
+            }
+            effective.entry(topic).or_default().extend(keep);
+        }
+        let defaults = defaults(&node, settings)?;
+        let (effective, stored) = (RwLock::new(effective), Mutex::new((file, stored)));
+        Ok(Self { node, defaults, effective, stored })
+    }
+
+    /// Brings the file up to date in every log directory. The caller must hold their locks.
+    pub(crate) fn sync(&self) {
+        let (file, stored) = &mut *self.stored.lock();
+        // `write` logs each failure. A full disk must not prevent startup.
+        file.write(stored).ok();
+    }
+
+    pub(crate) const fn defaults(&self) -> &LogConfig {
+        &self.defaults
+    }
+
+    /// Returns a topic's overrides.
+    pub(crate) fn overrides(&self, topic: &str) -> Overrides {
+        self.effective.read().get(topic).cloned().unwrap_or_default()
+    }
+
+    /// Returns an integer override.
+    pub(crate) fn integer(&self, topic: &str, key: &str) -> Option<u32> {
+        self.effective.read().get(topic)?.get(key)?.trim().parse().ok()
+    }
+
+    /// Returns the effective config of every topic.
+    pub(crate) fn all(&self) -> Result<Vec<(String, LogConfig)>, ConfigError> {
+        let topics = self.effective.read();
+        topics
+            .iter()
+            .map(|(name, it)| Ok((name.clone(), config_with(&self.defaults, it)?)))
+            .collect()
+    }
+
+    /// Returns whether Kafka's metadata log has a topic with this ID.
+    pub(crate) fn is_in_metadata_log(&self, id: alluvium_record_format::Uuid) -> bool {
+        self.node.metadata_log().is_some_and(|log| log.image().topic_by_id(id).is_some())
+    }
+
+    /// Returns whether Kafka formatted the log directories.
+    pub(crate) fn is_kafka_disk(&self) -> bool {
+        self.node.kind() != NodeKind::Standalone
+    }
+
+    /// Adds the overrides that a topic has without a client asking for them.
+    pub(crate) fn with_implied(&self, topic: &str, mut overrides: Overrides) -> Overrides {
+        let (own, defaults) = (self.node.topic_config(topic), self.node.topic_config(""));
+        let internal = own.values().filter(|(_, it)| it.source == ConfigSource::InternalTopic);
+        // An entry in the file marks a topic that Kafka's metadata lacks as this broker's own.
+        let marker =
+            defaults.values().filter(|it| it.0 == "cleanup.policy" && self.is_kafka_disk());
+        for (key, implied) in internal.chain(marker) {
+            overrides.entry(key.to_owned()).or_insert_with(|| implied.value.clone());
+        }
+        overrides
+    }
+
+    /// Durably replaces a topic's overrides. An empty map removes the topic.
+    pub(crate) fn set(&self, topic: &str, overrides: &Overrides) -> Result<(), FileError> {
+        let update = |topics: &mut ByTopic| {
+            topics.remove(topic);
+            if !overrides.is_empty() {
+                topics.insert(topic.to_owned(), overrides.clone());
+            }
+        };
+        let (file, stored) = &mut *self.stored.lock();
+        let mut next = stored.clone();
+        update(&mut next);
+        file.write(&next)?;
+        *stored = next;
+        update(&mut self.effective.write());
+        Ok(())
+    }
+}
+
+/// Applies `overrides` to `defaults`.
+pub(crate) fn config_with(
+    defaults: &LogConfig,
+    overrides: &Overrides,
+) -> Result<LogConfig, ConfigError> {
+    let pairs = overrides.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    defaults.to_builder().properties(pairs)?.build()
+}
+
+/// Returns the topic name and config of each partition on disk, except the metadata log.
+fn partition_configs(
+    node: &Node,
+) -> Result<impl Iterator<Item = (String, TopicConfig)>, DiskError> {
+    let mut partitions = Vec::new();
+    for dir in node.log_dirs().iter().filter(|dir| dir.path().exists()) {
+        partitions.extend(dir.partitions()?);
+    }
+    Ok(partitions.into_iter().filter_map(|partition| {
+        let topic = partition.topic_partition()?.topic().to_owned();
+        (topic != CLUSTER_METADATA).then(|| (topic, node.config(&partition)))
+    }))
+}
+
+fn overrides_of(config: &TopicConfig) -> Overrides {
+    let topic_level = config.values().filter(|(_, it)| it.source <= ConfigSource::InternalTopic);
+    topic_level.map(|(key, it)| (key.to_owned(), it.value.clone())).collect()
+}
+
+/// Returns whether all of the overrides have the same cleanup policy and retention limits.
+fn agree<'a>(all: impl IntoIterator<Item = Option<&'a Overrides>>) -> bool {
+    let mut values = all.into_iter().map(|it| KEEP_EVERYTHING.map(|(key, _)| it?.get(key)));
+    values.next().is_none_or(|first| values.all(|other| other == first))
+}
+
+/// Returns the topic defaults, including dynamic broker configs.
+///
+/// Kafka's `server.properties` is not on its disks. Without it, seven days would be a guess.
+fn defaults(node: &Node, settings: &Settings) -> Result<LogConfig, DiskError> {
+    let defaults = node.topic_config("");
+    let is_static =
+        defaults.value("retention.ms").is_none_or(|it| it.source == ConfigSource::Default);
+    if node.kind() == NodeKind::Standalone || !is_static || settings.has_retention_time() {
+        return Ok(defaults.config().clone());
+    }
+    tracing::warn!(
+        "topics without `retention.ms` do not expire, because Kafka's default for this disk is \
+         unknown; pass its server.properties with --config, or set `log.retention.ms`"
+    );
+    let unlimited = defaults.config().to_builder().retention_ms(None).build();
+    unlimited.map_err(|error| DiskError::InvalidConfig(error.to_string()))
+}
+
+const REMOTE_STORAGE: &str = "remote.storage.enable";

@@ -1,0 +1,76 @@
+//! The broker's own log directories and state files, in the format of release 0.1.0.
+
+use kafka_protocol::messages::InitProducerIdRequest;
+
+use crate::disk::{Disk, assert_intact, await_retention};
+
+const CONFIGS: &str = "d1/alluvium-topics.properties";
+
+fn own_disk() -> Disk {
+    let disk = Disk::new();
+    disk.format("d1", "");
+    disk.format("d2", "");
+    for topic in ["forever", "compacted", "plain"] {
+        disk.partition("d2", topic);
+    }
+    disk
+}
+
+#[test]
+fn configs_survive_reordered_and_lost_directories() {
+    let disk = own_disk();
+    disk.write(CONFIGS, "forever/retention.ms=-1\ncompacted/cleanup.policy=compact\n");
+    for dirs in ["d2,d1", "d1,d2", "d2"] {
+        let broker = disk.start(dirs, &[]);
+        await_retention(&mut broker.client(), "plain");
+        assert_intact(&mut broker.client(), &["forever", "compacted"]);
+        assert!(broker.stop());
+    }
+}
+
+#[test]
+fn producer_ids_continue_and_ineffective_keys_do_not_stop_retention() {
+    let disk = own_disk();
+    disk.write("d1/alluvium-producer-ids.properties", "next=7000\n");
+    disk.write(CONFIGS, "plain/remote.storage.enable=true\n");
+    let broker = disk.start("d1,d2", &[&format!("metadata.log.dir={}", disk.path("unused"))]);
+    let request = InitProducerIdRequest::default().with_transactional_id(None);
+    assert_eq!(broker.client().call(4, &request).producer_id.0, 7000);
+    await_retention(&mut broker.client(), "plain");
+}
+
+#[test]
+fn changed_broker_default_applies_after_a_restart() {
+    let disk = own_disk();
+    let broker = disk.start("d1,d2", &["log.retention.ms=-1"]);
+    assert_eq!(broker.client().set_config("plain", "max.message.bytes", "5000"), 0);
+    assert_intact(&mut broker.client(), &["plain"]);
+    assert!(broker.stop());
+    await_retention(&mut disk.start("d1,d2", &[]).client(), "plain");
+}
+
+#[test]
+fn uncertain_config_deletes_nothing_until_it_is_set_again() {
+    let [invalid, outdated, lost] = [(); 3].map(|()| own_disk());
+    invalid.write(CONFIGS, "forever/retention.ms=never\n");
+    outdated.write(CONFIGS, "forever/retention.ms=-1\n");
+    outdated.write("d2/alluvium-topics.properties", "forever/retention.ms=1\n");
+    lost.write("d2/cleaner-offset-checkpoint", "0\n1\nforever 0 2\n");
+    for disk in [invalid, outdated, lost] {
+        assert!(disk.start("d1,d2", &[]).stop());
+        let broker = disk.start("d1,d2", &[]);
+        await_retention(&mut broker.client(), "plain");
+        assert_intact(&mut broker.client(), &["forever"]);
+        assert_eq!(broker.client().set_config("forever", "retention.ms", "1"), 0);
+        await_retention(&mut broker.client(), "forever");
+    }
+}
+
+#[test]
+fn corrupt_config_file_stops_startup() {
+    for text in ["forever/retention.ms=\\u12", "\0\0\0\0\0\0\0\0", "forever.retention.ms=-1\n"] {
+        let disk = own_disk();
+        disk.write(CONFIGS, text);
+        disk.assert_refused("d1,d2", &[], "alluvium-topics.properties");
+    }
+}
