@@ -38,7 +38,9 @@ pub(super) fn batch(offset: i64) -> Vec<u8> {
 /// Writes one partition, copies it for the others and returns the total file count.
 pub(super) fn make(dir: &Path, layout: Layout) -> Result<usize> {
     let first = dir.join(partition(0).to_string());
-    let log = Log::open(&first, LogConfig::builder().retention_ms(None).build()?)?;
+    let config = LogConfig::builder().retention_ms(None).build()?;
+    // With `clean`, the log writes no standalone state files, which a broker would not have.
+    let log = Log::options().config(config).clean(true).open(&first)?;
     for number in 0..layout.segments {
         if number > 0 {
             log.roll()?;
