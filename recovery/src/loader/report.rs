@@ -136,6 +136,9 @@ pub enum Warning {
     },
     /// The leader epoch checkpoint was missing or contradicted the log, and was rebuilt.
     EpochCheckpointRebuilt,
+    /// The leader epoch checkpoint omits the epoch of the batch at this offset. Kafka can write
+    /// such a checkpoint, so it is kept.
+    EpochCheckpointMismatch(Offset),
     /// The log's last batch follows the only gap in its segment. Its base offset is corrupt, unless
     /// a follower copied it from a compacted log. The batch is kept.
     #[non_exhaustive]
@@ -196,6 +199,11 @@ impl fmt::Display for Warning {
             ),
             Self::EpochCheckpointRebuilt => f.write_str(
                 "leader-epoch-checkpoint is missing or contradicts the log; rebuilt from the log",
+            ),
+            Self::EpochCheckpointMismatch(offset) => write!(
+                f,
+                "leader-epoch-checkpoint omits the epoch of the batch at offset {offset}; the \
+                 file was kept"
             ),
             Self::OffsetGap { expected, found } => write!(
                 f,

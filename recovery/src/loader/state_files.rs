@@ -25,8 +25,11 @@ pub(super) fn contradicts(epochs: &LeaderEpochCache, batch: &FoundBatch) -> bool
 /// The leader epochs according to the batch headers.
 struct Derived {
     epochs: LeaderEpochCache,
-    /// A batch that agrees with its neighbours contradicts the checkpoint.
-    is_contradicted: bool,
+    /// The first batch that agrees with its neighbours but not with the checkpoint.
+    first_mismatch: Option<Offset>,
+    /// The checkpoint gives such a batch a higher epoch. A lower one does not prove it wrong:
+    /// assigning an old epoch again makes Kafka drop entries that batches still carry.
+    is_overstated: bool,
     /// Consecutive batches are out of order, so the headers do not form an epoch history.
     is_unordered: bool,
 }
@@ -56,7 +59,7 @@ impl Loader<'_> {
         }
     }
 
-    /// Rebuilds the leader epochs if the checkpoint is lost or contradicts a batch that was read.
+    /// Rebuilds the leader epochs if the checkpoint is lost or a batch proves it wrong.
     pub(super) fn check_epochs(&mut self, file: EpochFile) -> Result<(), FileError> {
         let Some((_, end)) = self.end else { return Ok(()) };
         let visible = self.log_start_offset..end;
@@ -78,12 +81,14 @@ impl Loader<'_> {
             return Ok(());
         }
         let derived = self.derive_epochs()?;
-        let is_wrong = is_lost || (derived.is_contradicted && !derived.is_unordered);
+        let is_wrong = is_lost || (derived.is_overstated && !derived.is_unordered);
         if file == EpochFile::Corrupt {
             self.epochs = derived.epochs;
         } else if is_wrong && derived.epochs.entries() != known.entries() {
             self.epochs = derived.epochs;
             self.report.warn(Warning::EpochCheckpointRebuilt);
+        } else if let Some(offset) = derived.first_mismatch {
+            self.report.warn(Warning::EpochCheckpointMismatch(offset));
         }
         Ok(())
     }
@@ -97,7 +102,8 @@ impl Loader<'_> {
             // Marks the cache dirty, so that a corrupt file is replaced.
             epochs.clear();
         }
-        let mut derived = Derived { epochs, is_contradicted: false, is_unordered: false };
+        let mut derived =
+            Derived { epochs, first_mismatch: None, is_overstated: false, is_unordered: false };
         let (mut previous, mut was_outlier) = (None, false);
         for base in bases {
             let file = self.directory.open_log(SegmentFileName::new(base, FileKind::Log))?;
@@ -112,19 +118,21 @@ impl Loader<'_> {
                 }
                 next_offset = batch.next_offset();
                 let Some(epoch) = batch.leader_epoch() else { continue };
+                let cached = self.epochs.epoch_for_offset(batch.last_offset());
                 let disagrees = contradicts(&self.epochs, &batch);
                 // The last batch has no successor, so the checkpoint is its second neighbour.
                 let is_outlier = neighbours.is_epoch_outlier(&batch, previous, &self.epochs)?
-                    || (disagrees
-                        && neighbours.ends_log(&batch)
-                        && self.epochs.epoch_for_offset(batch.last_offset()) == previous);
+                    || (disagrees && neighbours.ends_log(&batch) && cached == previous);
                 derived.is_unordered |= is_outlier && was_outlier;
                 was_outlier = is_outlier;
                 if is_outlier {
                     first_outlier.get_or_insert((batch.base_offset(), epoch));
                 } else {
                     previous = Some(epoch);
-                    derived.is_contradicted |= disagrees;
+                    if disagrees {
+                        derived.first_mismatch.get_or_insert(batch.base_offset());
+                        derived.is_overstated |= cached > Some(epoch);
+                    }
                     derived.epochs.assign(epoch, batch.base_offset());
                 }
             }

@@ -155,3 +155,12 @@ fn a_transaction_index_is_rebuilt_across_segments() {
     disk.segment(1, &flip(abort, 70, 1));
     check(true, "the marker is corrupt");
 }
+
+#[test]
+fn an_epoch_checkpoint_that_omits_epochs_is_kept_and_reported() {
+    for config in [clean(6), unclean()] {
+        let log = with_epochs([0, 1, 1, 2, 2, 2], "0\n2\n0 0\n2 5\n").load(&config);
+        assert_eq!(epochs(&log), [(0, 0), (2, 5)]);
+        assert_eq!(log.report.warnings, [Warning::EpochCheckpointMismatch(Offset::new(1))]);
+    }
+}
