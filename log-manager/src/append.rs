@@ -1,4 +1,4 @@
-//! What happens to batches before they are written: analysis, checks, offsets, recompression.
+//! Validation, offset assignment and recompression of batches before they are appended.
 
 mod analysis;
 mod check;

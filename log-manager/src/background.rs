@@ -1,7 +1,6 @@
-//! Work that a log leaves to later: flushes after a roll, files to delete, checkpoints.
+//! Deferred log work: flushing after a roll, deleting files and writing checkpoints.
 //!
-//! A log never waits for such work and does it outside its lock. Who runs it is the caller's
-//! choice: [`Inline`] at once, [`TaskQueue`] by explicit ticks, [`Scheduler`] on threads.
+//! Tasks run outside the log's writer lock, on the [`Background`] executor that the caller chose.
 
 mod queue;
 mod scheduler;
@@ -12,26 +11,26 @@ use std::sync::{Arc, LazyLock};
 pub use queue::TaskQueue;
 pub use scheduler::Scheduler;
 
-/// A piece of work.
+/// A named unit of background work.
 pub struct Task {
     name: &'static str,
     work: Box<dyn FnOnce() + Send>,
 }
 
 impl Task {
-    /// Work under a name that says what it does.
+    /// Creates a task. `name` describes it for diagnostics.
     #[must_use]
     pub fn new(name: &'static str, work: impl FnOnce() + Send + 'static) -> Self {
         Self { name, work: Box::new(work) }
     }
 
-    /// What the work does.
+    /// Returns the task's name.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Does it.
+    /// Runs the task on the calling thread.
     pub fn run(self) {
         (self.work)();
     }
@@ -43,13 +42,15 @@ impl fmt::Debug for Task {
     }
 }
 
-/// Takes work from logs.
+/// An executor for a log's deferred work, such as flushing after a roll or deleting files.
+///
+/// [`Scheduler`] runs tasks on threads, [`TaskQueue`] when polled, and [`Inline`] immediately.
 pub trait Background: fmt::Debug + Send + Sync {
-    /// Takes `task`, to be run once, `delay_ms` milliseconds from now or later.
+    /// Schedules `task` to run once, at least `delay_ms` milliseconds from now.
     fn after(&self, delay_ms: u64, task: Task);
 }
 
-/// One thread for all logs that were given nobody else; no thread, no waiting.
+/// Returns the default executor: one thread per process, or [`Inline`] if it cannot be spawned.
 pub(crate) fn of_process() -> Arc<dyn Background> {
     static SCHEDULER: LazyLock<Arc<dyn Background>> = LazyLock::new(|| match Scheduler::start(1) {
         Ok(scheduler) => Arc::new(scheduler),
@@ -61,7 +62,7 @@ pub(crate) fn of_process() -> Arc<dyn Background> {
     Arc::clone(&SCHEDULER)
 }
 
-/// Runs all work at once on the caller's thread, whatever its delay.
+/// An executor that runs each task immediately on the calling thread, ignoring its delay.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Inline;

@@ -1,4 +1,4 @@
-//! One log in the checkpoints of its log directory.
+//! Updates one log's entries in the checkpoint files of its log directory.
 
 use std::path::{Path, PathBuf};
 
@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 
 use crate::OffsetKeeper;
 
-/// The recovery point and the start of one log, in the checkpoints of its log directory: for who
-/// opens it without a [`LogManager`](crate::LogManager), which keeps its logs itself.
+/// An [`OffsetKeeper`] that stores a log's recovery point and log start offset in Kafka's
+/// checkpoint files. It is for logs opened without a [`LogManager`](crate::LogManager).
 ///
-/// Each change reads a checkpoint, and writes it anew with one line changed. Keepers of one process
-/// wait for each other; whoever else writes the checkpoints must not do so meanwhile. One that is
-/// damaged is left as it is: it says nothing, so that the next open recovers from the first segment
-/// on.
+/// Each update rewrites the file with one entry changed. Updates by keepers in one process are
+/// serialized. Nothing else may write these files concurrently.
+///
+/// A corrupt checkpoint is left unchanged. It provides no offsets, so the next open recovers the
+/// log from its first segment.
 ///
 /// # Examples
 ///
@@ -43,7 +44,7 @@ pub struct CheckpointKeeper {
 }
 
 impl CheckpointKeeper {
-    /// Keeps the offsets of `partition` in the log directory `dir`.
+    /// Creates a keeper for `partition` in the log directory `dir`.
     #[must_use]
     pub fn new(dir: impl AsRef<Path>, partition: TopicPartition) -> Self {
         Self { dir: dir.as_ref().to_path_buf(), partition }
@@ -92,7 +93,7 @@ impl OffsetKeeper for CheckpointKeeper {
 
     fn keep_log_start(&self, offset: Offset) -> Result<bool, FileError> {
         match self.update(&Io::new(), CheckpointKind::LogStart, |_| Some(offset)) {
-            // What is to make room must not need any.
+            // Retention must be able to free space on a full disk.
             Err(error) if error.is_storage_full() => Ok(false),
             written => written,
         }
@@ -104,7 +105,7 @@ pub(crate) fn fits_checkpoint(partition: &TopicPartition) -> bool {
     !partition.topic().is_empty() && !partition.topic().contains(char::is_whitespace)
 }
 
-/// Held from reading a checkpoint until it is written, so that no line of another log is lost.
+/// Serializes checkpoint read-modify-write cycles, so that no other log's update is lost.
 static WRITING: Mutex<()> = Mutex::new(());
 
 #[cfg(test)]
@@ -168,7 +169,7 @@ mod tests {
         }
     }
 
-    /// Each line is there in the end, whoever wrote in between.
+    /// Concurrent updates must not overwrite each other's entries.
     #[test]
     fn keepers_of_one_directory_lose_no_line_of_each_other() {
         let dir = tempfile::tempdir().unwrap();

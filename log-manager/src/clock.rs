@@ -1,4 +1,4 @@
-//! Where a log takes the time from.
+//! Wall clock sources.
 
 use std::fmt;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -6,13 +6,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use alluvium_record_format::Timestamp;
 
-/// Tells a log the time.
+/// A source of wall clock time, used for timestamps, segment rolling and retention.
 pub trait Clock: fmt::Debug + Send + Sync {
-    /// Milliseconds since the Unix epoch.
+    /// Returns the current time in milliseconds since the Unix epoch.
     fn now(&self) -> Timestamp;
 }
 
-/// The clock of the machine.
+/// The operating system's wall clock.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct SystemClock;
@@ -25,7 +25,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that stands still until it is moved: for tests and replays.
+/// A clock that changes only when set or advanced, for tests and replays.
 ///
 /// # Examples
 ///
@@ -40,7 +40,7 @@ impl Clock for SystemClock {
 pub struct ManualClock(AtomicI64);
 
 impl ManualClock {
-    /// A clock that shows `now`.
+    /// Creates a clock set to `now`.
     #[must_use]
     pub const fn new(now: Timestamp) -> Self {
         Self(AtomicI64::new(now.get()))
@@ -51,7 +51,7 @@ impl ManualClock {
         self.0.store(now.get(), Ordering::Release);
     }
 
-    /// Moves the time on.
+    /// Advances the time by `ms` milliseconds, which may be negative.
     pub fn advance_ms(&self, ms: i64) {
         self.0.fetch_add(ms, Ordering::AcqRel);
     }

@@ -1,12 +1,21 @@
-//! Kafka's numbers for errors, as they go over the wire.
+//! Kafka protocol error codes.
 
 use std::fmt;
 
-/// An error of Kafka's protocol.
+/// A Kafka protocol error code that the storage layer can produce.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log_manager::ErrorCode;
+///
+/// assert_eq!(ErrorCode::OffsetOutOfRange.code(), 1);
+/// assert_eq!(ErrorCode::OffsetOutOfRange.name(), "OFFSET_OUT_OF_RANGE");
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorCode {
-    /// -1: anything without a number of its own.
+    /// -1: an error with no specific code.
     UnknownServerError,
     /// 1: an offset below the log start or above the log end.
     OffsetOutOfRange,
@@ -16,23 +25,23 @@ pub enum ErrorCode {
     MessageTooLarge,
     /// 18: an append is larger than a segment.
     RecordListTooLarge,
-    /// 32: a record's time is too far from the leader's clock.
+    /// 32: a record's timestamp is too far from the leader's clock.
     InvalidTimestamp,
-    /// 43: the format of the batch cannot hold what it claims.
+    /// 43: the operation does not support the batch's message format.
     UnsupportedForMessageFormat,
     /// 44: the topic's settings forbid the operation.
     PolicyViolation,
     /// 45: a producer's sequence does not follow its last.
     OutOfOrderSequenceNumber,
-    /// 47: a newer producer took over.
+    /// 47: the producer was fenced by a newer epoch.
     InvalidProducerEpoch,
-    /// 48: a write that does not fit the state of its transaction.
+    /// 48: the write is invalid in the transaction's current state.
     InvalidTxnState,
-    /// 52: a newer transaction coordinator took over.
+    /// 52: the transaction coordinator was fenced by a newer epoch.
     TransactionCoordinatorFenced,
     /// 56: the disk failed, or the log is closed.
     KafkaStorageError,
-    /// 87: a record or batch breaks a rule.
+    /// 87: a record or batch failed validation.
     InvalidRecord,
     /// 103: the directory belongs to another topic of the same name.
     InconsistentTopicId,
@@ -41,7 +50,7 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
-    /// The number on the wire.
+    /// Returns the numeric code used in the protocol.
     #[must_use]
     pub const fn code(self) -> i16 {
         match self {
@@ -64,7 +73,7 @@ impl ErrorCode {
         }
     }
 
-    /// Kafka's name, as in `Errors.java`.
+    /// Returns the name used in Kafka's `Errors` enum.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

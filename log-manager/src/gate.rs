@@ -1,4 +1,4 @@
-//! Where a cleaner is kept off a log that is about to be cut or removed.
+//! The interface through which the log manager pauses compaction.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,39 +6,39 @@ use std::sync::Arc;
 use alluvium_record_format::Offset;
 use alluvium_recovery::TopicPartition;
 
-/// Keeps a cleaner off a log: called before a log is truncated, deleted or moved, and after.
+/// Pauses compaction of a log while the log manager truncates, deletes or moves it.
 ///
-/// A cleaner implements it; without one, [`NoCleaner`] stands there. Calls may wait until a
-/// cleaning that is under way has stopped, and are made without any lock of the log. What such a
-/// step does to the cleaner's checkpoint the log manager writes itself, cleaner or not.
+/// A cleaner implements this trait. The default is [`NoCleaner`]. Methods are called without any of
+/// the log's locks held, and may block until a running compaction stops. The log manager updates
+/// the cleaner checkpoint itself, whether or not there is a cleaner.
 ///
-/// Source: `LogCleaner.abortAndPauseCleaning` and its neighbours in Kafka.
+/// Source: `LogCleaner.abortAndPauseCleaning` and related methods in Kafka.
 pub trait CleaningGate: fmt::Debug + Send + Sync {
-    /// No cleaning of the log begins until [`resume`](Self::resume).
+    /// Prevents compaction of the log from starting until [`resume`](Self::resume) is called.
     fn pause(&self, partition: &TopicPartition);
 
-    /// As [`pause`](Self::pause), and one that is under way stops first.
+    /// Like [`pause`](Self::pause), but also cancels a running compaction and waits for it to stop.
     fn abort_and_pause(&self, partition: &TopicPartition);
 
-    /// Cleaning may begin again. Undoes one of the two.
+    /// Undoes one call to [`pause`](Self::pause) or [`abort_and_pause`](Self::abort_and_pause).
     fn resume(&self, partition: &TopicPartition);
 
-    /// What the cleaner's checkpoint said of a log is bounded anew: by `to`, or there is no such
-    /// log any more, where that is `None`. The file says so already.
+    /// Reports that the log's cleaner checkpoint is now at most `to`, or was removed if `to` is
+    /// `None`. The checkpoint file has already been updated.
     ///
-    /// Source: `LogCleaner.maybeTruncateCheckpoint` in Kafka, which writes it.
+    /// Source: `LogCleaner.maybeTruncateCheckpoint` in Kafka, which also writes the file.
     fn checkpoint_moved(&self, partition: &TopicPartition, to: Option<Offset>) {
         let _ = (partition, to); // most cleaners ask for it when they clean
     }
 
-    /// Whether the cleaner also drops old segments of compacted logs, between cleanings. Where
-    /// nobody does, the logs' own ticks do.
+    /// Returns `true` if the cleaner applies retention to compacted logs. Otherwise the log manager
+    /// does.
     fn runs_retention(&self) -> bool {
         false
     }
 }
 
-/// Nobody cleans.
+/// A [`CleaningGate`] that does nothing, for a log manager without a cleaner.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct NoCleaner;
@@ -51,7 +51,7 @@ impl CleaningGate for NoCleaner {
     fn resume(&self, _partition: &TopicPartition) {}
 }
 
-/// Keeps the cleaner off while it lives.
+/// A guard that pauses compaction of a log until it is dropped.
 #[must_use]
 pub(crate) struct Kept<'a> {
     gate: &'a dyn CleaningGate,
@@ -59,13 +59,13 @@ pub(crate) struct Kept<'a> {
 }
 
 impl<'a> Kept<'a> {
-    /// Stops a cleaning that is under way, and lets none begin.
+    /// Cancels any running compaction and prevents new ones.
     pub(crate) fn off(gate: &'a dyn CleaningGate, partition: &'a TopicPartition) -> Self {
         gate.abort_and_pause(partition);
         Self { gate, partition }
     }
 
-    /// Tells up to where what was clean still is.
+    /// Reports the new upper bound of the cleaner checkpoint.
     pub(crate) fn moved(&self, to: Option<Offset>) {
         self.gate.checkpoint_moved(self.partition, to);
     }
@@ -77,10 +77,11 @@ impl Drop for Kept<'_> {
     }
 }
 
-/// Keeps the cleaner off a log of which a copy is made on another disk, while it lives.
+/// An owned guard that pauses compaction of a log while it has a future replica.
 ///
-/// The copy takes the cleaner's checkpoint along: what is cleaned in the log alone would count as
-/// clean in the copy, and records whose tombstones go with the next cleaning would come back.
+/// The future replica inherits the cleaner checkpoint. If only the source were compacted,
+/// uncompacted records in the replica would count as clean, and deleted keys would reappear once
+/// their tombstones expired.
 ///
 /// Source: `ReplicaManager.alterReplicaLogDirs` in Kafka.
 #[derive(Debug)]
@@ -91,7 +92,7 @@ pub(crate) struct KeptOff {
 }
 
 impl KeptOff {
-    /// Stops a cleaning that is under way, and lets none begin.
+    /// Cancels any running compaction and prevents new ones.
     pub(crate) fn new(gate: &Arc<dyn CleaningGate>, partition: &TopicPartition) -> Self {
         gate.abort_and_pause(partition);
         Self { gate: Arc::clone(gate), partition: partition.clone() }

@@ -1,70 +1,67 @@
-//! Where the recovery point and the start of a log are kept for its next open.
+//! The interface for persisting a log's recovery point and log start offset.
 
 use std::fmt;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::FileError;
 
-/// Keeps the recovery point of one log for its next open, and its start if it likes:
-/// [`LogManager`](crate::LogManager) does so in the checkpoints of its log directory, and
-/// [`CheckpointKeeper`](crate::CheckpointKeeper) for a log without one.
+/// Persists a log's recovery point, and optionally its log start offset, for the next open.
 ///
-/// A log asks it before it cuts anything off. At its open it asks once more, where recovery has
-/// ended below the recovery point that it was given: the files are cut by then, which recovery does
-/// of itself, and nothing is appended before the answer.
+/// [`LogManager`](crate::LogManager) and [`CheckpointKeeper`](crate::CheckpointKeeper) store them
+/// in the log directory's checkpoint files.
 ///
-/// A cut can damage more than it removes: a file system clears the rest of the block behind the new
-/// end before the new length is durable. After a power failure in between, the file has its old
-/// length and zeros inside, below a recovery point that was right before. A start walks from the
-/// recovery point on and finds them only if that was lowered first.
+/// A log calls its keeper before every truncation. It also calls it while opening, if recovery
+/// truncated the log below the given recovery point. No append is accepted until that call returns.
+///
+/// The order matters because a file system can zero the rest of the last block before the new file
+/// length is durable. A power failure in between leaves the old length, with zeros below the old
+/// recovery point. Recovery finds them only if the recovery point was lowered first.
 pub trait OffsetKeeper: fmt::Debug + Send + Sync {
-    /// Makes durable that everything from `offset` on must be recovered. Nothing is to be done
-    /// where what is kept does not lie above `offset`.
+    /// Durably lowers the stored recovery point to `offset`, if it is higher.
     ///
-    /// Called without the log's writer lock, flushes of the log kept off, or before there is a log.
-    /// What is kept may be raised again only to what
-    /// [`Log::recovery_point`](crate::Log::recovery_point) says later.
+    /// Called while the log is opening, or with flushes blocked and the writer lock not held. The
+    /// stored value may be raised again only to a later result of
+    /// [`Log::recovery_point`](crate::Log::recovery_point).
     ///
     /// # Errors
     ///
-    /// Where it cannot be written: the log directory goes offline, and nothing is cut or, at an
-    /// open, nothing is opened.
+    /// An error takes the log directory offline and aborts the truncation or open.
     fn lower(&self, offset: Offset) -> Result<(), FileError>;
 
-    /// Makes durable that the log starts at `offset`, for its next open to be told so by
-    /// [`LogOptions::log_start_offset`](crate::LogOptions::log_start_offset). Says whether it did;
-    /// `false` changes nothing.
+    /// Durably stores `offset` as the log start offset, to be passed to
+    /// [`LogOptions::log_start_offset`](crate::LogOptions::log_start_offset) at the next open.
+    /// Returns `false` if nothing was stored, which is the default.
     ///
-    /// Retention asks before it drops many segments: what lies below a log start that is kept may
-    /// come back in a power failure in any part, as nobody reads it, so one sync of the directory
-    /// does for all. Else each loss is made durable before the next. Once it is kept, the log start
-    /// may be forgotten only where [`Log::segments`](crate::Log::segments) begins there.
+    /// Retention calls this before deleting many segments. Segments below a durable log start
+    /// offset may safely reappear after a power failure, so one directory fsync covers them all.
+    /// Otherwise retention fsyncs after each deletion. The stored offset may be discarded only once
+    /// [`Log::segments`](crate::Log::segments) starts there.
     ///
-    /// Called without the log's writer lock. One that is asked while the log is closed comes after
-    /// a [`Log::close`](crate::Log::close) or [`Log::abandon`](crate::Log::abandon) has begun, and
-    /// before it returns; where the log's disk has failed, also later.
+    /// Called without the writer lock. A call may overlap [`Log::close`](crate::Log::close) or
+    /// [`Log::abandon`](crate::Log::abandon). It can come after they return only if the log
+    /// directory has failed.
     ///
     /// # Errors
     ///
-    /// Where it cannot be written: the log directory goes offline, and nothing is dropped.
+    /// An error takes the log directory offline, and no segment is deleted.
     fn keep_log_start(&self, offset: Offset) -> Result<bool, FileError> {
         let _ = offset;
         Ok(false)
     }
 
-    /// Makes durable that the log may start at `offset`, because a truncation is about to move its
-    /// start down to there. Nothing is to be done where nothing is kept or what is kept does not
-    /// lie above `offset`; to be implemented by all who keep a log start. An open that is told of a
-    /// start above the log's end drops the whole log, and with it what was appended after the
-    /// truncation.
+    /// Durably lowers the stored log start offset to `offset`, if it is higher, before a truncation
+    /// moves the log start back.
     ///
-    /// Called as [`lower`](Self::lower). Until the truncation is over,
-    /// [`Log::log_start_offset`](crate::Log::log_start_offset) still gives the start above: it must
-    /// not be kept again.
+    /// A keeper that stores the log start offset must implement this. Opening a log with a start
+    /// offset past its end deletes the whole log, including records appended after the truncation.
+    ///
+    /// Called in the same context as [`lower`](Self::lower). Until the truncation completes,
+    /// [`Log::log_start_offset`](crate::Log::log_start_offset) returns the old value, which must
+    /// not be stored again.
     ///
     /// # Errors
     ///
-    /// Where it cannot be written: the log directory goes offline, and nothing is cut.
+    /// An error takes the log directory offline and aborts the truncation.
     fn lower_log_start(&self, offset: Offset) -> Result<(), FileError> {
         let _ = offset;
         Ok(())

@@ -1,27 +1,24 @@
-//! What logs count, through the `metrics` facade: nothing where nobody listens.
+//! Log metrics, reported through the `metrics` facade. They are no-ops without a recorder.
 //!
-//! All count for the process as a whole. The gauges, and what the kernel counts, are as of the last
+//! All metrics are process-wide. Gauges and kernel counters are refreshed by
 //! [`LogManager::tick`](crate::LogManager::tick).
 //!
-//! | name | kind, unit | meaning |
-//! |---|---|---|
-//! | `log_bytes_in_total` | counter, bytes | appended: `BytesInPerSec` in Kafka |
-//! | `log_bytes_out_total` | counter, bytes | handed out by reads: `BytesOutPerSec` |
-//! | `log_flush_seconds` | histogram, seconds | a flush: `LogFlushRateAndTimeMs` |
-//! | `log_rolls_total` | counter, segments | new active segments |
-//! | `log_segments_deleted_total` | counter, segments | dropped by retention |
-//! | `log_scrubbed_bytes_total` | counter, bytes | read again by the scrubber |
-//! | `log_damages_found_total` | counter, damages | found by the scrubber, in each pass again |
-//! | `log_disk_read_bytes_total` | counter, bytes | read from disks for this process
-//! (`/proc/self/io`): beside `log_bytes_out_total` it tells what the page cache serves |
-//! | `log_segments` | gauge, segments | of all logs: the sum of `NumLogSegments` |
-//! | `log_size_bytes` | gauge, bytes | of all logs: the sum of `Size`; by `log_segments`, the mean
-//! size of a segment |
-//! | `log_count` | gauge, logs | in service |
-//! | `log_offline_dirs` | gauge, directories | have failed: `OfflineLogDirectoryCount` |
-//! | `log_offline_count` | gauge, logs | on failed disks, or not loadable: `OfflineReplicaCount` |
-//! | `log_remaining_to_load` | gauge, logs | a start has still to load them:
-//! `remainingLogsToRecover` |
+//! | Name | Type | Meaning | Kafka |
+//! |---|---|---|---|
+//! | `log_bytes_in_total` | counter | bytes appended | `BytesInPerSec` |
+//! | `log_bytes_out_total` | counter | bytes returned by reads | `BytesOutPerSec` |
+//! | `log_flush_seconds` | histogram | flush duration | `LogFlushRateAndTimeMs` |
+//! | `log_rolls_total` | counter | segment rolls | |
+//! | `log_segments_deleted_total` | counter | segments deleted by retention | |
+//! | `log_scrubbed_bytes_total` | counter | bytes verified by the scrubber | |
+//! | `log_damages_found_total` | counter | corruptions found by the scrubber | |
+//! | `log_disk_read_bytes_total` | counter | bytes read from storage | |
+//! | `log_segments` | gauge | segments in all logs | sum of `NumLogSegments` |
+//! | `log_size_bytes` | gauge | size of all logs | sum of `Size` |
+//! | `log_count` | gauge | online logs | |
+//! | `log_offline_dirs` | gauge | failed log directories | `OfflineLogDirectoryCount` |
+//! | `log_offline_count` | gauge | offline logs | `OfflineReplicaCount` |
+//! | `log_remaining_to_load` | gauge | logs left to load at startup | `remainingLogsToRecover` |
 
 use std::time::Duration;
 
@@ -30,39 +27,42 @@ use metrics::{
     gauge, histogram,
 };
 
-/// Bytes that were appended: `BytesInPerSec`.
+/// Bytes appended. Kafka: `BytesInPerSec`.
 pub const BYTES_IN: &str = "log_bytes_in_total";
-/// Bytes that reads have handed out: `BytesOutPerSec`.
+/// Bytes returned by reads. Kafka: `BytesOutPerSec`.
 pub const BYTES_OUT: &str = "log_bytes_out_total";
-/// Seconds that a flush took: `LogFlushRateAndTimeMs`.
+/// Flush duration in seconds. Kafka: `LogFlushRateAndTimeMs`.
 pub const FLUSH_SECONDS: &str = "log_flush_seconds";
-/// Rolls: no metric of Kafka's.
+/// Number of segment rolls.
 pub const ROLLS: &str = "log_rolls_total";
-/// Segments that retention has dropped: no metric of Kafka's.
+/// Number of segments deleted by retention.
 pub const SEGMENTS_DELETED: &str = "log_segments_deleted_total";
-/// Segments of all logs: the sum of `NumLogSegments`.
+/// Number of segments in all logs. Kafka: the sum of `NumLogSegments`.
 pub const SEGMENTS: &str = "log_segments";
-/// Bytes of all logs: the sum of `Size`.
+/// Total size of all logs. Kafka: the sum of `Size`.
 pub const SIZE_BYTES: &str = "log_size_bytes";
-/// Logs in service.
+/// Number of online logs.
 pub const LOGS: &str = "log_count";
-/// Log directories that have failed: `OfflineLogDirectoryCount`.
+/// Number of failed log directories. Kafka: `OfflineLogDirectoryCount`.
 pub const OFFLINE_DIRS: &str = "log_offline_dirs";
-/// Logs on directories that have failed, and those that could not be loaded: `OfflineReplicaCount`.
+/// Number of logs that are in a failed directory or failed to load. Kafka: `OfflineReplicaCount`.
 pub const OFFLINE_LOGS: &str = "log_offline_count";
-/// Logs that a start has still to load: `remainingLogsToRecover`.
+/// Number of logs left to load at startup. Kafka: `remainingLogsToRecover`.
 pub const LOGS_TO_LOAD: &str = "log_remaining_to_load";
 
-/// Bytes of sealed segments that the scrubber has read again: no metric of Kafka's.
+/// Bytes of sealed segments verified by the scrubber.
 pub const SCRUBBED_BYTES: &str = "log_scrubbed_bytes_total";
-/// Damages that the scrubber has found, in each of its passes again: no metric of Kafka's.
+/// Number of corruptions found by the scrubber. Each pass counts them again.
 pub const DAMAGES_FOUND: &str = "log_damages_found_total";
-/// Bytes that this process has had read from disks, from `/proc/self/io`, as of the last tick.
-/// Beside [`BYTES_OUT`] it tells how much the page cache serves: no metric of Kafka's.
+/// Bytes that this process has read from storage, according to `/proc/self/io`.
+///
+/// Compare it with [`BYTES_OUT`] to estimate the page cache hit ratio.
 pub const DISK_READ_BYTES: &str = "log_disk_read_bytes_total";
 
-/// Tells the recorder of this process what each name means, and shows each counter as 0: a rise
-/// from nothing would be no rise to who asks by `increase`. To be called once it is installed.
+/// Registers the metric descriptions and initializes every counter to 0, so that rate alerts see
+/// the first event.
+///
+/// Call this after installing the recorder.
 pub fn describe_metrics() {
     describe_counter!(BYTES_IN, "bytes appended to logs");
     describe_counter!(BYTES_OUT, "bytes handed out by reads");
@@ -96,8 +96,7 @@ pub(crate) fn handed_out(bytes: u32) {
     counter_of(&NAME).increment(u64::from(bytes));
 }
 
-/// The counter of this name. What `counter!` makes of a constant, without hashing the name in
-/// each append and read.
+/// Like `counter!`, but avoids hashing the name on every append and read.
 fn counter_of(name: &'static Key) -> Counter {
     static METADATA: Metadata<'static> =
         Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
@@ -124,7 +123,7 @@ pub(crate) fn damage_found() {
     counter!(DAMAGES_FOUND).increment(1);
 }
 
-/// Takes over what the kernel counts for this process.
+/// Publishes the kernel's count of bytes read from storage.
 pub(crate) fn read_from_disk() {
     let text = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("read_bytes:"));
@@ -133,14 +132,14 @@ pub(crate) fn read_from_disk() {
     }
 }
 
-/// The state of all logs at a tick.
+/// Updates the gauges for online logs.
 pub(crate) fn state(logs: usize, segments: usize, size_bytes: u64) {
     gauge!(LOGS).set(rounded(logs));
     gauge!(SEGMENTS).set(rounded(segments));
     gauge!(SIZE_BYTES).set(rounded(usize::try_from(size_bytes).unwrap_or(usize::MAX)));
 }
 
-/// What is out of service at a tick.
+/// Updates the gauges for offline directories and logs.
 pub(crate) fn offline(dirs: usize, logs: usize) {
     gauge!(OFFLINE_DIRS).set(rounded(dirs));
     gauge!(OFFLINE_LOGS).set(rounded(logs));

@@ -1,4 +1,4 @@
-//! Wakes those who wait for a log to change: blocking, or as a `Future` of no runtime.
+//! Change notification for blocked threads and runtime-independent futures.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -10,12 +10,13 @@ use std::time::Instant;
 
 use crate::sync::{AtomicU64, AtomicUsize, Condvar, Mutex};
 
-/// Counts the changes of a log: take one before a read, and wait for a later one after it.
+/// A counter that increases whenever a log changes.
+///
+/// Get the version before a read and wait for a newer one afterwards, so that no change is missed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogVersion(u64);
 
-/// Counts changes and wakes those who wait for the next. Without waiters, a change costs two
-/// atomic operations.
+/// Counts changes and wakes waiters. Without waiters, a change costs two atomic operations.
 #[derive(Debug, Default)]
 pub(crate) struct Notifier {
     version: AtomicU64,
@@ -24,8 +25,10 @@ pub(crate) struct Notifier {
     changed: Condvar,
 }
 
-/// Of the futures that wait, each under a number of its own. What is taken out is dropped after the
-/// lock is let go of: a waker may be the last owner of a task, and with it of other futures here.
+/// The wakers of pending futures, by ID.
+///
+/// Drop a removed waker only after releasing the lock. It may be the last owner of a task that
+/// holds other futures registered here.
 #[derive(Debug, Default)]
 struct Wakers {
     waiting: BTreeMap<u64, Waker>,
@@ -33,16 +36,16 @@ struct Wakers {
 }
 
 impl Notifier {
-    /// The latest change.
+    /// Returns the current version.
     pub(crate) fn version(&self) -> LogVersion {
         LogVersion(self.version.load(Ordering::SeqCst))
     }
 
-    /// Counts a change and wakes everybody.
+    /// Increments the version and wakes all waiters.
     pub(crate) fn notify(&self) {
         self.version.fetch_add(1, Ordering::SeqCst);
-        // A waiter counts itself first and looks at the version then, so one of the two sees the
-        // other.
+        // A waiter increments `waiter_count` before it reads the version, so either it sees the new
+        // version or this load sees the waiter.
         if self.waiter_count.load(Ordering::SeqCst) == 0 {
             return;
         }
@@ -56,7 +59,7 @@ impl Notifier {
         }
     }
 
-    /// Waits for a change after `seen`, until `deadline`; returns whether there was one.
+    /// Blocks until the version exceeds `seen`. Returns `false` if `deadline` passes first.
     pub(crate) fn wait(&self, seen: LogVersion, deadline: Option<Instant>) -> bool {
         if self.version() > seen {
             return true;
@@ -78,13 +81,14 @@ impl Notifier {
     }
 }
 
-/// Is ready when the log has changed. Made by [`Log::changed`](crate::Log::changed).
+/// A future that resolves when the log changes, created by [`Log::changed`](crate::Log::changed).
+/// It works with any async runtime.
 #[derive(Debug)]
 #[must_use = "a future does nothing until it is polled"]
 pub struct Changed {
     notifier: Arc<Notifier>,
     seen: LogVersion,
-    /// Its number among the wakers, once it has waited.
+    /// This future's ID in `Wakers`, assigned when it first returns `Pending`.
     number: Option<u64>,
     counted: bool,
 }
@@ -208,7 +212,7 @@ mod tests {
         assert_eq!((first.0.load(Ordering::SeqCst), second.0.load(Ordering::SeqCst)), (0, 1));
     }
 
-    /// A task that waits for two logs, and whose last owner is the waker that it left.
+    /// Models a task that waits on two futures and is owned only by its registered waker.
     #[test]
     fn a_waker_that_owns_another_future_is_dropped_without_the_lock() {
         struct Owner(#[expect(dead_code, reason = "dropped with it")] Changed);

@@ -1,4 +1,4 @@
-//! Which old segments go, and why the others stay: pure decisions, for a log and for tools.
+//! Retention decisions, shared by logs and tools. Nothing here modifies a file.
 
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -8,22 +8,22 @@ use alluvium_segment::{Segment, SegmentError};
 
 use crate::LogConfig;
 
-/// What makes a segment go.
+/// A reason to delete a segment.
 ///
 /// Source: `UnifiedLog.deleteOldSegments` in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RetentionRule {
-    /// All of it lies below the log start offset.
+    /// The whole segment is below the log start offset.
     LogStart,
-    /// Without it the log still has `retention.bytes`.
+    /// The log would still contain at least `retention.bytes` without the segment.
     Size,
-    /// Its newest record is older than `retention.ms`.
+    /// The segment's newest record is older than `retention.ms`.
     Time,
 }
 
 impl RetentionRule {
-    /// The rules that hold for a log, in the order in which they are applied.
+    /// Returns the rules that apply to a log, in evaluation order.
     pub(crate) fn of(config: &LogConfig) -> &'static [Self] {
         // Only Kafka knows which segments of a tiered log have been uploaded.
         if config.cleanup_policy().deletes() && !config.remote_storage() {
@@ -34,28 +34,28 @@ impl RetentionRule {
     }
 }
 
-/// Where a log stands while its old segments are judged.
+/// The log offsets and time that retention is evaluated against.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct RetentionState {
-    /// The first offset that readers can ask for.
+    /// The first readable offset.
     pub log_start_offset: Offset,
     /// The offset after the last record.
     pub log_end_offset: Offset,
-    /// Segments that end above it stay.
+    /// Segments that end above this offset are never deleted.
     pub high_watermark: Offset,
-    /// The present time.
+    /// The current time.
     pub now: Timestamp,
 }
 
 impl RetentionState {
-    /// A log from `log_start_offset` to `log_end_offset`, all of it replicated.
+    /// Creates the state of a fully replicated log, whose high watermark is its log end offset.
     #[must_use]
     pub const fn new(log_start_offset: Offset, log_end_offset: Offset, now: Timestamp) -> Self {
         Self { log_start_offset, log_end_offset, high_watermark: log_end_offset, now }
     }
 
-    /// Sets up to where the log is replicated.
+    /// Sets the high watermark.
     #[must_use]
     pub const fn high_watermark(mut self, offset: Offset) -> Self {
         self.high_watermark = offset;
@@ -63,21 +63,21 @@ impl RetentionState {
     }
 }
 
-/// What one rule finds in one segment.
+/// The result of evaluating one retention rule on one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RetentionFinding {
-    /// Not all of the segment is replicated: no rule may touch it.
+    /// The segment is not fully replicated, so no rule may delete it.
     #[non_exhaustive]
     AboveHighWatermark {
-        /// Where the segment ends: the next one's base offset, or the log end.
+        /// The next segment's base offset, or the log end offset.
         end: Offset,
     },
-    /// The active segment, and empty.
+    /// The segment is the active segment and is empty.
     EmptyActive,
-    /// The setting of the rule is off.
+    /// The rule is disabled in the topic's configuration.
     Off,
-    /// For [`RetentionRule::LogStart`].
+    /// The values compared by [`RetentionRule::LogStart`].
     #[non_exhaustive]
     Starts {
         /// The base offset of the next segment; `None` for the active one.
@@ -85,30 +85,30 @@ pub enum RetentionFinding {
         /// The log start offset.
         log_start: Offset,
     },
-    /// For [`RetentionRule::Size`].
+    /// The values compared by [`RetentionRule::Size`].
     #[non_exhaustive]
     Holds {
-        /// Bytes of the log without this segment and those before it.
+        /// Size of the log without this segment and all earlier ones.
         rest_bytes: Option<u64>,
         /// `retention.bytes`.
         keep_bytes: u64,
     },
-    /// For [`RetentionRule::Time`].
+    /// The values compared by [`RetentionRule::Time`].
     #[non_exhaustive]
     Ages {
-        /// The largest time of a record, or the time when the file was changed last.
+        /// The largest record timestamp, or the file's modification time if there is none.
         largest: Timestamp,
-        /// Whether no record has a time, so that the file's counts.
+        /// Whether `largest` is the file's modification time.
         is_of_file: bool,
         /// `retention.ms`.
         keep_ms: u64,
-        /// The present time.
+        /// The current time.
         now: Timestamp,
     },
 }
 
 impl RetentionFinding {
-    /// Whether the rule lets the segment go, if all before it go.
+    /// Returns `true` if the rule deletes the segment, provided that all earlier ones are deleted.
     #[must_use]
     pub fn lets_go(&self) -> bool {
         match *self {
@@ -124,15 +124,15 @@ impl RetentionFinding {
         }
     }
 
-    /// Whether a record from the future keeps the segment, and all later ones for as long.
+    /// Returns `true` if a future timestamp blocks time-based deletion of this segment and all
+    /// later ones.
     #[must_use]
     pub fn is_from_the_future(&self) -> bool {
         matches!(self, Self::Ages { largest, now, .. } if largest > now)
     }
 }
 
-/// Judges the segments of a log by one rule, from the oldest on. Reads times of records only
-/// where a segment is asked for.
+/// Evaluates one rule on each segment, oldest first. Timestamps are read lazily.
 #[derive(Debug)]
 pub(crate) struct Judge<'a, S: Iterator<Item = &'a Arc<Segment>>> {
     rule: RetentionRule,
@@ -149,7 +149,7 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> Judge<'a, S> {
         state: RetentionState,
         segments: S,
     ) -> Self {
-        // No other rule asks.
+        // Only the size rule needs the total.
         let sized = (rule == RetentionRule::Size).then(|| segments.clone());
         let sizes = sized.into_iter().flatten().map(|segment| u64::from(segment.size_bytes()));
         Self { rule, config, state, rest_bytes: sizes.sum(), rest: segments.peekable() }
@@ -208,51 +208,51 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> Iterator for Judge<'a, S>
     }
 }
 
-/// What one rule says of one segment.
+/// The decision of one retention rule for one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RetentionVerdict {
     /// The rule.
     pub rule: RetentionRule,
-    /// What it finds in the segment itself.
+    /// The result for this segment in isolation.
     pub finding: RetentionFinding,
-    /// The base offset of the first segment that this rule keeps, where that is an earlier one:
-    /// segments go from the oldest on, without a gap.
+    /// Base offset of the first earlier segment that this rule retains, if any. It blocks deletion,
+    /// because retention removes only a prefix of the log.
     pub behind: Option<Offset>,
 }
 
 impl RetentionVerdict {
-    /// Whether the rule drops the segment.
+    /// Returns `true` if the rule deletes the segment.
     #[must_use]
     pub fn drops(&self) -> bool {
         self.behind.is_none() && self.finding.lets_go()
     }
 }
 
-/// What retention does with one segment.
+/// The retention decisions for one segment.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SegmentFate {
-    /// The offset that the segment is named after.
+    /// The segment's base offset.
     pub base_offset: Offset,
-    /// Bytes of its log.
+    /// Size of the segment's `.log` file.
     pub size_bytes: u32,
-    /// What each rule says, in order; none after one that drops the segment.
+    /// The decision of each rule in order, up to the first that deletes the segment.
     pub verdicts: Vec<RetentionVerdict>,
 }
 
 impl SegmentFate {
-    /// The rule that drops the segment, or `None` where it stays.
+    /// Returns the rule that deletes the segment, or `None` if it is retained.
     #[must_use]
     pub fn dropped_by(&self) -> Option<RetentionRule> {
         self.verdicts.iter().find(|verdict| verdict.drops()).map(|verdict| verdict.rule)
     }
 }
 
-/// What retention would do with the segments of a log, and why.
+/// A dry run of retention that explains why each segment would be deleted or retained.
 ///
-/// [`Log::delete_old_segments`](crate::Log::delete_old_segments) decides by the same rules in
-/// the same code. Reads the times of every segment, also of those that stay.
+/// [`Log::delete_old_segments`](crate::Log::delete_old_segments) uses the same code. A plan also
+/// reads the timestamps of the segments that are retained.
 ///
 /// # Examples
 ///
@@ -267,16 +267,16 @@ impl SegmentFate {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RetentionPlan {
-    /// Every segment, from the oldest on.
+    /// All segments, oldest first.
     pub segments: Vec<SegmentFate>,
 }
 
 impl RetentionPlan {
-    /// Judges `segments`, which are in order, the active one last.
+    /// Evaluates retention on `segments`, which must be in offset order with the active one last.
     ///
     /// # Errors
     ///
-    /// What reading the times of a segment yields.
+    /// Returns an error if a segment's timestamps cannot be read.
     pub fn new(
         segments: &[Arc<Segment>],
         config: &LogConfig,
@@ -307,7 +307,7 @@ impl RetentionPlan {
         Ok(Self { segments: fates })
     }
 
-    /// The segments that go.
+    /// Returns the segments that retention would delete.
     pub fn dropped(&self) -> impl Iterator<Item = &SegmentFate> {
         self.segments.iter().take_while(|fate| fate.dropped_by().is_some())
     }

@@ -1,8 +1,9 @@
-//! A log under a model checker: which thread goes on is drawn anew at every lock, atomic and
-//! published pointer, by a seed. What a thread does between two of them is one step, calls of the
-//! system and the crates below included.
+//! Concurrency tests that run a log under the `shuttle` model checker.
 //!
-//! `cargo xtask schedules` builds and runs these; a plain test build leaves them out.
+//! A seeded scheduler picks the next thread at every lock, atomic and `ArcSwap` operation. All work
+//! between two such points is one step, including system calls and lower crates.
+//!
+//! Run them with `cargo xtask schedules`. A normal test build excludes them.
 
 mod commits;
 mod fixture;
@@ -15,8 +16,8 @@ use std::env;
 use shuttle::scheduler::{PctScheduler, RandomScheduler};
 use shuttle::{Config, FailurePersistence, Runner};
 
-/// Runs `test` under many schedules: half of them drawn step by step, half with few, far-reaching
-/// preemptions, which finds what needs a thread to stand still for long.
+/// Runs `test` under many schedules. Half are uniformly random. The other half use PCT, whose few
+/// preemptions find bugs that need a thread to stall for a long time.
 fn explore(test: impl Fn() + Clone + Send + Sync + 'static) {
     let (seed, schedules) = (number("SCHEDULES_SEED", 1), number("SCHEDULES", 300));
     let half = usize::try_from(schedules / 2).unwrap();

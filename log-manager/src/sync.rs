@@ -1,5 +1,5 @@
-//! The locks, atomics and published pointers of this crate. Under `--cfg shuttle` they are those of
-//! a model checker, which decides at each of them which thread goes on: `cargo xtask schedules`.
+//! The crate's synchronization primitives. With `--cfg shuttle` they are replaced by those of the
+//! model checker. See `cargo xtask schedules`.
 
 #[cfg(all(test, shuttle))]
 mod model;
@@ -11,7 +11,7 @@ pub(crate) use {
     std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize},
 };
 
-/// Locks whose condition variable wakes all who wait at once, not one after the other.
+/// A mutex and condition variable whose `notify_all` wakes all waiters at once, not one by one.
 pub(crate) mod broadcast {
     #[cfg(all(test, shuttle))]
     pub(crate) use shuttle::sync::{Condvar, Mutex, MutexGuard};

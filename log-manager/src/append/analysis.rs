@@ -1,4 +1,4 @@
-//! The first look at the batches of an append: shape, checksum, order of offsets.
+//! Header-level validation of an append: framing, CRC and offset order.
 //!
 //! Source: `UnifiedLog.analyzeAndValidateRecords` in Kafka.
 
@@ -6,21 +6,21 @@ use alluvium_record_format::{Codec, Entry, LeaderEpoch, LegacyEntry, Offset, Pos
 
 use super::{AppendOrigin, InvalidBatch, ValidationError};
 
-/// What the batches of an append are, all of them sound.
+/// A summary of the validated batches of an append.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Analysis {
-    /// Bytes of whole batches from the start; the rest of the buffer is left out.
+    /// Total size of the accepted batches. The rest of the buffer is ignored.
     pub(crate) valid_bytes: usize,
-    /// How many batches that is.
+    /// Number of accepted batches.
     pub(crate) batch_count: usize,
-    /// The base offset of the first batch; `None` without one, and before magic 2, whose first
-    /// offset is deep.
+    /// Base offset of the first batch. `None` if there is no batch, or for magic 0 and 1, where
+    /// finding it may require decompression.
     pub(crate) first_offset: Option<Offset>,
     /// The last offset of the first batch.
     pub(crate) last_offset_of_first: Offset,
     /// The last offset of the last batch.
     pub(crate) last_offset: Offset,
-    /// The largest timestamp, as the headers say; -1 for none.
+    /// The largest timestamp in the batch headers, or -1.
     pub(crate) max_timestamp: i64,
     /// The codec of the last compressed batch.
     pub(crate) source: Codec,
@@ -28,7 +28,7 @@ pub(crate) struct Analysis {
     pub(crate) first_magic: i8,
 }
 
-/// Looks at batches that get their offsets here.
+/// Validates batches whose offsets the leader will assign.
 pub(super) fn analyze_sent(
     buffer: &[u8],
     origin: AppendOrigin,
@@ -51,11 +51,11 @@ pub(super) fn analyze_sent(
     Ok(analysis)
 }
 
-/// Looks at batches that bring their offsets: what a follower fetched. All are of magic 2.
+/// Validates magic 2 batches that already have offsets, appended by a follower or a Raft leader.
 ///
-/// Stops before the first batch of a later election than `leader_epoch`, which the follower has
-/// not heard of yet. What a Raft leader appends must be of that very election, and no larger than
-/// `max_message_bytes`: a follower takes what its leader took.
+/// A follower stops before the first batch with an epoch above `leader_epoch`. It ignores
+/// `max_message_bytes`, because it must accept whatever its leader accepted. A Raft leader's
+/// batches must have exactly `leader_epoch` and respect the size limit.
 pub(crate) fn analyze_given(
     buffer: &[u8],
     leader_epoch: LeaderEpoch,
@@ -108,7 +108,7 @@ impl Analysis {
         }
     }
 
-    /// Verifies the checksum of a batch and takes note of it.
+    /// Verifies an entry's CRC and adds it to the summary.
     fn add(&mut self, entry: &Entry<'_>) -> Result<(), ValidationError> {
         let facts = match entry {
             Entry::Batch(batch) => {
@@ -144,7 +144,7 @@ impl Analysis {
     }
 }
 
-/// The epoch of the leader that wrote an entry, -1 for none.
+/// Returns the leader epoch of an entry, or -1 if it has none.
 fn epoch_of(entry: &Entry<'_>) -> i32 {
     match entry {
         Entry::Batch(batch) => batch.header().leader_epoch_raw(),
@@ -178,9 +178,9 @@ impl Facts {
     }
 }
 
-/// The entry at byte `at` of the buffer; `None` where no whole one is left.
+/// Returns the entry at byte `at`, or `None` if no complete entry remains.
 ///
-/// A batch that the buffer cuts off is no error: a fetch ends anywhere.
+/// A truncated last batch is not an error, because a fetch response can end at any byte.
 ///
 /// Source: `ByteBufferLogInputStream` in Kafka.
 pub(super) fn next_entry(buffer: &[u8], at: usize) -> Result<Option<Entry<'_>>, ValidationError> {
@@ -221,5 +221,5 @@ fn check_size(
     }
 }
 
-/// The magic byte within an entry of any format.
+/// Position of the magic byte in every entry format.
 const MAGIC_AT: usize = 16;

@@ -1,4 +1,4 @@
-//! The rules that single records must keep.
+//! Per-record validation.
 //!
 //! Source: `LogValidator.validateRecord` in Kafka.
 
@@ -7,7 +7,7 @@ use alluvium_record_format::{Position, RecordsSummary, Timestamp, TimestampType}
 use super::{InvalidBatch, InvalidRecord, RecordError, ValidationError};
 use crate::LogConfig;
 
-/// Checks one record after the other and keeps the largest time.
+/// Validates records in order and tracks their largest timestamp.
 #[derive(Debug)]
 pub(super) struct Check {
     needs_key: bool,
@@ -22,7 +22,7 @@ pub(super) struct Check {
 }
 
 impl Check {
-    /// Checks records of a batch whose times are of `batch_type`, for a topic with `config`.
+    /// Creates a validator for a batch with timestamp type `batch_type`.
     pub(super) fn new(config: &LogConfig, batch_type: TimestampType, now: Timestamp) -> Self {
         let limit = |ms: u64| i64::try_from(ms).ok().filter(|&ms| ms != i64::MAX);
         let before = limit(config.message_timestamp_before_max_ms());
@@ -40,8 +40,8 @@ impl Check {
         }
     }
 
-    /// Checks all records of a batch by what they have in common, the fast way: `None` where it
-    /// takes a closer look, because one is to be refused.
+    /// Validates a whole batch from its summary. Returns `None` if a record may be invalid, in
+    /// which case the caller must check them individually.
     pub(super) fn all(&self, seen: &RecordsSummary) -> Option<Checked> {
         let min = seen.min_timestamp.map_or(i64::MAX, Timestamp::get);
         let max = seen.max_timestamp.map_or(-1, Timestamp::get);
@@ -54,8 +54,7 @@ impl Check {
         (sound && seen.offsets_dense).then_some(checked)
     }
 
-    /// Checks the next record. `offset` is its offset within the batch, where those must be 0,
-    /// 1, 2 and so on.
+    /// Validates the next record. Pass its offset delta as `offset` to require consecutive deltas.
     #[inline]
     pub(super) fn record(&mut self, has_key: bool, timestamp: i64, offset: Option<i64>) {
         let index = self.count;
@@ -71,23 +70,23 @@ impl Check {
         }
     }
 
-    /// Refuses the next record for a reason found elsewhere.
+    /// Rejects the next record for a reason that the caller found.
     pub(super) fn refuse_record(&mut self, reason: InvalidRecord) {
         self.errors.push(RecordError { index: self.count, reason });
         self.count += 1;
     }
 
-    /// The times of later records are of this type: the next message of an old format.
+    /// Sets the timestamp type of subsequent records. Each legacy message has its own.
     pub(super) fn set_batch_type(&mut self, batch_type: TimestampType) {
         self.batch_type = batch_type;
     }
 
-    /// Whether no record was refused so far.
+    /// Returns `true` if no record has been rejected.
     pub(super) fn is_sound(&self) -> bool {
         self.errors.is_empty() && self.inner_offset.is_none()
     }
 
-    /// How many records there were and their largest time, -1 for none.
+    /// Returns the summary of the records, or the errors found.
     pub(super) fn finish(self, position: Position) -> Result<Checked, ValidationError> {
         if !self.errors.is_empty() {
             return Err(ValidationError::Records { records: self.errors });
@@ -115,7 +114,7 @@ impl Check {
     }
 }
 
-/// What the records of a sound append are.
+/// The record count and largest timestamp (-1 if none) of a valid append.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Checked {
     pub(super) count: u32,

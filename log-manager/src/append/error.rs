@@ -1,87 +1,86 @@
-//! Why an append was refused. Every refusal comes before a byte reaches the file, unless it says
-//! otherwise.
+//! Errors from validating an append.
 
 use alluvium_record_format::{Codec, CorruptClass, Corruption, LeaderEpoch, Offset, Position};
 
 use crate::ErrorCode;
 
-/// Why batches were refused.
+/// The reason that an append was rejected. Nothing was written to the log.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ValidationError {
-    /// A batch fails its checksum, or its size or magic cannot be.
+    /// A batch has a CRC mismatch, or an invalid size or magic.
     #[error("a batch of the append is corrupt")]
     #[non_exhaustive]
     Corrupt {
-        /// What is wrong, at a byte of the buffer.
+        /// The corruption and its position in the buffer.
         source: Corruption,
     },
-    /// A batch is larger than the log accepts.
+    /// A batch exceeds `max.message.bytes`.
     #[error("the batch at byte {position} has {size_bytes} bytes, above the limit of {max_bytes}")]
     #[non_exhaustive]
     BatchTooLarge {
-        /// Where the batch begins; after recompression, where it began.
+        /// Position of the batch in the caller's buffer.
         position: Position,
-        /// Bytes of the batch.
+        /// Size of the batch, after any recompression.
         size_bytes: u64,
         /// `max.message.bytes`.
         max_bytes: u32,
     },
-    /// A batch breaks a rule as a whole.
+    /// A batch as a whole is invalid.
     #[error("the batch at byte {position} is refused: {reason}")]
     #[non_exhaustive]
     Batch {
-        /// Where the batch begins.
+        /// Position of the batch in the caller's buffer.
         position: Position,
-        /// The rule.
+        /// The violated rule.
         reason: InvalidBatch,
     },
-    /// The bytes inside a batch are not the records that its header promises.
+    /// The records of a batch cannot be decoded.
     #[error("a batch of the append has records that cannot be read")]
     #[non_exhaustive]
     Unreadable {
-        /// What is wrong, at a byte of the buffer.
+        /// The decoding error and its position in the buffer.
         source: Corruption,
     },
-    /// Records break rules of the topic.
+    /// Individual records violate the topic's configuration.
     #[error("{} records are refused, the first ({}) because {}", records.len(), first(records).index, first(records).reason)]
     #[non_exhaustive]
     Records {
-        /// The refused ones in order; never empty.
+        /// The rejected records, in order. Never empty.
         records: Vec<RecordError>,
     },
-    /// The offsets of an append that brings its own do not rise.
+    /// The offsets of a follower or Raft leader append are not increasing.
     #[error("offsets of the append do not rise: {offset} is not above {previous}")]
     #[non_exhaustive]
     OffsetsOutOfOrder {
-        /// The last offset of the batch before.
+        /// Last offset of the previous batch.
         previous: Offset,
-        /// The last offset of the batch that does not rise.
+        /// Last offset of the out-of-order batch.
         offset: Offset,
     },
-    /// This build, or the target format, cannot hold the batch.
+    /// The batch could not be rebuilt with the target codec.
     #[error("records cannot be written as {codec}")]
     #[non_exhaustive]
     Compress {
-        /// The codec that `compression.type` asks for.
+        /// The codec required by `compression.type`.
         codec: Codec,
-        /// Why.
+        /// The batch builder's error.
         source: alluvium_record_format::BuildError,
     },
 }
 
-/// A rule that a whole batch breaks.
+/// The reason that a whole batch was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidBatch {
-    /// Clients write from offset 0; the leader assigns offsets.
+    /// A client's batch has a nonzero base offset. Only the leader assigns offsets.
     #[error("base offset {found} of a client's batch is not 0")]
     #[non_exhaustive]
     BaseOffset {
         /// The base offset as sent.
         found: i64,
     },
-    /// What a Raft leader appends must be of its own epoch.
+    /// A Raft leader appended a batch from a different epoch.
     #[error("a batch of leader epoch {found} from the leader of epoch {expected}")]
     #[non_exhaustive]
     LeaderEpoch {
@@ -90,63 +89,63 @@ pub enum InvalidBatch {
         /// The epoch of the leader.
         expected: LeaderEpoch,
     },
-    /// The field for the leader epoch holds what is neither an epoch nor -1, for none.
+    /// The leader epoch is below -1.
     #[error("a batch of leader epoch {found}")]
     #[non_exhaustive]
     NegativeEpoch {
         /// The epoch of the batch.
         found: i32,
     },
-    /// A batch that brings its offset is of an old format: those are not written.
+    /// A follower append contains a magic 0 or 1 entry. The log writes only magic 2.
     #[error("magic {magic} with an offset of its own")]
     #[non_exhaustive]
     OldFormat {
         /// The magic of the batch.
         magic: i8,
     },
-    /// An append that the leader assigns offsets to holds one batch.
+    /// A leader append contains more than one batch.
     #[error("more than one batch in an append")]
     MoreThanOne,
-    /// There is no batch.
+    /// The append contains no batch.
     #[error("no batch")]
     Empty,
-    /// The batch is of another format than the first.
+    /// The entries of an append have different magic values.
     #[error("magic {found}, the first batch has {first}")]
     #[non_exhaustive]
     MixedMagic {
         /// The magic of the first batch.
         first: i8,
-        /// The magic of this one.
+        /// The magic of the rejected batch.
         found: i8,
     },
-    /// The header promises no record, or another number than its offsets span.
+    /// The record count is not positive, or does not match the offset range.
     #[error("{count} records over {span} offsets")]
     #[non_exhaustive]
     Count {
-        /// Records that the header promises.
+        /// The record count in the header.
         count: i32,
-        /// Offsets from base to last.
+        /// Number of offsets in the batch's range.
         span: i64,
     },
-    /// Offsets inside the batch are not 0, 1, 2 and so on.
+    /// The offset deltas of the records are not consecutive from 0.
     #[error("record {index} has offset {offset} within its batch")]
     #[non_exhaustive]
     InnerOffset {
-        /// Which record, counted from 0.
+        /// Zero-based index of the record.
         index: u32,
         /// Its offset minus the base offset.
         offset: i64,
     },
-    /// A message inside a compressed one fails its own checksum.
+    /// A message inside a legacy wrapper has a CRC mismatch.
     #[error("a message inside a compressed one fails its checksum")]
     InnerChecksum,
-    /// The attributes name a codec that does not exist.
+    /// The codec ID in the attributes is undefined.
     #[error("an unknown codec")]
     UnknownCodec,
     /// Clients may not write control batches.
     #[error("a client's control batch")]
     ClientControl,
-    /// A batch names a producer without a sequence.
+    /// A batch has a producer ID but no valid base sequence.
     #[error("a producer id with base sequence {found}")]
     #[non_exhaustive]
     NoSequence {
@@ -155,21 +154,21 @@ pub enum InvalidBatch {
     },
 }
 
-/// A record that breaks a rule of its topic.
+/// A rejected record of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordError {
-    /// Which record of the append, counted from 0.
+    /// Zero-based index of the record in the append.
     pub index: u32,
-    /// The rule.
+    /// The violated rule.
     pub reason: InvalidRecord,
 }
 
-/// A rule that one record breaks.
+/// The reason that a record was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidRecord {
-    /// The inner message of a wrapper is of another format.
+    /// A legacy message has a different magic than its wrapper.
     #[error("its magic is {found}, its batch has {batch}")]
     #[non_exhaustive]
     Magic {
@@ -178,27 +177,28 @@ pub enum InvalidRecord {
         /// The magic of the record.
         found: i8,
     },
-    /// A compacted topic needs keys.
+    /// The record has no key, but the topic is compacted.
     #[error("a record of a compacted topic needs a key")]
     NoKey,
-    /// The record's time is too far before or after the leader's clock.
+    /// The timestamp is outside the range allowed by `message.timestamp.before.max.ms` and
+    /// `message.timestamp.after.max.ms`.
     #[error("its time {timestamp} is outside {min} to {max}")]
     #[non_exhaustive]
     Timestamp {
-        /// The record's time, in ms since the epoch.
+        /// The record's timestamp in milliseconds since the Unix epoch.
         timestamp: i64,
-        /// The earliest accepted.
+        /// The earliest allowed timestamp.
         min: i64,
-        /// The latest accepted.
+        /// The latest allowed timestamp.
         max: i64,
     },
-    /// A producer claims that the leader set the time.
+    /// The producer set the timestamp type to `LogAppendTime`, which only the leader may do.
     #[error("its producer set the type of its time to LogAppendTime")]
     TimestampType,
 }
 
 impl ValidationError {
-    /// Kafka's number for this error.
+    /// Returns the corresponding Kafka protocol error code.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -223,7 +223,7 @@ impl ValidationError {
         }
     }
 
-    /// Sorts damage into what was damaged on the way and what was sent so.
+    /// Distinguishes corruption in transit from malformed records sent by the producer.
     pub(crate) fn from_corruption(source: Corruption) -> Self {
         match source.class() {
             CorruptClass::Corrupt => Self::Corrupt { source },

@@ -1,6 +1,6 @@
-//! Makes the batches of a leader's append ready: all checks, everything set but the offset.
+//! Validates a leader append and sets every header field except the offset.
 //!
-//! Nothing here needs the log's lock: [`Prepared::assign`] is what is left to do under it.
+//! This work does not need the log's writer lock. Only [`Prepared::assign`] runs under it.
 //!
 //! Source: `LogValidator` in Kafka.
 
@@ -16,7 +16,7 @@ use super::records::{for_each_checked, summary_of};
 use super::{AppendOrigin, InvalidBatch, ValidationError};
 use crate::{CompressionType, LogConfig};
 
-/// Who appends, as whom, and when.
+/// The origin, leader epoch and time of an append, for [`Prepared::check`].
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderAppend {
     pub(super) origin: AppendOrigin,
@@ -25,14 +25,16 @@ pub struct LeaderAppend {
 }
 
 impl LeaderAppend {
-    /// A client's append to the leader of this epoch. `now` is the leader's clock: it bounds the
-    /// records' times, and is their time on a topic with `LogAppendTime`.
+    /// Describes a client's append to the leader of `leader_epoch`.
+    ///
+    /// `now` is the leader's time. Record timestamps are validated against it, or replaced by it if
+    /// the topic uses `LogAppendTime`.
     #[must_use]
     pub const fn new(leader_epoch: LeaderEpoch, now: Timestamp) -> Self {
         Self { origin: AppendOrigin::Client, leader_epoch, now }
     }
 
-    /// The same from another origin.
+    /// Sets the origin. The default is [`AppendOrigin::Client`].
     #[must_use]
     pub const fn origin(mut self, origin: AppendOrigin) -> Self {
         self.origin = origin;
@@ -40,7 +42,7 @@ impl LeaderAppend {
     }
 }
 
-/// One batch that is ready for a leader's log but for its offset.
+/// A validated batch that only needs an offset before it can be appended.
 #[derive(Debug)]
 pub struct Prepared<'a> {
     bytes: Bytes<'a>,
@@ -51,26 +53,28 @@ pub struct Prepared<'a> {
 
 #[derive(Debug)]
 enum Bytes<'a> {
-    /// The sender's, changed in place.
+    /// The caller's buffer, edited in place.
     Sent(&'a mut [u8]),
     /// A new batch: recompressed, or converted from an old format.
     Built(Vec<u8>),
 }
 
 impl<'a> Prepared<'a> {
-    /// Checks what a client or coordinator sends to a leader, and makes it ready for the log.
+    /// Validates a batch from a client or coordinator and prepares it for the log.
     ///
-    /// A batch of magic 2 that keeps its codec is changed in place: leader epoch, largest
-    /// timestamp and its type. Any other is built anew. Returns `None` where the buffer holds no
-    /// whole batch. Reads every byte twice, checksum and records; allocates nothing for an
-    /// uncompressed batch that stays so.
+    /// Returns `None` if the buffer contains no complete batch.
     ///
-    /// Records of a batch that is built anew get the offsets 0, 1, 2 and so on. Stricter than Kafka
-    /// with a client's batch that stays uncompressed and has others: Kafka accepts that.
+    /// A magic 2 batch that keeps its codec is edited in place to set the leader epoch, maximum
+    /// timestamp and timestamp type. Any other batch is rebuilt with consecutive offsets. Unlike
+    /// Kafka, this rejects an uncompressed client batch that is not rebuilt and has non-consecutive
+    /// offsets.
+    ///
+    /// The data is read twice, for the CRC and for the records. A batch that stays uncompressed
+    /// causes no allocation.
     ///
     /// # Errors
     ///
-    /// The first rule that is broken; the buffer's content is unspecified then.
+    /// Returns the first violation found. The contents of `buffer` are then unspecified.
     ///
     /// # Examples
     ///
@@ -116,11 +120,11 @@ impl<'a> Prepared<'a> {
         }
     }
 
-    /// Sets the offset of the first record and returns the batch, ready to be written.
+    /// Assigns offsets starting at `next_offset` and returns the batch, ready to be written.
     ///
     /// # Errors
     ///
-    /// None for a batch that was checked: an error is a fault of this crate.
+    /// The batch has already been validated, so an error indicates a bug in this crate.
     pub fn assign(&mut self, next_offset: Offset) -> Result<Batch<'_>, ValidationError> {
         let last = next_offset.get().wrapping_add(i64::from(self.offset_count)).wrapping_sub(1);
         let bytes = match &mut self.bytes {
@@ -134,19 +138,19 @@ impl<'a> Prepared<'a> {
         Batch::parse(bytes, Position::default()).map_err(corrupt)
     }
 
-    /// How many offsets the batch takes.
+    /// Returns the number of offsets that the batch occupies.
     #[must_use]
     pub fn offset_count(&self) -> u32 {
         self.offset_count
     }
 
-    /// The largest timestamp that the log will know the batch by.
+    /// Returns the maximum timestamp that will be stored in the log.
     #[must_use]
     pub fn max_timestamp(&self) -> Option<Timestamp> {
         (self.max_timestamp != -1).then_some(Timestamp::new(self.max_timestamp))
     }
 
-    /// The time that every record got, on a topic with `LogAppendTime`.
+    /// Returns the timestamp assigned to every record if the topic uses `LogAppendTime`.
     #[must_use]
     pub fn append_time(&self) -> Option<Timestamp> {
         self.append_time
@@ -206,7 +210,7 @@ impl InvalidBatch {
     }
 }
 
-/// Whether the batch goes into the log with the bytes that were sent.
+/// Returns `true` if the batch can be edited in place instead of rebuilt.
 fn keeps_bytes(sent: &[u8], analysis: &Analysis, target: Codec) -> bool {
     if analysis.first_magic != 2 {
         return false;
@@ -218,7 +222,7 @@ fn keeps_bytes(sent: &[u8], analysis: &Analysis, target: Codec) -> bool {
     analysis.source == target || (analysis.source == Codec::None && is_control())
 }
 
-/// The type of the times in the log, the largest, and the leader's where it replaces them.
+/// Returns the timestamp type, maximum timestamp and append time to store.
 fn stored_time(
     config: &LogConfig,
     append: LeaderAppend,
@@ -232,7 +236,7 @@ fn stored_time(
     }
 }
 
-/// Reads and checks every record of a batch that keeps its bytes.
+/// Validates every record of a batch that is edited in place.
 fn check_records(
     batch: &Batch<'_>,
     config: &LogConfig,
@@ -241,7 +245,7 @@ fn check_records(
     let header = batch.header();
     let mut check = Check::new(config, header.attributes().timestamp_type(), append.now);
     let base = header.base_offset().get();
-    // A coordinator's batch without compression may have gaps: Kafka does not look at them.
+    // Like Kafka, allow offset gaps in a coordinator's uncompressed batch.
     let dense = append.is_client() || header.attributes().codec() != Some(Codec::None);
     let limit = config.max_decompressed_message_bytes();
     if let Some(checked) = check.all(&summary_of(batch, limit)?) {
@@ -255,7 +259,7 @@ fn check_records(
     check.finish(batch.position())
 }
 
-/// The rules for a batch as a whole.
+/// Validates the header of a client's batch.
 pub(super) fn check_batch(
     header: &BatchHeader,
     origin: AppendOrigin,

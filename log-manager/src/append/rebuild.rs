@@ -1,4 +1,4 @@
-//! Builds the batch of an append anew: with another codec, or out of an old format.
+//! Rebuilds an appended batch to change its codec or convert it from magic 0 or 1.
 //!
 //! Source: `LogValidator.buildRecordsAndAssignOffsets` and
 //! `LogValidator.convertAndAssignOffsetsNonCompressed` in Kafka.
@@ -15,7 +15,7 @@ use super::records::{for_each_message, for_each_record};
 use super::{InvalidBatch, InvalidRecord, ValidationError};
 use crate::LogConfig;
 
-/// One batch of magic 2 in codec `target` with the records of `sent`, checked on the way.
+/// Validates the records of `sent` and copies them into one magic 2 batch with codec `target`.
 pub(super) fn rebuild(
     sent: &[u8],
     config: &LogConfig,
@@ -29,7 +29,7 @@ pub(super) fn rebuild(
     }
 }
 
-/// Takes the records into a new batch, at consecutive offsets.
+/// Copies the records into a new batch with consecutive offsets.
 fn rebuild_batch(
     batch: &Batch<'_>,
     config: &LogConfig,
@@ -59,7 +59,7 @@ fn rebuild_batch(
     finish(builder, built, target).map(|bytes| (bytes, checked))
 }
 
-/// Takes the messages of old formats into one batch, at consecutive offsets.
+/// Converts magic 0 or 1 messages into one batch with consecutive offsets.
 fn rebuild_legacy(
     sent: &[u8],
     config: &LogConfig,
@@ -94,7 +94,7 @@ fn rebuild_legacy(
     finish(builder, built, target).map(|bytes| (bytes, checked))
 }
 
-/// Checks one message of an old format.
+/// Validates one magic 0 or 1 message.
 fn take_message(
     entry: &LegacyEntry<'_>,
     message: &LegacyRecord<'_>,
@@ -106,10 +106,10 @@ fn take_message(
         return Ok(());
     }
     if !message.is_valid() {
-        // The wrapper's checksum was right, so this is how the producer made it.
+        // The wrapper's CRC is valid, so the producer computed this one incorrectly.
         return Err(InvalidBatch::InnerChecksum.at(entry.position()));
     }
-    // Magic 0 has no times: nothing that a producer could have set.
+    // Magic 0 has no timestamp type.
     check.set_batch_type(entry.timestamp_type().unwrap_or(TimestampType::CreateTime));
     let timestamp = message.timestamp().map_or(-1, Timestamp::get);
     check.record(message.key().is_some(), timestamp, None);
@@ -123,7 +123,7 @@ fn simple<'m>(message: &LegacyRecord<'m>) -> SimpleRecord<'m> {
     message.value().map_or(record, |value| record.value(value))
 }
 
-/// The settings that every new batch has.
+/// Returns the settings common to all rebuilt batches.
 fn settings(config: &LogConfig, append: LeaderAppend, target: Codec) -> BatchSettings {
     let settings = BatchSettings::new(Offset::new(0))
         .leader_epoch(append.leader_epoch)

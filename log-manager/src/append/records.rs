@@ -1,4 +1,4 @@
-//! Hands out the records of a batch, whatever its codec.
+//! Record iteration for validation, with any codec.
 
 use std::cell::RefCell;
 
@@ -9,10 +9,9 @@ use alluvium_record_format::{
 
 use super::ValidationError;
 
-/// Calls `each` for every record of the batch, one at a time.
+/// Calls `each` for every record of the batch.
 ///
-/// A compressed payload is inflated record by record: memory stays bounded by the largest record,
-/// which must not have more than `max_record_bytes`.
+/// A compressed batch is streamed, so memory use is bounded by `max_record_bytes`.
 pub(super) fn for_each_record(
     batch: &Batch<'_>,
     max_record_bytes: u32,
@@ -35,7 +34,7 @@ pub(super) fn for_each_record(
     })
 }
 
-/// As [`for_each_record`], but no key or value of a compressed batch is held whole.
+/// Like [`for_each_record`], but yields only metadata and does not buffer large records.
 pub(super) fn for_each_checked(
     batch: &Batch<'_>,
     max_record_bytes: u32,
@@ -52,7 +51,7 @@ pub(super) fn for_each_checked(
     })
 }
 
-/// What all records of the batch have in common: every check of their form, none of the topic's.
+/// Checks the encoding of all records and summarizes them. Does not apply the topic's rules.
 pub(super) fn summary_of(
     batch: &Batch<'_>,
     max_record_bytes: u32,
@@ -67,7 +66,7 @@ pub(super) fn summary_of(
     })
 }
 
-/// Calls `each` for every message of an entry of an old format, those of a wrapper included.
+/// Calls `each` for every message of a magic 0 or 1 entry, decompressing a wrapper.
 pub(super) fn for_each_message(
     entry: &LegacyEntry<'_>,
     max_bytes: u32,
@@ -82,7 +81,7 @@ pub(super) fn for_each_message(
     Ok(())
 }
 
-/// Lends the thread's decompressor, and gives the memory of a large record back at once.
+/// Calls `run` with this thread's decompressor, then releases any oversized buffers.
 fn with_decompressor<T>(run: impl FnOnce(&mut Decompressor) -> T) -> T {
     DECOMPRESSOR.with_borrow_mut(|decompressor| {
         let result = run(decompressor);
@@ -92,6 +91,6 @@ fn with_decompressor<T>(run: impl FnOnce(&mut Decompressor) -> T) -> T {
 }
 
 thread_local! {
-    /// The state of codecs is dear to make: one for each thread that appends.
+    /// Codec state is expensive to create, so each appending thread reuses its own.
     static DECOMPRESSOR: RefCell<Decompressor> = RefCell::default();
 }

@@ -1,4 +1,4 @@
-//! Work that waits for explicit ticks.
+//! A manually driven executor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use super::{Background, Task};
 use crate::Clock;
 use crate::sync::Mutex;
 
-/// Keeps work until it is asked for: for tests, and for brokers with a loop of their own.
+/// An executor that runs tasks only in [`run_due`](Self::run_due). Use it in tests, or with your
+/// own event loop.
 ///
 /// # Examples
 ///
@@ -30,19 +31,20 @@ pub struct TaskQueue {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// By due time, then by order of arrival.
+    /// Ordered by due time, then by submission.
     tasks: BTreeMap<(i64, u64), Task>,
     next_number: u64,
 }
 
 impl TaskQueue {
-    /// An empty queue whose delays are measured by `clock`.
+    /// Creates an empty queue that measures delays with `clock`.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self { clock, waiting: Mutex::default() }
     }
 
-    /// Runs what is due, work that comes up meanwhile included, and returns how much it was.
+    /// Runs all due tasks and returns their number. This includes tasks that they schedule, if
+    /// those are already due.
     pub fn run_due(&self) -> usize {
         let now = self.clock.now().get();
         let mut count = 0;
@@ -53,13 +55,13 @@ impl TaskQueue {
         count
     }
 
-    /// How much work waits.
+    /// Returns the number of pending tasks.
     #[must_use]
     pub fn len(&self) -> usize {
         self.waiting.lock().tasks.len()
     }
 
-    /// Whether no work waits.
+    /// Returns `true` if no tasks are pending.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

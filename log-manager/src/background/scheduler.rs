@@ -1,4 +1,4 @@
-//! Work on a thread of its own.
+//! A thread pool executor.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -8,9 +8,21 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{Background, Task};
 
-/// Runs work on threads of its own when it is due, measured by the machine's steady clock.
+/// An executor that runs tasks on its own threads, measuring delays with the monotonic clock.
 ///
-/// Dropping it waits for work that runs, and drops work that waits.
+/// Dropping it waits for running tasks and discards pending ones.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log_manager::{Background, Scheduler, Task};
+///
+/// let scheduler = Scheduler::start(2)?;
+/// let (sender, receiver) = std::sync::mpsc::channel();
+/// scheduler.after(10, Task::new("reply", move || sender.send("done").unwrap()));
+/// assert_eq!(receiver.recv()?, "done");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
 pub struct Scheduler {
     shared: Arc<Shared>,
@@ -25,17 +37,17 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// Latest due first, so that the next stands last.
+    /// Sorted by descending due time, so the next task is last.
     tasks: Vec<(Instant, Task)>,
     stopped: bool,
 }
 
 impl Scheduler {
-    /// Starts `thread_count` threads, at least one.
+    /// Starts a scheduler with `thread_count` threads, or one if it is 0.
     ///
     /// # Errors
     ///
-    /// The operating system has no thread to give.
+    /// Returns an error if a thread cannot be spawned.
     pub fn start(thread_count: usize) -> std::io::Result<Self> {
         let mut scheduler = Self { shared: Arc::default(), threads: Vec::new() };
         for number in 0..thread_count.max(1) {
@@ -51,7 +63,7 @@ impl Scheduler {
 impl Background for Scheduler {
     fn after(&self, delay_ms: u64, task: Task) {
         let now = Instant::now();
-        // A delay beyond what the clock can hold is for ever: the task would never run.
+        // A delay that overflows `Instant` never elapses, so discard the task.
         let Some(due) = now.checked_add(Duration::from_millis(delay_ms)) else { return };
         let mut waiting = self.shared.waiting.lock();
         let place = waiting.tasks.partition_point(|(other, _)| *other > due);
@@ -66,7 +78,7 @@ impl Drop for Scheduler {
         self.shared.changed.notify_all();
         let own = thread::current().id();
         for thread in self.threads.drain(..).filter(|thread| thread.thread().id() != own) {
-            // A task that panicked has reported so already.
+            // The panic hook has already reported any panic.
             let _ = thread.join();
         }
     }
@@ -79,7 +91,7 @@ impl Shared {
         }
     }
 
-    /// Waits for the next task that is due; `None` after the stop.
+    /// Blocks until a task is due. Returns `None` after shutdown.
     fn next(&self) -> Option<Task> {
         let mut waiting = self.waiting.lock();
         loop {

@@ -1,4 +1,4 @@
-//! What is said to be durable is.
+//! The durable offset and recovery point under concurrent commits and truncation.
 
 use alluvium_record_format::Offset;
 use shuttle::thread;
@@ -24,7 +24,7 @@ fn every_writer_that_commits_comes_back_with_its_own_offset_durable() {
     });
 }
 
-/// The durable offset and the recovery point lie within the log.
+/// Asserts that neither the durable offset nor the recovery point exceeds the log end offset.
 fn check_bounds(log: &Log) {
     assert!(log.durable_offset() <= log.log_end_offset());
     assert!(log.recovery_point() <= log.log_end_offset());

@@ -1,4 +1,4 @@
-//! A log on a disk in memory, and batches that say who wrote them.
+//! A log on tmpfs, and helpers to append and read records.
 
 use std::io;
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::{
 /// The time in all tests.
 const NOW: Timestamp = Timestamp::new(1_760_000_000_000);
 
-/// A log, its directory, and its work in the background.
+/// A log with its directory and background task queue.
 pub(super) struct Fixture {
     pub(super) log: Log,
     pub(super) tasks: Arc<TaskQueue>,
@@ -54,7 +54,7 @@ impl Fixture {
     }
 }
 
-/// A directory that no disk stands behind, where there is one.
+/// Creates a temporary directory, on tmpfs if available.
 fn in_memory() -> io::Result<TempDir> {
     let shared = Path::new("/dev/shm");
     if shared.is_dir() { tempfile::tempdir_in(shared) } else { tempfile::tempdir() }
@@ -73,7 +73,7 @@ pub(super) fn batch(base: Offset, value: &[u8]) -> Vec<u8> {
     builder.finish().unwrap().to_vec()
 }
 
-/// The records of one read: offset and value. Only whole batches with a right checksum.
+/// Reads once, verifies each complete batch, and returns the records' offsets and values.
 pub(super) fn read(
     log: &Log,
     start: Offset,

@@ -1,4 +1,4 @@
-//! Readers beside a writer that rolls, cuts, deletes and swaps, without a lock.
+//! Lock-free reads concurrent with rolls, truncation, deletion and segment swaps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::explore;
 use super::fixture::{Fixture, append, batch, read};
 use crate::{ErrorCode, Isolation, Log};
 
-/// Reads on from `next` to what is there, gapless and in order, and returns the offset after it.
+/// Reads all records from `next`, asserts that they are consecutive, and returns the next offset.
 fn follow(log: &Log, mut next: Offset, isolation: Isolation) -> Offset {
     loop {
         let found = read(log, next, isolation).unwrap();
@@ -83,7 +83,7 @@ fn a_reader_below_the_watermark_never_sees_what_a_truncation_takes_back() {
                     for (_, value) in read(log, Offset::new(0), Isolation::HighWatermark).unwrap() {
                         assert_eq!(value, b"kept");
                     }
-                    // The first of the new ones, or nothing yet.
+                    // Either the record appended after the truncation, or nothing yet.
                     for (offset, value) in
                         read(log, Offset::new(1), Isolation::HighWatermark).unwrap()
                     {
@@ -158,7 +158,7 @@ fn a_reader_beside_deletion_gets_its_records_or_is_told_where_the_log_begins() {
     });
 }
 
-/// What a cleaning of the first two segments leaves: the second record alone.
+/// Builds a replacement for the first two segments that retains only the second record.
 fn cleaned(log: &Log) -> Replacement {
     let create = ActiveSegment::create_suffixed;
     let (config, birth) = (SegmentConfig::new(), Birth::default());
@@ -205,7 +205,7 @@ fn a_reader_of_the_watermark_never_moves_it_beside_the_writer() {
     explore(|| {
         let Fixture { log, .. } = &Fixture::new();
         append_numbered(log, 3);
-        // Its place is not known: the first reader looks it up and publishes it.
+        // The watermark's file position is unknown, so the first reader resolves and publishes it.
         log.update_high_watermark(Offset::new(1)).unwrap();
         let seen: Arc<shuttle::sync::Mutex<BTreeMap<i64, i64>>> = Arc::default();
         thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! Retention beside what decides how far it may go.
+//! Retention concurrent with high watermark updates.
 
 use alluvium_record_format::Offset;
 use shuttle::thread;
@@ -7,7 +7,7 @@ use super::explore;
 use super::fixture::{Fixture, append};
 use crate::LogConfig;
 
-/// It drops what the watermark allowed when it was asked, or less; that is no error of its caller.
+/// If the high watermark moves back, retention deletes fewer segments instead of failing.
 #[test]
 fn retention_beside_a_watermark_that_rises_and_falls_drops_what_it_may() {
     explore(|| {

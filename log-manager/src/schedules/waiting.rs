@@ -1,4 +1,4 @@
-//! Nobody who waits is forgotten.
+//! Checks for lost wakeups.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -26,7 +26,7 @@ fn a_change_wakes_every_thread_that_waits_for_it() {
             })
             .collect();
         notifier.notify();
-        // A waiter that missed it would wait for ever: the checker calls that a deadlock.
+        // The model checker reports a lost wakeup as a deadlock.
         for waiter in waiters {
             waiter.join().unwrap();
         }
@@ -52,7 +52,7 @@ fn a_future_that_found_nothing_is_woken_by_the_change_after() {
             let notifier = Arc::clone(&notifier);
             move || notifier.notify()
         });
-        // One that gives up meanwhile takes no wake with it.
+        // Dropping one future must not consume another's wakeup.
         let mut given_up = Changed::new(Arc::clone(&notifier), seen);
         let mut future = Changed::new(Arc::clone(&notifier), seen);
         let waker = Waker::from(Arc::clone(&wakes));
@@ -83,7 +83,7 @@ fn a_close_is_over_only_when_the_work_beside_it_is() {
         log.close().unwrap();
         assert_eq!(log.recovery_point(), log.log_end_offset());
         drop(log);
-        // Work that still ran would hold the log, and with it the lock of the directory.
+        // A task that was still running would hold the log and its directory lock.
         drop(DirLock::acquire(root.path()).unwrap());
         let _ran = work.join().unwrap();
         assert_eq!(tasks.run_due(), 0, "what comes after a close does nothing");

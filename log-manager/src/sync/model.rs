@@ -1,7 +1,7 @@
-//! What `parking_lot` and `arc_swap` offer, over the model checker's primitives.
+//! The `parking_lot` and `arc_swap` APIs, implemented on the model checker's primitives.
 //!
-//! A published pointer is `arc_swap`'s own: it never waits, so it is one step, before which another
-//! thread may come.
+//! `ArcSwap` never blocks, so its wrapper uses the real type and adds a scheduling point before
+//! each operation.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(crate) struct ArcSwap<T>(arc_swap::ArcSwap<T>, Step);
 #[derive(Debug)]
 pub(crate) struct ArcSwapOption<T>(arc_swap::ArcSwapOption<T>, Step);
 
-/// Where another thread may come.
+/// A scheduling point.
 #[derive(Debug, Default)]
 struct Step(AtomicBool);
 
@@ -67,7 +67,7 @@ impl Condvar {
         guard.0 = Some(self.0.wait(held).unwrap());
     }
 
-    /// There is no time in the model: nothing is ever late.
+    /// The model has no clock, so this never times out.
     pub(crate) fn wait_until<T>(&self, guard: &mut MutexGuard<'_, T>, _until: Instant) -> Waited {
         self.wait(guard);
         Waited
