@@ -1,4 +1,4 @@
-//! What a leader refuses before a byte reaches the file, and what it writes.
+//! Validation and rewriting of leader appends.
 
 use alluvium_log_manager::{
     AppendError, AppendOrigin, CleanupPolicy, CompressionType, ErrorCode, InvalidBatch,
@@ -19,7 +19,7 @@ fn append() -> LeaderAppend {
     LeaderAppend::new(LeaderEpoch::new(4), NOW)
 }
 
-/// Checks and assigns offset 100: the batch as it would be written.
+/// Validates the batch, assigns offset 100 and returns the bytes to write.
 fn written_by(config: &LogConfig, append: LeaderAppend, mut sent: Vec<u8>) -> Vec<u8> {
     let mut prepared = Prepared::check(&mut sent, config, append).unwrap().unwrap();
     prepared.assign(Offset::new(100)).unwrap().bytes().to_vec()
@@ -59,7 +59,7 @@ fn a_leader_sets_offsets_and_epoch_and_nothing_else() {
     assert_eq!(sent[16..], stored[16..]);
 }
 
-/// FR-029.
+/// A mismatch would create gaps or overlaps in the log's offsets.
 #[test]
 fn a_count_that_differs_from_the_offsets_is_refused() {
     for (at, bytes) in [(RECORD_COUNT, 3_i32), (LAST_OFFSET_DELTA, 5)] {
@@ -68,14 +68,14 @@ fn a_count_that_differs_from_the_offsets_is_refused() {
     }
 }
 
-/// FR-029.
+/// Only compaction may create an empty batch.
 #[test]
 fn a_batch_without_records_is_refused() {
     let reason = refused_batch(patched(keyed(), RECORD_COUNT, &[0; 4]));
     assert!(matches!(reason, InvalidBatch::Count { count: 0, .. }), "{reason}");
 }
 
-/// FR-029.
+/// A client must not be able to forge transaction markers.
 #[test]
 fn a_control_batch_is_refused_from_a_client_and_taken_from_a_coordinator() {
     let control = patched(keyed(), 21, &0x20_i16.to_be_bytes());
@@ -85,7 +85,7 @@ fn a_control_batch_is_refused_from_a_client_and_taken_from_a_coordinator() {
     assert!(Batch::parse(&stored, Position::new(0)).unwrap().header().attributes().is_control());
 }
 
-/// FR-029.
+/// Duplicate detection needs a sequence number.
 #[test]
 fn a_producer_without_a_sequence_is_refused() {
     let settings = BatchSettings::new(Offset::new(0)).producer(
@@ -99,21 +99,21 @@ fn a_producer_without_a_sequence_is_refused() {
     assert!(matches!(reason, InvalidBatch::NoSequence { found: -1, .. }), "{reason}");
 }
 
-/// FR-029.
+/// A produce request carries one magic 2 batch per partition.
 #[test]
 fn two_batches_in_one_append_are_refused() {
     let sent = [keyed(), keyed()].concat();
     assert!(matches!(refused_batch(sent), InvalidBatch::MoreThanOne));
 }
 
-/// FR-029.
+/// Only the leader assigns offsets.
 #[test]
 fn a_base_offset_other_than_0_is_refused() {
     let reason = refused_batch(patched(keyed(), 0, &7_i64.to_be_bytes()));
     assert!(matches!(reason, InvalidBatch::BaseOffset { found: 7, .. }), "{reason}");
 }
 
-/// FR-029.
+/// The error lists all rejected records, not only the first.
 #[test]
 fn every_record_without_a_key_is_named_on_a_compacted_topic() {
     for policy in [CleanupPolicy::COMPACT, CleanupPolicy::COMPACT_AND_DELETE] {
@@ -127,7 +127,7 @@ fn every_record_without_a_key_is_named_on_a_compacted_topic() {
     }
 }
 
-/// FR-029.
+/// `message.timestamp.after.max.ms` defaults to one hour.
 #[test]
 fn a_time_two_hours_ahead_is_refused_and_one_hour_is_not() {
     const HOUR: i64 = 3_600_000;
@@ -139,7 +139,7 @@ fn a_time_two_hours_ahead_is_refused_and_one_hour_is_not() {
     }
 }
 
-/// FR-029: accepted, as Kafka does.
+/// Kafka accepts this too.
 #[test]
 fn a_time_of_minus_2_is_taken() {
     let mut sent = batch(&[(None, 0)]);
@@ -147,7 +147,7 @@ fn a_time_of_minus_2_is_taken() {
     written(sent);
 }
 
-/// FR-029.
+/// A CRC mismatch maps to `CORRUPT_MESSAGE`.
 #[test]
 fn a_wrong_checksum_is_refused() {
     let mut sent = keyed();
@@ -179,8 +179,7 @@ fn a_batch_that_the_buffer_cuts_off_is_left_out() {
     assert_eq!(written(more).len(), whole);
 }
 
-/// FR-022: the first batch has the append-time bit, which a producer may not set where the
-/// topic keeps it; on a topic of create times its own time counts.
+/// A producer may leave the header's maximum timestamp at -1.
 #[test]
 fn the_leader_recomputes_the_largest_time_from_the_records() {
     let max_missing = hex("00000000000000000000003a000000000277e482af00000000000000000000000003e8\
@@ -222,8 +221,7 @@ fn append_time_replaces_every_records_time() {
     assert_eq!((record.offset(), record.timestamp()), (Offset::new(7), Some(NOW)));
 }
 
-/// FR-027: the last one as Kafka does; the others are refused here although Kafka takes them
-/// when they are not compressed.
+/// Kafka rejects the last case too, but accepts the others if they are uncompressed.
 #[test]
 fn inner_offsets_that_are_not_dense_are_refused() {
     let below = "00000000000000000000003a00000000029e5a0a9000000000000000000000000003e80000000000\
@@ -290,7 +288,7 @@ fn a_leader_stores_the_codec_that_the_topic_asks_for() {
     }
 }
 
-/// What the real validator does with these: `100..101`. Some old clients number records so.
+/// Some old clients leave offset gaps. Kafka's `LogValidator` also renumbers these records.
 #[test]
 fn records_of_a_batch_that_is_built_anew_get_consecutive_offsets() {
     let coordinator = append().origin(AppendOrigin::Coordinator);
@@ -323,14 +321,14 @@ fn records_of_a_batch_that_is_built_anew_get_consecutive_offsets() {
         let header = batch.header();
         assert_eq!((header.base_offset().get(), header.last_offset().get()), (100, 101));
     }
-    // Kafka fails on those that keep their codec, and takes those that stay uncompressed.
+    // Without a rebuild, Kafka rejects the compressed batch and accepts the uncompressed one.
     for codec in [Codec::Gzip, Codec::None] {
         let reason = refused_batch(patched(numbered(codec, [0, 2]), 23, &one));
         assert!(matches!(reason, InvalidBatch::InnerOffset { index: 1, offset: 2, .. }));
     }
 }
 
-/// Kafka has no number of its own for these: its -1 says that the server is at fault.
+/// Kafka returns `UNKNOWN_SERVER_ERROR` for these, although the client is at fault.
 #[test]
 fn an_unknown_codec_and_a_payload_that_is_not_compressed_are_faults_of_who_sent_them() {
     let reason = refused_batch(patched(keyed(), 21, &5_i16.to_be_bytes()));
@@ -364,7 +362,7 @@ fn a_batch_that_grows_past_the_limit_in_recompression_is_refused() {
     assert_eq!(refused_by(&topic, sent).code(), ErrorCode::MessageTooLarge);
 }
 
-/// FR-018: 64 MiB of zeros arrive as a batch of two kilobytes.
+/// A decompression bomb: 64 MiB of zeros in about two kilobytes.
 #[test]
 fn a_record_that_inflates_past_the_limit_is_refused() {
     let settings = BatchSettings::new(Offset::new(0)).codec(Codec::Zstd);
@@ -376,7 +374,7 @@ fn a_record_that_inflates_past_the_limit_is_refused() {
     written_by(&limit(80 << 20), append(), sent);
 }
 
-/// As Kafka's own log takes them: offsets stay, and every batch is of the leader's epoch.
+/// As in Kafka, offsets are preserved and every batch must have the leader's epoch.
 #[test]
 fn a_raft_leader_appends_its_own_offsets_and_its_own_epoch_alone() {
     let disk = Disk::new();

@@ -5,14 +5,14 @@ use alluvium_record_format::{
     ProducerId, Sequence, SimpleRecord, Timestamp, TxnOutcome,
 };
 
-/// A time that the leader's clock shows in tests.
+/// The leader's time in tests.
 pub(crate) const NOW: Timestamp = Timestamp::new(1_760_000_000_000);
 
 /// One batch of 70 bytes: offset 0, key "k", value "v", time 1000, no producer, epoch 0.
 pub(crate) const HEX_A: &str = "00000000000000000000003a0000000002716a618900000000000000000000\
     000003e800000000000003e8ffffffffffffffffffffffffffff0000000110000000026b027600";
 
-/// The bytes of a hexadecimal text.
+/// Decodes a hex string.
 pub(crate) fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16).unwrap()).collect();
     digits.chunks_exact(2).map(|pair| u8::try_from(pair[0] * 16 + pair[1]).unwrap()).collect()
@@ -33,7 +33,7 @@ pub(crate) fn batch_with(settings: BatchSettings, records: &[(Option<&[u8]>, i64
     builder.finish().unwrap().to_vec()
 }
 
-/// Changes bytes of a batch and makes its checksum right again.
+/// Overwrites bytes of a batch and recomputes its CRC.
 pub(crate) fn patched(mut batch: Vec<u8>, at: usize, bytes: &[u8]) -> Vec<u8> {
     batch[at..at + bytes.len()].copy_from_slice(bytes);
     BatchMut::parse(&mut batch, Position::new(0)).unwrap().rewrite_crc();
@@ -57,13 +57,13 @@ pub(crate) fn l3() -> [Vec<u8>; 3] {
     .map(hex)
 }
 
-/// The same batch from another base offset: the checksum does not cover it.
+/// Sets the base offset, which the CRC does not cover.
 pub(crate) fn at_offset(mut batch: Vec<u8>, base: i64) -> Vec<u8> {
     batch[..8].copy_from_slice(&base.to_be_bytes());
     batch
 }
 
-/// A batch of one record of an idempotent producer of epoch 0, with this first sequence.
+/// Builds an idempotent batch of producer epoch 0, with one record per timestamp.
 pub(crate) fn sequenced(producer_id: i64, sequence: i32, times: &[i64]) -> Vec<u8> {
     let settings = BatchSettings::new(Offset::new(0)).producer(
         ProducerId::new(producer_id),
@@ -73,7 +73,7 @@ pub(crate) fn sequenced(producer_id: i64, sequence: i32, times: &[i64]) -> Vec<u
     batch_with(settings, &times.iter().map(|time| (None, *time)).collect::<Vec<_>>())
 }
 
-/// As [`sequenced`], in a transaction.
+/// Like [`sequenced`], with one transactional record.
 pub(crate) fn transactional(producer_id: i64, sequence: i32) -> Vec<u8> {
     let settings = BatchSettings::new(Offset::new(0))
         .producer(
@@ -85,7 +85,7 @@ pub(crate) fn transactional(producer_id: i64, sequence: i32) -> Vec<u8> {
     batch_with(settings, &[(None, NOW.get())])
 }
 
-/// The end of a producer's transaction.
+/// Builds a transaction marker.
 pub(crate) fn marker(producer_id: i64, outcome: TxnOutcome) -> Vec<u8> {
     let settings = BatchSettings::new(Offset::new(0))
         .producer(ProducerId::new(producer_id), ProducerEpoch::new(0), None)

@@ -1,4 +1,4 @@
-//! The cleaner's checkpoint: what cuts, moves and deletions do to it, also where nobody cleans.
+//! The cleaner checkpoint across truncation, moves and deletion, with or without a cleaner.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -29,7 +29,7 @@ fn make(cluster: &Cluster) -> (LogManager, Log) {
     (manager, log)
 }
 
-/// What the files of `d1` and `d2` say of `t-0`.
+/// Returns the checkpoint entries for `t-0` in `d1` and `d2`.
 fn written(cluster: &Cluster) -> [Option<i64>; 2] {
     ["d1", "d2"].map(|disk| {
         let text = fs::read_to_string(cluster.path(disk).join(CHECKPOINT)).unwrap_or_default();
@@ -41,7 +41,7 @@ fn offline(manager: &LogManager) -> Vec<PathBuf> {
     manager.offline_dirs().into_iter().map(|(dir, _)| dir).collect()
 }
 
-/// No checkpoint of the cleaner can be written on this disk.
+/// Makes every write of this directory's cleaner checkpoint fail.
 fn refuse_checkpoints(cluster: &Cluster, disk: &str) {
     let file = cluster.path(disk).join(CHECKPOINT);
     cluster.faults.set(move |call| match call {
@@ -52,7 +52,8 @@ fn refuse_checkpoints(cluster: &Cluster, disk: &str) {
     });
 }
 
-/// The cleaner may come later, or be Kafka's: new records below the old value would count as clean.
+/// A cleaner that runs later, including Kafka's, would treat new records below the old checkpoint
+/// as clean.
 #[test]
 fn a_cut_lowers_the_checkpoint_also_where_nobody_cleans() {
     let cluster = Cluster::new(1);
@@ -70,7 +71,7 @@ fn a_cut_lowers_the_checkpoint_also_where_nobody_cleans() {
     assert_eq!(written(&cluster), [Some(1), None]);
 }
 
-/// A file that could not be read at the start says the same again at the next one.
+/// A checkpoint that was unreadable at startup may be readable at the next one.
 #[test]
 fn a_cut_lowers_the_checkpoint_that_the_start_could_not_read() {
     let cluster = Cluster::new(1);
@@ -127,7 +128,7 @@ fn a_checkpoint_that_is_written_speaks_of_the_logs_of_its_directory_alone() {
     }
     manager.stop(None).unwrap();
     drop((manager, log));
-    // Cannot be loaded; that does not make it clean or dirty.
+    // A log that fails to load keeps its checkpoint entry.
     let broken = cluster.path("d2/t-2/00000000000000000000.log");
     fs::remove_file(&broken).unwrap();
     fs::create_dir(&broken).unwrap();
@@ -172,7 +173,7 @@ fn a_log_that_moves_takes_its_checkpoint_along_before_it_is_there() {
     assert_eq!(steps, [CHECKPOINT, CHECKPOINT, "t-0", "t-0"]);
 }
 
-/// From each system call of a promotion on nothing works any more, then the process is killed.
+/// Simulates a crash at each system call of a promotion.
 #[test]
 fn after_a_crash_at_any_step_of_a_move_the_log_is_no_cleaner_than_it_was() {
     let mut seen = [0; 3];
@@ -194,7 +195,7 @@ fn after_a_crash_at_any_step_of_a_move_the_log_is_no_cleaner_than_it_was() {
         let is_whole = manager.promote_future(&t(0)).is_ok() && offline(&manager).is_empty();
         drop((manager, log, copy));
         cluster.faults.clear();
-        // Kafka's cleaner would end.
+        // Kafka's cleaner fails if two checkpoints list one partition.
         assert!(written(&cluster).contains(&None), "after {steps} steps");
         match cluster.try_start() {
             Ok((manager, _)) => {
@@ -202,11 +203,11 @@ fn after_a_crash_at_any_step_of_a_move_the_log_is_no_cleaner_than_it_was() {
                 let has_moved = manager.dir_of(&t(0)).unwrap() == cluster.path("d2");
                 let files = if has_moved { [None, Some(1)] } else { [said, None] };
                 assert_eq!(written(&cluster), files, "after {steps} steps");
-                // Unless the crash came while it was on its way.
+                // A crash during the move may lose the entry.
                 assert!(said.is_none_or(|said| said == 1), "after {steps} steps");
                 seen[usize::from(has_moved)] += 1;
             }
-            // A person must choose.
+            // The operator must choose between the two directories.
             Err(ManagerError::SamePartition { .. }) => {
                 assert_eq!(written(&cluster), [None, Some(1)], "after {steps} steps");
                 seen[2] += 1;
@@ -220,14 +221,14 @@ fn after_a_crash_at_any_step_of_a_move_the_log_is_no_cleaner_than_it_was() {
     assert!(seen.iter().all(|count| *count > 0), "{seen:?}");
 }
 
-/// What it says there is of another life of the log, and would count once the copy is the log.
+/// A stale entry in the target directory must not apply to the promoted future replica.
 #[test]
 fn a_copy_whose_log_is_lost_is_cleaned_from_its_start() {
     let cluster = Cluster::new(2);
     let (manager, log, copy) = with_copy(&cluster);
     manager.stop(None).unwrap();
     drop((manager, log, copy));
-    // The log is lost: nothing is known of what it had been cleaned to.
+    // The source log is lost, so its compaction progress is unknown.
     fs::remove_dir_all(cluster.path("d1/t-0")).unwrap();
     for disk in ["d1", "d2"] {
         fs::write(cluster.path(disk).join(CHECKPOINT), "0\n1\nt 0 2\n").unwrap();
@@ -250,7 +251,7 @@ fn a_copy_stays_one_where_its_disk_cannot_write_the_checkpoint() {
     assert_eq!(manager.dir_of(&t(0)).unwrap(), cluster.path("d1"));
     assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), Some(Offset::new(1)));
     assert_eq!(written(&cluster), [Some(1), None]);
-    // There are no two directories of one name.
+    // The failed promotion must not leave two directories for the partition.
     drop((manager, log, copy));
     cluster.faults.clear();
     let (manager, _) = cluster.start();
@@ -259,7 +260,7 @@ fn a_copy_stays_one_where_its_disk_cannot_write_the_checkpoint() {
     assert_eq!(written(&cluster), [None, Some(1)]);
 }
 
-/// What an unclean start cut off counted as clean, and new records in its place.
+/// Otherwise records appended after recovery truncated the log would count as clean.
 #[test]
 fn a_checkpoint_above_the_end_of_the_log_goes_with_the_start() {
     let cluster = Cluster::new(2);
@@ -271,7 +272,7 @@ fn a_checkpoint_above_the_end_of_the_log_goes_with_the_start() {
     assert_eq!(manager.cleaner_checkpoint(&t(0)).unwrap(), None);
 }
 
-/// The new disk went offline with the next truncation, or this one, for the file of the old one.
+/// A write error in the source directory must not be attributed to the target directory.
 #[test]
 fn a_former_disk_that_cannot_write_its_checkpoint_goes_offline_and_not_the_log() {
     let cluster = Cluster::new(2);
@@ -287,8 +288,8 @@ fn a_former_disk_that_cannot_write_its_checkpoint_goes_offline_and_not_the_log()
     assert_eq!(written(&cluster), [Some(1), Some(0)]);
 }
 
-/// A disk that comes back, or a crash in the middle of a move. Kafka's cleaner ends where two files
-/// speak of one partition.
+/// A restored disk or a crash during a move can leave a stale entry. Kafka's cleaner fails if two
+/// checkpoints list one partition.
 #[test]
 fn what_another_disk_says_of_a_log_goes_with_the_start_or_the_disk_goes_offline_alone() {
     for is_refused in [false, true] {
@@ -334,7 +335,7 @@ fn a_log_whose_move_fails_is_as_clean_as_before() {
     let cluster = Cluster::new(2);
     let (manager, _log, _copy) = with_copy(&cluster);
     manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
-    // The name of the log is taken: the move fails at its last step.
+    // The target name exists, so the move fails at its last step.
     fs::create_dir(cluster.path("d2/t-0")).unwrap();
     fs::write(cluster.path("d2/t-0/stale"), b"").unwrap();
     manager.promote_future(&t(0)).unwrap_err();

@@ -1,4 +1,4 @@
-//! A broker's disks for tests.
+//! A test fixture with several log directories.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::batches::NOW;
 use crate::disk::Faults;
 
-/// Some log directories, with a clock and faults that a test may set.
+/// Log directories with a manual clock and fault injection.
 pub(crate) struct Cluster {
     root: TempDir,
     pub(crate) names: Vec<String>,
@@ -25,7 +25,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// `d1`, `d2` and so on, not made yet.
+    /// Names the directories `d1`, `d2` and so on, without creating them.
     pub(crate) fn new(dirs: usize) -> Self {
         let clock = Arc::new(ManualClock::new(NOW));
         Self {
@@ -60,7 +60,7 @@ impl Cluster {
         self.options().start()
     }
 
-    /// How the broker is started; to be completed.
+    /// Returns the base options for starting the log manager.
     pub(crate) fn options(&self) -> ManagerOptions {
         let io = Io::with_hook(Arc::<Faults>::clone(&self.faults));
         LogManager::options(self.config())
@@ -73,7 +73,7 @@ impl Cluster {
         self.try_start().unwrap()
     }
 
-    /// The names in one of the directories, files and partitions, in order.
+    /// Returns the sorted entry names of a log directory.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
         let read = fs::read_dir(self.path(name)).unwrap();
         let text = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();

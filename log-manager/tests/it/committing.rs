@@ -1,4 +1,4 @@
-//! Appends that return once their bytes are on the disk.
+//! Durable appends, group commit and flush policies.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -60,7 +60,7 @@ fn writers_that_wait_together_share_a_sync() {
     assert_eq!(log.durable_offset(), Offset::new(WRITERS * TURNS));
     let calls = disk.faults.calls.lock().unwrap();
     let syncs = calls.iter().filter(|call| *call == "sync 00000000000000000000.log").count();
-    // The first of a turn ends when all have appended, so that the second serves who is left.
+    // A round's first sync waits until all writers have appended, so one more covers the rest.
     assert!(i64::try_from(syncs).unwrap() <= 2 * TURNS, "{calls:?}");
     assert_eq!(calls.iter().filter(|call| *call == "sync-dir").count(), 1, "{calls:?}");
 }
@@ -103,7 +103,7 @@ fn flush_messages_and_flush_ms_flush() {
     disk.clock.advance_ms(1);
     assert!(log.flush_if_due().unwrap());
     assert_eq!(log.recovery_point(), Offset::new(4));
-    // A clock that is set back by a day is not waited for.
+    // Setting the clock back by a day must not delay the flush.
     append(&log, &batch(&[(None, NOW.get())]));
     disk.clock.advance_ms(-86_400_000);
     assert!(log.flush_if_due().unwrap());

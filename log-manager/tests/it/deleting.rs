@@ -1,4 +1,4 @@
-//! Logs that go while somebody reads, flushes or stops.
+//! Log deletion concurrent with reads, flushes and shutdown.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ fn a_deleted_log_is_read_to_the_end_by_those_who_read_it_and_goes_after_the_dela
     assert!(matches!(manager.log(&t(0)), Err(ManagerError::Unknown { .. })));
     assert!(try_append(&log, &batch(&[(None, NOW.get())])).is_err());
     assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n0\n");
-    // The name is free again at once.
+    // The partition can be recreated immediately.
     make(&manager, &t(0));
     cluster.clock.advance_ms(999);
     manager.tick();
@@ -41,8 +41,7 @@ fn a_deleted_log_is_read_to_the_end_by_those_who_read_it_and_goes_after_the_dela
     assert_eq!(bytes.len(), 69);
 }
 
-/// FR-056, first input, through a deletion: the flush of a roll comes when the directory has
-/// another name, and when it is gone.
+/// The flush scheduled by a roll runs after the directory was renamed or removed.
 #[test]
 fn a_flush_of_a_log_that_was_deleted_is_no_disk_fault() {
     for is_gone in [false, true] {
@@ -67,7 +66,7 @@ fn a_flush_of_a_log_that_was_deleted_is_no_disk_fault() {
     }
 }
 
-/// FR-104: files go at once while a reader holds them, on threads that the stop waits for.
+/// Background threads delete files that a reader still holds, and shutdown joins those threads.
 #[test]
 fn a_stop_without_a_delay_for_files_does_not_hang() {
     let cluster = Cluster::new(1);

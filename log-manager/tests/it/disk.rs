@@ -19,28 +19,28 @@ use crate::batches::NOW;
 type Rule = Box<dyn FnMut(&IoCall<'_>) -> IoVerdict + Send>;
 type Watch = Arc<dyn Fn(&IoCall<'_>) + Send + Sync>;
 
-/// Sees all system calls; fails those that a test picks.
+/// Observes system calls and injects failures.
 #[derive(Default)]
 pub(crate) struct Faults {
     rule: Mutex<Option<Rule>>,
-    /// Sees a call before the rule does, beside other threads' calls: it may wait for them.
+    /// Runs before the rule and without its lock, so it may wait for other threads' calls.
     watch: Mutex<Option<Watch>>,
-    /// What was done, in order: `sync NAME`, `sync-dir`, `rename NAME`.
+    /// The recorded calls: `sync NAME`, `sync-dir` and `rename NAME`.
     pub(crate) calls: Mutex<Vec<String>>,
 }
 
 impl Faults {
-    /// From now on `rule` decides.
+    /// Sets the rule that decides the result of each call.
     pub(crate) fn set(&self, rule: impl FnMut(&IoCall<'_>) -> IoVerdict + Send + 'static) {
         *self.rule.lock().unwrap() = Some(Box::new(rule));
     }
 
-    /// From now on `watch` sees every call, and may wait or make others.
+    /// Sets an observer for every call. It may block or do I/O.
     pub(crate) fn watch(&self, watch: impl Fn(&IoCall<'_>) + Send + Sync + 'static) {
         *self.watch.lock().unwrap() = Some(Arc::new(watch));
     }
 
-    /// Fails the next call that `picked` takes, once.
+    /// Fails the next call that matches `picked`.
     pub(crate) fn fail_once(
         &self,
         kind: ErrorKind,
@@ -56,7 +56,7 @@ impl Faults {
         });
     }
 
-    /// Nothing fails any more, and nobody watches.
+    /// Removes the rule and the observer.
     pub(crate) fn clear(&self) {
         *self.watch.lock().unwrap() = None;
         *self.rule.lock().unwrap() = None;
@@ -80,7 +80,7 @@ impl IoHook for Faults {
     }
 }
 
-/// Whether the call is about a file of this extension.
+/// Returns `true` if the call writes, syncs or resizes a file with this extension.
 pub(crate) fn is_about(call: &IoCall<'_>, extension: &str) -> bool {
     let (IoCall::Write { path, .. } | IoCall::Sync { path, .. } | IoCall::SetLen { path, .. }) =
         call
@@ -109,8 +109,7 @@ impl Disk {
         Self::with(|config| config)
     }
 
-    /// A disk whose log has settings beside Kafka's defaults; small indexes, an entry for every
-    /// batch.
+    /// Creates a fixture whose log has small, dense indexes and the settings applied by `set`.
     pub(crate) fn with(
         set: impl FnOnce(
             alluvium_log_manager::LogConfigBuilder,
@@ -134,7 +133,7 @@ impl Disk {
         self.root.path().join("orders-0")
     }
 
-    /// How to open the log; to be completed.
+    /// Returns the base options for opening the log.
     pub(crate) fn options(&self) -> LogOptions {
         let io = Io::with_hook(Arc::<Faults>::clone(&self.faults));
         Log::options()
@@ -156,7 +155,7 @@ impl Disk {
         self.options().open(self.dir()).unwrap()
     }
 
-    /// A directory that holds these files alone, as after a crash or an accident.
+    /// Writes files directly into the partition directory.
     pub(crate) fn put(&self, files: &[(&str, &[u8])]) {
         fs::create_dir_all(self.dir()).unwrap();
         for (name, bytes) in files {
@@ -190,7 +189,7 @@ pub(crate) fn append(log: &Log, batch: &[u8]) -> Appended {
     try_append(log, batch).unwrap()
 }
 
-/// As [`append`], where it may fail.
+/// Like [`append`], but returns the error.
 pub(crate) fn try_append(
     log: &Log,
     batch: &[u8],
@@ -198,7 +197,7 @@ pub(crate) fn try_append(
     log.append_as_leader(&mut batch.to_vec(), LeaderRequest::new(LeaderEpoch::new(0)))
 }
 
-/// Appends the end of a transaction, as its coordinator.
+/// Appends a transaction marker as the coordinator.
 pub(crate) fn append_marker(
     log: &Log,
     batch: &[u8],
@@ -212,12 +211,12 @@ pub(crate) fn follow(log: &Log, batch: &[u8]) -> Appended {
     log.append_as_follower(batch, LeaderEpoch::new(9)).unwrap()
 }
 
-/// The base and last offsets of the whole batches that a read gives.
+/// Returns the base and last offsets of the complete batches in one read.
 pub(crate) fn read(log: &Log, start: i64) -> Result<Vec<(i64, i64)>, LogError> {
     read_as(log, start, Isolation::LogEnd)
 }
 
-/// As [`read`], as far as the isolation sees.
+/// Like [`read`], with the given isolation level.
 pub(crate) fn read_as(
     log: &Log,
     start: i64,

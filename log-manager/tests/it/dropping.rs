@@ -1,4 +1,4 @@
-//! Many segments that retention drops at once, and what a power cut brings back of them.
+//! Bulk segment deletion by retention, and its safety under power failure.
 
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, mpsc};
@@ -17,14 +17,14 @@ use crate::disk::{bases, read};
 
 const COUNT: i64 = 8;
 
-/// A log of eight segments with one record each, and an empty active one; all of them are to go.
+/// Creates a log with eight deletable one-record segments and an empty active segment.
 fn eight(manager: &LogManager) -> Log {
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
     fill(&log);
     log
 }
 
-/// Gives an empty log eight segments, all of which are to go.
+/// Appends eight segments and makes them all eligible for deletion.
 fn fill(log: &Log) {
     for _ in 0..COUNT {
         let request = LeaderRequest::new(LeaderEpoch::new(0));
@@ -41,7 +41,7 @@ fn keep(retention_bytes: Option<u64>) -> LogConfig {
     config.retention_bytes(retention_bytes).build().unwrap()
 }
 
-/// What was done since the last call.
+/// Returns and clears the recorded system calls.
 fn calls(cluster: &Cluster) -> Vec<String> {
     std::mem::take(&mut *cluster.faults.calls.lock().unwrap())
 }
@@ -68,8 +68,8 @@ fn the_log_start_is_durable_before_the_first_of_many_segments_goes_and_one_sync_
     assert_eq!(cluster.read("d1/log-start-offset-checkpoint"), "0\n0\n", "it begins there now");
 }
 
-/// Until the names are synced the list begins below the log start, so a checkpoint that is written
-/// meanwhile keeps it.
+/// The segments stay listed until the directory is fsynced, so a concurrent checkpoint still
+/// includes the log start offset.
 #[test]
 fn the_list_begins_below_the_log_start_until_the_loss_is_durable() {
     let cluster = Cluster::new(1);
@@ -91,7 +91,7 @@ fn the_list_begins_below_the_log_start_until_the_loss_is_durable() {
     assert_eq!(*seen.lock().unwrap(), [0, 8]);
 }
 
-/// Each pattern of bits is one disk: which of the eight segments have come back.
+/// Each bit pattern selects which of the eight deleted segments reappear.
 #[test]
 fn whatever_comes_back_in_a_power_cut_is_below_the_log_start_and_goes() {
     for back in [0b0000_0001, 0b0101_0101, 0b1000_0000, 0b1010_1010, 0b0111_1110, 0b1111_1111] {
@@ -109,7 +109,7 @@ fn whatever_comes_back_in_a_power_cut_is_below_the_log_start_and_goes() {
                 let file = dir.join(format!("{base:020}.{extension}"));
                 let mut deleted = file.clone().into_os_string();
                 deleted.push(".deleted");
-                // Of one of them, the index does not come back.
+                // One segment reappears without its offset index.
                 if (base, extension) != (4, "index") {
                     Io::new().rename(deleted.as_ref(), &file).unwrap();
                 }
@@ -128,7 +128,7 @@ fn whatever_comes_back_in_a_power_cut_is_below_the_log_start_and_goes() {
     }
 }
 
-/// What is to make room must not need any.
+/// Retention must be able to free space on a full disk.
 #[test]
 fn where_a_full_disk_takes_no_log_start_each_loss_is_durable_before_the_next() {
     let cluster = Cluster::new(1);
@@ -168,8 +168,7 @@ fn where_the_log_start_cannot_be_written_nothing_is_dropped_and_the_disk_goes_of
     assert_eq!(manager.offline_dirs().len(), 1);
 }
 
-/// The manager takes its logs out of service under a lock that every checkpoint needs, and a
-/// retention that has one written waits for that.
+/// Taking a directory offline must not deadlock with retention that is writing a checkpoint.
 #[test]
 fn a_disk_that_fails_beside_a_retention_is_retired_at_once() {
     let cluster = Cluster::new(1);
@@ -182,7 +181,7 @@ fn a_disk_that_fails_beside_a_retention_is_retired_at_once() {
         if matches!(call, IoCall::Write { path, .. } if path.to_string_lossy().contains("log-start"))
         {
             begin.send(()).unwrap();
-            // A tick that never comes back fails the test.
+            // A deadlocked tick fails the test.
             told.lock().unwrap().recv_timeout(Duration::from_mins(1)).unwrap();
         }
     });
@@ -199,8 +198,8 @@ fn a_disk_that_fails_beside_a_retention_is_retired_at_once() {
     assert_eq!(manager.offline_dirs().len(), 1);
 }
 
-/// The next start would find the old log start above the end, and drop what was flushed below it. A
-/// checkpoint that is written beside the cut must not bring it back.
+/// Otherwise the next startup would see a log start offset past the end and delete flushed records.
+/// A concurrent checkpoint must not restore the old value.
 #[test]
 fn a_log_start_that_goes_back_is_lowered_where_it_is_kept_before_anything_is_cut() {
     for cut in ["fully", "to 3", "fully, beside checkpoints"] {
@@ -239,7 +238,7 @@ fn a_log_start_that_goes_back_is_lowered_where_it_is_kept_before_anything_is_cut
     }
 }
 
-/// It shares the name of its partition with the log, on another disk.
+/// A future replica has the same partition name as its source, in another directory.
 #[test]
 fn retention_keeps_the_log_start_of_a_copy_on_its_way_on_the_disk_of_the_copy() {
     let cluster = Cluster::new(2);
@@ -254,7 +253,7 @@ fn retention_keeps_the_log_start_of_a_copy_on_its_way_on_the_disk_of_the_copy() 
     assert_eq!((copy.log_start_offset(), log.log_start_offset()), (Offset::new(8), Offset::new(0)));
 }
 
-/// Between two rounds of it; a truncation waited for all of them.
+/// Retention deletes in chunks so that a truncation need not wait for all of them.
 #[test]
 fn a_truncation_comes_in_between_where_very_many_segments_go() {
     let cluster = Cluster::new(1);
@@ -271,7 +270,7 @@ fn a_truncation_comes_in_between_where_very_many_segments_go() {
     assert_eq!(log.delete_old_segments().unwrap(), 501);
     let calls = calls(&cluster);
     let syncs = calls.iter().filter(|call| *call == "sync-dir").count();
-    // The snapshots that stay, the log start and the names for the first 500, the names for the
-    // last.
+    // One directory fsync each for the retained snapshots, the log start checkpoint, the first 500
+    // segments and the last segment.
     assert_eq!((syncs, bases(&log)), (4, vec![501]));
 }

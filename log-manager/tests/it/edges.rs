@@ -1,5 +1,5 @@
-//! Directories and numbers at the edge of what can be: opened in bounded time and memory, and
-//! nothing that was acknowledged is lost.
+//! Extreme offsets and unusual files. Opening takes bounded time and memory and loses no
+//! acknowledged record.
 
 use std::fs::File;
 use std::process::Command;
@@ -12,7 +12,7 @@ use crate::disk::{Disk, append, read};
 
 const LOG: &str = "00000000000000000000.log";
 
-/// The batch of offset 0 and the ones from 3 on, each closer to the last of all offsets.
+/// Tries to append a batch at offset `i64::MAX`, then at `i64::MAX - 1`.
 fn near_the_end(log: &Log) -> [Result<Option<Offset>, ErrorCode>; 2] {
     [i64::MAX, i64::MAX - 1].map(|offset| {
         let given = at_offset(hex(HEX_A), offset);
@@ -40,8 +40,7 @@ fn an_append_that_no_offset_can_follow_is_refused_and_nothing_is_lost() {
     assert_eq!(read(&log, 0).unwrap(), [(0, 2)]);
 }
 
-/// The last offset of a batch is the last of all: with a wrapped log end the log would seem to end
-/// before it starts, and all of it would go.
+/// If the log end offset wrapped, the log would appear to end before its start and be deleted.
 #[test]
 fn a_batch_with_the_last_of_all_offsets_costs_no_other_one() {
     let disk = Disk::new();
@@ -52,7 +51,7 @@ fn a_batch_with_the_last_of_all_offsets_costs_no_other_one() {
     assert_eq!(log.log_end_offset(), Offset::MAX);
 }
 
-/// Most of these would wait for somebody to write into the pipe.
+/// A plain open of a FIFO blocks until it has a writer.
 #[test]
 fn a_pipe_in_the_place_of_a_file_does_not_keep_a_log_from_opening() {
     let names = [
@@ -72,7 +71,7 @@ fn a_pipe_in_the_place_of_a_file_does_not_keep_a_log_from_opening() {
     }
 }
 
-/// Their length would be two thousand times the memory of any machine.
+/// These sparse 1 TiB files must not be read into memory.
 #[test]
 fn small_files_of_a_huge_length_are_damage_and_take_no_memory() {
     let names = [

@@ -1,4 +1,4 @@
-//! What is left when the disk fails.
+//! Log behavior after I/O errors.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -11,7 +11,7 @@ use alluvium_segment::{IoCall, IoVerdict};
 use crate::batches::{NOW, batch, l3, marker, transactional};
 use crate::disk::{Disk, append, append_marker, bases, follow, is_about, read};
 
-/// FR-046: the write stops after 50 of 118 bytes.
+/// The write fails after 50 of 118 bytes.
 #[test]
 fn a_write_that_stops_half_way_is_cut_and_can_be_tried_again() {
     let disk = Disk::new();
@@ -42,7 +42,7 @@ fn a_write_that_stops_half_way_is_cut_and_can_be_tried_again() {
     assert_eq!(disk.open_unclean().log_end_offset(), Offset::new(6));
 }
 
-/// FR-046: where the cut fails too, nothing of the directory can be trusted.
+/// If the torn write cannot be truncated either, the file's state is unknown.
 #[test]
 fn a_torn_write_that_cannot_be_cut_takes_the_directory_offline() {
     let disk = Disk::new();
@@ -66,7 +66,7 @@ fn a_torn_write_that_cannot_be_cut_takes_the_directory_offline() {
     assert_eq!(log.log_end_offset(), Offset::new(3));
 }
 
-/// Its disk may have failed, or its directory may be another's by now.
+/// The disk may have failed, or another log may own the directory by now.
 #[test]
 fn an_abandoned_log_is_left_as_it_is() {
     let disk = Disk::new();
@@ -75,7 +75,7 @@ fn an_abandoned_log_is_left_as_it_is() {
     for _ in 0..3 {
         append(&log, &batch(&[(Some(&key), NOW.get())]));
     }
-    // Those behind the end too, on a file system where there are some.
+    // The block count includes any space preallocated past the end of the file.
     let room = || {
         let file = fs::metadata(disk.dir().join("00000000000000000000.log")).unwrap();
         (file.len(), file.blocks())
@@ -95,7 +95,7 @@ fn an_abandoned_log_is_left_as_it_is() {
     assert_eq!(disk.open_unclean().log_end_offset(), Offset::new(3));
 }
 
-/// FR-059, third input: a file system that turned read-only.
+/// The file system was remounted read-only.
 #[test]
 fn a_read_only_file_system_takes_the_directory_offline_at_the_first_append() {
     let disk = Disk::new();
@@ -109,7 +109,7 @@ fn a_read_only_file_system_takes_the_directory_offline_at_the_first_append() {
     assert!(matches!(refused, AppendError::Log { source: LogError::Offline { .. }, .. }));
 }
 
-/// FR-076: on Linux a second sync may succeed although the bytes are lost.
+/// On Linux, a retried fsync can succeed even though the data was lost.
 #[test]
 fn after_a_failed_sync_nothing_counts_as_durable_until_the_log_is_opened_again() {
     for extension in ["log", "index", "timeindex", "txnindex"] {
@@ -133,7 +133,7 @@ fn after_a_failed_sync_nothing_counts_as_durable_until_the_log_is_opened_again()
     }
 }
 
-/// FR-076: the same for the directory.
+/// A failed directory fsync cannot be retried safely either.
 #[test]
 fn a_failed_sync_of_the_directory_takes_it_offline() {
     let disk = Disk::new();
@@ -145,7 +145,8 @@ fn a_failed_sync_of_the_directory_takes_it_offline() {
     assert!(matches!(log.flush(false), Err(LogError::Offline { .. })));
 }
 
-/// FR-077: data, then names, then the recovery point; once per new file; not in the append.
+/// A flush syncs the data, then the directory if it has new files, then advances the recovery
+/// point.
 #[test]
 fn names_are_synced_after_the_bytes_and_once_for_each_new_file() {
     let disk = Disk::new();
@@ -154,7 +155,7 @@ fn names_are_synced_after_the_bytes_and_once_for_each_new_file() {
     calls();
     append(&log, &batch(&[(None, NOW.get())]));
     assert_eq!(calls(), [""; 0], "an append syncs nothing");
-    // The second batch brings the index files.
+    // The second batch creates the index files.
     append(&log, &batch(&[(None, NOW.get())]));
     disk.tasks.run_due();
     calls();
@@ -173,7 +174,7 @@ fn names_are_synced_after_the_bytes_and_once_for_each_new_file() {
     assert_eq!(log.recovery_point(), Offset::new(3));
 }
 
-/// FR-045: calls that move at most 7 bytes, and every third interrupted.
+/// Each call transfers at most 7 bytes, and every third call is interrupted.
 #[test]
 fn short_and_interrupted_calls_give_the_same_files() {
     let run = |shim: bool| {
@@ -208,7 +209,7 @@ fn short_and_interrupted_calls_give_the_same_files() {
     assert_eq!(run(true), run(false));
 }
 
-/// FR-045: a write that moves nothing is an error, not a loop.
+/// A write that makes no progress must not be retried forever.
 #[test]
 fn a_write_of_no_bytes_is_an_error() {
     let disk = Disk::new();
@@ -221,7 +222,7 @@ fn a_write_of_no_bytes_is_an_error() {
     assert!(log.append_as_follower(&l3()[0], epoch).is_err());
 }
 
-/// Between the old segments and the new one the log has none to write to.
+/// A failure between removing the old segments and creating the new one leaves no active segment.
 #[test]
 fn a_truncation_that_stops_half_way_takes_the_directory_offline() {
     for (operation, offset) in [("cut", 1), ("start again", 9)] {
@@ -246,7 +247,7 @@ fn a_truncation_that_stops_half_way_takes_the_directory_offline() {
         assert_eq!(refused.code(), ErrorCode::KafkaStorageError, "{operation}");
         assert!(matches!(log.roll(), Err(LogError::Offline { .. })), "{operation}");
         drop(log);
-        // Files that waited for their removal keep the directory in use.
+        // Pending deletions keep the directory in use.
         disk.clock.advance_ms(1000);
         disk.tasks.run_due();
         let log = disk.open_unclean();
@@ -274,7 +275,7 @@ fn a_roll_that_loses_the_empty_segment_takes_the_directory_offline() {
     follow(&disk.open_unclean(), &l3()[0]);
 }
 
-/// The files say what is left of them: the list of segments does not run ahead.
+/// A segment stays listed until its files have been renamed.
 #[test]
 fn a_rename_that_fails_in_retention_takes_the_directory_offline() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));

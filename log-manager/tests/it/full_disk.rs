@@ -1,7 +1,7 @@
-//! FR-036: a file system without room refuses appends, and loses nothing that was acknowledged.
+//! A full file system rejects appends and loses no acknowledged record.
 //!
-//! A touch of a map without blocks behind it would be a signal, so the test does its work in a
-//! process of its own, on a small file system in a mount namespace of its own.
+//! Writing to an unbacked memory map raises `SIGBUS`, so the test runs in a child process, on a
+//! small file system in its own mount namespace.
 
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -15,7 +15,7 @@ use alluvium_segment::SegmentError;
 use crate::batches::{NOW, batch};
 use crate::disk::{Disk, append, read, try_append};
 
-/// FR-036, second input, for a whole log: writes, index entries and rolls find no room.
+/// Covers `ENOSPC` in log writes, index writes and rolls.
 #[test]
 fn a_full_file_system_refuses_appends_until_there_is_room_and_loses_nothing() {
     let test = "a_full_file_system_refuses_appends_until_there_is_room_and_loses_nothing";
@@ -30,7 +30,7 @@ fn a_full_file_system_refuses_appends_until_there_is_room_and_loses_nothing() {
     let log = disk.open_clean();
     let filler = disk.dir().with_file_name("filler");
     let mut end = 0;
-    // From page to page of a tmpfs, so that each kind of file is the first without room once.
+    // Vary the free space so that each kind of file is the first to fail at least once.
     for free_pages in [0, 1, 2, 3, 5, 9, 30, 60] {
         fill(&filler, free_pages * 4096);
         end = fill_log(&log, end);
@@ -48,7 +48,7 @@ fn a_full_file_system_refuses_appends_until_there_is_room_and_loses_nothing() {
     all_there(&disk.open_unclean(), end);
 }
 
-/// Appends until there is no room; returns the log end.
+/// Appends until the disk is full and returns the log end offset.
 fn fill_log(log: &Log, mut end: i64) -> i64 {
     loop {
         match try_append(log, &small()) {
@@ -64,7 +64,7 @@ fn fill_log(log: &Log, mut end: i64) -> i64 {
     }
 }
 
-/// Whether the cause is named, and the directory still in service.
+/// Returns `true` if the error reports a full disk and the directory is still online.
 fn is_full(error: &AppendError) -> bool {
     let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
     let mut is_full = false;
@@ -84,7 +84,7 @@ fn is_full(error: &AppendError) -> bool {
     is_full && !matches!(error, AppendError::Log { source: LogError::Offline { .. }, .. })
 }
 
-/// Every offset from 0 to `end`, once and in order.
+/// Asserts that the log contains exactly the offsets `0..end`.
 fn all_there(log: &Log, end: i64) {
     let mut next = 0;
     while next < end {
@@ -102,12 +102,12 @@ fn small() -> Vec<u8> {
     batch(&[(Some(b"key"), NOW.get())])
 }
 
-/// More than the few pages that may be free where the small one did not fit.
+/// Returns a batch larger than any space left after a small append has failed.
 fn large() -> Vec<u8> {
     batch(&[(Some(&vec![7; 100_000]), NOW.get())])
 }
 
-/// The bytes of all `.log` files.
+/// Returns the total size of the `.log` files.
 fn bytes_of_logs(dir: &Path) -> u64 {
     let logs = fs::read_dir(dir)
         .unwrap()
@@ -116,7 +116,7 @@ fn bytes_of_logs(dir: &Path) -> u64 {
     logs.map(|entry| entry.metadata().unwrap().len()).sum()
 }
 
-/// Fills the file system but for so many bytes.
+/// Fills the file system, leaving `free` bytes.
 fn fill(path: &Path, free: u64) {
     let mut file = fs::File::create(path).unwrap();
     while file.write_all(&[1; 4096]).is_ok() {}
@@ -124,8 +124,8 @@ fn fill(path: &Path, free: u64) {
     file.set_len(filled.saturating_sub(free)).unwrap();
 }
 
-/// Runs `test` as a child whose temporary files lie on a small tmpfs. `None`, with the reason on
-/// stderr, where this machine does not let us mount.
+/// Runs `test` in a child process with its temporary files on a small tmpfs. If mounting is not
+/// permitted, prints the reason and returns `None`.
 #[expect(clippy::print_stderr, reason = "a test that is skipped says so")]
 fn child_on_tmpfs(options: &str, test: &str) -> Option<ExitStatus> {
     let dir = tempfile::tempdir().unwrap();
@@ -147,5 +147,5 @@ fn child_on_tmpfs(options: &str, test: &str) -> Option<ExitStatus> {
     None
 }
 
-/// Tells a process that it is the child of the test of this name.
+/// The environment variable that tells a child process which test it runs.
 const CHILD: &str = "ALLUVIUM_LOG_MANAGER_TEST_CHILD";

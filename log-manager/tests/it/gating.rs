@@ -1,4 +1,4 @@
-//! What a cleaner is told of a log that is cut, moved or deleted, and when.
+//! `CleaningGate` calls around truncation, moves and deletion.
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -10,7 +10,7 @@ use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
 use crate::disk::append;
 
-/// Notes what a cleaner is told, and how the log was when it was told to keep off.
+/// A gate that records its calls and the log's state at each pause.
 #[derive(Debug, Default)]
 struct Told {
     notes: Mutex<Vec<String>>,
@@ -22,7 +22,7 @@ impl Told {
         self.notes.lock().unwrap().push(note);
     }
 
-    /// What was noted since it was asked last.
+    /// Returns and clears the recorded calls.
     fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.notes.lock().unwrap())
     }
@@ -59,7 +59,7 @@ fn a_cleaner_is_kept_off_before_a_log_is_cut_moved_deleted_or_set_aside() {
     told.manager.set(manager.clone()).unwrap();
     let new = NewLog::new().is_new();
     let log = manager.get_or_create(&t(0), &new).unwrap();
-    // Of another log of this name, if there was one.
+    // Creation clears the checkpoint of any earlier log with this name.
     assert_eq!(told.take(), ["t-0 is clean to None"]);
     let kept_off = |end: i64, clean: &str| {
         let abort = format!("abort t-0: t-0 ends at {end}, is there: true");
@@ -71,7 +71,7 @@ fn a_cleaner_is_kept_off_before_a_log_is_cut_moved_deleted_or_set_aside() {
     assert!(manager.truncate_to(&t(0), Offset::new(1)).unwrap());
     assert_eq!(told.take(), kept_off(2, "Some(0)"));
 
-    // As long as a copy is on its way.
+    // Compaction is paused while a future replica exists.
     let future = manager.create_future(&t(0), cluster.path("d2")).unwrap();
     assert_eq!(told.take(), ["abort t-0: t-0 ends at 1, is there: true"]);
     let mut bytes = Vec::new();
@@ -95,7 +95,7 @@ fn a_cleaner_is_kept_off_before_a_log_is_cut_moved_deleted_or_set_aside() {
     assert_eq!(told.take(), kept_off(0, "None"));
 }
 
-/// Moves the log when the first one wants it left alone, as another thread may.
+/// A gate that promotes the future replica during the first pause, simulating a race.
 #[derive(Debug, Default)]
 struct MovesMeanwhile(Mutex<Option<LogManager>>);
 

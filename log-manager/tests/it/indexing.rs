@@ -1,4 +1,4 @@
-//! Offsets and times through the indexes.
+//! Offset and timestamp lookups through the indexes.
 
 use alluvium_log_manager::OffsetQuery;
 use alluvium_record_format::{Offset, Timestamp};
@@ -6,7 +6,7 @@ use alluvium_record_format::{Offset, Timestamp};
 use crate::batches::{HEX_A, at_offset, batch, hex, l3};
 use crate::disk::{Disk, append, follow, read};
 
-/// FR-034: an entry past the end, inside a batch, at the file's size.
+/// The index entry points past the end, inside a batch, or exactly at the end of the file.
 #[test]
 fn a_bad_index_entry_does_not_lose_the_log_end() {
     for entry in ["000000057fffffff", "0000000500000010", "0000000800000162"] {
@@ -24,7 +24,7 @@ fn a_bad_index_entry_does_not_lose_the_log_end() {
     }
 }
 
-/// FR-041: as leader, as follower, and by recovery.
+/// Leader appends, follower appends and recovery must agree.
 #[test]
 fn the_largest_time_belongs_to_the_first_record_that_has_it() {
     let first = batch(&[(None, 1), (None, 9), (None, 3)]);
@@ -77,7 +77,7 @@ fn a_look_up_by_time_gives_the_first_record_of_that_time_or_later() {
     assert_eq!(at(OffsetQuery::Earliest), Some(5));
 }
 
-/// FR-022: a follower trusts the header.
+/// A follower trusts the header's maximum timestamp.
 #[test]
 fn a_follower_indexes_the_time_that_the_header_says() {
     let disk = Disk::new();
@@ -90,7 +90,7 @@ fn a_follower_indexes_the_time_that_the_header_says() {
     assert_eq!(disk.file("00000000000000000000.timeindex"), hex("00000000000003e800000000"));
 }
 
-/// FR-027: such batches exist on disk, from Kafka's leaders.
+/// Kafka leaders accept such batches, so they occur in real logs.
 #[test]
 fn batches_with_odd_inner_offsets_can_be_replicated_read_and_recovered() {
     let below = "00000000000000000000003a00000000029e5a0a9000000000000000000000000003e80000000000\

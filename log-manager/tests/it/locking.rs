@@ -1,7 +1,7 @@
-//! What the disk may keep waiting, and what goes on meanwhile.
+//! Slow disk operations must not block appends.
 //!
-//! A call of the thread under test is held until an append by another thread has come back: under
-//! the writer's lock it never would.
+//! Each system call under test is blocked until another thread completes an append. That would
+//! deadlock if the call held the writer lock.
 
 use std::io::ErrorKind;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -17,7 +17,7 @@ use crate::batches::{NOW, batch, l3};
 use crate::disk::{Disk, append, bases, follow};
 use crate::replacing::{first_two, three_sealed};
 
-/// Holds calls of one thread.
+/// Blocks the system calls of one thread.
 struct Held {
     thread: ThreadId,
     ask: Sender<()>,
@@ -37,7 +37,7 @@ impl Held {
         };
         if thread::current().id() == self.thread {
             self.ask.send(()).unwrap();
-            // A lock that is never free fails the test; nothing else comes to this time.
+            // The timeout only turns a deadlock into a failure.
             let answered = self.answered.lock().unwrap();
             answered.recv_timeout(Duration::from_mins(1)).expect(waits);
             self.calls.lock().unwrap().push(waits.to_owned());
@@ -45,8 +45,8 @@ impl Held {
     }
 }
 
-/// Does the work; at each call that may wait for the disk, an append must come through. Returns
-/// these calls.
+/// Runs `work`, requiring a concurrent append to complete during each slow system call. Returns
+/// those calls.
 fn appends_beside(disk: &Disk, log: &Log, work: impl FnOnce()) -> Vec<String> {
     let ((ask, asked), (answer, answered)) = (channel(), channel());
     let (answered, calls) = (Mutex::new(answered), Arc::default());
@@ -61,7 +61,7 @@ fn appends_beside(disk: &Disk, log: &Log, work: impl FnOnce()) -> Vec<String> {
         });
         disk.faults.watch(move |call| held.before(call));
         work();
-        // The hook goes, and the appends end.
+        // Dropping the hook closes the channel and ends the appending thread.
         disk.faults.clear();
     });
     let calls = std::mem::take(&mut *calls.lock().unwrap());
@@ -74,8 +74,7 @@ fn count(calls: &[String], wanted: &str) -> usize {
     calls.iter().filter(|call| *call == wanted).count()
 }
 
-/// FR-077: the append lock is free at each of them. One new segment for two old ones, of three
-/// files each.
+/// Replaces two segments with one. Each has three files.
 #[test]
 fn appends_go_on_at_every_rename_and_sync_of_a_replacement() {
     let disk = Disk::new();
@@ -89,7 +88,7 @@ fn appends_go_on_at_every_rename_and_sync_of_a_replacement() {
     assert_eq!(bases(&log), [0, 6, 9]);
 }
 
-/// A roll beside a replacement adds to the list that the replacement changes.
+/// A concurrent roll adds to the segment list that the replacement is changing.
 #[test]
 fn segments_that_roll_in_beside_a_replacement_stay() {
     let disk = Disk::new();
@@ -107,7 +106,7 @@ fn segments_that_roll_in_beside_a_replacement_stay() {
     assert_eq!(bases(&log), [0, 6, 9, 10, 11, 12]);
 }
 
-/// All syncs of a long retention under the writer's lock kept appends waiting for as long.
+/// Holding the writer lock across these fsyncs would stall appends for the whole run.
 #[test]
 fn appends_go_on_at_every_rename_and_sync_of_retention() {
     const COUNT: usize = 100;
@@ -132,7 +131,7 @@ fn appends_go_on_at_every_rename_and_sync_of_retention() {
     assert!(!disk.names().iter().any(|name| name.ends_with(".deleted")));
 }
 
-/// FR-077, its inputs: first segment and flush, roll and flush, and what follows a roll.
+/// Covers the first flush, a roll and the background flush after it.
 #[test]
 fn appends_go_on_at_every_sync_of_a_flush_and_a_roll_makes_none() {
     let disk = Disk::new();
@@ -154,7 +153,7 @@ fn appends_go_on_at_every_sync_of_a_flush_and_a_roll_makes_none() {
     assert!(count(&calls, "rename") >= 1, "the epochs: {calls:?}");
 }
 
-/// A change of sealed segments and the close exclude each other; appends are refused meanwhile.
+/// Closing waits for the segment deletion in progress. Appends are rejected meanwhile.
 #[test]
 fn a_close_beside_retention_stops_it_at_the_next_segment() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
@@ -170,7 +169,7 @@ fn a_close_beside_retention_stops_it_at_the_next_segment() {
             && to.ends_with("00000000000000000000.log.deleted")
         {
             begin.send(()).unwrap();
-            // A close that never comes fails the test.
+            // Fail instead of hanging if the close never starts.
             let given_up = Instant::now() + Duration::from_mins(1);
             while watched.cleaning_view().is_ok() {
                 assert!(Instant::now() < given_up, "no close");
@@ -189,11 +188,10 @@ fn a_close_beside_retention_stops_it_at_the_next_segment() {
     assert_eq!((bases(&log), log.log_start_offset()), (vec![3, 6, 9], Offset::new(9)));
 }
 
-/// As after a close that succeeds: who closed it may open the directory anew, and nothing of the
-/// old log touches its files any more.
+/// The caller may reopen the directory even after a failed close, so the old log must not touch it.
 #[test]
 fn nothing_runs_in_the_background_of_a_log_whose_close_has_failed() {
-    // What is on the disk ahead of the end goes when the segment is sealed.
+    // Preallocation makes the close truncate the active segment.
     let disk = Disk::with(|config| config.retention_bytes(Some(0)).preallocate(true));
     let log = three_sealed(&disk);
     log.update_high_watermark(log.log_end_offset()).unwrap();

@@ -1,4 +1,4 @@
-//! What a log does, behaviour by behaviour.
+//! Integration tests for logs and the log manager.
 
 mod append_checks;
 mod batches;

@@ -1,4 +1,4 @@
-//! Many logs on many disks.
+//! The log manager with several logs and log directories.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -24,8 +24,7 @@ fn make(manager: &LogManager, partition: &TopicPartition) {
     log.update_high_watermark(Offset::new(1)).unwrap();
 }
 
-/// Found by `cargo xtask crash`: a flush made everything durable but the name of the partition's
-/// directory, so that a power failure took the flushed log with it.
+/// Without an fsync of the parent directory, a power failure could lose a fully flushed log.
 #[test]
 fn the_directory_of_a_new_log_is_durable_before_it_is_used() {
     let cluster = Cluster::new(1);
@@ -75,7 +74,7 @@ fn what_was_stopped_properly_starts_without_recovery_and_holds_everything() {
     }
 }
 
-/// FR-072: the marker is taken away before the first log is loaded, and written last.
+/// The clean-shutdown marker is removed before loading, and written only after a complete shutdown.
 #[test]
 fn a_directory_in_which_anything_failed_gets_no_marker() {
     let cluster = Cluster::new(2);
@@ -101,7 +100,7 @@ fn a_directory_in_which_anything_failed_gets_no_marker() {
     assert_eq!(manager.log(&t(0)).unwrap().log_end_offset(), Offset::new(1));
 }
 
-/// FR-072: a crash in the middle of a load is unclean, for that directory too.
+/// A stale clean-shutdown marker must not hide a later crash.
 #[test]
 fn a_start_that_was_not_followed_by_a_stop_is_recovered() {
     let cluster = Cluster::new(1);
@@ -109,14 +108,14 @@ fn a_start_that_was_not_followed_by_a_stop_is_recovered() {
     make(&manager, &t(0));
     manager.stop(None).unwrap();
     drop(manager);
-    // The process ends without a stop.
+    // Simulate a crash.
     drop(cluster.start());
     let (manager, report) = cluster.start();
     assert!(!report.dirs[0].was_clean);
     assert_eq!(manager.log(&t(0)).unwrap().log_end_offset(), Offset::new(1));
 }
 
-/// FR-072, fourth input: the marker cannot be taken away.
+/// The clean-shutdown marker cannot be deleted.
 #[test]
 fn a_marker_that_stays_takes_its_directory_offline() {
     let cluster = Cluster::new(2);
@@ -135,7 +134,7 @@ fn a_marker_that_stays_takes_its_directory_offline() {
     assert_eq!(manager.live_dirs(), [cluster.path("d1")]);
 }
 
-/// FR-059, first input: a directory that is none. Its partitions stay where they are.
+/// A log directory is replaced by a regular file. Its partitions must not be recreated elsewhere.
 #[test]
 fn one_bad_disk_takes_its_own_partitions_offline_and_no_others() {
     let cluster = Cluster::new(3);
@@ -153,7 +152,7 @@ fn one_bad_disk_takes_its_own_partitions_offline_and_no_others() {
     assert_eq!(manager.offline_dirs().len(), 1);
     append(&manager.log(&t(0)).unwrap(), &batch(&[(None, NOW.get())]));
     append(&manager.log(&t(2)).unwrap(), &batch(&[(None, NOW.get())]));
-    // It may lie on the disk that is away; a new one cannot.
+    // An existing partition may be in the offline directory. A new one cannot be.
     let error = manager.get_or_create(&t(1), &NewLog::new()).unwrap_err();
     assert_eq!(error.code(), ErrorCode::KafkaStorageError);
     manager.get_or_create(&t(7), &NewLog::new().is_new()).unwrap();
@@ -164,7 +163,7 @@ fn one_bad_disk_takes_its_own_partitions_offline_and_no_others() {
     );
 }
 
-/// FR-059, third input: a disk that turns read-only while in service.
+/// A file system is remounted read-only while online.
 #[test]
 fn a_disk_that_turns_read_only_goes_offline_at_the_first_append() {
     let cluster = Cluster::new(2);
@@ -189,7 +188,7 @@ fn a_disk_that_turns_read_only_goes_offline_at_the_first_append() {
     assert_eq!(stopped.dirs.iter().map(|dir| dir.is_clean).collect::<Vec<_>>(), [false, true]);
 }
 
-/// FR-059: nothing is left to serve from.
+/// Startup needs at least one usable log directory.
 #[test]
 fn without_any_disk_there_is_no_start() {
     let cluster = Cluster::new(1);
@@ -197,14 +196,14 @@ fn without_any_disk_there_is_no_start() {
     assert!(matches!(cluster.try_start(), Err(ManagerError::AllOffline)));
 }
 
-/// FR-059: a disk that cannot take a new log is passed over.
+/// A directory in which the log cannot be created is skipped.
 #[test]
 fn a_new_partition_falls_back_to_another_disk() {
-    // Permissions do not bind root.
+    // Permissions do not apply to root.
     if rustix::process::geteuid().is_root() {
         let cluster = Cluster::new(2);
         let (manager, _) = cluster.start();
-        // A file stands where the partition's directory should be made.
+        // Block the partition's path with a regular file.
         fs::write(cluster.path("d1/t-0"), b"").unwrap();
         let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
         assert_eq!(manager.dir_of(&t(0)).unwrap(), cluster.path("d2"));
@@ -219,8 +218,8 @@ fn a_new_partition_falls_back_to_another_disk() {
     fs::set_permissions(cluster.path("d1"), fs::Permissions::from_mode(0o700)).unwrap();
 }
 
-/// FR-057. Kafka refuses to start where a name is no partition's; such an entry is reported and
-/// left alone here.
+/// Kafka refuses to start if a directory is not named like a partition. The log manager reports it
+/// and leaves it unchanged.
 #[test]
 fn every_name_that_may_lie_in_a_log_directory_is_known() {
     let cluster = Cluster::new(1);
@@ -266,8 +265,8 @@ fn every_name_that_may_lie_in_a_log_directory_is_known() {
     assert!(left.contains(&format!("a-0.{id}-future")));
 }
 
-/// FR-060: damaged checkpoints. Below the recovery point lies damage, below the log start a record:
-/// with the checkpoints as they were, nobody would see either.
+/// The log has corruption below its recovery point and a record below its start offset. Valid
+/// checkpoints hide both.
 #[test]
 fn a_checkpoint_that_cannot_be_read_gives_the_safe_values() {
     let bad = ["0\n1\n", "0\n2\nt 0 3\n", "1\n1\nt 0 3\n", "0\n1\nt 0 x\n"];
@@ -281,9 +280,11 @@ fn a_checkpoint_that_cannot_be_read_gives_the_safe_values() {
     assert_eq!(start_over_damage(None), ([1, 3, 4].map(Offset::new), 0), "as they were");
 }
 
-/// A log of a sealed segment of three records, the first deleted, the second damaged, and one in
-/// the active segment, all of it flushed. Starts it as after a crash, the checkpoints replaced;
-/// returns log start, high watermark and log end, and how many checkpoints could not be read.
+/// Writes and flushes four records, deletes the first and corrupts the second. Then replaces the
+/// checkpoints and starts up uncleanly.
+///
+/// Returns the log start offset, high watermark and log end offset, and the number of unreadable
+/// checkpoints.
 fn start_over_damage(checkpoints: Option<&str>) -> ([Offset; 3], usize) {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
@@ -316,7 +317,7 @@ fn start_over_damage(checkpoints: Option<&str>) -> ([Offset; 3], usize) {
     (offsets, report.dirs[0].bad_checkpoints.len())
 }
 
-/// FR-060: forms that Kafka reads.
+/// Kafka accepts all of these forms.
 #[test]
 fn other_line_ends_and_spaces_in_a_checkpoint_count() {
     for text in ["0\n1\nt 0 1", "0\r\n1\r\nt 0 1\r\n", "0\n1\nt  0  1\n"] {
@@ -370,10 +371,9 @@ fn a_log_moves_to_another_disk_and_keeps_its_watermark() {
     cluster.faults.calls.lock().unwrap().clear();
     assert!(future.name().ends_with("-future"));
     let moved = manager.promote_future(&t(0)).unwrap();
-    // Found by `cargo xtask crash`: it went by the name of the copy until the next start.
+    // The promoted log drops its `-future` name immediately.
     assert_eq!((moved.name(), future.name()), ("t-0", "t-0"));
-    // Found by `cargo xtask crash`: with the old name gone and the new one not durable yet, the
-    // log was lost. In between comes a sync of the directory.
+    // The new name must be durable before the old one is removed, or a crash could lose the log.
     let calls = cluster.faults.calls.lock().unwrap().clone();
     let place = |found: &dyn Fn(&str) -> bool| calls.iter().position(|call| found(call)).unwrap();
     let gained = place(&|call| call == "rename t-0");
@@ -383,7 +383,7 @@ fn a_log_moves_to_another_disk_and_keeps_its_watermark() {
     assert_eq!((moved.log_end_offset(), moved.high_watermark()), (Offset::new(1), Offset::new(1)));
     assert!(cluster.list("d2").contains(&"t-0".to_owned()));
     assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n0\n");
-    // Found by `cargo xtask crash`: what the old place had flushed was lost with the old place.
+    // Records that were durable in the source must be durable in the target.
     assert_eq!(moved.recovery_point(), Offset::new(1));
     append(&moved, &batch(&[(None, NOW.get())]));
     manager.stop(None).unwrap();
@@ -417,7 +417,7 @@ fn settings_of_a_topic_change_while_its_logs_are_in_use() {
     assert!(!manager.config().log_defaults().cleanup_policy().compacts());
 }
 
-/// The change comes while the log is opened: it has its settings by then, and is not in service.
+/// The change arrives after the log has read its configuration but before it is registered.
 #[test]
 fn settings_that_change_while_a_log_is_made_are_its_settings() {
     let cluster = Cluster::new(1);
@@ -434,7 +434,7 @@ fn settings_that_change_while_a_log_is_made_are_its_settings() {
     assert!(log.config().cleanup_policy().compacts());
 }
 
-/// As Kafka's scheduler does with a period of 0.
+/// This matches Kafka's scheduler with a period of 0.
 #[test]
 fn a_checkpoint_without_an_interval_is_written_once() {
     let cluster = Cluster::new(1);

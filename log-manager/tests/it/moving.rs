@@ -1,4 +1,4 @@
-//! Logs that move to another disk, and moves that fail half way.
+//! Moves between log directories, including moves that fail midway.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -19,7 +19,8 @@ use crate::disk::{Disk, append, read};
 
 const OURS: Uuid = Uuid::from_bytes([7; 16]);
 
-/// A log on `d1` with two records, of which readers see one, and a complete copy on `d2`.
+/// Creates a log on `d1` with two records and high watermark 1, and a caught-up future replica on
+/// `d2`.
 pub(crate) fn with_copy(cluster: &Cluster) -> (LogManager, Log, Log) {
     let (manager, _) = cluster.start();
     let new = NewLog::new().is_new().topic_id(OURS).dir(cluster.path("d1"));
@@ -39,7 +40,7 @@ fn copy_all(log: &Log, copy: &Log) {
     copy.append_as_follower(&bytes, LeaderEpoch::new(0)).unwrap();
 }
 
-/// The directories of a disk that hold a partition, whatever their name.
+/// Lists the directories of `t-0` in a log directory, with any suffix.
 fn partitions(cluster: &Cluster, disk: &str) -> Vec<String> {
     cluster.list(disk).into_iter().filter(|name| name.starts_with("t-0")).collect()
 }
@@ -59,7 +60,7 @@ fn is_partition(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("t-0"))
 }
 
-/// The copy was in no map then: a second one was made beside it, and the next start was refused.
+/// The future replica must stay registered. A second one would make the next startup fail.
 #[test]
 fn a_copy_whose_name_is_taken_stays_a_copy_and_takes_the_place_later() {
     let cluster = Cluster::new(2);
@@ -89,8 +90,8 @@ fn a_copy_whose_name_is_taken_stays_a_copy_and_takes_the_place_later() {
     assert_eq!(manager.log(&t(0)).unwrap().log_end_offset(), Offset::new(3));
 }
 
-/// With the name taken before its checkpoints were written, two directories of one name stood in
-/// the way of the next start.
+/// Renaming before the checkpoints are written could leave two directories for one partition, which
+/// would make the next startup fail.
 #[test]
 fn a_copy_whose_checkpoints_cannot_be_written_keeps_its_name() {
     let cluster = Cluster::new(2);
@@ -115,7 +116,7 @@ fn a_copy_whose_checkpoints_cannot_be_written_keeps_its_name() {
     assert_eq!(manager.dir_of(&t(0)).unwrap(), cluster.path("d1"));
 }
 
-/// A disk that cannot be listed may hold the log, with records that the copy lacks.
+/// The offline directory may contain the source log, with records that the future replica lacks.
 #[test]
 fn a_copy_takes_no_place_while_a_disk_is_offline() {
     let cluster = Cluster::new(2);
@@ -128,8 +129,8 @@ fn a_copy_takes_no_place_while_a_disk_is_offline() {
     assert!(matches!(manager.promote_future(&t(0)), Err(ManagerError::Offline { .. })));
 }
 
-/// The log was in no map then, with its directory still there: neither the checkpoints nor the
-/// stop knew of it, and the marker vouched for it.
+/// An unregistered log must not keep its directory name. Shutdown would skip it, yet still write
+/// the clean-shutdown marker.
 #[test]
 fn a_log_goes_although_its_copy_cannot_be_renamed() {
     for is_deleted in [true, false] {
@@ -175,7 +176,7 @@ fn a_log_that_cannot_be_renamed_is_offline_and_not_unknown() {
     }
 }
 
-/// A power cut brought the copy back then, and with it the old records.
+/// Otherwise a power failure could restore the future replica and its records.
 #[test]
 fn a_copy_that_goes_with_its_log_is_gone_durably_and_from_the_checkpoints_of_its_disk() {
     let cluster = Cluster::new(2);
@@ -200,7 +201,7 @@ fn a_copy_that_goes_with_its_log_is_gone_durably_and_from_the_checkpoints_of_its
     }
 }
 
-/// A directory that came back, or that another process has put there.
+/// The directory was restored, or created by another process.
 #[test]
 fn a_copy_of_another_topic_of_the_same_name_takes_no_place() {
     let cluster = Cluster::new(2);
@@ -289,7 +290,7 @@ impl CleaningGate for Pauses {
     }
 }
 
-/// The cleaner is kept off as long as there is a copy, and no longer, however that ends.
+/// Compaction is paused exactly while the future replica exists, however the move ends.
 #[test]
 fn the_cleaner_is_kept_off_a_log_for_the_whole_of_a_move() {
     type End = fn(&Cluster, &LogManager);
@@ -334,8 +335,8 @@ fn the_cleaner_is_kept_off_a_log_for_the_whole_of_a_move() {
     }
 }
 
-/// What is written down beside the rename of the directory: a flush that had its path from before
-/// took what it did not find for deleted, and moved the recovery point.
+/// A flush that still has the old path must not treat the files as deleted and advance the recovery
+/// point without syncing them.
 #[test]
 fn a_flush_beside_the_rename_of_a_directory_goes_on_by_the_new_name() {
     type IsMeant = fn(&IoCall<'_>) -> bool;
@@ -381,7 +382,7 @@ fn a_flush_beside_the_rename_of_a_directory_goes_on_by_the_new_name() {
         let epochs = fs::read_to_string(dir.join("leader-epoch-checkpoint")).unwrap();
         assert!(epochs.contains("5 2"), "{name}: {epochs}");
         if name == "recovered" {
-            // The flush itself comes to this segment only after the one before.
+            // The flush proper reaches this segment only after the previous one.
             let place = |file: &str| synced.iter().position(|path| path.ends_with(file)).unwrap();
             let index = place("orders-1/00000000000000000001.timeindex");
             assert!(index < place("orders-1/00000000000000000000.log"), "{name}: {synced:?}");

@@ -1,4 +1,4 @@
-//! Logs that a start cannot load, and what becomes of the others.
+//! Logs that fail to load at startup, and their effect on other logs.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -17,10 +17,10 @@ use crate::disk::{append, read};
 
 const MARKER: &str = ".kafka_cleanshutdown";
 
-/// Puts something into the place of a file.
+/// Creates something other than a regular file at a path.
 type Place = fn(&Path);
 
-/// Three records in each, the first of which is deleted.
+/// Creates a log with three records and deletes the first.
 fn make(manager: &LogManager, number: i32) {
     let log = manager.get_or_create(&t(number), &NewLog::new().is_new()).unwrap();
     append(&log, &batch(&[(None, NOW.get()); 3]));
@@ -28,8 +28,8 @@ fn make(manager: &LogManager, number: i32) {
     log.delete_records(Some(Offset::new(1))).unwrap();
 }
 
-/// `t-0` on `d1` with three records, and a copy without any on its way to `d2`. Both disks stopped
-/// properly; the checkpoints of `d2` say 9 of the copy. Returns the directory of the copy.
+/// Creates `t-0` on `d1` with an empty future replica on `d2`, and shuts down cleanly. Sets the
+/// replica's checkpoint entries to 9 and returns its directory.
 fn make_with_copy(cluster: &Cluster) -> PathBuf {
     let (manager, _) = cluster.start();
     make(&manager, 0);
@@ -47,7 +47,7 @@ const CHECKPOINTS: [&str; 3] = [
     "replication-offset-checkpoint",
 ];
 
-/// What the checkpoints of a disk say of `t-0`.
+/// Returns the entries for `t-0` in a directory's checkpoints.
 fn checkpointed(cluster: &Cluster, dir: &str) -> [Option<i64>; 3] {
     CHECKPOINTS.map(|name| {
         let text = cluster.read(&format!("{dir}/{name}"));
@@ -56,7 +56,7 @@ fn checkpointed(cluster: &Cluster, dir: &str) -> [Option<i64>; 3] {
     })
 }
 
-/// A directory in the place of a log's first index.
+/// Replaces the log's first offset index with a directory.
 fn break_log(dir: &Path) {
     let index = dir.join("00000000000000000000.index");
     fs::remove_file(&index).unwrap_or_default();
@@ -88,7 +88,7 @@ fn a_copy_that_does_not_load_is_forgotten_by_the_checkpoints_when_the_log_comes_
     assert_eq!(checkpointed(&cluster, "d2"), [Some(0), None, Some(0)]);
     drop((manager, log, copy));
 
-    // The log and the dead copy in one directory.
+    // The log and the unloadable future replica now share a log directory.
     let (manager, report) = cluster.start();
     assert_eq!(report.dirs[1].not_loaded.len(), 1);
     append(&manager.log(&t(0)).unwrap(), &l3()[0]);
@@ -149,7 +149,7 @@ fn a_disk_that_fails_under_a_copy_leaves_the_partition_in_service_and_free_to_be
     }
 }
 
-/// FR-071: whatever stands in the place of a file, only the log that it belongs to cannot be used.
+/// A directory, socket or dangling link with a segment file's name affects only its own log.
 #[test]
 fn a_log_whose_files_are_none_is_out_of_service_alone() {
     let (index, log) = ("00000000000000000000.index", "00000000000000000000.log");
@@ -188,7 +188,7 @@ fn a_log_whose_files_are_none_is_out_of_service_alone() {
         let refused = manager.get_or_create(&t(1), &NewLog::new().is_new()).unwrap_err();
         assert!(matches!(refused, ManagerError::NotLoaded { .. }), "{name}: {refused:?}");
         assert_eq!(refused.code(), ErrorCode::KafkaStorageError);
-        // Not recovered perhaps, so the next start must look again.
+        // The log may still need recovery, so the shutdown is not clean.
         assert!(!manager.stop(None).unwrap().dirs[0].is_clean, "{name}");
         assert!(!cluster.list("d1").contains(&MARKER.to_owned()), "{name}");
         drop(manager);
@@ -202,8 +202,7 @@ fn a_log_whose_files_are_none_is_out_of_service_alone() {
     }
 }
 
-/// At every call of a load, the time index may become a file that cannot be opened: what the load
-/// reads itself, and what the segment opens behind it.
+/// Makes the time index unopenable at each system call of the load in turn.
 #[test]
 fn a_time_index_that_cannot_be_opened_takes_its_log_alone_out_of_service() {
     let mut by_index = 0;
@@ -248,7 +247,7 @@ fn a_time_index_that_cannot_be_opened_takes_its_log_alone_out_of_service() {
     assert!(by_index > 0, "no place lies behind the load");
 }
 
-/// One of them may be on the disk, and must not be made again elsewhere.
+/// Logs in the failed directory must not be recreated elsewhere.
 #[test]
 fn a_disk_that_fails_while_it_is_loaded_takes_all_its_logs_offline_by_name() {
     let cluster = Cluster::new(2);
@@ -271,7 +270,7 @@ fn a_disk_that_fails_while_it_is_loaded_takes_all_its_logs_offline_by_name() {
     assert_eq!(manager.log(&t(0)).unwrap().log_end_offset(), Offset::new(3));
 }
 
-/// FR-072, second input: the start ends with a fatal error while logs are still recovered.
+/// Startup fails fatally before recovery has finished.
 #[test]
 fn a_start_that_fails_leaves_no_marker() {
     let cluster = Cluster::new(2);
@@ -291,7 +290,7 @@ fn a_start_that_fails_leaves_no_marker() {
     assert_eq!(read(&manager.log(&t(1)).unwrap(), 1).unwrap(), [(0, 2)]);
 }
 
-/// FR-076: the same for what a stop writes beside the segments.
+/// Any failed fsync during shutdown makes it unclean.
 #[test]
 fn a_failed_sync_of_what_a_stop_writes_leaves_no_marker() {
     for wanted in ["log", "index", "timeindex", "snapshot", "tmp", "the directory"] {
@@ -309,7 +308,7 @@ fn a_failed_sync_of_what_a_stop_writes_leaves_no_marker() {
                 IoCall::SyncDir { path, .. } => path.starts_with(&d1) && wanted == "the directory",
                 _ => false,
             };
-            // Once: a later sync would succeed.
+            // Fail only once, since a retry would succeed.
             if is_wanted && !has_failed.swap(true, std::sync::atomic::Ordering::Relaxed) {
                 return IoVerdict::Fail(io::Error::from(ErrorKind::Other));
             }
@@ -327,7 +326,7 @@ fn a_failed_sync_of_what_a_stop_writes_leaves_no_marker() {
     }
 }
 
-/// Put there by hand while the broker runs, or left by a creation that failed.
+/// An operator may have created the directory, or a failed creation may have left it.
 #[test]
 fn a_directory_that_is_there_already_is_taken_with_what_it_holds() {
     let id = Uuid::from_bytes([7; 16]);
@@ -350,7 +349,7 @@ fn a_directory_that_is_there_already_is_taken_with_what_it_holds() {
     assert_eq!(refused.code(), ErrorCode::InconsistentTopicId);
 }
 
-/// It was passed over without a word: its log start went with the next checkpoint.
+/// Silently skipping the link would drop its log start offset from the next checkpoint.
 #[test]
 fn a_link_in_the_place_of_a_partition_is_not_loaded_and_its_checkpoints_stay() {
     for leads_somewhere in [true, false] {
@@ -362,7 +361,7 @@ fn a_link_in_the_place_of_a_partition_is_not_loaded_and_its_checkpoints_stay() {
         drop(manager);
         let (dir, elsewhere) = (cluster.path("d1/t-0"), cluster.path("elsewhere"));
         Io::new().rename(&dir, &elsewhere).unwrap();
-        // Within its own log directory it would be another log.
+        // A link within the log directory would alias another log.
         let links = [("t-0", &elsewhere), ("t-2", &cluster.path("d1/t-1"))];
         let other = cluster.path("nowhere");
         for (name, to) in links {

@@ -1,4 +1,4 @@
-//! Messages of magic 0 and 1 on their way into a leader's log.
+//! Leader appends of magic 0 and 1 messages.
 
 use alluvium_log_manager::{InvalidBatch, LeaderAppend, LogConfig, Prepared, ValidationError};
 use alluvium_record_format::{
@@ -36,7 +36,7 @@ fn messages(entry: &LegacyEntry<'_>) -> Vec<Message> {
 fn a_leader_stores_old_messages_in_one_batch_of_magic_2() {
     let mut seen = 0;
     for entry in entries(MAGIC_0).chain(entries(MAGIC_1)) {
-        // Here the producer claims to be the leader: refused, see below.
+        // A producer may not set `LogAppendTime`. Another test covers that.
         if entry.timestamp_type() == Some(TimestampType::LogAppendTime) {
             continue;
         }
@@ -127,7 +127,7 @@ fn a_damaged_old_message_is_corrupt() {
     assert!(matches!(refused, Err(ValidationError::Corrupt { .. })), "{refused:?}");
 }
 
-/// A batch of magic 2 is what the leader writes, so a stored one passes as it is.
+/// Conversion produces magic 2, which needs no further rewriting.
 #[test]
 fn what_was_converted_once_is_not_converted_again() {
     let mut sent = entries(MAGIC_1).next().unwrap().bytes().to_vec();

@@ -1,4 +1,4 @@
-//! A disk that fails in the middle of a start, and a start that is killed.
+//! Disk failures and crashes during startup.
 
 use std::env;
 use std::fs;
@@ -22,7 +22,7 @@ use crate::disk::append;
 const EPOCHS: &str = "leader-epoch-checkpoint";
 const MARKER: &str = ".kafka_cleanshutdown";
 
-/// FR-059 (b): the disk is full when recovery writes down the epochs of the leaders.
+/// The disk is full when recovery writes the leader epoch checkpoint.
 #[test]
 fn a_disk_that_is_full_during_recovery_goes_offline_alone_and_gets_no_marker() {
     let cluster = Cluster::new(3);
@@ -33,7 +33,7 @@ fn a_disk_that_is_full_during_recovery_goes_offline_alone_and_gets_no_marker() {
     }
     cluster.tasks.run_due();
     drop(manager);
-    // The crash has cost the epochs.
+    // Simulate a crash that lost the leader epoch checkpoints.
     for name in ["d1/t-0", "d2/t-1", "d3/t-2"] {
         fs::remove_file(cluster.path(name).join(EPOCHS)).unwrap();
     }
@@ -67,7 +67,7 @@ fn is_epochs(path: &std::path::Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(EPOCHS))
 }
 
-/// FR-059: nothing is left to serve from, and whoever runs the broker is told so, once.
+/// The `when_all_offline` callback runs exactly once.
 #[test]
 fn when_the_last_disk_has_failed_in_service_that_is_told_once() {
     let cluster = Cluster::new(2);
@@ -90,16 +90,15 @@ fn when_the_last_disk_has_failed_in_service_that_is_told_once() {
     assert_eq!(told.load(Ordering::Relaxed), 1);
 }
 
-/// Tells the process that is to be killed which directory to load.
+/// The environment variable that gives the child process its log directory.
 const CHILD: &str = "ALLUVIUM_TEST_LOAD";
 
-/// What that process says in the middle of loading.
+/// The line that the child prints halfway through loading.
 const HALF: &str = "half of the logs are loaded";
 
 const LOGS: i32 = 100;
 
-/// FR-072, first input: SIGKILL in the middle of loading 100 logs. The test starts itself again as
-/// the process that is killed.
+/// Runs this test in a child process and sends it `SIGKILL` while it loads 100 logs.
 #[test]
 fn a_start_that_was_killed_half_way_counts_as_unclean() {
     if let Some(dir) = env::var_os(CHILD) {
@@ -137,7 +136,7 @@ fn a_start_that_was_killed_half_way_counts_as_unclean() {
     }
 }
 
-/// Loads until half is done, says so, and waits to be killed.
+/// Loads half of the logs, prints `HALF` and waits to be killed.
 fn load_half(dir: std::path::PathBuf) -> ! {
     let loaded = AtomicUsize::new(0);
     let on_progress = move |progress| {

@@ -1,4 +1,4 @@
-//! Whose directories and partitions these are.
+//! Ownership of log directories and partitions: `meta.properties`, topic IDs and stray logs.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -22,7 +22,7 @@ fn node(id: i32) -> BrokerIdentity {
     BrokerIdentity::new("our-cluster", id)
 }
 
-/// Disks that hold these files, each with a marker of a clean stop.
+/// Creates log directories with the given `meta.properties` and a clean-shutdown marker.
 fn disks(files: &[Option<&str>]) -> Cluster {
     let cluster = Cluster::new(files.len());
     for (index, content) in files.iter().enumerate() {
@@ -54,8 +54,7 @@ fn directories_that_belong_to_the_broker_and_to_each_other_start_with_their_ids(
     assert_eq!(cluster.read("d3/meta.properties"), old);
 }
 
-/// Each of these is refused as Kafka refuses it, and nothing has been changed: the marker of the
-/// clean stop is still there for the broker whose disk it is.
+/// Kafka rejects these too. The owning broker's clean-shutdown marker must survive.
 #[test]
 fn a_directory_of_another_broker_refuses_the_start_and_keeps_its_marker() {
     let of =
@@ -142,8 +141,7 @@ fn two_topics(manager: &LogManager) {
     }
 }
 
-/// After a crash too: a stray log is recovered and closed properly before it is set aside, so it
-/// can come back.
+/// A stray log is recovered and closed before it is renamed, so that it can be restored.
 #[test]
 fn a_partition_that_is_not_ours_is_set_aside_at_the_start_and_stays_whole() {
     for clean in [true, false] {
@@ -178,7 +176,7 @@ fn a_partition_that_is_not_ours_is_set_aside_at_the_start_and_stays_whole() {
     }
 }
 
-/// The id counted as unknown then, and the log of our own topic was set aside.
+/// An unreadable topic ID must not cause a log to be classified as stray.
 #[test]
 fn a_partition_whose_topic_cannot_be_told_is_not_loaded_and_keeps_its_name() {
     let cluster = Cluster::new(1);
@@ -209,7 +207,7 @@ fn a_partition_whose_topic_cannot_be_told_is_not_loaded_and_keeps_its_name() {
     assert_eq!(report.dirs[0].stray.len(), 1, "the other one, once");
 }
 
-/// What the disk refuses is no question of whose the partition is.
+/// An I/O error says nothing about which topic owns the partition.
 #[test]
 fn a_topic_that_the_disk_does_not_give_takes_it_offline_and_nothing_is_set_aside() {
     let cluster = Cluster::new(2);
@@ -272,8 +270,7 @@ fn a_stop_gives_the_lock_back_although_old_segments_still_wait_to_go() {
     assert_eq!(waiting(), 0);
 }
 
-/// The thread that writes epochs and syncs rolled segments holds the log, and with it the lock of
-/// its directory, while it does.
+/// A running background task holds the log and its directory lock, so closing must wait for it.
 #[test]
 fn a_log_that_was_closed_can_be_opened_again_at_once() {
     let disk = tempfile::tempdir().unwrap();

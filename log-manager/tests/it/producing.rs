@@ -18,7 +18,7 @@ fn refused(log: &Log, batch: &[u8]) -> ErrorCode {
     code(&try_append(log, batch).unwrap_err())
 }
 
-/// FR-081, first input.
+/// Sequence numbers wrap from `i32::MAX` to 0.
 #[test]
 fn sequences_go_on_at_0_after_the_largest() {
     let disk = Disk::new();
@@ -29,7 +29,7 @@ fn sequences_go_on_at_0_after_the_largest() {
     assert_eq!(log.log_end_offset(), Offset::new(5));
 }
 
-/// FR-081, second input.
+/// The wrap can fall in the middle of a batch.
 #[test]
 fn a_batch_across_the_wrap_ends_at_its_own_sequence() {
     let disk = Disk::new();
@@ -39,7 +39,7 @@ fn a_batch_across_the_wrap_ends_at_its_own_sequence() {
     append(&log, &sequenced(9, 10, &[NOW.get()]));
 }
 
-/// FR-082, records with the present time.
+/// Duplicate detection covers five batches, but a producer snapshot stores only the last.
 #[test]
 fn the_last_five_batches_are_answered_again_and_after_a_restart_the_last_one() {
     let disk = Disk::new();
@@ -63,7 +63,7 @@ fn the_last_five_batches_are_answered_again_and_after_a_restart_the_last_one() {
     assert_eq!(append(&log, &sequenced(9, 6, &[NOW.get()])).first_offset, Some(Offset::new(6)));
 }
 
-/// FR-082, records of 1970: the rule is kept byte for byte, so the producer is forgotten.
+/// As in Kafka, producer expiry uses record timestamps, here from 1970.
 #[test]
 fn a_producer_with_old_record_times_is_forgotten_at_the_next_start() {
     let disk = Disk::new();
@@ -76,7 +76,7 @@ fn a_producer_with_old_record_times_is_forgotten_at_the_next_start() {
     assert_eq!((again.is_duplicate, again.first_offset), (false, Some(Offset::new(6))));
 }
 
-/// FR-083.
+/// The snapshot is empty, corrupt, of an unknown version, or past the log end.
 #[test]
 fn bad_snapshots_are_dropped_and_the_state_comes_from_the_log() {
     let empty: &[u8] = &[];
@@ -101,7 +101,7 @@ fn bad_snapshots_are_dropped_and_the_state_comes_from_the_log() {
     }
 }
 
-/// FR-085, first input.
+/// Otherwise the retry would be acknowledged as a duplicate without being written.
 #[test]
 fn a_write_that_failed_leaves_no_trace_in_the_producer_state() {
     let disk = Disk::new();
@@ -118,13 +118,13 @@ fn a_write_that_failed_leaves_no_trace_in_the_producer_state() {
     assert_eq!(disk.file("00000000000000000002.snapshot").len(), 10 + 46);
 }
 
-/// FR-085, second input.
+/// The abort marker is written, but its transaction index entry is not.
 #[test]
 fn a_marker_whose_index_entry_failed_keeps_its_offset_and_holds_readers_back() {
     let disk = Disk::new();
     let log = disk.open_clean();
     append(&log, &transactional(7, 0));
-    // Nothing can be written where a directory stands.
+    // A directory at the index's path makes the write fail.
     let in_the_way = disk.dir().join("00000000000000000000.txnindex");
     std::fs::create_dir(&in_the_way).unwrap();
     append_marker(&log, &marker(7, TxnOutcome::Abort)).unwrap_err();
@@ -137,7 +137,7 @@ fn a_marker_whose_index_entry_failed_keeps_its_offset_and_holds_readers_back() {
     let closed = log.close().unwrap();
     assert!(!closed.clean);
     drop(log);
-    // Recovery makes the entry from the marker, and readers go on.
+    // Recovery rebuilds the entry from the marker, which unblocks readers.
     let log = disk.options().after_close(&closed).open(disk.dir()).unwrap();
     assert_eq!(disk.file("00000000000000000000.txnindex").len(), 34);
     log.update_high_watermark(Offset::new(3)).unwrap();
@@ -146,15 +146,14 @@ fn a_marker_whose_index_entry_failed_keeps_its_offset_and_holds_readers_back() {
     assert_eq!(fetched.aborted.unwrap().len(), 1);
 }
 
-/// Fails the entry of an aborted transaction at offsets 0 and 1, whose marker is in the log.
+/// Appends an abort marker and fails the write of its transaction index entry.
 fn append_marker_without_entry(disk: &Disk, log: &Log, base: i64) {
     disk.faults.fail_once(ErrorKind::StorageFull, |call| is_about(call, "txnindex"));
     append_marker(log, &marker(7, TxnOutcome::Abort)).unwrap_err();
     assert!(!disk.dir().join(format!("{base:020}.txnindex")).exists());
 }
 
-/// FR-085: a roll, a flush and what is kept of them leave the segment of the marker to recovery. No
-/// start looked below the recovery point that a flush had moved past it.
+/// The recovery point must stay below the marker, or recovery would not rebuild the entry.
 #[test]
 fn an_index_entry_that_failed_is_made_by_the_next_start_also_after_a_roll_and_a_flush() {
     for begins_below in [false, true] {
@@ -190,7 +189,7 @@ fn an_index_entry_that_failed_is_made_by_the_next_start_also_after_a_roll_and_a_
     }
 }
 
-/// FR-085: the recovery point that stays below the marker is not what flushes are counted from.
+/// The flush policy must not count from the recovery point while it is pinned below the marker.
 #[test]
 fn an_index_entry_that_failed_makes_neither_each_append_nor_each_tick_sync() {
     let disk = Disk::with(|config| config.flush_messages(4).flush_ms(1000));
@@ -218,7 +217,7 @@ fn an_index_entry_that_failed_makes_neither_each_append_nor_each_tick_sync() {
     assert_ne!(syncs(&tick), 0, "three records wait");
     assert_eq!(syncs(&tick), 0, "nothing has come since");
     assert_eq!(log.recovery_point(), Offset::new(0));
-    // What held it back goes: no new sync is needed to say so.
+    // Deleting the transaction unpins the recovery point without another sync.
     log.update_high_watermark(Offset::new(9)).unwrap();
     log.increment_log_start_offset(Offset::new(2)).unwrap();
     assert_eq!(syncs(&|| log.flush(false).unwrap()), 0);
@@ -242,8 +241,8 @@ fn a_segment_whose_snapshot_cannot_be_written_is_made_durable_all_the_same() {
     assert!(disk.names().iter().any(|name| name.ends_with("2.snapshot")), "{:?}", disk.names());
 }
 
-/// A reader looks up where the watermark of before lies, while the log is truncated and a
-/// transaction comes that ends above the watermark of now.
+/// While a reader resolves the old high watermark's position, the log is truncated and a new
+/// transaction ends above the new high watermark.
 #[test]
 fn a_slow_reader_does_not_take_a_marker_for_replicated_that_came_after_a_truncation() {
     let disk = Disk::new();
@@ -271,7 +270,7 @@ fn a_slow_reader_does_not_take_a_marker_for_replicated_that_came_after_a_truncat
     assert_eq!(log.last_stable_offset(), Offset::new(3));
 }
 
-/// FR-085: a truncation takes the producers from a snapshot, which knows the transaction as ended.
+/// Truncation reloads producer state from a snapshot in which the transaction has ended.
 #[test]
 fn an_index_entry_that_failed_holds_readers_back_also_after_a_truncation_behind_the_marker() {
     let disk = Disk::new();
@@ -288,7 +287,7 @@ fn an_index_entry_that_failed_holds_readers_back_also_after_a_truncation_behind_
     append(&log, &sequenced(8, 1, &[NOW.get()]));
     log.update_high_watermark(Offset::new(4)).unwrap();
     assert_eq!(log.last_stable_offset(), Offset::new(0));
-    // Without its marker the transaction is open, until another one ends it.
+    // Truncating the marker reopens the transaction.
     assert!(log.truncate_to(Offset::new(1)).unwrap());
     append_marker(&log, &marker(7, TxnOutcome::Abort)).unwrap();
     log.update_high_watermark(Offset::new(2)).unwrap();
@@ -298,7 +297,7 @@ fn an_index_entry_that_failed_holds_readers_back_also_after_a_truncation_behind_
     assert_eq!(log.recovery_point(), Offset::new(2), "nothing is left to mend");
 }
 
-/// Without any snapshot, a log that was stopped cleanly counts as one without producers.
+/// A cleanly closed log without a snapshot is assumed to have no producers.
 #[test]
 fn the_name_of_the_last_snapshot_is_durable_when_the_close_returns() {
     let disk = Disk::new();
@@ -314,7 +313,7 @@ fn the_name_of_the_last_snapshot_is_durable_when_the_close_returns() {
     assert!(snapshot.is_some() && at("sync-dir") > snapshot, "{calls:?}");
 }
 
-/// Found by `cargo xtask crash`: what a producer has written may lie in no segment any more.
+/// The snapshot may be the only record of a producer whose segments were deleted.
 #[test]
 fn the_snapshot_of_a_roll_is_durable_before_the_recovery_point_passes_it() {
     for is_flushed_before in [false, true] {
@@ -333,8 +332,8 @@ fn the_snapshot_of_a_roll_is_durable_before_the_recovery_point_passes_it() {
     }
 }
 
-/// Found by `cargo xtask crash`: recovery found these files as it would have made them, and left
-/// them; nobody had synced them. A power failure later, an aborted transaction was visible.
+/// Recovery keeps files that are already correct, but they may never have been synced. Losing them
+/// to a later power failure would expose an aborted transaction.
 #[test]
 fn what_a_killed_process_has_written_is_synced_by_the_first_flush_of_the_next() {
     let disk = Disk::new();
@@ -354,7 +353,7 @@ fn what_a_killed_process_has_written_is_synced_by_the_first_flush_of_the_next() 
     assert!(calls.contains(&"sync-dir".to_owned()), "{calls:?}");
 }
 
-/// FR-029: a refusal changes neither file nor state.
+/// A rejected append must not advance the producer's sequence.
 #[test]
 fn a_refused_append_leaves_file_and_state_as_they_were() {
     let disk = Disk::new();
@@ -375,7 +374,7 @@ fn a_refused_append_leaves_file_and_state_as_they_were() {
     append(&log, &sequenced(9, 1, &[NOW.get()]));
 }
 
-/// FR-029: accepted, as Kafka does.
+/// Kafka accepts this too.
 #[test]
 fn an_unknown_producer_may_begin_at_any_sequence() {
     let disk = Disk::new();
@@ -384,8 +383,8 @@ fn an_unknown_producer_may_begin_at_any_sequence() {
     append(&log, &sequenced(9, 6, &[NOW.get()]));
 }
 
-/// Where the log ends at the base of a segment that recovery removes, the snapshot there goes too:
-/// `UnifiedLog.deleteProducerSnapshots` in Kafka, for one that recovery has just taken as well.
+/// When recovery removes a segment, it also deletes the snapshot at its base offset, even one that
+/// it has just taken. This matches `UnifiedLog.deleteProducerSnapshots` in Kafka.
 #[test]
 fn after_a_cut_at_the_end_of_a_segment_the_last_five_batches_are_known() {
     let disk = Disk::new();

@@ -1,4 +1,4 @@
-//! Random operations against a list of batches.
+//! Checks random log operations against an in-memory model.
 
 use alluvium_log_manager::{Isolation, Log};
 use alluvium_record_format::{Entries, Entry, Offset, Position};
@@ -31,7 +31,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// What the log must hold: base and last offset of each batch, first visible offset, end.
+/// The expected batch ranges, log start offset and log end offset.
 #[derive(Debug, Default)]
 struct Model {
     batches: Vec<(i64, i64)>,
@@ -40,7 +40,7 @@ struct Model {
 }
 
 impl Model {
-    /// The batches that a reader of everything sees.
+    /// Returns the batches at or after the log start offset.
     fn visible(&self) -> Vec<(i64, i64)> {
         self.batches.iter().copied().filter(|(_, last)| *last >= self.start).collect()
     }
@@ -56,8 +56,8 @@ impl Model {
 }
 
 impl Model {
-    /// The gap that a truncation inside a batch leaves at the end is not on the disk: the log may
-    /// end right behind its last batch again.
+    /// Truncating inside a batch leaves a trailing gap that is not stored on disk. After reopening,
+    /// the log may end directly after its last batch.
     fn reopened_at(&mut self, end: i64) {
         let least = self.batches.last().map_or(0, |(_, last)| last + 1);
         assert!((least..=self.end).contains(&end), "{end} is not within {least} to {}", self.end);
@@ -100,7 +100,7 @@ fn perform(disk: &Disk, log: Log, model: &mut Model, operation: &Operation) -> L
         Operation::Roll => drop(log.roll().unwrap()),
         Operation::Truncate { permille } => {
             let offset = part(permille);
-            // Below the watermark too, as after an unclean election.
+            // This may truncate below the high watermark, as after an unclean leader election.
             log.truncate_to(Offset::new(offset)).unwrap();
             model.truncate(offset);
         }

@@ -1,4 +1,4 @@
-//! Reads that land in gaps, inside batches, at bounds.
+//! Reads in offset gaps, inside batches and at the bounds of the log.
 
 use alluvium_log_manager::{Isolation, LogError};
 use alluvium_record_format::{Offset, TxnOutcome};
@@ -6,7 +6,7 @@ use alluvium_record_format::{Offset, TxnOutcome};
 use crate::batches::{NOW, at_offset, batch, l3, marker, transactional};
 use crate::disk::{Disk, append, append_marker, follow, read, read_as};
 
-/// FR-050, first input.
+/// Compaction leaves such gaps.
 #[test]
 fn a_read_in_a_gap_begins_with_the_next_batch() {
     let disk = Disk::new();
@@ -23,7 +23,7 @@ fn a_read_in_a_gap_begins_with_the_next_batch() {
     assert!(matches!(read(&log, 10), Err(LogError::OffsetOutOfRange { .. })));
 }
 
-/// FR-050, second input.
+/// The log start offset is inside a batch.
 #[test]
 fn a_read_below_the_log_start_is_out_of_range_and_one_at_it_begins_with_its_batch() {
     let disk = Disk::new();
@@ -37,7 +37,7 @@ fn a_read_below_the_log_start_is_out_of_range_and_one_at_it_begins_with_its_batc
     assert_eq!(fetched.position.place.unwrap().position.get(), 118);
 }
 
-/// FR-050, third input.
+/// An empty segment in the middle is not the end of the log.
 #[test]
 fn a_read_goes_on_past_an_empty_segment() {
     let disk = Disk::new();
@@ -84,7 +84,7 @@ fn a_committed_reader_waits_for_the_end_of_transactions_and_hears_of_aborted_one
     assert_eq!((aborted[0].producer_id.get(), aborted[0].first_offset.get()), (7, 0));
 }
 
-/// A slice outlives its segment: FR-104, the part of the log.
+/// A fetch response may still be in flight when retention deletes its segment.
 #[test]
 fn a_reader_keeps_the_bytes_of_a_segment_that_is_deleted() {
     let disk = Disk::with(|config| config.file_delete_delay_ms(0));
@@ -113,8 +113,8 @@ fn a_limit_cuts_inside_a_batch_unless_one_message_is_wanted() {
     assert_eq!((whole.len(), whole.first_entry_incomplete), (118, false));
 }
 
-/// The log begins at 0, where no batch is: `UnifiedLog.fetchHighWatermarkMetadata` in Kafka finds
-/// the next one.
+/// There is no batch at offset 0. Kafka's `UnifiedLog.fetchHighWatermarkMetadata` also resolves the
+/// watermark to the next batch.
 #[test]
 fn the_high_watermark_of_a_new_log_moves_to_a_first_batch_behind_a_gap() {
     let disk = Disk::new();
@@ -136,8 +136,8 @@ fn a_high_watermark_is_raised_from_the_batch_that_it_lies_in() {
     assert_eq!(log.increment_high_watermark(Offset::new(3)).unwrap(), None);
 }
 
-/// Where the open transaction's records are gone, its place is that of the first batch that is
-/// left: none is there yet when the log start reaches the log end.
+/// If an open transaction's records are deleted, its position becomes that of the first remaining
+/// batch. There is no such batch while the log start offset equals the log end offset.
 #[test]
 fn a_gap_at_the_log_start_holds_no_committed_reader_back() {
     let disk = Disk::new();

@@ -1,4 +1,4 @@
-//! What no caller may ask for: refused before anything changes.
+//! Invalid arguments are rejected before anything changes.
 
 use std::fs;
 
@@ -20,7 +20,7 @@ const MAGIC_1: &[u8] = include_bytes!("../golden/4.4.0/magic1/000000000000000000
 
 const EXTREMES: [i64; 6] = [i64::MIN, i64::MIN + 1, -2, -1, i64::MAX - 1, i64::MAX];
 
-/// Was an endless loop that held the locks of the log.
+/// A negative offset must not cause an endless loop while the log is locked.
 #[test]
 fn a_truncation_below_0_is_refused_and_the_log_goes_on() {
     let disk = Disk::new();
@@ -67,7 +67,7 @@ fn a_closed_log_says_so_whatever_the_offset() {
     }
 }
 
-/// The cleaner stayed paused for the partition.
+/// A rejected truncation must not leave the cleaner paused.
 #[test]
 fn a_truncation_below_0_through_the_manager_is_refused_and_the_next_one_is_made() {
     let cluster = Cluster::new(1);
@@ -83,7 +83,7 @@ fn a_truncation_below_0_through_the_manager_is_refused_and_the_next_one_is_made(
     assert!(manager.truncate_to(&t(0), Offset::new(0)).unwrap());
 }
 
-/// An illegal argument in Kafka, not a reader's offset: -1, not 1.
+/// Kafka treats this as an illegal argument, not as `OFFSET_OUT_OF_RANGE`.
 #[test]
 fn a_high_watermark_above_the_log_end_is_a_fault_of_the_caller() {
     let disk = Disk::new();
@@ -142,7 +142,7 @@ fn a_log_can_be_started_at_the_largest_of_all_offsets() {
     assert_eq!(read(&log, 3).unwrap(), [(3, 5)]);
 }
 
-/// As a damaged checkpoint may name them.
+/// A corrupt checkpoint can contain such offsets.
 #[test]
 fn a_log_opens_with_offsets_at_the_edge_of_all_numbers_and_loses_no_record_below_its_start() {
     for number in EXTREMES {
@@ -169,7 +169,7 @@ fn a_log_opens_with_offsets_at_the_edge_of_all_numbers_and_loses_no_record_below
     }
 }
 
-/// Bytes of an append with another number for the epoch of the leader: no checksum covers it.
+/// Overwrites a batch's leader epoch, which the CRC does not cover.
 fn of_epoch(mut batch: Vec<u8>, epoch: i32) -> Vec<u8> {
     batch[12..16].copy_from_slice(&epoch.to_be_bytes());
     batch
@@ -182,8 +182,7 @@ fn reason(refused: Result<Appended, AppendError>) -> InvalidBatch {
     }
 }
 
-/// The epochs were forgotten, on the disk too, and a segment could be begun, before the bytes were
-/// refused.
+/// The rejection must come before any change to the leader epochs or any roll.
 #[test]
 fn messages_of_old_formats_from_a_leader_are_refused_and_nothing_has_changed() {
     let first = |log: &[u8]| {
@@ -213,7 +212,7 @@ fn messages_of_old_formats_from_a_leader_are_refused_and_nothing_has_changed() {
         );
         let found = reason(refused);
         assert!(matches!(found, InvalidBatch::OldFormat { magic: it, .. } if it == magic));
-        // Its epoch is none: not that of the leader.
+        // A legacy entry has no epoch, so it cannot match the leader's.
         let refused = log.append_as_raft_leader(&bytes, LeaderEpoch::new(3)).unwrap_err();
         assert_eq!(refused.code(), ErrorCode::InvalidRecord);
         disk.tasks.run_due();
@@ -224,7 +223,7 @@ fn messages_of_old_formats_from_a_leader_are_refused_and_nothing_has_changed() {
     }
 }
 
-/// Refused by the segment, after epochs had been noted and a segment begun.
+/// The log must reject the batch before it records the epoch or rolls.
 #[test]
 fn a_batch_that_ends_before_it_begins_is_refused_and_nothing_has_changed() {
     let disk = Disk::with(|config| config.internal_segment_bytes(Some(400)));
@@ -236,7 +235,7 @@ fn a_batch_that_ends_before_it_begins_is_refused_and_nothing_has_changed() {
     assert_eq!((log.latest_epoch(), bases(&log)), (Some(LeaderEpoch::new(1)), vec![0]));
 }
 
-/// A follower takes what its leader took.
+/// A follower must accept whatever its leader accepted.
 #[test]
 fn the_limit_on_batches_holds_for_a_raft_leader_and_not_for_a_follower() {
     let sent = l3()[0].clone();
@@ -285,8 +284,7 @@ fn a_number_below_0_is_no_epoch_of_a_leader_and_nothing_has_changed() {
     assert_eq!(log.log_end_offset(), Offset::new(9));
 }
 
-/// Where none is named the one before goes on; any other number below 0 is not what a leader
-/// wrote.
+/// An epoch of -1 leaves the current epoch unchanged. No leader writes a lower value.
 #[test]
 fn a_follower_takes_batches_without_an_epoch_and_none_of_an_epoch_below_that() {
     let disk = Disk::new();
@@ -307,7 +305,7 @@ fn a_follower_takes_batches_without_an_epoch_and_none_of_an_epoch_below_that() {
     assert_eq!(log.epoch_for_offset(Offset::new(9)), Some(LeaderEpoch::new(1)));
 }
 
-/// The disk did as it was told: not the 56 of a failed one.
+/// These are not I/O errors, so they must not map to `KAFKA_STORAGE_ERROR`.
 #[test]
 fn damage_and_offsets_that_do_not_fit_are_no_failures_of_the_disk() {
     let disk = Disk::new();
@@ -323,7 +321,7 @@ fn damage_and_offsets_that_do_not_fit_are_no_failures_of_the_disk() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[118 + 8..118 + 12].fill(0);
     fs::write(&path, bytes).unwrap();
-    // As after a controlled shutdown: what is synced is not read again.
+    // Reopening after a clean close does not scan flushed segments.
     let log = disk.reopen(log);
     let error = read(&log, 7).unwrap_err();
     assert!(
@@ -353,7 +351,7 @@ fn every_error_of_a_producer_has_one_number() {
         (try_append(&log, &patched(of_epoch_1, 53, &5_i32.to_be_bytes())), 45),
         (try_append(&log, &sequenced(3, 1, &[NOW.get()])), 48),
         (append_marker(&log, &marked(6)), 52),
-        // A marker that a Raft leader brings has no version of the protocol of transactions.
+        // A marker appended by a Raft leader has no transaction version.
         (log.append_as_raft_leader(&of_epoch(at_offset(marked(8), 3), 0), LeaderEpoch::new(0)), -1),
     ];
     for (refused, number) in refused {

@@ -1,5 +1,4 @@
-//! A log that is made under the name of another one that is gone: what the checkpoints still say of
-//! that one does not count for it.
+//! A recreated partition must not inherit the checkpoint entries of its predecessor.
 
 use std::fs;
 
@@ -19,7 +18,7 @@ fn with_two_left(manager: &LogManager) -> Log {
     log
 }
 
-/// A stop that is clean leaves such a log on the disk.
+/// Creates that log and shuts down cleanly.
 fn stopped_with_two_left(cluster: &Cluster) {
     let (manager, _) = cluster.start();
     with_two_left(&manager);
@@ -34,7 +33,7 @@ fn append_all(log: &Log, count: usize) {
 
 const KINDS: [&str; 3] = ["recovery-point", "log-start", "replication"];
 
-/// What the checkpoints of a directory say of the partition.
+/// Returns the entries for `t-0` in a directory's checkpoints.
 fn said(cluster: &Cluster, dir: &str) -> Vec<String> {
     let lines = |kind| {
         let text = cluster.read(&format!("{dir}/{kind}-offset-checkpoint"));
@@ -45,7 +44,7 @@ fn said(cluster: &Cluster, dir: &str) -> Vec<String> {
 
 const OLD: [&str; 3] = ["t 0 10", "t 0 8", "t 0 10"];
 
-/// Makes the log again with three flushed records, and ends without a stop.
+/// Recreates the log with three flushed records and simulates a crash.
 fn make_again_and_crash(cluster: &Cluster, (manager, _): (LogManager, StartReport), dir: &str) {
     assert_eq!(said(cluster, dir), OLD);
     let new = NewLog::new().is_new().dir(cluster.path(dir));
@@ -83,7 +82,7 @@ fn it_keeps_its_records_where_the_start_has_set_the_old_one_aside() {
     holds_three(&cluster);
 }
 
-/// The process ends between the rename of the directory and the checkpoints.
+/// The process crashes between renaming the directory and writing the checkpoints.
 #[test]
 fn it_keeps_its_records_where_the_deletion_of_the_old_one_was_killed_half_way() {
     let cluster = Cluster::new(1);
@@ -102,7 +101,7 @@ fn it_keeps_its_records_where_the_deletion_of_the_old_one_was_killed_half_way() 
     holds_three(&cluster);
 }
 
-/// Of the directory that somebody has put there nothing is known either.
+/// Stale entries must not apply to an externally created directory either.
 #[test]
 fn it_keeps_its_records_where_a_directory_came_back_while_the_broker_ran() {
     let cluster = Cluster::new(1);

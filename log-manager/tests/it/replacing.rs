@@ -1,4 +1,4 @@
-//! Segments that others take the place of, under a log in use.
+//! Segment replacement in an open log.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,7 +43,7 @@ fn cleaned(log: &Log, base: i64, offsets: &[i64]) -> Arc<Segment> {
     segment
 }
 
-/// Segments 0 and 3 by one that holds offsets 2 and 4.
+/// Builds a replacement of segments 0 and 3 by one segment with offsets 2 and 4.
 pub(crate) fn first_two(log: &Log) -> Replacement {
     let old = log.cleaning_view().unwrap().segments[..2].to_vec();
     Replacement::new(log.dir(), vec![cleaned(log, 0, &[2, 4])], old).unwrap()
@@ -124,8 +124,7 @@ fn neither_the_active_segment_nor_offsets_outside_the_old_ones_are_replaced() {
     assert_eq!(all(&log), [(0, 2), (3, 5), (6, 8)]);
 }
 
-/// Whatever call fails, the directory goes offline, and the next start has the old records or
-/// the new ones, whole.
+/// Any failure takes the directory offline. Recovery then finds all old or all new records.
 #[test]
 fn a_replacement_that_fails_at_any_call_leaves_the_old_or_the_new_segments() {
     for failing in 0.. {
@@ -159,7 +158,7 @@ fn a_replacement_that_fails_at_any_call_leaves_the_old_or_the_new_segments() {
     }
 }
 
-/// Readers and the writer beside fifty replacements; every read holds whole batches in order.
+/// Reads run concurrently with fifty replacements and must return complete batches in order.
 #[test]
 fn readers_never_miss_a_record_that_stays() {
     let disk = Disk::with(|config| config.file_delete_delay_ms(0));
@@ -194,14 +193,14 @@ fn readers_never_miss_a_record_that_stays() {
     assert_eq!(log.log_end_offset(), Offset::new(59));
 }
 
-/// Found by `cargo xtask crash`: a record went because of a newer one of its key, or because of the
-/// last word of its producer, which a power failure took away again.
+/// Compaction removes records based on newer records and on producer state. Both must survive a
+/// power failure.
 #[test]
 fn what_a_cleaning_relies_on_is_durable_before_the_old_segments_go() {
     let disk = Disk::new();
     let log = three_sealed(&disk);
     append(&log, &sequenced(1, 0, &[NOW.get()]));
-    // What flushes behind a roll has not run.
+    // The background flush for this roll does not run.
     let active = log.roll().unwrap();
     let end = log.log_end_offset();
     let replacement = first_two(&log);
@@ -217,7 +216,7 @@ fn what_a_cleaning_relies_on_is_durable_before_the_old_segments_go() {
     }
 }
 
-/// A flush that finds no record to sync has synced the bytes of the snapshot, not its name.
+/// A flush with no new records syncs the snapshot file but not its directory entry.
 #[test]
 fn the_name_of_a_snapshot_is_durable_before_a_cleaning_relies_on_it() {
     let disk = Disk::new();

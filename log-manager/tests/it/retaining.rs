@@ -1,4 +1,4 @@
-//! Which old segments go.
+//! Retention by size, time and log start offset.
 
 use std::fs::{File, FileTimes};
 use std::time::{Duration, UNIX_EPOCH};
@@ -26,12 +26,12 @@ fn sized(disk: &Disk, sizes: &[u64]) -> Log {
     log
 }
 
-/// How many segments the plan drops.
+/// Returns the number of segments that the retention plan would delete.
 fn planned(log: &Log) -> usize {
     log.retention_plan().unwrap().dropped().count()
 }
 
-/// A batch of exactly so many bytes.
+/// Builds a batch of exactly `size` bytes.
 fn batch_of(size: usize) -> Vec<u8> {
     let mut key = vec![7; size - 100];
     loop {
@@ -44,7 +44,7 @@ fn batch_of(size: usize) -> Vec<u8> {
     }
 }
 
-/// FR-053.
+/// `retention.bytes` is a lower bound on the retained size, not an upper bound.
 #[test]
 fn size_retention_keeps_at_least_the_limit() {
     let cases: [(Option<u64>, &[i64]); 5] = [
@@ -66,8 +66,7 @@ fn size_retention_keeps_at_least_the_limit() {
     }
 }
 
-/// FR-053, the second log: three segments as large as they can be, with holes on the disk. Their
-/// sum does not fit into 32 bits.
+/// Three sparse segments of maximum size, whose total overflows 32 bits.
 #[test]
 fn size_retention_counts_beyond_32_bits() {
     const LARGEST: u64 = 0x7fff_ffff;
@@ -112,7 +111,7 @@ fn nothing_goes_that_is_not_below_the_high_watermark() {
     }
 }
 
-/// FR-054, first log.
+/// Retention deletes only a prefix of the log.
 #[test]
 fn a_record_from_the_future_keeps_its_segment_and_all_later_ones() {
     const FAR: i64 = 75 * 365 * 86_400_000;
@@ -142,7 +141,7 @@ fn a_segment_goes_once_it_is_older_than_the_limit_and_not_before() {
     assert_eq!(bases(&log), [1]);
 }
 
-/// FR-054, second log; FR-022: -1 is no time at all, not 1970.
+/// A timestamp of -1 means that there is none. It must not be read as 1970.
 #[test]
 fn records_without_times_go_by_the_time_of_the_last_write() {
     const HOUR: u64 = 3_600_000;
@@ -275,7 +274,7 @@ fn records_are_deleted_up_to_the_high_watermark_and_not_on_compacted_topics() {
     assert_eq!(log.delete_records(None).unwrap_err().code(), ErrorCode::PolicyViolation);
 }
 
-/// FR-056, first input: the flush after a roll finds its directory renamed.
+/// The flush scheduled by a roll runs after the directory was renamed.
 #[test]
 fn a_flush_in_the_background_beside_a_rename_is_no_disk_fault() {
     let disk = Disk::new();
@@ -288,8 +287,7 @@ fn a_flush_in_the_background_beside_a_rename_is_no_disk_fault() {
     assert_eq!(log.log_end_offset(), Offset::new(6));
 }
 
-/// Found by `cargo xtask crash`: a power failure kept the loss of the second segment and forgot
-/// that of the first, so that the log came back with a hole.
+/// If only the later deletion survived a power failure, the log would have a hole.
 #[test]
 fn retention_drops_no_segment_before_the_loss_of_the_one_below_is_durable() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
@@ -305,8 +303,8 @@ fn retention_drops_no_segment_before_the_loss_of_the_one_below_is_durable() {
     }
 }
 
-/// No checkpoint holds a log start at which the list begins: records that were deleted up to the
-/// end of a segment could be read again after a power cut.
+/// The checkpoint omits a log start offset that equals the first base offset. If the deletion were
+/// not durable, a power failure could make deleted records readable again.
 #[test]
 fn the_last_loss_is_durable_when_retention_returns() {
     let disk = Disk::new();
@@ -320,11 +318,11 @@ fn the_last_loss_is_durable_when_retention_returns() {
     }
 }
 
-/// Found by `cargo xtask crash`: with its segments gone and the later snapshots torn, a start took
-/// an older one, in which a transaction was open that had ended in between.
+/// With the segments deleted and the newer snapshots torn, recovery would load an older snapshot in
+/// which a completed transaction is still open.
 #[test]
 fn the_producers_of_what_retention_drops_are_durable_before_it_goes() {
-    // A flush before the roll leaves the one behind it no record, only the snapshot's bytes.
+    // After an earlier flush, the roll's flush has only the snapshot file to sync.
     for is_flushed in [false, true] {
         let disk = Disk::with(|config| config.retention_bytes(Some(0)));
         let log = disk.open_clean();
@@ -347,7 +345,8 @@ fn the_producers_of_what_retention_drops_are_durable_before_it_goes() {
     }
 }
 
-/// The log would begin anew at offset 0: a rename may last where a new file beside it does not.
+/// A rename can be durable while a new file in the same directory is not. The log would then
+/// restart at offset 0.
 #[test]
 fn the_new_segment_of_a_log_that_goes_whole_is_durable_before_it_goes() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
@@ -356,7 +355,7 @@ fn the_new_segment_of_a_log_that_goes_whole_is_durable_before_it_goes() {
     log.flush(true).unwrap();
     log.close().unwrap();
     drop(log);
-    // Nothing is known of producers that a roll would write down.
+    // There is no producer state for the roll to snapshot.
     let log = disk.open_clean();
     log.update_high_watermark(log.log_end_offset()).unwrap();
     disk.faults.calls.lock().unwrap().clear();

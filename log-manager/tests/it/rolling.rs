@@ -1,11 +1,11 @@
-//! When a log goes on in a new segment.
+//! Segment rolling.
 
 use alluvium_record_format::Offset;
 
 use crate::batches::{HEX_A, NOW, at_offset, batch, hex, l3};
 use crate::disk::{Disk, append, bases, follow, read};
 
-/// FR-051, first input: the first batch's time against the incoming one's.
+/// Time-based rolling compares the incoming timestamp with that of the segment's first batch.
 #[test]
 fn old_and_mixed_times_do_not_roll_once_for_each() {
     let disk = Disk::with(|config| {
@@ -18,7 +18,7 @@ fn old_and_mixed_times_do_not_roll_once_for_each() {
     assert_eq!(bases(&log), [0, 4]);
 }
 
-/// FR-051, third input.
+/// Without timestamps, `segment.ms` is measured on the wall clock.
 #[test]
 fn records_without_times_roll_by_the_age_of_the_segment() {
     let disk = Disk::with(|config| config.segment_ms(1000));
@@ -53,7 +53,7 @@ fn a_segment_that_is_active_again_after_a_truncation_keeps_its_age_while_it_is_n
     }
 }
 
-/// FR-051, fourth input.
+/// A follower's offset gap overflows the segment's relative offsets.
 #[test]
 fn an_offset_that_does_not_fit_begins_a_segment_of_its_own() {
     let disk = Disk::new();
@@ -65,7 +65,7 @@ fn an_offset_that_does_not_fit_begins_a_segment_of_its_own() {
     assert!(disk.names().contains(&"00000000002147483700.log".to_owned()));
 }
 
-/// FR-030: the last relative offset of 31 bits fits, the next one rolls.
+/// The largest relative offset is `i32::MAX`.
 #[test]
 fn the_largest_relative_offset_fits_and_one_more_rolls() {
     for (base, expected) in [(2_147_483_647, vec![0]), (2_147_483_648, vec![0, 2_147_483_648])] {
@@ -79,7 +79,7 @@ fn the_largest_relative_offset_fits_and_one_more_rolls() {
     }
 }
 
-/// FR-039, second input.
+/// A zero-length index must not be treated as full.
 #[test]
 fn empty_index_files_of_an_empty_log_do_not_roll_it() {
     let disk = Disk::new();
@@ -95,7 +95,7 @@ fn empty_index_files_of_an_empty_log_do_not_roll_it() {
     assert_eq!((log.log_end_offset(), bases(&log)), (Offset::new(1), vec![0]));
 }
 
-/// FR-039, third input.
+/// A crash during a roll can leave a segment without indexes.
 #[test]
 fn an_empty_last_segment_without_indexes_opens_with_the_end_of_the_one_before() {
     let disk = Disk::new();
@@ -137,8 +137,7 @@ fn an_empty_active_segment_is_rolled_into_itself() {
     assert_eq!(bases(&log), [0, 1]);
 }
 
-/// FR-075: what old cleaners wrote, after an unclean stop and after a clean one, which Kafka leaves
-/// whole.
+/// Old Kafka cleaners wrote such segments. Kafka does not split them after a clean shutdown.
 #[test]
 fn a_segment_that_spans_too_many_offsets_is_split_when_it_is_opened() {
     const FAR: i64 = 2_147_483_648;
@@ -155,7 +154,7 @@ fn a_segment_that_spans_too_many_offsets_is_split_when_it_is_opened() {
     }
 }
 
-/// FR-075, third input.
+/// No batch remains under the original base offset.
 #[test]
 fn a_segment_whose_only_batch_does_not_fit_moves_the_log_start() {
     const FAR: i64 = 2_147_483_648;
@@ -165,7 +164,7 @@ fn a_segment_whose_only_batch_does_not_fit_moves_the_log_start() {
     assert_eq!((bases(&log), log.log_start_offset()), (vec![FAR], Offset::new(FAR)));
 }
 
-/// Something that is no file stands where the next segment is to be.
+/// A symbolic link occupies the next segment's path.
 #[test]
 fn a_roll_onto_the_name_of_a_device_or_pipe_makes_a_file() {
     for target in ["/dev/zero", "/dev/null", "/nowhere"] {

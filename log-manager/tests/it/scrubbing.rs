@@ -1,4 +1,4 @@
-//! Damage that a disk brings about while nobody looks.
+//! Detection of silent corruption by the scrubber.
 
 use std::fs;
 use std::num::NonZeroU64;
@@ -14,7 +14,7 @@ use crate::disk::append;
 /// Batches of each sealed segment.
 const BATCHES: i64 = 20;
 
-/// Where a batch has its checksum.
+/// Position of the CRC in a batch header.
 const CRC_AT: usize = 17;
 
 /// Two partitions with two sealed segments and an active one each, an index entry for each batch.
@@ -37,7 +37,7 @@ fn two_logs(cluster: &Cluster) -> LogManager {
     manager
 }
 
-/// A scrubber, and what it has found.
+/// Returns a scrubber and the list that collects its findings.
 fn scrubber(manager: &LogManager, rate: u64) -> (Scrubber, Arc<Mutex<Vec<String>>>) {
     let found = Arc::new(Mutex::new(Vec::new()));
     let told = Arc::clone(&found);
@@ -63,7 +63,7 @@ fn sealed_bytes(manager: &LogManager) -> u64 {
     of(0) + of(1)
 }
 
-/// Changes a byte of a file behind the back of the log.
+/// Corrupts one byte of a file on disk.
 fn flip(cluster: &Cluster, file: &str, at: usize) {
     let path = cluster.path("d1").join(file);
     let mut bytes = fs::read(&path).unwrap();
@@ -87,12 +87,12 @@ fn every_kind_of_damage_is_found_with_its_file_and_place() {
     let cluster = Cluster::new(1);
     drop(two_logs(&cluster));
     let size = fs::read(cluster.path("d1/t-0/00000000000000000000.log")).unwrap().len() / 20;
-    // A value; the position of the third entry; the time of the fourth; a length.
+    // Corrupt a record value, an offset index entry, a time index entry and a batch length.
     flip(&cluster, "t-0/00000000000000000000.log", 5 * size + size - 2);
     flip(&cluster, "t-0/00000000000000000020.index", 2 * 8 + 7);
     flip(&cluster, "t-1/00000000000000000000.timeindex", 3 * 12 + 7);
     flip(&cluster, "t-1/00000000000000000020.log", 7 * size + 10);
-    // What counts as synced is not read by a start.
+    // Raise the recovery points so that startup does not scan the corrupt segments.
     fs::write(cluster.path("d1/recovery-point-offset-checkpoint"), "0\n2\nt 0 60\nt 1 60\n")
         .unwrap();
     let (manager, _) = cluster.start();

@@ -1,11 +1,11 @@
-//! Settings are taken and refused as by Kafka.
+//! Configuration values are accepted and rejected as in Kafka.
 
 use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig};
 
-/// Lines of kind, key, default, texts that are taken, texts that are refused.
+/// Columns: kind, key, default, accepted values and rejected values.
 const KAFKAS: &str = include_str!("../golden/4.4.0/settings.tsv");
 
-/// What Kafka takes, to fail or to stand still by it later.
+/// Values that Kafka accepts at first, but that make it fail or stall later.
 const REFUSED_HERE: &[(&str, &[&str])] = &[
     ("internal.segment.bytes", &["0", "-1", "-2", "-131072", "-131073", "-2147483648"]),
     ("min.cleanable.dirty.ratio", &["NaN", "0x1p-1"]),
@@ -39,7 +39,7 @@ fn rows() -> Vec<Row> {
     KAFKAS.lines().map(row).collect()
 }
 
-/// All settings of a broker and its logs once `key` says `text`.
+/// Parses a configuration with `key` set to `text`.
 fn read(kind: &str, key: &str, text: &str) -> Result<BrokerConfig, ConfigError> {
     if kind == "topic" {
         let log = LogConfig::from_properties([(key, text)])?;
@@ -90,11 +90,11 @@ fn topic_keys_of_other_parts_of_a_broker_are_accepted() {
         let expected = LogConfig::builder().remote_storage(*key == "remote.storage.enable");
         assert_eq!(read, Ok(expected.build().unwrap()), "{key}");
     }
-    // What `LogConfig.configDef` of Kafka 4.4.0 counts.
+    // The number of keys in Kafka 4.4.0's `LogConfig.configDef`.
     assert_eq!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len(), 38);
 }
 
-/// Kafka runs a task once whose period is none.
+/// Kafka runs a task once if its period is not positive.
 #[test]
 fn a_period_below_zero_is_one_run() {
     let read = |pairs: &[(&str, &str)]| {
@@ -102,7 +102,7 @@ fn a_period_below_zero_is_one_run() {
     };
     let watermarks = read(&[("replica.high.watermark.checkpoint.interval.ms", "-1")]).unwrap();
     assert_eq!(watermarks.high_watermark_interval_ms(), 0);
-    // Alone it is the flush time of logs too, which is refused; behind that it is taken.
+    // The scheduler interval is also the default flush interval, where -1 is invalid.
     let (look, time) = (("log.flush.scheduler.interval.ms", "-1"), ("log.flush.interval.ms", "5"));
     let refused = read(&[look]).unwrap_err().to_string();
     assert!(refused.starts_with("`log.flush.scheduler.interval.ms` is -1, expected"), "{refused}");
@@ -120,7 +120,7 @@ fn every_thread_of_the_cleaner_needs_its_room_for_keys() {
     let expected = "`log.cleaner.dedupe.buffer.size` is 2097153, expected a whole number from \
                     2097154 to 9223372036854775807";
     assert_eq!(refused, expected);
-    // A cleaner that is off needs it too.
+    // The minimum applies even if the cleaner is disabled.
     let off = BrokerConfig::builder().cleaner_enable(false).cleaner_dedupe_buffer_bytes(0);
     assert!(off.build().is_err());
 }

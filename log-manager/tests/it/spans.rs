@@ -1,4 +1,4 @@
-//! What a subscriber of `tracing` sees.
+//! Tracing spans and events.
 
 use std::cell::RefCell;
 use std::fmt::{Debug, Write};
@@ -14,9 +14,8 @@ use tracing::{Event, Metadata, Subscriber};
 use crate::batches::{NOW, batch, l3, sequenced};
 use crate::disk::{Disk, append, follow};
 
-/// Writes down, for the thread that asks, every span with its fields when it closes, and every
-/// event's fields. One for the process: while several come and go, `tracing` may take a place in
-/// the code for one that nobody listens to.
+/// Records spans and events on the threads that opt in. It is installed globally, because `tracing`
+/// may cache a callsite as disabled while scoped subscribers come and go.
 #[derive(Default)]
 struct Spans {
     next: AtomicU64,
@@ -32,7 +31,7 @@ thread_local! {
     static SEEN: RefCell<Option<Seen>> = const { RefCell::new(None) };
 }
 
-/// Notes something where this thread asks for it.
+/// Runs `work` if this thread is recording.
 fn note(work: impl FnOnce(&mut Seen)) {
     SEEN.with_borrow_mut(|seen| seen.as_mut().map(work));
 }
@@ -91,7 +90,7 @@ impl Subscriber for Spans {
     }
 }
 
-/// What `work` lets a subscriber see, a line for each span and event.
+/// Returns one line for each span and event that `work` emits.
 fn seen(work: impl FnOnce()) -> Vec<String> {
     static SUBSCRIBER: Once = Once::new();
     SUBSCRIBER.call_once(|| tracing::subscriber::set_global_default(Spans::default()).unwrap());
@@ -168,7 +167,7 @@ fn the_failure_of_a_directory_is_a_span_once() {
     assert!(has(&lines, &["taking log directory offline"]), "{lines:#?}");
 }
 
-/// FR-054: however many segments it keeps.
+/// One warning is logged regardless of how many segments are blocked.
 #[test]
 fn a_record_from_the_future_is_warned_of_once_in_a_pass() {
     const FAR: i64 = 75 * 365 * 86_400_000;
@@ -186,7 +185,7 @@ fn a_record_from_the_future_is_warned_of_once_in_a_pass() {
     assert_eq!(warnings.count(), 1, "{lines:#?}");
 }
 
-/// FR-082: the rule is kept as Kafka has it, so that it is told where it costs a producer.
+/// Expiry follows Kafka's rule, so operators need a message when it removes producers.
 #[test]
 fn a_start_that_forgets_producers_of_old_records_says_so_once() {
     let disk = Disk::new();

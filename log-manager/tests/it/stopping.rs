@@ -1,4 +1,4 @@
-//! What goes on beside a stop, and after it.
+//! Operations during and after shutdown.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
 use crate::disk::{append, is_about, try_append};
 
-/// A log of three records, all of them below the high watermark, of which the first is deleted.
+/// Creates a log with three replicated records and deletes the first.
 fn with_deleted_record(manager: &LogManager, partition: &TopicPartition) -> Log {
     let log = manager.get_or_create(partition, &NewLog::new().is_new()).unwrap();
     for _ in 0..3 {
@@ -26,7 +26,7 @@ fn with_deleted_record(manager: &LogManager, partition: &TopicPartition) -> Log 
     log
 }
 
-/// What the checkpoints of `d1` say, without their version and count.
+/// Returns the entries of the checkpoints in `d1`.
 fn checkpoints(cluster: &Cluster) -> [String; 3] {
     ["recovery-point", "log-start", "replication"].map(|kind| {
         let text = cluster.read(&format!("d1/{kind}-offset-checkpoint"));
@@ -52,7 +52,7 @@ fn checkpoints_that_are_asked_for_after_the_stop_are_not_written() {
     assert_eq!((log.log_start_offset(), log.high_watermark()), (Offset::new(1), Offset::new(3)));
 }
 
-/// Stops the thread that asks it for the time where a test has said so.
+/// A clock that can block its next caller until the test releases it.
 #[derive(Debug)]
 struct HeldClock {
     clock: Arc<ManualClock>,
@@ -100,7 +100,7 @@ fn a_tick_that_a_stop_overtakes_writes_and_removes_nothing() {
     assert_eq!(manager.log(&t(0)).unwrap().log_start_offset(), Offset::new(1));
 }
 
-/// The same where the disk fails: its logs go out of service while its checkpoints are written.
+/// Logs that go offline during a checkpoint write must keep their entries.
 #[test]
 fn a_disk_that_fails_while_its_checkpoints_are_written_keeps_what_they_said() {
     let cluster = Cluster::new(1);
@@ -131,7 +131,7 @@ fn a_disk_that_fails_while_its_checkpoints_are_written_keeps_what_they_said() {
         });
         let writes = scope.spawn(|| manager.write_checkpoints());
         is_here.recv().unwrap();
-        // The first of the three is being written.
+        // The first of the three checkpoints is being written.
         scope.spawn(|| {
             try_append(&log, &batch(&[(None, NOW.get())])).unwrap_err();
             others.lock().unwrap().extend(manager.log(&t(0)).err());
@@ -153,7 +153,7 @@ fn a_disk_that_fails_while_its_checkpoints_are_written_keeps_what_they_said() {
     assert_eq!((log.log_start_offset(), log.high_watermark()), (Offset::new(1), Offset::new(3)));
 }
 
-/// FR-056, second input: the stop comes while retention runs.
+/// Segment deletions that race with shutdown must not be reported as disk failures.
 #[test]
 fn a_stop_beside_retention_is_clean() {
     let cluster = Cluster::new(2);
@@ -179,7 +179,7 @@ fn a_stop_beside_retention_is_clean() {
         if let IoCall::Rename { to, .. } = call
             && to.extension().is_some_and(|extension| extension == "deleted")
         {
-            // Only the first is waited for.
+            // The test waits only for the first message.
             let _ = began.lock().unwrap().send(());
         }
     });

@@ -1,4 +1,4 @@
-//! Cutting the end of a log off.
+//! Log truncation.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::batches::{NOW, at_offset, batch, l3, marker, transactional};
 use crate::cluster::{Cluster, t};
 use crate::disk::{Disk, append, append_marker, bases, follow, is_about, read, read_as};
 
-/// FR-049.
+/// The target offset is inside a batch or in a gap.
 #[test]
 fn a_batch_goes_as_a_whole_and_the_log_ends_at_the_target() {
     let [first, second, third] = l3();
@@ -30,7 +30,7 @@ fn a_batch_goes_as_a_whole_and_the_log_ends_at_the_target() {
         assert_eq!(log.size_bytes(), 118);
         assert_eq!(disk.file("00000000000000000000.log"), first);
         assert_eq!(log.latest_epoch(), Some(LeaderEpoch::new(0)));
-        // The largest time that is left, and room in the indexes for what follows.
+        // The maximum timestamp is recomputed, and the indexes accept further entries.
         let found = log.offset_for(OffsetQuery::MaxTimestamp).unwrap().unwrap();
         assert_eq!(found.timestamp, Some(Timestamp::new(1002)));
         follow(&log, &at_offset(second.clone(), 4));
@@ -39,8 +39,8 @@ fn a_batch_goes_as_a_whole_and_the_log_ends_at_the_target() {
     }
 }
 
-/// A consumer that is told so begins anew somewhere else. Its bound lies behind the new end until
-/// the cut is durable and the writer moves it.
+/// That error would make a consumer reset its offset. The read bound is past the new log end until
+/// the truncation is durable.
 #[test]
 fn a_truncation_under_way_tells_no_reader_that_its_offset_is_out_of_range() {
     for isolation in [Isolation::HighWatermark, Isolation::TxnCommitted] {
@@ -51,7 +51,7 @@ fn a_truncation_under_way_tells_no_reader_that_its_offset_is_out_of_range() {
         }
         append(&log, &transactional(7, 0));
         append(&log, &batch(&[(None, NOW.get())]));
-        // After a restart nobody knows where the watermark lies.
+        // After a restart, the high watermark's file position is unknown.
         let log = disk.reopen(log);
         log.update_high_watermark(Offset::new(4)).unwrap();
         let reader = log.clone();
@@ -75,8 +75,8 @@ fn a_truncation_under_way_tells_no_reader_that_its_offset_is_out_of_range() {
     }
 }
 
-/// A roll asks for a flush up to its offset, which the log has not got any more, and gets again
-/// while the flush runs.
+/// A roll schedules a flush up to an offset that is then truncated, and appended again while the
+/// flush runs.
 #[test]
 fn a_flush_of_what_was_cut_off_counts_nothing_as_durable_that_comes_beside_it() {
     let disk = Disk::new();
@@ -103,7 +103,7 @@ fn a_flush_of_what_was_cut_off_counts_nothing_as_durable_that_comes_beside_it() 
     assert_eq!((log.recovery_point(), log.durable_offset()), (Offset::new(2), Offset::new(2)));
 }
 
-/// Stopped before any of its renames, as by a crash: a hole would hide what was never there.
+/// Simulates a crash before each rename. The remaining segments must be contiguous.
 #[test]
 fn a_truncation_that_stops_half_way_leaves_no_hole() {
     let segments = 6;
@@ -142,7 +142,7 @@ fn a_truncation_that_stops_half_way_leaves_no_hole() {
     }
 }
 
-/// A power cut keeps a loss only with all that was lost before it.
+/// In this order, a power failure always leaves a prefix of the log.
 #[test]
 fn segments_go_from_the_newest_on_and_each_loss_is_durable_before_the_next() {
     let disk = Disk::new();
@@ -166,7 +166,7 @@ fn fail() -> IoVerdict {
     IoVerdict::Fail(std::io::ErrorKind::Other.into())
 }
 
-/// FR-049.
+/// The leader epochs are removed too.
 #[test]
 fn truncation_to_0_leaves_an_empty_log() {
     let disk = Disk::new();
@@ -177,7 +177,7 @@ fn truncation_to_0_leaves_an_empty_log() {
     assert_eq!(log.latest_epoch(), None);
 }
 
-/// FR-049.
+/// The log end offset must not move forward.
 #[test]
 fn truncation_at_or_past_the_end_removes_nothing() {
     let disk = Disk::new();
@@ -189,7 +189,7 @@ fn truncation_at_or_past_the_end_removes_nothing() {
     }
 }
 
-/// FR-088.
+/// An epoch can start at the log end offset without having any records.
 #[test]
 fn truncation_at_or_past_the_end_still_trims_epochs() {
     let disk = Disk::new();
@@ -247,8 +247,7 @@ fn segments_behind_the_target_go_with_their_snapshots() {
     assert_eq!(left, [""; 0]);
 }
 
-/// Found by `cargo xtask crash`: a cut that a power failure undid brought the old records back,
-/// below and above those that were appended after it.
+/// Otherwise a power failure could mix truncated records with those appended afterwards.
 #[test]
 fn a_truncation_is_durable_before_anything_is_appended() {
     let disk = Disk::new();
@@ -271,8 +270,8 @@ fn a_truncation_is_durable_before_anything_is_appended() {
     assert!(calls().contains(&"sync-dir".to_owned()));
 }
 
-/// Found by `cargo xtask crash`: an epoch that was cut off came back from the file, and lay over
-/// what a follower had appended in an older one.
+/// Otherwise a truncated epoch could reappear and cover records that a follower appended in an
+/// earlier epoch.
 #[test]
 fn epochs_that_are_cut_off_are_gone_from_their_file_when_the_truncation_returns() {
     let disk = Disk::new();
@@ -296,8 +295,7 @@ fn epochs_that_are_cut_off_are_gone_from_their_file_when_the_truncation_returns(
     assert_eq!(epochs(), b"0\n0\n");
 }
 
-/// Found by `cargo xtask crash`: the entry came back, and the marker that took the place of its own
-/// said that the records are committed.
+/// Otherwise the abort entry could reappear after a commit marker replaced the abort marker.
 #[test]
 fn a_transaction_that_is_cut_off_is_gone_from_its_index_when_the_truncation_returns() {
     let disk = Disk::new();
@@ -311,7 +309,7 @@ fn a_transaction_that_is_cut_off_is_gone_from_its_index_when_the_truncation_retu
     assert!(calls.contains(&"sync 00000000000000000000.txnindex".to_owned()), "{calls:?}");
 }
 
-/// Notes what it is told, and how long the log file was then; or fails.
+/// A keeper that records each offset with the log file's length at that time, and optionally fails.
 #[derive(Debug)]
 struct Keeper {
     log: PathBuf,
@@ -335,9 +333,8 @@ impl OffsetKeeper for Keeper {
     }
 }
 
-/// Found by `cargo xtask crash`: a cut clears the rest of its block before the new length is
-/// durable; after a power failure in between, the damage lay below a recovery point from where a
-/// start looks.
+/// Truncation can zero part of a block before the new length is durable. After a power failure,
+/// recovery must start early enough to find those zeros.
 #[test]
 fn the_recovery_point_is_lowered_where_it_is_kept_before_anything_is_cut() {
     let disk = Disk::new();
@@ -372,7 +369,7 @@ fn nothing_is_cut_where_the_recovery_point_cannot_be_lowered() {
     assert_eq!(disk.file("00000000000000000000.log"), l3()[0]);
 }
 
-/// Recovery cuts of itself: what it ends below of was never durable, or damaged.
+/// Here recovery itself truncates the log below the stored recovery point.
 #[test]
 fn a_log_is_not_opened_where_the_recovery_point_cannot_be_lowered_to_what_is_left() {
     let disk = Disk::new();
@@ -394,7 +391,7 @@ fn a_log_is_not_opened_where_the_recovery_point_cannot_be_lowered_to_what_is_lef
     }
 }
 
-/// A checkpoint names all logs of its directory and costs two syncs.
+/// A checkpoint write covers all logs of the directory and costs two fsyncs.
 #[test]
 fn a_truncation_through_the_manager_writes_the_checkpoint_once() {
     let cluster = Cluster::new(1);
@@ -416,12 +413,12 @@ fn a_truncation_through_the_manager_writes_the_checkpoint_once() {
     manager.truncate_fully_and_start_at(&t(0), Offset::new(1), None).unwrap();
     assert_eq!(written(), 1);
     assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n1\nt 0 1\n");
-    // What is kept lies below already.
+    // The stored recovery point is already lower.
     manager.truncate_fully_and_start_at(&t(0), Offset::new(7), None).unwrap();
     assert_eq!(cluster.read("d1/recovery-point-offset-checkpoint"), "0\n1\nt 0 1\n");
 }
 
-/// The log itself is cut, not through the manager, as a follower may.
+/// A follower may truncate the log directly instead of through the manager.
 #[test]
 fn a_truncation_of_a_log_lowers_its_recovery_point_in_the_checkpoint_and_no_other() {
     let cluster = Cluster::new(1);
@@ -439,13 +436,13 @@ fn a_truncation_of_a_log_lowers_its_recovery_point_in_the_checkpoint_and_no_othe
     manager.log(&t(0)).unwrap().truncate_to(Offset::new(1)).unwrap();
     assert_eq!(checkpoint(), "0\n2\nt 0 1\nt 1 2\n");
     drop(manager);
-    // Also after a start that has read it.
+    // The same holds for entries loaded at startup.
     let (manager, _) = cluster.start();
     manager.log(&t(1)).unwrap().truncate_to(Offset::new(0)).unwrap();
     assert_eq!(checkpoint(), "0\n2\nt 0 1\nt 1 0\n");
 }
 
-/// Kafka forgets it where nobody has asked for it since the start, and finds no record by time.
+/// Kafka loses this timestamp unless it was accessed since startup, and time lookups then fail.
 #[test]
 fn a_cut_that_empties_the_time_index_keeps_the_largest_time() {
     let disk = Disk::new();

@@ -14,8 +14,8 @@ const LOGS: usize = 2;
 const READERS_OF_EACH: usize = 3;
 const APPENDS: i64 = 4000;
 
-/// Reads on from `next` to the high watermark: gapless, in order, checksums right. Returns the
-/// offset after the last record.
+/// Reads from `next` to the high watermark, checking CRCs and that offsets are consecutive. Returns
+/// the next offset.
 fn read_on(log: &Log, mut next: Offset, seen: &AtomicU64) -> Offset {
     loop {
         let fetched = match log.read(next, 4096, Isolation::HighWatermark, true) {
@@ -55,7 +55,7 @@ fn follow_to_the_end(log: &Log, done: &AtomicBool, seen: &AtomicU64) {
     assert_eq!(read_on(log, next, seen), log.high_watermark());
 }
 
-/// Appends, moves the watermark behind, and cuts off what is above it, where no reader is.
+/// Appends, advances the high watermark with a lag, and periodically truncates to it.
 fn write(log: &Log) {
     for count in 0..APPENDS {
         let records = vec![(None, NOW.get()); usize::try_from(count % 4 + 1).unwrap()];
@@ -69,7 +69,7 @@ fn write(log: &Log) {
     }
 }
 
-/// Rolls, drops old segments, flushes.
+/// Rolls, applies retention and flushes until `done` is set.
 fn disturb(log: &Log, done: &AtomicBool) {
     let mut round = 0_u32;
     while !done.load(Ordering::Acquire) {

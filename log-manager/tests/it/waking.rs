@@ -1,4 +1,4 @@
-//! Who waits for a log to change, and what wakes them.
+//! The events that wake threads and futures waiting on a log.
 
 use std::future::Future;
 use std::pin::pin;
@@ -24,8 +24,7 @@ impl Wake for Count {
     }
 }
 
-/// Whether `work` wakes a future that waits for the log, and a thread that waits, or is about to,
-/// sees the change.
+/// Returns `true` if `work` wakes a pending future. Asserts that a thread also sees the change.
 fn wakes<T>(log: &Log, work: impl FnOnce() -> T) -> bool {
     let seen = log.version();
     let count = Arc::new(Count::default());
@@ -34,8 +33,7 @@ fn wakes<T>(log: &Log, work: impl FnOnce() -> T) -> bool {
     let mut changed = pin!(log.changed(seen));
     assert!(changed.as_mut().poll(&mut context).is_pending());
     thread::scope(|scope| {
-        // If it waits by then, it ends only if it is woken: nobody says when it does. That a
-        // waiting thread is woken is shown over all schedules, in `schedules::waiting`.
+        // The thread may or may not be blocked yet. `schedules::waiting` covers the interleavings.
         let waiting = scope.spawn(|| log.wait_for_change(seen, None));
         work();
         assert!(waiting.join().unwrap());
@@ -55,7 +53,7 @@ fn appends_moves_of_the_watermark_and_the_start_truncations_and_the_close_wake_w
     assert!(wakes(&log, || log.update_high_watermark(Offset::new(1)).unwrap()));
     append(&log, &batch(&[(None, NOW.get())]));
     assert!(wakes(&log, || log.increment_high_watermark(Offset::new(2)).unwrap()));
-    // Where an open transaction goes with it, readers see further.
+    // Deleting an open transaction's records can advance the last stable offset.
     assert!(wakes(&log, || log.increment_log_start_offset(Offset::new(1)).unwrap()));
     assert!(wakes(&log, || log.truncate_to(Offset::new(1)).unwrap()));
     assert!(wakes(&log, || log.truncate_fully_and_start_at(Offset::new(5), None).unwrap()));

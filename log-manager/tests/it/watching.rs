@@ -1,4 +1,4 @@
-//! What metrics tell of logs.
+//! Log metrics.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -26,12 +26,12 @@ use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
 use crate::disk::{Faults, append, follow, read};
 
-/// The last value of each metric by name; of a histogram, how many values it has.
+/// The latest value of each metric by name. For a histogram, its sample count.
 #[derive(Clone, Default)]
 struct Values(Arc<Mutex<BTreeMap<String, i64>>>);
 
 impl Values {
-    /// -1 where nothing is known.
+    /// Returns a metric's value, or -1 if it was never recorded.
     fn of(&self, name: &str) -> i64 {
         self.0.lock().unwrap().get(name).copied().unwrap_or(-1)
     }
@@ -233,18 +233,17 @@ fn fail_syncs(faults: &Faults) {
     });
 }
 
-/// What the kernel counts for this process.
+/// Returns the kernel's count of bytes that this process read from storage.
 fn from_disk() -> i64 {
     let text = fs::read_to_string("/proc/self/io").unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix("read_bytes: ")).unwrap();
     line.parse().unwrap()
 }
 
-/// Tells the process that is to watch a start.
+/// The environment variable that marks the child process.
 const CHILD: &str = "ALLUVIUM_TEST_WATCH";
 
-/// Logs are loaded by threads that know no recorder but that of the process: the test starts itself
-/// again as a process that has one.
+/// Loader threads see only the global recorder, so the test installs one in a child process.
 #[test]
 fn nothing_is_left_to_load_after_a_start_even_if_a_disk_fails_in_it() {
     if env::var_os(CHILD).is_some() {
@@ -274,7 +273,7 @@ fn watch_a_start() {
     drop(started.unwrap());
     assert_eq!(seen, [2, 1, 0]);
 
-    // The first log that is recovered cannot be cut: the others are not begun.
+    // Truncation fails for the first recovered log, so the others are never loaded.
     for number in 0..3 {
         let log = cluster.path("d1").join(format!("t-{number}/00000000000000000000.log"));
         File::options().append(true).open(log).unwrap().write_all(b"torn").unwrap();
@@ -291,7 +290,7 @@ fn watch_a_start() {
     assert_eq!(values.of(LOGS_TO_LOAD), 0);
 }
 
-/// Starts with one thread; also gives the gauge after each log.
+/// Starts with one recovery thread. Also returns the gauge's value after each log.
 fn start(cluster: &Cluster, values: &Values) -> (Vec<i64>, Result<LogManager, ManagerError>) {
     let config = cluster.config().to_builder().recovery_threads(1).build().unwrap();
     let seen = Arc::new(Mutex::new(Vec::new()));
