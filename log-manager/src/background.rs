@@ -55,7 +55,7 @@ pub(crate) fn of_process() -> Arc<dyn Background> {
     static SCHEDULER: LazyLock<Arc<dyn Background>> = LazyLock::new(|| match Scheduler::start(1) {
         Ok(scheduler) => Arc::new(scheduler),
         Err(error) => {
-            tracing::warn!(%error, "no thread for work in the background: it runs at once");
+            tracing::warn!(%error, "cannot spawn a background thread; running tasks inline");
             Arc::new(Inline)
         }
     });

@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use alluvium_record_format::Timestamp;
 
 /// A source of wall clock time, used for timestamps, segment rolling and retention.
+#[doc(alias = "Time")]
 pub trait Clock: fmt::Debug + Send + Sync {
     /// Returns the current time in milliseconds since the Unix epoch.
     fn now(&self) -> Timestamp;
@@ -19,7 +20,7 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        #[expect(clippy::disallowed_methods, reason = "this is the clock that others are given")]
+        #[expect(clippy::disallowed_methods, reason = "the only reader of the system clock")]
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Timestamp::new(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
     }
@@ -37,6 +38,7 @@ impl Clock for SystemClock {
 /// assert_eq!(clock.now(), Timestamp::new(1_005));
 /// ```
 #[derive(Debug, Default)]
+#[doc(alias = "MockTime")]
 pub struct ManualClock(AtomicI64);
 
 impl ManualClock {

@@ -14,6 +14,7 @@ use std::fmt;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "Errors")]
 pub enum ErrorCode {
     /// -1: an error with no specific code.
     UnknownServerError,

@@ -28,7 +28,7 @@ pub trait CleaningGate: fmt::Debug + Send + Sync {
     ///
     /// Source: `LogCleaner.maybeTruncateCheckpoint` in Kafka, which also writes the file.
     fn checkpoint_moved(&self, partition: &TopicPartition, to: Option<Offset>) {
-        let _ = (partition, to); // most cleaners ask for it when they clean
+        let _ = (partition, to); // most cleaners read the checkpoint on each run
     }
 
     /// Returns `true` if the cleaner applies retention to compacted logs. Otherwise the log manager

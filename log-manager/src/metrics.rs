@@ -65,19 +65,19 @@ pub const DISK_READ_BYTES: &str = "log_disk_read_bytes_total";
 /// Call this after installing the recorder.
 pub fn describe_metrics() {
     describe_counter!(BYTES_IN, "bytes appended to logs");
-    describe_counter!(BYTES_OUT, "bytes handed out by reads");
-    describe_histogram!(FLUSH_SECONDS, "seconds that a flush took");
-    describe_counter!(ROLLS, "new active segments");
-    describe_counter!(SEGMENTS_DELETED, "segments dropped by retention");
-    describe_counter!(SCRUBBED_BYTES, "bytes that the scrubber has read again");
-    describe_counter!(DAMAGES_FOUND, "damages that the scrubber has found");
-    describe_counter!(DISK_READ_BYTES, "bytes that this process has had read from disks");
+    describe_counter!(BYTES_OUT, "bytes returned by reads");
+    describe_histogram!(FLUSH_SECONDS, "flush duration in seconds");
+    describe_counter!(ROLLS, "segment rolls");
+    describe_counter!(SEGMENTS_DELETED, "segments deleted by retention");
+    describe_counter!(SCRUBBED_BYTES, "bytes verified by the scrubber");
+    describe_counter!(DAMAGES_FOUND, "corruptions found by the scrubber");
+    describe_counter!(DISK_READ_BYTES, "bytes read from storage by this process");
     describe_gauge!(SEGMENTS, "segments of all logs");
     describe_gauge!(SIZE_BYTES, "bytes of all logs");
-    describe_gauge!(LOGS, "logs in service");
+    describe_gauge!(LOGS, "online logs");
     describe_gauge!(OFFLINE_DIRS, "log directories that have failed");
     describe_gauge!(OFFLINE_LOGS, "logs on failed directories, or that could not be loaded");
-    describe_gauge!(LOGS_TO_LOAD, "logs that a start has still to load");
+    describe_gauge!(LOGS_TO_LOAD, "logs left to load at startup");
     for name in COUNTERS {
         counter!(*name).increment(0);
     }

@@ -191,7 +191,7 @@ mod tests {
             drop((wait(&other), wait(&count)));
             assert_eq!(Arc::strong_count(&other), 1);
         }
-        assert!(poll(&mut kept, &count).is_pending(), "a second look adds nothing");
+        assert!(poll(&mut kept, &count).is_pending(), "polling again adds no waker");
         assert_eq!(notifier.wakers.lock().waiting.len(), 1);
         notifier.notify();
         assert_eq!(count.0.load(Ordering::SeqCst), 1);

@@ -7,16 +7,17 @@ use crate::ErrorCode;
 /// The reason that an append was rejected. Nothing was written to the log.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias = "RecordValidationException")]
 pub enum ValidationError {
     /// A batch has a CRC mismatch, or an invalid size or magic.
-    #[error("a batch of the append is corrupt")]
+    #[error("the append contains a corrupt batch")]
     #[non_exhaustive]
     Corrupt {
         /// The corruption and its position in the buffer.
         source: Corruption,
     },
     /// A batch exceeds `max.message.bytes`.
-    #[error("the batch at byte {position} has {size_bytes} bytes, above the limit of {max_bytes}")]
+    #[error("batch at byte {position} has {size_bytes} bytes; max.message.bytes is {max_bytes}")]
     #[non_exhaustive]
     BatchTooLarge {
         /// Position of the batch in the caller's buffer.
@@ -27,7 +28,7 @@ pub enum ValidationError {
         max_bytes: u32,
     },
     /// A batch as a whole is invalid.
-    #[error("the batch at byte {position} is refused: {reason}")]
+    #[error("invalid batch at byte {position}: {reason}")]
     #[non_exhaustive]
     Batch {
         /// Position of the batch in the caller's buffer.
@@ -36,21 +37,26 @@ pub enum ValidationError {
         reason: InvalidBatch,
     },
     /// The records of a batch cannot be decoded.
-    #[error("a batch of the append has records that cannot be read")]
+    #[error("the append contains records that cannot be decoded")]
     #[non_exhaustive]
     Unreadable {
         /// The decoding error and its position in the buffer.
         source: Corruption,
     },
     /// Individual records violate the topic's configuration.
-    #[error("{} records are refused, the first ({}) because {}", records.len(), first(records).index, first(records).reason)]
+    #[error(
+        "{} invalid record(s), first at index {}: {}",
+        records.len(),
+        first(records).index,
+        first(records).reason
+    )]
     #[non_exhaustive]
     Records {
         /// The rejected records, in order. Never empty.
         records: Vec<RecordError>,
     },
     /// The offsets of a follower or Raft leader append are not increasing.
-    #[error("offsets of the append do not rise: {offset} is not above {previous}")]
+    #[error("out-of-order offsets in the append: {offset} follows {previous}")]
     #[non_exhaustive]
     OffsetsOutOfOrder {
         /// Last offset of the previous batch.
@@ -59,7 +65,7 @@ pub enum ValidationError {
         offset: Offset,
     },
     /// The batch could not be rebuilt with the target codec.
-    #[error("records cannot be written as {codec}")]
+    #[error("cannot rebuild the batch with codec {codec}")]
     #[non_exhaustive]
     Compress {
         /// The codec required by `compression.type`.
@@ -74,14 +80,14 @@ pub enum ValidationError {
 #[non_exhaustive]
 pub enum InvalidBatch {
     /// A client's batch has a nonzero base offset. Only the leader assigns offsets.
-    #[error("base offset {found} of a client's batch is not 0")]
+    #[error("a client batch must have base offset 0, found {found}")]
     #[non_exhaustive]
     BaseOffset {
         /// The base offset as sent.
         found: i64,
     },
     /// A Raft leader appended a batch from a different epoch.
-    #[error("a batch of leader epoch {found} from the leader of epoch {expected}")]
+    #[error("leader epoch {found} does not match the current epoch {expected}")]
     #[non_exhaustive]
     LeaderEpoch {
         /// The epoch of the batch.
@@ -90,27 +96,27 @@ pub enum InvalidBatch {
         expected: LeaderEpoch,
     },
     /// The leader epoch is below -1.
-    #[error("a batch of leader epoch {found}")]
+    #[error("invalid leader epoch {found}")]
     #[non_exhaustive]
     NegativeEpoch {
         /// The epoch of the batch.
         found: i32,
     },
     /// A follower append contains a magic 0 or 1 entry. The log writes only magic 2.
-    #[error("magic {magic} with an offset of its own")]
+    #[error("replicated batches must have magic 2, found {magic}")]
     #[non_exhaustive]
     OldFormat {
         /// The magic of the batch.
         magic: i8,
     },
     /// A leader append contains more than one batch.
-    #[error("more than one batch in an append")]
+    #[error("a leader append must contain exactly one batch")]
     MoreThanOne,
     /// The append contains no batch.
-    #[error("no batch")]
+    #[error("the append contains no batch")]
     Empty,
     /// The entries of an append have different magic values.
-    #[error("magic {found}, the first batch has {first}")]
+    #[error("magic {found} differs from the first batch's magic {first}")]
     #[non_exhaustive]
     MixedMagic {
         /// The magic of the first batch.
@@ -119,7 +125,7 @@ pub enum InvalidBatch {
         found: i8,
     },
     /// The record count is not positive, or does not match the offset range.
-    #[error("{count} records over {span} offsets")]
+    #[error("record count {count} is invalid for a range of {span} offsets")]
     #[non_exhaustive]
     Count {
         /// The record count in the header.
@@ -128,7 +134,7 @@ pub enum InvalidBatch {
         span: i64,
     },
     /// The offset deltas of the records are not consecutive from 0.
-    #[error("record {index} has offset {offset} within its batch")]
+    #[error("record {index} has offset delta {offset}, expected {index}")]
     #[non_exhaustive]
     InnerOffset {
         /// Zero-based index of the record.
@@ -137,16 +143,16 @@ pub enum InvalidBatch {
         offset: i64,
     },
     /// A message inside a legacy wrapper has a CRC mismatch.
-    #[error("a message inside a compressed one fails its checksum")]
+    #[error("CRC mismatch in a message inside a compressed wrapper")]
     InnerChecksum,
     /// The codec ID in the attributes is undefined.
-    #[error("an unknown codec")]
+    #[error("unknown compression codec")]
     UnknownCodec,
     /// Clients may not write control batches.
-    #[error("a client's control batch")]
+    #[error("clients may not write control batches")]
     ClientControl,
     /// A batch has a producer ID but no valid base sequence.
-    #[error("a producer id with base sequence {found}")]
+    #[error("invalid base sequence {found} for a batch with a producer ID")]
     #[non_exhaustive]
     NoSequence {
         /// The sequence as sent.
@@ -169,7 +175,7 @@ pub struct RecordError {
 #[non_exhaustive]
 pub enum InvalidRecord {
     /// A legacy message has a different magic than its wrapper.
-    #[error("its magic is {found}, its batch has {batch}")]
+    #[error("magic {found} differs from the wrapper's magic {batch}")]
     #[non_exhaustive]
     Magic {
         /// The magic of the batch.
@@ -178,11 +184,11 @@ pub enum InvalidRecord {
         found: i8,
     },
     /// The record has no key, but the topic is compacted.
-    #[error("a record of a compacted topic needs a key")]
+    #[error("a compacted topic requires a record key")]
     NoKey,
     /// The timestamp is outside the range allowed by `message.timestamp.before.max.ms` and
     /// `message.timestamp.after.max.ms`.
-    #[error("its time {timestamp} is outside {min} to {max}")]
+    #[error("timestamp {timestamp} is out of range ({min}..={max})")]
     #[non_exhaustive]
     Timestamp {
         /// The record's timestamp in milliseconds since the Unix epoch.
@@ -193,7 +199,7 @@ pub enum InvalidRecord {
         max: i64,
     },
     /// The producer set the timestamp type to `LogAppendTime`, which only the leader may do.
-    #[error("its producer set the type of its time to LogAppendTime")]
+    #[error("producers may not set the timestamp type to LogAppendTime")]
     TimestampType,
 }
 

@@ -44,6 +44,7 @@ impl LeaderAppend {
 
 /// A validated batch that only needs an offset before it can be appended.
 #[derive(Debug)]
+#[doc(alias = "LogValidator")]
 pub struct Prepared<'a> {
     bytes: Bytes<'a>,
     offset_count: u32,

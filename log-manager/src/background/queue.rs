@@ -24,6 +24,7 @@ use crate::sync::Mutex;
 /// assert_eq!(queue.run_due(), 1);
 /// ```
 #[derive(Debug)]
+#[doc(alias = "MockScheduler")]
 pub struct TaskQueue {
     clock: Arc<dyn Clock>,
     waiting: Mutex<Waiting>,

@@ -62,7 +62,7 @@ fn a_future_that_found_nothing_is_woken_by_the_change_after() {
         drop(given_up);
         other.join().unwrap();
         if first.is_pending() {
-            assert_eq!(wakes.0.load(Ordering::SeqCst), 1, "nobody woke it");
+            assert_eq!(wakes.0.load(Ordering::SeqCst), 1, "lost wakeup");
         }
         assert!(
             matches!(Pin::new(&mut future).poll(&mut context), Poll::Ready(found) if found > seen)

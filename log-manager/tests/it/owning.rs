@@ -238,7 +238,7 @@ fn a_log_that_is_set_aside_in_use_leaves_the_maps_and_the_checkpoints() {
     assert!(!cluster.read("d1/recovery-point-offset-checkpoint").contains("t 1 "));
     cluster.clock.advance_ms(1_000_000_000);
     manager.tick();
-    assert!(cluster.list("d1").contains(&name), "nobody removes it");
+    assert!(cluster.list("d1").contains(&name), "a stray log is never deleted");
 }
 
 #[test]

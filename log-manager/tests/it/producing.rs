@@ -294,7 +294,7 @@ fn an_index_entry_that_failed_holds_readers_back_also_after_a_truncation_behind_
     assert_eq!(log.last_stable_offset(), Offset::new(2));
     assert_eq!(disk.file("00000000000000000000.txnindex").len(), 34);
     log.flush(true).unwrap();
-    assert_eq!(log.recovery_point(), Offset::new(2), "nothing is left to mend");
+    assert_eq!(log.recovery_point(), Offset::new(2), "nothing is left to repair");
 }
 
 /// A cleanly closed log without a snapshot is assumed to have no producers.
