@@ -11,4 +11,4 @@ pub use alluvium_recovery::AppendOrigin;
 pub use error::{InvalidBatch, InvalidRecord, RecordError, ValidationError};
 pub use prepare::{LeaderAppend, Prepared};
 
-pub(crate) use analysis::analyze_given;
+pub(crate) use analysis::analyze_replicated;

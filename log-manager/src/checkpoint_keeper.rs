@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_start_is_kept_as_it_is_now_whatever_was_kept_before() {
+    fn keep_log_start_overwrites_any_stored_offset() {
         let dir = tempfile::tempdir().unwrap();
         let (kept, path) = (keeper(dir.path()), dir.path().join(START));
         for before in [None, Some(7), Some(8), Some(900)] {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_start_is_not_kept_over_a_damaged_checkpoint() {
+    fn a_corrupt_checkpoint_is_not_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(START);
         fs::write(&path, "0\n2\nt 0 4\n").unwrap();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_goes_down_to_a_cut_and_never_up() {
+    fn lowering_never_raises_a_stored_offset() {
         let dir = tempfile::tempdir().unwrap();
         let kept = keeper(dir.path());
         let (lower, start) = (CheckpointKeeper::lower, CheckpointKeeper::lower_log_start);

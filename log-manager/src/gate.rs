@@ -53,25 +53,25 @@ impl CleaningGate for NoCleaner {
 
 /// A guard that pauses compaction of a log until it is dropped.
 #[must_use]
-pub(crate) struct Kept<'a> {
+pub(crate) struct CleanerPause<'a> {
     gate: &'a dyn CleaningGate,
     partition: &'a TopicPartition,
 }
 
-impl<'a> Kept<'a> {
+impl<'a> CleanerPause<'a> {
     /// Cancels any running compaction and prevents new ones.
-    pub(crate) fn off(gate: &'a dyn CleaningGate, partition: &'a TopicPartition) -> Self {
+    pub(crate) fn new(gate: &'a dyn CleaningGate, partition: &'a TopicPartition) -> Self {
         gate.abort_and_pause(partition);
         Self { gate, partition }
     }
 
     /// Reports the new upper bound of the cleaner checkpoint.
-    pub(crate) fn moved(&self, to: Option<Offset>) {
+    pub(crate) fn checkpoint_moved(&self, to: Option<Offset>) {
         self.gate.checkpoint_moved(self.partition, to);
     }
 }
 
-impl Drop for Kept<'_> {
+impl Drop for CleanerPause<'_> {
     fn drop(&mut self) {
         self.gate.resume(self.partition);
     }

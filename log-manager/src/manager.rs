@@ -29,7 +29,7 @@ use alluvium_segment::FilePool;
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
-use crate::gate::{Kept, KeptOff};
+use crate::gate::{CleanerPause, KeptOff};
 use crate::log::{InFlight, check_truncation};
 use crate::{
     Background, BrokerConfig, CleaningGate, Clock, Log, LogConfig, LogError, Node, UnknownConfig,
@@ -223,7 +223,7 @@ impl LogManager {
         // Validate before changing any checkpoint.
         check_truncation(to, start)
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
-        let kept = Kept::off(&*self.shared.gate, partition);
+        let pause = CleanerPause::new(&*self.shared.gate, partition);
         // The log may have moved while this thread waited for the cleaner.
         let hosted = self.shared.hosted(partition)?;
         self.shared.lower_cleaned(partition, &hosted.dir, to)?;
@@ -232,7 +232,7 @@ impl LogManager {
         let active = hosted.log.segments().last().map(|(active, _)| *active);
         let lowered =
             active.map_or(Ok(()), |to| self.shared.lower_cleaned(partition, &hosted.dir, to));
-        kept.moved(active);
+        pause.checkpoint_moved(active);
         let done =
             done.map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         lowered?;

@@ -91,7 +91,7 @@ pub(crate) fn appended(bytes: usize) {
     counter_of(&NAME).increment(u64::try_from(bytes).unwrap_or(u64::MAX));
 }
 
-pub(crate) fn handed_out(bytes: u32) {
+pub(crate) fn bytes_read(bytes: u32) {
     static NAME: Key = Key::from_static_name(BYTES_OUT);
     counter_of(&NAME).increment(u64::from(bytes));
 }
@@ -161,7 +161,7 @@ fn rounded(count: usize) -> f64 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_metric_stands_in_the_table() {
+    fn every_metric_is_documented() {
         let source = include_str!("metrics.rs");
         let quoted = |line: &'static str| line.split('"').nth(1);
         let names: Vec<&str> = source

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_future_that_is_given_up_leaves_nothing_and_takes_nobody_along() {
+    fn dropping_a_future_removes_only_its_waker() {
         let notifier = Arc::new(Notifier::default());
         let seen = notifier.version();
         let wait = |count: &Arc<Count>| {

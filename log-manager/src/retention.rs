@@ -134,7 +134,7 @@ impl RetentionFinding {
 
 /// Evaluates one rule on each segment, oldest first. Timestamps are read lazily.
 #[derive(Debug)]
-pub(crate) struct Judge<'a, S: Iterator<Item = &'a Arc<Segment>>> {
+pub(crate) struct RuleEvaluator<'a, S: Iterator<Item = &'a Arc<Segment>>> {
     rule: RetentionRule,
     config: &'a LogConfig,
     state: RetentionState,
@@ -142,7 +142,7 @@ pub(crate) struct Judge<'a, S: Iterator<Item = &'a Arc<Segment>>> {
     rest_bytes: u64,
 }
 
-impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> Judge<'a, S> {
+impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> RuleEvaluator<'a, S> {
     pub(crate) fn new(
         rule: RetentionRule,
         config: &'a LogConfig,
@@ -155,7 +155,7 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> Judge<'a, S> {
         Self { rule, config, state, rest_bytes: sizes.sum(), rest: segments.peekable() }
     }
 
-    fn judge(
+    fn evaluate(
         &self,
         segment: &Segment,
         next: Option<Offset>,
@@ -196,13 +196,13 @@ impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> Judge<'a, S> {
     }
 }
 
-impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> Iterator for Judge<'a, S> {
+impl<'a, S: Iterator<Item = &'a Arc<Segment>> + Clone> Iterator for RuleEvaluator<'a, S> {
     type Item = Result<RetentionFinding, SegmentError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let segment = self.rest.next()?;
         let next = self.rest.peek().map(|next| next.base_offset());
-        let found = self.judge(segment, next);
+        let found = self.evaluate(segment, next);
         self.rest_bytes = self.rest_bytes.saturating_sub(segment.size_bytes().into());
         Some(found)
     }
@@ -293,8 +293,8 @@ impl RetentionPlan {
         let mut first = 0;
         for &rule in RetentionRule::of(config) {
             let mut behind = None;
-            let judge = Judge::new(rule, config, state, segments[first..].iter());
-            for (fate, finding) in fates[first..].iter_mut().zip(judge) {
+            let findings = RuleEvaluator::new(rule, config, state, segments[first..].iter());
+            for (fate, finding) in fates[first..].iter_mut().zip(findings) {
                 let verdict = RetentionVerdict { rule, finding: finding?, behind };
                 fate.verdicts.push(verdict);
                 if verdict.drops() {

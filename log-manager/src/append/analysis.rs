@@ -29,7 +29,7 @@ pub(crate) struct Analysis {
 }
 
 /// Validates batches whose offsets the leader will assign.
-pub(super) fn analyze_sent(
+pub(super) fn analyze_produced(
     buffer: &[u8],
     origin: AppendOrigin,
     max_message_bytes: u32,
@@ -56,7 +56,7 @@ pub(super) fn analyze_sent(
 /// A follower stops before the first batch with an epoch above `leader_epoch`. It ignores
 /// `max_message_bytes`, because it must accept whatever its leader accepted. A Raft leader's
 /// batches must have exactly `leader_epoch` and respect the size limit.
-pub(crate) fn analyze_given(
+pub(crate) fn analyze_replicated(
     buffer: &[u8],
     leader_epoch: LeaderEpoch,
     origin: AppendOrigin,
@@ -65,7 +65,7 @@ pub(crate) fn analyze_given(
     let is_raft = origin == AppendOrigin::RaftLeader;
     let mut analysis = Analysis::empty();
     let mut previous = Offset::new(-1);
-    let mut fall = None;
+    let mut out_of_order = None;
     while let Some(entry) = next_entry(buffer, analysis.valid_bytes)? {
         let position = Position::saturating_from_len(analysis.valid_bytes);
         let found = epoch_of(&entry);
@@ -87,11 +87,11 @@ pub(crate) fn analyze_given(
         }
         if analysis.last_offset <= previous {
             let offset = analysis.last_offset;
-            fall.get_or_insert(ValidationError::OffsetsOutOfOrder { previous, offset });
+            out_of_order.get_or_insert(ValidationError::OffsetsOutOfOrder { previous, offset });
         }
         previous = analysis.last_offset;
     }
-    fall.map_or(Ok(analysis), Err)
+    out_of_order.map_or(Ok(analysis), Err)
 }
 
 impl Analysis {
@@ -110,14 +110,14 @@ impl Analysis {
 
     /// Verifies an entry's CRC and adds it to the summary.
     fn add(&mut self, entry: &Entry<'_>) -> Result<(), ValidationError> {
-        let facts = match entry {
+        let info = match entry {
             Entry::Batch(batch) => {
                 batch.verify_crc().map_err(|source| ValidationError::Corrupt { source })?;
                 let header = batch.header();
                 let Some(codec) = header.attributes().codec() else {
                     return Err(unknown_codec(batch.position()));
                 };
-                Facts {
+                EntryInfo {
                     first_offset: Some(header.base_offset()),
                     last_offset: header.last_offset(),
                     max_timestamp: header.max_timestamp_raw(),
@@ -125,20 +125,20 @@ impl Analysis {
                     magic: 2,
                 }
             }
-            Entry::Legacy(entry) => Facts::of_legacy(entry)?,
+            Entry::Legacy(entry) => EntryInfo::of_legacy(entry)?,
             _ => return Ok(()),
         };
         if self.batch_count == 0 {
-            self.first_offset = facts.first_offset;
-            self.last_offset_of_first = facts.last_offset;
-            self.first_magic = facts.magic;
+            self.first_offset = info.first_offset;
+            self.last_offset_of_first = info.last_offset;
+            self.first_magic = info.magic;
         }
         self.batch_count += 1;
         self.valid_bytes += entry.bytes().len();
-        self.last_offset = facts.last_offset;
-        self.max_timestamp = self.max_timestamp.max(facts.max_timestamp);
-        if facts.codec != Codec::None {
-            self.source = facts.codec;
+        self.last_offset = info.last_offset;
+        self.max_timestamp = self.max_timestamp.max(info.max_timestamp);
+        if info.codec != Codec::None {
+            self.source = info.codec;
         }
         Ok(())
     }
@@ -156,7 +156,7 @@ fn unknown_codec(position: Position) -> ValidationError {
     InvalidBatch::UnknownCodec.at(position)
 }
 
-struct Facts {
+struct EntryInfo {
     first_offset: Option<Offset>,
     last_offset: Offset,
     max_timestamp: i64,
@@ -164,7 +164,7 @@ struct Facts {
     magic: i8,
 }
 
-impl Facts {
+impl EntryInfo {
     fn of_legacy(entry: &LegacyEntry<'_>) -> Result<Self, ValidationError> {
         entry.verify_crc().map_err(|source| ValidationError::Corrupt { source })?;
         let Some(codec) = entry.codec() else { return Err(unknown_codec(entry.position())) };

@@ -9,7 +9,7 @@ use crate::LogConfig;
 
 /// Validates records in order and tracks their largest timestamp.
 #[derive(Debug)]
-pub(super) struct Check {
+pub(super) struct RecordValidator {
     needs_key: bool,
     topic_type: TimestampType,
     batch_type: TimestampType,
@@ -21,7 +21,7 @@ pub(super) struct Check {
     errors: Vec<RecordError>,
 }
 
-impl Check {
+impl RecordValidator {
     /// Creates a validator for a batch with timestamp type `batch_type`.
     pub(super) fn new(config: &LogConfig, batch_type: TimestampType, now: Timestamp) -> Self {
         let limit = |ms: u64| i64::try_from(ms).ok().filter(|&ms| ms != i64::MAX);
@@ -49,9 +49,9 @@ impl Check {
             || seen.min_timestamp.is_none()
             || (min >= self.earliest && max <= self.latest);
         let keyed = seen.all_keyed || !self.needs_key;
-        let sound = keyed && in_time && self.batch_type == TimestampType::CreateTime;
+        let valid = keyed && in_time && self.batch_type == TimestampType::CreateTime;
         let checked = Checked { count: seen.record_count, max_timestamp: max.max(-1) };
-        (sound && seen.offsets_dense).then_some(checked)
+        (valid && seen.offsets_dense).then_some(checked)
     }
 
     /// Validates the next record. Pass its offset delta as `offset` to require consecutive deltas.
@@ -64,14 +64,14 @@ impl Check {
         {
             self.inner_offset.get_or_insert(InvalidBatch::InnerOffset { index, offset });
         }
-        match self.refuse(has_key, timestamp) {
+        match self.violation(has_key, timestamp) {
             None => self.max_timestamp = self.max_timestamp.max(timestamp),
             Some(reason) => self.errors.push(RecordError { index, reason }),
         }
     }
 
     /// Rejects the next record for a reason that the caller found.
-    pub(super) fn refuse_record(&mut self, reason: InvalidRecord) {
+    pub(super) fn reject_record(&mut self, reason: InvalidRecord) {
         self.errors.push(RecordError { index: self.count, reason });
         self.count += 1;
     }
@@ -82,7 +82,7 @@ impl Check {
     }
 
     /// Returns `true` if no record has been rejected.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         self.errors.is_empty() && self.inner_offset.is_none()
     }
 
@@ -98,7 +98,7 @@ impl Check {
     }
 
     #[inline]
-    fn refuse(&self, has_key: bool, timestamp: i64) -> Option<InvalidRecord> {
+    fn violation(&self, has_key: bool, timestamp: i64) -> Option<InvalidRecord> {
         if self.needs_key && !has_key {
             return Some(InvalidRecord::NoKey);
         }

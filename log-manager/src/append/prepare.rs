@@ -9,8 +9,8 @@ use alluvium_record_format::{
     TimestampType,
 };
 
-use super::analysis::{Analysis, analyze_sent};
-use super::check::{Check, Checked};
+use super::analysis::{Analysis, analyze_produced};
+use super::check::{Checked, RecordValidator};
 use super::rebuild::rebuild;
 use super::records::{for_each_checked, summary_of};
 use super::{AppendOrigin, InvalidBatch, ValidationError};
@@ -101,7 +101,7 @@ impl<'a> Prepared<'a> {
         config: &LogConfig,
         append: LeaderAppend,
     ) -> Result<Option<Self>, ValidationError> {
-        let analysis = analyze_sent(buffer, append.origin, config.max_message_bytes())?;
+        let analysis = analyze_produced(buffer, append.origin, config.max_message_bytes())?;
         if analysis.valid_bytes == 0 {
             return Ok(None);
         }
@@ -117,7 +117,7 @@ impl<'a> Prepared<'a> {
         if keeps_bytes(sent, &analysis, target) {
             Self::in_place(sent, config, append).map(Some)
         } else {
-            Self::anew(sent, config, append, target).map(Some)
+            Self::rebuilt(sent, config, append, target).map(Some)
         }
     }
 
@@ -176,7 +176,7 @@ impl<'a> Prepared<'a> {
         Ok(Self { bytes, offset_count: checked.count, max_timestamp: max, append_time })
     }
 
-    fn anew(
+    fn rebuilt(
         sent: &[u8],
         config: &LogConfig,
         append: LeaderAppend,
@@ -244,7 +244,7 @@ fn check_records(
     append: LeaderAppend,
 ) -> Result<Checked, ValidationError> {
     let header = batch.header();
-    let mut check = Check::new(config, header.attributes().timestamp_type(), append.now);
+    let mut check = RecordValidator::new(config, header.attributes().timestamp_type(), append.now);
     let base = header.base_offset().get();
     // Like Kafka, allow offset gaps in a coordinator's uncompressed batch.
     let dense = append.is_client() || header.attributes().codec() != Some(Codec::None);

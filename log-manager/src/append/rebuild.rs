@@ -9,7 +9,7 @@ use alluvium_record_format::{
 };
 
 use super::analysis::next_entry;
-use super::check::{Check, Checked};
+use super::check::{Checked, RecordValidator};
 use super::prepare::{LeaderAppend, check_batch};
 use super::records::{for_each_message, for_each_record};
 use super::{InvalidBatch, InvalidRecord, ValidationError};
@@ -45,12 +45,12 @@ fn rebuild_batch(
         settings = settings.producer(producer_id, header.producer_epoch(), header.base_sequence());
     }
     let mut builder = BatchBuilder::new(settings);
-    let mut check = Check::new(config, attributes.timestamp_type(), append.now);
+    let mut check = RecordValidator::new(config, attributes.timestamp_type(), append.now);
     let mut built = Ok(());
     for_each_record(batch, config.max_decompressed_message_bytes(), |record| {
         let timestamp = record.timestamp().map_or(-1, Timestamp::get);
         check.record(record.key().is_some(), timestamp, None);
-        if built.is_ok() && check.is_sound() {
+        if built.is_ok() && check.is_valid() {
             built = builder.append_renumbered(record).map(drop);
         }
         Ok(())
@@ -67,7 +67,7 @@ fn rebuild_legacy(
     target: Codec,
 ) -> Result<(Vec<u8>, Checked), ValidationError> {
     let mut builder = BatchBuilder::new(settings(config, append, target));
-    let mut check = Check::new(config, TimestampType::CreateTime, append.now);
+    let mut check = RecordValidator::new(config, TimestampType::CreateTime, append.now);
     let mut built = Ok(());
     let mut first_magic = None;
     let mut end = 0;
@@ -83,8 +83,8 @@ fn rebuild_legacy(
             return Err(InvalidBatch::MixedMagic { first, found }.at(position));
         }
         for_each_message(&entry, config.max_decompressed_message_bytes(), |message| {
-            take_message(&entry, message, &mut check)?;
-            if built.is_ok() && check.is_sound() {
+            check_message(&entry, message, &mut check)?;
+            if built.is_ok() && check.is_valid() {
                 built = builder.append(&simple(message)).map(drop);
             }
             Ok(())
@@ -95,14 +95,14 @@ fn rebuild_legacy(
 }
 
 /// Validates one magic 0 or 1 message.
-fn take_message(
+fn check_message(
     entry: &LegacyEntry<'_>,
     message: &LegacyRecord<'_>,
-    check: &mut Check,
+    check: &mut RecordValidator,
 ) -> Result<(), ValidationError> {
     if message.magic() != entry.magic() {
         let (batch, found) = (entry.magic(), message.magic());
-        check.refuse_record(InvalidRecord::Magic { batch, found });
+        check.reject_record(InvalidRecord::Magic { batch, found });
         return Ok(());
     }
     if !message.is_valid() {

@@ -74,8 +74,8 @@ pub(super) fn for_each_message(
 ) -> Result<(), ValidationError> {
     let unreadable = |source| ValidationError::Unreadable { source };
     let limit = usize::try_from(max_bytes).unwrap_or(usize::MAX);
-    let mut inflated = Vec::new();
-    for message in entry.inflate(limit, &mut inflated).map_err(unreadable)? {
+    let mut buffer = Vec::new();
+    for message in entry.inflate(limit, &mut buffer).map_err(unreadable)? {
         each(&message.map_err(unreadable)?)?;
     }
     Ok(())

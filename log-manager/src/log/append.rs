@@ -13,7 +13,7 @@ use alluvium_sparse_index::AbortedTxn;
 
 use super::epochs::check_epoch;
 use super::{AppendError, Durability, Effects, Log, LogError, Shared, Writer};
-use crate::append::analyze_given;
+use crate::append::analyze_replicated;
 use crate::{AppendOrigin, LeaderAppend, LogConfig, Prepared, ValidationError};
 
 /// The leader epoch and origin of a leader append.
@@ -194,7 +194,8 @@ impl Log {
         let shared = &*self.shared;
         shared.check_open()?;
         let config = shared.config.load();
-        let analysis = analyze_given(batches, leader_epoch, origin, config.max_message_bytes())?;
+        let analysis =
+            analyze_replicated(batches, leader_epoch, origin, config.max_message_bytes())?;
         let Some(first_offset) = analysis.first_offset else {
             return Ok(Appended::nothing(shared));
         };

@@ -152,7 +152,7 @@ impl LogOptions {
             dir: partition,
             config: ArcSwap::from_pointee(config),
             clock: self.clock,
-            background: self.background.unwrap_or_else(background::of_process),
+            background: self.background.unwrap_or_else(background::process_default),
             health,
             lifecycle: AtomicU8::new(OPEN),
             needs_recovery: AtomicBool::new(false),

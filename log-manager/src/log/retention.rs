@@ -12,7 +12,7 @@ use super::segments::bytes_of;
 use super::{Effects, Log, LogError, SegmentList, Shared, Writer};
 use crate::LogConfig;
 use crate::RetentionPlan;
-use crate::retention::{Judge, RetentionFinding, RetentionRule, RetentionState};
+use crate::retention::{RetentionFinding, RetentionRule, RetentionState, RuleEvaluator};
 
 impl Log {
     /// Deletes the oldest segments that retention no longer keeps, and returns their number.
@@ -258,7 +258,7 @@ impl Shared {
         state: RetentionState,
     ) -> Result<usize, LogError> {
         let mut count = 0;
-        for found in Judge::new(rule, config, state, segments.all()).take(DELETE_CHUNK) {
+        for found in RuleEvaluator::new(rule, config, state, segments.all()).take(DELETE_CHUNK) {
             let found = found?;
             warn_of_future(self, found);
             if !found.lets_go() {

@@ -12,7 +12,7 @@ use alluvium_segment::PartitionDirName;
 use super::data_dir::DataDir;
 use super::{Hosted, LogManager, ManagerError, Shared};
 use crate::LogError;
-use crate::gate::Kept;
+use crate::gate::CleanerPause;
 
 /// A partition directory scheduled for removal.
 #[derive(Debug)]
@@ -38,14 +38,14 @@ impl LogManager {
         let _guard = shared.changing.lock();
         shared.check_running()?;
         let hosted = shared.hosted(partition)?;
-        let kept = Kept::off(&*shared.gate, partition);
+        let pause = CleanerPause::new(&*shared.gate, partition);
         // A failure takes the future replica's disk offline and does not block this log.
         drop(shared.drop_future(partition));
         shared.retire(partition, &hosted)?;
         shared.logs.remove(partition);
         shared.forget_config(partition);
         shared.forget_cleaned(partition);
-        kept.moved(None);
+        pause.checkpoint_moved(None);
         shared.write_checkpoints(&hosted.dir)
     }
 }

@@ -11,7 +11,7 @@ use alluvium_segment::{Io, PartitionDirName};
 
 use super::create::check_name;
 use super::{Hosted, LogManager, ManagerError, Shared};
-use crate::gate::Kept;
+use crate::gate::CleanerPause;
 use crate::{Log, LogError};
 
 impl LogManager {
@@ -85,7 +85,7 @@ impl LogManager {
         let Some(future) = shared.future(partition) else {
             return Err(ManagerError::Unknown { partition: partition.to_string() });
         };
-        let kept = Kept::off(&*shared.gate, partition);
+        let pause = CleanerPause::new(&*shared.gate, partition);
         if let Some(old) = &old {
             let path = future.log.dir().path();
             shared.check_topic_id(partition, &path, shared.topic_id(old)?)?;
@@ -98,7 +98,7 @@ impl LogManager {
         // The old disk may have failed meanwhile.
         shared.offline.remove_if(partition, |_, dir| !Arc::ptr_eq(dir, &future.dir));
         // Without the old log, its cleaner checkpoint does not apply.
-        kept.moved(old.as_ref().map(|_| log.log_end_offset()));
+        pause.checkpoint_moved(old.as_ref().map(|_| log.log_end_offset()));
         if let Some(old) = old
             && shared.retire(partition, &old).is_ok()
         {

@@ -141,7 +141,7 @@ impl ManagerOptions {
                 schedule: Mutex::new(Schedule::new(&self.config, now)),
                 config: self.config,
                 clock: self.clock,
-                background: self.background.unwrap_or_else(background::of_process),
+                background: self.background.unwrap_or_else(background::process_default),
                 pool,
                 producers,
                 dirs,

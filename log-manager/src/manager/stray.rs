@@ -9,7 +9,7 @@ use alluvium_segment::PartitionDirName;
 
 use super::data_dir::DataDir;
 use super::{LogManager, ManagerError, Shared};
-use crate::gate::Kept;
+use crate::gate::CleanerPause;
 use crate::{Log, LogError};
 
 impl LogManager {
@@ -27,7 +27,7 @@ impl LogManager {
         let _guard = shared.changing.lock();
         shared.check_running()?;
         let hosted = shared.hosted(partition)?;
-        let kept = Kept::off(&*shared.gate, partition);
+        let pause = CleanerPause::new(&*shared.gate, partition);
         // A failure takes the future replica's disk offline and does not block this log.
         drop(shared.drop_future(partition));
         let name = shared
@@ -37,7 +37,7 @@ impl LogManager {
         shared.logs.remove(partition);
         shared.forget_config(partition);
         shared.forget_cleaned(partition);
-        kept.moved(None);
+        pause.checkpoint_moved(None);
         shared.write_checkpoints(&hosted.dir)?;
         Ok(name)
     }

@@ -31,7 +31,7 @@ fn check_bounds(log: &Log) {
 }
 
 #[test]
-fn nothing_is_called_durable_that_a_truncation_took_beside_the_sync() {
+fn truncated_offsets_are_never_reported_durable() {
     explore(|| {
         let Fixture { log, tasks, .. } = &Fixture::new();
         append(log, b"0");

@@ -96,7 +96,7 @@ fn a_reader_below_the_watermark_never_sees_what_a_truncation_takes_back() {
 }
 
 #[test]
-fn a_reader_at_the_end_beside_a_truncation_sees_the_old_end_or_the_new_one() {
+fn a_read_during_truncation_sees_the_old_or_new_end() {
     explore(|| {
         let Fixture { log, .. } = &Fixture::new();
         append(log, b"0 old");
@@ -125,7 +125,7 @@ fn a_reader_at_the_end_beside_a_truncation_sees_the_old_end_or_the_new_one() {
 }
 
 #[test]
-fn a_reader_beside_deletion_gets_its_records_or_is_told_where_the_log_begins() {
+fn a_read_during_deletion_succeeds_or_is_out_of_range() {
     explore(|| {
         let Fixture { log, tasks, .. } = &Fixture::new();
         for _ in 0..3 {
@@ -201,7 +201,7 @@ fn a_reader_beside_a_replacement_sees_all_old_records_or_the_new_ones() {
 }
 
 #[test]
-fn a_reader_of_the_watermark_never_moves_it_beside_the_writer() {
+fn readers_never_move_the_high_watermark_back() {
     explore(|| {
         let Fixture { log, .. } = &Fixture::new();
         append_numbered(log, 3);

@@ -9,7 +9,7 @@ use crate::LogConfig;
 
 /// If the high watermark moves back, retention deletes fewer segments instead of failing.
 #[test]
-fn retention_beside_a_watermark_that_rises_and_falls_drops_what_it_may() {
+fn retention_tolerates_a_moving_high_watermark() {
     explore(|| {
         let Fixture { log, .. } = &Fixture::new();
         for value in [b"0", b"1", b"2"] {

@@ -167,7 +167,7 @@ fn a_batch_of_exactly_the_limit_is_taken_and_one_more_byte_is_not() {
 }
 
 #[test]
-fn a_batch_that_the_buffer_cuts_off_is_left_out() {
+fn a_truncated_batch_is_ignored() {
     for len in 0..keyed().len() {
         let mut cut = keyed()[..len].to_vec();
         let prepared = Prepared::check(&mut cut, &LogConfig::default(), append()).unwrap();
@@ -290,7 +290,7 @@ fn a_leader_stores_the_codec_that_the_topic_asks_for() {
 
 /// Some old clients leave offset gaps. Kafka's `LogValidator` also renumbers these records.
 #[test]
-fn records_of_a_batch_that_is_built_anew_get_consecutive_offsets() {
+fn a_rebuilt_batch_gets_consecutive_offsets() {
     let coordinator = append().origin(AppendOrigin::Coordinator);
     let numbered = |codec, offsets: [i64; 2]| {
         let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)).codec(codec));
@@ -330,7 +330,7 @@ fn records_of_a_batch_that_is_built_anew_get_consecutive_offsets() {
 
 /// Kafka returns `UNKNOWN_SERVER_ERROR` for these, although the client is at fault.
 #[test]
-fn an_unknown_codec_and_a_payload_that_is_not_compressed_are_faults_of_who_sent_them() {
+fn undecodable_payloads_are_client_errors() {
     let reason = refused_batch(patched(keyed(), 21, &5_i16.to_be_bytes()));
     assert_eq!(reason, InvalidBatch::UnknownCodec);
     assert_eq!(

@@ -55,7 +55,7 @@ fn refuse_checkpoints(cluster: &Cluster, disk: &str) {
 /// A cleaner that runs later, including Kafka's, would treat new records below the old checkpoint
 /// as clean.
 #[test]
-fn a_cut_lowers_the_checkpoint_also_where_nobody_cleans() {
+fn truncation_lowers_the_checkpoint_without_a_cleaner() {
     let cluster = Cluster::new(1);
     let (manager, log) = make(&cluster);
     manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
@@ -73,7 +73,7 @@ fn a_cut_lowers_the_checkpoint_also_where_nobody_cleans() {
 
 /// A checkpoint that was unreadable at startup may be readable at the next one.
 #[test]
-fn a_cut_lowers_the_checkpoint_that_the_start_could_not_read() {
+fn truncation_lowers_a_checkpoint_unreadable_at_startup() {
     let cluster = Cluster::new(1);
     let (manager, log) = make(&cluster);
     manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
@@ -223,7 +223,7 @@ fn after_a_crash_at_any_step_of_a_move_the_log_is_no_cleaner_than_it_was() {
 
 /// A stale entry in the target directory must not apply to the promoted future replica.
 #[test]
-fn a_copy_whose_log_is_lost_is_cleaned_from_its_start() {
+fn an_orphaned_future_replica_has_no_checkpoint() {
     let cluster = Cluster::new(2);
     let (manager, log, copy) = with_copy(&cluster);
     manager.stop(None).unwrap();
@@ -240,7 +240,7 @@ fn a_copy_whose_log_is_lost_is_cleaned_from_its_start() {
 }
 
 #[test]
-fn a_copy_stays_one_where_its_disk_cannot_write_the_checkpoint() {
+fn promotion_fails_if_the_checkpoint_cannot_be_written() {
     let cluster = Cluster::new(2);
     let (manager, log, copy) = with_copy(&cluster);
     manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
@@ -262,7 +262,7 @@ fn a_copy_stays_one_where_its_disk_cannot_write_the_checkpoint() {
 
 /// Otherwise records appended after recovery truncated the log would count as clean.
 #[test]
-fn a_checkpoint_above_the_end_of_the_log_goes_with_the_start() {
+fn startup_removes_a_checkpoint_past_the_log_end() {
     let cluster = Cluster::new(2);
     let (manager, log) = make(&cluster);
     drop((manager, log));
@@ -274,7 +274,7 @@ fn a_checkpoint_above_the_end_of_the_log_goes_with_the_start() {
 
 /// A write error in the source directory must not be attributed to the target directory.
 #[test]
-fn a_former_disk_that_cannot_write_its_checkpoint_goes_offline_and_not_the_log() {
+fn a_source_checkpoint_failure_affects_only_the_source() {
     let cluster = Cluster::new(2);
     let (manager, _log, _copy) = with_copy(&cluster);
     manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
@@ -291,7 +291,7 @@ fn a_former_disk_that_cannot_write_its_checkpoint_goes_offline_and_not_the_log()
 /// A restored disk or a crash during a move can leave a stale entry. Kafka's cleaner fails if two
 /// checkpoints list one partition.
 #[test]
-fn what_another_disk_says_of_a_log_goes_with_the_start_or_the_disk_goes_offline_alone() {
+fn startup_removes_stale_entries_or_fails_their_directory() {
     for is_refused in [false, true] {
         let cluster = Cluster::new(2);
         let (manager, log) = make(&cluster);
@@ -315,7 +315,7 @@ fn what_another_disk_says_of_a_log_goes_with_the_start_or_the_disk_goes_offline_
 }
 
 #[test]
-fn a_log_is_not_cut_where_its_own_disk_cannot_write_the_checkpoint() {
+fn truncation_fails_if_the_checkpoint_cannot_be_written() {
     let cluster = Cluster::new(2);
     let (manager, log) = make(&cluster);
     manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();

@@ -13,7 +13,7 @@ use crate::batches::{NOW, batch, l3};
 use crate::disk::{Disk, append, follow, try_append};
 
 #[test]
-fn a_group_commit_returns_what_is_durable_and_one_from_the_page_cache_does_not_wait() {
+fn only_group_commit_appends_wait_for_durability() {
     let disk = Disk::new();
     let log = disk.options().clean(true).open(disk.dir()).unwrap();
     let appended = append(&log, &batch(&[(None, NOW.get())]));
@@ -78,7 +78,7 @@ fn a_failed_sync_fails_every_append_that_waits_for_it_and_all_later_ones() {
 }
 
 #[test]
-fn what_comes_after_a_truncation_is_not_durable_yet() {
+fn appends_after_a_truncation_are_not_yet_durable() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3().concat());

@@ -18,7 +18,7 @@ fn make(manager: &LogManager, partition: &TopicPartition) {
 }
 
 #[test]
-fn a_deleted_log_is_read_to_the_end_by_those_who_read_it_and_goes_after_the_delay() {
+fn deletion_is_delayed_and_does_not_affect_readers() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     make(&manager, &t(0));
@@ -68,7 +68,7 @@ fn a_flush_of_a_log_that_was_deleted_is_no_disk_fault() {
 
 /// Background threads delete files that a reader still holds, and shutdown joins those threads.
 #[test]
-fn a_stop_without_a_delay_for_files_does_not_hang() {
+fn shutdown_with_no_file_delete_delay_does_not_hang() {
     let cluster = Cluster::new(1);
     let defaults = cluster.config().log_defaults().to_builder();
     let defaults = defaults.file_delete_delay_ms(0).retention_bytes(Some(0)).build().unwrap();

@@ -51,7 +51,7 @@ fn position(calls: &[String], wanted: &str) -> usize {
 }
 
 #[test]
-fn the_log_start_is_durable_before_the_first_of_many_segments_goes_and_one_sync_does_for_all() {
+fn bulk_deletion_persists_the_log_start_first_and_syncs_once() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let log = eight(&manager);
@@ -71,7 +71,7 @@ fn the_log_start_is_durable_before_the_first_of_many_segments_goes_and_one_sync_
 /// The segments stay listed until the directory is fsynced, so a concurrent checkpoint still
 /// includes the log start offset.
 #[test]
-fn the_list_begins_below_the_log_start_until_the_loss_is_durable() {
+fn segments_stay_listed_until_their_deletion_is_durable() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let log = eight(&manager);
@@ -93,7 +93,7 @@ fn the_list_begins_below_the_log_start_until_the_loss_is_durable() {
 
 /// Each bit pattern selects which of the eight deleted segments reappear.
 #[test]
-fn whatever_comes_back_in_a_power_cut_is_below_the_log_start_and_goes() {
+fn segments_restored_by_a_power_failure_are_deleted_again() {
     for back in [0b0000_0001, 0b0101_0101, 0b1000_0000, 0b1010_1010, 0b0111_1110, 0b1111_1111] {
         let cluster = Cluster::new(1);
         let (manager, _) = cluster.start();
@@ -130,7 +130,7 @@ fn whatever_comes_back_in_a_power_cut_is_below_the_log_start_and_goes() {
 
 /// Retention must be able to free space on a full disk.
 #[test]
-fn where_a_full_disk_takes_no_log_start_each_loss_is_durable_before_the_next() {
+fn a_full_disk_falls_back_to_one_sync_per_deletion() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let log = eight(&manager);
@@ -153,7 +153,7 @@ fn where_a_full_disk_takes_no_log_start_each_loss_is_durable_before_the_next() {
 }
 
 #[test]
-fn where_the_log_start_cannot_be_written_nothing_is_dropped_and_the_disk_goes_offline() {
+fn a_log_start_write_failure_deletes_nothing() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let log = eight(&manager);
@@ -170,7 +170,7 @@ fn where_the_log_start_cannot_be_written_nothing_is_dropped_and_the_disk_goes_of
 
 /// Taking a directory offline must not deadlock with retention that is writing a checkpoint.
 #[test]
-fn a_disk_that_fails_beside_a_retention_is_retired_at_once() {
+fn a_disk_failure_during_retention_does_not_deadlock() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let log = eight(&manager);
@@ -240,7 +240,7 @@ fn a_log_start_that_goes_back_is_lowered_where_it_is_kept_before_anything_is_cut
 
 /// A future replica has the same partition name as its source, in another directory.
 #[test]
-fn retention_keeps_the_log_start_of_a_copy_on_its_way_on_the_disk_of_the_copy() {
+fn a_future_replica_checkpoints_in_its_own_directory() {
     let cluster = Cluster::new(2);
     let (manager, _) = cluster.start();
     let log = manager.get_or_create(&t(0), &NewLog::new().dir(cluster.path("d1"))).unwrap();
@@ -255,7 +255,7 @@ fn retention_keeps_the_log_start_of_a_copy_on_its_way_on_the_disk_of_the_copy() 
 
 /// Retention deletes in chunks so that a truncation need not wait for all of them.
 #[test]
-fn a_truncation_comes_in_between_where_very_many_segments_go() {
+fn retention_deletes_in_chunks() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();

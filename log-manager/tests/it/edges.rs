@@ -73,7 +73,7 @@ fn a_pipe_in_the_place_of_a_file_does_not_keep_a_log_from_opening() {
 
 /// These sparse 1 TiB files must not be read into memory.
 #[test]
-fn small_files_of_a_huge_length_are_damage_and_take_no_memory() {
+fn huge_state_files_are_treated_as_corrupt() {
     let names = [
         "leader-epoch-checkpoint",
         "00000000000000000003.snapshot",

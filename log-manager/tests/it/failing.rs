@@ -13,7 +13,7 @@ use crate::disk::{Disk, append, append_marker, bases, follow, is_about, read};
 
 /// The write fails after 50 of 118 bytes.
 #[test]
-fn a_write_that_stops_half_way_is_cut_and_can_be_tried_again() {
+fn a_torn_write_is_truncated_and_can_be_retried() {
     let disk = Disk::new();
     let log = disk.open_clean();
     let [first, second, _] = l3();
@@ -44,7 +44,7 @@ fn a_write_that_stops_half_way_is_cut_and_can_be_tried_again() {
 
 /// If the torn write cannot be truncated either, the file's state is unknown.
 #[test]
-fn a_torn_write_that_cannot_be_cut_takes_the_directory_offline() {
+fn a_failed_rollback_takes_the_directory_offline() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3()[0]);

@@ -51,7 +51,7 @@ impl CleaningGate for Told {
 }
 
 #[test]
-fn a_cleaner_is_kept_off_before_a_log_is_cut_moved_deleted_or_set_aside() {
+fn the_cleaner_is_paused_before_truncation_moves_and_deletion() {
     let cluster = Cluster::new(2);
     let told = Arc::new(Told::default());
     let gate: Arc<dyn CleaningGate> = Arc::<Told>::clone(&told);
@@ -113,7 +113,7 @@ impl CleaningGate for MovesMeanwhile {
 }
 
 #[test]
-fn a_cut_beside_a_move_cuts_the_log_where_it_is_then_and_keeps_how_far_it_is_clean() {
+fn truncation_during_a_move_applies_to_the_promoted_log() {
     let cluster = Cluster::new(2);
     let moves = Arc::new(MovesMeanwhile::default());
     let gate: Arc<dyn CleaningGate> = Arc::<MovesMeanwhile>::clone(&moves);

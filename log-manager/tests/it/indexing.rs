@@ -60,7 +60,7 @@ fn the_largest_time_belongs_to_the_first_record_that_has_it() {
 }
 
 #[test]
-fn a_look_up_by_time_gives_the_first_record_of_that_time_or_later() {
+fn a_time_lookup_returns_the_first_record_at_or_after_it() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3().concat());

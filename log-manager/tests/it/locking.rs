@@ -76,7 +76,7 @@ fn count(calls: &[String], wanted: &str) -> usize {
 
 /// Replaces two segments with one. Each has three files.
 #[test]
-fn appends_go_on_at_every_rename_and_sync_of_a_replacement() {
+fn replacement_does_not_block_appends() {
     let disk = Disk::new();
     let log = three_sealed(&disk);
     let replacement = first_two(&log);
@@ -90,7 +90,7 @@ fn appends_go_on_at_every_rename_and_sync_of_a_replacement() {
 
 /// A concurrent roll adds to the segment list that the replacement is changing.
 #[test]
-fn segments_that_roll_in_beside_a_replacement_stay() {
+fn segments_rolled_during_a_replacement_are_kept() {
     let disk = Disk::new();
     let log = three_sealed(&disk);
     let replacement = first_two(&log);
@@ -108,7 +108,7 @@ fn segments_that_roll_in_beside_a_replacement_stay() {
 
 /// Holding the writer lock across these fsyncs would stall appends for the whole run.
 #[test]
-fn appends_go_on_at_every_rename_and_sync_of_retention() {
+fn retention_does_not_block_appends() {
     const COUNT: usize = 100;
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
     let log = disk.open_clean();
@@ -133,7 +133,7 @@ fn appends_go_on_at_every_rename_and_sync_of_retention() {
 
 /// Covers the first flush, a roll and the background flush after it.
 #[test]
-fn appends_go_on_at_every_sync_of_a_flush_and_a_roll_makes_none() {
+fn flushes_do_not_block_appends_and_rolls_do_not_sync() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3()[0]);
@@ -155,7 +155,7 @@ fn appends_go_on_at_every_sync_of_a_flush_and_a_roll_makes_none() {
 
 /// Closing waits for the segment deletion in progress. Appends are rejected meanwhile.
 #[test]
-fn a_close_beside_retention_stops_it_at_the_next_segment() {
+fn closing_stops_retention_at_the_next_segment() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
     let log = three_sealed(&disk);
     let ((begin, begun), closing) = (channel(), log.clone());

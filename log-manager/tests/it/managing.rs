@@ -53,7 +53,7 @@ fn new_logs_go_to_the_disk_with_the_fewest_the_first_of_several() {
 }
 
 #[test]
-fn what_was_stopped_properly_starts_without_recovery_and_holds_everything() {
+fn a_clean_shutdown_needs_no_recovery() {
     let cluster = Cluster::new(2);
     let (manager, _) = cluster.start();
     for number in 0..4 {
@@ -102,7 +102,7 @@ fn a_directory_in_which_anything_failed_gets_no_marker() {
 
 /// A stale clean-shutdown marker must not hide a later crash.
 #[test]
-fn a_start_that_was_not_followed_by_a_stop_is_recovered() {
+fn a_crash_after_startup_triggers_recovery() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     make(&manager, &t(0));
@@ -190,7 +190,7 @@ fn a_disk_that_turns_read_only_goes_offline_at_the_first_append() {
 
 /// Startup needs at least one usable log directory.
 #[test]
-fn without_any_disk_there_is_no_start() {
+fn startup_fails_without_a_usable_directory() {
     let cluster = Cluster::new(1);
     fs::write(cluster.path("d1"), b"a file").unwrap();
     assert!(matches!(cluster.try_start(), Err(ManagerError::AllOffline)));
@@ -334,7 +334,7 @@ fn other_line_ends_and_spaces_in_a_checkpoint_count() {
 }
 
 #[test]
-fn a_directory_that_somebody_else_uses_is_refused_and_so_is_the_same_one_twice() {
+fn locked_and_duplicate_directories_are_rejected() {
     let mut cluster = Cluster::new(1);
     fs::create_dir(cluster.path("d1")).unwrap();
     let held = DirLock::acquire(&cluster.path("d1")).unwrap();

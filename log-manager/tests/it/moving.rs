@@ -93,7 +93,7 @@ fn a_copy_whose_name_is_taken_stays_a_copy_and_takes_the_place_later() {
 /// Renaming before the checkpoints are written could leave two directories for one partition, which
 /// would make the next startup fail.
 #[test]
-fn a_copy_whose_checkpoints_cannot_be_written_keeps_its_name() {
+fn a_checkpoint_failure_keeps_the_future_suffix() {
     let cluster = Cluster::new(2);
     let (manager, log, copy) = with_copy(&cluster);
     let disk = cluster.path("d2");
@@ -118,7 +118,7 @@ fn a_copy_whose_checkpoints_cannot_be_written_keeps_its_name() {
 
 /// The offline directory may contain the source log, with records that the future replica lacks.
 #[test]
-fn a_copy_takes_no_place_while_a_disk_is_offline() {
+fn promotion_fails_while_the_source_may_be_offline() {
     let cluster = Cluster::new(2);
     let (manager, log, copy) = with_copy(&cluster);
     manager.stop(None).unwrap();
@@ -178,7 +178,7 @@ fn a_log_that_cannot_be_renamed_is_offline_and_not_unknown() {
 
 /// Otherwise a power failure could restore the future replica and its records.
 #[test]
-fn a_copy_that_goes_with_its_log_is_gone_durably_and_from_the_checkpoints_of_its_disk() {
+fn deleting_a_log_durably_deletes_its_future_replica() {
     let cluster = Cluster::new(2);
     let (manager, _log, _copy) = with_copy(&cluster);
     manager.write_checkpoints();
@@ -203,7 +203,7 @@ fn a_copy_that_goes_with_its_log_is_gone_durably_and_from_the_checkpoints_of_its
 
 /// The directory was restored, or created by another process.
 #[test]
-fn a_copy_of_another_topic_of_the_same_name_takes_no_place() {
+fn a_future_replica_with_another_topic_id_is_rejected() {
     let cluster = Cluster::new(2);
     let (manager, log, copy) = with_copy(&cluster);
     manager.stop(None).unwrap();
@@ -230,7 +230,7 @@ fn a_copy_of_another_topic_of_the_same_name_takes_no_place() {
 }
 
 #[test]
-fn a_copy_whose_log_is_lost_takes_its_place_at_the_next_start() {
+fn an_orphaned_future_replica_is_promoted_after_a_restart() {
     let cluster = Cluster::new(2);
     let (manager, log, copy) = with_copy(&cluster);
     copy.update_high_watermark(Offset::new(2)).unwrap();
@@ -292,7 +292,7 @@ impl CleaningGate for Pauses {
 
 /// Compaction is paused exactly while the future replica exists, however the move ends.
 #[test]
-fn the_cleaner_is_kept_off_a_log_for_the_whole_of_a_move() {
+fn the_cleaner_is_paused_throughout_a_move() {
     type End = fn(&Cluster, &LogManager);
     let ends: [(&str, End); 5] = [
         ("it arrives", |_, manager| drop(manager.promote_future(&t(0)).unwrap())),

@@ -64,7 +64,7 @@ fn break_log(dir: &Path) {
 }
 
 #[test]
-fn a_copy_that_does_not_load_is_forgotten_by_the_checkpoints_when_the_log_comes_to_its_disk() {
+fn a_move_replaces_the_entries_of_an_unloadable_future_replica() {
     let cluster = Cluster::new(2);
     let dead = make_with_copy(&cluster);
     break_log(&dead);
@@ -97,7 +97,7 @@ fn a_copy_that_does_not_load_is_forgotten_by_the_checkpoints_when_the_log_comes_
 }
 
 #[test]
-fn a_log_and_its_copy_that_both_do_not_load_are_kept_in_the_checkpoints_of_both_disks() {
+fn unloadable_replicas_keep_their_checkpoint_entries() {
     let cluster = Cluster::new(2);
     break_log(&make_with_copy(&cluster));
     break_log(&cluster.path("d1/t-0"));
@@ -114,7 +114,7 @@ fn a_log_and_its_copy_that_both_do_not_load_are_kept_in_the_checkpoints_of_both_
 }
 
 #[test]
-fn a_disk_that_fails_under_a_copy_leaves_the_partition_in_service_and_free_to_be_made_again() {
+fn a_future_replica_disk_failure_leaves_the_partition_online() {
     for is_running in [false, true] {
         let cluster = Cluster::new(2);
         drop(make_with_copy(&cluster));
@@ -272,7 +272,7 @@ fn a_disk_that_fails_while_it_is_loaded_takes_all_its_logs_offline_by_name() {
 
 /// Startup fails fatally before recovery has finished.
 #[test]
-fn a_start_that_fails_leaves_no_marker() {
+fn a_failed_startup_leaves_no_clean_shutdown_marker() {
     let cluster = Cluster::new(2);
     let (manager, _) = cluster.start();
     (0..2).for_each(|number| make(&manager, number));
@@ -292,7 +292,7 @@ fn a_start_that_fails_leaves_no_marker() {
 
 /// Any failed fsync during shutdown makes it unclean.
 #[test]
-fn a_failed_sync_of_what_a_stop_writes_leaves_no_marker() {
+fn a_failed_sync_makes_the_shutdown_unclean() {
     for wanted in ["log", "index", "timeindex", "snapshot", "tmp", "the directory"] {
         let cluster = Cluster::new(2);
         let (manager, _) = cluster.start();
@@ -328,7 +328,7 @@ fn a_failed_sync_of_what_a_stop_writes_leaves_no_marker() {
 
 /// An operator may have created the directory, or a failed creation may have left it.
 #[test]
-fn a_directory_that_is_there_already_is_taken_with_what_it_holds() {
+fn an_existing_partition_directory_is_recovered() {
     let id = Uuid::from_bytes([7; 16]);
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();

@@ -69,7 +69,7 @@ fn is_epochs(path: &std::path::Path) -> bool {
 
 /// The `when_all_offline` callback runs exactly once.
 #[test]
-fn when_the_last_disk_has_failed_in_service_that_is_told_once() {
+fn the_all_offline_callback_runs_once() {
     let cluster = Cluster::new(2);
     let told = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&told);

@@ -143,7 +143,7 @@ fn two_topics(manager: &LogManager) {
 
 /// A stray log is recovered and closed before it is renamed, so that it can be restored.
 #[test]
-fn a_partition_that_is_not_ours_is_set_aside_at_the_start_and_stays_whole() {
+fn startup_renames_a_stray_partition_intact() {
     for clean in [true, false] {
         let cluster = Cluster::new(1);
         let (manager, _) = cluster.start();
@@ -242,7 +242,7 @@ fn a_log_that_is_set_aside_in_use_leaves_the_maps_and_the_checkpoints() {
 }
 
 #[test]
-fn a_stop_gives_the_lock_back_although_old_segments_still_wait_to_go() {
+fn shutdown_releases_the_lock_despite_pending_deletions() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();

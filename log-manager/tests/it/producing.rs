@@ -272,7 +272,7 @@ fn a_slow_reader_does_not_take_a_marker_for_replicated_that_came_after_a_truncat
 
 /// Truncation reloads producer state from a snapshot in which the transaction has ended.
 #[test]
-fn an_index_entry_that_failed_holds_readers_back_also_after_a_truncation_behind_the_marker() {
+fn a_missing_abort_entry_still_blocks_readers_after_truncation() {
     let disk = Disk::new();
     let log = disk.open_clean();
     append(&log, &transactional(7, 0));
@@ -386,7 +386,7 @@ fn an_unknown_producer_may_begin_at_any_sequence() {
 /// When recovery removes a segment, it also deletes the snapshot at its base offset, even one that
 /// it has just taken. This matches `UnifiedLog.deleteProducerSnapshots` in Kafka.
 #[test]
-fn after_a_cut_at_the_end_of_a_segment_the_last_five_batches_are_known() {
+fn recovery_at_a_segment_boundary_restores_the_duplicate_window() {
     let disk = Disk::new();
     let log = disk.open_clean();
     for sequence in 0..3 {

@@ -116,7 +116,7 @@ fn a_limit_cuts_inside_a_batch_unless_one_message_is_wanted() {
 /// There is no batch at offset 0. Kafka's `UnifiedLog.fetchHighWatermarkMetadata` also resolves the
 /// watermark to the next batch.
 #[test]
-fn the_high_watermark_of_a_new_log_moves_to_a_first_batch_behind_a_gap() {
+fn the_high_watermark_skips_a_leading_gap() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &at_offset(l3()[0].clone(), 304));

@@ -97,7 +97,7 @@ fn a_high_watermark_above_the_log_end_is_a_fault_of_the_caller() {
 }
 
 #[test]
-fn every_look_up_answers_offsets_and_times_at_the_edge_of_all_numbers() {
+fn lookups_handle_extreme_offsets_and_timestamps() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3().concat());
@@ -144,7 +144,7 @@ fn a_log_can_be_started_at_the_largest_of_all_offsets() {
 
 /// A corrupt checkpoint can contain such offsets.
 #[test]
-fn a_log_opens_with_offsets_at_the_edge_of_all_numbers_and_loses_no_record_below_its_start() {
+fn a_log_opens_with_extreme_checkpointed_offsets() {
     for number in EXTREMES {
         let offset = Offset::new(number);
         for clean in [true, false] {
@@ -307,7 +307,7 @@ fn a_follower_takes_batches_without_an_epoch_and_none_of_an_epoch_below_that() {
 
 /// These are not I/O errors, so they must not map to `KAFKA_STORAGE_ERROR`.
 #[test]
-fn damage_and_offsets_that_do_not_fit_are_no_failures_of_the_disk() {
+fn corruption_and_offset_overflow_are_not_storage_errors() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3().concat());

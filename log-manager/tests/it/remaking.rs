@@ -64,7 +64,7 @@ fn holds_three(cluster: &Cluster) {
 }
 
 #[test]
-fn it_keeps_its_records_where_the_old_directory_was_removed_while_the_broker_was_down() {
+fn recreation_after_offline_removal_keeps_new_records() {
     let cluster = Cluster::new(1);
     stopped_with_two_left(&cluster);
     fs::remove_dir_all(cluster.path("d1/t-0")).unwrap();
@@ -73,7 +73,7 @@ fn it_keeps_its_records_where_the_old_directory_was_removed_while_the_broker_was
 }
 
 #[test]
-fn it_keeps_its_records_where_the_start_has_set_the_old_one_aside() {
+fn recreation_after_a_stray_rename_keeps_new_records() {
     let cluster = Cluster::new(1);
     stopped_with_two_left(&cluster);
     let started = cluster.options().stray_when(|_, _| true).start().unwrap();
@@ -84,7 +84,7 @@ fn it_keeps_its_records_where_the_start_has_set_the_old_one_aside() {
 
 /// The process crashes between renaming the directory and writing the checkpoints.
 #[test]
-fn it_keeps_its_records_where_the_deletion_of_the_old_one_was_killed_half_way() {
+fn recreation_after_an_interrupted_deletion_keeps_new_records() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     with_two_left(&manager).flush(false).unwrap();
@@ -103,7 +103,7 @@ fn it_keeps_its_records_where_the_deletion_of_the_old_one_was_killed_half_way() 
 
 /// Stale entries must not apply to an externally created directory either.
 #[test]
-fn it_keeps_its_records_where_a_directory_came_back_while_the_broker_ran() {
+fn recreation_in_an_existing_directory_keeps_new_records() {
     let cluster = Cluster::new(1);
     stopped_with_two_left(&cluster);
     fs::remove_dir_all(cluster.path("d1/t-0")).unwrap();

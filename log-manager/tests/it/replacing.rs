@@ -93,7 +93,7 @@ fn is_final(name: &str) -> bool {
 }
 
 #[test]
-fn where_retention_was_quicker_nothing_changes_and_the_new_files_go() {
+fn a_replacement_overtaken_by_retention_is_discarded() {
     let disk = Disk::new();
     let log = three_sealed(&disk);
     let replacement = first_two(&log);

@@ -97,7 +97,7 @@ fn size_retention_counts_beyond_32_bits() {
 }
 
 #[test]
-fn nothing_goes_that_is_not_below_the_high_watermark() {
+fn retention_stops_at_the_high_watermark() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
     let log = disk.open_clean();
     for each in l3() {
@@ -195,7 +195,7 @@ fn files_go_after_the_delay_and_not_before() {
 }
 
 #[test]
-fn a_compacted_log_loses_what_lies_below_its_start_and_nothing_by_age() {
+fn a_compacted_log_applies_only_the_log_start_rule() {
     let policy = |policy| {
         Disk::with(move |config| {
             config.cleanup_policy(policy).retention_ms(Some(0)).retention_bytes(Some(0))
@@ -276,7 +276,7 @@ fn records_are_deleted_up_to_the_high_watermark_and_not_on_compacted_topics() {
 
 /// The flush scheduled by a roll runs after the directory was renamed.
 #[test]
-fn a_flush_in_the_background_beside_a_rename_is_no_disk_fault() {
+fn a_background_flush_after_a_rename_is_not_a_disk_failure() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3()[0]);
@@ -306,7 +306,7 @@ fn retention_drops_no_segment_before_the_loss_of_the_one_below_is_durable() {
 /// The checkpoint omits a log start offset that equals the first base offset. If the deletion were
 /// not durable, a power failure could make deleted records readable again.
 #[test]
-fn the_last_loss_is_durable_when_retention_returns() {
+fn the_last_deletion_is_durable_when_retention_returns() {
     let disk = Disk::new();
     let log = sized(&disk, &[1000, 1000, 1000]);
     for offset in [1, 2] {
@@ -348,7 +348,7 @@ fn the_producers_of_what_retention_drops_are_durable_before_it_goes() {
 /// A rename can be durable while a new file in the same directory is not. The log would then
 /// restart at offset 0.
 #[test]
-fn the_new_segment_of_a_log_that_goes_whole_is_durable_before_it_goes() {
+fn the_new_segment_is_durable_before_all_others_are_deleted() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
     let log = disk.open_clean();
     append(&log, &batch(&[(None, NOW.get())]));

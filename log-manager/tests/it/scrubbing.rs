@@ -72,7 +72,7 @@ fn flip(cluster: &Cluster, file: &str, at: usize) {
 }
 
 #[test]
-fn sound_segments_are_read_once_and_the_active_one_is_not() {
+fn only_sealed_segments_are_scrubbed() {
     let cluster = Cluster::new(1);
     let manager = two_logs(&cluster);
     flip(&cluster, "t-0/00000000000000000040.log", 90);
@@ -83,7 +83,7 @@ fn sound_segments_are_read_once_and_the_active_one_is_not() {
 }
 
 #[test]
-fn every_kind_of_damage_is_found_with_its_file_and_place() {
+fn corruption_is_reported_with_its_file_and_position() {
     let cluster = Cluster::new(1);
     drop(two_logs(&cluster));
     let size = fs::read(cluster.path("d1/t-0/00000000000000000000.log")).unwrap().len() / 20;
@@ -136,7 +136,7 @@ fn ticks_read_as_much_as_the_time_allows_and_go_on_where_they_ended() {
 }
 
 #[test]
-fn a_segment_that_goes_in_the_middle_of_it_is_no_damage() {
+fn a_segment_deleted_during_a_scrub_is_not_corrupt() {
     let cluster = Cluster::new(1);
     let manager = two_logs(&cluster);
     let (scrubber, found) = scrubber(&manager, 100);

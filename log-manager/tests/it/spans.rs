@@ -187,7 +187,7 @@ fn a_record_from_the_future_is_warned_of_once_in_a_pass() {
 
 /// Expiry follows Kafka's rule, so operators need a message when it removes producers.
 #[test]
-fn a_start_that_forgets_producers_of_old_records_says_so_once() {
+fn expiring_producers_at_startup_is_logged_once() {
     let disk = Disk::new();
     let log = disk.open_clean();
     for producer in [7, 8, 9] {

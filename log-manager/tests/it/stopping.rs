@@ -37,7 +37,7 @@ fn checkpoints(cluster: &Cluster) -> [String; 3] {
 const SAID: [&str; 3] = ["t 0 3\n", "t 0 1\n", "t 0 3\n"];
 
 #[test]
-fn checkpoints_that_are_asked_for_after_the_stop_are_not_written() {
+fn no_checkpoint_is_written_after_shutdown() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     with_deleted_record(&manager, &t(0));
@@ -71,7 +71,7 @@ impl Clock for HeldClock {
 }
 
 #[test]
-fn a_tick_that_a_stop_overtakes_writes_and_removes_nothing() {
+fn a_tick_overtaken_by_shutdown_changes_nothing() {
     let cluster = Cluster::new(1);
     let clock = Arc::new(HeldClock { clock: Arc::clone(&cluster.clock), held: Mutex::default() });
     let shown: Arc<dyn Clock> = Arc::<HeldClock>::clone(&clock);
@@ -102,7 +102,7 @@ fn a_tick_that_a_stop_overtakes_writes_and_removes_nothing() {
 
 /// Logs that go offline during a checkpoint write must keep their entries.
 #[test]
-fn a_disk_that_fails_while_its_checkpoints_are_written_keeps_what_they_said() {
+fn a_disk_failure_during_checkpointing_keeps_the_entries() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let log = with_deleted_record(&manager, &t(0));
@@ -155,7 +155,7 @@ fn a_disk_that_fails_while_its_checkpoints_are_written_keeps_what_they_said() {
 
 /// Segment deletions that race with shutdown must not be reported as disk failures.
 #[test]
-fn a_stop_beside_retention_is_clean() {
+fn shutdown_during_retention_is_clean() {
     let cluster = Cluster::new(2);
     let (manager, _) = cluster.start();
     let nothing_stays = LogConfig::builder()

@@ -42,7 +42,7 @@ fn a_batch_goes_as_a_whole_and_the_log_ends_at_the_target() {
 /// That error would make a consumer reset its offset. The read bound is past the new log end until
 /// the truncation is durable.
 #[test]
-fn a_truncation_under_way_tells_no_reader_that_its_offset_is_out_of_range() {
+fn a_read_during_truncation_is_not_out_of_range() {
     for isolation in [Isolation::HighWatermark, Isolation::TxnCommitted] {
         let disk = Disk::new();
         let log = disk.open_clean();
@@ -78,7 +78,7 @@ fn a_truncation_under_way_tells_no_reader_that_its_offset_is_out_of_range() {
 /// A roll schedules a flush up to an offset that is then truncated, and appended again while the
 /// flush runs.
 #[test]
-fn a_flush_of_what_was_cut_off_counts_nothing_as_durable_that_comes_beside_it() {
+fn a_stale_flush_does_not_mark_new_appends_durable() {
     let disk = Disk::new();
     let log = disk.open_clean();
     for _ in 0..3 {
@@ -209,7 +209,7 @@ fn truncation_at_or_past_the_end_still_trims_epochs() {
 }
 
 #[test]
-fn truncation_below_the_first_segment_starts_the_log_anew() {
+fn truncation_below_the_first_segment_restarts_the_log() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &at_offset(l3()[0].clone(), 100));
@@ -225,7 +225,7 @@ fn truncation_below_the_first_segment_starts_the_log_anew() {
 }
 
 #[test]
-fn segments_behind_the_target_go_with_their_snapshots() {
+fn later_segments_are_deleted_with_their_snapshots() {
     let disk = Disk::new();
     let log = disk.open_clean();
     for batch in l3() {
@@ -357,7 +357,7 @@ fn the_recovery_point_is_lowered_where_it_is_kept_before_anything_is_cut() {
 }
 
 #[test]
-fn nothing_is_cut_where_the_recovery_point_cannot_be_lowered() {
+fn truncation_fails_if_the_recovery_point_cannot_be_lowered() {
     let disk = Disk::new();
     let keeper = Keeper::of(&disk, true);
     let log = disk.options().clean(true).offset_keeper(keeper).open(disk.dir()).unwrap();
@@ -371,7 +371,7 @@ fn nothing_is_cut_where_the_recovery_point_cannot_be_lowered() {
 
 /// Here recovery itself truncates the log below the stored recovery point.
 #[test]
-fn a_log_is_not_opened_where_the_recovery_point_cannot_be_lowered_to_what_is_left() {
+fn opening_fails_if_the_recovery_point_cannot_be_lowered() {
     let disk = Disk::new();
     let [first, second, _] = l3();
     let torn = [&first[..], &second[..50]].concat();
@@ -444,7 +444,7 @@ fn a_truncation_of_a_log_lowers_its_recovery_point_in_the_checkpoint_and_no_othe
 
 /// Kafka loses this timestamp unless it was accessed since startup, and time lookups then fail.
 #[test]
-fn a_cut_that_empties_the_time_index_keeps_the_largest_time() {
+fn emptying_the_time_index_keeps_the_maximum_timestamp() {
     let disk = Disk::new();
     let log = disk.open_clean();
     let [first, second] = [NOW.get() - 9, NOW.get() - 5];

@@ -84,7 +84,7 @@ fn disturb(log: &Log, done: &AtomicBool) {
 }
 
 #[test]
-fn readers_see_records_gapless_and_in_order_whatever_goes_on_beside_them() {
+fn concurrent_readers_see_consecutive_offsets() {
     let disks: Vec<Disk> = (0..LOGS)
         .map(|_| {
             Disk::with(|config| {

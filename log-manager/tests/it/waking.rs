@@ -43,7 +43,7 @@ fn wakes<T>(log: &Log, work: impl FnOnce() -> T) -> bool {
 }
 
 #[test]
-fn appends_moves_of_the_watermark_and_the_start_truncations_and_the_close_wake_who_waits() {
+fn every_visible_change_wakes_waiters() {
     let disk = Disk::new();
     let log = disk.open_clean();
     assert!(wakes(&log, || append(&log, &batch(&[(None, NOW.get())]))));
@@ -61,7 +61,7 @@ fn appends_moves_of_the_watermark_and_the_start_truncations_and_the_close_wake_w
 }
 
 #[test]
-fn a_disk_that_fails_and_a_log_that_is_abandoned_wake_who_waits() {
+fn disk_failure_and_abandonment_wake_waiters() {
     let disk = Disk::new();
     let log = disk.open_clean();
     append(&log, &batch(&[(None, NOW.get())]));
@@ -73,7 +73,7 @@ fn a_disk_that_fails_and_a_log_that_is_abandoned_wake_who_waits() {
 }
 
 #[test]
-fn nobody_is_woken_by_a_read_or_a_flush() {
+fn reads_and_flushes_do_not_wake_waiters() {
     let disk = Disk::new();
     let log = disk.open_clean();
     append(&log, &batch(&[(None, NOW.get())]));

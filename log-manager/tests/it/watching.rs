@@ -137,7 +137,7 @@ fn every_counter_shows_before_it_counts() {
 }
 
 #[test]
-fn counters_tell_what_was_appended_read_rolled_flushed_and_dropped() {
+fn counters_track_log_activity() {
     let values = Values::default();
     metrics::with_local_recorder(&values, || {
         describe_metrics();
@@ -196,7 +196,7 @@ fn the_scrubber_counts_what_it_reads_and_each_damage() {
 }
 
 #[test]
-fn a_tick_tells_what_there_is_and_what_is_out_of_service() {
+fn a_tick_updates_the_gauges() {
     let values = Values::default();
     metrics::with_local_recorder(&values, || {
         let cluster = Cluster::new(2);
