@@ -24,7 +24,7 @@ use crate::stat::StatArgs;
 use crate::truncate::TruncateArgs;
 use crate::verify::VerifyArgs;
 
-/// Look into, check and repair the disks of Apache Kafka.
+/// Inspect, verify and repair Apache Kafka log directories
 #[derive(Debug, Parser)]
 #[command(name = "alluvium", version, after_long_help = EXAMPLES, max_term_width = 100)]
 struct App {
@@ -40,9 +40,9 @@ Examples:
   alluvium dump --format jsonl --isolation read_committed orders-0
 
 Exit codes:
-  0  all is well
-  1  damage was found; standard error names file and byte
-  2  wrong usage, or something could not be read";
+  0  success
+  1  corruption found, or doctor has findings
+  2  usage or I/O error, log directory in use, or operation refused";
 
 #[derive(Debug, Subcommand)]
 enum Command {

@@ -13,17 +13,17 @@ use crate::each::each;
 use crate::error::CliError;
 use crate::log_end;
 
-/// List what the checkpoint files say of each partition
+/// List each partition's checkpointed offsets
 ///
-/// Recovery point (all below is on disk), log start offset, high watermark, first offset that the
-/// cleaner has not reached, and for comparison the end of the log.
+/// Shows the recovery point, log start offset, high watermark and the cleaner's first dirty offset,
+/// next to the actual log end offset.
 #[derive(Args, Debug)]
 pub(crate) struct CheckpointsArgs {
     /// Partition or log directory
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Print a JSON object a line
+    /// Print JSON Lines
     #[arg(long)]
     json: bool,
 }
@@ -42,7 +42,7 @@ pub(crate) fn run(args: &CheckpointsArgs, console: &mut Console) -> Result<(), C
     if !args.json {
         let marker = if data.is_clean { "clean" } else { "unclean, or running" };
         console.print(format_args!(
-            "last stop: {marker}\n{:<32}  {:>14}  {:>14}  {:>14}  {:>14}  {:>14}\n",
+            "last shutdown: {marker}\n{:<32}  {:>14}  {:>14}  {:>14}  {:>14}  {:>14}\n",
             "partition", "recovery point", "log start", "high watermark", "cleaner", "log end"
         ));
     }

@@ -27,17 +27,14 @@ use crate::session::Session;
 use crate::settings::{TopicArgs, check_metadata_log, print_assumed, source_of};
 use crate::{log_end, progress};
 
-/// Compact a partition as a broker's cleaner would
+/// Compact a partition offline, as the broker's log cleaner would
 ///
-/// Keeps the last record of every key in all segments but the active one, drops aborted data,
-/// and tombstones that have been there long enough. Continues where cleaner-offset-checkpoint
-/// says, and moves it. No broker may run on the log directory: its lock is taken. With --dry-run
-/// nothing is changed.
+/// Keeps the latest record for each key and removes aborted records and expired tombstones. Skips
+/// the active segment and records newer than min.compaction.lag.ms. Resumes from
+/// cleaner-offset-checkpoint and updates it.
 ///
-/// One partition at a time. The topic's own settings are read from the metadata log in the same
-/// log directory, where there is one. Those of --set go before them, those of --config, as of a
-/// broker, behind them; Kafka's defaults are behind all. Records younger than
-/// min.compaction.lag.ms stay. A topic that is known not to be compacted is refused.
+/// Refuses tiered topics and topics known not to be compacted. On a KRaft node it needs the
+/// metadata log or --set cleanup.policy=compact. The broker must be stopped.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct CompactArgs {
@@ -45,15 +42,15 @@ pub(crate) struct CompactArgs {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Say what would be kept and freed, and change nothing
+    /// List the changes without making them
     #[arg(long)]
     dry_run: bool,
 
-    /// Say why cleaning begins and ends where it does
+    /// Explain what bounds the cleanable range
     #[arg(long)]
     explain: bool,
 
-    /// The present time, in milliseconds since 1970 [default: the clock's]
+    /// Current time, in milliseconds since the Unix epoch [default: system clock]
     #[arg(long, value_name = "MS", allow_negative_numbers = true)]
     #[arg(value_parser = clap::value_parser!(i64).range(0..))]
     now: Option<i64>,
@@ -61,7 +58,7 @@ pub(crate) struct CompactArgs {
     #[command(flatten)]
     topic: TopicArgs,
 
-    /// Memory for the offsets of keys: 24 bytes a key, at most 64 GiB
+    /// Size of the offset map: 24 bytes per key, at most 64 GiB
     #[arg(long, value_name = "BYTES", default_value = "134217728")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=MAX_MAP_BYTES))]
     map_bytes: u64,
@@ -75,8 +72,10 @@ Examples:
   alluvium compact --dry-run --explain /var/lib/kafka/data/orders-0
   alluvium compact --set delete.retention.ms=0 /var/lib/kafka/data/orders-0
 
-Exit codes: 0 good, 1 damage found (the partition stays as it is from the damaged segment on),
-2 wrong usage, a running broker, or something that cannot be read or written.";
+Exit codes:
+  0  success
+  1  corruption found; that segment and later ones are unchanged
+  2  usage or I/O error, log directory in use, or operation refused";
 
 /// Runs the command.
 pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliError> {

@@ -75,8 +75,8 @@ impl Console {
         }
     }
 
-    /// From here on the command changes something, which it must not leave half done because
-    /// nobody reads what it prints: errors of the output wait for [`finish`](Self::finish).
+    /// Defers output errors until [`finish`](Self::finish), so a closed pipe cannot interrupt a
+    /// repair.
     pub(crate) fn hold_errors(&mut self) {
         self.held.get_or_insert(Ok(()));
     }

@@ -73,7 +73,7 @@ impl DataDir {
         let path = log_dir_of(dir)?;
         let lock = if is_dry_run {
             if let Some(unknown) = refuse_if_in_use(&path)? {
-                let what = format_args!("cannot tell whether a broker runs on it: {unknown}");
+                let what = format_args!("cannot tell whether a broker is using it: {unknown}");
                 console.note(&path, None, what)?;
             }
             None
@@ -144,10 +144,8 @@ impl DataDir {
         plan_load(partition, &self.load_config(partition, config)?)
     }
 
-    /// Runs work that a crash may leave half done: a start after it must not take the directory for
-    /// one that was closed properly. The marker goes before the work begins, and is put back when
-    /// all of it is done and durable; after a failure it stays away. That nobody reads the output
-    /// any more is no failure of the work, and ends the command only behind it.
+    /// Runs `work` without the clean-shutdown marker, so that a crash triggers recovery. Restores
+    /// the marker only on success. A closed output pipe does not interrupt the work.
     pub(crate) fn unmarked<T>(
         &self,
         console: &mut Console,
@@ -224,8 +222,8 @@ pub(crate) fn lock(log_dir: &Path) -> Result<DirLock, CliError> {
     LogDir::new(log_dir).lock().map_err(|source| CliError::Lock { source })
 }
 
-/// Refuses a log directory that somebody uses, without making a lock file. Returns why that could
-/// not be told, where it could not.
+/// Fails if the log directory is locked, without creating a lock file. Returns the error if the
+/// lock cannot be probed.
 pub(crate) fn refuse_if_in_use(log_dir: &Path) -> Result<Option<LockError>, CliError> {
     match DirLock::holder(log_dir) {
         Ok(None) => Ok(None),
@@ -234,9 +232,8 @@ pub(crate) fn refuse_if_in_use(log_dir: &Path) -> Result<Option<LockError>, CliE
     }
 }
 
-/// Takes the lock of a log directory that is only read, so that nobody starts on it meanwhile.
-/// `None` where it is none of a broker's, or this process may not write the lock file and nobody
-/// holds it.
+/// Locks a log directory that is only read, to keep a broker from starting on it. Returns `None` if
+/// it is not a broker's, or if its lock file is read-only and unlocked.
 pub(crate) fn hold(log_dir: &Path) -> Result<Option<DirLock>, CliError> {
     if !is_there(log_dir, LOCK_FILE) && !is_there(log_dir, MetaProperties::FILE_NAME) {
         return Ok(None);
@@ -244,7 +241,7 @@ pub(crate) fn hold(log_dir: &Path) -> Result<Option<DirLock>, CliError> {
     match LogDir::new(log_dir).lock() {
         Ok(lock) => Ok(Some(lock)),
         Err(source @ LockError::Held { .. }) => Err(CliError::Lock { source }),
-        // Who may not write the file may still ask who holds it.
+        // Probing the lock needs only read access.
         Err(source) => match refuse_if_in_use(log_dir)? {
             None => Ok(None),
             Some(_) => Err(CliError::Lock { source }),

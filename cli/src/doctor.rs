@@ -35,13 +35,11 @@ use crate::session::listed_path;
 use crate::settings::{TopicArgs, check_metadata_log};
 use crate::verify::wrap;
 
-/// Look for what operators of such logs regret later
+/// Check the host, broker config and partitions for common problems
 ///
-/// Mount options and file system, arrays and rotating disks, free space, limits of the system
-/// against the number of segments, settings of the broker and, from the metadata log beside the
-/// partitions, of topics, and the partitions themselves: sizes and times of segments,
-/// transactions, the cleaner. Each finding comes with its cause and a remedy. Changes
-/// nothing, and may run beside a broker.
+/// Checks the file system, disks, free space, OS limits, file ownership, broker and topic configs,
+/// segment sizes, timestamps, transactions and compaction. Prints a cause and a remedy for each
+/// finding. Read-only, and safe while the broker runs.
 #[derive(Args, Debug)]
 #[command(after_long_help = help())]
 pub(crate) struct DoctorArgs {
@@ -49,31 +47,31 @@ pub(crate) struct DoctorArgs {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Print a JSON object a line: one for each finding, then one with a summary
+    /// Print JSON Lines: one object per finding, then a summary
     #[arg(long)]
     json: bool,
 
-    /// Do not look for this; may be repeated
+    /// Suppress findings with this ID (repeatable)
     #[arg(long, value_name = "ID", value_parser = PossibleValuesParser::new(ids()))]
     ignore: Vec<String>,
 
-    /// Do not read the heads of batches: times are not checked
+    /// Skip the timestamp checks, which read every batch header
     #[arg(long)]
     quick: bool,
 
-    /// Percent of the file system that should be free
+    /// Minimum free space and inodes, in percent
     #[arg(long, value_name = "PERCENT", default_value_t = 10)]
     min_free: u64,
 
-    /// The broker's process, whose limits count [default: this one's]
+    /// Broker process whose limits to check [default: this process]
     #[arg(long, value_name = "PID")]
     pid: Option<u32>,
 
-    /// Where /proc and /sys of the machine are, seen from a container
+    /// Directory that holds the host's /proc and /sys, for use in a container
     #[arg(long, value_name = "DIR", default_value = "/")]
     root: PathBuf,
 
-    /// The present time, in milliseconds since 1970 [default: the clock's]
+    /// Current time, in milliseconds since the Unix epoch [default: system clock]
     #[arg(long, value_name = "MS", allow_negative_numbers = true)]
     now: Option<i64>,
 
@@ -260,7 +258,7 @@ fn help() -> String {
          alluvium doctor --config /etc/kafka/server.properties --pid $(pgrep -f kafka.Kafka) \
          /var/lib/kafka/data\n  \
          alluvium doctor --ignore rotational --json /var/lib/kafka/data\n\n\
-         What is looked for:\n",
+         Checks:\n",
     );
     for pitfall in Pitfall::ALL {
         // A String takes every character, so there is no error to hand on.
@@ -271,8 +269,6 @@ fn help() -> String {
             }
         }
     }
-    text.push_str(
-        "\nExit codes: 0 nothing found, 1 a finding, 2 wrong usage or something unreadable.",
-    );
+    text.push_str("\nExit codes: 0 no findings, 1 findings, 2 usage or I/O error.");
     text
 }

@@ -13,12 +13,10 @@ use clap::{Args, ValueEnum};
 use crate::console::Console;
 use crate::error::CliError;
 
-/// Print what is in log, index, snapshot and checkpoint files
+/// Print the contents of segments, indexes and snapshots
 ///
-/// Files are only read. Damage is named on standard error with its byte, and the dump goes on
-/// behind it where that can be.
-///
-/// Without --format, a table for people: a line a batch, its records indented.
+/// Prints a table by default, with one line per batch and per record. Reports corruption on
+/// standard error with its byte position and continues at the next valid batch. Read-only.
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct DumpArgs {
@@ -26,7 +24,7 @@ pub(crate) struct DumpArgs {
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
 
-    /// The form of the output
+    /// Output format [default: a table]
     #[arg(long, value_enum)]
     format: Option<Format>,
 
@@ -45,21 +43,23 @@ Examples:
   alluvium dump orders-0/00000000000000000000.log
       a table of batches and records
   alluvium dump --format jsonl --isolation read_committed --values utf8 orders-0
-      what a consumer sees of the partition, a JSON object a line; the first line holds the
-      first offset and the one after the last
+      the records that a consumer receives; the first line holds the start and end offsets
   alluvium dump --format kafka --deep-iteration --print-data-log orders-0/*.log
-      the text of Kafka's own tool (kafka-dump-log.sh), byte for byte
+      the same output as kafka-dump-log.sh
   alluvium dump --format kafka --verify-index-only orders-0/*.index orders-0/*.timeindex
-      compare every index entry with the log beside it
+      compare every index entry with its segment
 
-Exit codes: 0 good, 1 damage found, 2 wrong usage or a file that cannot be read.";
+Exit codes:
+  0  success
+  1  corruption found
+  2  usage or I/O error";
 
 /// Forms of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// The text of Kafka's own dump tool, byte for byte
+    /// The same output as kafka-dump-log.sh
     Kafka,
-    /// What a consumer sees of a partition directory, one JSON object a line
+    /// The records that a consumer receives from a partition, as JSON Lines
     Jsonl,
 }
 
@@ -72,7 +72,12 @@ pub(crate) fn run(args: &DumpArgs, console: &mut Console) -> Result<(), CliError
     ];
     for (format, option) in misplaced {
         if let Some(option) = option.filter(|_| format != args.format) {
-            return Err(CliError::Misplaced { option });
+            let requirement = match format {
+                Some(Format::Kafka) => "requires `--format kafka`",
+                Some(Format::Jsonl) => "requires `--format jsonl`",
+                None => "cannot be used with `--format`",
+            };
+            return Err(CliError::Misplaced { option, requirement });
         }
     }
     match args.format {

@@ -26,7 +26,7 @@ pub(crate) fn each_of<T>(
     for item in items {
         match work(item, console) {
             Ok(()) => {}
-            // Nobody reads on.
+            // The reader has closed the pipe.
             Err(error) if error.is_closed_pipe() => return Err(error),
             Err(error) => {
                 if let Some(earlier) = failed.replace(error) {

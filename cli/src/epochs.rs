@@ -13,16 +13,16 @@ use crate::each::each;
 use crate::error::CliError;
 use crate::log_end;
 
-/// List the leader epochs of partitions and the offsets that each wrote
+/// List leader epochs and their offset ranges
 ///
-/// Read from leader-epoch-checkpoint; alluvium verify compares it with the batches.
+/// Reads leader-epoch-checkpoint. Use `alluvium verify` to compare it with the batches.
 #[derive(Args, Debug)]
 pub(crate) struct EpochsArgs {
     /// Partition or log directory
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Print a JSON object a line
+    /// Print JSON Lines
     #[arg(long)]
     json: bool,
 }

@@ -23,19 +23,19 @@ pub(crate) enum CliError {
     #[error(transparent)]
     Clean { source: CleanError },
     /// A replacement of segments was interrupted; a start finishes or undoes it.
-    #[error("{} is left of an interrupted change: recover the partition first", path.display())]
+    #[error("{} is from an interrupted compaction; run alluvium recover first", path.display())]
     HalfDone { path: PathBuf },
     /// A start of the broker would drop records of the partition, which the command was not asked
     /// to do.
     #[error(
-        "{}: a start would {}, because {}: run alluvium recover first",
+        "{}: recovery would {} ({}); run alluvium recover first",
         path.display(),
         step.change,
         step.reason
     )]
     Unrecovered { path: PathBuf, step: Box<Step> },
     /// A path that is nothing that Kafka writes.
-    #[error("{} is no file, partition or log directory of Kafka", path.display())]
+    #[error("{} is not a Kafka file, partition or log directory", path.display())]
     NotKafka { path: PathBuf },
     /// The log directory is in use, or cannot be locked.
     #[error(transparent)]
@@ -75,31 +75,31 @@ pub(crate) enum CliError {
     #[error(transparent)]
     Log { source: LogError },
     /// Offsets are not negative.
-    #[error("an offset is not below 0")]
+    #[error("--to must not be negative")]
     NegativeOffset,
-    /// Nobody said what a topic keeps, and its own settings are not known here.
+    /// No source states a retention limit.
     #[error(
-        "{}: nothing says what the topic keeps, and Kafka's default may not be its setting: give \
-         --set retention.ms=..., --set retention.bytes=... or --config, or make a --dry-run",
+        "{}: no retention limit is configured, and Kafka's default is never assumed; pass \
+         --config server.properties, --set retention.ms=MS or --set retention.bytes=BYTES",
         path.display()
     )]
     NoRetention { path: PathBuf },
     /// The metadata log is damaged, and may have said more of topics than could be read.
     #[error(
-        "{}: damaged, so that topics may have other settings than it tells: recover it first, or \
-         make a --dry-run",
+        "{}: the metadata log is corrupt, so topic configs are unreliable; repair it, or pass \
+         another node's copy with --metadata-log-dir",
         path.display()
     )]
     DamagedSettings { path: PathBuf },
     /// The topic's own settings do not ask for compaction.
     #[error(
-        "{}: its topic is not compacted, and records without a key would be lost: give --set \
-         cleanup.policy=compact to compact it all the same",
+        "{}: its topic is not compacted, and records without a key would be lost; pass --set \
+         cleanup.policy=compact to compact it anyway",
         path.display()
     )]
     NotCompacted { path: PathBuf },
     /// A name that is no command's.
-    #[error("there is no command {name}")]
+    #[error("unknown command `{name}`")]
     NoSuchCommand { name: String },
     /// A directory, pipe or device under the name of a file of a segment.
     #[error(
@@ -109,11 +109,11 @@ pub(crate) enum CliError {
     )]
     NotAFile { path: PathBuf, is_dir: bool },
     /// A directory that should be that of a partition.
-    #[error("{} is no partition directory", path.display())]
+    #[error("{} is not a partition directory", path.display())]
     NotAPartition { path: PathBuf },
     /// An option of another form of output.
-    #[error("{option} does not go with this --format; see alluvium help dump")]
-    Misplaced { option: &'static str },
+    #[error("`{option}` {requirement}")]
+    Misplaced { option: &'static str, requirement: &'static str },
     /// Standard output is gone or full.
     #[error("cannot write to standard output")]
     Output { source: io::Error },
@@ -130,7 +130,7 @@ impl CliError {
         move |source| Self::Io { action, path: path.to_path_buf(), source }
     }
 
-    /// Whether there is no file of that name.
+    /// Returns whether the file is missing.
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }

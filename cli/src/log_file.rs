@@ -61,7 +61,7 @@ impl LogFile {
 
     /// When the file was last changed, in milliseconds since the epoch.
     pub(crate) fn modified_ms(&self) -> Result<i64, CliError> {
-        let metadata = self.file.metadata().map_err(CliError::io("look at", &self.path))?;
+        let metadata = self.file.metadata().map_err(CliError::io("stat", &self.path))?;
         let (seconds, nanos) = (metadata.mtime(), metadata.mtime_nsec());
         Ok(seconds.saturating_mul(1_000).saturating_add(nanos / 1_000_000))
     }

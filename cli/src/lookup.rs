@@ -12,11 +12,11 @@ use self::find::Finder;
 use crate::console::Console;
 use crate::error::CliError;
 
-/// Find a record by offset or time, and show the way to it
+/// Find a record by offset or timestamp
 ///
-/// Shows the segment, the index entries used, the bytes scanned and the record. The answer by
-/// time is the one that a broker gives to a consumer: the first record with that time or a later
-/// one. An index entry that leads astray is named, and the log is scanned instead.
+/// Shows the record, its segment, the index entries used and the bytes scanned. Like a broker, a
+/// lookup by time returns the first record at or after the timestamp. If an index entry is wrong,
+/// reports it and scans the segment.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 #[command(group(ArgGroup::new("target").required(true).multiple(true)))]
@@ -25,17 +25,17 @@ pub(crate) struct LookupArgs {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Offset to look for; may be repeated
+    /// Offset to find (repeatable)
     #[arg(long, value_name = "N", group = "target", allow_negative_numbers = true)]
     #[arg(value_parser = clap::value_parser!(i64).range(0..))]
     offset: Vec<i64>,
 
-    /// Time to look for, in milliseconds since 1970 or like 2025-10-10T08:53:20Z; may be repeated
+    /// Timestamp to find, as Unix milliseconds or like 2025-10-10T08:53:20Z (repeatable)
     #[arg(long, value_name = "MS|RFC3339", group = "target", allow_negative_numbers = true)]
     #[arg(value_parser = parse_time)]
     timestamp: Vec<i64>,
 
-    /// Print a JSON object a line
+    /// Print JSON Lines
     #[arg(long)]
     json: bool,
 }
@@ -46,8 +46,10 @@ Examples:
   alluvium lookup orders-0 --timestamp 2025-10-10T08:53:20Z
   alluvium lookup orders-0 --json --timestamp 1760086400000 --timestamp 1760086500000
 
-Exit codes: 0 also when there is no such record, 1 damage found, 2 wrong usage or a file that
-cannot be read.";
+Exit codes:
+  0  success, even if no record matches
+  1  corruption found
+  2  usage or I/O error";
 
 /// What is looked for.
 #[derive(Clone, Copy, Debug)]

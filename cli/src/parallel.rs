@@ -29,8 +29,7 @@ pub(crate) fn run<T: Sync, R: Send, E>(
     mut idle: impl FnMut(),
 ) -> Result<(), E> {
     if jobs == NonZeroUsize::MIN {
-        // Nobody to wait for: on a busy machine, waking a second thread can take longer than
-        // the work.
+        // Run inline: on a busy machine, waking a thread can take longer than the work.
         for (index, item) in items.iter().enumerate() {
             each(index, work(item))?;
             idle();

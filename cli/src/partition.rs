@@ -204,7 +204,7 @@ impl Partition {
             {
                 return Ok(());
             }
-            Err(error) => return Err(CliError::io("look at", &path)(error)),
+            Err(error) => return Err(CliError::io("stat", &path)(error)),
         };
         let Some(parsed) = parsed.filter(|_| metadata.is_file()) else {
             self.others.push(Other { name, path, is_dir: metadata.is_dir() });

@@ -14,11 +14,10 @@ use crate::each::each;
 use crate::error::CliError;
 use crate::readable::Time;
 
-/// List the producers of partitions as the broker knows them after a start
+/// List producers and their open transactions
 ///
-/// From the newest producer snapshot and the batches behind it: epoch, last sequence, last
-/// offset, and where an open transaction began. An open transaction holds back
-/// `read_committed` consumers, and the cleaner.
+/// Rebuilds producer state from the latest producer snapshot, if any, and the batches after it. An
+/// open transaction blocks `read_committed` consumers and the log cleaner.
 #[derive(Args, Debug)]
 pub(crate) struct ProducersArgs {
     /// Partition or log directory
@@ -29,7 +28,7 @@ pub(crate) struct ProducersArgs {
     #[arg(long)]
     open: bool,
 
-    /// Print a JSON object a line
+    /// Print JSON Lines
     #[arg(long)]
     json: bool,
 }
@@ -57,7 +56,7 @@ pub(crate) fn run(args: &ProducersArgs, console: &mut Console) -> Result<(), Cli
         if !args.json && !producers.is_empty() {
             console.print(format_args!(
                 "{name}\n  {:>12}  {:>5}  {:<24}  {:>12}  {:>20}  transaction open since\n",
-                "producer", "epoch", "last time", "sequence", "last offset"
+                "producer", "epoch", "last timestamp", "sequence", "last offset"
             ));
         }
         is_empty &= producers.is_empty();

@@ -1,4 +1,4 @@
-//! `alluvium recover`: what a start of the broker would mend, or does it.
+//! `alluvium recover`: runs or previews log recovery.
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -21,12 +21,13 @@ use crate::readable::Bytes;
 use crate::session::Session;
 use crate::settings::{TopicArgs, log_config};
 
-/// Bring partitions into order as a start of the broker does, or say what it would do
+/// Run log recovery, as the broker does at startup
 ///
-/// Scans what was not known to be on disk when the broker stopped, cuts the log at the first
-/// damage, rebuilds indexes, producer state and leader epochs, and finishes or removes what
-/// interrupted operations left. Damage below the recovery point is named and kept, as in Kafka.
-/// The broker must be stopped.
+/// Scans unflushed segments and truncates the log at the first corrupt batch. Valid batches after
+/// it move to quarantine files, which `alluvium salvage` reads. Rebuilds indexes, producer state
+/// and leader epochs, and completes or rolls back interrupted compactions.
+///
+/// Flushed segments are not truncated unless you pass --all. The broker must be stopped.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct RecoverArgs {
@@ -34,15 +35,15 @@ pub(crate) struct RecoverArgs {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Say what would be done, and change no byte
+    /// List the changes without making them
     #[arg(long)]
     dry_run: bool,
 
-    /// Scan all segments, whatever the marker of a clean stop and the recovery point say
+    /// Scan flushed segments too, and truncate at the first corrupt batch in any of them
     #[arg(long)]
     all: bool,
 
-    /// Print a JSON object a line
+    /// Print JSON Lines
     #[arg(long)]
     json: bool,
 
@@ -55,8 +56,10 @@ Examples:
   alluvium recover --dry-run /var/lib/kafka/data
   alluvium recover --all --set index.interval.bytes=512 /var/lib/kafka/data/orders-0
 
-Exit codes: 0 in order, or brought into it without a loss; 1 damage was found, or records go; 2 wrong usage, a
-directory in use, or one that cannot be read or written.";
+Exit codes:
+  0  no repair needed, or repaired without loss
+  1  corruption found, or records removed
+  2  usage or I/O error, log directory in use, or operation refused";
 
 /// Runs the command.
 pub(crate) fn run(args: &RecoverArgs, console: &mut Console) -> Result<(), CliError> {
@@ -191,16 +194,16 @@ fn show(
     }
     let verb = if args.dry_run { "would " } else { "" };
     if report.steps.is_empty() && report.warnings.is_empty() && changes.lines().is_empty() {
-        console.print(format_args!("{name}: in order\n"));
+        console.print(format_args!("{name}: no changes needed\n"));
         return console.spill();
     }
     console.print(format_args!(
-        "{name}: {} scanned, {} cut\n",
+        "{name}: {} scanned, {} truncated\n",
         Bytes(report.scanned_bytes()),
         Bytes(report.cut_bytes())
     ));
     for step in &report.steps {
-        console.print(format_args!("  {verb}{}\n    because: {}\n", step.change, step.reason));
+        console.print(format_args!("  {verb}{}\n    reason: {}\n", step.change, step.reason));
     }
     changes.print(args.dry_run, console);
     for warning in &report.warnings {

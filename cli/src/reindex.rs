@@ -1,4 +1,4 @@
-//! `alluvium reindex`: offset and time indexes, built anew from the logs.
+//! `alluvium reindex`: rebuilds indexes from the log.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,13 +21,13 @@ use crate::settings::{TopicArgs, log_config};
 use crate::verify;
 use crate::walk::{Step, Walk, position_of};
 
-/// Build the offset and time indexes of partitions anew from their logs
+/// Rebuild offset, time and transaction indexes from the log
 ///
-/// Every segment whose indexes are not what a rebuild gives is named, and gets them. The index
-/// interval of the topic decides which batches are indexed: say it with --set, or a sound index of
-/// another interval is replaced, too. Where a log is damaged, which is named, its indexes are left
-/// alone, as a rebuild would leave out what lies behind; they are made where both are missing.
-/// Transaction indexes are rebuilt by recover. The broker must be stopped.
+/// Replaces offset and time indexes that differ from a rebuild with the topic's
+/// index.interval.bytes, and transaction indexes that contradict the log.
+///
+/// Keeps the existing indexes of a corrupt segment, because a rebuild would omit the batches after
+/// the corruption. The broker must be stopped.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct ReindexArgs {
@@ -35,7 +35,7 @@ pub(crate) struct ReindexArgs {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Say which indexes would be replaced, and change no byte
+    /// List the changes without making them
     #[arg(long)]
     dry_run: bool,
 
@@ -48,8 +48,10 @@ Examples:
   alluvium reindex --dry-run /var/lib/kafka/data
   alluvium reindex --set index.interval.bytes=512 /var/lib/kafka/data/orders-0
 
-Exit codes: 0 good, 1 a log is damaged, 2 wrong usage, a directory in use, or one that cannot be
-read or written.";
+Exit codes:
+  0  success
+  1  a segment is corrupt
+  2  usage or I/O error, log directory in use, or operation refused";
 
 /// Runs the command.
 pub(crate) fn run(args: &ReindexArgs, console: &mut Console) -> Result<(), CliError> {
@@ -80,14 +82,14 @@ fn reindex(paths: &[PathBuf], session: &Session, console: &mut Console) -> Resul
         }
         for log in &left {
             console.print(format_args!(
-                "left alone: the indexes of {}, a damaged log\n",
+                "skipped the indexes of {}: the segment is corrupt\n",
                 log.display()
             ));
         }
         if has_transactions && verify::has_bad_txn_index(&partition.path) {
             rebuild_txn_indexes(partition, &session.data, config, lock, console)?;
         } else if stale.is_empty() && left.is_empty() {
-            console.print(format_args!("{}: in order\n", partition.path.display()));
+            console.print(format_args!("{}: no changes needed\n", partition.path.display()));
         }
         console.spill()
     })

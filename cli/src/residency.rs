@@ -14,12 +14,10 @@ use crate::error::CliError;
 use crate::partition::{FileInfo, Partition, SegmentFiles};
 use crate::readable::{Bytes, Count};
 
-/// Show which pages of which segments are in memory
+/// Show how much of each segment is in the page cache
 ///
-/// For each segment how much of its log and of its indexes the page cache holds, what waits to be
-/// written, and a strip: from the start of the log on the left to its end on the right, dark
-/// where pages are in memory. Reads no page, so that nothing comes into memory or goes. A
-/// user who neither owns the files nor may write to them is not told by the kernel.
+/// Prints cached bytes, dirty pages and a map of the segment in which darker cells are cached. Does
+/// not disturb the cache. The kernel answers only a user who owns the files or can write to them.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct ResidencyArgs {
@@ -27,11 +25,11 @@ pub(crate) struct ResidencyArgs {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Print a JSON object a line: one for each segment, then one for all
+    /// Print JSON Lines: one object per segment, then the total
     #[arg(long)]
     json: bool,
 
-    /// Characters of the strip
+    /// Width of the page map, in characters
     #[arg(long, value_name = "N", default_value_t = 40, value_parser = clap::value_parser!(u16).range(1..=1000))]
     width: u16,
 }
@@ -41,7 +39,9 @@ Examples:
   alluvium residency /var/lib/kafka/data/orders-0
   alluvium residency --json /var/lib/kafka/data | jq 'select(.resident_pages > 0)'
 
-Exit codes: 0 good, 2 wrong usage or something that cannot be asked.";
+Exit codes:
+  0  success
+  2  usage or I/O error";
 
 /// What is in memory of several files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -146,7 +146,7 @@ fn show(
 fn ask(info: &FileInfo) -> Result<Residency, CliError> {
     let file = File::open(&info.path).map_err(CliError::io("open", &info.path))?;
     page_cache::residency(&file, 0..info.bytes)
-        .map_err(CliError::io("ask for the pages of", &info.path))
+        .map_err(CliError::io("query the page cache for", &info.path))
 }
 
 fn ask_indexes(files: &SegmentFiles) -> Result<Sum, CliError> {
@@ -161,7 +161,7 @@ fn title(partition: &Partition, console: &mut Console) {
     let name = partition.path.display();
     console.print(format_args!(
         "{name}\n  {:>20}  {:>10}  {:>10}  {:>5}  {:>10}  {:>10}\n",
-        "segment", "log", "in memory", "", "indexes", "unwritten"
+        "segment", "log", "cached", "", "indexes", "dirty"
     ));
 }
 

@@ -20,19 +20,17 @@ use crate::partition::Partition;
 use crate::session::Session;
 use crate::settings::{TopicArgs, check_metadata_log, print_assumed};
 
-/// Drop the old segments that the settings no longer keep, or say what would go and why
+/// Apply retention offline, deleting expired segments
 ///
-/// By the rules of a broker, in its order: what lies below the log start offset, what exceeds
-/// retention.bytes, what is older than retention.ms. Segments go whole, from the oldest on, up to
-/// the high watermark. Where the checkpoint notes no high watermark, the log end counts.
+/// Deletes whole segments, oldest first: those below the log start offset, then by retention.bytes,
+/// then by retention.ms. Stops at the checkpointed high watermark, or at the log end if there is
+/// none. Works on a full disk. The broker must be stopped.
 ///
-/// A topic's own settings, and those that the cluster has for the broker, are read from the
-/// metadata log in the same log directory, where there is one; a damaged one is good for a dry run
-/// alone. Those of --set go before all, those of --config, as of a broker, behind all. A partition
-/// that cleaner-offset-checkpoint lists, and one of a topic of Kafka's own, is taken for compacted
-/// unless the topic or --set says cleanup.policy. Where only one of retention.ms and
-/// retention.bytes is said, the other one drops nothing. Where neither is, only a dry run is made,
-/// with Kafka's defaults. The metadata log itself is left alone. The broker must be stopped.
+/// A limit applies only if --set, the metadata log or --config states it. On a KRaft node, the
+/// command needs the metadata log or a limit given with --set.
+///
+/// Internal topics and partitions in cleaner-offset-checkpoint count as compacted unless the topic
+/// or --set states cleanup.policy. Limits never apply to tiered partitions or the metadata log.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct RetainArgs {
@@ -40,19 +38,19 @@ pub(crate) struct RetainArgs {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Say what would go, and change no byte
+    /// List the changes without making them
     #[arg(long)]
     dry_run: bool,
 
-    /// Say for every segment what each rule finds: why it goes or stays, and since when
+    /// Explain why each rule keeps or deletes each segment
     #[arg(long)]
     explain: bool,
 
-    /// The present time, in milliseconds since 1970 [default: the clock's]
+    /// Current time, in milliseconds since the Unix epoch [default: system clock]
     #[arg(long, value_name = "MS", allow_negative_numbers = true)]
     now: Option<i64>,
 
-    /// Print a JSON object a line: one for each partition
+    /// Print JSON Lines: one object per partition
     #[arg(long)]
     json: bool,
 
@@ -65,8 +63,10 @@ Examples:
   alluvium retain --dry-run --explain --set retention.ms=86400000 /var/lib/kafka/data/orders-0
   alluvium retain --config /etc/kafka/server.properties /var/lib/kafka/data
 
-Exit codes: 0 good, 1 damage found, 2 wrong usage, a directory in use, or one that cannot be read
-or written.";
+Exit codes:
+  0  success
+  1  corruption found
+  2  usage or I/O error, log directory in use, or operation refused";
 
 /// Runs the command.
 pub(crate) fn run(args: &RetainArgs, console: &mut Console) -> Result<(), CliError> {

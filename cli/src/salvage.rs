@@ -31,18 +31,19 @@ use crate::session::listed_path;
 use crate::settings::{TopicArgs, log_config};
 use crate::walk::Head;
 
-/// Copy every sound batch of a damaged partition into a new directory that Kafka opens
+/// Copy the valid batches of a corrupt partition into a new partition
 ///
-/// Nothing in DIR is changed, and the lock of its log directory is held meanwhile where it is a
-/// broker's and this process may write the lock file. Batches with a wrong checksum or an offset
-/// that cannot be, records that cannot be read, and bytes that are no batch are left out and
-/// listed; offsets stay, so that there are gaps as after compaction. A leader epoch that does not
-/// fit between its neighbours, which no checksum covers, becomes theirs, and is listed. Indexes,
-/// producer state and leader epochs are made anew.
+/// Reads the segments and the quarantine files that continue them, and lists everything that it
+/// cannot copy. Offsets are preserved, so lost batches leave gaps, as compaction does. Corrects
+/// leader epochs that contradict the neighbouring batches, and rebuilds indexes and producer state.
+/// Messages of magic 0 and 1 are not copied.
+///
+/// DIR is not modified. To use the copy, move DIR out of the log directory, move OUT into its place
+/// and run `alluvium recover` on it. The broker must be stopped.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct SalvageArgs {
-    /// Damaged partition directory
+    /// Partition directory to read
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
@@ -54,7 +55,7 @@ pub(crate) struct SalvageArgs {
     #[arg(long)]
     quarantine_only: bool,
 
-    /// Print a JSON object a line
+    /// Print JSON Lines
     #[arg(long)]
     json: bool,
 
@@ -66,7 +67,10 @@ const EXAMPLES: &str = "\
 Examples:
   alluvium salvage /var/lib/kafka/data/orders-0 /mnt/rescue/orders-0
 
-Exit codes: 0 nothing was lost, 1 something was lost or mended, 2 wrong usage or an I/O error.";
+Exit codes:
+  0  everything was copied
+  1  data was lost, skipped or corrected
+  2  usage or I/O error, log directory in use, or operation refused";
 
 /// Runs the command.
 pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliError> {
@@ -77,7 +81,7 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
     }
     if args.out.exists() {
         let error = std::io::ErrorKind::AlreadyExists.into();
-        return Err(CliError::io("make", &args.out)(error));
+        return Err(CliError::io("create", &args.out)(error));
     }
     let dir = listed_path(&args.dir, &args.topic)?;
     let held = hold(&log_dir_of(&dir)?)?;
@@ -89,7 +93,7 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
     };
-    ownership::create_dir_all(parent).map_err(CliError::io("make", parent))?;
+    ownership::create_dir_all(parent).map_err(CliError::io("create", parent))?;
     // The copy may lie in a log directory that was closed properly; half of a copy was not.
     let absolute = fs::canonicalize(parent).map_err(CliError::io("open", parent))?;
     let lock = match &held {
@@ -130,7 +134,7 @@ fn copy(
     }
     let log = options.open(&args.out).map_err(|source| CliError::Log { source })?;
     let inflater = Inflater::default();
-    let mut salvage = Salvage { args, log, inflater, kept: 0, lost, mended: 0, epoch: None };
+    let mut salvage = Salvage { args, log, inflater, kept: 0, lost, corrected: 0, epoch: None };
     for (index, (base, file)) in sources.iter().enumerate() {
         let file = LogFile::open(&file.path)?;
         let next = sources[index..].iter().find(|(next, _)| next > base);
@@ -143,18 +147,19 @@ fn copy(
     }
     let end = salvage.log.log_end_offset();
     salvage.log.close().map_err(|source| CliError::Log { source })?;
-    let (kept, lost, mended) = (salvage.kept, salvage.lost, salvage.mended);
+    let (kept, lost, corrected) = (salvage.kept, salvage.lost, salvage.corrected);
     if args.json {
         let summary = json!({
-            "kept_batches": kept, "lost": lost, "mended": mended, "end": end.get(),
+            "kept_batches": kept, "lost": lost, "mended": corrected, "end": end.get(),
         });
         let object = json!({ "summary": summary });
         console.print(format_args!("{object}\n"));
     } else {
         let out = args.out.display();
         let (kept, lost) = (Count(kept, "batch"), Count(lost, "loss"));
-        let mended = if mended > 0 { format!(", {mended} mended") } else { String::new() };
-        console.print(format_args!("{out}: {kept} up to offset {end}, {lost}{mended}\n"));
+        let corrected =
+            if corrected > 0 { format!(", {corrected} corrected") } else { String::new() };
+        console.print(format_args!("{out}: {kept} up to offset {end}, {lost}{corrected}\n"));
     }
     Ok(())
 }
@@ -167,7 +172,7 @@ struct Salvage<'a> {
     kept: u64,
     lost: u64,
     /// Batches whose leader epoch was changed.
-    mended: u64,
+    corrected: u64,
     /// The leader epoch of the last batch that was kept.
     epoch: Option<LeaderEpoch>,
 }
@@ -197,12 +202,12 @@ impl Salvage<'_> {
                     self.batch(&batch, (file, &head), place.epoch, console)?
                 }
                 (Ok(Entry::Legacy(_)), _) => {
-                    Some("a message of magic 0 or 1, which is not written".to_owned())
+                    Some("messages of magic 0 and 1 cannot be copied".to_owned())
                 }
                 (Ok(_), _) if near.holds(&head) => {
-                    Some(format!("offsets {base} to {last} do not fit in between their neighbours"))
+                    Some(format!("offsets {base} to {last} conflict with adjacent batches"))
                 }
-                (Ok(_), _) => Some(format!("offsets {base} to {last} lie outside of the segment")),
+                (Ok(_), _) => Some(format!("offsets {base} to {last} are outside the segment")),
                 (Err(corruption), _) => Some(corruption.kind().to_string()),
             };
             match reason {
@@ -240,7 +245,7 @@ impl Salvage<'_> {
         };
         match appended {
             Ok(()) => {
-                self.mend(place, batch.header().leader_epoch_raw(), epoch, console)?;
+                self.report_epoch(place, batch.header().leader_epoch_raw(), epoch, console)?;
                 self.epoch = epoch.or(self.epoch);
                 Ok(None)
             }
@@ -264,7 +269,7 @@ impl Salvage<'_> {
         match checked {
             Err(corruption) => Some(corruption.kind().to_string()),
             Ok(()) if batch.header().record_count() == 0 && bytes > 0 => {
-                Some(format!("{bytes} bytes behind a count of 0"))
+                Some(format!("{bytes} payload bytes but 0 records"))
             }
             Ok(()) if batch.header().attributes().is_control() => self.no_marker(batch),
             Ok(()) => None,
@@ -283,7 +288,7 @@ impl Salvage<'_> {
     }
 
     /// Lists an epoch that was changed.
-    fn mend(
+    fn report_epoch(
         &mut self,
         (file, head): (&LogFile, &Head),
         found: i32,
@@ -294,7 +299,7 @@ impl Salvage<'_> {
         if found == written {
             return Ok(());
         }
-        self.mended += 1;
+        self.corrected += 1;
         console.mark_damaged();
         let (path, byte) = (file.path().display(), head.position);
         if self.args.json {
@@ -307,7 +312,7 @@ impl Salvage<'_> {
         } else {
             let (first, last) = (head.base_offset, head.last_offset);
             console.print(format_args!(
-                "mended: {path}, byte {byte}, offsets {first} to {last}: leader epoch {found} \
+                "corrected: {path}, byte {byte}, offsets {first} to {last}: leader epoch {found} \
                  becomes {written}\n"
             ));
         }

@@ -16,12 +16,12 @@ pub(crate) struct CompletionsArgs {
     shell: Shell,
 }
 
-/// Print the man page, or that of one command
+/// Print the man page for alluvium or one of its commands
 ///
-/// For all of them: `alluvium man > alluvium.1`, `alluvium man verify > alluvium-verify.1`
+/// For example: `alluvium man verify > alluvium-verify.1`
 #[derive(Args, Debug)]
 pub(crate) struct ManArgs {
-    /// The command; the whole program without it
+    /// Command to document [default: alluvium itself]
     command: Option<String>,
 }
 

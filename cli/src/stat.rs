@@ -18,12 +18,10 @@ use crate::parallel::{self, default_jobs};
 use crate::partition::Partition;
 use crate::progress::Progress;
 
-/// Count what a partition or a log directory holds
+/// Show statistics for a partition or log directory
 ///
-/// For each partition and in all: segments, bytes, batches, records, tombstones, offsets, times,
-/// codecs with their compression ratio, producers, open transactions, index density, and of
-/// partitions that cleaner-offset-checkpoint lists how much of them is dirty. Records are read to
-/// tell ratio and tombstones; --quick reads the heads of batches alone.
+/// Reports segments, bytes, batches, records, tombstones, offsets, timestamps, compression ratios,
+/// producers, open transactions, index density and the dirty ratio.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct StatArgs {
@@ -31,15 +29,15 @@ pub(crate) struct StatArgs {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Print a JSON object a line: one for each partition, then one for all
+    /// Print JSON Lines: one object per partition, then the total
     #[arg(long)]
     json: bool,
 
-    /// Read the heads of batches alone: no compression ratio, no tombstones
+    /// Read only batch headers, omitting compression ratios and tombstones
     #[arg(long)]
     quick: bool,
 
-    /// Segments to read at the same time [default: one for each processor]
+    /// Segments to read in parallel [default: number of CPUs]
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 }
@@ -49,8 +47,10 @@ Examples:
   alluvium stat orders-0
   alluvium stat --quick --json /var/lib/kafka/data | jq -r '[.bytes, .partition] | @tsv' | sort -n
 
-Exit codes: 0 good, 1 damage found (counted; alluvium verify names it), 2 wrong usage or a
-directory that cannot be read.";
+Exit codes:
+  0  success
+  1  corruption found; run `alluvium verify` for details
+  2  usage or I/O error";
 
 /// Runs the command.
 pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError> {

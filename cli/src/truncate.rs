@@ -20,11 +20,11 @@ use crate::session::Session;
 use crate::settings::{TopicArgs, log_config};
 use crate::walk::{Step, Walk};
 
-/// Cut all records from an offset on off the end of a partition
+/// Truncate a partition, deleting all records at or after an offset
 ///
-/// Whole batches go: an offset inside a batch takes that batch along, and the log ends before it.
-/// Indexes, leader epochs, producer snapshots and checkpoints follow. The broker must be stopped.
-/// Other replicas keep their records, and may give them back.
+/// If the offset is inside a batch, deletes that whole batch. Updates indexes, leader epochs,
+/// producer snapshots and checkpoints. The broker must be stopped. Other replicas are unaffected
+/// and may replicate the records back.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct TruncateArgs {
@@ -32,11 +32,11 @@ pub(crate) struct TruncateArgs {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// The first offset that goes
+    /// First offset to delete
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true)]
     to: i64,
 
-    /// Say what would go, and change no byte
+    /// List the changes without making them
     #[arg(long)]
     dry_run: bool,
 
@@ -81,13 +81,13 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
             let stays = log_end::of(&Partition::read(&dir)?, Offset::default())?.end;
             Ok(stays < log.log_start_offset())
         };
-        let anew = match is_cut {
+        let restart_at = match is_cut {
             // Restarting clears the leader epochs, by which Kafka finds remote segments.
             true if log.size_bytes() == 0 && !config.remote_storage() => Some(target),
             true if is_below_start()? => Some(log.log_start_offset()),
             _ => None,
         };
-        if let Some(start) = anew {
+        if let Some(start) = restart_at {
             let begun = log.truncate_fully_and_start_at(start, None);
             begun.map_err(|source| CliError::Log { source })?;
         }
@@ -100,9 +100,9 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
     })?;
     let name = partition.path.display();
     if is_cut {
-        console.print(format_args!("{name}: cut from offset {before} to {end}\n"));
+        console.print(format_args!("{name}: truncated from offset {before} to {end}\n"));
     } else {
-        console.print(format_args!("{name}: ends at offset {end}, nothing to cut\n"));
+        console.print(format_args!("{name}: ends at offset {end}, nothing to truncate\n"));
     }
     Ok(())
 }
@@ -138,7 +138,7 @@ fn preview(
     let mut changes = Changes::of_load(load);
     let mut bounds = Bounds::new(config, start, end);
     if target >= end {
-        console.print(format_args!("{name}: ends at offset {end}, nothing to cut\n"));
+        console.print(format_args!("{name}: ends at offset {end}, nothing to truncate\n"));
     } else {
         let first = partition.logs().next().map(|(files, _)| files.base);
         let mut truncation = Changes::default();
@@ -146,9 +146,9 @@ fn preview(
         let kept = kept.or(first.filter(|_| config.remote_storage()));
         // If the log start offset is inside the deleted batch, the log ends there.
         let left = kept.unwrap_or(target).max(start.min(target));
-        console.print(format_args!("{name}: would cut from offset {end} to {left}\n"));
+        console.print(format_args!("{name}: would truncate from offset {end} to {left}\n"));
         if target <= start {
-            console.print(format_args!("  the log starts at {start}: all of its records go\n"));
+            console.print(format_args!("  this deletes all records (log start {start})\n"));
         }
         let restarts = kept != Some(left);
         if restarts {
@@ -195,7 +195,7 @@ fn list_truncation(
             match walk.step()? {
                 Step::Entry(head) if head.last_offset >= target => {
                     let (path, cut) = (log.path.display(), head.position);
-                    changes.add(format_args!("cut {path} from {} to {cut} bytes", log.bytes));
+                    changes.add(format_args!("truncate {path} from {} to {cut} bytes", log.bytes));
                     segment.all().skip(1).for_each(|index| changes.file("truncate", &index.path));
                     break;
                 }

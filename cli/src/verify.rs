@@ -26,15 +26,13 @@ use crate::error::CliError;
 use crate::parallel::default_jobs;
 use crate::progress::Progress;
 
-/// Check files, partitions or whole log directories of Kafka
+/// Check files, partitions or log directories for corruption
 ///
-/// Reads every byte once: names, batches one after the other, checksums, compressed payloads,
-/// records, offsets against their neighbours, every index entry against the log, producer
-/// snapshots, leader epochs, and checkpoints against the partitions. Goes on behind damage, and
-/// changes nothing.
+/// Checks file names, batch checksums, records, offsets, every index entry, producer snapshots,
+/// leader epochs, checkpoints and the metadata log. Prints a remedy for each finding. Read-only.
 ///
-/// Base offset and leader epoch of a batch have no checksum: a change there is found only where
-/// it contradicts neighbours, indexes or leader-epoch-checkpoint.
+/// The checksum does not cover a batch's base offset or leader epoch. Corruption there is detected
+/// only if it contradicts neighbouring batches, an index or leader-epoch-checkpoint.
 #[derive(Args, Debug)]
 #[command(after_long_help = help())]
 pub(crate) struct VerifyArgs {
@@ -42,11 +40,11 @@ pub(crate) struct VerifyArgs {
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
 
-    /// Print a JSON object a line: one for each finding, then one with a summary
+    /// Print JSON Lines: one object per finding, then a summary
     #[arg(long)]
     json: bool,
 
-    /// Segments to check at the same time [default: one for each processor]
+    /// Segments to check in parallel [default: number of CPUs]
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 }
@@ -91,7 +89,7 @@ fn help() -> String {
          alluvium verify /var/lib/kafka/data\n  \
          alluvium verify --json --jobs 8 /disk1/kafka /disk2/kafka | jq 'select(.kind)'\n  \
          alluvium verify orders-0/00000000000000000000.log\n\n\
-         Findings (a note is unusual but sound, and does not change the exit code):\n",
+         Findings (notes do not affect the exit code):\n",
     );
     for kind in Kind::ALL {
         let note = if kind.severity() == Severity::Note { " (note)" } else { "" };
@@ -103,7 +101,7 @@ fn help() -> String {
             }
         }
     }
-    text.push_str("\nExit codes: 0 good, 1 damage found, 2 wrong usage or something unreadable.");
+    text.push_str("\nExit codes: 0 valid, 1 corruption found, 2 usage or I/O error.");
     text
 }
 

@@ -77,7 +77,7 @@ impl Step {
                 console.damage(
                     path,
                     at,
-                    format_args!("the last {left} bytes are no whole batch"),
+                    format_args!("the last {left} bytes are an incomplete batch"),
                 )?;
             }
             Self::End => return Ok(false),

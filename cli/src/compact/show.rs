@@ -28,14 +28,15 @@ pub(super) fn range(
     }
     match range.begin {
         Begin::Checkpoint => {
-            console.print(format_args!("  from {from}: cleaner-offset-checkpoint says so\n"));
+            console.print(format_args!("  from {from}: the offset in cleaner-offset-checkpoint\n"));
         }
         Begin::LogStart => {
-            console
-                .print(format_args!("  from {from}: the log start, as no checkpoint is there\n"));
+            console.print(format_args!(
+                "  from {from}: the log start offset (no cleaner checkpoint)\n"
+            ));
         }
         Begin::Outside(found) => console.print(format_args!(
-            "  from {from}: the log start, as the checkpoint's {found} is outside the log\n"
+            "  from {from}: the log start offset (checkpoint {found} is out of range)\n"
         )),
     }
     let bound = range.bound;
@@ -44,7 +45,7 @@ pub(super) fn range(
             console.print(format_args!("  up to {bound}: the active segment begins there\n"));
         }
         End::HighWatermark => {
-            console.print(format_args!("  up to {bound}: the high watermark as last noted\n"));
+            console.print(format_args!("  up to {bound}: the checkpointed high watermark\n"));
         }
         End::Young(lag_ms) => console.print(format_args!(
             "  up to {bound}: records there are younger than min.compaction.lag.ms, {lag_ms}\n"
@@ -54,7 +55,7 @@ pub(super) fn range(
         )),
     }
     if to < bound {
-        console.print(format_args!("  cut to {to}: only whole segments are cleaned\n"));
+        console.print(format_args!("  rounded down to {to}: only whole segments are cleaned\n"));
     }
 }
 
@@ -74,7 +75,7 @@ pub(super) fn due(
     if lags.overdue_ms > 0 && range.cleanable_bytes > 0 {
         let (late, lag) = (Span(lags.overdue_ms), config.max_compaction_lag_ms());
         console.print(format_args!(
-            "  {late} late for max.compaction.lag.ms, {lag}: a broker cleans whatever the ratio\n"
+            "  {late} late for max.compaction.lag.ms, {lag}: a broker cleans at any ratio\n"
         ));
     }
 }
@@ -91,15 +92,15 @@ pub(super) fn report(report: &CleanReport, dry_run: bool, console: &mut Console)
         }
         if let ([first, .., last], true) = (&*group.segments, group.segments.len() > 1) {
             let (first, last) = (first.base_offset, last.base_offset);
-            let becomes = if dry_run { "would become" } else { "became" };
-            console.print(format_args!("{:>20}  {first} to {last} {becomes} one\n", ""));
+            let becomes = if dry_run { "would be merged" } else { "merged" };
+            console.print(format_args!("{:>20}  {first} to {last} {becomes}\n", ""));
         }
     }
     let counts = report.counts;
     let freed = counts.bytes_read.saturating_sub(counts.bytes_written);
     let keeps = if dry_run { "would keep" } else { "kept" };
     console.print(format_args!(
-        "{keeps} {} of {}, {} freed; {}; dirty from {} on\n",
+        "{keeps} {} of {}, {} freed; {}; first dirty offset {}\n",
         Bytes(counts.bytes_written),
         Bytes(counts.bytes_read),
         Bytes(freed),
@@ -108,7 +109,7 @@ pub(super) fn report(report: &CleanReport, dry_run: bool, console: &mut Console)
     ));
     if report.is_map_full {
         console.print(format_args!(
-            "the map of keys was full before the end: clean again, or give --map-bytes\n"
+            "the offset map filled up; run the command again or raise --map-bytes\n"
         ));
     }
 }

@@ -10,7 +10,7 @@ use crate::readable::Bytes;
 /// What is asked of the disk.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wanted {
-    /// Percent of the file system that should be free.
+    /// Minimum free space and inodes, in percent.
     pub(super) free_percent: u64,
     /// The largest segment that the settings allow.
     pub(super) segment_bytes: u64,
@@ -31,7 +31,7 @@ pub(super) fn check(dir: &Path, machine: &Machine, counts: Counts, wanted: Wante
             add(Pitfall::ParityRaid, format!("on {name}, which is {raid}"));
         }
         if device.is_rotational {
-            add(Pitfall::Rotational, format!("on {name}, which rotates or says so"));
+            add(Pitfall::Rotational, format!("on {name}, which reports itself as rotational"));
         }
     }
     if let Some(space) = machine.space {
@@ -54,15 +54,15 @@ fn check_mount(mount: &Mount, add: &mut impl FnMut(Pitfall, String)) {
     let kind = match fs {
         "ext4" | "xfs" => return,
         "nfs" | "nfs4" | "cifs" | "smb3" | "9p" | "ceph" | "glusterfs" | "lustre" | "virtiofs" => {
-            "over the network or from a host: locks and syncs are as good as the other side's"
+            "a remote file system: locking and fsync depend on the server"
         }
-        _ if fs.starts_with("fuse") => "in user space: locks and syncs are as good as its program",
-        "tmpfs" | "ramfs" => "in memory: gone at the next start of the machine",
-        "overlay" | "overlayfs" | "aufs" => "a layer of a container: gone with it",
+        _ if fs.starts_with("fuse") => "a FUSE file system: locking and fsync depend on its driver",
+        "tmpfs" | "ramfs" => "an in-memory file system: data is lost on reboot",
+        "overlay" | "overlayfs" | "aufs" => "a container layer: data is lost with the container",
         "btrfs" | "zfs" | "bcachefs" => {
-            "copies blocks on write: index files that change in place are scattered over the disk"
+            "a copy-on-write file system: index files become fragmented"
         }
-        _ => "little tried under such logs",
+        _ => "which is rarely used with Kafka",
     };
     add(Pitfall::FileSystem, format!("{point} is {fs}, {kind}"));
 }
@@ -77,7 +77,7 @@ fn check_space(space: Space, wanted: Wanted, add: &mut impl FnMut(Pitfall, Strin
         add(
             Pitfall::FreeSpace,
             format!(
-                "{} of {} free ({percent} %); wanted: {} %, and two segments of {}",
+                "{} of {} free ({percent} %); minimum: {} %, and two segments of {}",
                 Bytes(free),
                 Bytes(total),
                 wanted.free_percent,
@@ -87,10 +87,7 @@ fn check_space(space: Space, wanted: Wanted, add: &mut impl FnMut(Pitfall, Strin
     }
     if below(space.free_files, space.total_files) {
         let (free, total, percent) = (space.free_files, space.total_files, wanted.free_percent);
-        add(
-            Pitfall::FreeSpace,
-            format!("room for {free} more files of {total}; wanted: {percent} %"),
-        );
+        add(Pitfall::FreeSpace, format!("{free} of {total} inodes free; minimum: {percent} %"));
     }
 }
 
@@ -102,7 +99,7 @@ fn check_limits(machine: &Machine, counts: Counts, add: &mut impl FnMut(Pitfall,
             Pitfall::Descriptors,
             format!(
                 "{limit} descriptors allowed; {segments} segments and {txn_indexes} transaction \
-                 indexes want {needed} with {SOCKETS} for sockets and the program"
+                 indexes need {needed}, including {SOCKETS} for sockets and the JVM"
             ),
         );
     }
@@ -111,8 +108,8 @@ fn check_limits(machine: &Machine, counts: Counts, add: &mut impl FnMut(Pitfall,
         add(
             Pitfall::Maps,
             format!(
-                "{limit} maps allowed; {segments} segments want {needed} with {MAPS_OF_PROGRAM} \
-                 for the program"
+                "{limit} maps allowed; {segments} segments need {needed}, including \
+                 {MAPS_OF_PROGRAM} for the JVM"
             ),
         );
     }
@@ -145,9 +142,9 @@ mod tests {
     fn a_tenth_of_bytes_and_of_files_is_enough_and_one_less_is_not() {
         assert_eq!(said(100_000, 500), [""; 0]);
         let [bytes] = &said(99_999, 500)[..] else { panic!() };
-        assert!(bytes.contains("free (9 %); wanted: 10 %"), "{bytes}");
+        assert!(bytes.contains("free (9 %); minimum: 10 %"), "{bytes}");
         let [files] = &said(100_000, 499)[..] else { panic!() };
-        assert_eq!(files, "room for 499 more files of 5000; wanted: 10 %");
+        assert_eq!(files, "499 of 5000 inodes free; minimum: 10 %");
         assert_eq!(said(0, 0).len(), 2);
     }
 

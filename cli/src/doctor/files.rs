@@ -47,8 +47,8 @@ fn owners(dir: &Path) -> Vec<(PathBuf, u32)> {
     names.filter_map(|name| owner(dir.join(name))).collect()
 }
 
-/// Returns the log directory's owner. A mount point often belongs to root whoever runs the
-/// broker, so in that case the most common file owner counts.
+/// Returns the log directory's owner. Mount points often belong to root, so in that case the most
+/// common file owner counts.
 fn broker_uid(dir_owner: u32, file_owners: impl Iterator<Item = u32>) -> u32 {
     if dir_owner != 0 {
         return dir_owner;

@@ -33,8 +33,8 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// The settings of a partition that is compacted, else `None`. Where nobody says how its topic
-    /// is cleaned, an entry in the cleaner's checkpoint does. What is refused was named before.
+    /// Returns the config of a compacted partition. If the metadata log does not list the topic, a
+    /// cleaner checkpoint entry counts as evidence of compaction.
     fn compacted(&self, partition: &Partition) -> Option<LogConfig> {
         let key = partition.key().filter(|_| !partition.is_metadata_log())?;
         let config = self.node.config(&partition.location).config().clone();
@@ -122,7 +122,7 @@ pub(super) fn check(
             let (since, age) = (Time(since.map_or(-1, Timestamp::get)), Span(age));
             add(
                 Pitfall::HangingTransaction,
-                format!("producer {producer}, from offset {first}: begun {since}, open for {age}"),
+                format!("producer {producer}, from offset {first}: began {since}, open for {age}"),
             );
         }
     }
@@ -149,7 +149,7 @@ fn check_sizes(
     // The cleaner leaves small segments behind, and merges them later.
     if !is_compacted && count >= TINY_COUNT && bytes / count < TINY_BYTES {
         let mean = Bytes(bytes / count);
-        add(Pitfall::TinySegments, format!("{count} full segments of {mean} on average"));
+        add(Pitfall::TinySegments, format!("{count} sealed segments of {mean} on average"));
     }
     let large = logs.iter().filter(|(_, log)| log.bytes >= LARGE_BYTES / 10 * 9).count();
     if is_compacted && large > 0 {
@@ -200,7 +200,7 @@ fn check_times(
         let (ahead, time) = (Span(behind(time, context.now)), Time(time.get()));
         add(
             Pitfall::FutureTimestamps,
-            format!("segment {base} has a record of {time}, {ahead} ahead of the clock"),
+            format!("segment {base} has timestamp {time}, {ahead} ahead of the clock"),
         );
     }
 }
@@ -248,9 +248,9 @@ fn check_cleaner(
             End::ActiveSegment => "the active segment",
             End::HighWatermark => "the high watermark",
             End::OpenTransaction(_) => "an open transaction",
-            End::Young(_) => "records that are too young",
+            End::Young(_) => "min.compaction.lag.ms",
         };
-        let text = format!("dirty from {from} to {to}, where {bound} is: {bytes}, {why}");
+        let text = format!("dirty from {from} to {to} (bounded by {bound}): {bytes}, {why}");
         add(Pitfall::StuckCleaner, text);
     }
 }
@@ -296,7 +296,7 @@ fn cleanable<'a>(
     partition.logs().filter(move |(files, _)| bases.contains(&files.base))
 }
 
-/// When the broker last did something in the log directory: a stopped one keeps nobody waiting.
+/// Returns the time of the broker's last write. Downtime does not count as a delay.
 fn activity(partition: &Partition) -> Option<Timestamp> {
     let log_dir = partition.location.log_dir();
     CheckpointKind::ALL

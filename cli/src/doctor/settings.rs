@@ -78,7 +78,7 @@ fn check_log(log: &LogConfig, mut add: impl FnMut(Pitfall, &[&str], String)) {
     }
     let policy = log.cleanup_policy();
     if policy.compacts() && bytes >= LARGE_BYTES && log.roll_ms() > LARGE_MS {
-        let text = format!("cleanup.policy has compact, and segment.bytes is {bytes}");
+        let text = format!("cleanup.policy includes compact, and segment.bytes is {bytes}");
         add(Pitfall::LargeCompactedSegments, &["cleanup.policy", "segment.bytes"], text);
     }
     if let Some(keep_ms) = log.retention_ms()

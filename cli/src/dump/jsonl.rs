@@ -22,10 +22,10 @@ use crate::walk::{Head, Step, Walk};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "snake_case")]
 pub(crate) enum Isolation {
-    /// All of them
+    /// Include aborted and open transactions
     #[default]
     ReadUncommitted,
-    /// Those of committed transactions, up to the first that is still open
+    /// Skip aborted records and stop at the last stable offset
     ReadCommitted,
 }
 
@@ -44,11 +44,9 @@ pub(crate) enum Values {
 /// Options of the view.
 #[derive(Args, Debug)]
 #[group(skip)]
-#[command(next_help_heading = "Options of --format jsonl")]
+#[command(next_help_heading = "Options for --format jsonl")]
 pub(crate) struct Options {
-    /// Which transactional records are shown
-    ///
-    /// Without it, all of them are.
+    /// Consumer isolation level; uncommitted records are included by default
     #[arg(long, value_enum)]
     isolation: Option<Isolation>,
 
@@ -163,7 +161,7 @@ impl View {
             // Only what goes on below shows that the offset was a wrong one, and not the end.
             if let Some(wrong) = beyond.take() {
                 let (offset, back) = (wrong.base_offset, head.base_offset);
-                let what = format_args!("offset {offset}, but {back} comes behind it");
+                let what = format_args!("offset {offset}, but {back} follows it");
                 console.damage(log.path(), wrong.position, what)?;
             }
             if head.last_offset < self.begin || self.is_hidden(&head) {

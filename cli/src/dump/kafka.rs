@@ -27,13 +27,13 @@ use crate::text::java_path;
 #[derive(Args, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "flags are independent of each other")]
 #[group(skip)]
-#[command(next_help_heading = "Options of --format kafka")]
+#[command(next_help_heading = "Options for --format kafka")]
 pub(crate) struct Options {
     /// Print a line for every record too
     #[arg(long)]
     deep_iteration: bool,
 
-    /// Print key and value of every record; brings --deep-iteration
+    /// Print key and value of every record; implies --deep-iteration
     #[arg(long)]
     print_data_log: bool,
 
@@ -45,7 +45,7 @@ pub(crate) struct Options {
     #[arg(long)]
     verify_index_only: bool,
 
-    /// With --print-data-log, print nothing but key and value
+    /// With --print-data-log, print only keys and values
     #[arg(long)]
     skip_record_metadata: bool,
 
@@ -53,7 +53,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "BYTES")]
     max_message_size: Option<u32>,
 
-    /// Bytes of each log to look at [default: all]
+    /// Maximum bytes to read from each segment [default: all]
     #[arg(long, value_name = "BYTES")]
     max_bytes: Option<u32>,
 }

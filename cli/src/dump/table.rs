@@ -18,9 +18,9 @@ use crate::partition::{Other, Partition, is_small_file, must_be_partition};
 /// Options of the table.
 #[derive(Args, Debug)]
 #[group(skip)]
-#[command(next_help_heading = "Options without --format")]
+#[command(next_help_heading = "Options for the table format")]
 pub(crate) struct Options {
-    /// Print batches alone, no records
+    /// Print only batches, without their records
     #[arg(long)]
     batches: bool,
 
@@ -91,7 +91,7 @@ fn dump_file(path: &Path, options: &Options, console: &mut Console) -> Result<()
             log::dump(&file, options, console)
         }
         _ if is_of_kafka(path) => {
-            console.note(path, None, "neither log, index nor snapshot: not shown")
+            console.note(path, None, "skipped: not a segment, index or snapshot")
         }
         _ => Err(CliError::NotKafka { path: path.to_path_buf() }),
     }

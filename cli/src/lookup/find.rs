@@ -227,7 +227,7 @@ impl Way {
         }
         let path = segment.index.as_ref().map_or(log.path(), |file| &file.path);
         let what = format_args!(
-            "the entry for offset {} points to byte {start} of the log, where its batch is not; \
+            "the entry for offset {} points to byte {start} of the log, which is not its batch; \
              the log is scanned instead",
             entry.offset
         );

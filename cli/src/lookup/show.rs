@@ -59,12 +59,12 @@ pub(super) fn text(
     let Some(found) = found else {
         if let Some(log) = stopped_at {
             return console.print(format_args!(
-                "  no record: {} has no timestamps and a later file time,\n  \
-                 and there a broker's search ends, too\n",
+                "  no record: {} has no timestamps and a later modification time;\n  \
+                 a broker's lookup also stops there\n",
                 log.display()
             ));
         }
-        return console.print(format_args!("  no record there or later\n"));
+        return console.print(format_args!("  no record at or after it\n"));
     };
     let record = &found.record;
     let time = Time(record.timestamp.map_or(-1, Timestamp::get));

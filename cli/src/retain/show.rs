@@ -29,12 +29,12 @@ pub(super) fn decision(
     let segments = Count(decision.plan.segments.len() as u64, "segment");
     console.print(format_args!("{name}: {segments}, "));
     match (count, args.dry_run) {
-        (0, _) => console.print(format_args!("all stay\n")),
+        (0, _) => console.print(format_args!("nothing to delete\n")),
         (_, dry) => {
-            let verb = if dry { "would drop" } else { "dropped" };
+            let verb = if dry { "would delete" } else { "deleted" };
             let from = decision.new_start();
             let bytes = Bytes(bytes);
-            console.print(format_args!("{verb} {count} with {bytes}; log start {from}\n"));
+            console.print(format_args!("{verb} {count} ({bytes}); log start {from}\n"));
         }
     }
     match decision.rules.exemption {
@@ -43,19 +43,18 @@ pub(super) fn decision(
         )),
         None if !args.explain || own.is_none() => {}
         None => {
-            console.print(format_args!("  set at the topic:"));
+            console.print(format_args!("  topic overrides:"));
             let own = own.into_iter().flatten();
             let texts: Vec<_> = own.map(|(key, value)| format!(" {key}={value}")).collect();
-            let texts = if texts.is_empty() { " nothing".to_owned() } else { texts.join(",") };
+            let texts = if texts.is_empty() { " none".to_owned() } else { texts.join(",") };
             console.print(format_args!("{texts}\n"));
         }
         Some(Exemption::InCheckpoint) => console.print(format_args!(
-            "  taken for compacted: cleaner-offset-checkpoint lists it (--set cleanup.policy=... \
-             says otherwise)\n"
+            "  treated as compacted: listed in cleaner-offset-checkpoint (override with --set \
+             cleanup.policy=delete)\n"
         )),
         Some(Exemption::Internal) => console.print(format_args!(
-            "  taken for compacted: a topic of Kafka's own (--set cleanup.policy=... says \
-             otherwise)\n"
+            "  treated as compacted: internal topic (override with --set cleanup.policy=delete)\n"
         )),
     }
     for segment in &decision.plan.segments {
@@ -71,9 +70,9 @@ pub(super) fn decision(
 fn fate(segment: &SegmentFate, decision: &Decision<'_>, args: &RetainArgs, console: &mut Console) {
     let (base, bytes) = (segment.base_offset, Bytes(segment.size_bytes.into()));
     let verb = match (segment.dropped_by(), args.dry_run) {
-        (None, _) => "stays",
-        (Some(_), true) => "would go",
-        (Some(_), false) => "went",
+        (None, _) => "kept",
+        (Some(_), true) => "would be deleted",
+        (Some(_), false) => "deleted",
     };
     console.print(format_args!("  segment {base} ({bytes}) {verb}\n"));
     for verdict in &segment.verdicts {
@@ -90,8 +89,8 @@ fn reason(verdict: &RetentionVerdict, high_watermark: Offset) -> String {
         RetentionFinding::AboveHighWatermark { end, .. } => {
             format!("ends at {end}, above the high watermark {high_watermark}")
         }
-        RetentionFinding::EmptyActive => "empty, and the active segment".to_owned(),
-        RetentionFinding::Off => "not set: keeps all".to_owned(),
+        RetentionFinding::EmptyActive => "the active segment is empty".to_owned(),
+        RetentionFinding::Off => "no limit".to_owned(),
         RetentionFinding::Starts { next: None, .. } => "the active segment".to_owned(),
         RetentionFinding::Starts { next: Some(next), log_start, .. } => {
             let goes = if next <= log_start { "at or below" } else { "above" };
@@ -99,8 +98,8 @@ fn reason(verdict: &RetentionVerdict, high_watermark: Offset) -> String {
         }
         RetentionFinding::Holds { rest_bytes, keep_bytes, .. } => {
             let (rest, keep) = (rest_bytes.unwrap_or(0), keep_bytes);
-            let goes = if verdict.finding.lets_go() { "enough for" } else { "less than" };
-            format!("{rest} bytes are left without it, {goes} the {keep} to keep")
+            let goes = if verdict.finding.lets_go() { "at least" } else { "less than" };
+            format!("{rest} bytes would remain, {goes} the limit of {keep}")
         }
         RetentionFinding::Ages { largest, is_of_file, keep_ms, now, .. } => {
             age(largest, is_of_file, keep_ms, now)
@@ -108,13 +107,13 @@ fn reason(verdict: &RetentionVerdict, high_watermark: Offset) -> String {
         other => format!("{other:?}"),
     };
     match verdict.behind {
-        Some(base) => format!("{text}; behind segment {base}, which stays"),
+        Some(base) => format!("{text}; this rule stops at segment {base}"),
         None => text,
     }
 }
 
 fn age(largest: Timestamp, is_of_file: bool, keep_ms: u64, now: Timestamp) -> String {
-    let what = if is_of_file { "file changed last at" } else { "newest record of" };
+    let what = if is_of_file { "last modified" } else { "largest timestamp" };
     let time = Time(largest.get());
     let age = now.get().saturating_sub(largest.get());
     let Ok(age) = u64::try_from(age) else {

@@ -61,9 +61,11 @@ impl<'f> Scan<'f> {
                 offsets: None,
                 reason: corruption.kind().to_string(),
             },
-            Step::Tail { at, left, .. } => {
-                Lost { bytes: (at, at + left), offsets: None, reason: "no whole batch".to_owned() }
-            }
+            Step::Tail { at, left, .. } => Lost {
+                bytes: (at, at + left),
+                offsets: None,
+                reason: "incomplete batch".to_owned(),
+            },
             Step::End => return Ok(None),
         };
         Ok(Some(Piece::Lost(lost)))

@@ -32,9 +32,9 @@ pub(super) fn partition(name: &str, stat: &PartitionStat, args: &StatArgs, conso
     if let Some(range) = &stat.cleaning {
         let (from, to) = (range.first_dirty, range.first_uncleanable);
         match range.dirty_ratio().filter(|_| from < to) {
-            Some(ratio) => console.print(format_args!(
-                "  dirty       {ratio:.2} of what can be cleaned, from {from} to {to}\n"
-            )),
+            Some(ratio) => {
+                console.print(format_args!("  dirty       ratio {ratio:.2}, from {from} to {to}\n"))
+            }
             None => console.print(format_args!("  dirty       nothing, clean up to {from}\n")),
         }
     }
@@ -76,7 +76,7 @@ fn numbers(stat: &PartitionStat, is_quick: bool, console: &mut Console) {
     }
     if let (Some(earliest), Some(latest)) = (stat.earliest, stat.latest) {
         let (earliest, latest) = (Time(earliest.get()), Time(latest.get()));
-        console.print(format_args!("  times       {earliest} to {latest}\n"));
+        console.print(format_args!("  timestamps  {earliest} to {latest}\n"));
     }
     for (name, codec) in &stat.codecs {
         console.print(format_args!(
@@ -85,17 +85,17 @@ fn numbers(stat: &PartitionStat, is_quick: bool, console: &mut Console) {
             Bytes(codec.stored)
         ));
         if let Some(ratio) = ratio(name, codec.stored, codec.inflated) {
-            console.print(format_args!(", {ratio:.2} times that inflated"));
+            console.print(format_args!(", compression ratio {ratio:.2}"));
         }
         console.buffer().push(b'\n');
     }
     console.print(format_args!("  producers   {}\n", stat.producers.len()));
     if let Some(spacing) = stat.log_bytes.checked_div(stat.index_entries) {
-        console.print(format_args!("  index       an entry for each {}\n", Bytes(spacing)));
+        console.print(format_args!("  index       one entry per {}\n", Bytes(spacing)));
     }
     if stat.damage > 0 {
         let places = Count(stat.damage, "place");
-        console.print(format_args!("  damage      {places}: see alluvium verify\n"));
+        console.print(format_args!("  corruption  {places}: see alluvium verify\n"));
     }
 }
 

@@ -96,7 +96,7 @@ fn names(partition: &Partition, findings: &mut Findings) {
             let detail = match (other.is_dir, SegmentFileName::parse(name)) {
                 (true, Some(_)) => "a directory, not a regular file",
                 (false, Some(_)) => "not a regular file",
-                (_, None) => "not the 20 digits of an offset before the extension",
+                (_, None) => "the name is not an offset of 20 digits",
             };
             findings.add(Kind::Name, &other.path, None, detail);
         }

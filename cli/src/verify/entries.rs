@@ -84,7 +84,7 @@ impl<'f> Entries<'f> {
     pub(super) fn name_hidden(&mut self, kind: Kind, at: u64, findings: &mut Findings) {
         let slots = std::mem::take(&mut self.padding);
         if slots > 0 {
-            let detail = format_args!("an entry behind {slots} slots of zeros");
+            let detail = format_args!("an entry follows {slots} slots of zero padding");
             findings.add(kind, self.path(), at, detail);
         }
     }
@@ -113,14 +113,14 @@ impl<'f> Entries<'f> {
         }
     }
 
-    /// Names the bytes behind the last whole entry.
+    /// Names the bytes after the last complete entry.
     pub(super) fn finish(&self, findings: &mut Findings) {
         let spare = self.window.file().len().saturating_sub(self.window.position());
         if spare >= self.entry_len as u64 {
-            let detail = format!("{spare} bytes more than the entries of any log take");
+            let detail = format!("{spare} bytes past the maximum index size");
             findings.add(Kind::IndexLength, self.path(), self.window.position(), detail);
         } else if spare > 0 {
-            let detail = format!("{spare} bytes behind the last whole entry");
+            let detail = format!("{spare} bytes after the last complete entry");
             findings.add(Kind::IndexLength, self.path(), self.window.position(), detail);
         }
     }

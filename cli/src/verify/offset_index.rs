@@ -62,7 +62,7 @@ impl<'f> OffsetIndexCheck<'f> {
                 self.open = Some(slot);
             } else if slot.entry.offset < head.last_offset {
                 let detail = format!(
-                    "names offset {}, but the batch at byte {} ends at {}",
+                    "lists offset {}, but the batch at byte {} ends at {}",
                     slot.entry.offset, slot.entry.position, head.last_offset
                 );
                 findings.add(Kind::IndexEntry, self.entries.path(), slot.at, detail);
@@ -84,7 +84,7 @@ impl<'f> OffsetIndexCheck<'f> {
         self.close(Offset::MAX, findings);
         while let Some(slot) = self.next {
             self.order(slot, findings);
-            let detail = format!("points to byte {}, behind the last batch", slot.entry.position);
+            let detail = format!("points to byte {}, past the last batch", slot.entry.position);
             findings.add(Kind::IndexEntry, self.entries.path(), slot.at, detail);
             self.read()?;
         }

@@ -78,7 +78,7 @@ impl Plan {
         };
         let mut findings = Findings::default();
         if job.is_none() {
-            findings.add(Kind::IndexOrphan, path, None, "no .log beside it to compare with");
+            findings.add(Kind::IndexOrphan, path, None, "the matching .log file is missing");
         }
         self.bytes += bytes;
         self.group(job.into_iter().collect(), Rest::Nothing, findings)
@@ -115,7 +115,7 @@ impl Plan {
             let child = path.join(&name);
             let text = name.to_str().unwrap_or_default();
             if text == "bootstrap.checkpoint" {
-                let bytes = fs::metadata(&child).map_err(CliError::io("look at", &child))?.len();
+                let bytes = fs::metadata(&child).map_err(CliError::io("stat", &child))?.len();
                 self.add_file(&child, bytes)?;
             }
             // A dangling symlink is a partition on a disk that is not mounted.
@@ -133,7 +133,7 @@ impl Plan {
                     self.failures.extend(added.err());
                 }
                 None => {
-                    let detail = "a directory whose name is not that of a partition";
+                    let detail = "the directory is not named TOPIC-PARTITION";
                     findings.add(Kind::Name, &child, None, detail);
                 }
             }

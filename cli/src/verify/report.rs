@@ -86,10 +86,10 @@ impl<'c> Report<'c> {
             return self.console.print(format_args!("{object}\n"));
         }
         let verdict = match (damage, failures) {
-            (0, 0) => "sound".to_owned(),
-            (0, _) => format!("{failures} not read"),
+            (0, 0) => "valid".to_owned(),
+            (0, _) => format!("{failures} unreadable"),
             (_, 0) => format!("{damage} damaged"),
-            (_, _) => format!("{damage} damaged, {failures} not read"),
+            (_, _) => format!("{damage} damaged, {failures} unreadable"),
         };
         let notes = if notes > 0 { format!(", {}", Count(notes, "note")) } else { String::new() };
         self.console.print(format_args!(

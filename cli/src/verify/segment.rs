@@ -133,7 +133,11 @@ impl SegmentCheck<'_, '_> {
                 Step::Damage { at, corruption, rest } => self.damage(at, corruption, rest),
                 Step::Tail { at, left, is_zero } => {
                     let kind = if is_zero { Kind::ZeroTail } else { Kind::TornTail };
-                    self.add(kind, at, format_args!("the last {left} bytes are no whole batch"));
+                    self.add(
+                        kind,
+                        at,
+                        format_args!("the last {left} bytes are an incomplete batch"),
+                    );
                 }
                 Step::End => return Ok(()),
             }
@@ -203,9 +207,9 @@ impl SegmentCheck<'_, '_> {
         } else if base < segment {
             Some(format!("offset {base} is below the segment's base offset {segment}"))
         } else if let Some(previous) = previous.filter(|previous| base <= *previous) {
-            Some(format!("offset {base} is not above {previous}, where the batch before ends"))
+            Some(format!("offset {base} is not above {previous}, the previous batch's end"))
         } else if let Some(next) = self.job.next_base.filter(|next| last >= *next) {
-            Some(format!("offset {last} belongs into the next segment, which begins at {next}"))
+            Some(format!("offset {last} belongs in the next segment, which begins at {next}"))
         } else if last.relative_to(segment).is_none() {
             Some(format!("offset {last} is 2^31 or more above the segment's base {segment}"))
         } else {
@@ -255,7 +259,7 @@ impl SegmentCheck<'_, '_> {
         self.facts.records += u64::try_from(header.record_count()).unwrap_or(0);
         let bytes = batch.payload().len();
         if header.record_count() == 0 && bytes > 0 {
-            let detail = format_args!("{bytes} bytes behind a count of 0; {}", Offsets(head));
+            let detail = format_args!("{bytes} payload bytes but 0 records; {}", Offsets(head));
             self.add(Kind::BatchCount, head.position + COUNT_AT, detail);
         }
         match self.inflater.check(batch) {
@@ -281,7 +285,7 @@ impl SegmentCheck<'_, '_> {
         if min >= header.base_offset() && max <= header.last_offset() && offsets_rise {
             return;
         }
-        let order = if offsets_rise { "rise" } else { "do not rise" };
+        let order = if offsets_rise { "increase" } else { "do not increase" };
         let detail = format_args!("offsets {min} to {max} {order} in a batch of {}", Offsets(head));
         self.add(Kind::RecordOffsets, head.position, detail);
     }

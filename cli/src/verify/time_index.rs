@@ -91,7 +91,7 @@ impl<'f> TimeIndexCheck<'f> {
         let path = self.entries.path();
         while let Some(slot) = self.next {
             self.order(slot, findings);
-            let detail = format_args!("names offset {}, behind the last batch", slot.entry.offset);
+            let detail = format_args!("lists offset {}, past the last batch", slot.entry.offset);
             findings.add(Kind::TimeIndexEntry, path, slot.at, detail);
             self.read()?;
         }
@@ -124,7 +124,7 @@ impl<'f> TimeIndexCheck<'f> {
         }
         let found = match self.largest {
             Some((largest, at)) => format!("the log reached {largest} at offset {at}"),
-            None => "no batch so far has a time".to_owned(),
+            None => "no batch so far has a timestamp".to_owned(),
         };
         let detail = format_args!("says that {timestamp} was reached at offset {offset}; {found}");
         findings.add(Kind::TimeIndexEntry, self.entries.path(), slot.at, detail);

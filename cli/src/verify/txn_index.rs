@@ -93,7 +93,7 @@ impl<'f> TxnIndexCheck<'f> {
             && !self.in_doubt
         {
             let detail = format_args!(
-                "the transaction of producer {producer} from offset {began} on was aborted at {}, \
+                "the transaction of producer {producer} from offset {began} was aborted at {}, \
                  but is not in the transaction index",
                 head.last_offset
             );
@@ -107,7 +107,7 @@ impl<'f> TxnIndexCheck<'f> {
         while let Some(slot) = self.next {
             match slot.entry {
                 Ok(txn) => {
-                    let detail = format!("names offset {}, behind the last batch", txn.last_offset);
+                    let detail = format!("lists offset {}, past the last batch", txn.last_offset);
                     self.add(slot.at, &detail, findings);
                 }
                 Err(_) => self.damage(slot, findings),
@@ -132,16 +132,16 @@ impl<'f> TxnIndexCheck<'f> {
         let before = self.before.replace(last_offset);
         let is_here = last_offset >= head.base_offset;
         let detail = if before.is_some_and(|before| last_offset <= before) {
-            Some(format!("offset {last_offset} does not rise"))
+            Some(format!("offset {last_offset} does not increase"))
         } else if last_offset < self.base || first_offset > last_offset || first_offset.get() < 0 {
-            Some(format!("offsets {first_offset} to {last_offset} cannot be"))
+            Some(format!("offsets {first_offset} to {last_offset} are invalid"))
         } else if is_here && !self.in_doubt && aborted != Some(producer_id) {
-            Some(format!("offset {last_offset} is no ABORT marker of producer {producer_id}"))
+            Some(format!("offset {last_offset} is not an ABORT marker of producer {producer_id}"))
         } else if is_here && began.is_some_and(|began| first_offset > began) {
-            Some(format!("begins at offset {first_offset}, behind records of the transaction"))
+            Some(format!("begins at offset {first_offset}, after the transaction's first record"))
         } else if last_stable_offset > self.last_stable(last_offset) || last_stable_offset.get() < 0
         {
-            Some(format!("last stable offset {last_stable_offset} cannot be"))
+            Some(format!("last stable offset {last_stable_offset} is invalid"))
         } else {
             None
         };

@@ -71,7 +71,7 @@ fn producers_are_listed_behind_a_partition_that_cannot_be_read() {
     assert!(run.text().contains("transactions-0"), "{}", run.text());
 }
 
-/// FR-071: of one partition alone.
+/// Of one partition alone.
 #[test]
 fn recover_mends_the_others_and_leaves_the_marker_away() {
     for is_linked in [true, false] {

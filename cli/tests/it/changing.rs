@@ -122,7 +122,7 @@ fn salvage_holds_the_lock_of_the_disk_until_it_is_done() {
     }
 }
 
-/// A copy of a partition that somebody put aside is in nobody's log directory.
+/// A partition copied out of its log directory has no broker to exclude.
 #[test]
 fn salvage_makes_no_lock_file_where_no_broker_is() {
     let dir = scratch(&[("aside/t-0/00000000000000000000.log", &three_batches())]);
@@ -171,7 +171,7 @@ fn who_may_only_read_the_lock_is_kept_off_a_disk_in_use() {
     let output = |args: &[&str]| {
         let mut command = command(dir.path(), args);
         if rustix::process::geteuid().is_root() {
-            // Permissions hold nobody off who is root.
+            // Root bypasses file permissions.
             command.uid(65534).gid(65534);
         }
         let output = command.output().unwrap();
@@ -275,5 +275,5 @@ fn a_copy_of_what_is_sound_is_made_in_a_log_directory_without_a_marker() {
     assert_eq!(done.code, Some(0), "{}", done.stderr);
     assert_eq!(fs::read(&marker).unwrap(), kept);
     let written = fs::metadata(&marker).unwrap().modified().unwrap();
-    assert_ne!(written, SystemTime::UNIX_EPOCH, "it was away, and is written anew");
+    assert_ne!(written, SystemTime::UNIX_EPOCH, "removed and rewritten");
 }

@@ -47,7 +47,7 @@ fn a_dry_run_changes_no_byte_and_says_why_the_range_is_what_it_is() {
     let before = contents(dir.path());
     let run = compact(dir.path(), &["--dry-run", "--explain", "plain-0"]);
     assert_eq!(run.code, Some(0), "{}", run.stderr);
-    assert!(run.text().contains("no checkpoint is there"), "{}", run.text());
+    assert!(run.text().contains("no cleaner checkpoint"), "{}", run.text());
     assert!(run.text().contains("the active segment begins there"), "{}", run.text());
     assert!(run.text().contains("would keep"), "{}", run.text());
     assert!(contents(dir.path()) == before, "no byte changes");
@@ -95,7 +95,7 @@ fn an_interrupted_change_is_left_for_recovery() {
     fs::write(&swap, b"").unwrap();
     let run = compact(dir.path(), &["plain-0"]);
     assert_eq!(run.code, Some(2));
-    assert!(run.stderr.contains("recover the partition first"), "{}", run.stderr);
+    assert!(run.stderr.contains("run alluvium recover first"), "{}", run.stderr);
 }
 
 /// The clean disk, with a metadata log in which the topic `transactions` has these settings.

@@ -188,7 +188,7 @@ pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
         patient.write("disk/cleaner-offset-checkpoint", "0\n1\nt 0 9\n");
         let log = patient.dir.path().join("disk/t-0/00000000000000000000.log");
         File::options().write(true).open(log).unwrap().set_len(1 << 30).unwrap();
-        // Nobody has to read the large one: no producers up to the next segment.
+        // The snapshot avoids a scan of the large segment.
         patient.write("disk/t-0/00000000000000000009.log", "");
         patient.write("disk/t-0/00000000000000000009.snapshot", hex("000148674bc700000000"));
         patient.args.push("--quick".to_owned());

@@ -65,7 +65,7 @@ fn a_setting_of_the_command_line_that_is_refused_ends_the_doctor() {
 
 const CLUSTER: &str = "the broker's settings in the cluster";
 
-/// The subject says who has to change it.
+/// The subject tells the operator where to change the value.
 #[test]
 fn a_setting_of_the_cluster_is_not_told_of_the_file() {
     let patient = Patient::healthy();

@@ -85,6 +85,6 @@ fn options_of_another_form_are_refused() {
     ] {
         let run = run(&clean(), args);
         assert_eq!(run.code, Some(2), "{args:?}");
-        assert!(run.stderr.contains("does not go with this --format"), "{}", run.stderr);
+        assert!(run.stderr.contains("`--format"), "{}", run.stderr);
     }
 }

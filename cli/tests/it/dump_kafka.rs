@@ -23,7 +23,7 @@ fn every_file_of_the_clean_disk_gives_the_text_of_kafkas_tool() {
     assert!(compared >= 40, "{compared} files compared");
 }
 
-/// FR-105: a dump only looks.
+/// A dump only looks.
 #[test]
 fn a_dump_of_a_read_only_directory_works_and_changes_nothing() {
     let log = crate::disk::three_batches();
@@ -46,7 +46,7 @@ fn a_dump_of_a_read_only_directory_works_and_changes_nothing() {
     set_read_only(&partition, false);
 }
 
-/// FR-105: a missing file is an error, an unknown one is said to be unknown.
+/// A missing file is an error, an unknown one is said to be unknown.
 #[test]
 fn what_cannot_be_dumped_is_named_and_the_rest_is_dumped() {
     let log = crate::disk::three_batches();
@@ -67,7 +67,7 @@ fn what_cannot_be_dumped_is_named_and_the_rest_is_dumped() {
 
     let alone = dump("alone/00000000000000000000.index");
     assert_eq!(alone.code, Some(1));
-    assert!(alone.stderr.contains("no .log file beside it"), "{}", alone.stderr);
+    assert!(alone.stderr.contains("the matching .log file is missing"), "{}", alone.stderr);
     assert!(alone.text().contains("offset: 5 position: 118"));
     assert_eq!(files(&dir.path().join("alone")).len(), 1, "nothing is created");
 

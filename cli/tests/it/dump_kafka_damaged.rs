@@ -1,4 +1,4 @@
-//! `dump --format kafka` on damaged files: it prints what it can and goes on. FR-106.
+//! `dump --format kafka` on damaged files: it prints what it can and goes on.
 
 use crate::disk::{hex, scratch, three_batches};
 use crate::process::{Run, run};
@@ -14,7 +14,6 @@ fn batch_lines(run: &Run) -> usize {
     run.text().lines().filter(|line| line.starts_with("baseOffset: ")).count()
 }
 
-/// FR-106 (a).
 #[test]
 fn zeros_behind_the_last_batch_are_counted() {
     let run = dump(LOG, &[three_batches(), vec![0; 64]].concat());
@@ -23,7 +22,6 @@ fn zeros_behind_the_last_batch_are_counted() {
     assert!(run.stderr.contains("byte 354: 64 zero bytes"), "{}", run.stderr);
 }
 
-/// FR-106 (b).
 #[test]
 fn a_cut_batch_is_counted_as_invalid_bytes() {
     let run = dump(LOG, &three_batches()[..178]);
@@ -32,7 +30,6 @@ fn a_cut_batch_is_counted_as_invalid_bytes() {
     assert!(run.stderr.contains("byte 118:"), "{}", run.stderr);
 }
 
-/// FR-106 (c), FR-079.
 #[test]
 fn a_batch_with_a_wrong_checksum_is_shown_and_so_are_those_behind_it() {
     let mut log = three_batches();
@@ -46,7 +43,6 @@ fn a_batch_with_a_wrong_checksum_is_shown_and_so_are_those_behind_it() {
     assert!(run.stderr.contains("byte 135: stored checksum 0x359cfb75"), "{}", run.stderr);
 }
 
-/// FR-106 (d).
 #[test]
 fn a_gap_is_reported_once_and_is_no_damage() {
     let log = three_batches();
@@ -56,7 +52,6 @@ fn a_gap_is_reported_once_and_is_no_damage() {
     assert!(run.stderr.starts_with("Non-consecutive offsets in /"), "{}", run.stderr);
 }
 
-/// FR-106 (e), FR-019.
 #[test]
 fn an_empty_batch_is_a_line_with_count_0() {
     let empty = hex("0000000000000000000000310000000002c53ffb6b00000000000900000000000003e8
@@ -67,17 +62,15 @@ fn an_empty_batch_is_a_line_with_count_0() {
     assert!(run.text().ends_with("isvalid: true\n"));
 }
 
-/// FR-106 (f).
 #[test]
 fn spare_bytes_of_a_transaction_index_are_named() {
     let run = dump("00000000000000000000.txnindex", &[0; 40]);
     assert_eq!(run.code, Some(1));
     assert_eq!(run.text().lines().count(), 2);
     assert!(run.text().ends_with("lastOffset: 0 lastStableOffset: 0\n"));
-    assert!(run.stderr.contains("byte 34: 6 spare bytes"), "{}", run.stderr);
+    assert!(run.stderr.contains("byte 34: 6 trailing bytes"), "{}", run.stderr);
 }
 
-/// FR-106 (g).
 #[test]
 fn an_empty_snapshot_is_damage() {
     let run = dump("00000000000000000009.snapshot", &[]);
@@ -85,7 +78,6 @@ fn an_empty_snapshot_is_damage() {
     assert!(run.stderr.contains("snapshot: byte 0: the file ends early"), "{}", run.stderr);
 }
 
-/// FR-106 (h).
 #[test]
 fn zero_entries_are_named_as_padding() {
     let log = "00000000000000000800.log";
@@ -97,7 +89,7 @@ fn zero_entries_are_named_as_padding() {
     assert!(run.stderr.contains("byte 0: 2 slots of zero padding"), "{}", run.stderr);
 }
 
-/// FR-067: Kafka's file reader takes any magic above 1 for 2; shown as Kafka does, and named.
+/// Kafka's file reader takes any magic above 1 for 2; shown as Kafka does, and named.
 #[test]
 fn an_unknown_magic_is_shown_and_named() {
     let mut log = three_batches();
@@ -105,10 +97,10 @@ fn an_unknown_magic_is_shown_and_named() {
     let run = dump(LOG, &log);
     assert_eq!((run.code, batch_lines(&run)), (Some(1), 3));
     assert!(run.text().contains("size: 118 magic: 3 compresscodec: none"));
-    assert!(run.stderr.contains("byte 134: magic 3"), "{}", run.stderr);
+    assert!(run.stderr.contains("byte 134: unexpected magic 3"), "{}", run.stderr);
 }
 
-/// FR-008: the length field lies; the batch behind it is found by its checksum.
+/// The length field lies; the batch behind it is found by its checksum.
 #[test]
 fn the_dump_goes_on_behind_a_length_that_cannot_be() {
     for length in [0_i32, 13, -1, 14, 48] {

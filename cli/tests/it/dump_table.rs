@@ -44,8 +44,8 @@ fn a_wrong_checksum_is_marked_in_its_line() {
 fn indexes_and_snapshots_have_tables_of_their_own() {
     let dir = clean().join("transactions-0");
     for (file, column) in [
-        ("00000000000000000004.index", "byte of batch"),
-        ("00000000000000000004.timeindex", "largest time so far"),
+        ("00000000000000000004.index", "position"),
+        ("00000000000000000004.timeindex", "max timestamp"),
         ("00000000000000000004.txnindex", "abort marker"),
         ("00000000000000000083.snapshot", "open since offset"),
     ] {

@@ -46,7 +46,7 @@ fn a_length_that_claims_the_whole_file_takes_no_memory() {
     assert!(text.contains("damage batch-crc"), "{text}");
 }
 
-/// FR-018: 512 MiB of zeros in a few KiB.
+/// 512 MiB of zeros in a few KiB.
 #[test]
 fn a_bomb_takes_no_memory() {
     let zeros = vec![0; 512 << 20];

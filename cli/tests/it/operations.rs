@@ -31,7 +31,7 @@ fn every_pitfall_of_the_doctor_has_an_entry_and_every_entry_a_pitfall() {
     let headings: Vec<&str> = entries.iter().map(|entry| entry.lines().next().unwrap()).collect();
     assert_eq!(headings, known, "in the doctor's order");
     for entry in entries {
-        for word in ["Look:", "Remedy:"] {
+        for word in ["Check:", "Remedy:"] {
             assert!(entry.contains(word), "{word} is missing in {entry}");
         }
     }
@@ -86,7 +86,7 @@ fn every_metric_has_an_alert_and_every_alert_a_metric_that_is_emitted() {
     let missing: Vec<_> = emitted.difference(&used).collect();
     assert!(missing.is_empty(), "no alert in docs/operations.md for {missing:?}");
     let unknown: Vec<_> = used.difference(&emitted).collect();
-    assert!(unknown.is_empty(), "docs/operations.md alerts on {unknown:?}, which nobody emits");
+    assert!(unknown.is_empty(), "docs/operations.md alerts on {unknown:?}, which no crate emits");
 }
 
 #[test]

@@ -15,13 +15,16 @@ fn page(name: &str) -> String {
 
 /// What a shell prints for the commands of an example, each below its command.
 fn session(example: &str) -> String {
-    let dir = copy("disk/clean");
+    let dir = copy("disk");
     let alluvium = Path::new(env!("CARGO_BIN_EXE_alluvium")).parent().unwrap();
     let path = format!("{}:/usr/bin:/bin", alluvium.display());
     let mut text = String::new();
     for command in example.lines().filter_map(|line| line.strip_prefix("$ ")) {
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("{command} 2>&1")]).env("PATH", &path).current_dir(dir.path());
+        shell
+            .args(["-c", &format!("{command} 2>&1")])
+            .env("PATH", &path)
+            .current_dir(dir.path().join("clean"));
         let output = shell.output().unwrap();
         writeln!(text, "$ {command}").unwrap();
         match output.status.code() {
@@ -43,7 +46,7 @@ fn matches(line: &str, expected: &str) -> bool {
 
 #[test]
 fn every_example_prints_what_the_page_says() {
-    let page = page("cli.md");
+    let page = page("cli.md") + &page("operations.md");
     let examples: Vec<&str> =
         page.split("```console\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     assert!(examples.len() >= 17);
@@ -51,7 +54,7 @@ fn every_example_prints_what_the_page_says() {
         let printed = session(example);
         let same = printed.lines().count() == example.lines().count()
             && printed.lines().zip(example.lines()).all(|(line, text)| matches(line, text));
-        assert!(same, "docs/cli.md says\n{example}\nand the commands print\n{printed}");
+        assert!(same, "the page says\n{example}\nand the commands print\n{printed}");
     }
 }
 

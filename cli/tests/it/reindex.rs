@@ -1,4 +1,4 @@
-//! `alluvium reindex`: which indexes it builds anew, and which it leaves alone.
+//! `alluvium reindex`: which indexes it rebuilds and which it keeps.
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,7 @@ fn reindex_replaces_what_a_rebuild_would_not_give() {
     let interval = (64..=4096).step_by(16).map(|bytes| format!("index.interval.bytes={bytes}"));
     let setting = interval.into_iter().find(|setting| {
         let dry = run(&clean(), &["reindex", "--dry-run", "--set", setting, "transactions-0"]);
-        dry.text().ends_with("in order\n")
+        dry.text().ends_with("no changes needed\n")
     });
     let setting = setting.expect("an interval that gives the golden indexes");
     let args = ["reindex", "--set", &setting, "transactions-0"];
@@ -63,7 +63,7 @@ fn reindex_leaves_the_indexes_of_a_damaged_log_alone() {
     for more in [&["--dry-run"][..], &[]] {
         let left = run(dir.path(), &[&args[..], more].concat());
         assert_eq!(left.code, Some(1), "{}", left.text());
-        assert_eq!(left.text(), format!("left alone: the indexes of {LOG}, a damaged log\n"));
+        assert_eq!(left.text(), format!("skipped the indexes of {LOG}: the segment is corrupt\n"));
         assert!(left.stderr.contains("00000000000000000000.log: byte "), "{}", left.stderr);
     }
     let changed = state(dir.path()).into_iter().filter(|file| !whole.contains(file));

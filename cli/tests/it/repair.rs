@@ -28,7 +28,6 @@ fn torn() -> TempDir {
     ])
 }
 
-/// FR-062.
 #[test]
 fn recover_cuts_a_torn_tail_and_a_dry_run_only_says_so() {
     let dir = torn();
@@ -92,7 +91,7 @@ fn a_disk_that_was_closed_cleanly_needs_no_recovery() {
     }
 }
 
-/// FR-049: whole batches go; checkpoints follow.
+/// Whole batches go; checkpoints follow.
 #[test]
 fn truncate_cuts_whole_batches_and_lowers_checkpoints() {
     let dir = scratch(&[
@@ -102,20 +101,22 @@ fn truncate_cuts_whole_batches_and_lowers_checkpoints() {
     ]);
     let before = state(dir.path());
     let dry = run(dir.path(), &["truncate", "t-0", "--to", "4", "--dry-run"]);
-    assert!(dry.text().contains("would cut t-0/00000000000000000000.log from 354 to 118 bytes"));
+    assert!(
+        dry.text().contains("would truncate t-0/00000000000000000000.log from 354 to 118 bytes")
+    );
     assert!(state(dir.path()) == before, "no byte changes");
 
     let wet = run(dir.path(), &["truncate", "t-0", "--to", "4"]);
     assert_eq!(wet.code, Some(0), "{}", wet.stderr);
-    assert!(dry.text().starts_with("t-0: would cut from offset 9 to 3\n"), "{}", dry.text());
-    assert_eq!(wet.text(), "t-0: cut from offset 9 to 3\n");
+    assert!(dry.text().starts_with("t-0: would truncate from offset 9 to 3\n"), "{}", dry.text());
+    assert_eq!(wet.text(), "t-0: truncated from offset 9 to 3\n");
     assert_eq!(fs::metadata(dir.path().join(LOG)).unwrap().len(), 118);
     for name in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
         assert_eq!(fs::read_to_string(dir.path().join(name)).unwrap(), "0\n1\nt 0 3\n");
     }
     assert_eq!(run(dir.path(), &["verify", "t-0"]).code, Some(0));
     let same = run(dir.path(), &["truncate", "t-0", "--to", "100"]);
-    assert!(same.text().ends_with("nothing to cut\n"), "{}", same.text());
+    assert!(same.text().ends_with("nothing to truncate\n"), "{}", same.text());
 }
 
 /// A compacted log may begin far behind the base of its segment, or hold nothing below the offset.
@@ -134,10 +135,15 @@ fn truncate_leaves_the_end_that_the_next_start_finds() {
         let checkpoint = b"0\n1\nt 0 9\n";
         let dir = scratch(&[(LOG, log), ("recovery-point-offset-checkpoint", checkpoint)]);
         let dry = run(dir.path(), &["truncate", "t-0", "--to", to, "--dry-run"]);
-        let text = format!("t-0: would cut from offset 9 to {end}\n");
+        let text = format!("t-0: would truncate from offset 9 to {end}\n");
         assert!(dry.text().starts_with(&text), "{to}: {}", dry.text());
         let cut = run(dir.path(), &["truncate", "t-0", "--to", to]);
-        assert_eq!(cut.text(), format!("t-0: cut from offset 9 to {end}\n"), "{}", cut.stderr);
+        assert_eq!(
+            cut.text(),
+            format!("t-0: truncated from offset 9 to {end}\n"),
+            "{}",
+            cut.stderr
+        );
         assert!(dir.path().join(format!("t-0/{base:020}.log")).exists(), "{to}");
         let listed = objects(&run(dir.path(), &["checkpoints", "--json", "."]));
         assert_eq!(
@@ -162,8 +168,13 @@ fn truncate_tells_the_end_of_a_log_that_starts_inside_the_cut_batch() {
         ]);
         let dry = run(dir.path(), &["truncate", "t-0", "--to", to, "--dry-run"]);
         let cut = run(dir.path(), &["truncate", "t-0", "--to", to]);
-        assert_eq!(cut.text(), format!("t-0: cut from offset 9 to {end}\n"), "{}", cut.stderr);
-        let told = format!("t-0: would cut from offset 9 to {end}\n");
+        assert_eq!(
+            cut.text(),
+            format!("t-0: truncated from offset 9 to {end}\n"),
+            "{}",
+            cut.stderr
+        );
+        let told = format!("t-0: would truncate from offset 9 to {end}\n");
         assert!(dry.text().starts_with(&told), "{to}: {}", dry.text());
         let starts = dir.path().join("log-start-offset-checkpoint");
         let start = end.min(4);
@@ -185,9 +196,9 @@ fn truncate_leaves_no_log_that_ends_below_its_start() {
         ("recovery-point-offset-checkpoint", b"0\n1\nt 0 9\n"),
     ]);
     let dry = run(dir.path(), &["truncate", "t-0", "--to", "6", "--dry-run"]);
-    assert!(dry.text().starts_with("t-0: would cut from offset 9 to 5\n"), "{}", dry.text());
+    assert!(dry.text().starts_with("t-0: would truncate from offset 9 to 5\n"), "{}", dry.text());
     let cut = run(dir.path(), &["truncate", "t-0", "--to", "6"]);
-    assert_eq!(cut.text(), "t-0: cut from offset 9 to 5\n", "{}", cut.stderr);
+    assert_eq!(cut.text(), "t-0: truncated from offset 9 to 5\n", "{}", cut.stderr);
     let left = files(&dir.path().join("t-0"));
     let names: Vec<_> = left.iter().filter_map(|file| file.to_str()).collect();
     assert!(names.contains(&"00000000000000000005.log"), "{names:?}");
@@ -425,7 +436,7 @@ fn what_mends_takes_no_log_directory_for_a_partition() {
     ] {
         let run = run(dir.path(), args);
         assert_eq!(run.code, Some(2), "{args:?}");
-        assert!(run.stderr.contains("is no partition directory"), "{}", run.stderr);
+        assert!(run.stderr.contains("is not a partition directory"), "{}", run.stderr);
     }
     assert!(state(dir.path()) == before, "no byte changes");
 }

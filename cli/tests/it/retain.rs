@@ -33,7 +33,7 @@ fn plan(args: &[&str]) -> Value {
     objects(&run(&clean(), &all)).remove(0)
 }
 
-/// FR-053: what is left is never less than the limit.
+/// What is left is never less than the limit.
 #[test]
 fn size_and_time_drop_whole_segments_from_the_oldest_on() {
     let rule = |base, rule: &str| (base, rule.to_owned());
@@ -56,13 +56,15 @@ fn every_segment_says_which_rule_keeps_it_and_since_when() {
     let args = ["retain", "--dry-run", "--explain", "--now", A_DAY_AFTER, "plain-0"];
     let explained = run(&clean(), &args);
     let text = explained.text();
-    assert!(text.starts_with("plain-0: 2 segments, all stay\n  segment 0 (23.6 KiB) stays\n"));
+    assert!(
+        text.starts_with("plain-0: 2 segments, nothing to delete\n  segment 0 (23.6 KiB) kept\n")
+    );
     for line in [
         "log start        the next segment begins at 214, above the log start 0",
-        "retention.bytes  not set: keeps all",
-        "retention.ms     newest record of 2025-06-15T15:06:47.881Z, 1 d ago: not older than 7 d \
+        "retention.bytes  no limit",
+        "retention.ms     largest timestamp 2025-06-15T15:06:47.881Z, 1 d ago: not older than 7 d \
          until 2025-06-22T15:06:47.882Z",
-        "log start        the active segment; behind segment 0, which stays",
+        "log start        the active segment; this rule stops at segment 0",
     ] {
         assert!(text.contains(line), "{line}\n{text}");
     }
@@ -198,7 +200,7 @@ fn many_segments_go_only_once_the_log_start_is_kept() {
 
     fs::remove_dir(&obstacle).unwrap();
     let done = run(dir.path(), &args);
-    assert!(done.text().contains("dropped 5 with 590 B; log start 15"), "{}", done.text());
+    assert!(done.text().contains("deleted 5 (590 B); log start 15"), "{}", done.text());
     let kept = fs::read_to_string(dir.path().join("log-start-offset-checkpoint")).unwrap();
     assert_eq!(kept, "0\n1\nt 0 15\n");
     assert_eq!(run(dir.path(), &["verify", "."]).code, Some(0));
@@ -210,7 +212,7 @@ fn a_log_whose_last_segment_goes_keeps_its_end() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
     let wet = run(dir.path(), &["retain", "--set", "retention.ms=1", "t-0"]);
     assert_eq!(wet.code, Some(0), "{}", wet.stderr);
-    assert!(wet.text().contains("dropped 1 with 354 B; log start 9"), "{}", wet.text());
+    assert!(wet.text().contains("deleted 1 (354 B); log start 9"), "{}", wet.text());
     let stat = objects(&run(dir.path(), &["stat", "--json", "t-0"])).remove(0);
     assert_eq!((&stat["log_start_offset"], &stat["log_end_offset"]), (&9.into(), &9.into()));
 }
@@ -269,8 +271,8 @@ fn a_topics_own_settings_go_before_the_brokers_and_the_command_line_before_both(
     // What the topic says itself is enough for a run.
     let wet = run(dir.path(), &["retain", "--explain", "trimmed-0"]);
     assert_eq!(wet.code, Some(0), "{}", wet.stderr);
-    assert!(wet.text().contains("  set at the topic: retention.ms=1\n"), "{}", wet.text());
-    assert!(wet.text().contains("dropped 1"), "{}", wet.text());
+    assert!(wet.text().contains("  topic overrides: retention.ms=1\n"), "{}", wet.text());
+    assert!(wet.text().contains("deleted 1"), "{}", wet.text());
 }
 
 /// `log.cleanup.policy` is what topics have that say nothing; these may say something.
@@ -322,7 +324,7 @@ fn a_rule_that_nobody_set_drops_nothing_beside_one_that_was() {
         let base = ["retain", "--json", "--explain", "--set", "retention.bytes=1000000", "plain-0"];
         let kept = objects(&run(dir.path(), &[&base[..], more].concat())).remove(0);
         assert_eq!(dropped(&kept), [], "{more:?}");
-        assert_eq!(kept["segments"][0]["rules"][2]["reason"], "not set: keeps all", "{kept}");
+        assert_eq!(kept["segments"][0]["rules"][2]["reason"], "no limit", "{kept}");
     }
 }
 

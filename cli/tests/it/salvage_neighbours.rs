@@ -63,7 +63,7 @@ fn a_jump_over_a_broken_batch_to_behind_a_sound_one_is_found() {
     first[6] = 1;
     let (reasons, summary) = salvaged(&[(0, &[first, broken(3), last].concat())]);
     assert_eq!(summary["kept_batches"], 1, "{reasons:?}");
-    assert_eq!(reasons[0], "offsets 256 to 258 do not fit in between their neighbours");
+    assert_eq!(reasons[0], "offsets 256 to 258 conflict with adjacent batches");
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_batch_that_reaches_into_the_next_segment_costs_none_of_it() {
         let segment = [&first[..], &moved].concat();
         let (reasons, summary) = salvaged(&[(0, &segment), (6, &third)]);
         assert_eq!((&summary["kept_batches"], &summary["end"]), (&2.into(), &9.into()), "{base}");
-        let outside = format!("offsets {base} to {} lie outside of the segment", base + 2);
+        let outside = format!("offsets {base} to {} are outside the segment", base + 2);
         assert_eq!(reasons, [outside]);
     }
 }
@@ -88,7 +88,7 @@ fn the_next_segment_bounds_a_batch_where_nothing_in_it_is_sound() {
     for next in [&broken(6)[..], &[]] {
         let (reasons, summary) = salvaged(&[(0, &segment), (6, next)]);
         assert_eq!((&summary["kept_batches"], &summary["end"]), (&1.into(), &3.into()));
-        assert_eq!(reasons[0], "offsets 11 to 13 lie outside of the segment");
+        assert_eq!(reasons[0], "offsets 11 to 13 are outside the segment");
     }
 }
 
@@ -118,13 +118,13 @@ fn a_length_that_reaches_into_others_costs_its_own_batch() {
 
 #[test]
 fn two_wrong_epochs_in_a_row_become_those_around_them() {
-    for (epochs, mended) in [([7, 7], 2), ([7, 9], 2), ([9, 7], 2), ([7, -1], 1)] {
+    for (epochs, corrected) in [([7, 7], 2), ([7, 9], 2), ([9, 7], 2), ([7, -1], 1)] {
         let mut log = many(10);
         for (batch, epoch) in log[4..].iter_mut().zip(epochs) {
             batch[12..16].copy_from_slice(&i32::to_be_bytes(epoch));
         }
         let (reasons, summary) = salvaged(&[(0, &log.concat())]);
-        assert_eq!((&summary["kept_batches"], &summary["mended"]), (&10.into(), &mended.into()));
+        assert_eq!((&summary["kept_batches"], &summary["mended"]), (&10.into(), &corrected.into()));
         assert!(reasons.is_empty(), "{epochs:?}: {reasons:?}");
     }
 }

@@ -92,7 +92,7 @@ fn damage_is_counted_and_the_rest_measured() {
     let run = run(dir.path(), &["stat", "t-0"]);
     assert_eq!(run.code, Some(1));
     assert!(run.text().contains("  records     6 in 2 batches\n"), "{}", run.text());
-    assert!(run.text().contains("  damage      1 place:"), "{}", run.text());
+    assert!(run.text().contains("  corruption  1 place:"), "{}", run.text());
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_partition_that_the_cleaner_knows_shows_tombstones_and_how_dirty_it_is() {
     let whole = u32::try_from(clean + cleanable).unwrap();
     assert!((ratio * f64::from(whole) - f64::from(u32::try_from(cleanable).unwrap())).abs() < 1e-6);
     let text = run(dir.path(), &["stat", "compacted-0"]);
-    assert!(text.text().contains("  dirty       0.87 of what can be cleaned, from 421 to 510\n"));
+    assert!(text.text().contains("  dirty       ratio 0.87, from 421 to 510\n"));
 }
 
 /// Nothing but what the file says is unknown then.

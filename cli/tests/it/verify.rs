@@ -70,7 +70,7 @@ fn logs_of_magic_0_and_1_are_sound() {
     assert!(found.iter().all(|found| found.starts_with("index-missing ")), "{found:?}");
 }
 
-/// FR-079: silent damage in sealed data is named, and so is what follows.
+/// Silent damage in sealed data is named, and so is what follows.
 #[test]
 fn the_check_goes_on_behind_a_wrong_checksum() {
     let mut log = three_batches();
@@ -81,7 +81,7 @@ fn the_check_goes_on_behind_a_wrong_checksum() {
     assert_eq!(found, [format!("batch-crc {LOG}:118"), format!("batch-crc {LOG}:236")]);
 }
 
-/// FR-008, FR-067: a length or magic that cannot be; the batch behind it is found.
+/// A length or magic that cannot be; the batch behind it is found.
 #[test]
 fn a_broken_batch_does_not_hide_the_next_one() {
     for (byte, value, at) in [(126, 0x80, 126), (129, 0, 126), (134, 3, 134), (134, 0, 134)] {
@@ -95,7 +95,6 @@ fn a_broken_batch_does_not_hide_the_next_one() {
     }
 }
 
-/// FR-062.
 #[test]
 fn tails_are_told_apart() {
     let log = three_batches();
@@ -115,7 +114,6 @@ fn tails_are_told_apart() {
     assert!(tail(&noisy).starts_with("batch-broken "));
 }
 
-/// FR-033, FR-034.
 #[test]
 fn every_entry_of_an_offset_index_is_compared_with_the_log() {
     let log = three_batches();
@@ -222,13 +220,11 @@ fn an_aborted_transaction_must_be_in_the_transaction_index() {
         let (_, found) = findings(dir.path(), &["."]);
         assert!(found.iter().any(|found| found.contains(".txnindex:0")), "{byte}: {found:?}");
     }
-    // FR-043.
     fs::write(&txns, [&bytes[..], &[0; 6]].concat()).unwrap();
     let (_, found) = findings(dir.path(), &["."]);
     assert_eq!(found, [format!("index-length ./00000000000000000004.txnindex:{}", bytes.len())]);
 }
 
-/// FR-083.
 #[test]
 fn damaged_snapshots_are_named() {
     let log = three_batches();
@@ -244,7 +240,6 @@ fn damaged_snapshots_are_named() {
     assert!(found.contains(&format!("snapshot-ahead {ahead}:null")), "{found:?}");
 }
 
-/// FR-060, FR-087.
 #[test]
 fn leader_epochs_are_compared_with_the_batches() {
     let log = three_batches();
@@ -270,7 +265,6 @@ fn leader_epochs_are_compared_with_the_batches() {
     assert_eq!(check("0\n3\n0 0\n1 6\n2 10\n"), ["epoch-ahead t-0/leader-epoch-checkpoint:null"]);
 }
 
-/// FR-074, FR-060.
 #[test]
 fn checkpoints_are_compared_with_the_partitions() {
     let log = three_batches();
@@ -297,7 +291,6 @@ fn checkpoints_are_compared_with_the_partitions() {
     }
 }
 
-/// FR-057, FR-069, FR-071.
 #[test]
 fn names_that_kafka_trips_over_are_named() {
     let log = three_batches();
@@ -339,7 +332,6 @@ fn names_that_kafka_trips_over_are_named() {
     );
 }
 
-/// FR-075.
 #[test]
 fn offsets_that_do_not_fit_a_segment_are_named() {
     let mut far = three_batches();
@@ -348,7 +340,7 @@ fn offsets_that_do_not_fit_a_segment_are_named() {
     assert_eq!(found, [format!("batch-order {LOG}:236")]);
 }
 
-/// FR-027: Kafka takes such records from clients, so they are no damage.
+/// Kafka takes such records from clients, so they are no damage.
 #[test]
 fn records_out_of_order_are_a_note() {
     let descending = hex("0000000000000000000000430000000002ddd1a41500000000000100000000000003e8
@@ -358,7 +350,7 @@ fn records_out_of_order_are_a_note() {
     assert_eq!(found, [format!("record-offsets {LOG}:0")]);
 }
 
-/// FR-001, FR-002, FR-024: what passes its checksum and yet cannot be read.
+/// What passes its checksum and yet cannot be read.
 #[test]
 fn a_payload_that_cannot_be_read_is_named() {
     for batch in [
@@ -395,7 +387,7 @@ fn the_report_for_people_names_file_byte_and_what_to_do() {
     assert_eq!(run.code, Some(1));
     let lines: Vec<_> = run.text().lines().collect();
     assert_eq!(lines[0], format!("damage torn-tail {LOG}, byte 236"));
-    assert_eq!(lines[1], "  the last 64 bytes are no whole batch");
+    assert_eq!(lines[1], "  the last 64 bytes are an incomplete batch");
     assert!(lines[2].contains("`alluvium recover PARTITION`"), "{}", lines[2]);
     assert!(lines.last().unwrap().starts_with("1 damaged: 1 partition, 1 segment, 2 batches"));
 }

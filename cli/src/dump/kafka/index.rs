@@ -36,7 +36,7 @@ impl IndexDump<'_, '_> {
         match LogFile::open(&path) {
             Ok(file) => Ok(Some(file)),
             Err(error) if error.is_not_found() => {
-                let what = format_args!("there is no .{extension} file beside it to compare with");
+                let what = format_args!("the matching .{extension} file is missing");
                 self.console.damage(self.file.path(), None, what)?;
                 Ok(None)
             }
@@ -71,13 +71,13 @@ impl IndexDump<'_, '_> {
         self.console.note(self.file.path(), Some(at as u64), what)
     }
 
-    /// Names the bytes behind the last whole entry.
+    /// Names the bytes after the last complete entry.
     pub(super) fn name_spare_bytes(&mut self, count: usize) -> Result<(), CliError> {
         if count == 0 {
             return Ok(());
         }
         let at = self.file.len().saturating_sub(count as u64);
-        let what = format_args!("{count} spare bytes behind the last whole entry");
+        let what = format_args!("{count} trailing bytes after the last complete entry");
         self.console.damage(self.file.path(), at, what)
     }
 }

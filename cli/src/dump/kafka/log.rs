@@ -47,7 +47,7 @@ fn heading(file: &LogFile, console: &mut Console) -> Result<(), CliError> {
             Some((offset.parse::<i64>().ok()?, epoch.parse::<i32>().ok()?))
         });
         let Some((offset, epoch)) = id else {
-            return console.damage(path, None, "the name is not that of a snapshot: OFFSET-EPOCH");
+            return console.damage(path, None, "the snapshot is not named OFFSET-EPOCH");
         };
         console.print(format_args!("Snapshot end offset: {offset}, epoch: {epoch}\n"));
     } else {
@@ -113,7 +113,8 @@ impl LogDump<'_, '_> {
         match resync::next_batch(file, at, self.window.end())? {
             Rest::Batch(next) => {
                 let lost = next - at;
-                let what = format_args!("{kind}; {lost} bytes are skipped, byte {next} is sound");
+                let what =
+                    format_args!("{kind}; {lost} bytes are skipped, resuming at byte {next}");
                 console.damage(file.path(), byte, what)?;
                 self.window.advance(lost);
                 return Ok(true);
@@ -136,7 +137,11 @@ impl LogDump<'_, '_> {
         let name = file.path().file_name().unwrap_or_default().to_string_lossy();
         let console = self.lines.console;
         console.print(format_args!("Found {left} invalid bytes at the end of {name}\n"));
-        console.damage(file.path(), at, format_args!("the last {left} bytes are no whole batch"))
+        console.damage(
+            file.path(),
+            at,
+            format_args!("the last {left} bytes are an incomplete batch"),
+        )
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) fn offsets(file: &LogFile, console: &mut Console) -> Result<(), CliEr
     let index = OffsetIndex::new(base_offset(file), &bytes);
     let real = index.without_padding();
     title(file, real.len(), index.len() - real.len(), console);
-    console.print(format_args!("{:>20}  {:>12}\n", "last offset", "byte of batch"));
+    console.print(format_args!("{:>20}  {:>12}\n", "last offset", "position"));
     for entry in &real {
         console.print(format_args!("{:>20}  {:>12}\n", entry.offset, entry.position));
         console.spill()?;
@@ -29,7 +29,7 @@ pub(super) fn times(file: &LogFile, console: &mut Console) -> Result<(), CliErro
     let index = TimeIndex::new(base_offset(file), &bytes);
     let real = index.without_padding();
     title(file, real.len(), index.len() - real.len(), console);
-    console.print(format_args!("{:<24}  {:>20}\n", "largest time so far", "last offset of batch"));
+    console.print(format_args!("{:<24}  {:>20}\n", "max timestamp", "last offset of batch"));
     for entry in &real {
         console.print(format_args!("{}  {:>20}\n", Time(entry.timestamp.get()), entry.offset));
         console.spill()?;
@@ -72,7 +72,7 @@ pub(super) fn producers(file: &LogFile, console: &mut Console) -> Result<(), Cli
     title(file, snapshot.entries().len(), 0, console);
     console.print(format_args!(
         "{:>12}  {:>5}  {:<24}  {:>12}  {:>20}  open since offset\n",
-        "producer", "epoch", "last time", "sequence", "last offset"
+        "producer", "epoch", "last timestamp", "sequence", "last offset"
     ));
     for entry in snapshot.entries() {
         let last = entry.last_batch();
@@ -105,7 +105,7 @@ fn spare(file: &LogFile, count: usize, console: &mut Console) -> Result<(), CliE
         return Ok(());
     }
     let at = file.len().saturating_sub(count as u64);
-    let what = format_args!("{count} spare bytes behind the last whole entry");
+    let what = format_args!("{count} trailing bytes after the last complete entry");
     console.damage(file.path(), at, what)
 }
 

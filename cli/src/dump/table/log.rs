@@ -26,7 +26,7 @@ pub(super) fn dump(
     console.print(format_args!("{bold}{path}{bold:#}  {size}\n"));
     console.print(format_args!(
         "{:>10}  {:>21}  {:>7}  {:<6}  {:>10}  {:<24}  {:>5}  producer, flags\n",
-        "byte", "offsets", "records", "codec", "size", "latest time", "epoch"
+        "byte", "offsets", "records", "codec", "size", "max timestamp", "epoch"
     ));
     let mut table = Table { file, options, console, inflater: Inflater::default() };
     let mut walk = Walk::new(file, 0);
