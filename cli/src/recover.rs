@@ -169,9 +169,10 @@ fn show(
 ) -> Result<(), CliError> {
     let is_damaged = report.recovered.iter().any(|segment| segment.damage.is_some())
         || report.warnings.iter().any(|warning| matches!(warning, Warning::DamageKept { .. }))
-        || report.steps.iter().any(|step| {
-            drops_records(&step.reason) || matches!(step.reason, Reason::InvalidSwap { .. })
-        });
+        || report
+            .steps
+            .iter()
+            .any(|step| drops_records(&step.reason) || step.reason == Reason::InvalidSwap);
     let quarantined: Vec<_> = report.quarantined().map(|file| file.name.to_string()).collect();
     if is_damaged {
         console.mark_damaged();
@@ -181,7 +182,8 @@ fn show(
         let steps: Vec<_> = report
             .steps
             .iter()
-            .map(|step| json!({"change": step.change.to_string(), "reason": step.reason.to_string()}))
+            .map(|step| (step.change.to_string(), step.reason.to_string()))
+            .map(|(change, reason)| json!({"change": change, "reason": reason}))
             .collect();
         let object = json!({
             "partition": name.to_string(), "dry_run": args.dry_run, "steps": steps,

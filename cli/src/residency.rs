@@ -30,7 +30,8 @@ pub(crate) struct ResidencyArgs {
     json: bool,
 
     /// Width of the page map, in characters
-    #[arg(long, value_name = "N", default_value_t = 40, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(long, value_name = "N", default_value_t = 40)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     width: u16,
 }
 

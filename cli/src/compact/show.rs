@@ -70,7 +70,8 @@ pub(super) fn due(
     let least = config.min_cleanable_dirty_ratio();
     let (above, does) = if ratio > least { ("", "cleans") } else { ("not ", "waits") };
     console.print(format_args!(
-        "  dirty ratio {ratio:.2}, {above}above min.cleanable.dirty.ratio {least}: a broker {does}\n"
+        "  dirty ratio {ratio:.2}, {above}above min.cleanable.dirty.ratio {least}: \
+         a broker {does}\n"
     ));
     if lags.overdue_ms > 0 && range.cleanable_bytes > 0 {
         let (late, lag) = (Span(lags.overdue_ms), config.max_compaction_lag_ms());

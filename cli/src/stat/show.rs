@@ -33,7 +33,8 @@ pub(super) fn partition(name: &str, stat: &PartitionStat, args: &StatArgs, conso
         let (from, to) = (range.first_dirty, range.first_uncleanable);
         match range.dirty_ratio().filter(|_| from < to) {
             Some(ratio) => {
-                console.print(format_args!("  dirty       ratio {ratio:.2}, from {from} to {to}\n"))
+                console
+                    .print(format_args!("  dirty       ratio {ratio:.2}, from {from} to {to}\n"));
             }
             None => console.print(format_args!("  dirty       nothing, clean up to {from}\n")),
         }

@@ -160,12 +160,8 @@ pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Resul
 }
 
 /// Checks the lines of one partition in the checkpoints of the directory above it.
-pub(super) fn above(
-    partition: &Partition,
-    end: Offset,
-    findings: &mut Findings,
-) -> Result<(), CliError> {
-    let Some(key) = partition.key() else { return Ok(()) };
+pub(super) fn above(partition: &Partition, end: Offset, findings: &mut Findings) {
+    let Some(key) = partition.key() else { return };
     let dir = partition.location.log_dir();
     for kind in CheckpointKind::ALL {
         // The checkpoints themselves are not what was asked about.
@@ -174,7 +170,6 @@ pub(super) fn above(
             entry(kind, &kind.path(dir), (&key, offset), end, findings);
         }
     }
-    Ok(())
 }
 
 /// One line of a checkpoint against the end of its log.

@@ -54,10 +54,12 @@ macro_rules! kinds {
     };
 }
 
-const SALVAGE: &str = "Stop the broker and restore the partition from another replica. Without one, run `alluvium \
+const SALVAGE: &str = "\
+     Stop the broker and restore the partition from another replica. Without one, run `alluvium \
      salvage PARTITION OUT`, replace the partition with OUT, then run `alluvium recover \
      PARTITION`.";
-const FIX_PRODUCER: &str = "Fix the producer that wrote the batch. To remove the batch, stop the broker, run `alluvium \
+const FIX_PRODUCER: &str = "\
+     Fix the producer that wrote the batch. To remove the batch, stop the broker, run `alluvium \
      salvage PARTITION OUT`, replace the partition with OUT, then run `alluvium recover \
      PARTITION`.";
 const REINDEX: &str = "Stop the broker and run `alluvium reindex PARTITION`.";

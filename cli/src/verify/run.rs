@@ -145,8 +145,10 @@ impl Check<'_, '_> {
                 if let Some(key) = partition.key() {
                     self.ends.insert(key, end);
                 }
-                directory::partition(&partition, end, &mut findings).and_then(|()| {
-                    if is_alone { directory::above(&partition, end, &mut findings) } else { Ok(()) }
+                directory::partition(&partition, end, &mut findings).map(|()| {
+                    if is_alone {
+                        directory::above(&partition, end, &mut findings);
+                    }
                 })
             }
             Rest::LogDir(path) => {

@@ -72,7 +72,8 @@ fn of_producer(batch: Vec<u8>, attributes: u8) -> Vec<u8> {
 pub(crate) fn requires(what: &str, is_available: bool) -> bool {
     if !is_available {
         let thread = std::thread::current();
-        writeln!(std::io::stderr(), "SKIPPED {}: needs {what}", thread.name().unwrap()).unwrap();
+        writeln!(std::io::stderr().lock(), "SKIPPED {}: needs {what}", thread.name().unwrap())
+            .unwrap();
     }
     is_available
 }
