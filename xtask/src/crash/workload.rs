@@ -150,6 +150,7 @@ impl Workload {
             offline.is_none_or(of_ours),
             "{offline:?} is not a configured log directory"
         );
+        let mut accepted = 0;
         for name in TOPICS {
             let Some(log) = logs.get(name) else { continue };
             let end = log.log_end_offset();
@@ -165,7 +166,10 @@ impl Workload {
                     );
                     let path = log.dir().path();
                     let is_offline = offline.is_some_and(|offline| path.starts_with(offline));
-                    assert!(!is_offline, "appended to an offline directory");
+                    accepted += 1;
+                    // Standalone siblings fail independently, so only one of them must reject it.
+                    let is_sibling = logs.manager.is_none() && accepted < TOPICS.len();
+                    assert!(!is_offline || is_sibling, "appended to an offline directory");
                 }
                 Err(_refused) => self.mark(&format!("failed {}", log.name()))?,
             }

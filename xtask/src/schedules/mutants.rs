@@ -167,7 +167,7 @@ pub(super) fn run() -> Result<()> {
             missed.push(mutant.name);
         }
     }
-    ensure!(missed.is_empty(), "not found: {}", missed.join("; "));
+    ensure!(missed.is_empty(), "surviving mutants: {}", missed.join("; "));
     println!("schedules: all {} mutants caught", MUTANTS.len());
     Ok(())
 }
@@ -187,4 +187,19 @@ fn copy_sources(tree: &Path) -> Result<()> {
         fs::copy(&from, &to).with_context(|| format!("cannot copy {}", path.display()))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_mutant_matches_its_source_file_exactly_once() {
+        let is_stale = |mutant: &&Mutant| {
+            let source = fs::read_to_string(workspace::root().join(mutant.file));
+            source.unwrap_or_default().matches(mutant.right).count() != 1
+        };
+        let stale: Vec<_> = MUTANTS.iter().filter(is_stale).map(|mutant| mutant.name).collect();
+        assert_eq!(stale, [""; 0]);
+    }
 }
