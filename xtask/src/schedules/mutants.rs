@@ -20,7 +20,7 @@ struct Mutant {
     found_by: &'static str,
 }
 
-const LOOK_UPS: &str = "published::schedules::\
+const LOOKUPS: &str = "published::schedules::\
     reads_are_consistent_across_truncation";
 
 const ENTRIES: &str = "published::schedules::\
@@ -36,7 +36,7 @@ const MUTANTS: [Mutant; 13] = [
         file: "sparse-index/src/published.rs",
         right: "generation: state.generation.wrapping_add(1)",
         wrong: "generation: state.generation",
-        found_by: LOOK_UPS,
+        found_by: LOOKUPS,
     },
     Mutant {
         name: "reused index words become visible before the new state",
@@ -44,7 +44,7 @@ const MUTANTS: [Mutant; 13] = [
         file: "sparse-index/src/published.rs",
         right: "        fence(Ordering::Release);\n",
         wrong: "",
-        found_by: LOOK_UPS,
+        found_by: LOOKUPS,
     },
     Mutant {
         name: "index words become visible after their count",
@@ -52,7 +52,7 @@ const MUTANTS: [Mutant; 13] = [
         file: "sparse-index/src/published.rs",
         right: "self.0.store(next.pack(), Ordering::Release);\n    }\n\n    /// Reduces",
         wrong: "self.0.store(next.pack(), Ordering::Relaxed);\n    }\n\n    /// Reduces",
-        found_by: LOOK_UPS,
+        found_by: LOOKUPS,
     },
     Mutant {
         name: "an index read is reordered after the generation check",

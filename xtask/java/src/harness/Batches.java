@@ -15,7 +15,7 @@ import org.apache.kafka.common.record.internal.MemoryRecordsBuilder;
 import org.apache.kafka.common.record.internal.RecordBatch;
 import org.apache.kafka.common.record.internal.SimpleRecord;
 
-/** Random batches, and what breaks one. */
+/** Generates random batches, valid and invalid. */
 final class Batches {
   private static final int TRANSACTIONAL = 0x10;
   private static final int CONTROL = 0x20;
@@ -28,7 +28,7 @@ final class Batches {
     this.clock = clock;
   }
 
-  /** What a batch says of its producer; -1 for none. */
+  /** A batch's producer fields, or -1 without a producer. */
   record Producer(long id, short epoch, int sequence, boolean transactional) {
     static final Producer NONE = new Producer(-1, (short) -1, -1, false);
   }
@@ -37,7 +37,7 @@ final class Batches {
     return random.nextInt(count) == 0;
   }
 
-  /** Mostly a little below the clock; now and then at an edge of what a topic accepts. */
+  /** Returns a timestamp slightly in the past, or sometimes at the topic's limits. */
   long time() {
     long now = clock.ms;
     return switch (random.nextInt(24)) {
@@ -71,7 +71,7 @@ final class Batches {
     return records;
   }
 
-  /** None half of the time. */
+  /** Returns a random codec, or none half of the time. */
   Compression codec() {
     int roll = random.nextInt(8);
     return Compression.of(CompressionType.forId(roll < 5 ? roll : 0)).build();
@@ -81,7 +81,7 @@ final class Batches {
     return batch(base, producer, leaderEpoch, TimestampType.CREATE_TIME, 1, records);
   }
 
-  /** A batch in which the next offset is up to {@code step} above the one before. */
+  /** Builds a batch whose offsets advance by up to {@code step}. */
   byte[] batch(long base, Producer producer, int leaderEpoch, TimestampType type, int step,
       SimpleRecord... records) {
     ByteBuffer room = ByteBuffer.allocate(100_000);
@@ -101,7 +101,7 @@ final class Batches {
     }
   }
 
-  /** A batch of a client with something that a log may refuse. */
+  /** Builds a client batch with a defect that the log may reject. */
   byte[] flawed(byte[] batch) {
     ByteBuffer header = ByteBuffer.wrap(batch);
     switch (random.nextInt(12)) {
@@ -129,13 +129,13 @@ final class Batches {
     return oneIn(4) ? batch : summed(batch);
   }
 
-  /** As a control batch. */
+  /** Marks the batch as a control batch. */
   static byte[] control(byte[] batch, boolean transactional) {
     batch[22] |= (byte) (CONTROL | (transactional ? TRANSACTIONAL : 0));
     return summed(batch);
   }
 
-  /** With the right checksum. */
+  /** Recomputes the CRC. */
   private static byte[] summed(byte[] batch) {
     CRC32C crc = new CRC32C();
     crc.update(batch, 21, batch.length - 21);

@@ -29,8 +29,8 @@ import org.apache.kafka.storage.internals.log.VerificationGuard;
 import org.apache.kafka.storage.internals.utils.Throttler;
 
 /**
- * Has Kafka's own cleaner clean logs in several passes, and keeps the directory before and after
- * each, with what the cleaner was given and what it reported.
+ * Runs several passes of Kafka's cleaner. Saves the directory before and after each pass, with the
+ * cleaner's parameters and statistics.
  *
  * <p>usage: Cleanings SEED OUT
  */
@@ -42,7 +42,7 @@ public final class Cleanings {
   /** When each pass runs, in milliseconds after the first: `delete.retention.ms` is 60,000. */
   private static final long[] PASSES = {0, 30_000, 61_000, 200_000};
 
-  /** What the records of a log are like. */
+  /** The kind of records in a log. */
   private record Kind(String name, int keys, int valueBytes, int tombstonePercent, int mapBytes) {}
 
   private static final List<Kind> KINDS = List.of(
@@ -134,7 +134,7 @@ public final class Cleanings {
     return lines;
   }
 
-  /** The base of the first segment that is active or holds an open transaction. */
+  /** Returns the base offset of the first segment that is active or has an open transaction. */
   private long firstUncleanable() {
     long bound =
         Math.min(driven.log.activeSegment().baseOffset(), driven.log.lastStableOffset());
@@ -174,7 +174,7 @@ public final class Cleanings {
     open[producer] = true;
   }
 
-  /** Ends what is open: a broker would not clean where nothing may be cleaned. */
+  /** Ends the open transactions, which would otherwise block compaction. */
   private void endAll() throws Exception {
     for (int producer = 0; producer < open.length; producer++) {
       if (open[producer]) {

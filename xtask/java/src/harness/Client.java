@@ -33,12 +33,11 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Real clients that do what each line of stdin says, for as long as stdin lasts. Producers live on
- * while the broker is killed and started again.
+ * Runs client commands from stdin until it is closed. Producers outlive broker restarts.
  *
  * <p>usage: Client BOOTSTRAP
  *
- * <p>Words are parted by tabs. The answer to a line is {@code ok COUNT} and so many lines, or
+ * <p>Words are separated by tabs. The response is {@code ok COUNT} followed by that many lines, or
  * {@code error TEXT}:
  *
  * <pre>
@@ -55,8 +54,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  *                                   answers BEGIN, END, then OFFSET, TIMESTAMP_TYPE, RECORD for each
  * </pre>
  *
- * <p>A RECORD is {@code TIMESTAMP,KEY,VALUE[,NAME,VALUE...]}: bytes in base64 for URLs, a star
- * where there are none.
+ * <p>A RECORD is {@code TIMESTAMP,KEY,VALUE[,NAME,VALUE...]} in URL-safe base64, with a star for
+ * null.
  */
 public final class Client {
   private static final long PATIENCE_MS = 60_000;

@@ -17,7 +17,7 @@ import org.apache.kafka.storage.internals.log.LogToClean;
 import org.apache.kafka.storage.internals.log.SkimpyOffsetMap;
 import org.apache.kafka.storage.internals.utils.Throttler;
 
-/** Kafka's own cleaner over a log of many keys: what {@link Storage} fills, cleans and times. */
+/** The compaction benchmark of {@link Storage}: Kafka's cleaner on a log with many keys. */
 final class Compaction {
   private static final int RECORDS = 100;
   private static final int KEYS = 1_000_000;
@@ -35,8 +35,8 @@ final class Compaction {
   }
 
   /**
-   * Makes a log of at least so many bytes, keys drawn evenly, values that compress to about half,
-   * and an empty active segment. Returns its bytes.
+   * Writes a log of at least the given size, with uniform keys, values that compress to about half,
+   * and an empty active segment. Returns its size.
    */
   static double fill(File dir, long bytes, String codec) throws Exception {
     Storage.remove(dir);
@@ -69,7 +69,7 @@ final class Compaction {
     return builder.build();
   }
 
-  /** Cleans a log that {@link #fill} made and returns the bytes of input a second. */
+  /** Cleans a log written by {@link #fill} and returns the input bytes per second. */
   static double clean(File dir) throws Exception {
     try (var opened = new Storage.Opened(dir, config(), true)) {
       opened.log.updateHighWatermark(opened.log.logEndOffset());

@@ -17,8 +17,10 @@ import org.apache.kafka.storage.internals.log.ProducerStateManagerConfig;
 import org.apache.kafka.storage.internals.log.UnifiedLog;
 import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
 
-/** Kafka's own log on a clock that stands still, with background work run at once: the same
- * operations give the same files, whenever they are run. */
+/**
+ * Kafka's log with a manual clock and synchronous background tasks, so that the same operations
+ * always produce the same files.
+ */
 final class DrivenLog {
   static final long START_MS = 1_760_000_000_000L;
   static final int PRODUCER_EXPIRATION_MS = 86_400_000;
@@ -35,20 +37,19 @@ final class DrivenLog {
     start(true, 0, 0);
   }
 
-  /** A controlled shutdown and the start after it. */
+  /** Shuts down cleanly and restarts. */
   void reopen() throws IOException {
     close();
     start(true, 0, 0);
   }
 
-  /** Settings that change while the log is open. */
+  /** Changes the config of the open log. */
   void settings(Map<String, String> settings) {
     log.updateConfig(new LogConfig(settings));
     config = settings;
   }
 
-  /** Leaves the files as they are, as a kill does: a log that is let go changes no more of them,
-   * so what it would still do is done to copies that are thrown away. */
+  /** Leaves the files as a kill would. Anything that closing writes goes to discarded copies. */
   void kill() throws IOException {
     Path aside = dir.toPath().resolveSibling("killed");
     copyTo(aside);
@@ -63,7 +64,7 @@ final class DrivenLog {
     log.close();
   }
 
-  /** A start by what the checkpoints say. */
+  /** Starts from the given checkpointed offsets. */
   void start(boolean clean, long recoveryPoint, long logStart) throws IOException {
     log = UnifiedLog.create(dir, new LogConfig(config), logStart, recoveryPoint, new Inline(),
         new BrokerTopicStats(), clock, 300_000,
@@ -71,7 +72,7 @@ final class DrivenLog {
         new LogDirFailureChannel(4), clean, Optional.empty());
   }
 
-  /** Copies the files as they are, without those that are to be deleted. */
+  /** Copies the files, except those pending deletion. */
   void copyTo(Path to) throws IOException {
     Files.createDirectories(to);
     for (File file : dir.listFiles()) {
@@ -100,7 +101,7 @@ final class DrivenLog {
     }
   }
 
-  /** Runs what is to be run once; what comes again and again is left to the operations. */
+  /** Runs one-off tasks immediately. Periodic tasks are left to the trace's operations. */
   static final class Inline implements Scheduler {
     @Override
     public void startup() {}

@@ -10,7 +10,7 @@ import org.apache.kafka.common.utils.internals.Exit;
 import org.apache.kafka.tools.DumpLogSegments;
 
 /**
- * Kafka's own dump tool, many runs in one JVM.
+ * Runs Kafka's dump tool repeatedly in one JVM.
  *
  * <p>Each line of stdin is one run: the file for its stdout, the file for its stderr, then its
  * arguments, separated by tabs. Answers each with a line that holds the exit code.

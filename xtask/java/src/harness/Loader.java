@@ -12,7 +12,7 @@ import org.apache.kafka.storage.internals.log.UnifiedLog;
 import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
 
 /**
- * Loads partitions as a start of Kafka does, in one warm JVM.
+ * Loads partitions as Kafka does at startup, in one long-running JVM.
  *
  * <p>Each line of stdin is {@code DIR CLEAN RECOVERY_POINT LOG_START}; the answer is one line, {@code
  * START END} of the log, or {@code failed} and why.

@@ -17,7 +17,7 @@ import org.apache.kafka.storage.internals.log.LogOffsetMetadata;
 import org.apache.kafka.storage.internals.log.LogStartOffsetIncrementReason;
 import org.apache.kafka.storage.internals.log.VerificationGuard;
 
-/** The operations of a trace: each is done and written down with its result. */
+/** Runs the operations of a trace and records each with its result. */
 final class Operations {
   private final DrivenLog driven;
   private final TraceWriter trace;
@@ -31,12 +31,12 @@ final class Operations {
     this.out = out;
   }
 
-  /** Whether the log has grown. */
+  /** Appends, and returns whether the log grew. */
   boolean append(MemoryRecords records, String origin, int leaderEpoch) {
     return append(records, origin, leaderEpoch, 1);
   }
 
-  /** As above, where the version of the protocol of transactions may be another than 1. */
+  /** Appends with an explicit transaction version. */
   boolean append(MemoryRecords records, String origin, int leaderEpoch, int transactionVersion) {
     long before = driven.log.logEndOffset();
     Object[] arguments = {
@@ -189,7 +189,7 @@ final class Operations {
     });
   }
 
-  /** A controlled shutdown, whose files are kept, and a start by these checkpoints. */
+  /** Shuts down cleanly, saves the files, and restarts from these checkpoints. */
   void stopAndStart(long recoveryPoint, long logStart) {
     String left = "stop-" + stopCount++;
     trace.run("stop_and_start", () -> {
@@ -201,13 +201,15 @@ final class Operations {
         "log_start_offset", logStart);
   }
 
-  /** What may happen to the files of a log that was killed. */
+  /** Corruption applied to the files of a killed log. */
   interface Accident {
     void to(Path dir) throws Exception;
   }
 
-  /** A kill, an accident, and a start by these checkpoints with what is left, which is kept.
-   * Throws where Kafka does not start: there is nothing to compare then. */
+  /**
+   * Kills the log, corrupts and saves its files, and restarts from these checkpoints. Throws if
+   * Kafka does not start, because there is then nothing to compare.
+   */
   void killAndStart(long recoveryPoint, long logStart, Accident accident) throws Exception {
     String found = "found-" + stopCount++;
     driven.kill();

@@ -11,9 +11,8 @@ import org.apache.kafka.server.config.AbstractKafkaConfig;
 import org.apache.kafka.storage.internals.log.LogConfig;
 
 /**
- * Asks Kafka anew about each text of a table of settings, and writes the table with its answers:
- * the default of the key, the texts that are taken, those that are refused. A text that is to be
- * asked about is put on either side of the table before.
+ * Regenerates a table of each config key's default and the values that Kafka accepts and rejects.
+ * To test a new value, add it to either column first.
  *
  * <p>usage: Settings TABLE OUT
  */

@@ -28,19 +28,19 @@ import org.apache.kafka.storage.internals.log.UnifiedLog;
 import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
 
 /**
- * Kafka's own log, timed on demand in one warm JVM.
+ * Times operations on Kafka's log in one warm JVM.
  *
  * <p>Each line of stdin is a command; the answer is one line with a number:
  *
  * <pre>
- * append DIR MIB RECORDS   bytes a second of a leader, batches of so many 100-byte records
- * read DIR COUNT           random reads a second
- * times DIR COUNT FROM TO  look-ups of timestamps between these a second
- * recover DIR              bytes a second of a start without the clean marker
- * many DIR SEGMENTS        makes so many small segments; answers their number
- * open DIR                 segments a second of a start with the clean marker
- * fill DIR MIB CODEC       makes a log for the cleaner, a million keys; answers its bytes
- * clean DIR                bytes of input a second of the cleaner, map of 128 MiB, one thread
+ * append DIR MIB RECORDS   bytes per second of a leader, batches of that many 100-byte records
+ * read DIR COUNT           random reads per second
+ * times DIR COUNT FROM TO  timestamp lookups per second
+ * recover DIR              bytes per second of startup without the clean-shutdown marker
+ * many DIR SEGMENTS        writes that many small segments; returns their number
+ * open DIR                 segments per second of startup with the clean-shutdown marker
+ * fill DIR MIB CODEC       writes a log for the cleaner, a million keys; returns its bytes
+ * clean DIR                bytes of input per second of the cleaner, map of 128 MiB, one thread
  * </pre>
  */
 public final class Storage {
@@ -74,7 +74,7 @@ public final class Storage {
     };
   }
 
-  /** A log with its scheduler; closing waits for what runs in the background. */
+  /** A log and its scheduler. Closing waits for background tasks. */
   static final class Opened implements AutoCloseable {
     final KafkaScheduler scheduler = new KafkaScheduler(1);
     final UnifiedLog log;

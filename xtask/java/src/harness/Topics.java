@@ -17,7 +17,7 @@ import org.apache.kafka.common.header.internals.RecordHeader;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Makes the topics of a golden disk and fills them through real clients.
+ * Creates the topics of a golden disk and fills them through real clients.
  *
  * <p>usage: Topics BOOTSTRAP SEED first|second
  */
@@ -129,7 +129,7 @@ public final class Topics implements AutoCloseable {
     fill("transactions", 8, 10, Map.of());
   }
 
-  /** The cleaner has to run over this one: gaps, tombstones, empty batches, control records. */
+  /** Writes a topic for the cleaner: gaps, tombstones, empty batches and control records. */
   private void compacted() throws Exception {
     create("compacted", "cleanup.policy", "compact", "internal.segment.bytes", "12000",
         "min.cleanable.dirty.ratio", "0.01", "index.interval.bytes", "512");

@@ -10,9 +10,9 @@ import java.util.Map;
 import java.util.stream.Collectors;
 import org.apache.kafka.storage.internals.log.UnifiedLog;
 
-/** Writes each operation on a log, its result, and the state after it: a line of JSON each. */
+/** Writes one JSON line per log operation, with its result and the resulting state. */
 final class TraceWriter implements AutoCloseable {
-  /** An operation; what it returns is JSON. */
+  /** An operation that returns JSON. */
   interface Operation {
     String run() throws Exception;
   }
@@ -63,7 +63,7 @@ final class TraceWriter implements AutoCloseable {
         + ",\"segments\":" + segments + "}";
   }
 
-  /** Without the directory of this run. */
+  /** Removes this run's directory from the text. */
   private String shown(Exception error) {
     return ("" + error.getMessage()).replace(driven.dir.getParent() + "/", "");
   }

@@ -19,7 +19,7 @@ import org.apache.kafka.common.record.internal.SimpleRecord;
 import org.apache.kafka.server.storage.log.FetchIsolation;
 
 /**
- * Puts Kafka's own log through random operations and writes down each with its result.
+ * Runs random operations on Kafka's log and records each with its result.
  *
  * <p>usage: Traces SEED OUT
  */
@@ -27,7 +27,7 @@ public final class Traces {
   private static final int PRODUCERS = 4;
   private static final long FIRST_PRODUCER = 50;
 
-  /** Who appends what. */
+  /** The kind of writer in a trace. */
   private enum Kind { LEADER, FOLLOWER, IDEMPOTENT, TRANSACTIONAL }
 
   private final Kind kind;
@@ -164,7 +164,7 @@ public final class Traces {
     }
   }
 
-  /** A producer without an id: now and then something that a log must refuse. */
+  /** Appends without a producer ID, sometimes a batch that the log must reject. */
   private void client() {
     MemoryRecords records = MemoryRecords.withRecords(codec(), records(8));
     records = switch (random.nextInt(30)) {
@@ -196,7 +196,7 @@ public final class Traces {
     append(records, "replication");
   }
 
-  /** Sequences in order, with gaps, repetitions, epochs old and new, and one at the largest. */
+  /** Appends valid sequences, gaps, duplicates, old and new epochs, and a wraparound. */
   private void idempotent() {
     int producer = random.nextInt(PRODUCERS);
     SimpleRecord[] batch = records(5);
@@ -240,7 +240,7 @@ public final class Traces {
     }
   }
 
-  /** Ends a transaction, or one that is not there. */
+  /** Appends a marker, with or without an open transaction. */
   private void end() {
     int producer = random.nextInt(PRODUCERS);
     for (int i = 0; i < PRODUCERS && !open[producer] && !oneIn(10); i++) {
@@ -259,7 +259,7 @@ public final class Traces {
     }
   }
 
-  /** Whether the log has grown. */
+  /** Returns whether the log grew. */
   private boolean append(MemoryRecords records, String origin) {
     return ops.append(records, origin, leaderEpoch);
   }

@@ -19,8 +19,8 @@ import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /**
- * Writes down what a consumer sees of partition 0 of every topic, in both isolation levels, and
- * what the broker answers to look-ups by time.
+ * Records a consumer's view of partition 0 of every topic at both isolation levels, and the
+ * broker's responses to timestamp lookups.
  *
  * <p>usage: View BOOTSTRAP OUT
  */

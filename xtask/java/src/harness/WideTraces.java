@@ -21,8 +21,8 @@ import org.apache.kafka.server.storage.log.FetchIsolation;
 import org.apache.kafka.storage.internals.log.LogSegment;
 
 /**
- * Traces of wider logs: any settings, every origin and kind of producer in one log, elections,
- * kills and damage.
+ * Traces with random configs, every append origin and producer kind, elections, kills and
+ * corruption.
  *
  * <p>usage: WideTraces FROM TO OUT, for a trace of each seed
  */
@@ -94,8 +94,10 @@ public final class WideTraces {
     Storage.remove(work);
   }
 
-  /** A refused append may leave an active segment beyond the log end: Kafka then refuses to roll,
-   * or writes into that segment what lies below its base. */
+  /**
+   * A rejected append can leave the active segment's base offset past the log end. Kafka then
+   * refuses to roll, or writes offsets below that base.
+   */
   private boolean isStuck() {
     return driven.log.activeSegment().baseOffset() > driven.log.logEndOffset();
   }
@@ -192,7 +194,7 @@ public final class WideTraces {
     }
   }
 
-  /** New settings, but for those that an open log may take over at different times. */
+  /** Changes the config, except keys that an open log may apply at different times. */
   private void change() {
     Map<String, String> next = settings(random);
     for (String key : List.of("index.interval.bytes", "segment.index.bytes")) {
@@ -241,7 +243,7 @@ public final class WideTraces {
     append(oneIn(30) ? Batches.joined(batch, batch) : batch, "client", leaderEpoch, 1);
   }
 
-  /** Batches in order, with gaps, of old and new epochs, at the largest sequence, and again. */
+  /** Appends valid sequences, gaps, duplicates, old and new epochs, and a wraparound. */
   private void sequenced(boolean transactional) {
     int producer = random.nextInt(PRODUCERS);
     var records = batches.records(5, keyed());
@@ -272,7 +274,7 @@ public final class WideTraces {
     }
   }
 
-  /** The end of a transaction, or of one that is not there, by any version of the protocol. */
+  /** Appends a marker of any transaction version, with or without an open transaction. */
   private void marker() {
     int producer = random.nextInt(PRODUCERS);
     for (int i = 0; i < PRODUCERS && !open[producer] && !oneIn(6); i++) {
@@ -296,7 +298,7 @@ public final class WideTraces {
     return new EndTransactionMarker(type, oneIn(12) ? random.nextInt(4) : 1);
   }
 
-  /** Batches that bring their offsets: with gaps, across epochs, now and then broken. */
+  /** Appends batches with assigned offsets: with gaps, across epochs, sometimes invalid. */
   private void given(String origin) {
     leaderEpoch += oneIn(12) ? 1 : 0;
     long base = driven.log.logEndOffset();
@@ -365,7 +367,7 @@ public final class WideTraces {
     ops.producers();
   }
 
-  /** Damages a file of a segment that the next start recovers. */
+  /** Corrupts a file of a segment that the next startup recovers. */
   private void damage(Path dir, long recoveryPoint) throws Exception {
     long[] bases = driven.log.logSegments().stream().mapToLong(LogSegment::baseOffset).toArray();
     int first = 0;
