@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
 
-use alluvium_recovery::{LoadReport, TopicPartition};
+use alluvium_recovery::{LoadReport, MetaProperties, TopicPartition};
 use alluvium_segment::{PartitionDirName, PartitionDirState};
 use parking_lot::Mutex;
 
@@ -17,7 +17,7 @@ use super::data_dir::DataDir;
 use super::options::OnProgress;
 use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport};
 use crate::gate::KeptOff;
-use crate::{Log, LogError};
+use crate::{Log, LogDir, LogError};
 
 /// One log to load.
 #[derive(Debug)]
@@ -175,12 +175,11 @@ impl Shared {
     fn load(
         &self,
         dir: &Arc<DataDir>,
-
         job: Job,
     ) -> Result<(TopicPartition, Outcome), ManagerError> {
         let Job { path, partition, is_future } = &job;
 
-        let opened = refuse_link(path).and_then(|()| {
+        let opened = check_link(path, &self.dirs).and_then(|()| {
             let is_stray = self.is_stray(partition, path);
             let is_stray = is_stray.map_err(|source| LogError::File { source })?;
             let options = self.log_options(dir, partition, path, dir.was_clean())?;
@@ -245,13 +244,25 @@ fn take(queue: &Mutex<VecDeque<Job>>) -> Option<Job> {
     queue.lock().pop_front()
 }
 
-/// Rejects a symlinked partition. Its target may be under another lock, or be another log.
-fn refuse_link(path: &Path) -> Result<(), LogError> {
+/// Rejects a symlinked partition whose target is missing or belongs to another partition.
+fn check_link(path: &Path, dirs: &[Arc<DataDir>]) -> Result<(), LogError> {
     if !path.is_symlink() {
         return Ok(());
     }
-    let source = io::Error::new(ErrorKind::NotADirectory, "it is a symbolic link");
-    Err(LogError::Directory { path: path.to_path_buf(), source })
+    let reject = |reason| {
+        let source = io::Error::new(ErrorKind::NotADirectory, reason);
+        Err(LogError::Directory { path: path.to_path_buf(), source })
+    };
+    let Ok(target) = fs::canonicalize(path) else {
+        return reject("the symlink's target is missing; check that its disk is mounted");
+    };
+    let listed = dirs.iter().filter_map(|dir| LogDir::new(dir.path()).partitions().ok()).flatten();
+    let aliases =
+        listed.filter(|other| fs::canonicalize(other.path()).is_ok_and(|it| it == target));
+    if aliases.count() > 1 || target.with_file_name(MetaProperties::FILE_NAME).exists() {
+        return reject("the symlink's target belongs to another partition or log directory");
+    }
+    Ok(())
 }
 
 /// Returns whether this is the metadata log or the remote index cache.

@@ -351,7 +351,7 @@ fn an_existing_partition_directory_is_recovered() {
 
 /// Silently skipping the link would drop its log start offset from the next checkpoint.
 #[test]
-fn a_link_in_the_place_of_a_partition_is_not_loaded_and_its_checkpoints_stay() {
+fn a_dangling_or_ambiguous_symlink_is_not_loaded_and_its_checkpoints_stay() {
     for leads_somewhere in [true, false] {
         let cluster = Cluster::new(1);
         let (manager, _) = cluster.start();
@@ -362,7 +362,7 @@ fn a_link_in_the_place_of_a_partition_is_not_loaded_and_its_checkpoints_stay() {
         let (dir, elsewhere) = (cluster.path("d1/t-0"), cluster.path("elsewhere"));
         Io::new().rename(&dir, &elsewhere).unwrap();
         // A link within the log directory would alias another log.
-        let links = [("t-0", &elsewhere), ("t-2", &cluster.path("d1/t-1"))];
+        let links = [("t-0", &elsewhere), ("t-2", &cluster.path("d1/t-1")), ("t-4", &elsewhere)];
         let other = cluster.path("nowhere");
         for (name, to) in links {
             symlink(if leads_somewhere { to } else { &other }, cluster.path("d1").join(name))
@@ -373,7 +373,7 @@ fn a_link_in_the_place_of_a_partition_is_not_loaded_and_its_checkpoints_stay() {
 
         let (manager, report) = cluster.start();
         let failed: Vec<_> = report.dirs[0].not_loaded.iter().map(|(name, _)| name).collect();
-        assert_eq!(failed, [&t(0), &t(2)], "{leads_somewhere}");
+        assert_eq!(failed, [&t(0), &t(2), &t(4)], "{leads_somewhere}");
         let new = NewLog::new().is_new();
         let refused = manager.get_or_create(&t(0), &new).unwrap_err();
         assert!(matches!(refused, ManagerError::NotLoaded { .. }), "{refused:?}");
@@ -390,4 +390,22 @@ fn a_link_in_the_place_of_a_partition_is_not_loaded_and_its_checkpoints_stay() {
         let (manager, _) = cluster.start();
         assert_eq!(manager.log(&t(0)).unwrap().log_start_offset(), Offset::new(1));
     }
+}
+
+#[test]
+fn a_partition_symlinked_to_another_disk_is_served() {
+    let cluster = Cluster::new(1);
+    let (manager, _) = cluster.start();
+    make(&manager, 0);
+    manager.stop(None).unwrap();
+    let (link, target) = (cluster.path("d1/t-0"), cluster.path("elsewhere"));
+    Io::new().rename(&link, &target).unwrap();
+    symlink(&target, &link).unwrap();
+
+    let (manager, _) = cluster.start();
+    let log = manager.log(&t(0)).unwrap();
+    assert_eq!(log.log_start_offset(), Offset::new(1));
+    assert_eq!(read(&log, 1).unwrap(), [(0, 2)]);
+    manager.delete(&t(0)).unwrap();
+    assert!(!link.is_symlink());
 }
