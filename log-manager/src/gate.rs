@@ -86,12 +86,12 @@ impl Drop for CleanerPause<'_> {
 /// Source: `ReplicaManager.alterReplicaLogDirs` in Kafka.
 #[derive(Debug)]
 #[must_use]
-pub(crate) struct KeptOff {
+pub(crate) struct OwnedCleanerPause {
     gate: Arc<dyn CleaningGate>,
     partition: TopicPartition,
 }
 
-impl KeptOff {
+impl OwnedCleanerPause {
     /// Cancels any running compaction and prevents new ones.
     pub(crate) fn new(gate: &Arc<dyn CleaningGate>, partition: &TopicPartition) -> Self {
         gate.abort_and_pause(partition);
@@ -99,7 +99,7 @@ impl KeptOff {
     }
 }
 
-impl Drop for KeptOff {
+impl Drop for OwnedCleanerPause {
     fn drop(&mut self) {
         self.gate.resume(&self.partition);
     }

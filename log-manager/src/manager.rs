@@ -29,7 +29,7 @@ use alluvium_segment::FilePool;
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
-use crate::gate::{CleanerPause, KeptOff};
+use crate::gate::{CleanerPause, OwnedCleanerPause};
 use crate::log::{InFlight, check_truncation};
 use crate::{
     Background, BrokerConfig, CleaningGate, Clock, Log, LogConfig, LogError, Node, UnknownConfig,
@@ -128,7 +128,7 @@ struct Hosted {
     log: Log,
     dir: Arc<DataDir>,
     /// Pauses cleaning of the current log for as long as this future replica exists.
-    _kept_off: Option<Arc<KeptOff>>,
+    _cleaner_pause: Option<Arc<OwnedCleanerPause>>,
 }
 
 impl LogManager {

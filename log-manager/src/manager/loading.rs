@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::data_dir::DataDir;
 use super::options::OnProgress;
 use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport};
-use crate::gate::KeptOff;
+use crate::gate::OwnedCleanerPause;
 use crate::{Log, LogDir, LogError};
 
 /// One log to load.
@@ -223,8 +223,9 @@ impl Shared {
         is_future: bool,
     ) -> Result<(), ManagerError> {
         let map = if is_future { &self.futures } else { &self.logs };
-        let kept_off = is_future.then(|| Arc::new(KeptOff::new(&self.gate, partition)));
-        let hosted = Hosted { log, dir: Arc::clone(dir), _kept_off: kept_off };
+        let cleaner_pause =
+            is_future.then(|| Arc::new(OwnedCleanerPause::new(&self.gate, partition)));
+        let hosted = Hosted { log, dir: Arc::clone(dir), _cleaner_pause: cleaner_pause };
         dir.log_count.fetch_add(1, Ordering::AcqRel);
         let other = map.insert(partition.clone(), hosted);
         self.forget_checkpointed(partition, dir);

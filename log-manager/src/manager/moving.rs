@@ -92,7 +92,8 @@ impl LogManager {
         }
         shared.settle(partition, &future, old.as_ref())?;
         let log = future.log.clone();
-        let hosted = Hosted { log: log.clone(), dir: Arc::clone(&future.dir), _kept_off: None };
+        let hosted =
+            Hosted { log: log.clone(), dir: Arc::clone(&future.dir), _cleaner_pause: None };
         shared.logs.insert(partition.clone(), hosted);
         shared.futures.remove(partition);
         // The old disk may have failed meanwhile.
