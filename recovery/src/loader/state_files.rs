@@ -127,14 +127,14 @@ impl Loader<'_> {
                 was_outlier = is_outlier;
                 if is_outlier {
                     first_outlier.get_or_insert((batch.base_offset(), epoch));
-                } else {
-                    previous = Some(epoch);
-                    if disagrees {
-                        derived.first_mismatch.get_or_insert(batch.base_offset());
-                        derived.is_overstated |= cached > Some(epoch);
-                    }
-                    derived.epochs.assign(epoch, batch.base_offset());
+                    continue;
                 }
+                previous = Some(epoch);
+                if disagrees {
+                    derived.first_mismatch.get_or_insert(batch.base_offset());
+                    derived.is_overstated |= cached > Some(epoch);
+                }
+                derived.epochs.assign(epoch, batch.base_offset());
             }
             if let Some((offset, epoch)) = first_outlier {
                 self.report.warn(Warning::LeaderEpochMismatch { offset, epoch });
