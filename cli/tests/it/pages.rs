@@ -1,4 +1,5 @@
-//! `docs/cli.md` runs, and `docs/kafka-facts.md` names tests that are there.
+//! Runs the examples in the command reference and the operator guides, and checks that the tests
+//! cited in `docs/kafka-facts.md` exist.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -13,18 +14,14 @@ fn page(name: &str) -> String {
     fs::read_to_string(docs.join(name)).unwrap()
 }
 
-/// What a shell prints for the commands of an example, each below its command.
-fn session(example: &str) -> String {
-    let dir = copy("disk");
+/// Runs an example's commands in `dir` and returns the transcript.
+fn transcript(dir: &Path, example: &str) -> String {
     let alluvium = Path::new(env!("CARGO_BIN_EXE_alluvium")).parent().unwrap();
     let path = format!("{}:/usr/bin:/bin", alluvium.display());
     let mut text = String::new();
     for command in example.lines().filter_map(|line| line.strip_prefix("$ ")) {
         let mut shell = Command::new("sh");
-        shell
-            .args(["-c", &format!("{command} 2>&1")])
-            .env("PATH", &path)
-            .current_dir(dir.path().join("clean"));
+        shell.args(["-c", &format!("{command} 2>&1")]).env("PATH", &path).current_dir(dir);
         let output = shell.output().unwrap();
         writeln!(text, "$ {command}").unwrap();
         match output.status.code() {
@@ -36,7 +33,7 @@ fn session(example: &str) -> String {
     text
 }
 
-/// Whether a line is as the page says, `[..]` standing for anything.
+/// Returns whether `line` matches `expected`, in which `[..]` is a wildcard.
 fn matches(line: &str, expected: &str) -> bool {
     match expected.split_once("[..]") {
         None => line == expected,
@@ -44,18 +41,69 @@ fn matches(line: &str, expected: &str) -> bool {
     }
 }
 
+/// Returns the `console` blocks of a page.
+fn examples(page: &str) -> Vec<&str> {
+    page.split("```console\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect()
+}
+
+fn assert_example(dir: &Path, example: &str) {
+    let printed = transcript(dir, example);
+    let same = printed.lines().count() == example.lines().count()
+        && printed.lines().zip(example.lines()).all(|(line, text)| matches(line, text));
+    assert!(same, "the page says\n{example}\nand the commands print\n{printed}");
+}
+
+/// Runs the steps of a guide in order on one log directory, `data`, after `prepare` has changed it.
+fn follow_guide(name: &str, prepare: impl FnOnce(&Path)) {
+    let dir = copy("disk");
+    let data = dir.path().join("data");
+    fs::rename(dir.path().join("clean"), &data).unwrap();
+    prepare(&data);
+    let page = page(&format!("guides/{name}.md"));
+    let steps = examples(&page);
+    assert!(!steps.is_empty());
+    assert_eq!(page.matches("```").count(), 2 * steps.len(), "a code block is not `console`");
+    for step in steps {
+        assert_example(dir.path(), step);
+    }
+}
+
 #[test]
 fn every_example_prints_what_the_page_says() {
     let page = page("cli.md") + &page("operations.md");
-    let examples: Vec<&str> =
-        page.split("```console\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
+    let examples = examples(&page);
     assert!(examples.len() >= 17);
     for example in examples {
-        let printed = session(example);
-        let same = printed.lines().count() == example.lines().count()
-            && printed.lines().zip(example.lines()).all(|(line, text)| matches(line, text));
-        assert!(same, "the page says\n{example}\nand the commands print\n{printed}");
+        assert_example(&copy("disk").path().join("clean"), example);
     }
+}
+
+#[test]
+fn the_corrupt_segment_guide_repairs_the_partition() {
+    follow_guide("corrupt-segment", |data| {
+        let path = data.join("plain-0/00000000000000000000.log");
+        let mut log = fs::read(&path).unwrap();
+        log[2000] = b'X';
+        fs::write(path, log).unwrap();
+    });
+}
+
+#[test]
+fn the_full_disk_guide_deletes_the_oldest_segment() {
+    // The `full_disk` module runs `retain` on a file system without free blocks.
+    follow_guide("full-disk", |_| {});
+}
+
+#[test]
+fn the_hanging_transaction_guide_finds_the_start_offset() {
+    follow_guide("hanging-transaction", |_| {});
+}
+
+#[test]
+fn the_stuck_cleaner_guide_compacts_the_backlog() {
+    follow_guide("stuck-cleaner", |data| {
+        fs::remove_file(data.join("cleaner-offset-checkpoint")).unwrap();
+    });
 }
 
 #[test]
