@@ -5,24 +5,24 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::checkpoints::CheckpointsArgs;
-use crate::compact::CompactArgs;
+use crate::commands::checkpoints::CheckpointsArgs;
+use crate::commands::compact::CompactArgs;
+use crate::commands::doctor::DoctorArgs;
+use crate::commands::dump::DumpArgs;
+use crate::commands::epochs::EpochsArgs;
+use crate::commands::lookup::LookupArgs;
+use crate::commands::producers::ProducersArgs;
+use crate::commands::recover::RecoverArgs;
+use crate::commands::reindex::ReindexArgs;
+use crate::commands::residency::ResidencyArgs;
+use crate::commands::retain::RetainArgs;
+use crate::commands::salvage::SalvageArgs;
+use crate::commands::shell::{self, CompletionsArgs, ManArgs};
+use crate::commands::stat::StatArgs;
+use crate::commands::truncate::TruncateArgs;
+use crate::commands::verify::VerifyArgs;
 use crate::console::Console;
-use crate::doctor::DoctorArgs;
-use crate::dump::DumpArgs;
-use crate::epochs::EpochsArgs;
 use crate::error::CliError;
-use crate::lookup::LookupArgs;
-use crate::producers::ProducersArgs;
-use crate::recover::RecoverArgs;
-use crate::reindex::ReindexArgs;
-use crate::residency::ResidencyArgs;
-use crate::retain::RetainArgs;
-use crate::salvage::SalvageArgs;
-use crate::shell::{self, CompletionsArgs, ManArgs};
-use crate::stat::StatArgs;
-use crate::truncate::TruncateArgs;
-use crate::verify::VerifyArgs;
 
 /// Inspect, verify and repair Apache Kafka log directories
 #[derive(Debug, Parser)]
@@ -98,21 +98,21 @@ pub fn command() -> clap::Command {
 
 fn dispatch(command: &Command, console: &mut Console) -> Result<(), CliError> {
     match command {
-        Command::Compact(args) => crate::compact::run(args, console),
-        Command::Doctor(args) => crate::doctor::run(args, console),
-        Command::Dump(args) => crate::dump::run(args, console),
-        Command::Lookup(args) => crate::lookup::run(args, console),
-        Command::Checkpoints(args) => crate::checkpoints::run(args, console),
-        Command::Epochs(args) => crate::epochs::run(args, console),
-        Command::Producers(args) => crate::producers::run(args, console),
-        Command::Salvage(args) => crate::salvage::run(args, console),
-        Command::Truncate(args) => crate::truncate::run(args, console),
-        Command::Reindex(args) => crate::reindex::run(args, console),
-        Command::Residency(args) => crate::residency::run(args, console),
-        Command::Retain(args) => crate::retain::run(args, console),
-        Command::Recover(args) => crate::recover::run(args, console),
-        Command::Stat(args) => crate::stat::run(args, console),
-        Command::Verify(args) => crate::verify::run(args, console),
+        Command::Compact(args) => crate::commands::compact::run(args, console),
+        Command::Doctor(args) => crate::commands::doctor::run(args, console),
+        Command::Dump(args) => crate::commands::dump::run(args, console),
+        Command::Lookup(args) => crate::commands::lookup::run(args, console),
+        Command::Checkpoints(args) => crate::commands::checkpoints::run(args, console),
+        Command::Epochs(args) => crate::commands::epochs::run(args, console),
+        Command::Producers(args) => crate::commands::producers::run(args, console),
+        Command::Salvage(args) => crate::commands::salvage::run(args, console),
+        Command::Truncate(args) => crate::commands::truncate::run(args, console),
+        Command::Reindex(args) => crate::commands::reindex::run(args, console),
+        Command::Residency(args) => crate::commands::residency::run(args, console),
+        Command::Retain(args) => crate::commands::retain::run(args, console),
+        Command::Recover(args) => crate::commands::recover::run(args, console),
+        Command::Stat(args) => crate::commands::stat::run(args, console),
+        Command::Verify(args) => crate::commands::verify::run(args, console),
         Command::Completions(args) => {
             shell::completions(args, console);
             Ok(())

@@ -14,7 +14,7 @@ use alluvium_segment::{DirLock, FileKind, Io, Suffix};
 
 use super::rules::{Rules, discount_tail};
 use crate::changes::Changes;
-use crate::compact;
+use crate::commands::compact;
 use crate::data_dir::{Bounds, DataDir, drops_records};
 use crate::error::CliError;
 use crate::partition::Partition;

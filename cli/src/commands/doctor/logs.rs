@@ -11,7 +11,7 @@ use super::Finding;
 use super::pitfall::Pitfall;
 use super::settings::LARGE_BYTES;
 use crate::cleaning_range::{Begin, CleaningRange, End};
-use crate::compact;
+use crate::commands::compact;
 use crate::console::Console;
 use crate::data_dir::DataDir;
 use crate::error::CliError;

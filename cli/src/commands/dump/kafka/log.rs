@@ -8,8 +8,8 @@ use alluvium_record_format::{
 use super::record::{RecordLine, increment_sequence};
 use super::report::Report;
 use super::{NO_LIMIT, Options};
+use crate::commands::dump::control;
 use crate::console::Console;
-use crate::dump::control;
 use crate::error::CliError;
 use crate::inflate::Inflater;
 use crate::log_file::{LogFile, Window};

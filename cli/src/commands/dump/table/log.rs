@@ -6,8 +6,8 @@ use alluvium_record_format::{Batch, Entry, LegacyEntry, Offset, Timestamp, Times
 use anstyle::{AnsiColor, Style};
 
 use super::Options;
+use crate::commands::dump::control;
 use crate::console::Console;
-use crate::dump::control;
 use crate::error::CliError;
 use crate::inflate::{AnyRecord, Inflater};
 use crate::log_file::LogFile;

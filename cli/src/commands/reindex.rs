@@ -10,6 +10,7 @@ use alluvium_sparse_index::{BatchInfo, BuiltIndexes, IndexBuilder};
 use clap::Args;
 
 use crate::changes::Changes;
+use crate::commands::verify;
 use crate::console::Console;
 use crate::data_dir::{DataDir, partition_paths, plan_load, refuse_unrecovered};
 use crate::each::each;
@@ -18,7 +19,6 @@ use crate::log_file::LogFile;
 use crate::partition::{FileInfo, Partition, SegmentFiles};
 use crate::session::Session;
 use crate::settings::{TopicArgs, log_config};
-use crate::verify;
 use crate::walk::{Step, Walk, position_of};
 
 /// Rebuild offset, time and transaction indexes from the log

@@ -23,6 +23,7 @@ use self::disk::Wanted;
 use self::logs::{Context, Times};
 use self::machine::Machine;
 use self::pitfall::Pitfall;
+use crate::commands::verify::wrap;
 use crate::console::Console;
 use crate::data_dir::{data_dir, readable};
 use crate::each::each_listed;
@@ -33,7 +34,6 @@ use crate::progress::Progress;
 use crate::readable::Count;
 use crate::session::listed_path;
 use crate::settings::{TopicArgs, check_metadata_log};
-use crate::verify::wrap;
 
 /// Check the host, broker config and partitions for common problems
 ///

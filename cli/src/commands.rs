@@ -1,0 +1,18 @@
+//! One module per subcommand, each with its arguments and a `run` function.
+
+pub(crate) mod checkpoints;
+pub(crate) mod compact;
+pub(crate) mod doctor;
+pub(crate) mod dump;
+pub(crate) mod epochs;
+pub(crate) mod lookup;
+pub(crate) mod producers;
+pub(crate) mod recover;
+pub(crate) mod reindex;
+pub(crate) mod residency;
+pub(crate) mod retain;
+pub(crate) mod salvage;
+pub(crate) mod shell;
+pub(crate) mod stat;
+pub(crate) mod truncate;
+pub(crate) mod verify;
