@@ -58,7 +58,7 @@ fn compare_both(log: &Path, what: &str, built: &BuiltIndexes, may_differ: bool, 
         let what = format!("{kind} rebuilt from {what}");
         match compare(log, kind, ours) {
             Err(_) if may_differ => {
-                tally.skip(&what, "the segment grew after a restart and was not recovered")
+                tally.skip(&what, "the segment grew after a restart and was not recovered");
             }
             result => tally.check(&what, result),
         }

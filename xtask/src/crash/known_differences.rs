@@ -1,6 +1,6 @@
 //! Recognizes the deliberate differences from Kafka's loader that SHORTCOMINGS.md documents.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{Entries, Entry, Position};
 
@@ -11,7 +11,7 @@ type Row = (&'static str, fn(&Case<'_>, &[Segment]) -> bool);
 
 /// The known differences in startup recovery.
 const ROWS: [Row; 2] = [
-    ("unclean shutdown: a segment after a corrupt one has no index", |case, segments| {
+    ("unclean shutdown: a segment after a corrupt one has no usable index", |case, segments| {
         let refused = case.kafka.as_ref().is_err_and(|why| {
             why.contains("CorruptRecordException") || why.contains("InvalidRecordException")
         });
@@ -19,7 +19,7 @@ const ROWS: [Row; 2] = [
         let is_later = |damaged: usize| segments[damaged + 1..].iter().any(|it| it.lacks_index);
         !case.is_clean && refused && damaged.is_some_and(is_later)
     }),
-    ("unclean shutdown: a corrupt segment has no index", |case, segments| {
+    ("unclean shutdown: a corrupt segment has no usable index", |case, segments| {
         // Kafka keeps our batches and also later ones.
         let more = case.kafka.as_ref().is_ok_and(|kafka| {
             kafka.batches.starts_with(&case.ours.batches) && kafka.end > case.ours.end
@@ -42,6 +42,7 @@ struct Segment {
     bytes: usize,
     /// The length of the prefix of complete batches with valid CRCs.
     valid: usize,
+    /// Whether an index is missing or unusable, so that Kafka recovers the segment out of order.
     lacks_index: bool,
 }
 
@@ -56,9 +57,22 @@ impl Case<'_> {
                 valid: valid_bytes(bytes),
                 lacks_index: ["index", "timeindex"]
                     .iter()
-                    .any(|kind| !self.state.files.contains_key(&path.with_extension(kind))),
+                    .any(|kind| !self.state.files.contains_key(&path.with_extension(kind)))
+                    || self.has_corrupt_txn_index(path),
             })
             .collect()
+    }
+
+    /// Returns whether Kafka's sanity check rejects the segment's transaction index, because an
+    /// entry ends below the base offset.
+    fn has_corrupt_txn_index(&self, log: &Path) -> bool {
+        const ENTRY_BYTES: usize = 34;
+        const LAST_OFFSET_AT: usize = 18;
+        let base = log.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).unwrap_or(0);
+        let index = self.state.files.get(&log.with_extension("txnindex"));
+        let entries = index.into_iter().flat_map(|bytes| bytes.chunks_exact(ENTRY_BYTES));
+        let mut last_offsets = entries.filter_map(|entry| entry[LAST_OFFSET_AT..].first_chunk());
+        last_offsets.any(|bytes| i64::from_be_bytes(*bytes) < base)
     }
 
     /// Formats the difference for an error message.
