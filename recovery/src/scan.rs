@@ -5,15 +5,12 @@ mod chunks;
 mod found;
 mod source;
 mod stitch;
-mod survivors;
 mod walk;
-mod window;
 
 pub use found::{FoundBatch, FoundEntry};
 pub(crate) use source::LogFile;
 pub(crate) use stitch::{ScanEnd, scan};
-pub(crate) use survivors::has_valid_batch;
-pub(crate) use walk::{Step, Walk};
+pub(crate) use walk::{Step, Walk, has_valid_batch};
 
 /// The parallelism of a segment scan. Multiple threads speed up large segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -42,4 +42,4 @@ pub use recover::{Scan, ScanStop};
 pub use segment::{FoundRecord, OffsetIndexView, Segment, Tail, TimeIndexView};
 pub use slice::SegmentSlice;
 pub use topic_name::{NameError, validate_topic};
-pub use walk::BatchWalker;
+pub use walk::{BatchWalker, EntryHead, Resync, WalkStep};

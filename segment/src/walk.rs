@@ -1,16 +1,25 @@
 //! Buffered sequential reading of the entries in a log file.
 
+mod head;
+mod resync;
+mod window;
+
 use std::fs::File;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_record_format::{
     BatchHeader, CorruptClass, CorruptKind, Corruption, Entry, Position, Prefix, Walker,
-    crc32c_append,
+    crc32_append, crc32c, crc32c_append,
 };
 
 use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
+
+pub use head::{EntryHead, WalkStep};
+pub use resync::Resync;
+use window::{BLOCK_BYTES, Source, Window};
 
 /// Iterates over the complete entries in a range of a log file.
 ///
@@ -18,6 +27,10 @@ use crate::io::Io;
 /// give the same result. Checksums are verified only with [`BatchWalker::verifying`]. The exception
 /// is a batch over 8 MiB, which is verified in chunks before it is buffered, so that a corrupt
 /// length cannot cause a large allocation.
+///
+/// [`next_entry`](Self::next_entry) stops at the first corruption. For more control,
+/// [`step`](Self::step) reads only a header, [`check_crc`](Self::check_crc) and
+/// [`entry`](Self::entry) read the body, and [`resync`](Self::resync) continues past corruption.
 ///
 /// Cost: one `pread` per 256 KiB and a copy of each entry that spans two blocks. The buffer grows
 /// to the largest entry, and there is no allocation per entry.
@@ -50,25 +63,12 @@ use crate::io::Io;
 pub struct BatchWalker {
     source: Source,
     walker: Walker,
-    end: u32,
-    buffer: Vec<u8>,
-    /// The file position of the start of the buffer.
-    buffer_at: u32,
-    /// Bytes of the buffer that hold file content.
-    filled: usize,
+    window: Window,
+    /// The size of the next read.
+    block: usize,
     verify: bool,
     tail: Option<Corruption>,
     failed: bool,
-}
-
-/// The file being read.
-#[derive(Debug)]
-struct Source {
-    io: Io,
-    file: Arc<File>,
-    path: PathBuf,
-    /// Whether reads bypass the page cache.
-    uncached: bool,
 }
 
 impl BatchWalker {
@@ -85,16 +85,23 @@ impl BatchWalker {
         Ok(Self::new(io, Arc::new(file), path.into(), (0, end)))
     }
 
+    /// Creates a walker over up to 2 GiB of an open file. Positions are relative to `bytes.start`.
+    #[must_use]
+    pub fn from_file(io: Io, file: Arc<File>, path: &Path, bytes: Range<u64>) -> Self {
+        let len = u32::try_from(bytes.end.saturating_sub(bytes.start)).unwrap_or(u32::MAX);
+        let mut walker = Self::new(io, file, path.into(), (0, len.min(MAX_SEGMENT_BYTES)));
+        walker.source.origin = bytes.start;
+        walker
+    }
+
     /// Creates a walker over a byte range, which must start at an entry boundary.
     pub(crate) fn new(io: Io, file: Arc<File>, path: PathBuf, range: (u32, u32)) -> Self {
         let (start, end) = range;
         Self {
-            source: Source { io, file, path, uncached: false },
+            source: Source { io, file, path, origin: 0, end, uncached: false },
             walker: Walker::new(Position::new(start), Position::new(end)),
-            end,
-            buffer: Vec::new(),
-            buffer_at: start,
-            filled: 0,
+            window: Window::default(),
+            block: BLOCK_BYTES,
             verify: false,
             tail: None,
             failed: false,
@@ -116,6 +123,12 @@ impl BatchWalker {
         self
     }
 
+    /// Uses small reads, for a walk that skips most entry bodies.
+    #[must_use]
+    pub fn headers_only(self) -> Self {
+        Self { block: HEADER_BLOCK_BYTES, ..self }
+    }
+
     /// Returns the next entry, or `None` at the end of the range or at an incomplete entry.
     ///
     /// # Errors
@@ -124,23 +137,173 @@ impl BatchWalker {
     /// checksum mismatch when verifying. The walk then ends with [`BatchWalker::position`] at that
     /// entry. After an `Io` error, the call can be retried.
     pub fn next_entry(&mut self) -> Result<Option<Entry<'_>>, SegmentError> {
-        let Some((len, after)) = self.load()? else { return Ok(None) };
-        let at = self.walker.position();
-        let start = self.next();
-        let entry = Entry::parse(&self.buffer[start..start + len], at);
-        let verify = self.verify;
-        match entry
-            .and_then(|entry| if verify { entry.verify_crc() } else { Ok(()) }.map(|()| entry))
-        {
+        let at = self.position();
+        let left = self.source.left(at.get());
+        if self.failed || self.tail.is_some() || left == 0 {
+            return Ok(None);
+        }
+        let mut after = self.walker.clone();
+        let size = if left <= Prefix::LEN {
+            Err(CorruptKind::truncated(Prefix::LEN + 1, left).at(at))
+        } else {
+            let stepped = after.step(self.bytes(at, Prefix::LEN)?);
+            stepped.map(|_| to_usize(after.position().get() - at.get()))
+        };
+        let size = match size {
+            Ok(size) if size > LARGE_BYTES => self.check_large(at)?.map(|()| size),
+            size => size,
+        };
+        let entry = match size {
+            Ok(size) => {
+                Entry::parse(self.window.bytes(&self.source, at.get(), size, self.block)?, at)
+            }
+            Err(corruption) => Err(corruption),
+        };
+        let verify = |entry: &Entry<'_>| if self.verify { entry.verify_crc() } else { Ok(()) };
+        match entry.and_then(|entry| verify(&entry).map(|()| entry)) {
             Ok(entry) => {
                 self.walker = after;
                 Ok(Some(entry))
             }
-            Err(damage) => {
+            Err(corruption) if corruption.class() == CorruptClass::Incomplete => {
+                self.tail = Some(corruption);
+                Ok(None)
+            }
+            Err(corruption) => {
                 self.failed = true;
-                Err(SegmentError::corrupt(&*self.source.path, damage))
+                Err(SegmentError::corrupt(&*self.source.path, corruption))
             }
         }
+    }
+
+    /// Reads the header of the next entry and advances past the entry.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` if a read fails.
+    #[inline]
+    pub fn step(&mut self) -> Result<WalkStep, SegmentError> {
+        let (at, mut after) = (self.position(), self.walker.clone());
+        let bytes = self.bytes(at, BatchHeader::LEN)?;
+        let Some(prefix) = after.step(bytes).transpose() else { return Ok(WalkStep::End) };
+        let head = match prefix.and_then(|prefix| EntryHead::parse(*prefix, bytes, at)) {
+            Ok(head) => head,
+            Err(corruption) => return Ok(WalkStep::Corrupt(corruption)),
+        };
+        self.walker = after;
+        if self.block != BLOCK_BYTES {
+            // Read single headers while entries are too large for a block to contain several.
+            let is_large = to_usize(head.size_bytes) > HEADER_BLOCK_BYTES / 2;
+            self.block = if is_large { BatchHeader::LEN } else { HEADER_BLOCK_BYTES };
+        }
+        Ok(WalkStep::Entry(head))
+    }
+
+    /// Advances past the next batch without I/O, given its header.
+    pub fn skip(&mut self, header: &BatchHeader) {
+        // If the header does not fit, the walker stays and the next step reports the corruption.
+        let _ = self.walker.step(header.as_bytes());
+    }
+
+    /// Restarts the walk at an entry boundary, keeping the read buffer.
+    pub const fn seek(&mut self, position: Position) {
+        self.walker = Walker::new(position, self.end());
+        (self.tail, self.failed) = (None, false);
+    }
+
+    /// Verifies the checksum of an entry in constant memory.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` if a read fails. The inner error is a mismatch, or a file that has shrunk.
+    #[inline]
+    pub fn check_crc(&mut self, head: &EntryHead) -> Result<Result<(), Corruption>, SegmentError> {
+        let (at, size) = (head.position, to_usize(head.size_bytes));
+        let start = if head.header.is_some() { CRC_START } else { LEGACY_CRC_START };
+        let (from, len) = (at.saturating_add_len(start), size.saturating_sub(start));
+        let (stored, computed) = if let Some(header) = &head.header {
+            (header.crc(), self.crc32c(from, len)?)
+        } else {
+            let computed = self.window.checksum(&self.source, (from.get(), len), crc32_append)?;
+            (head.prefix.legacy_crc(), computed)
+        };
+        Ok(match computed {
+            Some(crc) if crc == stored => Ok(()),
+            Some(crc) => Err(CorruptKind::crc(stored, crc).at(at.saturating_add_len(start - 4))),
+            None => Err(CorruptKind::truncated(size, self.source.left(at.get())).at(at)),
+        })
+    }
+
+    /// Buffers and parses an entry. Verifies its checksum only if it is over 8 MiB.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` if a read fails. The inner error is corruption in the entry.
+    pub fn entry(
+        &mut self,
+        head: &EntryHead,
+    ) -> Result<Result<Entry<'_>, Corruption>, SegmentError> {
+        let (at, size) = (head.position, to_usize(head.size_bytes));
+        if size > LARGE_BYTES
+            && let Err(corruption) = self.check_large(at)?
+        {
+            return Ok(Err(corruption));
+        }
+        Ok(Entry::parse(self.bytes(at, size)?, at))
+    }
+
+    /// Replaces `out` with an entry and the bytes after it, up to `max_bytes` in total.
+    ///
+    /// The first entry is read whole regardless of its size. Bypasses the walker's buffer.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` if a read fails. The inner error is corruption in an entry over 8 MiB.
+    pub fn read_from(
+        &mut self,
+        head: &EntryHead,
+        max_bytes: u32,
+        out: &mut Vec<u8>,
+    ) -> Result<Result<(), Corruption>, SegmentError> {
+        if to_usize(head.size_bytes) > LARGE_BYTES
+            && let Err(corruption) = self.check_large(head.position)?
+        {
+            return Ok(Err(corruption));
+        }
+        let at = head.position.get();
+        out.resize(to_usize(max_bytes.max(head.size_bytes)).min(self.source.left(at)), 0);
+        let len = self.source.read(out, at)?;
+        out.truncate(len);
+        Ok(Ok(()))
+    }
+
+    /// Returns `len` bytes at `position`, or fewer at the end of the range or file.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` if a read fails.
+    #[inline]
+    pub fn bytes(&mut self, position: Position, len: usize) -> Result<&[u8], SegmentError> {
+        self.window.bytes(&self.source, position.get(), len, self.block)
+    }
+
+    /// Computes the CRC-32C of `len` bytes at `from`. Returns `None` if the file ends first.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` if a read fails.
+    #[inline]
+    pub fn crc32c(&mut self, from: Position, len: usize) -> Result<Option<u32>, SegmentError> {
+        if len <= BLOCK_BYTES {
+            return Ok(self.bytes(from, len)?.get(..len).map(crc32c));
+        }
+        self.window.checksum(&self.source, (from.get(), len), crc32c_append)
+    }
+
+    /// Returns the capacity of the read buffer.
+    #[must_use]
+    pub const fn buffer_bytes(&self) -> usize {
+        self.window.capacity()
     }
 
     /// Returns the position after the last entry returned.
@@ -152,7 +315,7 @@ impl BatchWalker {
     /// Returns the end of the range.
     #[must_use]
     pub const fn end(&self) -> Position {
-        Position::new(self.end)
+        Position::new(self.source.end)
     }
 
     /// Returns the error for the incomplete entry that ended the walk, if any.
@@ -169,142 +332,20 @@ impl BatchWalker {
         &self.source.path
     }
 
-    /// Returns the buffer index of the next entry.
-    fn next(&self) -> usize {
-        to_usize(self.walker.position().get() - self.buffer_at)
-    }
-
-    /// Buffers the next complete entry, if any. Returns its length and the walker state after it.
-    fn load(&mut self) -> Result<Option<(usize, Walker)>, SegmentError> {
-        let at = self.walker.position();
-        let left = to_usize(self.end.saturating_sub(at.get()));
-        if self.failed || self.tail.is_some() || left == 0 {
-            return Ok(None);
-        }
-        if left <= Prefix::LEN {
-            return Ok(self.end_inside(Prefix::LEN + 1, left));
-        }
-        if !self.fill(Prefix::LEN)? {
-            return Ok(self.end_inside(Prefix::LEN, self.filled - self.next()));
-        }
-        let mut after = self.walker.clone();
-        let (need, magic) = match after.step(&self.buffer[self.next()..self.filled]) {
-            Ok(Some(prefix)) => (size_of_entry(prefix), prefix.magic()),
-            Ok(None) => return Ok(None),
-            Err(damage) if damage.class() == CorruptClass::Incomplete => {
-                self.tail = Some(damage);
-                return Ok(None);
+    /// Checks a large entry before it is buffered: a batch by checksum, a message by size.
+    pub(crate) fn check_large(
+        &mut self,
+        at: Position,
+    ) -> Result<Result<(), Corruption>, SegmentError> {
+        let bytes = self.bytes(at, BatchHeader::LEN)?;
+        match Prefix::parse(bytes, at).and_then(|prefix| EntryHead::parse(*prefix, bytes, at)) {
+            Ok(head) if head.header.is_some() => self.check_crc(&head),
+            Ok(head) if to_usize(head.size_bytes) > MAX_LEGACY_BYTES => {
+                Ok(Err(CorruptKind::too_large(to_usize(head.size_bytes), MAX_LEGACY_BYTES).at(at)))
             }
-            Err(damage) => return Err(self.fail(damage)),
-        };
-        if need > LARGE_BYTES && need > self.filled - self.next() {
-            let read = |buffer: &mut [u8], from| self.source.read(buffer, from);
-            let checked = check_large(&read, at, need, magic)?;
-            checked.map_err(|damage| self.fail(damage))?;
+            head => Ok(head.map(drop)),
         }
-        if !self.fill(need)? {
-            return Ok(self.end_inside(need, self.filled - self.next()));
-        }
-        Ok(Some((need, after)))
     }
-
-    fn fail(&mut self, damage: Corruption) -> SegmentError {
-        self.failed = true;
-        SegmentError::corrupt(&*self.source.path, damage)
-    }
-
-    /// Ends the walk at an entry that needs `need` bytes but has only `have`.
-    fn end_inside<T>(&mut self, need: usize, have: usize) -> Option<T> {
-        self.tail = Some(CorruptKind::truncated(need, have).at(self.walker.position()));
-        None
-    }
-
-    /// Buffers `need` bytes of the next entry. Returns false if the file ends first.
-    fn fill(&mut self, need: usize) -> Result<bool, SegmentError> {
-        let next = self.next();
-        let have = self.filled - next;
-        if have >= need {
-            return Ok(true);
-        }
-        self.buffer.copy_within(next..self.filled, 0);
-        self.buffer_at = self.walker.position().get();
-        self.filled = have;
-        let left = to_usize(self.end.saturating_sub(self.buffer_at));
-        let want = need.max(BLOCK_BYTES).min(left);
-        if self.buffer.len() < want {
-            self.buffer.resize(want, 0);
-        }
-        let from = u64::from(self.buffer_at) + have as u64;
-        self.filled += self.source.read(&mut self.buffer[have..want], from)?;
-        Ok(self.filled >= need)
-    }
-}
-
-impl Source {
-    fn read(&self, buffer: &mut [u8], from: u64) -> Result<usize, SegmentError> {
-        let path = || self.path.clone();
-        let read = if self.uncached {
-            self.io.read_full_uncached(&self.file, &path, buffer, from)
-        } else {
-            self.io.read_full(&self.file, &path, buffer, from)
-        };
-        read.map_err(|source| {
-            let at = u32::try_from(from).unwrap_or(u32::MAX);
-            SegmentError::io(IoOp::Read, &*self.path, at, source)
-        })
-    }
-}
-
-/// A positioned read that returns the number of bytes read.
-pub(crate) trait ReadAt: Fn(&mut [u8], u64) -> Result<usize, SegmentError> {}
-
-impl<F: Fn(&mut [u8], u64) -> Result<usize, SegmentError>> ReadAt for F {}
-
-/// Verifies the checksum of the `need`-byte entry at `at` without buffering all of it.
-///
-/// Messages with magic 0 or 1 are checked only against a size limit. The caller detects a file that
-/// ends early.
-pub(crate) fn check_large(
-    read: &dyn ReadAt,
-    at: Position,
-    need: usize,
-    magic: i8,
-) -> Result<Result<(), Corruption>, SegmentError> {
-    if magic != 2 {
-        let kind = CorruptKind::too_large(need, MAX_LEGACY_BYTES);
-        return Ok(if need > MAX_LEGACY_BYTES { Err(kind.at(at)) } else { Ok(()) });
-    }
-    let mut buffer = vec![0; BLOCK_BYTES];
-    let mut stored = 0;
-    let mut computed = 0;
-    let mut done = 0;
-    while done < need {
-        let len = buffer.len().min(need - done);
-        let from = u64::from(at.get()) + done as u64;
-        let count = read(&mut buffer[..len], from)?;
-        if count < len {
-            return Ok(Ok(()));
-        }
-        let covered = if done == 0 {
-            match BatchHeader::parse(&buffer, at) {
-                Ok(header) => stored = header.crc(),
-                Err(damage) => return Ok(Err(damage)),
-            }
-            CRC_START
-        } else {
-            0
-        };
-        computed = crc32c_append(computed, &buffer[covered..count]);
-        done += count;
-    }
-    let kind = CorruptKind::crc(stored, computed);
-    let damage = kind.at(at.saturating_add_len(Prefix::LEN));
-    Ok(if stored == computed { Ok(()) } else { Err(damage) })
-}
-
-/// Returns the total size of an entry.
-fn size_of_entry(prefix: &Prefix) -> usize {
-    usize::try_from(prefix.size_bytes()).unwrap_or(usize::MAX)
 }
 
 /// Converts a file length to a segment size, enforcing the maximum.
@@ -318,6 +359,7 @@ pub(crate) fn file_size(path: &Path, len: u64) -> Result<u32, SegmentError> {
     }
 }
 
+#[inline]
 pub(crate) fn to_usize(bytes: u32) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
@@ -325,14 +367,17 @@ pub(crate) fn to_usize(bytes: u32) -> usize {
 /// The largest log file: positions in indexes are signed 32-bit numbers.
 pub(crate) const MAX_SEGMENT_BYTES: u32 = i32::MAX.unsigned_abs();
 
-/// Bytes per `pread`.
-const BLOCK_BYTES: usize = 256 * 1024;
+/// The read size for a header walk over small batches: twice the default index interval.
+const HEADER_BLOCK_BYTES: usize = 8192 + BatchHeader::LEN;
 
 /// The size above which an entry is verified before it is buffered.
 pub(crate) const LARGE_BYTES: usize = 8 * 1024 * 1024;
 
-/// The size limit for magic 0 and 1 messages, whose checksum is not computed in chunks.
+/// The size limit for magic 0 and 1 messages that are buffered.
 const MAX_LEGACY_BYTES: usize = 128 * 1024 * 1024;
 
 /// The first byte that the checksum covers: the attributes.
 const CRC_START: usize = 21;
+
+/// The first byte that the checksum of a magic 0 or 1 message covers.
+const LEGACY_CRC_START: usize = 16;

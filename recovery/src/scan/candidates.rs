@@ -2,8 +2,11 @@
 
 use alluvium_record_format::{BatchHeader, Offset, Position};
 
-use super::window::{BLOCK_BYTES, Window, to_usize};
+use super::walk::{Walk, to_usize};
 use crate::FileError;
+
+/// The number of bytes searched at a time.
+const STRIDE: usize = 64 << 10;
 
 /// The position of the magic byte in a batch.
 const MAGIC_AT: usize = 16;
@@ -12,14 +15,14 @@ const MAGIC_AT: usize = 16;
 ///
 /// Even a valid CRC does not prove a boundary, because a record value can contain whole batches.
 pub(super) fn next_candidate(
-    window: &mut Window<'_>,
+    walk: &mut Walk<'_>,
     range: (u32, u32),
     segment_base: Offset,
 ) -> Result<Option<u32>, FileError> {
     let (mut from, end) = range;
-    let file_len = window.file().len();
+    let file_len = walk.file().len();
     while from < end {
-        let bytes = window.bytes(from, BLOCK_BYTES, BLOCK_BYTES)?;
+        let bytes = walk.bytes(from, STRIDE)?;
         let Some(last) = bytes.len().checked_sub(BatchHeader::LEN) else { return Ok(None) };
         let left = to_usize(end.saturating_sub(from));
         let starts = last.saturating_add(1).min(left);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use alluvium_record_format::Offset;
 
 use super::candidates::next_candidate;
-use super::window::to_usize;
+use super::walk::to_usize;
 use super::{FoundBatch, LogFile, Step, Walk};
 use crate::FileError;
 
@@ -24,7 +24,7 @@ pub(super) fn find_batches(
     let mut walk = Walk::content(file, start);
     let mut budget = to_usize(end.saturating_sub(start));
     let mut from = start;
-    while let Some(candidate) = next_candidate(walk.window(), (from, end), segment_base)? {
+    while let Some(candidate) = next_candidate(&mut walk, (from, end), segment_base)? {
         let before = found.len();
         walk.jump(candidate);
         let wasted = follow(&mut walk, end, stop, &mut found)?;

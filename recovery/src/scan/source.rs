@@ -2,8 +2,9 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use alluvium_segment::Io;
+use alluvium_segment::{BatchWalker, Io, SegmentError};
 
 use crate::{FileAction, FileError};
 
@@ -11,7 +12,7 @@ use crate::{FileAction, FileError};
 #[derive(Debug)]
 pub(crate) struct LogFile {
     io: Io,
-    file: File,
+    file: Arc<File>,
     path: PathBuf,
     start: u32,
     len: u32,
@@ -21,12 +22,28 @@ impl LogFile {
     /// Opens `len` bytes at `start`. Read positions are relative to `start`.
     pub(crate) fn open(io: &Io, path: &Path, start: u32, len: u32) -> Result<Self, FileError> {
         let file = io.open(path, false).map_err(|e| FileError::io(path, FileAction::Open, e))?;
-        Ok(Self { io: io.clone(), file, path: path.to_path_buf(), start, len })
+        Ok(Self { io: io.clone(), file: Arc::new(file), path: path.to_path_buf(), start, len })
     }
 
     /// Returns the length of the range.
     pub(crate) const fn len(&self) -> u32 {
         self.len
+    }
+
+    /// Returns a walker over the range.
+    pub(super) fn walker(&self) -> BatchWalker {
+        let start = u64::from(self.start);
+        let bytes = start..start.saturating_add(self.len.into());
+        BatchWalker::from_file(self.io.clone(), Arc::clone(&self.file), &self.path, bytes)
+    }
+
+    /// Converts a walker's read error.
+    pub(super) fn error(&self, error: SegmentError) -> FileError {
+        let source = match error {
+            SegmentError::Io { source, .. } => source,
+            other => std::io::Error::other(other),
+        };
+        FileError::io(&self.path, FileAction::Read, source)
     }
 
     /// Reads at `position`. The read is short only at the end of the range or file.

@@ -152,12 +152,12 @@ fn a_message_of_an_old_format_is_never_held_whatever_length_it_claims() {
 
     let mut walk = Walk::headers(&file, 0);
     assert!(matches!(walk.step().unwrap(), Step::Batch(batch) if batch.size_bytes == LEN));
-    assert!(walk.window().held_bytes() < 1 << 20);
+    assert!(walk.buffer_bytes() < 1 << 20);
 
     let mut walk = Walk::content(&file, 0);
     let Step::Bad(batch, damage) = walk.step().unwrap() else { panic!("the checksum is 0") };
     assert_eq!((batch.end().get(), damage.position().get()), (LEN, 12));
-    assert!(walk.window().held_bytes() < 1 << 20);
+    assert!(walk.buffer_bytes() < 1 << 20);
     assert!(matches!(walk.step().unwrap(), Step::End));
 }
 

@@ -1,34 +1,15 @@
-//! Iterates over the batches of a log file.
+//! Classifies the entries of a [`BatchWalker`] for recovery.
 
 use alluvium_record_format::{
-    Batch, BatchHeader, CorruptKind, Corruption, Position, Prefix, Timestamp, Walker,
+    Batch, BatchHeader, CorruptClass, CorruptKind, Corruption, Offset, Position,
 };
-use zerocopy::FromBytes;
+use alluvium_segment::{BatchWalker, Resync, WalkStep};
 
-use super::window::{BLOCK_BYTES, Window, to_usize};
 use super::{FoundBatch, FoundEntry, LogFile};
 use crate::{BatchContent, FileError, ProducerBatch};
 
-/// The first byte that the checksum of a batch covers.
-const CRC_START: u32 = 21;
-
-/// The position of the CRC in a batch.
-const CRC_AT: usize = 17;
-
-/// The first byte that the CRC of a v0 or v1 message covers.
-const LEGACY_CRC_START: u32 = 16;
-
-/// The position of the CRC in a v0 or v1 message.
-const LEGACY_CRC_AT: usize = 12;
-
-/// The position of the timestamp in a v1 message.
-const LEGACY_TIMESTAMP_AT: usize = 18;
-
 /// The size limit for a producer's control batch. A transaction marker takes 78 bytes.
 const MAX_CONTROL_BYTES: u32 = 64 << 10;
-
-/// The read size for a header walk over small batches: twice the default index interval.
-const HEADER_BLOCK_BYTES: usize = 8192 + BatchHeader::LEN;
 
 /// The result of one step of a [`Walk`].
 #[derive(Clone, Copy, Debug)]
@@ -43,51 +24,47 @@ pub(crate) enum Step {
     End,
 }
 
-/// The parts of each batch that a walk reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Depth {
-    /// Every byte, to verify the CRC.
-    Content,
-    /// Only headers and transaction markers.
-    Headers,
-}
-
 /// Walks a log file batch by batch.
 #[derive(Debug)]
 pub(crate) struct Walk<'f> {
-    window: Window<'f>,
-    walker: Walker,
-    depth: Depth,
-    /// The size of the next read.
-    block: usize,
+    file: &'f LogFile,
+    walker: BatchWalker,
+    verifies: bool,
 }
 
 impl<'f> Walk<'f> {
     /// Starts a walk that verifies every CRC.
     pub(crate) fn content(file: &'f LogFile, start: u32) -> Self {
-        Self::new(file, start, Depth::Content)
+        Self::new(file, file.walker(), start, true)
     }
 
     /// Starts a walk that reads only headers and transaction markers.
     pub(crate) fn headers(file: &'f LogFile, start: u32) -> Self {
-        Self::new(file, start, Depth::Headers)
+        Self::new(file, file.walker().headers_only(), start, false)
     }
 
-    fn new(file: &'f LogFile, start: u32, depth: Depth) -> Self {
-        let walker = Walker::new(Position::new(start), Position::new(file.len()));
-        let block = if depth == Depth::Content { BLOCK_BYTES } else { HEADER_BLOCK_BYTES };
-        Self { window: Window::new(file), walker, depth, block }
+    const fn new(file: &'f LogFile, mut walker: BatchWalker, start: u32, verifies: bool) -> Self {
+        walker.seek(Position::new(start));
+        Self { file, walker, verifies }
     }
 
     /// Restarts the walk at `start`, keeping the read buffer.
-    pub(crate) fn jump(&mut self, start: u32) {
-        let end = Position::new(self.window.file().len());
-        self.walker = Walker::new(Position::new(start), end);
+    pub(crate) const fn jump(&mut self, start: u32) {
+        self.walker.seek(Position::new(start));
     }
 
-    /// Returns the read buffer.
-    pub(super) const fn window(&mut self) -> &mut Window<'f> {
-        &mut self.window
+    pub(super) const fn file(&self) -> &'f LogFile {
+        self.file
+    }
+
+    /// Returns `len` bytes at `at`, or fewer at the end of the file.
+    pub(super) fn bytes(&mut self, at: u32, len: usize) -> Result<&[u8], FileError> {
+        self.walker.bytes(Position::new(at), len).map_err(|e| self.file.error(e))
+    }
+
+    #[cfg(test)]
+    pub(super) const fn buffer_bytes(&self) -> usize {
+        self.walker.buffer_bytes()
     }
 
     /// Returns the position after the last complete batch.
@@ -100,58 +77,35 @@ impl<'f> Walk<'f> {
         debug_assert!(batch.position.get() == self.position(), "the batch begins here");
         // The walker needs each prefix to validate the magic of later batches.
         if let FoundEntry::Batch { header, .. } = &batch.entry {
-            let _ = self.walker.step(zerocopy::IntoBytes::as_bytes(header));
+            self.walker.skip(header);
         }
     }
 
     /// Reads the next batch.
     pub(crate) fn step(&mut self) -> Result<Step, FileError> {
-        let at = self.walker.position();
-        let head = self.window.bytes(at.get(), BatchHeader::LEN, self.block)?;
-        let prefix = match self.walker.step(head) {
-            Ok(Some(prefix)) => prefix,
-            Ok(None) => return Ok(Step::End),
-            Err(damage) => return Ok(Step::Damage(damage)),
+        let head = match self.walker.step().map_err(|e| self.file.error(e))? {
+            WalkStep::Entry(head) => head,
+            WalkStep::Corrupt(corruption) => return Ok(Step::Damage(corruption)),
+            WalkStep::End => return Ok(Step::End),
         };
-        let size_bytes = self.walker.position().get().saturating_sub(at.get());
-        if prefix.magic() != 2 {
-            let (prefix, timestamp) = (*prefix, legacy_timestamp(prefix, head));
-            return self.legacy(at, size_bytes, prefix, timestamp);
+        let (position, size_bytes) = (head.position, head.size_bytes);
+        let mut content = Ok(BatchContent::Data);
+        if self.verifies
+            && let Err(corruption) = self.walker.check_crc(&head).map_err(|e| self.file.error(e))?
+        {
+            if corruption.class() == CorruptClass::Incomplete {
+                return Ok(Step::Damage(corruption));
+            }
+            content = Err(corruption);
+        } else if let Some(header) = &head.header {
+            content = self.content_of(position, size_bytes, header)?;
         }
-        let Ok((header, _)) = BatchHeader::read_from_prefix(head) else {
-            let kind = CorruptKind::truncated(BatchHeader::LEN, head.len());
-            return Ok(Step::Damage(kind.at(at)));
+        let entry = match head.header {
+            Some(header) => FoundEntry::Batch { header, content },
+            None => FoundEntry::Legacy { offset: head.last_offset, timestamp: head.max_timestamp },
         };
-        self.batch(at, size_bytes, header)
-    }
-
-    fn batch(
-        &mut self,
-        at: Position,
-        size_bytes: u32,
-        header: BatchHeader,
-    ) -> Result<Step, FileError> {
-        let mut damage = None;
-        if self.depth == Depth::Content {
-            let from = at.get().saturating_add(CRC_START);
-            let len = to_usize(size_bytes.saturating_sub(CRC_START));
-            damage = match self.window.crc32c(from, len)? {
-                Some(computed) if computed == header.crc() => None,
-                Some(computed) => {
-                    let kind = CorruptKind::crc(header.crc(), computed);
-                    Some(kind.at(at.saturating_add_len(CRC_AT)))
-                }
-                None => return Ok(Step::Damage(self.cut(at, size_bytes))),
-            };
-        }
-        let content = match damage {
-            None => self.content_of(at, size_bytes, &header)?,
-            Some(damage) => Err(damage),
-        };
-        self.adapt_read_size(size_bytes);
-        let entry = FoundEntry::Batch { header, content };
-        let found = FoundBatch { position: at, size_bytes, entry };
-        Ok(content.map_or_else(|damage| Step::Bad(found, damage), |_| Step::Batch(found)))
+        let found = FoundBatch { position, size_bytes, entry };
+        Ok(content.map_or_else(|corruption| Step::Bad(found, corruption), |_| Step::Batch(found)))
     }
 
     /// Classifies a batch as data or a transaction marker.
@@ -167,56 +121,29 @@ impl<'f> Walk<'f> {
         if size_bytes > MAX_CONTROL_BYTES {
             return Ok(Err(CorruptKind::ControlRecord.at(at)));
         }
-        let bytes = self.window.bytes(at.get(), to_usize(size_bytes), self.block)?;
+        let bytes = self.bytes(at.get(), to_usize(size_bytes))?;
         let batch = Batch::parse(bytes, at).and_then(|batch| ProducerBatch::read(&batch));
         Ok(batch.map(|batch| batch.map_or(BatchContent::Data, |batch| batch.content)))
     }
-
-    /// Reads a v0 or v1 message in bounded memory.
-    fn legacy(
-        &mut self,
-        at: Position,
-        size_bytes: u32,
-        prefix: Prefix,
-        timestamp: Option<Timestamp>,
-    ) -> Result<Step, FileError> {
-        let mut damage = None;
-        if self.depth == Depth::Content {
-            let from = at.get().saturating_add(LEGACY_CRC_START);
-            let len = to_usize(size_bytes.saturating_sub(LEGACY_CRC_START));
-            damage = match self.window.crc32(from, len)? {
-                Some(computed) if computed == prefix.legacy_crc() => None,
-                Some(computed) => {
-                    let kind = CorruptKind::crc(prefix.legacy_crc(), computed);
-                    Some(kind.at(at.saturating_add_len(LEGACY_CRC_AT)))
-                }
-                None => return Ok(Step::Damage(self.cut(at, size_bytes))),
-            };
-        }
-        self.adapt_read_size(size_bytes);
-        let entry = FoundEntry::Legacy { offset: prefix.offset(), timestamp };
-        let found = FoundBatch { position: at, size_bytes, entry };
-        Ok(damage.map_or(Step::Batch(found), |damage| Step::Bad(found, damage)))
-    }
-
-    /// Reads single headers while batches are too large for a block to contain several.
-    fn adapt_read_size(&mut self, size_bytes: u32) {
-        if self.depth == Depth::Headers {
-            let is_large = to_usize(size_bytes) > HEADER_BLOCK_BYTES / 2;
-            self.block = if is_large { BatchHeader::LEN } else { HEADER_BLOCK_BYTES };
-        }
-    }
-
-    /// Returns the corruption for a file that shrank during the walk.
-    fn cut(&self, at: Position, size_bytes: u32) -> Corruption {
-        let have = self.window.file().len().saturating_sub(at.get());
-        CorruptKind::truncated(to_usize(size_bytes), to_usize(have)).at(at)
-    }
 }
 
-/// Returns the timestamp of a v1 message, or `None` if it is -1.
-fn legacy_timestamp(prefix: &Prefix, head: &[u8]) -> Option<Timestamp> {
-    let stored = head.get(LEGACY_TIMESTAMP_AT..).and_then(<[u8]>::first_chunk)?;
-    let timestamp = i64::from_be_bytes(*stored);
-    (prefix.magic() == 1 && timestamp != -1).then_some(Timestamp::new(timestamp))
+/// Returns whether an entry with a valid CRC starts at or after `from`.
+///
+/// An undecided search returns `true`, so that the caller keeps the bytes.
+pub(crate) fn has_valid_batch(file: &LogFile, from: u32, base: Offset) -> Result<bool, FileError> {
+    let mut walk = Walk::content(file, from);
+    loop {
+        match walk.step()? {
+            Step::Batch(_) => return Ok(true),
+            Step::Bad(..) => {}
+            Step::Damage(_) | Step::End => break,
+        }
+    }
+    // A length field may be corrupt, so try every position.
+    let found = walk.walker.resync(Position::new(from), Some(base)).map_err(|e| file.error(e))?;
+    Ok(matches!(found, Resync::Entry(_) | Resync::Undecided))
+}
+
+pub(super) fn to_usize(bytes: u32) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }

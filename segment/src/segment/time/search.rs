@@ -13,7 +13,7 @@ use super::{FoundRecord, Segment};
 use crate::error::{IoOp, SegmentError};
 use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
-use crate::walk::{LARGE_BYTES, check_large, to_usize};
+use crate::walk::{LARGE_BYTES, to_usize};
 
 /// The parameters of a search.
 pub(super) struct Search<'a, B, R> {
@@ -182,14 +182,7 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
             }
         }
         if need > LARGE_BYTES {
-            let read = |buffer: &mut [u8], from| {
-                let io = self.segment.dir().io();
-                io.read_full(file, &|| self.path(), buffer, from).map_err(|source| {
-                    let at = u32::try_from(from).unwrap_or(u32::MAX);
-                    SegmentError::io(IoOp::Read, self.path(), at, source)
-                })
-            };
-            let checked = check_large(&read, batch.position, need, batch.magic)?;
+            let checked = self.segment.walk(batch.position)?.check_large(batch.position)?;
             checked.map_err(|damage| self.corrupt(damage))?;
         }
         self.read(file, work, batch.position, need)?;
