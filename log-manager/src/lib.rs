@@ -14,6 +14,7 @@ mod manager;
 pub mod metrics;
 mod node;
 mod notify;
+mod reader;
 mod retention;
 #[cfg(all(test, shuttle))]
 mod schedules;
@@ -47,6 +48,11 @@ pub use node::{
     UnknownConfig,
 };
 pub use notify::{Changed, LogVersion};
+pub use reader::{
+    AbortFilter, BatchMeta, BatchRecords, Chunk, FetchRequest, LogSource, OwnedRecord,
+    OwnedRecords, ReadBatch, ReadError, ReadOptions, RecordDecoder, RecordReader, RecordRef,
+    RecordSource,
+};
 pub use retention::{
     RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RetentionVerdict, SegmentFate,
 };

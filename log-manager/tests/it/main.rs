@@ -26,6 +26,7 @@ mod owning;
 mod producing;
 mod prop_log;
 mod reading;
+mod record_reader;
 mod refusing;
 mod remaking;
 mod replacing;

@@ -1,0 +1,122 @@
+//! A batch borrowed from a reader, and the iterator over its records.
+
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use alluvium_record_format::{Entry, Offset, Timestamp};
+
+use super::decoder::{Decoded, RecordDecoder};
+use super::error::ReadError;
+use super::record::{BatchMeta, RecordRef};
+
+/// The offset and time ranges that records must be in.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Selection {
+    pub(super) from: Offset,
+    pub(super) end: Offset,
+    pub(super) times: Option<(Timestamp, Timestamp)>,
+}
+
+impl Selection {
+    #[inline]
+    fn contains(&self, record: &RecordRef<'_>) -> bool {
+        (self.from..self.end).contains(&record.offset)
+            && self.times.is_none_or(|(first, last)| {
+                record.timestamp.is_some_and(|time| first <= time && time <= last)
+            })
+    }
+}
+
+/// A batch with a valid CRC that has not been decompressed yet. Drop it to skip its records.
+#[derive(Debug)]
+pub struct ReadBatch<'a> {
+    pub(super) entry: Entry<'a>,
+    pub(super) meta: &'a BatchMeta,
+    pub(super) path: &'a Path,
+    pub(super) selection: Selection,
+    pub(super) decoder: &'a mut RecordDecoder,
+}
+
+impl<'a> ReadBatch<'a> {
+    /// Returns the batch metadata.
+    #[must_use]
+    pub const fn meta(&self) -> &'a BatchMeta {
+        self.meta
+    }
+
+    /// Returns the batch as stored, including records outside the reader's ranges.
+    #[must_use]
+    pub const fn entry(&self) -> Entry<'a> {
+        self.entry
+    }
+
+    /// Returns the path of the segment file.
+    #[must_use]
+    pub const fn path(&self) -> &'a Path {
+        self.path
+    }
+
+    /// Decompresses the batch and returns the records that are in the reader's ranges.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Corrupt` if the payload is invalid or exceeds the decompression limit.
+    #[inline]
+    pub fn records(self) -> Result<BatchRecords<'a>, ReadError> {
+        let Self { entry, meta, path, selection, decoder } = self;
+        let decoded = decoder.decode(&entry, usize::MAX).map_err(ReadError::corrupt(path))?;
+        Ok(BatchRecords { decoded, meta, path, selection })
+    }
+
+    /// Passes the records in the reader's ranges to `visit` until it breaks. Streams large batches.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Corrupt` if the payload is invalid or a record exceeds the decompression limit.
+    #[inline]
+    pub fn visit<B>(
+        self,
+        mut visit: impl FnMut(RecordRef<'_>) -> ControlFlow<B>,
+    ) -> Result<Option<B>, ReadError> {
+        let selection = self.selection;
+        let visited = self.decoder.visit_with(&self.entry, self.meta, |record| {
+            if selection.contains(&record) { visit(record) } else { ControlFlow::Continue(()) }
+        });
+        visited.map_err(ReadError::corrupt(self.path))
+    }
+}
+
+/// An iterator over the borrowed records of a [`ReadBatch`]. It ends after the first error.
+#[derive(Debug)]
+pub struct BatchRecords<'a> {
+    decoded: Decoded<'a>,
+    meta: &'a BatchMeta,
+    path: &'a Path,
+    selection: Selection,
+}
+
+impl<'a> Iterator for BatchRecords<'a> {
+    type Item = Result<RecordRef<'a>, ReadError>;
+
+    #[expect(clippy::inline_always, reason = "keeps the record decoder's state in registers")]
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            let record = match &mut self.decoded {
+                Decoded::Batch(records) => records.next()?.map(|it| RecordRef::new(&it, self.meta)),
+                Decoded::Legacy(records) => {
+                    // Advance a copy, so that the call does not force `self` into memory.
+                    let mut copy = records.clone();
+                    let record = copy.next()?;
+                    *records = copy;
+                    record.map(|it| RecordRef::legacy(&it, self.meta))
+                }
+            };
+            match record {
+                Ok(record) if self.selection.contains(&record) => return Some(Ok(record)),
+                Ok(_) => {}
+                Err(corruption) => return Some(Err(ReadError::corrupt(self.path)(corruption))),
+            }
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Reads ahead for the markers that decide transactions.
+//!
+//! The transaction index is not enough: a running broker writes it after the marker, and a crash
+//! can lose its last entries.
+
+use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
+
+use alluvium_record_format::{BatchHeader, Entry, Offset, ProducerId};
+use alluvium_recovery::{BatchContent, ProducerBatch};
+
+use super::segments::Segments;
+use crate::reader::error::ReadError;
+use crate::reader::options::after;
+use crate::reader::source::Chunk;
+
+const FETCH_BYTES: u32 = 256 << 10;
+
+/// The transaction outcomes between the reader and the furthest marker that it has needed.
+#[derive(Debug, Default)]
+pub(super) struct Markers {
+    /// For each run of equal outcomes, the offset of its last marker and whether it aborts.
+    outcomes: HashMap<ProducerId, VecDeque<(Offset, bool)>>,
+    /// The offsets that `outcomes` covers.
+    scanned: Range<Offset>,
+    /// The last batch scanned.
+    anchor: Option<BatchHeader>,
+    chunk: Chunk,
+}
+
+impl Markers {
+    /// Drops the outcomes below `offset`, or all of them if the scanned range has changed.
+    pub(super) fn revalidate(
+        &mut self,
+        log: &mut Segments,
+        offset: Offset,
+    ) -> Result<(), ReadError> {
+        let Some(old) = self.anchor.filter(|_| self.scanned.contains(&offset)) else {
+            self.restart(offset);
+            return Ok(());
+        };
+        if log.header_at(old.last_offset())?.is_none_or(|new| new.as_bytes() != old.as_bytes()) {
+            self.restart(offset);
+        }
+        self.scanned.start = offset;
+        self.outcomes.retain(|_, runs| {
+            runs.drain(..runs.partition_point(|(marker, _)| *marker < offset));
+            !runs.is_empty()
+        });
+        Ok(())
+    }
+
+    /// Returns whether the producer's first marker in `offsets` aborts, or `None` without one.
+    pub(super) fn is_aborted(
+        &mut self,
+        log: &mut Segments,
+        producer: ProducerId,
+        offsets: Range<Offset>,
+    ) -> Result<Option<bool>, ReadError> {
+        loop {
+            if let Some(runs) = self.outcomes.get(&producer)
+                && let Some(run) = runs.get(runs.partition_point(|run| run.0 < offsets.start))
+            {
+                return Ok(Some(run.1));
+            }
+            if !self.scan(log, offsets.end)? {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn restart(&mut self, offset: Offset) {
+        self.outcomes.clear();
+        (self.scanned, self.anchor) = (offset..offset, None);
+    }
+
+    /// Scans one more chunk below `bound`. Returns whether it had any batches.
+    fn scan(&mut self, log: &mut Segments, bound: Offset) -> Result<bool, ReadError> {
+        log.fetch(self.scanned.end, FETCH_BYTES, &mut self.chunk)?;
+        let mut index = 0;
+        while let Ok(entry) = self.chunk.verified(index)
+            && (self.scanned.end..bound).contains(&entry.last_offset())
+        {
+            if let Entry::Batch(batch) = entry {
+                let read = ProducerBatch::read(&batch);
+                if let Some(read) = read.map_err(ReadError::corrupt(&self.chunk.path))?
+                    && let BatchContent::Marker(marker) = read.content
+                {
+                    let runs = self.outcomes.entry(read.producer_id).or_default();
+                    let extends = runs.back().is_some_and(|run| run.1 == marker.is_abort);
+                    runs.truncate(runs.len() - usize::from(extends));
+                    runs.push_back((read.last_offset, marker.is_abort));
+                }
+                self.anchor = Some(*batch.header());
+            }
+            self.scanned.end = after(entry.last_offset());
+            index += entry.bytes().len();
+        }
+        Ok(index > 0)
+    }
+}

@@ -1,0 +1,107 @@
+//! Fetches batches from an open log.
+
+use std::sync::Arc;
+
+use alluvium_record_format::{BatchHeader, Offset, Timestamp};
+use alluvium_segment::{BatchWalker, FileKind, SegmentFileName, SegmentSlice, WalkStep};
+
+use super::error::ReadError;
+use super::source::{Chunk, FetchRequest, RecordSource};
+use crate::{Fetched, Isolation, Log, LogError, OffsetQuery};
+
+/// The local segments of an open [`Log`], as a [`RecordSource`].
+#[derive(Clone, Debug)]
+pub struct LogSource {
+    log: Log,
+}
+
+impl LogSource {
+    /// Creates a source that keeps `log` open.
+    #[must_use]
+    pub const fn new(log: Log) -> Self {
+        Self { log }
+    }
+
+    fn read(&self, offset: Offset, max: u32, isolation: Isolation) -> Result<Fetched, ReadError> {
+        self.log.read(offset, max, isolation, true).map_err(|error| match error {
+            LogError::OffsetOutOfRange { .. } => {
+                ReadError::OutOfRange { offset, start: self.log.local_log_start_offset() }
+            }
+            error => error.into(),
+        })
+    }
+
+    /// Returns a walker over the first `len` bytes of a slice.
+    fn walk(&self, slice: &SegmentSlice, len: u64) -> BatchWalker {
+        let (dir, name) =
+            (self.log.dir(), SegmentFileName::new(slice.segment_base(), FileKind::Log));
+        let (file, path) = (Arc::clone(slice.file()), dir.path().join(name.to_string()));
+        let end = u64::from(slice.position().get()) + len;
+        let mut walker = BatchWalker::from_file(dir.io().clone(), file, &path, 0..end);
+        walker.seek(slice.position());
+        walker.headers_only()
+    }
+
+    fn try_fetch(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let fetched = self.read(request.offset, request.max_bytes, request.isolation)?;
+        let Some(slice) = fetched.slice else {
+            chunk.bytes.clear();
+            return Ok(());
+        };
+        let walker = self.walk(&slice, slice.len().into());
+        let mut walker = if request.uncached { walker.uncached() } else { walker };
+        (chunk.path, chunk.position) = (walker.path().into(), slice.position());
+        let read = match walker.step()? {
+            WalkStep::Entry(head) => walker
+                .read_from(&head, slice.len(), &mut chunk.bytes)?
+                .and_then(|()| chunk.entry(0).map(drop)),
+            WalkStep::Corrupt(corruption) => Err(corruption),
+            WalkStep::End => {
+                chunk.bytes.clear();
+                Ok(())
+            }
+        };
+        read.map_err(ReadError::corrupt(&chunk.path))?;
+        for txn in fetched.aborted.into_iter().flatten() {
+            chunk.aborted.insert(txn.producer_id, txn.first_offset..=Offset::MAX);
+        }
+        Ok(())
+    }
+}
+
+impl RecordSource for LogSource {
+    fn start_offset(&mut self) -> Result<Offset, ReadError> {
+        Ok(self.log.local_log_start_offset())
+    }
+
+    fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
+        match self.try_fetch(request, chunk) {
+            // A concurrent truncation can invalidate the slice before it is read.
+            Err(ReadError::Corrupt { .. }) => self.try_fetch(request, chunk),
+            fetched => fetched,
+        }
+    }
+
+    fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
+        let slice = match self.read(offset, 1, Isolation::LogEnd) {
+            Err(ReadError::OutOfRange { .. }) => None,
+            fetched => fetched?.slice,
+        };
+        let Some(slice) = slice else { return Ok(None) };
+        let (mut walker, at) = (self.walk(&slice, BatchHeader::LEN as u64), slice.position());
+        Ok(BatchHeader::parse(walker.bytes(at, BatchHeader::LEN)?, at).ok().copied())
+    }
+
+    fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError> {
+        let (start, end) = (self.log.local_log_start_offset(), self.log.log_end_offset());
+        if time.get() <= 0 {
+            return Ok(start);
+        }
+        if let Some(found) = self.log.offset_for(OffsetQuery::AtOrAfter(time))? {
+            return Ok(found.offset);
+        }
+        // As in Kafka, the lookup searches one segment, whose matches may all have been deleted.
+        let newest = self.log.offset_for(OffsetQuery::MaxTimestamp)?;
+        Ok(if newest.is_some_and(|newest| newest.timestamp < Some(time)) { end } else { start })
+    }
+}

@@ -1,0 +1,95 @@
+//! The iterator over owned records.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+
+use alluvium_record_format::Offset;
+
+use super::{OwnedRecord, ReadError, RecordReader};
+
+/// The most that is copied out of one batch at a time.
+const QUEUE_BYTES: usize = 32 << 20;
+
+/// An iterator over the records of a [`RecordReader`], which copies each one.
+///
+/// The iterator is not fused: after `None`, it returns the records appended since. An error is
+/// followed by one `None`, so that loops end. The call after that retries.
+#[derive(Debug)]
+pub struct OwnedRecords {
+    reader: RecordReader,
+    queue: VecDeque<OwnedRecord>,
+    /// The error that follows the queued records.
+    error: Option<ReadError>,
+    failed: bool,
+}
+
+impl OwnedRecords {
+    /// Returns the next offset to read. See [`RecordReader::position`].
+    #[must_use]
+    pub fn position(&self) -> Option<Offset> {
+        self.queue.front().map(|record| record.offset).or(self.reader.position())
+    }
+
+    /// Continues at `offset`. See [`RecordReader::seek`].
+    pub fn seek(&mut self, offset: Offset) {
+        self.queue.clear();
+        (self.error, self.failed) = (None, false);
+        self.reader.seek(offset);
+    }
+
+    /// Returns whether the end of the requested range has been reached.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.queue.is_empty() && self.error.is_none() && self.reader.is_finished()
+    }
+
+    /// Returns the number of records that are already decoded and need no I/O.
+    #[must_use]
+    pub fn buffered(&self) -> usize {
+        self.queue.len()
+    }
+
+    fn refill(&mut self) -> Result<(), ReadError> {
+        while self.queue.is_empty()
+            && let Some(batch) = self.reader.advance()?
+        {
+            let mut bytes = 0;
+            self.reader.visit_batch(batch, |record| {
+                let record = OwnedRecord::from(record);
+                bytes += memory_of(&record);
+                self.queue.push_back(record);
+                if bytes < QUEUE_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn memory_of(record: &OwnedRecord) -> usize {
+    let len = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+    let headers = record.headers.iter().map(|it| size_of_val(it) + it.0.len() + len(&it.1));
+    size_of_val(record) + len(&record.key) + len(&record.value) + headers.sum::<usize>()
+}
+
+impl Iterator for OwnedRecords {
+    type Item = Result<OwnedRecord, ReadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.queue.is_empty() && self.error.is_none() && !self.failed {
+            self.error = self.refill().err();
+        }
+        self.queue.pop_front().map(Ok).or_else(|| {
+            self.failed = self.error.is_some();
+            self.error.take().map(Err)
+        })
+    }
+}
+
+impl IntoIterator for RecordReader {
+    type Item = Result<OwnedRecord, ReadError>;
+    type IntoIter = OwnedRecords;
+
+    fn into_iter(self) -> OwnedRecords {
+        OwnedRecords { reader: self, queue: VecDeque::new(), error: None, failed: false }
+    }
+}

@@ -1,0 +1,86 @@
+//! The interface between a reader and its storage.
+
+use std::fmt::Debug;
+use std::path::PathBuf;
+
+use alluvium_record_format::{BatchHeader, Corruption, Entry, Offset, Position, Timestamp};
+
+use super::abort_filter::AbortFilter;
+use super::error::ReadError;
+use crate::Isolation;
+
+/// Storage that a [`RecordReader`](crate::RecordReader) fetches batches from.
+pub trait RecordSource: Debug + Send {
+    /// Returns the first offset that can be fetched.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the storage cannot be read.
+    fn start_offset(&mut self) -> Result<Offset, ReadError>;
+
+    /// Overwrites `chunk`, beginning with the first batch that ends at or after the offset.
+    ///
+    /// The first batch must be complete. Empty bytes mean that no batch is visible yet.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OutOfRange` for an offset below the start offset or past the log end offset.
+    fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError>;
+
+    /// Returns the header of the first batch that ends at or after `offset`, to detect truncation.
+    ///
+    /// Returns `None` if there is no such batch. Immutable storage can always return `None`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the storage cannot be read.
+    fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError>;
+
+    /// Returns an offset below which all records are older than `time`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the storage cannot be read.
+    fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError>;
+}
+
+/// The arguments of [`RecordSource::fetch`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct FetchRequest {
+    /// The first offset wanted.
+    pub offset: Offset,
+    /// The size limit, which does not apply to the first batch.
+    pub max_bytes: u32,
+    /// The upper bound of the visible batches.
+    pub isolation: Isolation,
+    /// Whether to read without populating the page cache.
+    pub uncached: bool,
+}
+
+/// Consecutive batches from one segment. The reader reuses it for every fetch.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Chunk {
+    /// The batches. The last one may be partial.
+    pub bytes: Vec<u8>,
+    /// The name of the segment, for errors.
+    pub path: PathBuf,
+    /// The position of the bytes in the segment.
+    pub position: Position,
+    /// The aborted transactions, for [`Isolation::TxnCommitted`]. Empty before each fetch.
+    pub aborted: AbortFilter,
+}
+
+impl Chunk {
+    /// Parses the entry that starts at `index`.
+    #[inline]
+    pub(super) fn entry(&self, index: usize) -> Result<Entry<'_>, Corruption> {
+        Entry::parse(&self.bytes[index..], self.position.saturating_add_len(index))
+    }
+
+    /// Parses the entry that starts at `index` and verifies its CRC.
+    pub(super) fn verified(&self, index: usize) -> Result<Entry<'_>, Corruption> {
+        self.entry(index).and_then(|entry| entry.verify_crc().map(|()| entry))
+    }
+}
