@@ -23,6 +23,25 @@ mod scan;
 mod status;
 mod transactions;
 
+// The lower crates, and their types that appear in this API.
+#[doc(no_inline)]
+pub use alluvium_log_manager::{
+    self as log_manager, BrokerConfig, Clock, LogConfig, LogError, LogManager, ManagerError,
+};
+#[doc(no_inline)]
+pub use alluvium_record_format::{
+    self as record_format, BuildError, Corruption, Offset, Position, ProducerEpoch, ProducerId,
+    Timestamp,
+};
+#[doc(no_inline)]
+pub use alluvium_recovery::{self as recovery, TopicPartition};
+#[doc(no_inline)]
+pub use alluvium_segment::{
+    self as segment, Segment, SegmentConfig, SegmentError, replace::Replacement,
+};
+#[doc(no_inline)]
+pub use alluvium_sparse_index::{self as sparse_index, AbortedTxn};
+
 pub use clean::{Cleaner, clean};
 pub use error::CleanError;
 pub use host::{CleanHost, LeaveOld, Offline, Progress};

@@ -85,7 +85,7 @@ use state::StateStore;
 /// let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
 /// batch.append(&SimpleRecord::new().value(b"hello"))?;
 /// log.append_as_leader(&mut batch.finish()?.to_vec(), LeaderRequest::new(LeaderEpoch::new(0)))?;
-/// log.update_high_watermark(log.log_end_offset())?;
+/// log.advance_high_watermark()?;
 ///
 /// assert!(!log.read(Offset::new(0), 1 << 20, Isolation::HighWatermark, true)?.is_empty());
 /// log.close()?;

@@ -21,6 +21,10 @@ mod schema;
 pub mod schemas;
 mod value;
 
+// The lower crates, and their types that appear in this API.
+#[doc(no_inline)]
+pub use alluvium_record_format::{self as record_format, LeaderEpoch, Uuid};
+
 pub use coordinator::{Coordinator, CoordinatorRecord};
 pub use error::{FieldError, MetadataError};
 pub use image::{

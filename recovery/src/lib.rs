@@ -26,6 +26,19 @@ mod scan;
 mod snapshot;
 mod text;
 
+// The lower crates, and their types that appear in this API.
+#[doc(no_inline)]
+pub use alluvium_record_format::{
+    self as record_format, Batch, BatchHeader, Corruption, LeaderEpoch, Offset, Position,
+    ProducerEpoch, ProducerId, Sequence, Timestamp, Uuid,
+};
+#[doc(no_inline)]
+pub use alluvium_segment::{
+    self as segment, Io, PartitionDir, Segment, SegmentConfig, SegmentError, SegmentFileName,
+};
+#[doc(no_inline)]
+pub use alluvium_sparse_index::{self as sparse_index, BatchInfo};
+
 pub use checkpoint::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 pub use clean_shutdown::CleanShutdown;
 pub use damage::{Damage, DamageKind};

@@ -22,7 +22,8 @@ impl Log {
 
     /// Sets the high watermark, clamped to the log's offset range, and returns the new value.
     ///
-    /// It may move backwards, as followers require.
+    /// It may move backwards, as followers require. A leader or an unreplicated log should call
+    /// [`Self::advance_high_watermark`] or [`Self::increment_high_watermark`] instead.
     ///
     /// Source: `UnifiedLog.updateHighWatermark` in Kafka.
     ///
@@ -37,6 +38,19 @@ impl Log {
         drop(writer);
         shared.notifier.notify();
         Ok(set)
+    }
+
+    /// Advances the high watermark to the log end offset and returns the new value.
+    ///
+    /// An unreplicated log calls this after an append to make the records visible to consumers. The
+    /// high watermark never moves backwards, even if several writers call this concurrently.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service.
+    pub fn advance_high_watermark(&self) -> Result<Offset, LogError> {
+        // The offset is clamped to the log end offset under the writer lock.
+        self.update_high_watermark(Offset::new(i64::MAX))
     }
 
     /// Advances the high watermark, as a leader does. Returns the previous value, or `None` if it
