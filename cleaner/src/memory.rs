@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 
 /// A fixed-size, zero-initialized array of 16-byte rows.
 pub(crate) struct Memory(Pages);
@@ -23,7 +23,8 @@ impl Memory {
         }
         let map = MmapMut::map_anon(bytes).ok()?;
         // Huge pages are only an optimization, so a failure is ignored.
-        drop(map.advise(Advice::HugePage));
+        #[cfg(target_os = "linux")]
+        drop(map.advise(memmap2::Advice::HugePage));
         Some(Self(Pages::Mapped(map)))
     }
 

@@ -2,34 +2,44 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::AsRawFd;
 use std::ptr;
 
-use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
+use rustix::mm::{MapFlags, MsyncFlags, ProtFlags, mmap, munmap};
 
 /// The page counts that `cachestat` returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
-pub(crate) struct CacheStat {
-    pub(crate) cached: u64,
-    pub(crate) dirty: u64,
-    pub(crate) writeback: u64,
-    pub(crate) evicted: u64,
-    pub(crate) recently_evicted: u64,
+#[non_exhaustive]
+pub struct CacheStat {
+    /// Pages in the cache.
+    pub cached: u64,
+    /// Pages waiting for writeback.
+    pub dirty: u64,
+    /// Pages under writeback.
+    pub writeback: u64,
+    /// Pages evicted from the cache.
+    pub evicted: u64,
+    /// Evicted pages whose reuse would indicate memory pressure.
+    pub recently_evicted: u64,
 }
 
 /// The byte range passed to `cachestat`. A length of 0 extends to the end of the file.
 #[repr(C)]
+#[cfg(target_os = "linux")]
 struct CacheStatRange {
     position: u64,
     len: u64,
 }
 
 /// The system call number of `cachestat` (Linux 6.5) on architectures with unified numbering.
-#[cfg(any(target_arch = "x86_64", target_arch = "aarch64", target_arch = "riscv64"))]
-const CACHESTAT: Option<libc::c_long> = Some(451);
-#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64", target_arch = "riscv64")))]
-const CACHESTAT: Option<libc::c_long> = None;
+#[cfg(target_os = "linux")]
+const CACHESTAT: Option<libc::c_long> =
+    if cfg!(any(target_arch = "x86_64", target_arch = "aarch64", target_arch = "riscv64")) {
+        Some(451)
+    } else {
+        None
+    };
 
 /// Counts the pages of a range that are in memory.
 ///
@@ -37,6 +47,7 @@ const CACHESTAT: Option<libc::c_long> = None;
 ///
 /// `Unsupported` (`ENOSYS`) before Linux 6.5, `EOPNOTSUPP` on hugetlbfs, `PermissionDenied` for a
 /// file that the caller neither owns nor may write to.
+#[cfg(target_os = "linux")]
 pub(crate) fn cachestat(file: &File, position: u64, len: u64) -> io::Result<CacheStat> {
     let Some(number) = CACHESTAT else { return Err(io::ErrorKind::Unsupported.into()) };
     let range = CacheStatRange { position, len };
@@ -57,20 +68,40 @@ pub(crate) fn cachestat(file: &File, position: u64, len: u64) -> io::Result<Cach
 /// # Errors
 ///
 /// Returns the error from `mmap` or `mincore`.
-pub(crate) fn mincore(file: &File, position: u64, resident: &mut [u8]) -> io::Result<()> {
+pub fn mincore(file: &File, position: u64, resident: &mut [u8]) -> io::Result<()> {
     let len = resident.len().checked_mul(rustix::param::page_size());
     let len = len.filter(|len| *len > 0).ok_or(io::ErrorKind::InvalidInput)?;
-    // SAFETY: this creates a new `PROT_NONE` mapping at an address that the kernel chooses. It is
-    // never read, so concurrent changes to the file are harmless.
-    let map = unsafe {
-        mmap(ptr::null_mut(), len, ProtFlags::empty(), MapFlags::SHARED, file, position)
-    }?;
-    // SAFETY: `map` is a mapping of `len` bytes, and `resident` has a byte for each page of it.
-    let status = unsafe { libc::mincore(map, len, resident.as_mut_ptr()) };
-    let asked = if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) };
+    with_mapping(file, position, len, |map| {
+        // SAFETY: `map` is a mapping of `len` bytes, and `resident` has a byte for each page of it.
+        let status = unsafe { libc::mincore(map, len, resident.as_mut_ptr().cast()) };
+        if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+    })
+}
+
+/// Writes back the modified pages in the first `len` bytes. All shared mappings of a file use the
+/// same pages, so a temporary one covers them.
+pub(crate) fn msync(file: &File, len: usize) -> io::Result<()> {
+    with_mapping(file, 0, len, |map| {
+        // SAFETY: `map` is a mapping of `len` bytes.
+        Ok(unsafe { rustix::mm::msync(map, len, MsyncFlags::SYNC) }?)
+    })
+}
+
+/// Passes the address of a temporary shared mapping to `call`.
+fn with_mapping(
+    file: &File,
+    position: u64,
+    len: usize,
+    call: impl FnOnce(*mut libc::c_void) -> io::Result<()>,
+) -> io::Result<()> {
+    // SAFETY: this creates a new mapping at an address that the kernel chooses. It is never
+    // dereferenced, so concurrent changes to the file are harmless.
+    let map =
+        unsafe { mmap(ptr::null_mut(), len, ProtFlags::READ, MapFlags::SHARED, file, position) }?;
+    let result = call(map);
     // SAFETY: this is the mapping created above, and it is not used afterwards.
     unsafe { munmap(map, len) }?;
-    asked
+    result
 }
 
 /// Sets a socket option whose value is a byte string.
@@ -78,8 +109,9 @@ pub(crate) fn mincore(file: &File, position: u64, resident: &mut [u8]) -> io::Re
 /// # Errors
 ///
 /// Returns the error from `setsockopt`.
+#[cfg(target_os = "linux")]
 pub(crate) fn set_socket_option(
-    socket: BorrowedFd<'_>,
+    socket: std::os::fd::BorrowedFd<'_>,
     level: libc::c_int,
     option: libc::c_int,
     value: &[u8],
@@ -96,7 +128,11 @@ pub(crate) fn set_socket_option(
 ///
 /// The pid is negative for a remote or open-file-description lock, which rustix's `Pid` cannot
 /// represent, and 0 for a process outside this pid namespace.
-pub(crate) fn lock_owner(file: &File) -> io::Result<Option<libc::pid_t>> {
+///
+/// # Errors
+///
+/// Returns the error from `fcntl`.
+pub fn lock_owner(file: &File) -> io::Result<Option<libc::pid_t>> {
     // SAFETY: `flock` holds only integers. All zeros selects the whole file.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
     lock.l_type = libc::F_WRLCK.try_into().map_err(io::Error::other)?;
@@ -104,5 +140,5 @@ pub(crate) fn lock_owner(file: &File) -> io::Result<Option<libc::pid_t>> {
     if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETLK, &raw mut lock) } < 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok((libc::c_int::from(lock.l_type) != libc::F_UNLCK).then_some(lock.l_pid))
+    Ok((i64::from(lock.l_type) != i64::from(libc::F_UNLCK)).then_some(lock.l_pid))
 }

@@ -41,6 +41,7 @@ const DEFAULT_LIMIT: usize = 65_536;
 const MAX_SLOTS: usize = 1 << 17;
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

@@ -15,7 +15,6 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
 use crate::io::Io;
-use crate::sys;
 
 /// The name of the lock file in a log directory.
 pub const LOCK_FILE: &str = ".lock";
@@ -313,7 +312,7 @@ fn other_holder(file: &File) -> io::Result<Option<LockHolder>> {
         Ok(pid @ 1..) => LockHolder::Process(pid),
         _ => LockHolder::Unknown,
     };
-    Ok(sys::lock_owner(file)?.map(holder))
+    Ok(alluvium_platform::file::lock_owner(file)?.map(holder))
 }
 
 type Registry = HashMap<FileId, (Weak<Held>, Sharing)>;

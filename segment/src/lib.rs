@@ -22,13 +22,23 @@ mod segment;
 mod shared_file;
 mod slice;
 pub mod socket_options;
-#[expect(unsafe_code, reason = "system calls that rustix lacks, all in one place")]
-mod sys;
 mod topic_name;
 mod verified_entries;
 mod walk;
 
+// The lower crates, and their types that appear in this API.
+#[doc(no_inline)]
+pub use alluvium_record_format::{
+    self as record_format, BatchHeader, Corruption, Entry, LeaderEpoch, Offset, Position, Timestamp,
+};
+#[doc(no_inline)]
+pub use alluvium_sparse_index::{
+    self as sparse_index, AbortedTxn, BuiltIndexes, CollectedTxns, IndexError, OffsetEntry,
+    TimeEntry,
+};
+
 pub use active::{ActiveSegment, Birth, RollInput, RollReason};
+pub use alluvium_platform as platform;
 pub use alluvium_sparse_index::ownership;
 pub use config::SegmentConfig;
 pub use dir_lock::{DirLock, LOCK_FILE, LockError, LockHolder};

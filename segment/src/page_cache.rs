@@ -1,22 +1,19 @@
 //! Page cache residency queries, `posix_fadvise` hints and uncached I/O.
 //!
-//! Page counts come from `cachestat` (Linux 6.5). Page locations, and counts on older kernels, come
-//! from `mincore`. Neither call reads the file or changes the cache. Results are snapshots and may
-//! be stale immediately.
+//! Page counts come from `cachestat` (Linux 6.5). Page locations come from `mincore`, as do the
+//! counts where `cachestat` is missing, rejected by seccomp or wrong (overlayfs). Neither call
+//! reads the file or changes the cache. Results are snapshots and may be stale immediately.
+//!
+//! On systems other than Linux, hints have no effect and uncached I/O is ordinary I/O.
 
 mod uncached;
 
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
 
-use rustix::fs::{Access, Advice, access, fadvise};
-use rustix::io::Errno;
-use rustix::process::geteuid;
-
-use crate::sys;
+pub(crate) use alluvium_platform::cache::page_bytes;
+use alluvium_platform::cache::{self, Advice};
 
 pub use uncached::{read_uncached, write_uncached};
 
@@ -30,9 +27,9 @@ pub struct Residency {
     pub page_count: u64,
     /// The cached pages, as ascending, non-adjacent ranges. Page 0 is the start of the file.
     pub resident: Vec<Range<u64>>,
-    /// The number of pages that are dirty or under writeback. `None` before Linux 6.5.
+    /// The number of pages that are dirty or under writeback. `None` without `cachestat`.
     pub dirty_count: Option<u64>,
-    /// The number of evicted pages. `None` before Linux 6.5.
+    /// The number of evicted pages. `None` without `cachestat`.
     pub evicted_count: Option<u64>,
 }
 
@@ -80,8 +77,8 @@ pub fn residency(file: &File, bytes: Range<u64>) -> io::Result<Residency> {
     if pages.is_empty() {
         return Ok(found);
     }
-    match sys::cachestat(file, bytes.start, bytes.end - bytes.start) {
-        Ok(stat) => {
+    match cache::stat(file, bytes.start, bytes.end - bytes.start) {
+        Some(stat) => {
             found.dirty_count = Some(stat.dirty.saturating_add(stat.writeback));
             found.evicted_count = Some(stat.evicted);
             if stat.cached == 0 {
@@ -92,8 +89,7 @@ pub fn residency(file: &File, bytes: Range<u64>) -> io::Result<Residency> {
                 return Ok(found);
             }
         }
-        Err(error) if lacks_cachestat(&error) => check_mincore_access(file)?,
-        Err(error) => return Err(error),
+        None => cache::check_mincore(file)?,
     }
     found.resident = resident_runs(file, pages)?;
     Ok(found)
@@ -102,7 +98,7 @@ pub fn residency(file: &File, bytes: Range<u64>) -> io::Result<Residency> {
 /// Returns whether a byte range is fully cached, so that reading it will not block on the disk.
 ///
 /// Pages past the end of the file count as not cached. Costs one system call that visits every page
-/// in the range.
+/// in the range, or up to nine calls without `cachestat`.
 ///
 /// # Errors
 ///
@@ -112,14 +108,11 @@ pub fn is_resident(file: &File, bytes: Range<u64>) -> io::Result<bool> {
     if pages.is_empty() {
         return Ok(true);
     }
-    match sys::cachestat(file, bytes.start, bytes.end - bytes.start) {
-        Ok(stat) => Ok(stat.cached >= pages.end - pages.start),
-        Err(error) if lacks_cachestat(&error) => {
-            check_mincore_access(file)?;
-            Ok(resident_runs(file, pages.clone())? == [pages])
-        }
-        Err(error) => Err(error),
+    if let Some(stat) = cache::stat(file, bytes.start, bytes.end - bytes.start) {
+        return Ok(stat.cached >= pages.end - pages.start);
     }
+    cache::check_mincore(file)?;
+    Ok(resident_runs(file, pages.clone())? == [pages])
 }
 
 /// Starts reading a byte range into the page cache without waiting (`POSIX_FADV_WILLNEED`).
@@ -137,7 +130,7 @@ pub fn will_need(file: &File, bytes: &Range<u64>) -> io::Result<()> {
 ///
 /// Returns the error from `posix_fadvise`.
 pub fn is_sequential(file: &File) -> io::Result<()> {
-    Ok(fadvise(file, 0, None, Advice::Sequential)?)
+    cache::advise(file, 0, None, Advice::Sequential)
 }
 
 /// Evicts a byte range from the page cache, for all readers (`POSIX_FADV_DONTNEED`).
@@ -154,14 +147,9 @@ pub fn drop_pages(file: &File, bytes: &Range<u64>) -> io::Result<()> {
 fn advise(file: &File, bytes: &Range<u64>, advice: Advice) -> io::Result<()> {
     // A length of 0 would mean the rest of the file.
     match std::num::NonZeroU64::new(bytes.end.saturating_sub(bytes.start)) {
-        Some(len) => Ok(fadvise(file, bytes.start, Some(len), advice)?),
+        Some(len) => cache::advise(file, bytes.start, Some(len), advice),
         None => Ok(()),
     }
-}
-
-/// Returns the page size in bytes.
-pub(crate) fn page_bytes() -> u64 {
-    u64::try_from(rustix::param::page_size()).unwrap_or(u64::MAX)
 }
 
 /// Returns the page numbers that cover a byte range.
@@ -175,23 +163,6 @@ fn pages_of(bytes: &Range<u64>, page_bytes: u64) -> io::Result<Range<u64>> {
     Ok(bytes.start / page_bytes..bytes.end.div_ceil(page_bytes))
 }
 
-/// Returns whether the error means that `cachestat` is unsupported.
-fn lacks_cachestat(error: &io::Error) -> bool {
-    let lacks = [Errno::NOSYS, Errno::OPNOTSUPP].map(Errno::raw_os_error);
-    error.kind() == io::ErrorKind::Unsupported
-        || error.raw_os_error().is_some_and(|number| lacks.contains(&number))
-}
-
-/// Fails unless the caller owns or can write the file. For other callers, `mincore` reports every
-/// page as resident.
-fn check_mincore_access(file: &File) -> io::Result<()> {
-    let user = geteuid();
-    if user.is_root() || user.as_raw() == file.metadata()?.uid() {
-        return Ok(());
-    }
-    Ok(access(format!("/proc/self/fd/{}", file.as_raw_fd()), Access::WRITE_OK)?)
-}
-
 /// The number of pages per `mincore` call.
 const WINDOW_PAGES: usize = 16 * 1024;
 
@@ -203,7 +174,7 @@ fn resident_runs(file: &File, pages: Range<u64>) -> io::Result<Vec<Range<u64>>> 
     while page < pages.end {
         let left = usize::try_from(pages.end - page).unwrap_or(usize::MAX);
         let window = &mut bits[..left.min(WINDOW_PAGES)];
-        sys::mincore(file, page.saturating_mul(page_bytes()), window)?;
+        cache::mincore(file, page.saturating_mul(page_bytes()), window)?;
         for bit in window {
             if *bit & 1 == 1 {
                 match runs.last_mut().filter(|run| run.end == page) {

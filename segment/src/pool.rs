@@ -399,8 +399,7 @@ impl Pooled for PooledFile {
 
 /// Returns the maximum number of memory mappings per process.
 fn max_maps() -> usize {
-    let text = std::fs::read_to_string("/proc/sys/vm/max_map_count").unwrap_or_default();
-    text.trim().parse().unwrap_or(DEFAULT_MAPS)
+    alluvium_platform::process::max_mappings().unwrap_or(DEFAULT_MAPS)
 }
 
 /// Linux's default.

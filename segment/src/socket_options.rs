@@ -1,15 +1,13 @@
-//! Kernel TLS socket options, which `rustix` lacks.
-//!
-//! They are in this crate so that `alluvium-zerocopy-net` needs no `unsafe` code.
+//! Kernel TLS socket options. They fail with `Unsupported` on systems other than Linux.
 
 use std::io;
 use std::os::fd::AsFd;
 
-use crate::sys;
+use alluvium_platform::socket::{enable_tls, set_tls_option};
 
 /// Options of level `SOL_TLS`, from `linux/tls.h`.
-const TLS_TX: libc::c_int = 1;
-const TLS_RX: libc::c_int = 2;
+const TLS_TX: i32 = 1;
+const TLS_RX: i32 = 2;
 
 /// The direction that a set of TLS keys applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +25,7 @@ pub enum TlsDirection {
 ///
 /// Returns the error from `setsockopt`, which is `NotFound` if the kernel lacks TLS support.
 pub fn use_tls(socket: impl AsFd) -> io::Result<()> {
-    sys::set_socket_option(socket.as_fd(), libc::IPPROTO_TCP, libc::TCP_ULP, b"tls")
+    enable_tls(socket.as_fd())
 }
 
 /// Installs the keys for one direction, given as a `tls12_crypto_info_*` from `linux/tls.h`.
@@ -44,7 +42,7 @@ pub fn set_tls_keys(
         TlsDirection::Send => TLS_TX,
         TlsDirection::Receive => TLS_RX,
     };
-    sys::set_socket_option(socket.as_fd(), libc::SOL_TLS, option, crypto_info)
+    set_tls_option(socket.as_fd(), option, crypto_info)
 }
 
 #[cfg(test)]

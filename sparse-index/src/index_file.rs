@@ -7,9 +7,10 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use alluvium_platform::cache::page_bytes;
+use alluvium_platform::file::{allocate, write_back_mappings};
 use alluvium_record_format::{CorruptKind, Corruption, Position};
-use rustix::fs::{FallocateFlags, OFlags, fallocate};
-use rustix::io::Errno;
+use rustix::fs::OFlags;
 use zerocopy::IntoBytes;
 
 use crate::map::{Map, MapPermit, View};
@@ -94,7 +95,8 @@ impl IndexFile {
     ) -> Result<Self, IndexError> {
         let file = open_to_read(path).map_err(|source| IndexError::io("open", path, 0, source))?;
         let len = checked_len(path, &file, entry_len)?;
-        if len > SEALED_IN_MEMORY_BYTES {
+        // A small index is read into memory, because a mapping would use a full page anyway.
+        if len > page_bytes() {
             return Self::open(path, entry_len, 0, permit);
         }
         let len = usize_of(len);
@@ -248,8 +250,9 @@ impl IndexFile {
         let writer = self.lock();
         let (file, path) = (self.reopen(&writer)?, writer.path.clone());
         drop(writer);
-        // On Linux, `fsync` also writes back pages dirtied through a mapping.
-        file.sync_all().map_err(|source| IndexError::io("flush", &path, 0, source))
+        write_back_mappings(&file)
+            .and_then(|()| file.sync_all())
+            .map_err(|source| IndexError::io("flush", &path, 0, source))
     }
 
     /// Checks that the file has not been replaced or resized externally.
@@ -271,8 +274,9 @@ impl IndexFile {
 
     /// Allocates disk blocks for at least `from..until`. Preallocation grows with the index.
     fn reserve_blocks(&self, writer: &mut Writer, from: u64, until: u64) -> Result<(), IndexError> {
-        let step = from.clamp(MIN_RESERVED_BYTES, MAX_RESERVED_BYTES);
-        let end = from.saturating_add(step).max(until).next_multiple_of(MIN_RESERVED_BYTES);
+        // A store through the mapping needs blocks for its whole page.
+        let step = from.min(MAX_RESERVED_BYTES).max(page_bytes());
+        let end = from.saturating_add(step).max(until).next_multiple_of(page_bytes());
         let end = end.min(self.file_bytes());
         let file = self.reopen(writer)?;
         reserve(&file, from, end.saturating_sub(from))
@@ -321,20 +325,11 @@ pub(crate) fn whole_entries(max_bytes: u32, entry_len: usize) -> u64 {
 
 /// Allocates disk blocks for `from..from + len` without changing the file length.
 fn reserve(file: &File, from: u64, len: u64) -> io::Result<()> {
-    if len == 0 {
+    if len == 0 || allocate(file, from, len)? {
         return Ok(());
     }
-    loop {
-        match fallocate(file, FallocateFlags::KEEP_SIZE, from, len) {
-            Ok(()) => return Ok(()),
-            Err(Errno::INTR) => {}
-            // Without `fallocate`, allocate by writing zeros. The range holds no valid entry.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
-                return file.write_all_at(&vec![0; usize_of(len)], from);
-            }
-            Err(errno) => return Err(errno.into()),
-        }
-    }
+    // Without `fallocate`, allocate by writing zeros. The range holds no valid entry.
+    file.write_all_at(&vec![0; usize_of(len)], from)
 }
 
 fn open_existing(path: &Path) -> Result<File, IndexError> {
@@ -377,12 +372,6 @@ pub(crate) fn usize_of(bytes: u64) -> usize {
 
 /// The maximum index size. Kafka holds the length in a signed 32-bit integer.
 const MAX_FILE_BYTES: u64 = 0x7fff_ffff;
-
-/// The largest sealed index that is read into memory. A mapping would use a full page anyway.
-const SEALED_IN_MEMORY_BYTES: u64 = 4 << 10;
-
-/// The minimum preallocation: one page.
-const MIN_RESERVED_BYTES: u64 = 4 << 10;
 
 /// The maximum preallocation step.
 const MAX_RESERVED_BYTES: u64 = 64 << 10;

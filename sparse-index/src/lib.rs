@@ -9,9 +9,6 @@
     clippy::unwrap_used
 )]
 
-#[cfg(not(target_os = "linux"))]
-compile_error!("alluvium-sparse-index requires Linux mmap semantics");
-
 mod block_keys;
 mod builder;
 mod entry;
@@ -33,6 +30,12 @@ mod time_index;
 mod time_index_file;
 mod transaction_index;
 mod transaction_index_file;
+
+// The lower crates, and their types that appear in this API.
+#[doc(no_inline)]
+pub use alluvium_record_format::{
+    self as record_format, BatchHeader, Corruption, Offset, Position, ProducerId, Timestamp,
+};
 
 pub use builder::{BuiltIndexes, IndexBuilder};
 pub use entry::{AbortedTxn, OffsetEntry, TimeEntry};

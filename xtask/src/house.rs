@@ -18,7 +18,7 @@ const VAGUE_NAMES: [&str; 5] = ["mod.rs", "util.rs", "utils.rs", "common.rs", "h
 
 /// The non-test files that may contain unsafe code. ARCHITECTURE.md gives the reasons.
 const UNSAFE_FILES: [&str; 3] =
-    ["segment/src/dir_lock.rs", "segment/src/sys.rs", "sparse-index/src/map.rs"];
+    ["platform/src/sys.rs", "segment/src/dir_lock.rs", "sparse-index/src/map.rs"];
 
 /// Machine-specific path prefixes, split so that this file passes its own check.
 const MACHINE_PATHS: [&str; 4] =

@@ -6,11 +6,12 @@ use crate::workspace::{self, Package};
 
 /// Each crate, lowest first, with the workspace crates that it may depend on. No storage crate may
 /// depend on `zerocopy-net`.
-const MAY_USE: [(&str, &[&str]); 11] = [
+const MAY_USE: &[(&str, &[&str])] = &[
     (RECORD_FORMAT, &[]),
     (METADATA, &[RECORD_FORMAT]),
-    (SPARSE_INDEX, &[RECORD_FORMAT]),
-    (SEGMENT, &[RECORD_FORMAT, SPARSE_INDEX]),
+    (PLATFORM, &[]),
+    (SPARSE_INDEX, &[PLATFORM, RECORD_FORMAT]),
+    (SEGMENT, &[PLATFORM, RECORD_FORMAT, SPARSE_INDEX]),
     (ZEROCOPY_NET, &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT]),
     (RECOVERY, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT]),
     (LOG_MANAGER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY]),
@@ -22,6 +23,7 @@ const MAY_USE: [(&str, &[&str]); 11] = [
 
 const RECORD_FORMAT: &str = "alluvium-record-format";
 const METADATA: &str = "alluvium-metadata";
+const PLATFORM: &str = "alluvium-platform";
 const SPARSE_INDEX: &str = "alluvium-sparse-index";
 const SEGMENT: &str = "alluvium-segment";
 const ZEROCOPY_NET: &str = "alluvium-zerocopy-net";

@@ -1,11 +1,11 @@
 //! Detects and loads cold file ranges, whose pages are not in the page cache.
 
-use std::io::{self, IoSliceMut};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use alluvium_segment::page_cache;
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use alluvium_segment::platform::cache::read_may_block;
 
 use crate::buffers::Staged;
 use crate::file_slice::FileSlice;
@@ -33,21 +33,14 @@ impl Window {
         self.0.position()..self.end()
     }
 
-    /// Returns whether the window is fully cached. Costs one system call, about 0.3 microseconds.
+    /// Returns whether the window is fully cached. Takes about 0.3 microseconds with `cachestat`.
     pub(crate) fn is_resident(&self) -> bool {
         page_cache::is_resident(self.0.file(), self.bytes())
             // The query needs ownership or write access. Otherwise, probe the first and last byte.
             .unwrap_or_else(|_denied| {
-                self.has_byte(self.0.position()) && self.has_byte(self.end() - 1)
+                let file = self.0.file();
+                !read_may_block(file, self.0.position()) && !read_may_block(file, self.end() - 1)
             })
-    }
-
-    /// Returns whether a byte can be read without blocking.
-    fn has_byte(&self, position: u64) -> bool {
-        let mut byte = [0];
-        let buffers = &mut [IoSliceMut::new(&mut byte)];
-        let read = preadv2(self.0.file(), buffers, position, ReadWriteFlags::NOWAIT);
-        !matches!(read, Err(Errno::AGAIN))
     }
 
     /// Reads the window into the page cache, blocking on the disk.

@@ -15,6 +15,10 @@ mod response;
 mod sender;
 mod warning;
 
+// The lower crates, and their types that appear in this API.
+#[doc(no_inline)]
+pub use alluvium_segment::{self as segment, SegmentSlice};
+
 pub use error::SendError;
 pub use file_slice::FileSlice;
 pub use metrics::{

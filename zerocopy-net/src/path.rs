@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use rustix::io::Errno;
+use alluvium_segment::platform::socket::Errno;
 
 /// The way file data reaches a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +24,8 @@ pub enum CopyReason {
     Wrapped,
     /// The kernel rejected `sendfile` with this `errno`.
     Refused(i32),
+    /// Zero-copy sends are not supported on this platform.
+    Unsupported,
 }
 
 impl CopyReason {
@@ -34,6 +36,7 @@ impl CopyReason {
             Self::Asked => "asked",
             Self::Wrapped => "wrapped",
             Self::Refused(_) => "refused",
+            Self::Unsupported => "unsupported",
         }
     }
 }
@@ -43,6 +46,7 @@ impl fmt::Display for CopyReason {
         match self {
             Self::Asked => f.write_str("the caller requested copying"),
             Self::Wrapped => f.write_str("the stream is wrapped, for example by TLS"),
+            Self::Unsupported => f.write_str("zero-copy sends require Linux"),
             Self::Refused(number) => {
                 let source = std::io::Error::from_raw_os_error(*number);
                 write!(f, "sendfile was rejected: {source}")

@@ -75,11 +75,15 @@ pub enum Progress {
 }
 
 impl SocketSender {
-    /// Creates a sender that uses `sendfile`.
+    /// Creates a sender that uses `sendfile` on Linux, and copies on other systems.
     #[must_use]
     pub fn new() -> Self {
         Self {
-            path: SendPath::ZeroCopy,
+            path: if alluvium_segment::platform::is_portable() {
+                SendPath::Copy(CopyReason::Unsupported)
+            } else {
+                SendPath::ZeroCopy
+            },
             refusals: Refusals::new(),
             cork: Cork::new(),
             turn_bytes: TURN_BYTES,

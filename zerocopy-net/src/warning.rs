@@ -15,7 +15,7 @@ static WARNED: LazyLock<[Mutex<RateLimit>; 2]> = LazyLock::new(Default::default)
 /// Logs that a socket or file fell back to copying, subject to the rate limit.
 pub(crate) fn zero_copy_lost(reason: CopyReason) {
     let kind = match reason {
-        CopyReason::Asked => return,
+        CopyReason::Asked | CopyReason::Unsupported => return,
         CopyReason::Wrapped => 0,
         CopyReason::Refused(_) => 1,
     };

@@ -7,7 +7,7 @@
 use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt;
 
-use rustix::fs::{FallocateFlags, fallocate, fstatfs};
+use alluvium_platform::file::{allocate, is_on_ext4};
 
 use crate::config::SegmentConfig;
 
@@ -65,10 +65,11 @@ impl Preallocation {
         let until = end.saturating_add((end / STEP_DIVISOR).min(MAX_STEP_BYTES));
         let len = u64::from(until.saturating_sub(size));
         self.enough_until = u32::MAX;
-        if is_ext4(file) {
+        // XFS preallocates speculatively by itself, and other file systems gain nothing.
+        if is_on_ext4(file) {
             // A call that fails on a full disk may still have allocated some blocks.
             self.allocated = Allocated::Yes;
-            if fallocate(file, FallocateFlags::KEEP_SIZE, size.into(), len).is_ok() {
+            if allocate(file, size.into(), len).unwrap_or(false) {
                 self.enough_until = until;
             }
         }
@@ -83,12 +84,6 @@ pub(crate) fn has_blocks_ahead(file: &Metadata) -> bool {
     file.blocks().saturating_mul(STAT_BLOCK_BYTES) > needed
 }
 
-/// Returns whether the file is on ext2, ext3 or ext4. XFS preallocates speculatively by itself, and
-/// other file systems gain nothing.
-fn is_ext4(file: &File) -> bool {
-    fstatfs(file).is_ok_and(|stat| u64::try_from(stat.f_type) == Ok(EXT4_MAGIC))
-}
-
 /// The minimum file size for preallocation, so that many small logs waste no space.
 const MIN_FILE_BYTES: u32 = 1 << 20;
 
@@ -97,9 +92,6 @@ const STEP_DIVISOR: u32 = 4;
 
 /// The maximum size of one step.
 const MAX_STEP_BYTES: u32 = 4 << 20;
-
-/// `EXT4_SUPER_MAGIC`.
-const EXT4_MAGIC: u64 = 0xef53;
 
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -123,7 +115,7 @@ mod tests {
         preallocation.before_write(&file, 0, MIN_FILE_BYTES);
         assert!(!may_have_blocks(&preallocation));
         preallocation.before_write(&file, 0, MIN_FILE_BYTES + 1);
-        assert_eq!(may_have_blocks(&preallocation), is_ext4(&file));
+        assert_eq!(may_have_blocks(&preallocation), is_on_ext4(&file));
         assert_eq!(preallocation.enough_until, u32::MAX, "it is not asked again");
     }
 }

@@ -14,9 +14,11 @@ fn both_system_calls_find_the_same_pages() {
     for page in [0, 1, 5, 20_000, 39_999] {
         assert!(runs.iter().any(|run| run.contains(&page)), "page {page} is not in {runs:?}");
     }
-    match sys::cachestat(&file, 0, 40_000 * page_bytes()) {
-        Ok(stat) => assert_eq!(stat.cached, by_mincore),
-        Err(error) => assert!(lacks_cachestat(&error), "{error}"),
+    cache::check_mincore(&file).unwrap();
+    assert_eq!(residency(&file, 0..40_000 * page_bytes()).unwrap().resident, runs);
+    assert!(is_resident(&file, 0..2 * page_bytes()).unwrap());
+    if let Some(stat) = cache::stat(&file, 0, 40_000 * page_bytes()) {
+        assert_eq!(stat.cached, by_mincore);
     }
 }
 

@@ -1,18 +1,12 @@
 //! I/O that does not populate the page cache: `RWF_DONTCACHE` (Linux 6.14), with a fallback.
 
 use std::fs::File;
-use std::io::{self, IoSlice, IoSliceMut};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io;
 
-use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev2};
+use alluvium_platform::cache::{try_read_uncached, try_write_uncached};
+use rustix::io::{pread, pwrite, retry_on_intr};
 
 use super::{drop_pages, is_resident};
-
-/// `RWF_DONTCACHE`: evicts the pages that the call loads, and keeps those already cached.
-const DONT_CACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
-
-/// Set once the kernel or any file system rejects the flag.
-static REFUSED: AtomicBool = AtomicBool::new(false);
 
 /// Reads into `buffer` at `position` without populating the page cache.
 ///
@@ -25,22 +19,13 @@ static REFUSED: AtomicBool = AtomicBool::new(false);
 ///
 /// Returns the operating system's error. Interrupted calls are retried.
 pub fn read_uncached(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-    while !REFUSED.load(Ordering::Relaxed) {
-        match preadv2(file, &mut [IoSliceMut::new(buffer)], position, DONT_CACHE) {
-            Err(Errno::INTR) => {}
-            Err(errno) if is_refusal(errno) => REFUSED.store(true, Ordering::Relaxed),
-            read => return Ok(read?),
-        }
+    if let Some(read) = try_read_uncached(file, buffer, position) {
+        return read;
     }
     let len = u64::try_from(buffer.len()).unwrap_or(u64::MAX);
     let bytes = position..position.saturating_add(len);
     let stays = is_resident(file, bytes.clone()).unwrap_or(false);
-    let read = loop {
-        match preadv2(file, &mut [IoSliceMut::new(buffer)], position, ReadWriteFlags::empty()) {
-            Err(Errno::INTR) => {}
-            read => break read?,
-        }
-    };
+    let read = retry_on_intr(|| pread(file, &mut *buffer, position))?;
     if !stays {
         drop_pages(file, &bytes)?;
     }
@@ -54,19 +39,8 @@ pub fn read_uncached(file: &File, buffer: &mut [u8], position: u64) -> io::Resul
 ///
 /// # Errors
 ///
-/// Returns the error from `pwritev2`. Interrupted calls are retried.
+/// Returns the operating system's error. Interrupted calls are retried.
 pub fn write_uncached(file: &File, bytes: &[u8], position: u64) -> io::Result<usize> {
-    loop {
-        let refused = REFUSED.load(Ordering::Relaxed);
-        let flags = if refused { ReadWriteFlags::empty() } else { DONT_CACHE };
-        match pwritev2(file, &[IoSlice::new(bytes)], position, flags) {
-            Err(Errno::INTR) => {}
-            Err(errno) if !refused && is_refusal(errno) => REFUSED.store(true, Ordering::Relaxed),
-            written => return Ok(written?),
-        }
-    }
-}
-
-fn is_refusal(errno: Errno) -> bool {
-    matches!(errno, Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL)
+    try_write_uncached(file, bytes, position)
+        .unwrap_or_else(|| Ok(retry_on_intr(|| pwrite(file, bytes, position))?))
 }

@@ -60,8 +60,8 @@ impl Segment {
         let path = dir.join(self.name(kind).to_string());
         let io = self.dir.io();
         match io.open(&path, true) {
-            Ok(file) => io
-                .sync(&file, &|| path.clone())
+            Ok(file) => alluvium_platform::file::write_back_mappings(&file)
+                .and_then(|()| io.sync(&file, &|| path.clone()))
                 .map_err(|source| SegmentError::file(IoOp::Sync, &path, source)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(SegmentError::file(IoOp::Open, &path, error)),

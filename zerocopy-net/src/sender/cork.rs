@@ -2,7 +2,7 @@
 
 use std::os::fd::BorrowedFd;
 
-use rustix::net::sockopt::set_tcp_cork;
+use alluvium_segment::platform::socket::set_cork;
 
 /// Whether the socket is corked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,14 +21,14 @@ impl Cork {
     /// Corks the socket. Errors are ignored, because a broken socket fails the next write.
     pub(crate) fn enable(&mut self, socket: BorrowedFd<'_>) {
         if *self == Self::Off {
-            *self = set_tcp_cork(socket, true).map_or(Self::Unsupported, |()| Self::On);
+            *self = set_cork(socket, true).map_or(Self::Unsupported, |()| Self::On);
         }
     }
 
     /// Uncorks the socket, flushing queued data.
     pub(crate) fn disable(&mut self, socket: BorrowedFd<'_>) {
         if *self == Self::On {
-            *self = set_tcp_cork(socket, false).map_or(Self::Unsupported, |()| Self::Off);
+            *self = set_cork(socket, false).map_or(Self::Unsupported, |()| Self::Off);
         }
     }
 }

@@ -4,9 +4,7 @@ use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
-use rustix::fs::sendfile;
-use rustix::io::Errno;
-use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
+use alluvium_segment::platform::socket::{Errno, send, send_file};
 
 use super::{Limits, SocketSender, Step};
 use crate::error::SendError;
@@ -56,11 +54,10 @@ impl SocketSender {
             self.cork.enable(socket);
         }
         let Some(slice) = response.front_file() else { return Ok(None) };
-        let mut position = slice.position();
         // Never send past the slice, even if the file is longer.
         let count = slice.len().min(budget).min(MAX_SENDFILE);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        match sendfile(socket, slice.file(), Some(&mut position), count) {
+        match send_file(socket, slice.file(), slice.position(), count) {
             Ok(0) => {
                 let (position, missing) = (slice.position(), slice.len());
                 Err(SendError::Truncated { position, missing })
@@ -94,10 +91,7 @@ impl SocketSender {
     ) -> Result<Option<Step>, SendError> {
         let mut pieces = [IoSlice::new(&[]); MAX_PIECES];
         let (count, len) = response.front_bytes(&mut pieces);
-        let mut flags = SendFlags::NOSIGNAL;
-        flags.set(SendFlags::MORE, len < response.remaining());
-        let mut control = SendAncillaryBuffer::default();
-        match sendmsg(socket, &pieces[..count], &mut control, flags) {
+        match send(socket, &pieces[..count], len < response.remaining()) {
             Ok(0) => {
                 let source = std::io::ErrorKind::WriteZero.into();
                 Err(SendError::socket(response.sent(), source))

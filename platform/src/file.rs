@@ -1,0 +1,85 @@
+//! Block allocation, writeback, locks and file system queries.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+pub use crate::sys::lock_owner;
+use crate::{return_on_linux, sys};
+
+/// The capacity of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DiskSpace {
+    /// The size in bytes.
+    pub total_bytes: u64,
+    /// The bytes available to unprivileged users.
+    pub free_bytes: u64,
+    /// The number of inodes, or 0 if the file system does not report it.
+    pub total_files: u64,
+    /// The inodes available to unprivileged users.
+    pub free_files: u64,
+}
+
+/// Returns the capacity of the file system that contains `path`.
+///
+/// # Errors
+///
+/// Returns the error from `statvfs`.
+pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
+    let stat = rustix::fs::statvfs(path)?;
+    Ok(DiskSpace {
+        total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+        free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+        total_files: stat.f_files,
+        free_files: stat.f_favail,
+    })
+}
+
+/// Allocates disk blocks without changing the file's length or content.
+///
+/// Returns `false` if the platform or file system does not support this.
+///
+/// # Errors
+///
+/// Returns the error from `fallocate`. Interrupted calls are retried.
+pub fn allocate(file: &File, position: u64, len: u64) -> io::Result<bool> {
+    return_on_linux!({
+        use rustix::fs::{FallocateFlags, fallocate};
+        use rustix::io::{Errno, retry_on_intr};
+        match retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, position, len)) {
+            Ok(()) => Ok(true),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(false),
+            Err(errno) => Err(errno.into()),
+        }
+    });
+    Ok(false)
+}
+
+/// Makes the next sync of `file` include the pages modified through shared mappings.
+///
+/// Linux includes them anyway. POSIX requires `msync`.
+///
+/// # Errors
+///
+/// Returns the error from `fstat`, `mmap` or `msync`.
+pub fn write_back_mappings(file: &File) -> io::Result<()> {
+    return_on_linux!(Ok(()));
+    match usize::try_from(file.metadata()?.len()).map_err(io::Error::other)? {
+        0 => Ok(()),
+        len => sys::msync(file, len),
+    }
+}
+
+/// Returns whether the file is known to be on ext2, ext3 or ext4.
+#[must_use]
+pub fn is_on_ext4(file: &File) -> bool {
+    const EXT4_SUPER_MAGIC: u64 = 0xef53;
+    file_system_magic(file) == Some(EXT4_SUPER_MAGIC)
+}
+
+/// Returns the Linux file system type, as listed in `statfs(2)`.
+pub(crate) fn file_system_magic(file: &File) -> Option<u64> {
+    return_on_linux!(u64::try_from(rustix::fs::fstatfs(file).ok()?.f_type).ok());
+    None
+}
