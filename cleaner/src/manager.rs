@@ -152,7 +152,7 @@ impl LogCleaner {
     /// resumes at its [`cleaner_checkpoint`](LogManager::cleaner_checkpoint).
     #[must_use]
     pub fn new(logs: LogManager, gate: Arc<CleanerGate>, config: LogCleanerConfig) -> Self {
-        Self::with_clock(logs, gate, config, Arc::new(SystemClock::default()))
+        Self::with_clock(logs, gate, config, Arc::new(SystemClock))
     }
 
     /// Like [`new`](Self::new), with a custom clock.

@@ -127,7 +127,7 @@ impl DataDir {
         config: &LogConfig,
     ) -> Result<LoadConfig, CliError> {
         let state = self.state(partition)?;
-        Ok(LoadConfig::new(SystemClock::default().now())
+        Ok(LoadConfig::new(SystemClock.now())
             .segment(config.segment())
             .tiered(config.remote_storage())
             .clean_shutdown(state.clean)

@@ -15,7 +15,7 @@ pub trait Clock: fmt::Debug + Send + Sync {
 
 /// The operating system's wall clock.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
+#[expect(clippy::exhaustive_structs, reason = "callers construct it as `SystemClock`")]
 pub struct SystemClock;
 
 impl Clock for SystemClock {

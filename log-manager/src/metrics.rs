@@ -125,9 +125,7 @@ pub(crate) fn damage_found() {
 
 /// Publishes the kernel's count of bytes read from storage.
 pub(crate) fn read_from_disk() {
-    let text = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix("read_bytes:"));
-    if let Some(bytes) = line.and_then(|bytes| bytes.trim().parse().ok()) {
+    if let Some(bytes) = alluvium_segment::platform::process::disk_read_bytes() {
         counter!(DISK_READ_BYTES).absolute(bytes);
     }
 }

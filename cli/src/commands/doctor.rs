@@ -122,7 +122,7 @@ pub(crate) fn run(args: &DoctorArgs, console: &mut Console) -> Result<(), CliErr
     found.extend(files::ownership(&data.path, &checked));
     found.extend(settings::check(&args.topic, &node, console)?);
     let times = if args.quick { Vec::new() } else { times(&checked, console)? };
-    let now = args.now.map_or_else(|| SystemClock::default().now(), Timestamp::new);
+    let now = args.now.map_or_else(|| SystemClock.now(), Timestamp::new);
     let is_cleaner_disabled = settings::is_cleaner_disabled(&args.topic)?;
     let context = Context { data: &data, node: &node, is_cleaner_disabled, now };
     let mut times = times.iter();

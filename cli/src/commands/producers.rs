@@ -38,7 +38,7 @@ pub(crate) fn run(args: &ProducersArgs, console: &mut Console) -> Result<(), Cli
     let mut is_empty = true;
     each(&partition_paths(&args.dir)?, console, |partition, console| {
         let log_start = partition.log_start(console)?;
-        let config = LoadConfig::new(SystemClock::default().now())
+        let config = LoadConfig::new(SystemClock.now())
             .clean_shutdown(true)
             .log_start_offset(log_start)
             .recovery_point(Offset::MAX);

@@ -108,7 +108,7 @@ fn decide<'a>(
     partitions: &'a [Partition],
     console: &mut Console,
 ) -> Result<Vec<Decision<'a>>, CliError> {
-    let now = args.now.map_or_else(|| SystemClock::default().now(), Timestamp::new);
+    let now = args.now.map_or_else(|| SystemClock.now(), Timestamp::new);
     let mut decisions = Vec::new();
     for partition in partitions {
         if partition.is_metadata_log() {

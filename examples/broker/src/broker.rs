@@ -199,7 +199,7 @@ impl Node {
         let configs = TopicConfigs::resolve(disk, file, &settings).map_err(disk_error())?;
         let by_topic = configs.all().map_err(fail("apply topic configs", Reason::Config))?;
         let first = dirs.first().cloned().unwrap_or_default();
-        let producer_ids = ProducerIds::open(&first, &SystemClock::default())
+        let producer_ids = ProducerIds::open(&first, &SystemClock)
             .map_err(fail("read the next producer ID", Reason::Store))?;
         if settings.min_in_sync_replicas > 1 {
             tracing::warn!("`min.insync.replicas` is above 1, so requests with acks=all will fail");

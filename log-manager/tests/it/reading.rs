@@ -153,3 +153,22 @@ fn a_gap_at_the_log_start_holds_no_committed_reader_back() {
     log.update_high_watermark(Offset::new(103)).unwrap();
     assert_eq!(log.last_stable_offset(), Offset::new(100));
 }
+
+#[test]
+fn concurrent_writers_never_move_the_high_watermark_backwards() {
+    let disk = Disk::new();
+    let log = disk.open_clean();
+    let write = || {
+        for _ in 0..200 {
+            let last = append(&log, &batch(&[(None, NOW)])).last_offset.unwrap();
+            let advanced = log.advance_high_watermark().unwrap();
+            assert!(last < advanced && advanced <= log.high_watermark());
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(write);
+        }
+    });
+    assert_eq!(log.high_watermark(), Offset::new(800));
+}

@@ -75,7 +75,7 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
 }
 
 fn now() -> i64 {
-    SystemClock::default().now().get()
+    SystemClock.now().get()
 }
 
 /// The topics and the comparison count.

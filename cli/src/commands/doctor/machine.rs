@@ -107,12 +107,12 @@ fn open_files(limits: &str) -> Option<u64> {
 
 impl Space {
     fn of(dir: &Path) -> Option<Self> {
-        let stat = rustix::fs::statvfs(dir).ok()?;
+        let stat = alluvium_segment::platform::file::disk_space(dir).ok()?;
         Some(Self {
-            total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
-            free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
-            total_files: stat.f_files,
-            free_files: stat.f_favail,
+            total_bytes: stat.total_bytes,
+            free_bytes: stat.free_bytes,
+            total_files: stat.total_files,
+            free_files: stat.free_files,
         })
     }
 }

@@ -198,8 +198,8 @@ fn is_tail_repair(partition: &Partition, step: &Step) -> bool {
 fn is_nearly_full(dir: &Path) -> bool {
     const RESERVE_BYTES: u64 = 256 << 20;
     const RESERVE_INODES: u64 = 64;
-    rustix::fs::statvfs(dir).is_ok_and(|stat| {
-        stat.f_bavail.saturating_mul(stat.f_frsize) < RESERVE_BYTES
-            || (stat.f_files > 0 && stat.f_favail < RESERVE_INODES)
+    alluvium_segment::platform::file::disk_space(dir).is_ok_and(|stat| {
+        stat.free_bytes < RESERVE_BYTES
+            || (stat.total_files > 0 && stat.free_files < RESERVE_INODES)
     })
 }

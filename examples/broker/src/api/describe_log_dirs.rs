@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
 use alluvium_log_manager::Log;
+use alluvium_segment::platform::file::disk_space;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use rustix::fs::statvfs;
 
 use super::codes;
 use crate::broker::Node;
@@ -60,13 +60,12 @@ fn describe(node: &Node, dir: &Path, wanted: &Wanted<'_>) -> DescribeLogDirsResu
 
 /// Returns the file system's total bytes and the bytes available to unprivileged users.
 fn capacity(dir: &Path) -> Option<(i64, i64)> {
-    let stats = statvfs(dir).inspect_err(|error| {
+    let stats = disk_space(dir).inspect_err(|error| {
         tracing::debug!(%error, dir = %dir.display(), "failed to read disk capacity");
     });
     let stats = stats.ok()?;
-    let bytes =
-        |blocks: u64| i64::try_from(blocks.saturating_mul(stats.f_frsize)).unwrap_or(i64::MAX);
-    Some((bytes(stats.f_blocks), bytes(stats.f_bavail)))
+    let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+    Some((bytes(stats.total_bytes), bytes(stats.free_bytes)))
 }
 
 const UNKNOWN: i64 = -1;

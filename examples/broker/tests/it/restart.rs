@@ -17,7 +17,7 @@ fn batch_of_producer() -> Bytes {
         ProducerEpoch::new(0),
         Some(Sequence::new(0)),
     );
-    batch_with(settings, SystemClock::default().now().get(), &["c"])
+    batch_with(settings, SystemClock.now().get(), &["c"])
 }
 
 #[test]
