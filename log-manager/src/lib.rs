@@ -20,6 +20,26 @@ mod retention;
 mod schedules;
 mod sync;
 
+// The lower crates, and their types that appear in this API.
+#[doc(no_inline)]
+pub use alluvium_metadata::{self as metadata, MetadataImage};
+#[doc(no_inline)]
+pub use alluvium_record_format::{
+    self as record_format, Batch, BatchBuilder, BatchSettings, BuildError, Codec, Corruption,
+    LeaderEpoch, Offset, Position, ProducerId, SimpleRecord, Timestamp, TimestampType, Uuid,
+};
+#[doc(no_inline)]
+pub use alluvium_recovery::{
+    self as recovery, CheckpointKind, CleanShutdown, FileError, LoadError, LoadReport,
+    MetaConflict, ProducerEntry, ProducerError, ProducerStateConfig, Progress, QuarantinedFile,
+    ScanConfig, TopicPartition, VerificationGuard, VerificationRequest,
+};
+#[doc(no_inline)]
+pub use alluvium_segment::{
+    self as segment, DirLock, FilePool, FoundRecord, Io, LockError, PartitionDir, PartitionDirName,
+    Segment, SegmentConfig, SegmentError, SegmentSlice, replace::Replacement,
+};
+
 pub use append::{
     AppendOrigin, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError, ValidationError,
 };
