@@ -9,8 +9,6 @@ mod error;
 mod headers;
 mod index_slot;
 mod io;
-#[cfg(alluvium_mutant)]
-pub mod mutant;
 mod names;
 pub mod page_cache;
 mod partition_dir;

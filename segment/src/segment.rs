@@ -143,10 +143,6 @@ impl Segment {
         let size = file_size(&path, metadata.len())?;
         dir.segment(base, suffix, || {
             let opened = Self::new(dir, base, suffix, config, size);
-            #[cfg(alluvium_mutant)]
-            if crate::mutant::is("unsynced-leftovers") {
-                return Ok(opened);
-            }
             // A killed process may have written the indexes without syncing them.
             opened.mark_indexes_unsynced();
             opened.mark_transactions_unsynced();

@@ -6,7 +6,7 @@ use crate::stage::Stages;
 use crate::tools::Tool;
 use crate::{
     clients, compat, conformance, crash, deny, docs, features, flags, fmt, fuzz, house, inject,
-    kill, layers, lint, oracle, replay, replay_compaction, schedules, schemas, semver, spec,
+    kill, layers, lint, oracle, patch, replay, replay_compaction, schedules, schemas, semver, spec,
     strace, workspace,
 };
 
@@ -91,6 +91,14 @@ fn style_stages(stages: &mut Stages, full: bool) {
     stages.run("layers", "cargo xtask layers", layers::run);
     stages.run("house", "cargo xtask house", house::run);
     stages.run("spec", "cargo xtask spec", spec::run);
+    stages.run("patches", "cargo xtask patches", check_patches);
+}
+
+/// Checks that the patch of every mutant applies.
+pub(crate) fn check_patches() -> Result<()> {
+    let mut patches = crash::faults::patches();
+    patches.extend(schedules::mutants::patches());
+    patch::check(&patches)
 }
 
 /// Runs a stage that needs `tool`. A missing tool fails the stage with `full`, else skips it.

@@ -5,6 +5,7 @@ mod checker;
 mod clients;
 mod crash_points;
 mod disk;
+pub(crate) mod faults;
 mod history;
 mod invariants;
 mod kafka_loader;
@@ -128,7 +129,7 @@ fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Ev
     let mut strace = strace(&record);
     strace.arg(program).args(["crash", "--seed", &seed.to_string(), "--workload"]).arg(&root);
     if let Some(mutant) = mutant {
-        strace.env("ALLUVIUM_MUTANT", mutant);
+        strace.env(faults::VARIABLE, mutant);
     }
     workspace::run(&mut strace)?;
     let text = fs::read_to_string(&record).context("cannot read the trace")?;

@@ -32,6 +32,8 @@ xflags::xflags! {
         cmd house {}
         /// Checks that every format page section cited in the code exists.
         cmd spec {}
+        /// Checks that the patches of the crash and schedule mutants apply.
+        cmd patches {}
         /// Generates the field tables and test vectors of the metadata crate from Kafka's jars.
         cmd schemas {
             /// Fails if a generated file is out of date, without writing it.

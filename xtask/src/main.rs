@@ -30,6 +30,7 @@ mod load;
 mod many;
 mod mutants;
 mod oracle;
+mod patch;
 mod proof;
 mod replay;
 mod replay_compaction;
@@ -64,6 +65,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Docs(_) => docs::run(),
         Cmd::Layers(_) => layers::run(),
         Cmd::House(_) => house::run(),
+        Cmd::Patches(_) => ci::check_patches(),
         Cmd::Spec(_) => spec::run(),
         Cmd::Schemas(flags) => schemas::run(flags.check),
         Cmd::Features(_) => features::run(),

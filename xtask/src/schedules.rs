@@ -5,7 +5,7 @@
 //! The tests are enabled by a `cfg` that is set only for the crate under test, so its dependencies
 //! are not rebuilt.
 
-mod mutants;
+pub(crate) mod mutants;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

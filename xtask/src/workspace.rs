@@ -29,6 +29,17 @@ pub(crate) fn cargo() -> Command {
     command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
+/// Returns a cargo command for a copy of our crates in `dir`, reusing the compiled third-party
+/// crates. Executables are written to `dir/target`.
+pub(crate) fn cargo_in_copy(dir: &Path) -> Command {
+    let mut cargo = cargo();
+    cargo.current_dir(dir).env("CARGO_TARGET_DIR", dir.join("target"));
+    cargo.env("CARGO_BUILD_BUILD_DIR", root().join(target()));
+    // Cargo hashes the wrapper into artifact names, so the copies never overwrite the originals.
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", "env");
+    cargo
+}
+
 /// Returns a command that runs in the repository root.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);

@@ -150,10 +150,6 @@ impl Shared {
 
     /// Syncs the snapshots written by rolls. Returns whether there were any.
     fn sync_snapshots(&self, unsynced: &mut Vec<PathBuf>) -> Result<bool, LogError> {
-        #[cfg(alluvium_mutant)]
-        if alluvium_segment::mutant::is("unsynced-snapshots") {
-            return Ok(false);
-        }
         let mut writer = self.writer.lock();
         let offsets = std::mem::take(&mut writer.unsynced_snapshots);
         let there = offsets.iter().filter(|offset| writer.snapshots.offsets().contains(offset));

@@ -303,10 +303,6 @@ impl Shared {
         else {
             return Ok(false);
         };
-        #[cfg(alluvium_mutant)]
-        if alluvium_segment::mutant::is("forgotten-log-start") {
-            return Ok(true);
-        }
         let kept = keeper.keep_log_start(self.log_start());
         kept.map_err(|source| self.disk_failed(LogError::File { source }))
     }

@@ -177,10 +177,6 @@ impl Shared {
             return Ok(());
         }
         self.recovery_point.fetch_min(offset.get(), Ordering::AcqRel);
-        #[cfg(alluvium_mutant)]
-        if alluvium_segment::mutant::is("late-recovery-point") {
-            return Ok(());
-        }
         let Some(keeper) = &self.keeper else { return Ok(()) };
         keeper.lower(offset).map_err(|source| self.disk_failed(LogError::File { source }))
     }
@@ -263,10 +259,6 @@ impl Writer {
 
     /// Syncs the truncation, so that a crash cannot mix truncated records with new appends.
     fn sync_truncation(&mut self, shared: &Shared) -> Result<(), LogError> {
-        #[cfg(alluvium_mutant)]
-        if alluvium_segment::mutant::is("unsynced-cut") {
-            return Ok(());
-        }
         // Include the indexes: no later flush covers this range, and a stale aborted transaction
         // entry would hide committed records.
         self.active_mut().segment().flush()?;

@@ -68,10 +68,6 @@ impl Shared {
 /// Returns a log's checkpoint entry, or `None` if it needs none.
 fn offset_of(log: &Log, kind: CheckpointKind) -> Option<Offset> {
     match kind {
-        #[cfg(alluvium_mutant)]
-        CheckpointKind::RecoveryPoint if alluvium_segment::mutant::is("early-recovery-point") => {
-            Some(log.log_end_offset())
-        }
         CheckpointKind::RecoveryPoint => Some(log.recovery_point()),
         CheckpointKind::HighWatermark => Some(log.high_watermark()),
         CheckpointKind::LogStart => log.log_start_to_checkpoint(),

@@ -212,10 +212,6 @@ impl Shared {
 
     /// Fsyncs the log directory. Flushing a log does not sync its own directory entry.
     fn sync_name(&self, dir: &DataDir) -> Result<(), FileError> {
-        #[cfg(alluvium_mutant)]
-        if alluvium_segment::mutant::is("unsynced-name") {
-            return Ok(());
-        }
         sync_directory(self.pool.io(), dir.path())
     }
 

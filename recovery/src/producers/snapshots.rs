@@ -186,8 +186,6 @@ impl ProducerState {
         let offsets = snapshots.offsets();
         let above = (Bound::Excluded(log_end.max(log_start)), Bound::Unbounded);
         let outside = offsets.range(..=log_start).chain(offsets.range(above));
-        #[cfg(alluvium_mutant)]
-        let outside = outside.filter(|_| !alluvium_segment::mutant::is("trusted-snapshot"));
         let gone: Vec<_> = outside.copied().collect();
         for offset in gone {
             snapshots.remove(offset, "the snapshot is outside the log")?;

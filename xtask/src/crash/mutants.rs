@@ -1,6 +1,6 @@
 //! Durability mutants, each of which the crash explorer must catch.
 //!
-//! The workspace crates are built once with `--cfg alluvium_mutant`, and an environment variable
+//! A copy of the workspace is patched with all faults and built once, and an environment variable
 //! selects the fault. The mutant runs the workload, and this process checks the crash states.
 
 use std::path::{Path, PathBuf};
@@ -8,29 +8,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use super::faults::{Fault, RECOVERY_FAULTS, VARIABLE, WRITE_FAULTS, patches};
 use super::logs::is_standalone;
 use super::trace::Event;
 use super::{Explorer, Failure, recorded_by};
-use crate::workspace;
-
-/// The name (see `alluvium_segment::mutant`) and fault of each mutant in the write path.
-const WRITE_MUTANTS: [(&str, &str); 11] = [
-    ("no-directory-sync", "no directory is synced"),
-    ("no-log-sync", "no log file is synced"),
-    ("swapped-rename", "old segments are renamed before the new ones have `.swap`"),
-    ("early-marker", "the clean-shutdown marker is written before the logs are closed"),
-    ("early-recovery-point", "the checkpoint has the log end for the recovery point"),
-    ("late-recovery-point", "a truncation runs before the checkpoint is lowered"),
-    ("forgotten-log-start", "retention deletes segments without persisting the log start"),
-    ("unsynced-cut", "a truncation is not synced"),
-    ("unsynced-name", "a new log is used before its directory entry is durable"),
-    ("unsynced-snapshots", "the producer snapshot that a roll writes is not synced"),
-    ("unsynced-leftovers", "indexes that a killed process has written are not synced"),
-];
-
-/// Mutants in recovery. They run the explorer themselves.
-const RECOVERY_MUTANTS: [(&str, &str); 1] =
-    [("trusted-snapshot", "a producer snapshot past the log end is loaded")];
+use crate::{patch, workspace};
 
 /// The time budget in seconds for each recovery mutant.
 const SECONDS: &str = "60";
@@ -45,23 +27,23 @@ const TRACES: usize = 24;
 pub(super) fn explore(seed: u64) -> Result<()> {
     let program = build()?;
     let mut missed = Vec::new();
-    for (name, what) in WRITE_MUTANTS {
+    for Fault { name, description, .. } in WRITE_FAULTS {
         match found(&program, name, seed)? {
             (states, Some(failure)) => {
-                println!("  {name} ({what}): found after {states} states");
+                println!("  {name} ({description}): found after {states} states");
                 println!("      {:#}", failure.error);
             }
             (states, None) => missed.push(format!("{name} ({states} states)")),
         }
     }
-    for (name, what) in RECOVERY_MUTANTS {
+    for Fault { name, description, .. } in RECOVERY_FAULTS {
         match found_by_itself(&program, name, seed)? {
-            Some(error) => println!("  {name} ({what}): found\n      {error}"),
+            Some(error) => println!("  {name} ({description}): found\n      {error}"),
             None => missed.push(format!("{name} ({SECONDS} s)")),
         }
     }
     ensure!(missed.is_empty(), "surviving mutants: {}", missed.join("; "));
-    let count = WRITE_MUTANTS.len() + RECOVERY_MUTANTS.len();
+    let count = WRITE_FAULTS.len() + RECOVERY_FAULTS.len();
     println!("crash: all {count} mutants caught; seed {seed}");
     Ok(())
 }
@@ -85,19 +67,19 @@ fn found(program: &Path, name: &str, seed: u64) -> Result<(u64, Option<Failure>)
 fn found_by_itself(program: &Path, name: &str, seed: u64) -> Result<Option<String>> {
     let mut command = Command::new(program);
     command.args(["crash", "--budget", SECONDS, "--seed", &seed.to_string()]);
-    let out = command.env("ALLUVIUM_MUTANT", name).output().context("cannot start the mutant")?;
+    let out = command.env(VARIABLE, name).output().context("cannot start the mutant")?;
     let stderr = String::from_utf8_lossy(&out.stderr);
     Ok((!out.status.success()).then(|| stderr.trim_end().to_owned()))
 }
 
 /// Builds the mutant executable, reusing the compiled third-party crates.
 fn build() -> Result<PathBuf> {
-    let target = workspace::target();
-    let out = target.join("mutant");
-    let mut cargo = workspace::cargo();
-    cargo.args(["build", "--quiet", "--package", "xtask", "--bin", "xtask"]);
-    cargo.env("CARGO_BUILD_BUILD_DIR", &target).env("CARGO_TARGET_DIR", &out);
-    cargo.env("RUSTC_WORKSPACE_WRAPPER", workspace::root().join("xtask/mutant-rustc"));
-    workspace::run(&mut cargo)?;
-    Ok(out.join("debug/xtask"))
+    let tree = workspace::scratch().join("mutant");
+    patch::copy_sources(&tree)?;
+    for patch in patches() {
+        patch.apply(&tree)?;
+    }
+    let mut cargo = workspace::cargo_in_copy(&tree);
+    workspace::run(cargo.args(["build", "--quiet", "--package", "xtask", "--bin", "xtask"]))?;
+    Ok(tree.join("target/debug/xtask"))
 }

@@ -2,11 +2,11 @@
 //! model-checked test, which shows that the test is effective.
 
 use std::fs;
-use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
 use super::{Checked, INDEX, LOG, SEGMENT};
+use crate::patch::{Patch, copy_sources};
 use crate::workspace;
 
 /// A text replacement in one source file.
@@ -150,17 +150,13 @@ pub(super) fn run() -> Result<()> {
     let (tree, target) = (home.join("tree"), home.join("target"));
     copy_sources(&tree)?;
     let mut missed = Vec::new();
-    for mutant in MUTANTS {
-        let path = tree.join(mutant.file);
-        let right = fs::read_to_string(&path).with_context(|| mutant.file.to_owned())?;
-        let count = right.matches(mutant.right).count();
-        ensure!(count == 1, "{}: the text to replace occurs {count} times", mutant.file);
-        fs::write(&path, right.replace(mutant.right, mutant.wrong))?;
+    for (mutant, patch) in MUTANTS.iter().zip(patches()) {
+        let original = patch.apply(&tree)?;
         let found = mutant
             .checked
             .build(&tree, &target)
             .and_then(|program| mutant.checked.finds(&program, mutant.found_by, COUNT, 1));
-        fs::write(&path, right)?;
+        fs::write(tree.join(patch.file), original)?;
         let found = found.with_context(|| mutant.name.to_owned())?;
         println!("{:<7} {}", if found { "found" } else { "MISSED" }, mutant.name);
         if !found {
@@ -172,34 +168,8 @@ pub(super) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Copies the tracked files, except golden files.
-fn copy_sources(tree: &Path) -> Result<()> {
-    workspace::empty_dir(tree)?;
-    for path in workspace::files()? {
-        let from = workspace::root().join(&path);
-        if path.components().any(|part| part.as_os_str() == "golden") || !from.is_file() {
-            continue;
-        }
-        let to = tree.join(&path);
-        if let Some(parent) = to.parent() {
-            fs::create_dir_all(parent)?;
-        }
-        fs::copy(&from, &to).with_context(|| format!("cannot copy {}", path.display()))?;
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_mutant_matches_its_source_file_exactly_once() {
-        let is_stale = |mutant: &&Mutant| {
-            let source = fs::read_to_string(workspace::root().join(mutant.file));
-            source.unwrap_or_default().matches(mutant.right).count() != 1
-        };
-        let stale: Vec<_> = MUTANTS.iter().filter(is_stale).map(|mutant| mutant.name).collect();
-        assert_eq!(stale, [""; 0]);
-    }
+/// Returns the patch of each mutant. They are applied one at a time.
+pub(crate) fn patches() -> Vec<Patch> {
+    let patch = |&Mutant { file, right, wrong, .. }| Patch { file, old: right, new: wrong.into() };
+    MUTANTS.iter().map(patch).collect()
 }

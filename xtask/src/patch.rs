@@ -1,0 +1,76 @@
+//! Source patches that turn a copy of the workspace into a mutant.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::workspace;
+
+/// A text replacement in one source file.
+#[derive(Debug)]
+pub(crate) struct Patch {
+    pub(crate) file: &'static str,
+    /// The text to replace, which must occur exactly once.
+    pub(crate) old: &'static str,
+    pub(crate) new: String,
+}
+
+impl Patch {
+    /// Patches the file under `tree` and returns its previous content.
+    pub(crate) fn apply(&self, tree: &Path) -> Result<String> {
+        let text = self.read_matching(tree)?;
+        fs::write(tree.join(self.file), text.replace(self.old, &self.new))?;
+        Ok(text)
+    }
+
+    fn read_matching(&self, tree: &Path) -> Result<String> {
+        let Self { file, old, .. } = self;
+        let text =
+            fs::read_to_string(tree.join(file)).with_context(|| format!("cannot read {file}"))?;
+        let count = text.matches(old).count();
+        ensure!(count == 1, "{file}: expected {old:?} once, found it {count} times");
+        Ok(text)
+    }
+}
+
+/// Checks that every patch applies to the workspace, without changing or building anything.
+pub(crate) fn check(patches: &[Patch]) -> Result<()> {
+    let errors = patches.iter().filter_map(|patch| patch.read_matching(workspace::root()).err());
+    let stale: Vec<_> = errors.map(|error| format!("{error:#}")).collect();
+    ensure!(stale.is_empty(), "update these patches in xtask/src:\n{}", stale.join("\n"));
+    println!("patches: all {} apply", patches.len());
+    Ok(())
+}
+
+/// Copies the tracked files, except golden files.
+pub(crate) fn copy_sources(tree: &Path) -> Result<()> {
+    workspace::empty_dir(tree)?;
+    for path in workspace::files()? {
+        let from = workspace::root().join(&path);
+        if path.components().any(|part| part.as_os_str() == "golden") || !from.is_file() {
+            continue;
+        }
+        let to = tree.join(&path);
+        if let Some(parent) = to.parent() {
+            fs::create_dir_all(parent)?;
+        }
+        fs::copy(&from, &to).with_context(|| format!("cannot copy {}", path.display()))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_mutant_matches_its_source_file_exactly_once() {
+        let is_stale = |mutant: &&Mutant| {
+            let source = fs::read_to_string(workspace::root().join(mutant.file));
+            source.unwrap_or_default().matches(mutant.right).count() != 1
+        };
+        let stale: Vec<_> = MUTANTS.iter().filter(is_stale).map(|mutant| mutant.name).collect();
+        assert_eq!(stale, [""; 0]);
+    }
+}
