@@ -17,6 +17,7 @@ mod random;
 mod read;
 mod recover;
 mod rolls;
+#[cfg(target_os = "linux")]
 mod serve;
 mod verify;
 mod vs_kafka;
@@ -75,7 +76,10 @@ const GROUPS: [&[(&str, Run)]; 12] = [
     recover::BENCHES,
     rolls::BENCHES,
     compact::BENCHES,
+    #[cfg(target_os = "linux")]
     serve::BENCHES,
+    #[cfg(not(target_os = "linux"))]
+    &[],
 ];
 
 fn again_in_release(flags: &flags::Bench) -> Result<()> {

@@ -6,8 +6,8 @@ use crate::stage::Stages;
 use crate::tools::Tool;
 use crate::{
     clients, compat, conformance, crash, deny, docs, features, flags, fmt, fuzz, house, inject,
-    kill, layers, lint, oracle, patch, replay, replay_compaction, schedules, schemas, semver, spec,
-    strace, workspace,
+    kill, layers, lint, oracle, packaged, patch, portable, replay, replay_compaction, schedules,
+    schemas, semver, spec, strace, workspace,
 };
 
 /// Runs all selected stages, even after a failure, and prints a summary.
@@ -18,6 +18,9 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         build_and_test(&mut stages, flags.full);
     }
     if flags.full {
+        stages.run("fallbacks", "cargo xtask fallbacks", portable::fallbacks);
+        stages.run("macos", "cargo xtask macos", portable::macos);
+        stages.run("packaged", "cargo xtask packaged", packaged::run);
         let api = flags::Semver { baseline: compat::RELEASE.to_owned(), package: None };
         stages.run("semver", &format!("cargo xtask semver {}", api.baseline), || semver::run(&api));
         stages.run("schemas", "cargo xtask schemas --check", || schemas::run(true));

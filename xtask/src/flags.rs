@@ -41,6 +41,12 @@ xflags::xflags! {
         }
         /// Builds every feature of every crate alone, and record-format without `std`.
         cmd features {}
+        /// Runs the tests with the portable Unix fallbacks forced.
+        cmd fallbacks {}
+        /// Type-checks the workspace for aarch64-apple-darwin, using `MACOS_RUSTC` if it is set.
+        cmd macos {}
+        /// Runs the doctests of the packaged crates, and an outside project that uses them.
+        cmd packaged {}
         /// Checks dependency licences, sources and duplicates against `deny.toml`.
         cmd deny {
             /// Also checks for known vulnerabilities. Needs network access.

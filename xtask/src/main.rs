@@ -30,7 +30,9 @@ mod load;
 mod many;
 mod mutants;
 mod oracle;
+mod packaged;
 mod patch;
+mod portable;
 mod proof;
 mod replay;
 mod replay_compaction;
@@ -69,6 +71,9 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Spec(_) => spec::run(),
         Cmd::Schemas(flags) => schemas::run(flags.check),
         Cmd::Features(_) => features::run(),
+        Cmd::Fallbacks(_) => portable::fallbacks(),
+        Cmd::Macos(_) => portable::macos(),
+        Cmd::Packaged(_) => packaged::run(),
         Cmd::Deny(deny) => deny::run(deny.advisories),
         Cmd::Compat(compat) => compat::run(&compat),
         Cmd::Semver(semver) => semver::run(&semver),

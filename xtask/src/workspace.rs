@@ -151,6 +151,7 @@ pub(crate) fn packages_in(dir: &Path) -> Result<Vec<Package>> {
 #[derive(Debug, Deserialize)]
 pub(crate) struct Package {
     pub(crate) name: String,
+    pub(crate) version: String,
     pub(crate) manifest_path: PathBuf,
     pub(crate) publish: Option<Vec<String>>,
     pub(crate) description: Option<String>,

@@ -5,7 +5,6 @@ use std::sync::{Arc, Barrier, mpsc};
 use std::thread::JoinHandle;
 
 use anyhow::{Context, Result};
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::pair::Slice;
 
@@ -45,10 +44,13 @@ impl Workers {
     /// # Errors
     ///
     /// Fails if there are fewer CPUs than threads or a thread cannot be pinned.
+    #[cfg(target_os = "linux")]
     pub(super) fn start_pinned<F>(workers: Vec<F>) -> Result<Self>
     where
         F: FnMut() -> Result<u64> + Send + 'static,
     {
+        use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+
         let allowed = sched_getaffinity(None).context("cannot read the CPU affinity")?;
         let mut processors = (0..CpuSet::MAX_CPU).filter(|&number| allowed.is_set(number));
         let bind = |mut work: F| {
@@ -67,6 +69,11 @@ impl Workers {
         // The first slice pins the threads.
         workers.run()?;
         Ok(workers)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn start_pinned<F>(_workers: Vec<F>) -> Result<Self> {
+        anyhow::bail!("pinning threads to CPUs requires Linux")
     }
 }
 

@@ -1,0 +1,32 @@
+//! An application that writes, reopens and reads a log using only the packaged crates.
+
+use std::error::Error;
+use std::path::{Path, PathBuf};
+
+use alluvium_log_manager::{
+    BatchBuilder, BatchSettings, Clock, Isolation, LeaderEpoch, LeaderRequest, Log, LogConfig,
+    Offset, SimpleRecord, SystemClock,
+};
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let data = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: outside DIR")?);
+    use_log(&data.join("orders-0"))
+}
+
+fn use_log(dir: &Path) -> Result<(), Box<dyn Error>> {
+    let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+    batch.append(&SimpleRecord::new().value(b"sand").timestamp(SystemClock.now()))?;
+    let mut bytes = batch.finish()?.to_vec();
+    let config = LogConfig::builder().build()?;
+    let log = Log::open(dir, config.clone())?;
+    log.append_as_leader(&mut bytes, LeaderRequest::new(LeaderEpoch::new(0)))?;
+    log.advance_high_watermark()?;
+    log.close()?;
+    drop(log);
+
+    let log = Log::open(dir, config)?;
+    let fetched = log.read(Offset::new(0), 1 << 20, Isolation::HighWatermark, true)?;
+    assert_eq!(usize::try_from(fetched.len())?, bytes.len());
+    log.close()?;
+    Ok(())
+}

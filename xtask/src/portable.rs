@@ -1,0 +1,82 @@
+//! `fallbacks` and `macos`: check the code that runs on systems other than Linux.
+
+use std::env;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use serde::Deserialize;
+
+use crate::workspace;
+
+/// Crate directories whose tests do not depend on the platform, or test only the tooling.
+const UNAFFECTED: [&str; 3] = ["record-format", "metadata", "xtask"];
+
+/// Name filters for the tests that assert an effect which only the Linux calls have.
+const LINUX_ONLY: &[&str] = &[];
+
+/// Runs the executables of the `test` stage again with the fallbacks forced.
+pub(crate) fn fallbacks() -> Result<()> {
+    println!("fallbacks: skipping the Linux-only tests {LINUX_ONLY:?}");
+    let mut failed = Vec::new();
+    for test in test_executables()? {
+        let dir = test.manifest_path.parent().context("a manifest has no directory")?;
+        let name = workspace::name(dir);
+        if UNAFFECTED.contains(&name.as_str()) {
+            continue;
+        }
+        println!("fallbacks: {name}");
+        let mut command = workspace::command(&test.executable);
+        command.current_dir(dir).env("ALLUVIUM_PORTABLE", "1").arg("--quiet");
+        command.args(LINUX_ONLY.iter().flat_map(|filter| ["--skip", filter]));
+        if !command.status().with_context(|| format!("cannot start the tests of {name}"))?.success()
+        {
+            failed.push(name);
+        }
+    }
+    ensure!(failed.is_empty(), "tests fail with ALLUVIUM_PORTABLE=1 in {}", failed.join(", "));
+    Ok(())
+}
+
+/// An executable in cargo's JSON output.
+#[derive(Deserialize)]
+struct Artifact {
+    manifest_path: PathBuf,
+    executable: PathBuf,
+    profile: Profile,
+}
+
+#[derive(Deserialize)]
+struct Profile {
+    test: bool,
+}
+
+/// Builds the whole workspace's tests. A subset would select other features and be recompiled.
+fn test_executables() -> Result<Vec<Artifact>> {
+    let mut build = workspace::cargo();
+    build.args(["test", "--workspace", "--all-features", "--tests", "--no-run", "--quiet"]);
+    let out = workspace::output(build.args(["--message-format", "json-render-diagnostics"]))?;
+    let lines = out.split(|byte| *byte == b'\n');
+    let artifacts = lines.filter_map(|line| serde_json::from_slice::<Artifact>(line).ok());
+    let tests: Vec<_> = artifacts.filter(|artifact| artifact.profile.test).collect();
+    ensure!(!tests.is_empty(), "cargo reported no test executables");
+    Ok(tests)
+}
+
+const MACOS: &str = "aarch64-apple-darwin";
+
+/// The `links` keys of the dependencies that compile C code, which needs Apple's SDK.
+const C_LIBRARIES: [&str; 2] = ["zstd", "ring_core_0_17_14_"];
+
+/// Type-checks all libraries and executables for macOS, with the compiler in `MACOS_RUSTC` if set.
+pub(crate) fn macos() -> Result<()> {
+    let mut check = workspace::cargo();
+    check.args(["check", "--workspace", "--all-features", "--quiet", "--target", MACOS]);
+    // An override replaces the build script. Nothing is linked, so the library is not needed.
+    for library in C_LIBRARIES {
+        check.arg("--config").arg(format!("target.{MACOS}.{library}.rustc-link-lib=[]"));
+    }
+    if let Some(rustc) = env::var_os("MACOS_RUSTC") {
+        check.env("RUSTC", rustc).arg("--target-dir").arg(workspace::scratch().join("macos"));
+    }
+    workspace::run(&mut check)
+}
