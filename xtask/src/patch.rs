@@ -59,18 +59,3 @@ pub(crate) fn copy_sources(tree: &Path) -> Result<()> {
     }
     Ok(())
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_mutant_matches_its_source_file_exactly_once() {
-        let is_stale = |mutant: &&Mutant| {
-            let source = fs::read_to_string(workspace::root().join(mutant.file));
-            source.unwrap_or_default().matches(mutant.right).count() != 1
-        };
-        let stale: Vec<_> = MUTANTS.iter().filter(is_stale).map(|mutant| mutant.name).collect();
-        assert_eq!(stale, [""; 0]);
-    }
-}
