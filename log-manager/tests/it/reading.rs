@@ -160,7 +160,7 @@ fn concurrent_writers_never_move_the_high_watermark_backwards() {
     let log = disk.open_clean();
     let write = || {
         for _ in 0..200 {
-            let last = append(&log, &batch(&[(None, NOW)])).last_offset.unwrap();
+            let last = append(&log, &batch(&[(None, NOW.get())])).last_offset.unwrap();
             let advanced = log.advance_high_watermark().unwrap();
             assert!(last < advanced && advanced <= log.high_watermark());
         }
