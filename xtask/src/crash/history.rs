@@ -203,9 +203,12 @@ impl LogHistory {
     }
 
     fn acknowledge(&mut self) {
+        // The probe after an injected fault also acknowledges logs with no append in progress.
+        if !self.pending.is_empty() {
+            (self.gap_start, self.named_end) = (None, NamedEnd::No);
+        }
         self.pending.clear();
         self.stale.clear();
-        (self.gap_start, self.named_end) = (None, NamedEnd::No);
     }
 
     fn flush(&mut self) {
