@@ -73,6 +73,17 @@ impl Shared {
         }
     }
 
+    /// Stores the config of a new log before it is registered and can accept records. Otherwise a
+    /// restart could apply the default retention to them. Abandons the log on failure.
+    pub(super) fn store_initial_config(
+        &self,
+        partition: &TopicPartition,
+        log: &Log,
+    ) -> Result<(), ManagerError> {
+        let stored = self.apply_config(&self.topics.read(), partition, log);
+        stored.inspect_err(|_| log.abandon())
+    }
+
     /// Configures a newly registered log, whose topic config may have changed since it was opened.
     pub(super) fn configure_new(&self, partition: &TopicPartition, log: &Log) {
         let topics = self.topics.write();

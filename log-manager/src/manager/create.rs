@@ -62,7 +62,8 @@ impl LogManager {
     ///
     /// Returns `InvalidPartition`, without touching the disk, if the name breaks Kafka's rules.
     /// Returns `Offline` if the log is or may be on a failed disk, and `Log` if it cannot be
-    /// opened. Also returns `NotLoaded`, `InconsistentTopicId`, `UnknownDir` or `AllOffline`.
+    /// opened. Returns `File` if the topic config cannot be stored; the call can be retried.
+    /// Also returns `NotLoaded`, `InconsistentTopicId`, `UnknownDir` or `AllOffline`.
     pub fn get_or_create(
         &self,
         partition: &TopicPartition,
@@ -186,6 +187,7 @@ impl Shared {
         }
         let options = self.log_options(dir, partition, &path, is_made).map_err(failed)?;
         let log = options.open(&path).map_err(failed)?;
+        self.store_initial_config(partition, &log)?;
         self.host(partition, log.clone(), dir, is_future)?;
         self.configure_new(partition, &log);
         tracing::info!(dir = %path.display(), "Created log");

@@ -6,6 +6,7 @@ mod checkpointing;
 mod cleaned;
 mod cluster;
 mod committing;
+mod config_faults;
 mod deleting;
 mod disk;
 mod dropping;

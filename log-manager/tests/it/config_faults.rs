@@ -1,0 +1,26 @@
+//! A new log must not accept records until its topic config is stored.
+
+use std::io::ErrorKind;
+
+use alluvium_log_manager::{LogConfig, ManagerError, NewLog, StoredConfig};
+use alluvium_segment::IoCall;
+
+use crate::cluster::{Cluster, t};
+
+#[test]
+fn creation_fails_until_the_config_is_stored() {
+    let config = LogConfig::builder().retention_ms(Some(1 << 40)).build().unwrap();
+    let cluster = Cluster::new(1);
+    let (manager, _) = cluster.options().topic("t", config.clone()).start().unwrap();
+    cluster.faults.fail_once(ErrorKind::StorageFull, |call| {
+        let IoCall::Write { path, .. } = call else { return false };
+        path.to_string_lossy().contains(StoredConfig::FILE_NAME)
+    });
+    let error = manager.get_or_create(&t(0), &NewLog::new()).unwrap_err();
+    assert!(matches!(error, ManagerError::File { .. }), "{error}");
+    manager.log(&t(0)).unwrap_err();
+
+    manager.get_or_create(&t(0), &NewLog::new()).unwrap();
+    drop(manager);
+    assert_eq!(cluster.start().0.log(&t(0)).unwrap().config(), config);
+}
