@@ -135,6 +135,8 @@ pub(crate) struct Shared {
     is_detached: AtomicBool,
     load_report: LoadReport,
     last_flush_ms: AtomicI64,
+    /// Whether a `flush.ms` timer is pending.
+    is_flush_scheduled: AtomicBool,
     epochs: ArcSwap<LeaderEpochCache>,
     layout: Mutex<Layout>,
     writer: Mutex<Writer>,
@@ -196,8 +198,14 @@ impl Log {
     /// A tiered log stays tiered while it is open.
     pub fn set_config(&self, config: LogConfig) {
         let config = if self.shared.is_tiered() { configure::tiered(config) } else { config };
-        self.shared.config.store(Arc::new(config));
+        let flush_ms = config.flush_ms();
+        let previous = self.shared.config.swap(Arc::new(config));
         self.shared.store_config();
+        if flush_ms < previous.flush_ms() {
+            // A pending timer would fire too late.
+            self.shared.is_flush_scheduled.store(false, Ordering::Release);
+            effects::schedule_flush(&self.shared);
+        }
     }
 
     /// Returns what recovery found and repaired when the log was opened.

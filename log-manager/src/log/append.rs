@@ -11,6 +11,7 @@ use alluvium_recovery::{
 use alluvium_segment::SegmentError;
 use alluvium_sparse_index::AbortedTxn;
 
+use super::effects::schedule_flush;
 use super::epochs::check_epoch;
 use super::{AppendError, Durability, Effects, Log, LogError, Shared, Writer};
 use crate::append::analyze_replicated;
@@ -257,6 +258,8 @@ impl Log {
         shared.notifier.notify();
         if flush_due {
             self.flush(false)?;
+        } else {
+            schedule_flush(shared);
         }
         let durable_offset = match (shared.durability, appended.last_offset) {
             (Durability::GroupCommit, Some(last)) => shared.commit(offset_after(last, 1))?,

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use alluvium_record_format::Offset;
 use alluvium_segment::Segment;
@@ -97,6 +98,23 @@ impl Effect {
         };
         shared.background.after(delay_ms, task);
     }
+}
+
+/// Starts the `flush.ms` timer, unless it is disabled or pending. The caller must not hold the
+/// log's locks.
+pub(super) fn schedule_flush(shared: &Arc<Shared>) {
+    let delay_ms = shared.config.load().flush_ms();
+    let is_disabled = delay_ms == i64::MAX.unsigned_abs();
+    if is_disabled || shared.is_flush_scheduled.swap(true, Ordering::AcqRel) {
+        return;
+    }
+    let work = |shared: &Shared| {
+        // The swap synchronizes with every append that found the timer pending, so the flush
+        // covers them. Later appends start a new timer.
+        shared.is_flush_scheduled.swap(false, Ordering::AcqRel);
+        report(shared, shared.flush_all().and_then(|()| shared.save_state_if_due()));
+    };
+    shared.background.after(delay_ms, task_of(shared, "flush after flush.ms", work));
 }
 
 /// Creates a task that runs only if the log is still open.

@@ -39,7 +39,7 @@ impl Log {
 impl Log {
     /// Flushes if `flush.ms` has elapsed since the last flush, and returns whether it had.
     ///
-    /// Call this periodically.
+    /// Calling this is optional: an append also schedules a flush on the background executor.
     ///
     /// Source: `LogManager.flushDirtyLogs` in Kafka.
     ///

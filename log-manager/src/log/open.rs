@@ -172,6 +172,7 @@ impl LogOptions {
             is_detached: AtomicBool::new(false),
             load_report: loaded.report,
             last_flush_ms: AtomicI64::new(now.get()),
+            is_flush_scheduled: AtomicBool::new(false),
             epochs: ArcSwap::from_pointee(loaded.epochs.clone()),
             layout: Mutex::default(),
             writer: Mutex::new(Writer {

@@ -110,3 +110,25 @@ fn flush_messages_and_flush_ms_flush() {
     assert_eq!(log.recovery_point(), Offset::new(5));
     assert!(!log.flush_if_due().unwrap());
 }
+
+#[test]
+fn flush_ms_flushes_without_polling() {
+    let disk = Disk::with(|config| config.flush_ms(10));
+    let log = disk.open_clean();
+    let durable_after = |ms| {
+        disk.clock.advance_ms(ms);
+        disk.tasks.run_due();
+        log.durable_offset().get()
+    };
+    for start in [0, 2] {
+        append(&log, &batch(&[(None, NOW.get())]));
+        assert_eq!(durable_after(9), start);
+        append(&log, &batch(&[(None, NOW.get())]));
+        assert_eq!(disk.tasks.len(), 1, "appends share a timer");
+        assert_eq!(durable_after(1), start + 2);
+        assert!(disk.tasks.is_empty(), "an idle log has no timer");
+    }
+    append(&log, &batch(&[(None, NOW.get())]));
+    log.set_config(log.config().to_builder().flush_ms(1).build().unwrap());
+    assert_eq!(durable_after(1), 5, "a shorter interval applies to pending records");
+}

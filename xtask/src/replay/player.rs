@@ -42,7 +42,7 @@ impl Player {
     pub(super) fn open(head: &Head, trace: &Path, dir: &Path) -> Result<Self> {
         fs::create_dir(dir).context("cannot create the partition's directory")?;
         let settings = head.config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        let config = LogConfig::from_properties(settings)?;
+        let config = trace_config(settings)?;
         let expiration_ms = i64::try_from(head.producer_id_expiration_ms)?;
         let producers = ProducerStateConfig::new()
             .producer_id_expiration_ms(expiration_ms)
@@ -178,7 +178,7 @@ impl Player {
             Operation::StopAndStart(stop) => self.restart(stop, tally)?,
             Operation::SetConfig { config } => {
                 let settings = config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-                let config = LogConfig::from_properties(settings)?;
+                let config = trace_config(settings)?;
                 self.config = config.clone();
                 self.log()?.set_config(config);
                 Ok(json!(true))
@@ -297,6 +297,11 @@ fn open(
         .background(Arc::new(Inline::default()))
         .lock(lock.clone());
     options.open(dir).context("cannot open the log")
+}
+
+/// Builds a trace's config without `flush.ms`, because the recorded log had no flush scheduler.
+fn trace_config<'a>(settings: impl Iterator<Item = (&'a str, &'a str)>) -> Result<LogConfig> {
+    Ok(LogConfig::from_properties(settings.filter(|(key, _)| *key != "flush.ms"))?)
 }
 
 fn perform_simple(log: &Log, operation: &Operation) -> Result<Value, Failure> {
