@@ -16,6 +16,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (RECOVERY, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT]),
     (LOG_MANAGER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY]),
     (CLEANER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY, LOG_MANAGER]),
+    (STORE, &[RECORD_FORMAT, SEGMENT, RECOVERY, LOG_MANAGER, CLEANER]),
     (PROGRAM, LIBRARIES),
     ("alluvium-broker", LIBRARIES),
     ("xtask", ALL),
@@ -30,6 +31,7 @@ const ZEROCOPY_NET: &str = "alluvium-zerocopy-net";
 const RECOVERY: &str = "alluvium-recovery";
 const LOG_MANAGER: &str = "alluvium-log-manager";
 const CLEANER: &str = "alluvium-cleaner";
+const STORE: &str = "alluvium-store";
 
 /// The CLI. Its library target exists for tests and tools.
 const PROGRAM: &str = "alluvium";
@@ -48,6 +50,7 @@ const ALL: &[&str] = &[
     RECOVERY,
     LOG_MANAGER,
     CLEANER,
+    STORE,
     PROGRAM,
 ];
 

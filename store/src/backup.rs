@@ -1,0 +1,149 @@
+//! Online backup: copies a prefix of every log, then recovers the copy to verify and index it.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use alluvium_log_manager::{CleaningGate, CleaningView, LogManager, StoredConfig};
+use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
+use alluvium_segment::Io;
+
+use crate::engine::{Engine, broker_config, create_dir, stop_manager};
+use crate::error::{Error, ErrorKind, Result};
+use crate::options::Options;
+use crate::store::Store;
+
+const COPY_BYTES: u32 = 1 << 20;
+
+/// One log at the instant of the backup.
+struct Snapshot {
+    partition: TopicPartition,
+    view: CleaningView,
+    segment_sizes: Vec<u32>,
+}
+
+impl Store {
+    /// Copies all logs, as of one instant, to a new store in `destination`.
+    ///
+    /// Appends and reads continue, while retention and compaction pause. The copy is written to
+    /// `<destination>.partial`, verified, synced and then renamed. To restore, open it;
+    /// transactions that were open at the instant of the backup are aborted.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidInput` if `destination` is not empty or is inside the store, and `Corrupt`
+    /// if the copy fails verification. Fails if a log is not loaded or the partial directory
+    /// already exists.
+    pub fn backup(&self, destination: impl AsRef<Path>) -> Result<()> {
+        let engine = &*self.engine;
+        engine.check_open()?;
+        for (partition, _) in engine.report.dirs.iter().flat_map(|dir| &dir.not_loaded) {
+            engine.manager.log(partition)?;
+        }
+        let destination = resolve_destination(destination.as_ref(), &engine.path)?;
+        let partial = destination.with_added_extension("partial");
+        fs::create_dir(&partial).map_err(Error::io("create directory", &partial))?;
+        let result = copy_logs(engine, &partial).and_then(|logs| {
+            verify(&logs, &partial)?;
+            // A concurrent close or disk failure hides logs from the manager's list.
+            engine.check_open()?;
+            let (io, parent) = (Io::new(), destination.parent().unwrap_or(&destination));
+            let renamed = io.rename(&partial, &destination).and_then(|()| io.sync_dir(parent));
+            renamed.map_err(Error::io("move the backup to", &destination))
+        });
+        if result.is_err() {
+            // This call created the directory. The first error is the one to report.
+            drop(fs::remove_dir_all(&partial));
+        }
+        result
+    }
+}
+
+/// Validates the destination, creates its parent and returns its absolute path.
+fn resolve_destination(path: &Path, store: &Path) -> Result<PathBuf> {
+    let reject = |why| Error::invalid(format!("backup destination {} {why}", path.display()));
+    let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
+    let existing = path.ancestors().find_map(|dir| dir.canonicalize().ok());
+    if existing.is_some_and(|dir| dir.starts_with(store)) {
+        return Err(reject("is inside the store"));
+    }
+    let is_free = !path.exists() || fs::read_dir(&path).is_ok_and(|mut dir| dir.next().is_none());
+    match path.parent().zip(path.file_name()) {
+        Some((parent, name)) if is_free => Ok(create_dir(parent)?.join(name)),
+        _ => Err(reject("must be a new or empty directory")),
+    }
+}
+
+fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
+    let _no_deletion = engine.deletion_lock.lock();
+    let no_creation = engine.logs.lock();
+    let partitions = engine.manager.partitions();
+    for partition in &partitions {
+        engine.gate.abort_and_pause(partition);
+    }
+    let logs = snapshot(engine, &partitions);
+    drop(no_creation);
+    let copied =
+        logs.and_then(|logs| logs.into_iter().map(|log| log.copy(to).map(|()| log)).collect());
+    for partition in &partitions {
+        engine.gate.resume(partition);
+    }
+    copied
+}
+
+fn snapshot(engine: &Engine, partitions: &[TopicPartition]) -> Result<Vec<Snapshot>> {
+    let _no_appends = engine.write_barrier.write();
+    let snapshot = |partition: &TopicPartition| {
+        let view = engine.manager.log(partition)?.cleaning_view()?;
+        let segment_sizes = view.segments.iter().map(|segment| segment.size_bytes()).collect();
+        Ok(Snapshot { partition: partition.clone(), view, segment_sizes })
+    };
+    partitions.iter().map(snapshot).collect()
+}
+
+impl Snapshot {
+    fn copy(&self, store: &Path) -> Result<()> {
+        let dir = create_dir(&store.join(self.partition.to_string()))?;
+        for (segment, size) in self.view.segments.iter().zip(&self.segment_sizes) {
+            let path = dir.join(format!("{:020}.log", segment.base_offset()));
+            copy_prefix(&*segment.log_file()?, *size, &path)
+                .map_err(Error::io("copy a segment to", &path))?;
+        }
+        // This also fsyncs the directory.
+        Ok(StoredConfig::write(&Io::new(), &dir, &self.view.config)?)
+    }
+}
+
+/// Copies with positional reads, because the log shares the file descriptor.
+fn copy_prefix(from: &File, size: u32, to: &Path) -> io::Result<()> {
+    let mut file = File::create_new(to)?;
+    file.set_permissions(from.metadata()?.permissions())?;
+    let mut buffer = Vec::new();
+    for position in (0..size).step_by(COPY_BYTES as usize) {
+        buffer.resize(COPY_BYTES.min(size - position) as usize, 0);
+        from.read_exact_at(&mut buffer, position.into())?;
+        file.write_all(&buffer)?;
+    }
+    file.sync_all()
+}
+
+/// Recovers the copy, which checks every CRC and builds the indexes and producer state.
+fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
+    let starts: OffsetCheckpoint =
+        logs.iter().map(|log| (log.partition.clone(), log.view.log_start_offset)).collect();
+    starts.write(&Io::new(), CheckpointKind::LogStart, dir)?;
+    let manager = LogManager::start(broker_config(dir, &Options::default())?)?;
+    for Snapshot { partition, segment_sizes, .. } in logs {
+        let copied: u64 = segment_sizes.iter().copied().map(u64::from).sum();
+        let valid = manager.log(partition)?.size_bytes();
+        if valid != copied {
+            let message = format!(
+                "cannot back up {partition}: only {valid} of {copied} bytes are valid; \
+                 run `alluvium verify`"
+            );
+            return Err(Error::new(ErrorKind::Corrupt, message));
+        }
+    }
+    stop_manager(&manager)
+}

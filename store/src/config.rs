@@ -1,0 +1,145 @@
+//! The per-log config, which translates to a Kafka topic config.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+
+use alluvium_log_manager::{CleanupPolicy, LogConfig};
+use alluvium_record_format::Codec;
+
+use crate::error::{Error, Result};
+use crate::units::signed;
+
+/// The upper limit for `max.message.bytes`: the most that a reader decompresses.
+const BATCH_BYTES_LIMIT: u32 = 256 << 20;
+
+/// The config of one log. The default keeps every record forever.
+///
+/// [`Store::log_with`](crate::Store::log_with) validates the config and stores it with the log.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use alluvium_store::{Codec, Config, Store};
+///
+/// let dir = tempfile::tempdir()?;
+/// let config = Config::new().retention(Duration::from_hours(24)).compression(Codec::Zstd);
+/// let clicks = Store::open(&dir)?.log_with("clicks", config)?;
+/// assert_eq!(clicks.raw().config().retention_ms(), Some(86_400_000));
+/// # Ok::<(), alluvium_store::Error>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "TopicConfig")]
+#[must_use]
+pub struct Config {
+    is_compacted: bool,
+    values: BTreeMap<String, String>,
+}
+
+impl Config {
+    /// Creates a config that keeps every record.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Creates a config that keeps at least the latest record of each key.
+    ///
+    /// Every record needs a key. Compaction skips the active segment, so readers can still see
+    /// older values. A tombstone is removed one day after it is first compacted.
+    pub fn compacted() -> Self {
+        Self { is_compacted: true, ..Self::default() }
+    }
+
+    /// Deletes a segment once all its record timestamps are older than `age`.
+    ///
+    /// In a compacted log, this also deletes the latest record of a key.
+    pub fn retention(self, age: Duration) -> Self {
+        self.set("retention.ms", signed(age.as_millis()))
+    }
+
+    /// Deletes the oldest segments as long as at least `bytes` remain.
+    pub fn retention_bytes(self, bytes: u64) -> Self {
+        self.set("retention.bytes", signed(bytes))
+    }
+
+    /// Compresses each appended batch. The default is no compression.
+    pub fn compression(self, codec: Codec) -> Self {
+        let name = if codec == Codec::None { "uncompressed" } else { codec.name() };
+        self.set("compression.type", name)
+    }
+
+    /// Sets the size of a segment file, at least 1 MiB. A batch must fit in one segment.
+    ///
+    /// Defaults to 64 MiB or the retention size, whichever is less, but no less than the batch
+    /// size limit.
+    pub fn segment_bytes(self, bytes: u32) -> Self {
+        self.set("segment.bytes", bytes)
+    }
+
+    /// Limits the uncompressed size of one append. Defaults to 16 MiB; the maximum is 256 MiB.
+    pub fn max_batch_bytes(self, bytes: u32) -> Self {
+        self.set("max.message.bytes", bytes)
+    }
+
+    /// Sets the delay between an append and the background flush. Defaults to one second.
+    ///
+    /// This bounds the loss under [`Durability::Buffered`](crate::Durability::Buffered).
+    #[doc(alias = "flush_ms")]
+    pub fn flush_interval(self, interval: Duration) -> Self {
+        self.set("flush.ms", signed(interval.as_millis()))
+    }
+
+    /// Sets a Kafka topic config by name, such as `min.compaction.lag.ms`.
+    ///
+    /// Opening the log fails if the key is unknown, or if only a broker implements it.
+    pub fn set(mut self, key: &str, value: impl Display) -> Self {
+        self.values.insert(key.trim().to_ascii_lowercase(), value.to_string());
+        self
+    }
+
+    pub(crate) fn build(self) -> Result<LogConfig> {
+        if let Some(key) = LogConfig::OTHER_KEYS.iter().find(|key| self.values.contains_key(**key))
+        {
+            return Err(Error::invalid(format!("`{key}` has no effect in an embedded store")));
+        }
+        let values = || self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let defaults =
+            LogConfig::builder().retention_ms(None).max_message_bytes(16 << 20).flush_ms(1_000);
+        let given = defaults.properties(values())?.build()?;
+        // Explicit values override the derived ones.
+        let config = self.derive(&given)?.to_builder().properties(values())?.build()?;
+        if has_retention(&config) && !config.cleanup_policy().deletes() {
+            return Err(Error::invalid("a retention limit requires `delete` in `cleanup.policy`"));
+        }
+        let bytes = config.max_message_bytes();
+        if bytes > BATCH_BYTES_LIMIT {
+            let message = format!("`max.message.bytes` is {bytes}; the maximum is 256 MiB");
+            return Err(Error::invalid(message));
+        }
+        Ok(config)
+    }
+
+    /// Chooses the policy and the segment limits. Retention deletes whole segments, so a segment
+    /// should not span more than the retention limit.
+    fn derive(&self, given: &LogConfig) -> Result<LogConfig> {
+        let policy = match (self.is_compacted, has_retention(given)) {
+            (true, true) => CleanupPolicy::COMPACT_AND_DELETE,
+            (true, false) => CleanupPolicy::COMPACT,
+            (false, _) => CleanupPolicy::DELETE,
+        };
+        let bytes = given.retention_bytes().and_then(|bytes| u32::try_from(bytes).ok());
+        let bytes = bytes.unwrap_or(u32::MAX).clamp(1 << 20, 64 << 20);
+        let ms = given.retention_ms().unwrap_or(u64::MAX).max(1_000);
+        let derived = given
+            .to_builder()
+            .cleanup_policy(policy)
+            .segment_bytes(bytes.max(given.max_message_bytes()))
+            .segment_ms(ms.min(given.segment_ms()));
+        Ok(derived.build()?)
+    }
+}
+
+fn has_retention(config: &LogConfig) -> bool {
+    config.retention_ms().is_some() || config.retention_bytes().is_some()
+}

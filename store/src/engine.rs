@@ -1,0 +1,158 @@
+//! Starts and stops the log manager, the cleaner and the maintenance thread.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
+use alluvium_log_manager::{BrokerConfig, LogManager, StartReport};
+use alluvium_segment::{DirLock, Io, ownership};
+use parking_lot::{Mutex, RwLock};
+
+use crate::config::Config;
+use crate::error::{Error, ErrorKind, Result};
+use crate::options::{Durability, Options};
+use crate::producers::ProducerPool;
+use crate::units::signed;
+
+/// The state that all handles of one store share. Locks are taken in field order.
+pub(crate) struct Engine {
+    pub(crate) path: PathBuf,
+    pub(crate) durability: Durability,
+    pub(crate) manager: LogManager,
+    pub(crate) report: StartReport,
+    pub(crate) gate: Arc<CleanerGate>,
+    pub(crate) cleaner: LogCleaner,
+    /// Dropping the sender stops the thread. `None` once the store is closed.
+    maintenance: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
+    /// Excludes retention, log deletion and shutdown while a backup copies segments.
+    pub(crate) deletion_lock: Arc<Mutex<()>>,
+    /// The producers of each log. The lock also serializes log creation and deletion.
+    pub(crate) logs: Mutex<BTreeMap<String, Arc<Mutex<ProducerPool>>>>,
+    /// Shared by appends. A backup holds it exclusively to record all log ends at one instant.
+    pub(crate) write_barrier: RwLock<()>,
+}
+
+impl Engine {
+    pub(crate) fn start(path: &Path, options: &Options) -> Result<Self> {
+        let path = create_dir(path)?;
+        if path.join("meta.properties").exists() {
+            // The store would expose unreplicated records and abort the broker's transactions.
+            return Err(Error::invalid(format!(
+                "{} belongs to a Kafka broker (it has meta.properties); use `read_partition`",
+                path.display()
+            )));
+        }
+        // The manager reports an unwritable directory as offline, without the cause.
+        drop(DirLock::acquire(&path)?);
+        let (config, gate) = (broker_config(&path, options)?, CleanerGate::new());
+        let (manager, report) =
+            LogManager::options(config.clone()).cleaning_gate(Arc::clone(&gate) as _).start()?;
+        let mut logs = BTreeMap::new();
+        for partition in manager.partitions().iter().filter(|it| it.partition() == 0) {
+            let producers = ProducerPool::recover(&manager.log(partition)?)?;
+            logs.insert(partition.topic().to_owned(), Arc::new(Mutex::new(producers)));
+        }
+        let cleaner =
+            LogCleaner::new(manager.clone(), Arc::clone(&gate), LogCleanerConfig::of(&config));
+        cleaner.start_threads()?;
+        let deletion_lock = Arc::default();
+        let maintenance = spawn_maintenance(manager.clone(), Arc::clone(&deletion_lock), options)?;
+        Ok(Self {
+            path,
+            durability: options.durability,
+            manager,
+            report,
+            gate,
+            cleaner,
+            maintenance: Mutex::new(Some(maintenance)),
+            deletion_lock,
+            logs: Mutex::new(logs),
+            write_barrier: RwLock::default(),
+        })
+    }
+
+    pub(crate) fn check_open(&self) -> Result<()> {
+        if self.maintenance.lock().is_none() {
+            let message = format!("store {} is closed", self.path.display());
+            return Err(Error::new(ErrorKind::Closed, message));
+        }
+        check_online(&self.manager)
+    }
+
+    pub(crate) fn stop(&self) -> Result<()> {
+        let mut maintenance = self.maintenance.lock();
+        let Some((sender, thread)) = maintenance.take() else { return Ok(()) };
+        drop(sender);
+        // The panic hook has already reported any panic.
+        drop(thread.join());
+        let _no_backup = self.deletion_lock.lock();
+        self.cleaner.stop();
+        stop_manager(&self.manager)
+    }
+}
+
+impl Drop for Engine {
+    fn drop(&mut self) {
+        if let Err(error) = self.stop() {
+            tracing::error!(path = %self.path.display(), %error, "cannot close the store");
+        }
+    }
+}
+
+pub(crate) fn broker_config(path: &Path, options: &Options) -> Result<BrokerConfig> {
+    let interval_ms = signed(options.maintenance_interval.as_millis()).unsigned_abs();
+    let config = BrokerConfig::builder()
+        .log_dirs(vec![path.into()])
+        .log_defaults(Config::new().build()?)
+        .transaction_verification(false)
+        .initial_delay_ms(interval_ms)
+        .retention_check_interval_ms(interval_ms)
+        // Write it once: opening the store moves each high watermark to the log end anyway.
+        .high_watermark_interval_ms(0)
+        .cleaner_backoff_ms(interval_ms);
+    Ok(config.build()?)
+}
+
+pub(crate) fn stop_manager(manager: &LogManager) -> Result<()> {
+    match manager.stop(None)?.dirs.into_iter().flat_map(|dir| dir.failed).next() {
+        Some((_, error)) => Err(error.into()),
+        None => check_online(manager),
+    }
+}
+
+/// Creates a directory and its missing parents durably, and returns its canonical path.
+pub(crate) fn create_dir(path: &Path) -> Result<PathBuf> {
+    let create = || {
+        let path = std::path::absolute(path)?;
+        let missing = path.ancestors().take_while(|dir| !dir.exists()).count();
+        ownership::create_dir_all(&path)?;
+        path.ancestors().skip(1).take(missing).try_for_each(|dir| Io::new().sync_dir(dir))?;
+        path.canonicalize()
+    };
+    create().map_err(Error::io("create directory", path))
+}
+
+fn check_online(manager: &LogManager) -> Result<()> {
+    let Some((path, reason)) = manager.offline_dirs().pop() else { return Ok(()) };
+    Err(Error::new(ErrorKind::Storage, format!("store {} is offline: {reason}", path.display())))
+}
+
+fn spawn_maintenance(
+    manager: LogManager,
+    deletion_lock: Arc<Mutex<()>>,
+    options: &Options,
+) -> Result<(Sender<()>, JoinHandle<()>)> {
+    let period = options.maintenance_interval.min(Duration::from_secs(1));
+    let (sender, stopped) = mpsc::channel();
+    let thread = thread::Builder::new().name("store-maintenance".into()).spawn(move || {
+        while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
+            let _no_backup = deletion_lock.lock();
+            manager.tick();
+        }
+    })?;
+    Ok((sender, thread))
+}

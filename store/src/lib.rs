@@ -1,0 +1,44 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod backup;
+mod config;
+mod encode;
+mod engine;
+mod error;
+mod log;
+mod options;
+mod producers;
+mod read;
+mod record;
+mod store;
+mod stored_record;
+#[cfg(feature = "tokio")]
+mod stream;
+mod tail;
+mod transaction;
+mod units;
+
+/// The layer below this crate. See [`Log::raw`].
+pub use alluvium_log_manager as log_manager;
+/// The batch format and the unit types that [`log_manager`] uses.
+pub use alluvium_record_format as record_format;
+pub use alluvium_record_format::{Codec, Header, Headers};
+pub use config::Config;
+pub use error::{Error, ErrorKind, Result};
+pub use log::Log;
+pub use options::{Durability, Options};
+pub use read::{Records, read_partition};
+pub use record::{IntoBytes, Record};
+pub use store::Store;
+pub use stored_record::{RecordRef, StoredRecord};
+#[cfg(feature = "tokio")]
+pub use stream::RecordStream;
+pub use tail::Tail;
+pub use transaction::Transaction;
+
+/// Runs the code in the guides. The files are symlinks, which `cargo package` resolves.
+#[cfg(doctest)]
+#[doc = include_str!("../guides/embedding.md")]
+#[doc = include_str!("../guides/durability.md")]
+struct Guides;

@@ -1,0 +1,144 @@
+//! The log handle: appends, syncs and offsets.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use alluvium_log_manager::{LeaderRequest, Log as RawLog, OffsetQuery};
+use alluvium_record_format::{BatchSettings, Offset};
+use parking_lot::Mutex;
+
+use crate::encode::encode;
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::options::Durability;
+use crate::producers::{ProducerPool, request};
+use crate::record::Record;
+use crate::units::{from_offset, to_offset, to_timestamp};
+
+/// An ordered, append-only sequence of records.
+///
+/// Clones are cheap and share the log. Any number of threads can append and read concurrently.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_store::{Record, Store};
+///
+/// let dir = tempfile::tempdir()?;
+/// let orders = Store::open(&dir)?.log("orders")?;
+/// let offset = orders.append([Record::new("order-1", "placed")])?;
+/// assert_eq!(orders.get(offset)?.unwrap().value_str(), Some("placed"));
+/// # Ok::<(), alluvium_store::Error>(())
+/// ```
+#[derive(Clone)]
+#[doc(alias = "topic", alias = "partition")]
+pub struct Log {
+    pub(crate) raw: RawLog,
+    pub(crate) producers: Arc<Mutex<ProducerPool>>,
+    pub(crate) engine: Arc<Engine>,
+}
+
+impl Log {
+    /// Appends `records` as one atomic batch, and returns the offset of the first.
+    ///
+    /// The records get consecutive offsets. By default the call blocks until they are on disk; see
+    /// [`Durability`]. Without records, it returns the end offset.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidInput` and writes nothing if the batch is too large, a timestamp is out of
+    /// range, or a record for a compacted log has no key. After a `Storage` error, the batch is
+    /// either complete or absent.
+    pub fn append<'a>(&self, records: impl IntoIterator<Item = Record<'a>>) -> Result<u64> {
+        let write = |batch: &mut [u8], _| self.write(batch, request(&self.raw));
+        let offsets =
+            encode(&self.raw.config(), BatchSettings::new(Offset::new(0)), records, write)?;
+        self.publish(offsets.end)?;
+        Ok(offsets.start)
+    }
+
+    /// Blocks until all appended records are on disk.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Storage` if the sync fails. The store must then be reopened.
+    #[doc(alias = "flush", alias = "fsync")]
+    pub fn sync(&self) -> Result<()> {
+        self.raw.increment_high_watermark(self.raw.commit(self.raw.log_end_offset())?)?;
+        Ok(())
+    }
+
+    /// Returns the name of the log.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let dir_name = self.raw.name();
+        dir_name.strip_suffix("-0").unwrap_or(dir_name)
+    }
+
+    /// Returns the first offset that retention has not deleted.
+    #[must_use]
+    pub fn start_offset(&self) -> u64 {
+        from_offset(self.raw.log_start_offset())
+    }
+
+    /// Returns the offset that the next appended record will get.
+    #[must_use]
+    pub fn end_offset(&self) -> u64 {
+        from_offset(self.raw.log_end_offset())
+    }
+
+    /// Returns the first offset with a timestamp at or after `time`, or else the end offset.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log is closed or cannot be read.
+    #[doc(alias = "seek", alias = "offsetsForTimes")]
+    pub fn offset_at(&self, time: SystemTime) -> Result<u64> {
+        // Read the end first, so that a concurrent append is not skipped.
+        let end = self.end_offset();
+        let query = OffsetQuery::AtOrAfter(to_timestamp(time).unwrap_or_default());
+        Ok(self.raw.offset_for(query)?.map_or(end, |found| from_offset(found.offset)))
+    }
+
+    /// Returns the underlying log, for zero-copy reads, other isolation levels and statistics.
+    ///
+    /// Batches appended through it become readable after the next [`sync`](Self::sync). Do not
+    /// close or truncate it: that bypasses the store's cleaner and transaction state.
+    #[must_use]
+    pub const fn raw(&self) -> &RawLog {
+        &self.raw
+    }
+
+    /// Writes a batch to the page cache and returns its offsets.
+    pub(crate) fn write(&self, batch: &mut [u8], request: LeaderRequest) -> Result<Range<u64>> {
+        let _writing = self.engine.write_barrier.read();
+        let appended = self.raw.append_as_leader(batch, request)?;
+        let end =
+            appended.last_offset.map_or_else(|| self.end_offset(), |last| from_offset(last) + 1);
+        Ok(appended.first_offset.map_or(end, from_offset)..end)
+    }
+
+    /// Makes the records below `end` as durable as configured, and then visible to readers.
+    pub(crate) fn publish(&self, end: u64) -> Result<()> {
+        let visible = match self.engine.durability {
+            Durability::Synced => self.raw.commit(to_offset(end))?,
+            Durability::Buffered => self.raw.log_end_offset(),
+        };
+        match self.raw.increment_high_watermark(visible) {
+            // The records were written before a concurrent close, so the append succeeded.
+            Ok(_) | Err(alluvium_log_manager::LogError::Closed { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl fmt::Debug for Log {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Log")
+            .field("name", &self.name())
+            .field("offsets", &(self.start_offset()..self.end_offset()))
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,77 @@
+//! Producer ids and transaction markers. The store is its own transaction coordinator.
+
+use alluvium_log_manager::{Clock, LeaderRequest, Log, SystemClock};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, Sequence,
+    TxnOutcome,
+};
+
+use crate::error::Result;
+
+/// Kafka allocates producer ids from 0, so these do not collide if a broker adopts the log.
+const FIRST_ID: i64 = 1 << 62;
+
+/// Kafka's transaction protocol in which a producer keeps its epoch across transactions.
+pub(crate) const TRANSACTION_VERSION: i16 = 1;
+
+/// The identity under which one transaction writes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Producer {
+    pub(crate) id: ProducerId,
+    pub(crate) epoch: ProducerEpoch,
+    pub(crate) sequence: Sequence,
+}
+
+/// A log's idle producers. Reuse keeps the producer state from growing with each transaction.
+#[derive(Debug)]
+pub(crate) struct ProducerPool {
+    idle: Vec<Producer>,
+    next_id: i64,
+}
+
+impl ProducerPool {
+    /// Aborts the transactions that an earlier process left open, then syncs the log and makes all
+    /// of it readable.
+    pub(crate) fn recover(log: &Log) -> Result<Self> {
+        let mut next_id = FIRST_ID;
+        for entry in log.active_producers()? {
+            next_id = next_id.max(entry.producer_id.get().saturating_add(1));
+            if entry.current_txn_first_offset.is_some() {
+                let abort =
+                    EndTxnMarker::new(TxnOutcome::Abort, entry.coordinator_epoch.unwrap_or(0));
+                let mut batch = marker_batch(entry.producer_id, entry.producer_epoch, abort)?;
+                log.append_as_leader(&mut batch, request(log).coordinator(TRANSACTION_VERSION))?;
+            }
+        }
+        log.commit(log.log_end_offset())?;
+        log.increment_high_watermark(log.log_end_offset())?;
+        Ok(Self { idle: Vec::new(), next_id })
+    }
+
+    pub(crate) fn acquire(&mut self) -> Producer {
+        self.idle.pop().unwrap_or_else(|| {
+            let id = ProducerId::new(self.next_id);
+            self.next_id = self.next_id.saturating_add(1);
+            Producer { id, ..Producer::default() }
+        })
+    }
+
+    pub(crate) fn release(&mut self, producer: Producer) {
+        self.idle.push(producer);
+    }
+}
+
+/// Returns a client append request that continues the log's leader epoch.
+pub(crate) fn request(log: &Log) -> LeaderRequest {
+    LeaderRequest::new(log.latest_epoch().unwrap_or_default())
+}
+
+pub(crate) fn marker_batch(
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    marker: EndTxnMarker,
+) -> Result<Vec<u8>> {
+    let mut builder = BatchBuilder::new(BatchSettings::end_txn(Offset::new(0), id, epoch));
+    builder.append_control(Some(SystemClock.now()), &marker.into())?;
+    Ok(builder.finish()?.to_vec())
+}

@@ -1,0 +1,109 @@
+//! Records to append.
+
+use std::borrow::Cow;
+use std::time::SystemTime;
+
+type Bytes<'a> = Cow<'a, [u8]>;
+
+/// A record to append. It borrows or owns its key, value and headers.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_store::Record;
+///
+/// let batch = [
+///     Record::new("order-1", format!("{} items", 3)).header("source", "web"),
+///     Record::new(2_u64.to_be_bytes(), vec![0xca, 0xfe]),
+///     Record::tombstone("order-0"),
+///     Record::unkeyed("heartbeat"),
+/// ];
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "ProducerRecord")]
+#[must_use]
+pub struct Record<'a> {
+    pub(crate) key: Option<Bytes<'a>>,
+    pub(crate) value: Option<Bytes<'a>>,
+    pub(crate) headers: Vec<(Cow<'a, str>, Bytes<'a>)>,
+    pub(crate) timestamp: Option<SystemTime>,
+}
+
+impl<'a> Record<'a> {
+    /// Creates a record with a key and a value.
+    pub fn new(key: impl IntoBytes<'a>, value: impl IntoBytes<'a>) -> Self {
+        Self::from_parts(Some(key.into_cow()), Some(value.into_cow()))
+    }
+
+    /// Creates a record without a key. A compacted log rejects it.
+    pub fn unkeyed(value: impl IntoBytes<'a>) -> Self {
+        Self::from_parts(None, Some(value.into_cow()))
+    }
+
+    /// Creates a record without a value, which deletes `key` from a compacted log.
+    pub fn tombstone(key: impl IntoBytes<'a>) -> Self {
+        Self::from_parts(Some(key.into_cow()), None)
+    }
+
+    /// Adds a header. Headers keep their order, and names may repeat.
+    pub fn header(mut self, name: impl Into<Cow<'a, str>>, value: impl IntoBytes<'a>) -> Self {
+        self.headers.push((name.into(), value.into_cow()));
+        self
+    }
+
+    /// Sets the timestamp, with millisecond precision. Defaults to the time of the append.
+    ///
+    /// An append rejects a time before 1970, or more than `message.timestamp.after.max.ms` (one
+    /// hour) in the future.
+    pub fn timestamp(mut self, time: SystemTime) -> Self {
+        self.timestamp = Some(time);
+        self
+    }
+
+    /// Copies any borrowed data, so that the record can move to another thread.
+    pub fn into_owned(self) -> Record<'static> {
+        let own = |bytes: Bytes<'a>| Cow::Owned(bytes.into_owned());
+        let headers = self.headers.into_iter();
+        Record {
+            key: self.key.map(own),
+            value: self.value.map(own),
+            headers: headers.map(|(name, value)| (name.into_owned().into(), own(value))).collect(),
+            timestamp: self.timestamp,
+        }
+    }
+
+    #[inline]
+    const fn from_parts(key: Option<Bytes<'a>>, value: Option<Bytes<'a>>) -> Self {
+        Self { key, value, headers: Vec::new(), timestamp: None }
+    }
+}
+
+/// Text or bytes, borrowed or owned, for use in a [`Record`].
+pub trait IntoBytes<'a> {
+    /// Converts the value, without copying borrowed data.
+    fn into_cow(self) -> Cow<'a, [u8]>;
+}
+
+impl<'a, T: AsRef<[u8]> + ?Sized> IntoBytes<'a> for &'a T {
+    fn into_cow(self) -> Bytes<'a> {
+        Cow::Borrowed(self.as_ref())
+    }
+}
+
+impl<'a> IntoBytes<'a> for Vec<u8> {
+    fn into_cow(self) -> Bytes<'a> {
+        Cow::Owned(self)
+    }
+}
+
+impl<'a> IntoBytes<'a> for String {
+    fn into_cow(self) -> Bytes<'a> {
+        Cow::Owned(self.into_bytes())
+    }
+}
+
+impl<'a, const N: usize> IntoBytes<'a> for [u8; N] {
+    fn into_cow(self) -> Bytes<'a> {
+        Cow::Owned(self.into())
+    }
+}

@@ -1,0 +1,120 @@
+//! Async appends and tailing. All file I/O runs on tokio's blocking pool.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::{fmt, panic};
+
+use futures_core::Stream;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::Log;
+use crate::record::Record;
+use crate::stored_record::StoredRecord;
+use crate::tail::Tail;
+
+type Item = Option<Result<StoredRecord>>;
+type Fetch = Pin<Box<dyn Future<Output = Result<(Tail, Item)>> + Send>>;
+
+impl Log {
+    /// Runs [`append`](Self::append) on tokio's blocking pool. Requires the `tokio` feature.
+    ///
+    /// Borrowed data is copied. Once polled, the append proceeds even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `append`, or with `InvalidInput` outside a tokio runtime.
+    pub fn append_async<'a, I: IntoIterator<Item = Record<'a>>>(
+        &self,
+        records: I,
+    ) -> Pin<Box<dyn Future<Output = Result<u64>> + Send>> {
+        // `impl Future` would capture `I`, so the future could not outlive borrowed records.
+        let records: Vec<_> = records.into_iter().map(Record::into_owned).collect();
+        let log = self.clone();
+        Box::pin(async move { unblock(move || log.append(records)).await? })
+    }
+
+    /// Follows the log from `offset`, like [`tail`](Self::tail). Requires the `tokio` feature.
+    pub fn stream(&self, offset: u64) -> RecordStream {
+        RecordStream { idle: Some(self.tail(offset)), fetch: None }
+    }
+}
+
+/// The async form of [`Tail`]. It occupies no thread while it waits.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_store::{Record, Result, Store};
+///
+/// #[tokio::main(flavor = "current_thread")]
+/// async fn main() -> Result<()> {
+///     let dir = tempfile::tempdir()?;
+///     let jobs = Store::open(&dir)?.log("jobs")?;
+///     let offset = jobs.append_async([Record::unkeyed("resize")]).await?;
+///     assert_eq!(jobs.stream(offset).next().await.unwrap()?.value_str(), Some("resize"));
+///     Ok(())
+/// }
+/// ```
+#[must_use = "streams do nothing unless polled"]
+pub struct RecordStream {
+    /// The tail, unless `fetch` owns it.
+    idle: Option<Tail>,
+    fetch: Option<Fetch>,
+}
+
+impl RecordStream {
+    /// Waits for the next record. Cancel safe: dropping the future loses no record.
+    pub async fn next(&mut self) -> Option<Result<StoredRecord>> {
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+}
+
+impl Stream for RecordStream {
+    type Item = Result<StoredRecord>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Item> {
+        if let Some(tail) = &mut self.idle
+            && tail.records.as_ref().is_none_or(|records| records.buffered() > 0)
+            && let Poll::Ready(item) = tail.read()
+        {
+            return Poll::Ready(item);
+        }
+        if let Some(tail) = self.idle.take() {
+            self.fetch = Some(Box::pin(fetch(tail)));
+        }
+        let Some(fetch) = &mut self.fetch else { return Poll::Ready(None) };
+        let fetched = ready!(fetch.as_mut().poll(context));
+        self.fetch = None;
+        let (tail, item) = fetched?;
+        self.idle = Some(tail);
+        Poll::Ready(item)
+    }
+}
+
+impl fmt::Debug for RecordStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RecordStream").finish_non_exhaustive()
+    }
+}
+
+async fn fetch(mut tail: Tail) -> Result<(Tail, Item)> {
+    loop {
+        let changed = tail.log.raw.changed(tail.log.raw.version());
+        let polled;
+        (polled, tail) = unblock(move || (tail.read(), tail)).await?;
+        if let Poll::Ready(item) = polled {
+            return Ok((tail, item));
+        }
+        changed.await;
+    }
+}
+
+async fn unblock<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+    let runtime = tokio::runtime::Handle::try_current()
+        .map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
+    runtime.spawn_blocking(work).await.map_err(|error| match error.try_into_panic() {
+        Ok(payload) => panic::resume_unwind(payload),
+        Err(_) => Error::new(ErrorKind::Closed, "the tokio runtime is shutting down"),
+    })
+}

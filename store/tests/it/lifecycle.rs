@@ -1,0 +1,62 @@
+//! Opening, closing and deleting.
+
+use std::fs;
+
+use alluvium_store::{Config, ErrorKind, Record, Store};
+
+use crate::support::{open, values};
+
+#[test]
+fn handles_keep_the_store_open_and_the_last_one_closes_it_cleanly() {
+    let (dir, store, log) = open();
+    drop(store);
+    log.append([Record::unkeyed("a")]).unwrap();
+    let records = log.records(..);
+    drop(log);
+    assert_eq!(Store::open(&dir).unwrap_err().kind(), ErrorKind::Locked);
+    assert_eq!(records.map(Result::unwrap).count(), 1);
+    assert!(Store::open(&dir).unwrap().recovery_report().dirs[0].was_clean);
+}
+
+#[test]
+fn close_invalidates_all_handles() {
+    let (_dir, store, log) = open();
+    store.clone().close().unwrap();
+    assert_eq!(log.append([Record::unkeyed("a")]).unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(store.log("log").unwrap_err().kind(), ErrorKind::Closed);
+    store.close().unwrap();
+}
+
+#[test]
+fn a_recreated_log_inherits_nothing() {
+    let (_dir, store, old) = open();
+    store.log_with("log", Config::compacted()).unwrap().append([Record::new("k", "a")]).unwrap();
+    store.delete_log("log").unwrap();
+    assert_eq!(store.delete_log("log").unwrap_err().kind(), ErrorKind::InvalidInput);
+    let log = store.log("log").unwrap();
+    log.append([Record::unkeyed("b")]).unwrap();
+    assert_eq!(old.append([Record::new("k", "c")]).unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(values(&log), ["b"]);
+}
+
+#[test]
+fn names_are_validated() {
+    let (_dir, store, _) = open();
+    for name in ["", "..", "a/b", "a b", "é", "LOG", "__cluster_metadata", &"x".repeat(250)] {
+        assert_eq!(store.log(name).unwrap_err().kind(), ErrorKind::InvalidInput, "{name}");
+    }
+    for name in ["a-0", "a-delete", &"x".repeat(249)] {
+        assert_eq!(store.log(name).unwrap().name(), name);
+    }
+}
+
+#[test]
+fn paths_are_validated() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("meta.properties");
+    fs::write(&file, "version=1\n").unwrap();
+    assert!(Store::open(&dir).unwrap_err().to_string().contains("Kafka broker"));
+    assert!(Store::open(&file).unwrap_err().to_string().contains("meta.properties"));
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+    Store::open(dir.path().join("nested/é, and blanks ")).unwrap().log("log").unwrap();
+}

@@ -1,0 +1,63 @@
+//! Shared fixtures.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{env, thread};
+
+use alluvium_store::{Config, Durability, Log, Store};
+use tempfile::TempDir;
+
+const CHILD: &str = "ALLUVIUM_TEST_CHILD";
+
+pub(crate) fn open() -> (TempDir, Store, Log) {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(&dir).unwrap();
+    let log = store.log("log").unwrap();
+    (dir, store, log)
+}
+
+/// Opens a buffered store with frequent maintenance.
+pub(crate) fn open_busy(dir: impl AsRef<Path>) -> Store {
+    let options = Store::options().maintenance_interval(Duration::from_millis(5));
+    options.durability(Durability::Buffered).open(dir).unwrap()
+}
+
+pub(crate) fn small_segments(config: Config) -> Config {
+    config.set("internal.segment.bytes", 16 << 10).set("file.delete.delay.ms", 0)
+}
+
+pub(crate) fn values(log: &Log) -> Vec<String> {
+    log.records(..).map(|record| record.unwrap().value_str().unwrap_or("-").to_owned()).collect()
+}
+
+/// Waits for background work. The deadline only turns a hang into a failure.
+#[track_caller]
+pub(crate) fn eventually(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_mins(2);
+    while !condition() {
+        assert!(Instant::now() < deadline, "the condition never held");
+        thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// Returns a command that reruns `test` alone in `dir`, where [`child_argument`] returns
+/// `argument`. It is also the first command-line argument, a filter that matches no test.
+pub(crate) fn child(test: &str, dir: &Path, argument: &str) -> Command {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args([argument, test, "--exact", "--nocapture", "--quiet"]);
+    command.env(CHILD, argument).current_dir(dir);
+    command
+}
+
+pub(crate) fn child_argument() -> Option<String> {
+    env::var(CHILD).ok()
+}
+
+pub(crate) fn run_child(test: &str, dir: &Path, argument: &str) -> String {
+    let output = child(test, dir, argument).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(stdout.contains("1 passed"), "{stdout}");
+    stdout
+}

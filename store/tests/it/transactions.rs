@@ -1,0 +1,55 @@
+//! Transaction visibility, failure and producer reuse.
+
+use alluvium_store::{Config, ErrorKind, Record, Store};
+
+use crate::support::{open, values};
+
+#[test]
+fn interleaved_transactions_are_independent() {
+    let (dir, store, log) = open();
+    let [mut kept, mut aborted, mut left_open] = [(); 3].map(|()| log.transaction());
+    kept.append([Record::unkeyed("a")]).unwrap();
+    aborted.append([Record::unkeyed("x")]).unwrap();
+    log.append([Record::unkeyed("b")]).unwrap();
+    kept.append([Record::unkeyed("c")]).unwrap();
+    aborted.abort().unwrap();
+    assert_eq!(log.records(..).count(), 0);
+    kept.commit().unwrap();
+    assert_eq!(values(&log), ["a", "b", "c"]);
+
+    left_open.append([Record::unkeyed("y")]).unwrap();
+    log.append([Record::unkeyed("d")]).unwrap();
+    store.close().unwrap();
+    assert_eq!(left_open.commit().unwrap_err().kind(), ErrorKind::Closed);
+    drop(log);
+    assert_eq!(values(&Store::open(&dir).unwrap().log("log").unwrap()), ["a", "b", "c", "d"]);
+}
+
+#[test]
+fn a_failed_append_prevents_the_commit_and_compaction_ignores_its_records() {
+    let (_dir, store, _) = open();
+    let log = store.log_with("log", Config::compacted()).unwrap();
+    log.append([Record::new("k", "old"), Record::new("k", "kept")]).unwrap();
+    let mut transaction = log.transaction();
+    transaction.append([Record::new("k", "aborted")]).unwrap();
+    transaction.append([Record::unkeyed("invalid")]).unwrap_err();
+    assert_eq!(transaction.commit().unwrap_err().kind(), ErrorKind::InvalidInput);
+    log.raw().roll().unwrap();
+    store.run_maintenance().unwrap();
+    assert_eq!(values(&log), ["kept"]);
+}
+
+#[test]
+fn sequential_transactions_share_one_producer() {
+    let (_dir, _, log) = open();
+    for _ in 0..10 {
+        log.transaction().commit().unwrap();
+        log.transaction().append([Record::unkeyed("dropped")]).unwrap();
+        let mut transaction = log.transaction();
+        transaction.append([Record::unkeyed("a"), Record::unkeyed("a")]).unwrap();
+        transaction.commit().unwrap();
+        assert_eq!(log.raw().durable_offset(), log.raw().log_end_offset());
+    }
+    assert_eq!(values(&log), ["a"; 20]);
+    assert_eq!(log.raw().producer_count(), 1);
+}
