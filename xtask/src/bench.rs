@@ -19,6 +19,7 @@ mod recover;
 mod rolls;
 #[cfg(target_os = "linux")]
 mod serve;
+mod store;
 mod verify;
 mod vs_kafka;
 mod walk;
@@ -64,7 +65,7 @@ pub(crate) fn run(flags: &flags::Bench) -> Result<()> {
 type Run = fn(&Bench, &'static str) -> Result<Outcome>;
 
 /// The benchmarks of each module, lowest layer first.
-const GROUPS: [&[(&str, Run)]; 12] = [
+const GROUPS: [&[(&str, Run)]; 13] = [
     walk::BENCHES,
     iterate::BENCHES,
     lookup::BENCHES,
@@ -78,6 +79,7 @@ const GROUPS: [&[(&str, Run)]; 12] = [
     compact::BENCHES,
     #[cfg(target_os = "linux")]
     serve::BENCHES,
+    store::BENCHES,
     #[cfg(not(target_os = "linux"))]
     &[],
 ];
