@@ -34,6 +34,13 @@ pub(crate) enum CliError {
         step.reason
     )]
     Unrecovered { path: PathBuf, step: Box<Step> },
+    /// The checkpoint contradicts the log, and recovery would believe the checkpoint.
+    #[error(
+        "{}: the log start offset is past the log end; to keep the records, set the partition's \
+         offset in log-start-offset-checkpoint to 0; to empty the log, run alluvium recover first",
+        path.display()
+    )]
+    LogStartPastEnd { path: PathBuf },
     /// A path that is nothing that Kafka writes.
     #[error("{} is not a Kafka file, partition or log directory", path.display())]
     NotKafka { path: PathBuf },
@@ -122,6 +129,9 @@ pub(crate) enum CliError {
 impl CliError {
     /// Refuses a partition because of a pending recovery step.
     pub(crate) fn unrecovered(path: &Path, step: &Step) -> Self {
+        if matches!(step.reason, alluvium_recovery::Reason::LogStartBeyondEnd) {
+            return Self::LogStartPastEnd { path: path.to_path_buf() };
+        }
         Self::Unrecovered { path: path.to_path_buf(), step: Box::new(step.clone()) }
     }
 

@@ -77,7 +77,9 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
     must_be_partition(&args.dir)?;
     let name = args.out.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if PartitionDirName::parse(name).is_none() {
-        return Err(CliError::NotAPartition { path: args.out.clone() });
+        let reason = "OUT is not a partition directory name; use TOPIC-PARTITION outside the log \
+                      directory, such as /mnt/rescue/orders-0";
+        return Err(CliError::Unsupported { path: args.out.clone(), reason: reason.to_owned() });
     }
     if args.out.exists() {
         let error = std::io::ErrorKind::AlreadyExists.into();

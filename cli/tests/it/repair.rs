@@ -220,7 +220,7 @@ fn truncate_and_retain_refuse_a_log_that_a_start_would_cut() {
     let unlocked = |dir: &TempDir| state_but_lock(dir.path());
     for (dir, reason) in [
         (&torn, "the segment is corrupt at byte 236"),
-        (&starts_late, "the log start offset is past the log end"),
+        (&starts_late, "the log start offset is past the log end; to keep the records"),
     ] {
         let before = unlocked(dir);
         for args in [
@@ -437,6 +437,7 @@ fn what_mends_takes_no_log_directory_for_a_partition() {
         let run = run(dir.path(), args);
         assert_eq!(run.code, Some(2), "{args:?}");
         assert!(run.stderr.contains("is not a partition directory"), "{}", run.stderr);
+        assert_eq!(run.stderr.contains("use TOPIC-PARTITION"), args.contains(&"out/nonsense"));
     }
     assert!(state(dir.path()) == before, "no byte changes");
 }
