@@ -9,7 +9,7 @@ use alluvium_metadata::{ImageBuilder, MetadataImage};
 use alluvium_record_format::{
     Batch, BatchHeader, ControlRecord, Corruption, Decompressor, Entry, Offset, Position, Prefix,
 };
-use alluvium_recovery::CleanShutdown;
+use alluvium_recovery::{CleanShutdown, list_quarantine};
 use alluvium_segment::{BatchWalker, SegmentError};
 
 use super::dir_kind::{names, segment_base};
@@ -106,6 +106,8 @@ impl MetadataLog {
             }
         }
         problems.extend(torn_tail.clone().filter(|tail| is_clean || !is_partial_write(tail)));
+        problems
+            .extend(segments.last().and_then(|(base, last)| quarantined_tail(dir, *base, last)));
         Self { path: dir.to_path_buf(), image: replay.image.finish(), problems, torn_tail }
     }
 }
@@ -221,6 +223,16 @@ impl Replay {
         let (first, last) = (self.next, found.get().saturating_sub(1));
         format!("metadata offsets {first} to {last} are in neither a snapshot nor the log")
     }
+}
+
+/// Detects a log that ends where recovery truncated it. Such a log is valid but lacks the newest
+/// configs, until the node fetches them from the quorum again.
+fn quarantined_tail(dir: &Path, base: Offset, last_segment: &Path) -> Option<MetadataProblem> {
+    let end = (base, last_segment.metadata().ok()?.len());
+    let mut names = list_quarantine(dir).ok()?.into_iter().map(|file| file.name);
+    let name = names.find(|name| (name.base_offset, u64::from(name.position)) >= end)?;
+    let description = "recovery moved the newest metadata records to this file";
+    Some(MetadataProblem::new(&dir.join(name.to_string()), Position::new(0), description))
 }
 
 /// Tells a partial write from a corrupt length field, which would hide the batches after it.

@@ -210,3 +210,20 @@ fn a_tiered_topic_is_recognized_with_or_without_the_metadata_log() {
         assert_eq!(node.config(Node::options()).is_tiered(), is_tiered);
     }
 }
+
+#[test]
+fn a_metadata_log_truncated_by_recovery_is_not_trusted_until_it_grows() {
+    let retention = |ms| Message::topic_config("t", "retention.ms", Some(ms));
+    let node = Jbod::new(vec![retention("1"), retention("2"), retention("-1")]);
+    let intact = fs::read(node.path(SEGMENT)).unwrap();
+    let mut corrupt = intact.clone();
+    corrupt[intact.len() - batch(3, &retention("-1")).len() - 2] ^= 1;
+    node.write(SEGMENT, corrupt);
+    crate::standalone::open(&node.path("d1/__cluster_metadata-0")).close().unwrap();
+    assert!(fs::read(node.path(SEGMENT)).unwrap().len() < intact.len());
+    let unknown = node.unknown(node.with_server());
+    assert!(matches!(unknown, UnknownConfig::UnreadableMetadataLog { .. }), "{unknown}");
+
+    node.write(SEGMENT, intact);
+    assert_eq!(node.config(node.with_server()).unknown(), None);
+}
