@@ -258,6 +258,11 @@ impl LogConfig {
     ) -> Self {
         Self(Arc::new(Settings { retention_bytes, retention_ms, cleanup_policy, ..*self.0 }))
     }
+
+    /// Returns whether the caller set the cleanup policy or a retention limit.
+    pub(crate) fn has_explicit_retention(&self) -> bool {
+        self.0.explicit.retention
+    }
 }
 
 const REMOTE_STORAGE: &str = "remote.storage.enable";

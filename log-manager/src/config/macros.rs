@@ -16,11 +16,13 @@ macro_rules! settings {
         struct $settings {
             $($also: $also_type,)*
             $($name: $type,)*
+            explicit: $crate::config::macros::Explicit,
         }
 
         impl Default for $settings {
             fn default() -> Self {
-                Self { $($also: Default::default(),)* $($name: $default,)* }
+                let explicit = $crate::config::macros::Explicit::default();
+                Self { $($also: Default::default(),)* $($name: $default,)* explicit }
             }
         }
 
@@ -79,6 +81,7 @@ macro_rules! settings {
                 #[doc = concat!("\n\nKafka's `", $key, "`, by default `", stringify!($default), "`.")]
                 pub fn $name(mut self, value: $type) -> Self {
                     self.0.$name = value;
+                    self.0.explicit.record($key);
                     self
                 }
             )*
@@ -89,6 +92,7 @@ macro_rules! settings {
                     $($key => self.0.$name = Setting::parse($key, text, &$bounds)?,)*
                     _ => return Ok(false),
                 }
+                self.0.explicit.record(key);
                 Ok(true)
             }
 
@@ -101,3 +105,21 @@ macro_rules! settings {
 }
 
 pub(super) use settings;
+
+/// Distinguishes a value that the caller set from an equal default. Ignored in comparisons.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Explicit {
+    pub(super) retention: bool,
+}
+
+impl Explicit {
+    pub(super) fn record(&mut self, key: &str) {
+        self.retention |= matches!(key, "cleanup.policy" | "retention.ms" | "retention.bytes");
+    }
+}
+
+impl PartialEq for Explicit {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}

@@ -2,13 +2,18 @@
 
 use super::state::is_managed;
 use super::{LogError, LogOptions, Shared};
-use crate::{ConfigSource, LogConfig, Node, NodeKind, PartitionPath, StoredConfig, TopicConfig};
+use crate::{
+    ConfigSource, DirKind, LogConfig, Node, NodeKind, PartitionPath, StoredConfig, TopicConfig,
+};
 
 impl LogOptions {
     /// Returns the caller's config, or else the partition's config according to its node.
     pub(super) fn resolve_config(&self, partition: &PartitionPath) -> Result<LogConfig, LogError> {
+        let path = partition.path();
+        DirKind::check_partition(path).map_err(|error| LogError::directory(path, error))?;
         if let Some(given) = &self.config
-            && (self.keeper.is_some() || !is_managed(partition.log_dir()))
+            && (self.keeper.is_some()
+                || (given.has_explicit_retention() && !is_managed(partition.log_dir())))
         {
             return Ok(given.clone());
         }
@@ -16,7 +21,7 @@ impl LogOptions {
         let node = node.map_err(|error| LogError::directory(partition.log_dir(), error))?;
         let found = node.config(partition);
         if let Some(given) = &self.config {
-            return Ok(keep_tiering(given.clone(), &node, &found));
+            return Ok(keep_tiering(keep_retention(given, &found), &node, &found));
         }
         if let Some(reason) = found.unknown() {
             let dir = partition.path().display();
@@ -24,6 +29,17 @@ impl LogOptions {
         }
         Ok(found.deletion_config())
     }
+}
+
+/// Extends a default `retention.ms` to the topic's, so that it deletes nothing the topic keeps.
+fn keep_retention(given: &LogConfig, found: &TopicConfig) -> LogConfig {
+    if given.has_explicit_retention() {
+        return given.clone();
+    }
+    let topic = found.deletion_config();
+    let limit = topic.retention_ms().filter(|_| topic.cleanup_policy().deletes());
+    let longer = limit.zip(given.retention_ms()).map(|(topic, given)| topic.max(given));
+    given.with_deletion(given.cleanup_policy(), longer, given.retention_bytes())
 }
 
 /// Enables tiering in `given` if Kafka tiers the partition. Otherwise loading would raise the log
@@ -51,17 +67,18 @@ impl Shared {
         }
         let _flushing = self.flushing.lock();
         let config = self.config.load();
-        let cleanup = |it: &LogConfig| {
-            (it.cleanup_policy(), it.retention_ms(), it.retention_bytes(), it.remote_storage())
-        };
+        let cleanup =
+            |it: &LogConfig| (it.cleanup_policy(), it.retention_ms(), it.retention_bytes());
+        let is_chosen = config.remote_storage()
+            || (config.has_explicit_retention()
+                && cleanup(&config) != cleanup(&LogConfig::default()));
         let deletes_sooner = |stored: LogConfig| {
             let is_shorter =
                 stored.retention_ms().is_some_and(|ms| Some(ms) < config.retention_ms());
             stored.cleanup_policy().deletes() && (is_shorter || stored.retention_bytes().is_some())
         };
         let stored = || StoredConfig::read(self.dir.io(), &self.dir.path()).ok().flatten();
-        if (cleanup(&config) != cleanup(&LogConfig::default())
-            || stored().is_some_and(deletes_sooner))
+        if (is_chosen || stored().is_some_and(deletes_sooner))
             && self.check_open().is_ok()
             && let Err(error) = StoredConfig::write(self.dir.io(), &self.dir.path(), &config)
         {

@@ -114,8 +114,10 @@ impl ManagerOptions {
     ///
     /// Returns `Locked` if a directory is in use, `SameDir` or `SamePartition` for duplicates, and
     /// `AllOffline` if no directory is usable. `OtherBroker`, `DirsDiffer` and `Unformatted` are
-    /// returned before any data is changed.
+    /// returned before any data is changed, as is `Node` for a partition or volume in `log.dirs`.
     pub fn start(self) -> Result<(LogManager, StartReport), ManagerError> {
+        crate::DirKind::check_log_dirs(&self.config.log_dirs())
+            .map_err(|error| ManagerError::Node { source: Box::new(error) })?;
         let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
         let io = pool.io().clone();
         let mut dirs: Vec<Arc<DataDir>> = Vec::new();

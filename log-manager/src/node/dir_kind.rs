@@ -7,6 +7,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, FileAction, MetaProperties, PartitionMetadata};
 use alluvium_segment::{FileKind, PartitionDirName, SegmentFileName, Suffix};
 
+use super::partition_path::is_same_dir;
 use super::{NodeError, PartitionPath};
 
 /// Directory levels below a volume that are searched for log directories.
@@ -34,6 +35,39 @@ impl DirKind {
     /// Returns [`NodeError::File`] if the directory cannot be listed.
     pub fn of(path: &Path) -> Result<Self, NodeError> {
         Ok(classify(path, VOLUME_DEPTH)?.0)
+    }
+
+    /// Refuses to start a new log in a directory that is, or contains, a broker's log directory.
+    ///
+    /// An unreadable directory passes, so that the loader reports it.
+    pub(crate) fn check_partition(path: &Path) -> Result<(), NodeError> {
+        let dirs = log_dirs_in(path).unwrap_or_default();
+        match dirs.into_iter().find(|dir| has_log_dir_files(dir)) {
+            Some(log_dir) if !has_segments(path) => Err(NodeError::NotAPartition { log_dir }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses an entry of `log_dirs` that is a broker's partition, or a volume above a formatted
+    /// log directory that is not listed. Startup would serve it as an empty disk.
+    pub(crate) fn check_log_dirs(log_dirs: &[PathBuf]) -> Result<(), NodeError> {
+        let is_listed = |dir: &Path| log_dirs.iter().any(|listed| is_same_dir(listed, dir));
+        for path in log_dirs.iter().filter(|path| !has_log_dir_files(path)) {
+            let intended = match classify(path, VOLUME_DEPTH) {
+                Ok((Self::Volume, nested)) => nested
+                    .into_iter()
+                    .find(|dir| dir.join(MetaProperties::FILE_NAME).exists() && !is_listed(dir)),
+                Ok((Self::Partition, _)) if has_segments(path) => {
+                    let parent = PartitionPath::resolve(path)?.log_dir().to_path_buf();
+                    has_log_dir_files(&parent).then_some(parent)
+                }
+                _ => None,
+            };
+            if let Some(log_dir) = intended {
+                return Err(NodeError::NotALogDir { path: path.clone(), log_dir });
+            }
+        }
+        Ok(())
     }
 }
 
@@ -105,4 +139,8 @@ fn classify(path: &Path, depth: u32) -> Result<(DirKind, Vec<PathBuf>), NodeErro
 fn is_partition_file(name: &str) -> bool {
     SegmentFileName::parse(name).is_some()
         || matches!(name, PartitionMetadata::FILE_NAME | "leader-epoch-checkpoint")
+}
+
+fn has_segments(dir: &Path) -> bool {
+    names(dir).is_ok_and(|names| names.iter().any(|name| segment_base(name).is_some()))
 }

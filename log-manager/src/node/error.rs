@@ -26,6 +26,22 @@ pub enum NodeError {
         /// The path as given.
         path: PathBuf,
     },
+    /// A log directory, or a volume above one, was given as a partition.
+    #[error("{} is a log directory; open one of its partitions", log_dir.display())]
+    #[non_exhaustive]
+    NotAPartition {
+        /// The log directory.
+        log_dir: PathBuf,
+    },
+    /// A partition or a volume was given as a log directory.
+    #[error("{} is not a log directory; did you mean {}?", path.display(), log_dir.display())]
+    #[non_exhaustive]
+    NotALogDir {
+        /// The path as given.
+        path: PathBuf,
+        /// The log directory above or below it.
+        log_dir: PathBuf,
+    },
     /// A config value is invalid.
     #[error("invalid value in {origin}")]
     #[non_exhaustive]

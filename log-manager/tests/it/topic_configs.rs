@@ -2,15 +2,17 @@
 
 use std::fs;
 use std::io::ErrorKind;
+use std::sync::Arc;
 
 use alluvium_log_manager::{
-    BrokerConfig, CleanupPolicy, ErrorCode, Log, LogConfig, LogManager, NewLog, OffsetQuery,
-    StoredConfig,
+    BrokerConfig, CleanupPolicy, ErrorCode, Log, LogConfig, LogManager, ManualClock, NewLog,
+    OffsetQuery, StoredConfig,
 };
 use alluvium_metadata::Message;
-use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Uuid};
+use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp, Uuid};
 use alluvium_recovery::TopicPartition;
 
+use crate::batches::NOW;
 use crate::cluster::{Cluster, t};
 use crate::disk::{append, is_about, read};
 use crate::standalone::{fill, offsets, open};
@@ -193,4 +195,55 @@ fn an_existing_log_with_an_invalid_name_loads_without_corrupting_checkpoints() {
     assert!(report.dirs[0].bad_checkpoints.is_empty());
     let log = manager.get_or_create(&TopicPartition::new("my events", 0), &NewLog::new()).unwrap();
     assert_eq!(log.log_end_offset(), Offset::new(9));
+}
+
+#[test]
+fn a_standalone_logs_default_retention_deletes_nothing_that_the_topic_keeps() {
+    const WEEK_MS: u64 = 7 * 86_400_000;
+    type Prepare = fn(&Cluster);
+    let cases: [(&str, Prepare, usize); 7] = [
+        ("t-0", |_| {}, 3),
+        ("__consumer_offsets-0", |_| {}, 0),
+        ("t-0", |it| write_metadata(it, "d1", "cleanup.policy", "compact"), 0),
+        ("t-0", |it| write_metadata(it, "d1", "retention.ms", "-1"), 0),
+        ("t-0", |it| write_metadata(it, "d1", "retention.ms", "31536000000"), 0),
+        ("t-0", |it| fs::write(it.path("d1/meta.properties"), "").unwrap(), 0),
+        ("t-0", |it| drop(Log::open(it.path("d1/t-0"), compacted()).unwrap()), 0),
+    ];
+    for (case, (name, prepare, deleted)) in cases.into_iter().enumerate() {
+        let cluster = Cluster::new(1);
+        let dir = cluster.path("d1").join(name);
+        fill(&open(&dir));
+        prepare(&cluster);
+        let retain = |config| {
+            let later = Arc::new(ManualClock::new(Timestamp::new(NOW.get() + 8 * 86_400_000)));
+            let log = Log::options().config(config).clock(later).open(&dir).unwrap();
+            log.delete_old_segments().unwrap()
+        };
+        let config = LogConfig::builder().segment_bytes(64 << 20);
+        assert_eq!(retain(config.clone().build().unwrap()), deleted, "case {case}");
+        let explicit = config.retention_ms(Some(WEEK_MS)).build().unwrap();
+        assert_eq!(retain(explicit), 3 - deleted, "case {case}");
+    }
+}
+
+#[test]
+fn a_directory_of_the_wrong_level_is_refused_unchanged() {
+    let mut cluster = Cluster::new(1);
+    fill(&open(&cluster.path("data-0/log/t-0")));
+    fs::write(cluster.path("data-0/log/meta.properties"), "version=0\nbroker.id=1\n").unwrap();
+    for name in ["data-0", "data-0/log/t-0"] {
+        let before = cluster.list(name);
+        cluster.names = vec![name.to_owned()];
+        let error = cluster.try_start().unwrap_err().to_string();
+        assert!(error.ends_with("data-0/log?"), "{error}");
+        assert_eq!(cluster.list(name), before);
+    }
+    for name in ["data-0", "data-0/log"] {
+        let before = cluster.list(name);
+        let error = Log::open(cluster.path(name), LogConfig::default()).unwrap_err();
+        let cause = std::error::Error::source(&error).unwrap().to_string();
+        assert!(cause.contains("data-0/log is a log directory"), "{cause}");
+        assert_eq!(cluster.list(name), before);
+    }
 }
