@@ -76,8 +76,3 @@ pub use reader::{
 pub use retention::{
     RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RetentionVerdict, SegmentFate,
 };
-
-/// The example in the README of the repository.
-#[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
-struct RootReadme;

@@ -7,10 +7,19 @@ use alluvium_log_manager::{
     BatchBuilder, BatchSettings, Clock, Isolation, LeaderEpoch, LeaderRequest, Log, LogConfig,
     Offset, SimpleRecord, SystemClock,
 };
+use alluvium_store::{Record, Store};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let data = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: outside DIR")?);
-    use_log(&data.join("orders-0"))
+    use_log(&data.join("orders-0"))?;
+    use_store(&data.join("store"))
+}
+
+fn use_store(dir: &Path) -> Result<(), Box<dyn Error>> {
+    let offset = Store::open(dir)?.log("orders")?.append([Record::new("order-1", "placed")])?;
+    let orders = Store::open(dir)?.log("orders")?;
+    assert_eq!(orders.records(offset..).collect::<Result<Vec<_>, _>>()?.len(), 1);
+    Ok(())
 }
 
 fn use_log(dir: &Path) -> Result<(), Box<dyn Error>> {
