@@ -132,6 +132,7 @@ fn unenforceable_metadata_needs_the_flag() {
 fn tiered_topic_is_always_refused() {
     let disk = kafka_disk(&[Message::topic_config("plain", "remote.storage.enable", Some("true"))]);
     disk.write("d2/log-start-offset-checkpoint", "0\n1\nplain 0 0\n");
+    std::fs::create_dir(disk.path("d2/remote-log-index-cache")).unwrap();
     for dirs in ["d1,d2", "d2"] {
         disk.assert_refused(dirs, &[ALLOW], "`plain` uses tiered storage");
     }
