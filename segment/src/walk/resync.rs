@@ -84,3 +84,42 @@ fn plausible_size(bytes: &[u8], segment_base: Option<Offset>) -> Option<u64> {
     let has_offsets = header.base_offset().get() >= 0 && header.last_offset_delta() >= 0;
     (has_offsets && header.attributes().codec().is_some()).then(|| header.size_bytes())
 }
+
+#[cfg(test)]
+mod tests {
+    use alluvium_record_format::{BatchBuilder, BatchSettings, SimpleRecord};
+
+    use super::*;
+
+    /// Searches a file that shrinks to `len` bytes after it is opened.
+    fn search(bytes: &[u8], len: usize, base: Option<Offset>) -> Resync {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), bytes).unwrap();
+        let mut walker = BatchWalker::open(file.path()).unwrap();
+        file.as_file().set_len(len as u64).unwrap();
+        walker.resync(Position::new(0), base).unwrap()
+    }
+
+    #[test]
+    fn finds_a_batch_on_either_side_of_a_read_boundary() {
+        let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+        builder.append(&SimpleRecord::new()).unwrap();
+        let batch = builder.finish().unwrap();
+        for at in [0, 1, STRIDE - 20, STRIDE - 1, STRIDE, STRIDE + 1] {
+            for (fill, base) in [(0, None), (2, None), (0, Some(Offset::new(0)))] {
+                let bytes = [&vec![fill; at], batch].concat();
+                let expected = Resync::Entry(Position::saturating_from_len(at));
+                assert_eq!(search(&bytes, bytes.len(), base), expected);
+                assert_eq!(search(&bytes, bytes.len() - 1, base), Resync::Noise);
+            }
+        }
+    }
+
+    #[test]
+    fn ends_where_the_file_was_truncated() {
+        for len in [1, BatchHeader::LEN, STRIDE, 3 * STRIDE + 5] {
+            assert_eq!(search(&vec![0; 4 * STRIDE], len, None), Resync::Zeros);
+            assert_eq!(search(&vec![7; 4 * STRIDE], len, None), Resync::Noise);
+        }
+    }
+}
