@@ -126,7 +126,8 @@ impl RecordReader {
     ///
     /// The log start offset comes from the checkpoint, which can lag a running broker. An
     /// incomplete last batch counts as the end of the log. As for a consumer, a segment file
-    /// removed from the middle of the log is indistinguishable from compaction.
+    /// removed from the middle of the log is indistinguishable from compaction. A missing or stale
+    /// offset index only slows the reader down. The time index of a sealed segment is trusted.
     ///
     /// `read_committed` reads ahead for transaction markers, so it needs no transaction index. It
     /// stops at the first batch in its range whose transaction is still open.
@@ -159,6 +160,8 @@ impl RecordReader {
     }
 
     /// Returns the next batch and advances past it, or `None` at the end of the range or the log.
+    ///
+    /// The batch may have no records in range, or none at all after compaction.
     ///
     /// # Errors
     ///
@@ -256,9 +259,9 @@ impl RecordReader {
             return Err(CorruptKind::out_of_range(meta.last_offset.get()).at(entry.position()));
         }
         let header = if let Entry::Batch(batch) = &entry { Some(batch.header()) } else { None };
-        let is_hidden = header.is_some_and(|header| {
-            aborted.is_aborted(header) || header.is_empty() || header.base_offset() >= self.end
-        }) || (meta.is_control && !self.options.control_records);
+        let is_hidden = header
+            .is_some_and(|header| aborted.is_aborted(header) || header.base_offset() >= self.end)
+            || (meta.is_control && !self.options.control_records);
         if !is_hidden {
             if let Some(first) = self.decoder.find_time(&entry, &meta, from, self.since)? {
                 (from, self.since) = (first, None);
