@@ -2,18 +2,12 @@
 
 use std::time::Instant;
 
-use alluvium_log_manager::{Fetched, Isolation, Log, OffsetQuery};
-use alluvium_record_format::{Batch, Decompressor, Entries, Entry, Offset, Position, Timestamp};
+use alluvium_log_manager::{Fetched, Isolation, Log, OffsetQuery, ReadOptions};
+use alluvium_record_format::{Batch, Offset, Position, Timestamp};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::records::{FIRST_TIMESTAMP, check};
 use super::table::Table;
-
-/// Bytes of a fetch.
-const FETCH_BYTES: u32 = 1 << 20;
-
-/// Upper bound on a demo batch's decompressed size.
-const MAX_DECOMPRESSED_BYTES: usize = 1 << 20;
 
 /// Lookups of each kind.
 const LOOKUPS: i64 = 20_000;
@@ -22,18 +16,17 @@ const LOOKUPS: i64 = 20_000;
 pub(super) fn every_record(log: &Log, what: &str, table: &mut Table) -> Result<()> {
     let start = Instant::now();
     let end = log.log_end_offset().get();
-    let (mut bytes, mut reader, mut next) = (Vec::new(), Reader::default(), 0);
-    while next < end {
-        let fetched = log.read(Offset::new(next), FETCH_BYTES, Isolation::LogEnd, true)?;
-        take(&fetched, &mut bytes)?;
-        for entry in Entries::new(&bytes, Position::new(0)) {
-            // A fetch may end inside a batch: the next one begins with it.
-            let Ok(Entry::Batch(batch)) = entry else { break };
-            ensure!(batch.header().base_offset().get() == next, "a gap at offset {next}");
-            reader.check(&batch)?;
-            next = batch.header().next_offset().get();
+    let (mut key, mut value, mut next) = (Vec::new(), Vec::new(), 0);
+    let mut reader = log.reader(ReadOptions::new());
+    while let Some(batch) = reader.next_batch()? {
+        for record in batch.records()? {
+            let record = record?;
+            ensure!(record.offset.get() == next, "a gap at offset {next}");
+            check(&record, &mut key, &mut value)?;
+            next += 1;
         }
     }
+    ensure!(next == end, "the records end at {next}, but the log ends at {end}");
     table.timed(what, "records", end.unsigned_abs(), start.elapsed());
     Ok(())
 }
@@ -79,26 +72,5 @@ fn take(fetched: &Fetched, bytes: &mut Vec<u8>) -> Result<()> {
     match &fetched.slice {
         Some(slice) => slice.read_to(bytes).context("cannot read a slice"),
         None => bail!("nothing was fetched"),
-    }
-}
-
-/// Decompresses and verifies batches, reusing its buffers.
-#[derive(Debug, Default)]
-struct Reader {
-    decompressor: Decompressor,
-    decompressed: Vec<u8>,
-    key: Vec<u8>,
-    value: Vec<u8>,
-}
-
-impl Reader {
-    fn check(&mut self, batch: &Batch<'_>) -> Result<()> {
-        batch.verify_crc()?;
-        let records =
-            self.decompressor.inflate(batch, MAX_DECOMPRESSED_BYTES, &mut self.decompressed)?;
-        for record in records {
-            check(&record?, &mut self.key, &mut self.value)?;
-        }
-        Ok(())
     }
 }

@@ -2,9 +2,8 @@
 
 use std::io::Write;
 
-use alluvium_record_format::{
-    BatchBuilder, BatchSettings, Codec, Offset, Record, SimpleRecord, Timestamp,
-};
+use alluvium_log_manager::RecordRef;
+use alluvium_record_format::{BatchBuilder, BatchSettings, Codec, Offset, SimpleRecord, Timestamp};
 use anyhow::{Context, Result, ensure};
 
 /// Number of records that the demo writes.
@@ -46,12 +45,12 @@ pub(super) fn build(builder: &mut BatchBuilder, base: i64, codec: Codec) -> Resu
 }
 
 /// Checks a record against its expected contents.
-pub(super) fn check(record: &Record<'_>, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<()> {
-    let offset = record.offset().get();
+pub(super) fn check(record: &RecordRef<'_>, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<()> {
+    let offset = record.offset.get();
     content(offset, key, value)?;
-    ensure!(record.key() == Some(key.as_slice()), "the key at offset {offset} is wrong");
-    ensure!(record.value() == Some(value.as_slice()), "the value at offset {offset} is wrong");
-    let time = record.timestamp().map(Timestamp::get);
+    ensure!(record.key == Some(key.as_slice()), "the key at offset {offset} is wrong");
+    ensure!(record.value == Some(value.as_slice()), "the value at offset {offset} is wrong");
+    let time = record.timestamp.map(Timestamp::get);
     ensure!(time == Some(FIRST_TIMESTAMP + offset), "the time at offset {offset} is wrong");
     Ok(())
 }

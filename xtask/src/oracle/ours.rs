@@ -1,25 +1,20 @@
 //! Opens and reads a directory shared with Kafka through our `LogManager`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_cleaner::CleanerGate;
-use alluvium_log_manager::{BrokerConfig, Isolation, Log, LogManager, StartReport};
-use alluvium_record_format::{
-    Batch, ControlRecord, Decompressor, Entries, Entry, Position, ProducerId, Record, Timestamp,
-    TimestampType,
+use alluvium_log_manager::{
+    BrokerConfig, Isolation, Log, LogManager, OwnedRecord, ReadOptions, StartReport,
 };
+use alluvium_record_format::{ControlRecord, Timestamp, TimestampType};
 use alluvium_recovery::TopicPartition;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
 
 use crate::kafka::Seen;
 
 /// The fetch size, which covers a few batches.
 const FETCH_BYTES: u32 = 2_000;
-
-/// The decompression limit in bytes.
-const MAX_DECOMPRESSED_BYTES: usize = 1 << 20;
 
 /// A consumer's view of a partition.
 #[derive(Clone, Debug, Default)]
@@ -89,81 +84,29 @@ pub(super) fn view(log: &Log, isolation: Isolation) -> Result<View> {
         Isolation::TxnCommitted => log.last_stable_offset(),
         _ => log.high_watermark(),
     };
-    let mut reader = Reader { begin: begin.get(), ..Reader::default() };
-    let (mut next, mut bytes) = (begin, Vec::new());
-    while next < end {
-        let fetched = log.read(next, FETCH_BYTES, isolation, true)?;
-        let slice = fetched.slice.as_ref().context("empty read below the log end")?;
-        bytes.clear();
-        slice.read_to(&mut bytes).context("cannot read a slice")?;
-        let before = next;
-        reader.aborted = BTreeMap::new();
-        for txn in fetched.aborted.into_iter().flatten() {
-            reader.aborted.entry(txn.first_offset.get()).or_default().insert(txn.producer_id);
+    let options = ReadOptions::new().offsets(begin..end).isolation(isolation);
+    let mut reader = log.reader(options.fetch_bytes(FETCH_BYTES).control_records(true)).into_iter();
+    let mut records = Vec::new();
+    for record in &mut reader {
+        let record = record?;
+        if record.batch.is_control {
+            let marker = ControlRecord::parse(record.key.as_deref(), record.value.as_deref());
+            ensure!(marker.is_ok(), "invalid control record at {}", record.offset);
+        } else {
+            records.push(seen(record));
         }
-        reader.dropping.clear();
-        for entry in Entries::new(&bytes, Position::new(0)) {
-            // A fetch may end inside a batch: the next one begins with it.
-            let Ok(entry) = entry else { break };
-            let Entry::Batch(batch) = entry else { bail!("unexpected legacy message") };
-            reader.take(&batch)?;
-            next = batch.header().next_offset();
-        }
-        ensure!(next > before, "no complete batch at {before}");
     }
-    Ok(View { begin: begin.get(), end: end.get(), records: reader.records })
+    ensure!(reader.is_finished(), "empty read below the log end");
+    Ok(View { begin: begin.get(), end: end.get(), records })
 }
 
-/// Decodes batches and filters out aborted records.
-#[derive(Default)]
-struct Reader {
-    begin: i64,
-    decompressor: Decompressor,
-    inflated: Vec<u8>,
-    /// The producers of aborted transactions, by first offset.
-    aborted: BTreeMap<i64, BTreeSet<ProducerId>>,
-    /// The producers currently inside an aborted transaction.
-    dropping: BTreeSet<ProducerId>,
-    records: Vec<Seen>,
-}
-
-impl Reader {
-    fn take(&mut self, batch: &Batch<'_>) -> Result<()> {
-        batch.verify_crc()?;
-        let header = batch.header();
-        let later = self.aborted.split_off(&header.next_offset().get());
-        self.dropping.extend(std::mem::replace(&mut self.aborted, later).into_values().flatten());
-        let attributes = header.attributes();
-        let producer = header.producer_id();
-        let append_time = attributes.timestamp_type() == TimestampType::LogAppendTime;
-        let records =
-            self.decompressor.inflate(batch, MAX_DECOMPRESSED_BYTES, &mut self.inflated)?;
-        for record in records {
-            let record = record?;
-            if attributes.is_control() {
-                let marker = ControlRecord::parse(record.key(), record.value());
-                ensure!(marker.is_ok(), "invalid control record at {}", record.offset());
-                producer.map(|producer| self.dropping.remove(&producer));
-                continue;
-            }
-            let is_dropped = attributes.is_transactional()
-                && producer.is_some_and(|producer| self.dropping.contains(&producer));
-            if !is_dropped && record.offset().get() >= self.begin {
-                self.records.push(seen(&record, append_time));
-            }
-        }
-        Ok(())
-    }
-}
-
-fn seen(record: &Record<'_>, append_time: bool) -> Seen {
-    let headers = record.headers();
+fn seen(record: OwnedRecord) -> Seen {
     Seen {
-        offset: record.offset().get(),
-        append_time,
-        timestamp: record.timestamp().map_or(-1, Timestamp::get),
-        key: record.key().map(<[u8]>::to_vec),
-        value: record.value().map(<[u8]>::to_vec),
-        headers: headers.map(|it| (it.key.to_vec(), it.value.map(<[u8]>::to_vec))).collect(),
+        offset: record.offset.get(),
+        append_time: record.batch.timestamp_type == Some(TimestampType::LogAppendTime),
+        timestamp: record.timestamp.map_or(-1, Timestamp::get),
+        key: record.key,
+        value: record.value,
+        headers: record.headers,
     }
 }

@@ -1,12 +1,11 @@
 //! Self-verifying records, each identified by a unique stamp.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use alluvium_log_manager::{Isolation, Log};
+use alluvium_log_manager::{Isolation, Log, ReadOptions, RecordRef};
 use alluvium_record_format::{
-    Batch, BatchBuilder, BatchSettings, Codec, Decompressor, EndTxnMarker, Entries, Entry, Offset,
-    Position, Record, SimpleRecord, Timestamp, TxnOutcome,
+    BatchBuilder, BatchSettings, Codec, EndTxnMarker, Entry, Offset, SimpleRecord, Timestamp,
+    TxnOutcome,
 };
 use anyhow::{Context, Result, bail, ensure};
 
@@ -94,105 +93,49 @@ pub(crate) fn read_all(log: &Log, dense: bool) -> Result<Vec<Found>> {
 
 /// Like [`read_all`], and also returns the batches.
 pub(crate) fn read_contents(log: &Log, dense: bool) -> Result<Contents> {
-    let mut reader = Reader { dense, ..Reader::default() };
-    let end = log.log_end_offset();
-    let next = reader.read(log, Isolation::LogEnd, end)?;
-    // A mid-batch truncation or compaction can leave a gap before the log end offset.
-    ensure!(next == end || !dense, "empty read at {next}, but the log ends at {end}");
-    Ok(reader.contents)
+    read(log, Isolation::LogEnd, log.log_end_offset(), dense)
 }
 
 /// Like [`read_all`], at the `read_committed` isolation level.
 pub(crate) fn read_committed(log: &Log) -> Result<Vec<Found>> {
-    let mut reader = Reader::default();
-    reader.read(log, Isolation::TxnCommitted, log.last_stable_offset())?;
-    Ok(reader.contents.records)
+    Ok(read(log, Isolation::TxnCommitted, log.last_stable_offset(), false)?.records)
 }
 
-/// Decodes batches and filters out aborted records.
-#[derive(Default)]
-struct Reader {
-    dense: bool,
-    decompressor: Decompressor,
-    buffer: Vec<u8>,
-    /// The producers of aborted transactions, by first offset.
-    aborted: BTreeMap<i64, BTreeSet<i64>>,
-    /// The producers currently inside an aborted transaction.
-    dropping: BTreeSet<i64>,
-    contents: Contents,
-}
-
-impl Reader {
-    /// Reads until `end` or an empty fetch, and returns the offset reached.
-    fn read(&mut self, log: &Log, isolation: Isolation, end: Offset) -> Result<Offset> {
-        let mut next = log.log_start_offset();
-        let mut bytes = Vec::new();
-        while next < end {
-            let fetched = log
-                .read(next, 1 << 20, isolation, true)
-                .with_context(|| format!("cannot read offset {next}"))?;
-            bytes.clear();
-            if let Some(slice) = &fetched.slice {
-                slice.read_to(&mut bytes)?;
-            }
-            self.aborted.clear();
-            for txn in fetched.aborted.iter().flatten() {
-                let first = self.aborted.entry(txn.first_offset.get()).or_default();
-                first.insert(txn.producer_id.get());
-            }
-            let before = next;
-            for entry in Entries::new(&bytes, Position::new(0)) {
-                // A fetch may end inside a batch: the next one begins with it.
-                let Ok(Entry::Batch(batch)) = entry else { break };
-                let base = batch.header().base_offset();
-                ensure!(!self.dense || base <= next, "offset gap from {next} to {base}");
-                self.take(&batch)?;
-                ensure!(batch.header().next_offset() > next, "duplicate offset {next}");
-                next = batch.header().next_offset();
-            }
-            if next == before {
-                break;
-            }
-        }
-        let start = log.log_start_offset().get();
-        self.contents.records.retain(|record| record.offset >= start);
-        Ok(next)
-    }
-
-    fn take(&mut self, batch: &Batch<'_>) -> Result<()> {
-        batch.verify_crc()?;
-        let header = batch.header();
-        let later = self.aborted.split_off(&header.next_offset().get());
-        self.dropping.extend(std::mem::replace(&mut self.aborted, later).into_values().flatten());
-        let attributes = header.attributes();
-        let id = header.producer_id_raw();
-        let is_dropped = attributes.is_transactional() && self.dropping.contains(&id);
-        let mut key = None;
-        for record in self.decompressor.inflate(batch, 1 << 20, &mut self.buffer)? {
+fn read(log: &Log, isolation: Isolation, end: Offset, dense: bool) -> Result<Contents> {
+    let (mut next, mut contents) = (log.log_start_offset(), Contents::default());
+    // The range has no end, so that the checkers see a batch that extends past `end`.
+    let options = ReadOptions::new().offsets(next..).isolation(isolation).control_records(true);
+    let mut reader = log.reader(options);
+    while let Some(batch) = reader.next_batch().with_context(|| format!("cannot read {next}"))? {
+        let Entry::Batch(stored) = batch.entry() else { bail!("legacy message at {next}") };
+        let (header, mut key) = (stored.header(), None);
+        let base = header.base_offset();
+        ensure!(!dense || base <= next, "offset gap from {next} to {base}");
+        for record in batch.records()? {
             let record = record?;
-            if attributes.is_control() {
-                self.dropping.remove(&id);
-                key = key.or_else(|| record.key().map(<[u8]>::to_vec));
-                let offset = record.offset().get();
-                self.contents.records.push(Found { offset, stamp: 0 });
+            contents.records.push(if record.batch.is_control {
+                key = key.or(record.key);
+                Found { offset: record.offset.get(), stamp: 0 }
             } else {
-                let found = stamped(&record)?;
-                self.contents.records.extend((!is_dropped).then_some(found));
-            }
+                stamped(&record)?
+            });
         }
-        self.contents.batches.push(FoundBatch {
-            first: header.base_offset().get(),
+        contents.batches.push(FoundBatch {
+            first: base.get(),
             last: header.last_offset().get(),
             leader_epoch: header.leader_epoch_raw(),
-            writer: Writer::of(batch, key.as_deref())?,
+            writer: Writer::of(&stored, key)?,
         });
-        Ok(())
+        next = header.next_offset();
     }
+    // A mid-batch truncation or compaction can leave a gap before the log end offset.
+    ensure!(next == end || !dense, "the batches end at {next}, but the log ends at {end}");
+    Ok(contents)
 }
 
-fn stamped(record: &Record<'_>) -> Result<Found> {
-    let offset = record.offset().get();
-    let Some((stamp, padding)) = record.value().and_then(<[u8]>::split_first_chunk) else {
+fn stamped(record: &RecordRef<'_>) -> Result<Found> {
+    let offset = record.offset.get();
+    let Some((stamp, padding)) = record.value.and_then(<[u8]>::split_first_chunk) else {
         bail!("the record at {offset} has no stamp");
     };
     let stamp = u64::from_be_bytes(*stamp);
