@@ -7,6 +7,7 @@ mod binary;
 mod coordinator;
 mod dump;
 mod legacy;
+mod reader;
 mod rebuild;
 mod recover;
 mod times;
@@ -48,6 +49,11 @@ pub(crate) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Resul
             times::check(alluvium, &dir.join("clean"), &dir.join("view"), tally)?;
         }
         verify::check(alluvium, &dir.join("clean"), tally);
+    }
+    for (disk, views) in [("clean", "view"), ("recovered", "view-recovered")] {
+        if has(disk) && has(views) {
+            reader::check(&dir.join(disk), &dir.join(views), tally)?;
+        }
     }
     let topics = Topics::read(&dir.join("clean"))?;
     if has("clean") {

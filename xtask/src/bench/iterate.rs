@@ -1,5 +1,7 @@
 //! Iteration over uncompressed 100-byte records. Baseline: skipping by their length varints.
 
+mod reader;
+
 use alluvium_record_format::{Batch, Position};
 use anyhow::{Result, bail, ensure};
 
@@ -9,7 +11,11 @@ use super::pair::{Bench, Outcome, Target, ensure_rejected};
 use crate::allocations;
 
 /// This module's benchmarks.
-pub(super) const BENCHES: &[(&str, Run)] = &[("iterate-100B-records", run)];
+pub(super) const BENCHES: &[(&str, Run)] = &[
+    ("iterate-100B-records", run),
+    ("reader-log", |bench, name| reader::run(bench, name, false)),
+    ("reader-directory", |bench, name| reader::run(bench, name, true)),
+];
 
 /// Batches per slice (1 MiB).
 const COUNT: usize = 64;
