@@ -85,7 +85,7 @@ impl Tail {
             Some(Err(error)) => error,
         };
         let is_complete = matches!(error, ReadError::Log(LogError::Closed { .. }))
-            && OwnedRecords::position(records) >= Some(self.log.raw.last_stable_offset());
+            && records.next_offset() >= Some(self.log.raw.last_stable_offset());
         self.records = None;
         Poll::Ready((!is_complete).then(|| Err(error.into())))
     }

@@ -26,7 +26,7 @@ pub struct OwnedRecords {
 impl OwnedRecords {
     /// Returns the next offset to read. See [`RecordReader::position`].
     #[must_use]
-    pub fn position(&self) -> Option<Offset> {
+    pub fn next_offset(&self) -> Option<Offset> {
         self.queue.front().map(|record| record.offset).or(self.reader.position())
     }
 
