@@ -12,11 +12,35 @@ use crate::workspace;
 const UNAFFECTED: [&str; 3] = ["record-format", "metadata", "xtask"];
 
 /// Name filters for the tests that assert an effect which only the Linux calls have.
-const LINUX_ONLY: &[&str] = &[];
+const LINUX_ONLY: &[&str] = &[
+    // `sendfile`.
+    "bare::a_slice_that_moves_in_small_steps",
+    "bare::a_unix_socket_is_sent_to_without_a_copy",
+    "fallback::a_file_that_sendfile_refuses",
+    "fallback::a_socket_that_takes_none",
+    "fallback::bytes_are_counted",
+    "runtime::a_connection_that_is_never_full",
+    "runtime::a_rest_that_is_little_more",
+    "strace::a_plaintext_fetch_is_sendfile",
+    "zero_copy::records_go_to_a_plaintext_consumer",
+    // Read-ahead and eviction.
+    "page_cache::output_residency",
+    "page_cache::uncached_input",
+    "read_ahead::",
+    "residency::an_uncached_",
+    // `fallocate`.
+    "preallocation::a_",
+    "preallocation::recovery_",
+    // `/proc/self/io`.
+    "watching::a_tick_updates_the_gauges",
+];
+
+/// Name filters for slow tests of platform-independent logic, which the `test` stage covers.
+const SLOW: &[&str] = &["crash::after_a_crash_at_any_step", "memory::"];
 
 /// Runs the executables of the `test` stage again with the fallbacks forced.
 pub(crate) fn fallbacks() -> Result<()> {
-    println!("fallbacks: skipping the Linux-only tests {LINUX_ONLY:?}");
+    println!("fallbacks: skipping the Linux-only tests {LINUX_ONLY:?} and the slow tests {SLOW:?}");
     let mut failed = Vec::new();
     for test in test_executables()? {
         let dir = test.manifest_path.parent().context("a manifest has no directory")?;
@@ -27,7 +51,7 @@ pub(crate) fn fallbacks() -> Result<()> {
         println!("fallbacks: {name}");
         let mut command = workspace::command(&test.executable);
         command.current_dir(dir).env("ALLUVIUM_PORTABLE", "1").arg("--quiet");
-        command.args(LINUX_ONLY.iter().flat_map(|filter| ["--skip", filter]));
+        command.args(LINUX_ONLY.iter().chain(SLOW).flat_map(|filter| ["--skip", filter]));
         if !command.status().with_context(|| format!("cannot start the tests of {name}"))?.success()
         {
             failed.push(name);

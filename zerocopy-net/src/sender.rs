@@ -176,7 +176,7 @@ impl SocketSender {
 
     /// Switches to the copying path and reports the fallback.
     fn lose_zero_copy(&mut self, reason: CopyReason) {
-        if self.path == SendPath::ZeroCopy {
+        if matches!(self.path, SendPath::ZeroCopy | SendPath::Copy(CopyReason::Unsupported)) {
             self.path = SendPath::Copy(reason);
             metrics::fell_back(reason);
             warning::zero_copy_lost(reason);

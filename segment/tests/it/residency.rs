@@ -30,7 +30,7 @@ fn cold() -> File {
 fn chill(file: &File) {
     file.sync_all().unwrap();
     fadvise(file, 0, None, Advice::Random).unwrap();
-    drop_pages(file, &(0..PAGES * page())).unwrap();
+    fadvise(file, 0, None, Advice::DontNeed).unwrap();
 }
 
 #[test]

@@ -116,9 +116,8 @@ const MUTANTS: [Mutant; 13] = [
         name: "an fsync counts despite a concurrent truncation",
         checked: LOG,
         file: "log-manager/src/log/truncate.rs",
-        right: "shared.recovery_point.fetch_min(offset.get(), Ordering::AcqRel);\n        \
-                shared.commits.lower(offset);\n        self.cut_epochs",
-        wrong: "self.cut_epochs",
+        right: "shared.lower_flushed(offset);\n        self.truncate_epochs",
+        wrong: "self.truncate_epochs",
         found_by: "schedules::commits::\
                    the_recovery_point_never_goes_beyond_the_end_beside_a_truncation",
     },

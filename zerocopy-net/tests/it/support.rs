@@ -7,7 +7,6 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use alluvium_segment::page_cache::drop_pages;
 use alluvium_zerocopy_net::FileSlice;
 use rustix::fs::{Advice, fadvise};
 use rustix::net::sockopt::set_socket_send_buffer_size;
@@ -36,7 +35,7 @@ pub(crate) fn cold_file_of(bytes: &[u8]) -> Arc<File> {
     file.write_all(bytes).unwrap();
     file.sync_all().unwrap();
     fadvise(&file, 0, None, Advice::Random).unwrap();
-    drop_pages(&file, &(0..1 << 40)).unwrap();
+    fadvise(&file, 0, None, Advice::DontNeed).unwrap();
     Arc::new(file)
 }
 
