@@ -43,14 +43,11 @@ pub(crate) fn check(patches: &[Patch]) -> Result<()> {
     Ok(())
 }
 
-/// Copies the tracked files, except golden files.
+/// Copies all files that git does not ignore into an emptied `tree`.
 pub(crate) fn copy_sources(tree: &Path) -> Result<()> {
     workspace::empty_dir(tree)?;
     for path in workspace::files()? {
         let from = workspace::root().join(&path);
-        if path.components().any(|part| part.as_os_str() == "golden") || !from.is_file() {
-            continue;
-        }
         let to = tree.join(&path);
         if let Some(parent) = to.parent() {
             fs::create_dir_all(parent)?;
