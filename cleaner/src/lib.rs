@@ -47,8 +47,8 @@ pub use error::CleanError;
 pub use host::{CleanHost, LeaveOld, Offline, Progress};
 pub use lags::CompactionLags;
 pub use manager::{
-    CleanerGate, CleanerStats, LogCleaner, LogCleanerConfig, Outcome, RetryPolicy, Round,
-    Uncleanable,
+    CleanerGate, CleanerStats, DirtyRange, LogCleaner, LogCleanerConfig, Outcome, RetryPolicy,
+    Round, Uncleanable,
 };
 pub use offset_map::OffsetMap;
 pub use options::{ActiveProducers, CleanOptions, CleanerConfig};

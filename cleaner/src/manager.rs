@@ -22,6 +22,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::error::CleanError;
 use crate::report::CleanReport;
 
+pub use candidate::DirtyRange;
 pub use config::{LogCleanerConfig, RetryPolicy};
 pub use gate::CleanerGate;
 pub use stats::CleanerStats;

@@ -4,12 +4,12 @@ use std::fmt;
 use std::path::Path;
 
 use alluvium_log_manager::LogState;
+use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, LoadPlan, TopicPartition};
 use alluvium_segment::{FileKind, SegmentFileName};
 
 use crate::console::Console;
-use crate::partition::Partition;
 
 /// A new value for one partition's entry in a checkpoint file.
 #[derive(Clone, Debug)]

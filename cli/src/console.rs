@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{fmt, fs};
 
+use alluvium_log_manager::repair::{ScanStep, Scanner};
 use alluvium_record_format::Corruption;
 use alluvium_recovery::FileError;
+use alluvium_segment::{EntryHead, Resync};
 use anstream::{AutoStream, ColorChoice};
 use anstyle::Style;
 
@@ -107,6 +109,45 @@ impl Console {
         self.damage(path, u64::from(corruption.position().get()), corruption.kind())
     }
 
+    /// Reports the corruption in a scan step, if any. Returns `false` at the end of the file.
+    pub(crate) fn scan_step(&mut self, path: &Path, step: ScanStep) -> Result<bool, CliError> {
+        match step {
+            ScanStep::Entry(_) => {}
+            ScanStep::Corrupt { at, corruption, rest } => {
+                let outcome = match rest {
+                    Resync::Entry(next) => {
+                        format!("{} bytes are skipped", u64::from(next.get()) - at)
+                    }
+                    Resync::Zeros => "only zeros follow".to_owned(),
+                    _ => "no batch follows".to_owned(),
+                };
+                let byte = u64::from(corruption.position().get());
+                self.damage(path, byte, format_args!("{}; {outcome}", corruption.kind()))?;
+            }
+            ScanStep::Tail { at, left, .. } => {
+                let text = format_args!("the last {left} bytes are an incomplete batch");
+                self.damage(path, at, text)?;
+            }
+            ScanStep::End => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Returns the next entry's header, reporting any corruption before it.
+    pub(crate) fn next_head(
+        &mut self,
+        path: &Path,
+        walk: &mut Scanner,
+    ) -> Result<Option<EntryHead>, CliError> {
+        loop {
+            match walk.step()? {
+                ScanStep::Entry(head) => return Ok(Some(head)),
+                step if self.scan_step(path, step)? => {}
+                _ => return Ok(None),
+            }
+        }
+    }
+
     /// Names a small file that is damaged, or could not be read.
     pub(crate) fn file_error(&mut self, error: FileError) -> Result<(), CliError> {
         match error.damage() {
@@ -114,7 +155,7 @@ impl Console {
                 let at = u64::from(damage.position().get());
                 self.damage(error.path(), at, damage.kind())
             }
-            None => self.failure(&CliError::File { source: error }),
+            None => self.failure(&error),
         }
     }
 
@@ -153,7 +194,7 @@ impl Console {
     }
 
     /// Names an error with its causes on standard error; the command then exits with 2.
-    pub(crate) fn failure(&mut self, error: &CliError) -> Result<(), CliError> {
+    pub(crate) fn failure(&mut self, error: &dyn Error) -> Result<(), CliError> {
         self.failed = true;
         let mut text = format!("alluvium: {error}");
         let mut cause = error.source();

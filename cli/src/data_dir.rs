@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_log_manager::repair::{Partition, log_dirs};
 use alluvium_log_manager::{
     CheckpointKeeper, Checkpoints, Clock, DirKind, Log, LogConfig, LogDir, LogOptions, LogState,
     SystemClock,
@@ -20,7 +21,6 @@ use alluvium_segment::{DirLock, FilePool, Io, LOCK_FILE, LockError, PartitionDir
 use crate::changes::CheckpointChange;
 use crate::console::Console;
 use crate::error::CliError;
-use crate::partition::Partition;
 
 /// A log directory.
 #[derive(Debug)]
@@ -53,8 +53,7 @@ impl Bounds {
 impl DataDir {
     /// Reads marker and checkpoints. A damaged checkpoint is named, and taken for empty.
     pub(crate) fn read(path: &Path, console: &mut Console) -> Result<Self, CliError> {
-        let read = LogDir::new(path).checkpoints(&Io::new());
-        let mut checkpoints = read.map_err(|source| CliError::File { source })?;
+        let mut checkpoints = LogDir::new(path).checkpoints(&Io::new())?;
         for error in checkpoints.take_errors() {
             console.shared_file_error(error)?;
         }
@@ -90,8 +89,7 @@ impl DataDir {
 
     /// Returns the persisted state of a log: its checkpoint entries, or its own state file.
     fn state(&self, partition: &Partition) -> Result<LogState, CliError> {
-        LogState::read(&Io::new(), &partition.location, &self.checkpoints)
-            .map_err(|source| CliError::File { source })
+        LogState::read(&Io::new(), &partition.location, &self.checkpoints).map_err(CliError::File)
     }
 
     /// Returns the high watermark: `None` if it was never recorded, 0 if its file is corrupt.
@@ -151,15 +149,15 @@ impl DataDir {
         console: &mut Console,
         work: impl FnOnce(&Self, &mut Console) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        let (io, file) = (Io::new(), |source| CliError::File { source });
-        let marker = CleanShutdown::read(&io, &self.path).map_err(file)?;
+        let io = Io::new();
+        let marker = CleanShutdown::read(&io, &self.path)?;
         let path = self.path.join(CleanShutdown::FILE_NAME);
         let original = fs::metadata(&path).ok();
-        CleanShutdown::remove(&io, &self.path).map_err(file)?;
+        CleanShutdown::remove(&io, &self.path)?;
         console.hold_errors();
         let done = work(self, console)?;
         if let Some((marker, original)) = marker.zip(original) {
-            marker.write(&io, &self.path).map_err(file)?;
+            marker.write(&io, &self.path)?;
             let restored = fs::File::open(&path).and_then(|new| ownership::copy(&original, &new));
             restored.map_err(CliError::io("restore the owner and mode of", &path))?;
         }
@@ -190,14 +188,14 @@ impl DataDir {
 
     /// Writes checkpoint entries. Each file is reread, because open logs update their own entries.
     pub(crate) fn apply(&self, changes: &[CheckpointChange]) -> Result<(), CliError> {
-        let (io, failed) = (Io::new(), |source| CliError::File { source });
+        let io = Io::new();
         for change in changes {
             let mut checkpoint = match OffsetCheckpoint::read(&io, change.kind, &self.path) {
                 Err(error) if error.damage().is_some() => OffsetCheckpoint::default(),
-                read => read.map_err(failed)?,
+                read => read?,
             };
             checkpoint.insert(change.key.clone(), change.to);
-            checkpoint.write(&io, change.kind, &self.path).map_err(failed)?;
+            checkpoint.write(&io, change.kind, &self.path)?;
         }
         Ok(())
     }
@@ -206,7 +204,7 @@ impl DataDir {
 /// Plans a load without modifying the partition.
 pub(crate) fn plan_load(partition: &Partition, load: &LoadConfig) -> Result<LoadPlan, CliError> {
     let dir = PartitionDir::read_only(&partition.path, &FilePool::for_this_process());
-    plan(&dir, load, &mut |_| ControlFlow::Continue(())).map_err(|source| CliError::Load { source })
+    plan(&dir, load, &mut |_| ControlFlow::Continue(())).map_err(CliError::Load)
 }
 
 /// Fails if opening the partition would remove records as a side effect.
@@ -287,14 +285,23 @@ pub(crate) fn partition_paths(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
     Ok(paths)
 }
 
-/// Returns the log directories of a partition, log directory or volume.
-pub(crate) fn log_dirs(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
-    match DirKind::of(dir)? {
-        DirKind::LogDir => Ok(vec![dir.to_path_buf()]),
-        DirKind::Partition | DirKind::Volume => {
-            Ok(LogDir::find(dir)?.iter().map(|found| found.path().to_path_buf()).collect())
-        }
-        _ => Err(CliError::NotKafka { path: dir.to_path_buf() }),
+/// Fails unless `path` is a partition directory.
+pub(crate) fn must_be_partition(path: &Path) -> Result<(), CliError> {
+    match DirKind::of(path)? {
+        DirKind::Partition => Ok(()),
+        _ => Err(CliError::NotAPartition { path: path.to_path_buf() }),
+    }
+}
+
+/// Returns the local log start offset. Reports and ignores a corrupt checkpoint.
+pub(crate) fn log_start_of(
+    partition: &Partition,
+    console: &mut Console,
+) -> Result<Offset, CliError> {
+    let first = partition.logs().next().map_or(Offset::new(0), |(segment, _)| segment.base);
+    match partition.checkpoint(CheckpointKind::LogStart) {
+        Err(error) if error.damage().is_some() => console.shared_file_error(error).map(|()| first),
+        stated => Ok(stated?.map_or(first, |stated| stated.max(first))),
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use alluvium_log_manager::repair::Partition;
+
 use crate::console::Console;
 use crate::error::CliError;
-use crate::partition::Partition;
 
 /// Lists and works on every partition, also behind one that fails, as [`each_of`].
 pub(crate) fn each(

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use alluvium_cleaner::CleanError;
+use alluvium_log_manager::repair::RepairError;
 use alluvium_log_manager::{ConfigError, LogError, NodeError};
 use alluvium_recovery::{FileError, LoadError, Step};
 use alluvium_segment::{LockError, SegmentError};
@@ -18,7 +19,7 @@ pub(crate) enum CliError {
     Io { action: &'static str, path: PathBuf, source: io::Error },
     /// A checkpoint, snapshot or metadata file is damaged or could not be read.
     #[error(transparent)]
-    File { source: FileError },
+    File(#[from] FileError),
     /// A partition could not be compacted.
     #[error(transparent)]
     Clean { source: CleanError },
@@ -41,9 +42,9 @@ pub(crate) enum CliError {
         path.display()
     )]
     LogStartPastEnd { path: PathBuf },
-    /// A path that is nothing that Kafka writes.
-    #[error("{} is not a Kafka file, partition or log directory", path.display())]
-    NotKafka { path: PathBuf },
+    /// A partition or one of its files could not be read.
+    #[error(transparent)]
+    Repair(#[from] RepairError),
     /// The log directory is in use, or cannot be locked.
     #[error(transparent)]
     Lock { source: LockError },
@@ -69,18 +70,15 @@ pub(crate) enum CliError {
     /// A volume was given to a command that works on one log directory.
     #[error("{} holds several log directories; pass one of them", path.display())]
     SeveralLogDirs { path: PathBuf },
-    /// `--quarantine-only` found nothing to read.
-    #[error("{} has no quarantine files", path.display())]
-    NoQuarantine { path: PathBuf },
     /// A partition could not be loaded.
     #[error(transparent)]
-    Load { source: LoadError },
+    Load(#[from] LoadError),
     /// A segment failed.
     #[error(transparent)]
-    Segment { source: SegmentError },
+    Segment(#[from] SegmentError),
     /// A log failed.
     #[error(transparent)]
-    Log { source: LogError },
+    Log(#[from] LogError),
     /// Offsets are not negative.
     #[error("--to must not be negative")]
     NegativeOffset,
@@ -108,13 +106,6 @@ pub(crate) enum CliError {
     /// A name that is no command's.
     #[error("unknown command `{name}`")]
     NoSuchCommand { name: String },
-    /// A directory, pipe or device under the name of a file of a segment.
-    #[error(
-        "{} is {}, not a regular file",
-        path.display(),
-        if *is_dir { "a directory" } else { "a pipe, socket or device" }
-    )]
-    NotAFile { path: PathBuf, is_dir: bool },
     /// A directory that should be that of a partition.
     #[error("{} is not a partition directory", path.display())]
     NotAPartition { path: PathBuf },
@@ -138,11 +129,6 @@ impl CliError {
     /// Adds what was tried on which path, for `map_err`.
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { action, path: path.to_path_buf(), source }
-    }
-
-    /// Returns whether the file is missing.
-    pub(crate) fn is_not_found(&self) -> bool {
-        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
     /// Whether the reader of our output has gone: the end, but no fault.

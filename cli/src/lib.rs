@@ -9,20 +9,14 @@ mod console;
 mod data_dir;
 mod each;
 mod error;
-mod inflate;
-mod log_end;
-mod log_file;
-mod parallel;
-mod partition;
 mod preview;
-mod producer_state;
 mod progress;
 mod readable;
-mod resync;
 mod session;
 mod settings;
 mod text;
-mod walk;
 
+#[doc(inline)]
+pub use alluvium_log_manager::repair::VerifySummary;
 pub use app::{command, run};
-pub use commands::verify::{VerifySummary, verify};
+pub use commands::verify::verify;

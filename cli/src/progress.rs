@@ -56,9 +56,10 @@ impl Progress {
         }
     }
 
-    /// Time since the start.
-    pub(crate) fn elapsed(&self) -> Duration {
-        self.started.elapsed()
+    /// Replaces both counts and redraws the bar.
+    pub(crate) fn set(&mut self, done: u64, total: u64) {
+        (self.done, self.total) = (done.into(), total);
+        self.draw();
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{
     ConfigSource, LogConfig, Node, NodeError, ServerProperties, TopicConfig,
 };
@@ -9,7 +10,6 @@ use clap::Args;
 
 use crate::console::Console;
 use crate::error::CliError;
-use crate::partition::Partition;
 
 /// Flags shared by the commands that depend on topic configs.
 #[derive(Args, Debug)]

@@ -15,6 +15,8 @@ pub mod metrics;
 mod node;
 mod notify;
 mod reader;
+#[cfg(feature = "repair")]
+pub mod repair;
 mod retention;
 #[cfg(all(test, shuttle))]
 mod schedules;

@@ -7,8 +7,8 @@ use alluvium_segment::{FileKind, Segment};
 
 use crate::scan::{LogFile, Step, Walk};
 use crate::{
-    AppendOrigin, AppendRequest, CompletedTxn, FileError, FoundBatch, Prepared, ProducerError,
-    ProducerState, SnapshotStore, Warning,
+    AppendOrigin, AppendRequest, CompletedTxn, FileError, FoundBatch, Prepared, ProducerBatch,
+    ProducerError, ProducerState, SnapshotStore, Warning,
 };
 
 /// The parameters of a producer state rebuild.
@@ -167,16 +167,32 @@ pub(crate) fn replay_batch(
     batch: &FoundBatch,
     ended: &mut dyn FnMut(&ProducerState, &CompletedTxn),
 ) -> Result<(), ProducerError> {
-    const REPLICATION: AppendRequest = AppendRequest::new(AppendOrigin::Replication);
     let Ok(Some(batch)) = batch.producer() else { return Ok(()) };
-    if state.apply_plain(&batch) {
-        return Ok(());
-    }
-    if let Prepared::Append(prepared) = state.prepare(&REPLICATION, [batch])? {
-        for completed in state.apply(prepared) {
-            ended(state, &completed);
-            state.complete(&completed);
+    state.replay(batch, ended)
+}
+
+impl ProducerState {
+    /// Applies a batch that is already in the log. Calls `ended` before completing a transaction.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ProducerError`], leaving the state unchanged, if a follower would reject it.
+    #[inline]
+    pub fn replay(
+        &mut self,
+        batch: ProducerBatch,
+        ended: &mut dyn FnMut(&Self, &CompletedTxn),
+    ) -> Result<(), ProducerError> {
+        const REPLICATION: AppendRequest = AppendRequest::new(AppendOrigin::Replication);
+        if self.apply_plain(&batch) {
+            return Ok(());
         }
+        if let Prepared::Append(prepared) = self.prepare(&REPLICATION, [batch])? {
+            for completed in self.apply(prepared) {
+                ended(self, &completed);
+                self.complete(&completed);
+            }
+        }
+        Ok(())
     }
-    Ok(())
 }

@@ -1,14 +1,12 @@
 //! Computes a log's cleanable range and dirty ratio.
 
-use std::sync::Arc;
+use std::ops::{Range, RangeInclusive};
 
 use alluvium_log_manager::{CleaningView, Log};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::Segment;
 
 use crate::error::CleanError;
-use crate::group::overlapping;
 use crate::lags::CompactionLags;
 use crate::options::{ActiveProducers, CleanOptions};
 
@@ -25,20 +23,53 @@ pub(super) struct Candidate {
 
 /// The dirty range of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct DirtyRange {
+#[non_exhaustive]
+pub struct DirtyRange {
     /// The first offset that has not been compacted.
-    pub(super) first_dirty: Offset,
+    pub first_dirty: Offset,
     /// Base offset of the first segment that must not be modified.
-    pub(super) first_uncleanable: Offset,
+    pub first_uncleanable: Offset,
     /// Whether the checkpoint is out of range and must be reset to the log start offset.
-    pub(super) is_reset: bool,
-    pub(super) clean_bytes: u64,
-    pub(super) cleanable_bytes: u64,
+    pub is_reset: bool,
+    /// Size of the segments that start below `first_dirty`.
+    pub clean_bytes: u64,
+    /// Size of the dirty segments below `first_uncleanable`.
+    pub cleanable_bytes: u64,
     /// Milliseconds by which the oldest dirty record exceeds `max.compaction.lag.ms`.
-    pub(super) overdue_ms: i64,
+    pub overdue_ms: i64,
 }
 
 impl DirtyRange {
+    /// Computes the range from the base offset and size of each segment, in offset order.
+    ///
+    /// `log` spans the log start and end offsets. `bound` is the first offset that must not be
+    /// compacted. `overdue_ms` is 0; see [`CompactionLags`].
+    #[must_use]
+    pub fn new(
+        segments: &[(Offset, u64)],
+        log: &RangeInclusive<Offset>,
+        checkpoint: Option<Offset>,
+        bound: Offset,
+    ) -> Self {
+        let first_dirty = first_dirty(log, checkpoint);
+        let floor = |offset: Offset| {
+            let after = segments.partition_point(|(base, _)| *base <= offset);
+            segments.get(after.saturating_sub(1)).map_or(offset, |(base, _)| *base)
+        };
+        let bytes = |bases: Range<Offset>| {
+            segments.iter().filter(|(base, _)| bases.contains(base)).map(|(_, size)| size).sum()
+        };
+        let first_uncleanable = floor(bound.max(first_dirty));
+        Self {
+            first_dirty,
+            first_uncleanable,
+            is_reset: checkpoint.is_some_and(|offset| offset != first_dirty),
+            clean_bytes: bytes(Offset::new(i64::MIN)..first_dirty),
+            cleanable_bytes: bytes(floor(first_dirty)..first_uncleanable),
+            overdue_ms: 0,
+        }
+    }
+
     /// Computes the cleanable range of `view` from the cleaner checkpoint.
     ///
     /// Source: `LogCleanerManager.cleanableOffsets` in Kafka; `docs/format/compaction.md#range`.
@@ -47,9 +78,8 @@ impl DirtyRange {
         checkpoint: Option<Offset>,
         now: Timestamp,
     ) -> Result<Self, CleanError> {
-        let start = view.log_start_offset;
-        let fits = |offset: &Offset| (start..=view.log_end_offset).contains(offset);
-        let first_dirty = checkpoint.filter(fits).unwrap_or(start);
+        let log = view.log_start_offset..=view.log_end_offset;
+        let first_dirty = first_dirty(&log, checkpoint);
         let segments = &view.segments;
         let Some(active) = segments.last().map(|active| active.base_offset()) else {
             return Ok(Self { first_dirty, first_uncleanable: first_dirty, ..Self::default() });
@@ -60,24 +90,16 @@ impl DirtyRange {
         if let Some(young) = lags.first_young {
             bound = bound.min(young);
         }
-        let first_uncleanable = floor_to_segment(segments, bound.max(first_dirty));
-        let bytes = |segments: &[Arc<Segment>]| {
-            segments.iter().map(|segment| u64::from(segment.size_bytes())).sum()
-        };
-        let from = first_dirty.min(first_uncleanable);
-        Ok(Self {
-            first_dirty,
-            first_uncleanable,
-            is_reset: checkpoint.is_some_and(|offset| offset != first_dirty),
-            clean_bytes: bytes(overlapping(segments, Offset::new(i64::MIN), first_dirty)),
-            cleanable_bytes: bytes(overlapping(segments, from, first_uncleanable)),
-            overdue_ms: i64::try_from(lags.overdue_ms).unwrap_or(i64::MAX),
-        })
+        let sizes: Vec<_> =
+            segments.iter().map(|it| (it.base_offset(), u64::from(it.size_bytes()))).collect();
+        let overdue_ms = i64::try_from(lags.overdue_ms).unwrap_or(i64::MAX);
+        Ok(Self { overdue_ms, ..Self::new(&sizes, &log, checkpoint, bound) })
     }
 
     /// Returns the dirty ratio, from 0 to 1.
     #[expect(clippy::cast_precision_loss, reason = "a ratio need not be exact")]
-    pub(super) fn ratio(&self) -> f64 {
+    #[must_use]
+    pub fn ratio(&self) -> f64 {
         let total = self.clean_bytes.saturating_add(self.cleanable_bytes);
         if total == 0 { 0.0 } else { self.cleanable_bytes as f64 / total as f64 }
     }
@@ -102,9 +124,6 @@ impl Candidate {
     }
 }
 
-/// Rounds `bound` down to a segment's base offset.
-fn floor_to_segment(segments: &[Arc<Segment>], bound: Offset) -> Offset {
-    let after = segments.partition_point(|segment| segment.base_offset() <= bound);
-    let floor = segments.get(after.saturating_sub(1));
-    floor.map_or(bound, |segment| segment.base_offset())
+fn first_dirty(log: &RangeInclusive<Offset>, checkpoint: Option<Offset>) -> Offset {
+    checkpoint.filter(|offset| log.contains(offset)).unwrap_or(*log.start())
 }

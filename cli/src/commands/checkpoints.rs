@@ -8,10 +8,9 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 
 use crate::console::Console;
-use crate::data_dir::{data_dir, partition_paths};
+use crate::data_dir::{data_dir, log_start_of, partition_paths};
 use crate::each::each;
 use crate::error::CliError;
-use crate::log_end;
 
 /// List each partition's checkpointed offsets
 ///
@@ -48,8 +47,8 @@ pub(crate) fn run(args: &CheckpointsArgs, console: &mut Console) -> Result<(), C
     }
     each(&partition_paths(&args.dir)?, console, |partition, console| {
         let Some(key) = partition.key() else { return Ok(()) };
-        let log_start = partition.log_start(console)?;
-        let end = log_end::of(partition, log_start)?.end;
+        let log_start = log_start_of(partition, console)?;
+        let end = partition.log_end(log_start)?.end;
         let offsets = KINDS.map(|(name, kind)| (name, data.offset(kind, &key).map(Offset::get)));
         if args.json {
             let mut object: Map<String, Value> =

@@ -1,6 +1,5 @@
 //! `alluvium compact`: the cleaner on one partition, without a broker.
 
-mod producers;
 mod show;
 
 use std::path::PathBuf;
@@ -10,6 +9,7 @@ use alluvium_cleaner::{
     CleanError, CleanHost, CleanOptions, CleanReport, Cleaner, CleanerConfig, CompactionLags,
     Offline, Progress,
 };
+use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{CleanupPolicy, ConfigSource, LogConfig, Node, UnknownConfig};
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::CheckpointKind;
@@ -21,11 +21,11 @@ use clap::Args;
 use crate::changes::CheckpointChange;
 use crate::cleaning_range::CleaningRange;
 use crate::console::Console;
+use crate::data_dir::{log_start_of, must_be_partition};
 use crate::error::CliError;
-use crate::partition::{Partition, must_be_partition};
+use crate::progress;
 use crate::session::Session;
 use crate::settings::{TopicArgs, check_metadata_log, print_assumed, source_of};
-use crate::{log_end, progress};
 
 /// Compact a partition offline, as the broker's log cleaner would
 ///
@@ -89,12 +89,12 @@ pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliEr
     }
     check_metadata_log(&node, args.dry_run, console)?;
     let config = config(args, &node, &partition, console)?;
-    let log_start = partition.log_start(console)?;
-    let ends = log_end::of(&partition, log_start)?;
+    let log_start = log_start_of(&partition, console)?;
+    let mut ends = partition.log_end(log_start)?;
     let mut range = CleaningRange::of(&partition, log_start, &ends)?;
     let now = Timestamp::new(args.now.unwrap_or_else(|| jiff::Timestamp::now().as_millisecond()));
     let opened = open(&config, &partition, lock.as_ref()).and_then(|segments| {
-        let lags = CompactionLags::of(&segments, range.first_dirty, &config, now)?;
+        let lags = CompactionLags::of(&segments, range.dirty.first_dirty, &config, now)?;
         Ok((segments, lags))
     });
     let (segments, lags) = match opened {
@@ -108,13 +108,14 @@ pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliEr
     if args.explain {
         show::due(&range, &lags, &config, console);
     }
-    if range.first_dirty >= range.first_uncleanable {
+    if range.dirty.first_dirty >= range.dirty.first_uncleanable {
         return Ok(());
     }
-    let options = CleanOptions::new(range.first_dirty, range.first_uncleanable, now)
+    ends.producers.remove_expired(now);
+    let options = CleanOptions::new(range.dirty.first_dirty, range.dirty.first_uncleanable, now)
         .topic(&config)
         .high_watermark(range.high_watermark)
-        .active_producers(producers::active(&partition, ends.end, now)?)
+        .active_producers(ends.producers.producers().collect())
         .dry_run(args.dry_run);
     let work = |console: &mut Console| {
         let report = match clean(args, &segments, &options) {

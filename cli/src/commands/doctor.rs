@@ -12,6 +12,7 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::{FileInfo, Partition, default_jobs, run_ordered};
 use alluvium_log_manager::{Clock, DirKind, SystemClock};
 use alluvium_record_format::Timestamp;
 use anstyle::{AnsiColor, Style};
@@ -28,8 +29,6 @@ use crate::console::Console;
 use crate::data_dir::{data_dir, readable};
 use crate::each::each_listed;
 use crate::error::CliError;
-use crate::parallel::{self, default_jobs};
-use crate::partition::Partition;
 use crate::progress::Progress;
 use crate::readable::Count;
 use crate::session::listed_path;
@@ -200,23 +199,13 @@ fn times(checked: &[Partition], console: &mut Console) -> Result<Vec<Vec<Times>>
         .collect();
     let progress = Progress::new(logs.iter().map(|(_, log)| log.bytes).sum());
     let mut times: Vec<Vec<Times>> = checked.iter().map(|_| Vec::new()).collect();
-    parallel::run(
-        default_jobs(),
-        &logs,
-        |(_, log)| logs::times(log, &progress),
-        |index, read| {
-            let (times, read) = (&mut times[logs[index].0], read);
-            match read {
-                Ok(read) => times.push(read),
-                Err(error) => {
-                    times.push(Times::default());
-                    progress.beside(|| console.failure(&error))?;
-                }
-            }
-            Ok::<(), CliError>(())
-        },
-        || progress.draw(),
-    )?;
+    let work = |(_, log): &(usize, &FileInfo)| logs::times(log, &progress);
+    run_ordered(default_jobs(), &logs, work, |done| {
+        progress.draw();
+        let Some((index, read)) = done else { return Ok(()) };
+        times[logs[index].0].push(read.as_ref().copied().unwrap_or_default());
+        read.map(drop).or_else(|error| progress.beside(|| console.failure(&error)))
+    })?;
     progress.finish();
     Ok(times)
 }

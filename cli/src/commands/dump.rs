@@ -1,6 +1,5 @@
 //! `alluvium dump`: what is in a file, or in a partition.
 
-mod aborted;
 mod control;
 mod jsonl;
 mod kafka;

@@ -8,10 +8,9 @@ use clap::Args;
 use serde_json::json;
 
 use crate::console::Console;
-use crate::data_dir::partition_paths;
+use crate::data_dir::{log_start_of, partition_paths};
 use crate::each::each;
 use crate::error::CliError;
-use crate::log_end;
 
 /// List leader epochs and their offset ranges
 ///
@@ -35,8 +34,8 @@ pub(crate) fn run(args: &EpochsArgs, console: &mut Console) -> Result<(), CliErr
             Ok(entries) => entries,
             Err(error) => return console.file_error(error),
         };
-        let log_start = partition.log_start(console)?;
-        let end = log_end::of(partition, log_start)?.end;
+        let log_start = log_start_of(partition, console)?;
+        let end = partition.log_end(log_start)?.end;
         if !args.json {
             console.print(format_args!("{name}\n  {:>8}  {:>20}  up to\n", "epoch", "from offset"));
         }

@@ -9,7 +9,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::console::Console;
-use crate::data_dir::{partition_paths, plan_load};
+use crate::data_dir::{log_start_of, partition_paths, plan_load};
 use crate::each::each;
 use crate::error::CliError;
 use crate::readable::Time;
@@ -37,7 +37,7 @@ pub(crate) struct ProducersArgs {
 pub(crate) fn run(args: &ProducersArgs, console: &mut Console) -> Result<(), CliError> {
     let mut is_empty = true;
     each(&partition_paths(&args.dir)?, console, |partition, console| {
-        let log_start = partition.log_start(console)?;
+        let log_start = log_start_of(partition, console)?;
         let config = LoadConfig::new(SystemClock.now())
             .clean_shutdown(true)
             .log_start_offset(log_start)

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadReport, Progress as LoadProgress, Reason, Warning, plan, read_epochs};
 use alluvium_segment::{DirLock, FilePool, Io, PartitionDir};
@@ -15,7 +16,6 @@ use crate::console::Console;
 use crate::data_dir::{Bounds, DataDir, drops_records, partition_paths};
 use crate::each::each;
 use crate::error::CliError;
-use crate::partition::Partition;
 use crate::progress::Progress;
 use crate::readable::Bytes;
 use crate::session::Session;
@@ -94,7 +94,7 @@ fn preview(
     let bar = Bar::new(partition);
     let found = plan(&dir, &load, &mut |progress| bar.show(progress));
     bar.finish();
-    let plan = found.map_err(|source| CliError::Load { source })?;
+    let plan = found?;
     let bounds = bounds(partition, config, plan.log_start_offset(), plan.log_end_offset());
     let mut changes = Changes::default();
     changes.epochs(plan.epochs().is_dirty());
@@ -120,8 +120,8 @@ fn recover(
     let bar = Bar::new(partition);
     let opened = options.open_with_progress(partition.location.path(), &mut |step| bar.show(step));
     bar.finish();
-    let (log, report) = opened.map_err(|source| CliError::Log { source })?;
-    let closed = log.close().map_err(|source| CliError::Log { source })?;
+    let (log, report) = opened?;
+    let closed = log.close()?;
     let bounds = bounds(partition, config, closed.log_start_offset, log.log_end_offset());
     let checkpoints = data.checkpoint_changes(partition, bounds);
     data.apply(&checkpoints)?;

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::repair::{FileInfo, LogFile, Partition, ScanStep, Scanner, SegmentFiles};
 use alluvium_record_format::{CorruptKind, Offset};
 use alluvium_segment::{DirLock, FilePool, Io, PartitionDir, Segment, SegmentError};
 use alluvium_sparse_index::{BatchInfo, BuiltIndexes, IndexBuilder};
@@ -15,11 +16,8 @@ use crate::console::Console;
 use crate::data_dir::{DataDir, partition_paths, plan_load, refuse_unrecovered};
 use crate::each::each;
 use crate::error::CliError;
-use crate::log_file::LogFile;
-use crate::partition::{FileInfo, Partition, SegmentFiles};
 use crate::session::Session;
 use crate::settings::{TopicArgs, log_config};
-use crate::walk::{Step, Walk, position_of};
 
 /// Rebuild offset, time and transaction indexes from the log
 ///
@@ -73,8 +71,7 @@ fn reindex(paths: &[PathBuf], session: &Session, console: &mut Console) -> Resul
         if let Some(lock) = lock
             && !stale.is_empty()
         {
-            rebuild(partition, &stale, config, lock)
-                .map_err(|source| CliError::Segment { source })?;
+            rebuild(partition, &stale, config, lock)?;
         }
         for (files, which) in &stale {
             let log = files.log.as_ref().map_or(Path::new(""), |log| &log.path);
@@ -113,16 +110,15 @@ fn rebuild_txn_indexes(
     }
     let changes = Changes::of_load(&plan);
     if let Some(lock) = lock {
-        let failed = |source| CliError::Segment { source };
         let (path, pool) = (partition.location.path(), FilePool::for_this_process());
-        let dir = PartitionDir::open(path, lock, &pool).map_err(failed)?;
-        let mut loaded = plan.apply(&dir).map_err(|source| CliError::Load { source })?;
+        let dir = PartitionDir::open(path, lock, &pool)?;
+        let mut loaded = plan.apply(&dir)?;
         for file in loaded.unsynced.iter().map(|name| dir.file_path(*name)) {
             let synced = fs::File::open(&file).and_then(|opened| opened.sync_all());
             synced.map_err(CliError::io("fsync", &file))?;
         }
-        loaded.epochs.flush(&Io::new(), path).map_err(|source| CliError::File { source })?;
-        dir.sync_names().map_err(failed)?;
+        loaded.epochs.flush(&Io::new(), path)?;
+        dir.sync_names()?;
     }
     let verb = if lock.is_some() { "rebuilt" } else { "would rebuild" };
     console.print(format_args!("{verb} the transaction indexes of {}\n", partition.path.display()));
@@ -193,13 +189,13 @@ fn build(
 ) -> Result<(BuiltIndexes, bool), CliError> {
     let file = LogFile::open(log)?;
     let mut builder = IndexBuilder::new(files.base, config.index_interval_bytes());
-    let mut walk = Walk::new(&file, 0);
+    let mut walk = Scanner::new(&file, 0);
     let (mut next_offset, mut is_whole) = (files.base, true);
     loop {
         let head = match walk.step()? {
-            Step::Entry(head) => head,
+            ScanStep::Entry(head) => head,
             other => {
-                is_whole &= !other.name(log, console)?;
+                is_whole &= !console.scan_step(log, other)?;
                 break;
             }
         };
@@ -207,17 +203,16 @@ fn build(
         if head.last_offset < next_offset {
             console.damage(
                 log,
-                head.position,
+                u64::from(head.position.get()),
                 CorruptKind::out_of_range(head.last_offset.get()),
             )?;
             is_whole = false;
             continue;
         }
-        let size = u32::try_from(head.size).unwrap_or(u32::MAX);
-        let position = position_of(head.position);
-        let info = BatchInfo::new(head.last_offset, position, size, head.max_timestamp);
+        let info =
+            BatchInfo::new(head.last_offset, head.position, head.size_bytes, head.max_timestamp);
         if let Err(refusal) = builder.push(info) {
-            console.damage(log, head.position, refusal)?;
+            console.damage(log, u64::from(head.position.get()), refusal)?;
             is_whole = false;
             continue;
         }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::path::PathBuf;
 
+use alluvium_log_manager::repair::{FileInfo, Partition, SegmentFiles};
 use alluvium_segment::page_cache::{self, Residency};
 use clap::Args;
 use serde_json::{Value, json};
@@ -11,7 +12,6 @@ use crate::console::Console;
 use crate::data_dir::readable;
 use crate::each::each_listed;
 use crate::error::CliError;
-use crate::partition::{FileInfo, Partition, SegmentFiles};
 use crate::readable::{Bytes, Count};
 
 /// Show how much of each segment is in the page cache

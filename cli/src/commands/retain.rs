@@ -6,6 +6,7 @@ mod show;
 
 use std::path::PathBuf;
 
+use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{Clock, SystemClock, UnknownConfig};
 use alluvium_record_format::Timestamp;
 use clap::Args;
@@ -16,7 +17,6 @@ use crate::console::Console;
 use crate::data_dir::readable;
 use crate::each::each_of;
 use crate::error::CliError;
-use crate::partition::Partition;
 use crate::session::Session;
 use crate::settings::{TopicArgs, check_metadata_log, print_assumed};
 

@@ -6,16 +6,14 @@ mod show;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
+use alluvium_log_manager::repair::{Partition, default_jobs, run_ordered};
 use clap::Args;
 
-use self::measure::{PartitionStat, SegmentJob, SegmentStat};
-use crate::cleaning_range::{Begin, CleaningRange};
+use self::measure::{PartitionStat, SegmentJob};
+use crate::cleaning_range::CleaningRange;
 use crate::console::Console;
-use crate::data_dir::readable;
+use crate::data_dir::{log_start_of, readable};
 use crate::error::CliError;
-use crate::log_end;
-use crate::parallel::{self, default_jobs};
-use crate::partition::Partition;
 use crate::progress::Progress;
 
 /// Show statistics for a partition or log directory
@@ -66,19 +64,16 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
     }
     let progress = Progress::new(jobs.iter().map(|job| job.files.bytes()).sum());
     let mut stats: Vec<_> = partitions.iter().map(PartitionStat::new).collect();
-    parallel::run(
-        args.jobs.unwrap_or_else(default_jobs),
-        &jobs,
-        |job| measure::segment(job, &progress),
-        |index, measured: Result<SegmentStat, CliError>| match measured {
-            Ok(segment) => {
-                stats[jobs[index].partition].add(&segment);
-                Ok(())
-            }
-            Err(error) => progress.beside(|| console.failure(&error)),
-        },
-        || progress.draw(),
-    )?;
+    let work = |job: &SegmentJob| measure::segment(job, &progress);
+    run_ordered(args.jobs.unwrap_or_else(default_jobs), &jobs, work, |done| {
+        progress.draw();
+        match done {
+            Some((index, Ok(segment))) => stats[jobs[index].partition].add(&segment),
+            Some((_, Err(error))) => return progress.beside(|| console.failure(&error)),
+            None => {}
+        }
+        Ok(())
+    })?;
     progress.finish();
     let mut total = PartitionStat::default();
     for (partition, stat) in partitions.iter().zip(&mut stats) {
@@ -105,11 +100,11 @@ fn look_beside(
     stat: &mut PartitionStat,
     console: &mut Console,
 ) -> Result<(), CliError> {
-    stat.log_start = partition.log_start(console)?;
-    let ends = log_end::of(partition, stat.log_start)?;
+    stat.log_start = log_start_of(partition, console)?;
+    let ends = partition.log_end(stat.log_start)?;
     stat.log_end = ends.end;
     stat.open_txns.clone_from(&ends.open);
     let range = CleaningRange::if_known(partition, stat.log_start, &ends, console)?;
-    stat.cleaning = range.filter(|range| !matches!(range.begin, Begin::LogStart));
+    stat.cleaning = range.filter(|range| range.checkpoint.is_some());
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_log_manager::repair::{LogFile, Partition, Scanner};
 use alluvium_log_manager::{Inline, LogConfig};
 use alluvium_record_format::Offset;
 use alluvium_recovery::LoadPlan;
@@ -11,14 +12,10 @@ use clap::Args;
 
 use crate::changes::Changes;
 use crate::console::Console;
-use crate::data_dir::{Bounds, DataDir, refuse_unrecovered};
+use crate::data_dir::{Bounds, DataDir, log_start_of, must_be_partition, refuse_unrecovered};
 use crate::error::CliError;
-use crate::log_end;
-use crate::log_file::LogFile;
-use crate::partition::{Partition, must_be_partition};
 use crate::session::Session;
 use crate::settings::{TopicArgs, log_config};
-use crate::walk::{Step, Walk};
 
 /// Truncate a partition, deleting all records at or after an offset
 ///
@@ -71,14 +68,13 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
     let options = data.options(&partition, config.clone())?;
     let options = options.background(Arc::new(Inline::default())).lock(lock);
     let (before, is_cut, end) = data.unmarked(console, |data, _| {
-        let log =
-            options.open(partition.location.path()).map_err(|source| CliError::Log { source })?;
+        let log = options.open(partition.location.path())?;
         let before = log.log_end_offset();
-        let is_cut = log.truncate_to(target).map_err(|source| CliError::Log { source })?;
+        let is_cut = log.truncate_to(target)?;
         // Of a log without records the next start knows the end by the name of its segment, and of
         // one whose records all lie below its start it drops every segment.
         let is_below_start = || -> Result<bool, CliError> {
-            let stays = log_end::of(&Partition::read(&dir)?, Offset::default())?.end;
+            let stays = Partition::read(&dir)?.log_end(Offset::default())?.end;
             Ok(stays < log.log_start_offset())
         };
         let restart_at = match is_cut {
@@ -88,13 +84,12 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
             _ => None,
         };
         if let Some(start) = restart_at {
-            let begun = log.truncate_fully_and_start_at(start, None);
-            begun.map_err(|source| CliError::Log { source })?;
+            log.truncate_fully_and_start_at(start, None)?;
         }
-        log.close().map_err(|source| CliError::Log { source })?;
+        log.close()?;
         let log_start = log.log_start_offset();
         // A batch that held the offset is gone as a whole: the log ends before it from now on.
-        let end = log_end::of(&Partition::read(&dir)?, log_start)?.end;
+        let end = Partition::read(&dir)?.log_end(log_start)?.end;
         data.apply(&data.checkpoint_changes(&partition, Bounds::new(&config, log_start, end)))?;
         Ok((before, is_cut, end))
     })?;
@@ -113,7 +108,7 @@ fn check_tiered(
     target: Offset,
     console: &mut Console,
 ) -> Result<(), CliError> {
-    let local_start = partition.log_start(console)?;
+    let local_start = log_start_of(partition, console)?;
     if target < local_start {
         let reason = format!(
             "the partition is tiered and offset {target} is below its local log start offset \
@@ -190,19 +185,15 @@ fn list_truncation(
         }
         kept = kept.max(kept.map(|_| segment.base));
         let file = LogFile::open(&log.path)?;
-        let mut walk = Walk::new(&file, 0);
-        loop {
-            match walk.step()? {
-                Step::Entry(head) if head.last_offset >= target => {
-                    let (path, cut) = (log.path.display(), head.position);
-                    changes.add(format_args!("truncate {path} from {} to {cut} bytes", log.bytes));
-                    segment.all().skip(1).for_each(|index| changes.file("truncate", &index.path));
-                    break;
-                }
-                Step::Entry(head) => kept = head.last_offset.checked_add(1),
-                Step::End => break,
-                _ => {}
+        let mut walk = Scanner::new(&file, 0);
+        while let Some(head) = walk.next_head()? {
+            if head.last_offset >= target {
+                let (path, cut) = (log.path.display(), head.position);
+                changes.add(format_args!("truncate {path} from {} to {cut} bytes", log.bytes));
+                segment.all().skip(1).for_each(|index| changes.file("truncate", &index.path));
+                break;
             }
+            kept = head.last_offset.checked_add(1);
         }
     }
     Ok(kept)

@@ -1,29 +1,19 @@
 //! `alluvium verify`: is what lies on this disk sound?
 
-mod directory;
-mod entries;
-mod finding;
-mod offset_index;
-mod plan;
 mod report;
-mod run;
-mod segment;
-mod time_index;
-mod txn_index;
 
 use std::fmt::Write;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::{
+    self, FindingKind, Severity, VerifyEvent, VerifySummary, default_jobs,
+};
 use clap::Args;
 
-use self::finding::{Kind, Severity};
 use self::report::Report;
-use self::run::Event;
-pub use self::run::VerifySummary;
 use crate::console::Console;
 use crate::error::CliError;
-use crate::parallel::default_jobs;
 use crate::progress::Progress;
 
 /// Check files, partitions or log directories for corruption
@@ -53,9 +43,7 @@ pub(crate) struct VerifyArgs {
 pub(crate) fn run(args: &VerifyArgs, console: &mut Console) -> Result<(), CliError> {
     let jobs = args.jobs.unwrap_or_else(default_jobs);
     let mut report = Report::new(args.json, console);
-    let summary = run::check(&args.paths, jobs, &mut |progress: &Progress, event: Event| {
-        progress.beside(|| report.event(&event))
-    })?;
+    let summary = check(&args.paths, jobs, |event| report.event(event))?;
     report.finish(&summary);
     Ok(())
 }
@@ -64,18 +52,35 @@ pub(crate) fn run(args: &VerifyArgs, console: &mut Console) -> Result<(), CliErr
 /// does, for benchmarks and tests of the workspace.
 #[must_use]
 pub fn verify(paths: &[PathBuf], jobs: NonZeroUsize) -> VerifySummary {
-    let quiet = &mut |_: &Progress, _: Event| Ok(());
-    run::check(paths, jobs, quiet).unwrap_or_default()
+    check(paths, jobs, |_| Ok(())).unwrap_or_default()
+}
+
+/// Runs the verification with a progress bar.
+fn check(
+    paths: &[PathBuf],
+    jobs: NonZeroUsize,
+    mut listener: impl FnMut(&VerifyEvent) -> Result<(), CliError>,
+) -> Result<VerifySummary, CliError> {
+    let mut progress = Progress::new(0);
+    let summary = repair::verify(paths, jobs, &mut |event| {
+        let VerifyEvent::Progress(done, total) = event else {
+            return progress.beside(|| listener(&event));
+        };
+        progress.set(done, total);
+        Ok(())
+    });
+    progress.finish();
+    summary
 }
 
 /// Returns whether a transaction index of the partition disagrees with the log.
 pub(crate) fn has_bad_txn_index(partition: &Path) -> bool {
     let mut is_bad = false;
-    let checked = run::check(&[partition.to_path_buf()], default_jobs(), &mut |_, event| {
-        if let Event::Finding(finding) = event {
+    let checked = check(&[partition.to_path_buf()], default_jobs(), |event| {
+        if let VerifyEvent::Finding(finding) = event {
             let is_txn_index = finding.path.extension().is_some_and(|it| it == "txnindex");
-            is_bad |= finding.kind == Kind::TxnIndexEntry
-                || (finding.kind == Kind::IndexLength && is_txn_index);
+            is_bad |= finding.kind == FindingKind::TxnIndexEntry
+                || (finding.kind == FindingKind::IndexLength && is_txn_index);
         }
         Ok(())
     });
@@ -91,7 +96,7 @@ fn help() -> String {
          alluvium verify orders-0/00000000000000000000.log\n\n\
          Findings (notes do not affect the exit code):\n",
     );
-    for kind in Kind::ALL {
+    for kind in FindingKind::ALL {
         let note = if kind.severity() == Severity::Note { " (note)" } else { "" };
         // A String takes every character, so there is no error to hand on.
         let _ = write!(text, "\n  {}{note}\n", kind.code());

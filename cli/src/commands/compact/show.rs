@@ -2,11 +2,11 @@
 
 use alluvium_cleaner::{CleanReport, CleanedSegment, CompactionLags};
 use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::repair::{Partition, SegmentFiles};
 
 use crate::changes::{Changes, CheckpointChange};
-use crate::cleaning_range::{Begin, CleaningRange, End};
+use crate::cleaning_range::{CleaningRange, End};
 use crate::console::Console;
-use crate::partition::{Partition, SegmentFiles};
 use crate::readable::{Bytes, Count, Span};
 
 /// Says from where to where is cleaned.
@@ -17,7 +17,7 @@ pub(super) fn range(
     console: &mut Console,
 ) {
     let path = partition.path.display();
-    let (from, to) = (range.first_dirty, range.first_uncleanable);
+    let (from, to) = (range.dirty.first_dirty, range.dirty.first_uncleanable);
     if from >= to {
         console.print(format_args!("{path}: nothing to clean, clean up to {from}\n"));
     } else {
@@ -26,16 +26,16 @@ pub(super) fn range(
     if !explain {
         return;
     }
-    match range.begin {
-        Begin::Checkpoint => {
+    match range.checkpoint {
+        Some(_) if !range.dirty.is_reset => {
             console.print(format_args!("  from {from}: the offset in cleaner-offset-checkpoint\n"));
         }
-        Begin::LogStart => {
+        None => {
             console.print(format_args!(
                 "  from {from}: the log start offset (no cleaner checkpoint)\n"
             ));
         }
-        Begin::Outside(found) => console.print(format_args!(
+        Some(found) => console.print(format_args!(
             "  from {from}: the log start offset (checkpoint {found} is out of range)\n"
         )),
     }
@@ -73,7 +73,7 @@ pub(super) fn due(
         "  dirty ratio {ratio:.2}, {above}above min.cleanable.dirty.ratio {least}: \
          a broker {does}\n"
     ));
-    if lags.overdue_ms > 0 && range.cleanable_bytes > 0 {
+    if lags.overdue_ms > 0 && range.dirty.cleanable_bytes > 0 {
         let (late, lag) = (Span(lags.overdue_ms), config.max_compaction_lag_ms());
         console.print(format_args!(
             "  {late} late for max.compaction.lag.ms, {lag}: a broker cleans at any ratio\n"

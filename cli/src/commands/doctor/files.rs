@@ -5,17 +5,17 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::Partition;
 use alluvium_recovery::list_quarantine;
 
 use super::Finding;
 use super::pitfall::Pitfall;
 use crate::error::CliError;
-use crate::partition::{Partition, list};
 use crate::readable::{Bytes, Count};
 
 /// Reports the quarantine files of a partition.
 pub(super) fn quarantine(partition: &Partition) -> Result<Option<Finding>, CliError> {
-    let files = list_quarantine(&partition.path).map_err(|source| CliError::File { source })?;
+    let files = list_quarantine(&partition.path)?;
     Ok(files.first().map(|first| {
         let bytes = Bytes(files.iter().map(|file| file.bytes).sum());
         let count = Count(files.len() as u64, "file");
@@ -42,7 +42,8 @@ pub(super) fn ownership(log_dir: &Path, partitions: &[Partition]) -> Vec<Finding
 
 /// Returns the owner of each entry. Files that a running broker deletes meanwhile are skipped.
 fn owners(dir: &Path) -> Vec<(PathBuf, u32)> {
-    let names = list(dir).unwrap_or_default().into_iter().filter(|name| name != "lost+found");
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let names = entries.map(|entry| entry.file_name()).filter(|name| name != "lost+found");
     let owner = |path: PathBuf| fs::metadata(&path).ok().map(|file| (path, file.uid()));
     names.filter_map(|name| owner(dir.join(name))).collect()
 }

@@ -3,6 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use alluvium_cleaner::CompactionLags;
+use alluvium_log_manager::repair::{FileInfo, LogFile, Partition, Scanner, SegmentFiles};
 use alluvium_log_manager::{ConfigSource, LogConfig, Node, NodeKind};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::CheckpointKind;
@@ -10,18 +11,14 @@ use alluvium_recovery::CheckpointKind;
 use super::Finding;
 use super::pitfall::Pitfall;
 use super::settings::LARGE_BYTES;
-use crate::cleaning_range::{Begin, CleaningRange, End};
+use crate::cleaning_range::{CleaningRange, End};
 use crate::commands::compact;
 use crate::console::Console;
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, log_start_of};
 use crate::error::CliError;
-use crate::log_end;
-use crate::log_file::LogFile;
-use crate::partition::{FileInfo, Partition, SegmentFiles};
 use crate::progress::Progress;
 use crate::readable::{Bytes, Span, Time};
 use crate::settings::source_of;
-use crate::walk::{Step, Walk};
 
 /// What the checks go by.
 #[derive(Debug)]
@@ -65,17 +62,11 @@ pub(super) struct Times {
 /// Reads the times of the batches of a segment.
 pub(super) fn times(log: &FileInfo, progress: &Progress) -> Result<Times, CliError> {
     let file = LogFile::open(&log.path)?;
-    let mut walk = Walk::new(&file, 0);
+    let mut walk = Scanner::new(&file, 0);
     let (mut times, mut counted) = (Times::default(), 0);
-    loop {
-        match walk.step()? {
-            Step::Entry(head) => {
-                if let Some(time) = head.max_timestamp.filter(|time| time.get() >= 0) {
-                    times.add(head.base_offset, time);
-                }
-            }
-            Step::End => break,
-            Step::Damage { .. } | Step::Tail { .. } => {}
+    while let Some(head) = walk.next_head()? {
+        if let Some(time) = head.max_timestamp.filter(|time| time.get() >= 0) {
+            times.add(head.base_offset, time);
         }
         progress.add(walk.position() - counted);
         counted = walk.position();
@@ -113,8 +104,8 @@ pub(super) fn check(
     let compacted = context.compacted(partition);
     check_sizes(&logs, compacted.is_some(), &mut add);
     check_times(&logs, times, context, &mut add);
-    let log_start = partition.log_start(console)?;
-    let ends = log_end::of(partition, log_start)?;
+    let log_start = log_start_of(partition, console)?;
+    let ends = partition.log_end(log_start)?;
     for (producer, first) in &ends.open {
         let since = partition.time_at(*first)?;
         let age = since.map_or(0, |since| behind(activity(partition).unwrap_or(since), since));
@@ -212,8 +203,8 @@ fn check_cleaner(
     active: Timestamp,
     add: &mut impl FnMut(Pitfall, String),
 ) {
-    if let Begin::Outside(offset) = range.begin {
-        let start = range.first_dirty;
+    if let Some(offset) = range.checkpoint.filter(|_| range.dirty.is_reset) {
+        let start = range.dirty.first_dirty;
         // Where retention drops segments too, it overtakes the cleaner now and then.
         if offset > start || !config.cleanup_policy().deletes() {
             let text =
@@ -242,8 +233,11 @@ fn check_cleaner(
             .then(|| format!("{age} late for max.compaction.lag.ms, which is {lag}"))
     };
     if let Some(why) = above.or_else(late) {
-        let (from, to, bytes) =
-            (range.first_dirty, range.first_uncleanable, Bytes(range.cleanable_bytes));
+        let (from, to, bytes) = (
+            range.dirty.first_dirty,
+            range.dirty.first_uncleanable,
+            Bytes(range.dirty.cleanable_bytes),
+        );
         let bound = match range.end {
             End::ActiveSegment => "the active segment",
             End::HighWatermark => "the high watermark",
@@ -267,8 +261,9 @@ fn lags(
     if config.min_compaction_lag_ms() == 0 && is_unbounded {
         return CompactionLags::default();
     }
-    let lags = compact::open(config, partition, None)
-        .and_then(|segments| CompactionLags::of(&segments, range.first_dirty, config, active));
+    let lags = compact::open(config, partition, None).and_then(|segments| {
+        CompactionLags::of(&segments, range.dirty.first_dirty, config, active)
+    });
     lags.unwrap_or_default()
 }
 
@@ -277,9 +272,9 @@ fn lags(
 /// it after the lag.
 fn dirty_since(partition: &Partition, range: &CleaningRange, wanted: f64) -> Option<Timestamp> {
     let mut until = range.clone();
-    until.cleanable_bytes = 0;
+    until.dirty.cleanable_bytes = 0;
     let (_, log) = cleanable(partition, range).find(|(_, log)| {
-        until.cleanable_bytes += log.bytes;
+        until.dirty.cleanable_bytes += log.bytes;
         until.dirty_ratio().is_some_and(|ratio| ratio > wanted)
     })?;
     modified(log)
@@ -290,9 +285,11 @@ fn cleanable<'a>(
     partition: &'a Partition,
     range: &CleaningRange,
 ) -> impl Iterator<Item = (&'a SegmentFiles, &'a FileInfo)> {
-    let floor =
-        partition.logs().map(|(files, _)| files.base).rfind(|base| *base <= range.first_dirty);
-    let bases = floor.unwrap_or(range.first_dirty)..range.first_uncleanable;
+    let floor = partition
+        .logs()
+        .map(|(files, _)| files.base)
+        .rfind(|base| *base <= range.dirty.first_dirty);
+    let bases = floor.unwrap_or(range.dirty.first_dirty)..range.dirty.first_uncleanable;
     partition.logs().filter(move |(files, _)| bases.contains(&files.base))
 }
 

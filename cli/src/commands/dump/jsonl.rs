@@ -3,20 +3,19 @@
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::{LogEnd, LogFile, Partition, Scanner};
+use alluvium_log_manager::{AbortFilter, RecordDecoder, RecordRef};
 use alluvium_record_format::{Entry, Offset, Timestamp, TimestampType, crc32c};
+use alluvium_segment::EntryHead;
+use alluvium_sparse_index::TransactionIndex;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, ValueEnum};
 
-use super::aborted::Aborted;
 use crate::console::Console;
+use crate::data_dir::{log_start_of, must_be_partition};
 use crate::error::CliError;
-use crate::inflate::{AnyRecord, Inflater};
-use crate::log_end::{self, LogEnd};
-use crate::log_file::LogFile;
-use crate::partition::{Partition, must_be_partition};
 use crate::text::push_json_string;
-use crate::walk::{Head, Step, Walk};
 
 /// Which transactional records a consumer gets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -72,10 +71,9 @@ pub(crate) fn run(
     for dir in dirs {
         match partition(dir, options, console) {
             Err(
-                error @ (CliError::Io { .. }
+                error @ (CliError::Repair(_)
                 | CliError::Node(_)
-                | CliError::File { .. }
-                | CliError::NotAFile { .. }
+                | CliError::File(_)
                 | CliError::NotAPartition { .. }),
             ) => {
                 console.failure(&error)?;
@@ -91,18 +89,18 @@ fn partition(dir: &Path, options: &Options, console: &mut Console) -> Result<(),
     let values = options.values.unwrap_or_default();
     must_be_partition(dir)?;
     let partition = Partition::read(dir)?;
-    let begin = partition.log_start(console)?;
-    let LogEnd { end, last_stable, .. } = log_end::of(&partition, begin)?;
+    let begin = log_start_of(&partition, console)?;
+    let LogEnd { end, last_stable, .. } = partition.log_end(begin)?;
     let end = match isolation {
         Isolation::ReadUncommitted => end,
         Isolation::ReadCommitted => last_stable,
     };
     let aborted = match isolation {
-        Isolation::ReadUncommitted => Aborted::default(),
-        Isolation::ReadCommitted => Aborted::read(&partition, console)?,
+        Isolation::ReadUncommitted => AbortFilter::default(),
+        Isolation::ReadCommitted => aborted(&partition, console)?,
     };
     console.print(format_args!("{{\"begin\":{begin},\"end\":{end}}}\n"));
-    let mut view = View { begin, end, values, aborted, inflater: Inflater::default() };
+    let mut view = View { begin, end, values, aborted, decoder: RecordDecoder::default() };
     let bases: Vec<Offset> = partition.logs().map(|(segment, _)| segment.base).collect();
     for (index, (segment, log)) in partition.logs().enumerate() {
         if segment.base >= end {
@@ -117,13 +115,29 @@ fn partition(dir: &Path, options: &Options, console: &mut Console) -> Result<(),
     Ok(())
 }
 
+/// Reads the transaction indexes. Reports corrupt entries and uses the others.
+fn aborted(partition: &Partition, console: &mut Console) -> Result<AbortFilter, CliError> {
+    let mut filter = AbortFilter::default();
+    for segment in &partition.segments {
+        let Some(index) = &segment.txn_index else { continue };
+        let bytes = LogFile::open(&index.path)?.read_index()?;
+        for txn in &TransactionIndex::new(segment.base, &bytes) {
+            match txn {
+                Ok(txn) => filter.extend([txn]),
+                Err(corruption) => console.corruption(&index.path, corruption)?,
+            }
+        }
+    }
+    Ok(filter)
+}
+
 /// The view of a consumer, on its way over the segments.
 struct View {
     begin: Offset,
     end: Offset,
     values: Values,
-    aborted: Aborted,
-    inflater: Inflater,
+    aborted: AbortFilter,
+    decoder: RecordDecoder,
 }
 
 impl View {
@@ -134,16 +148,9 @@ impl View {
         next: Option<Offset>,
         console: &mut Console,
     ) -> Result<(), CliError> {
-        let mut walk = Walk::new(log, 0);
-        let mut beyond: Option<Head> = None;
-        loop {
-            let step = walk.step()?;
-            let Step::Entry(head) = step else {
-                if !step.name(log.path(), console)? {
-                    return Ok(());
-                }
-                continue;
-            };
+        let mut walk = Scanner::new(log, 0);
+        let mut beyond: Option<EntryHead> = None;
+        while let Some(head) = console.next_head(log.path(), &mut walk)? {
             if let Some(next) = next
                 && head.base_offset >= next
             {
@@ -151,7 +158,7 @@ impl View {
                     "offset {}, but the next segment begins at {next}",
                     head.base_offset
                 );
-                console.damage(log.path(), head.position, what)?;
+                console.damage(log.path(), u64::from(head.position.get()), what)?;
                 continue;
             }
             if head.base_offset >= self.end {
@@ -162,7 +169,7 @@ impl View {
             if let Some(wrong) = beyond.take() {
                 let (offset, back) = (wrong.base_offset, head.base_offset);
                 let what = format_args!("offset {offset}, but {back} follows it");
-                console.damage(log.path(), wrong.position, what)?;
+                console.damage(log.path(), u64::from(wrong.position.get()), what)?;
             }
             if head.last_offset < self.begin || self.is_hidden(&head) {
                 continue;
@@ -172,12 +179,13 @@ impl View {
                 Err(corruption) => console.corruption(log.path(), corruption)?,
             }
         }
+        Ok(())
     }
 
     /// Whether a consumer does not get the batch: control records, and what was aborted.
-    fn is_hidden(&mut self, head: &Head) -> bool {
+    fn is_hidden(&mut self, head: &EntryHead) -> bool {
         let Some(header) = &head.header else { return false };
-        header.attributes().is_control() || self.aborted.contains(header)
+        header.attributes().is_control() || self.aborted.is_aborted(header)
     }
 
     fn entry(
@@ -202,7 +210,7 @@ impl View {
             return console.corruption(path, corruption);
         }
         let (shown, values) = (self.begin..self.end, self.values);
-        let failed = self.inflater.visit(entry, |record| {
+        let failed = self.decoder.visit(entry, |record| {
             if shown.contains(&record.offset) {
                 line(record, label, epoch, values, console);
             }
@@ -220,7 +228,7 @@ impl View {
 
 /// One line of the view.
 fn line(
-    record: AnyRecord<'_>,
+    record: RecordRef<'_>,
     timestamp_type: &str,
     epoch: i32,
     values: Values,

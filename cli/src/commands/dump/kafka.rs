@@ -14,13 +14,13 @@ mod txn_index;
 
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::LogFile;
 use clap::Args;
 
 use self::index::IndexDump;
 use self::report::Report;
 use crate::console::Console;
 use crate::error::CliError;
-use crate::log_file::LogFile;
 use crate::text::java_path;
 
 /// The options of Kafka's tool, under its names.
@@ -101,7 +101,7 @@ pub(crate) fn run(
     let mut report = Report::default();
     for path in paths {
         match dump_file(path, options, &mut report, console) {
-            Err(error @ CliError::Io { .. }) => console.failure(&error)?,
+            Err(error @ (CliError::Repair(_) | CliError::Segment(_))) => console.failure(&error)?,
             other => other?,
         }
     }

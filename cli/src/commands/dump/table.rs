@@ -5,15 +5,15 @@ mod log;
 
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::{LogFile, OtherFile, Partition, RepairError, is_state_file};
 use alluvium_log_manager::{LogState, StoredConfig};
 use alluvium_recovery::QuarantineName;
 use alluvium_segment::SegmentFileName;
 use clap::Args;
 
 use crate::console::Console;
+use crate::data_dir::must_be_partition;
 use crate::error::CliError;
-use crate::log_file::LogFile;
-use crate::partition::{Other, Partition, is_small_file, must_be_partition};
 
 /// Options of the table.
 #[derive(Args, Debug)]
@@ -53,10 +53,7 @@ pub(crate) fn run(
     for path in paths {
         match dump(path, options, console) {
             Err(
-                error @ (CliError::Io { .. }
-                | CliError::Node(_)
-                | CliError::NotAPartition { .. }
-                | CliError::NotKafka { .. }),
+                error @ (CliError::Repair(_) | CliError::Node(_) | CliError::NotAPartition { .. }),
             ) => console.failure(&error)?,
             other => other?,
         }
@@ -68,7 +65,7 @@ fn dump(path: &Path, options: &Options, console: &mut Console) -> Result<(), Cli
     if path.is_dir() {
         must_be_partition(path)?;
         let partition = Partition::survey(path)?;
-        for error in partition.others.iter().filter_map(Other::not_a_file) {
+        for error in partition.others.iter().filter_map(OtherFile::not_a_file) {
             console.failure(&error)?;
         }
         for (_, log) in partition.logs() {
@@ -93,14 +90,14 @@ fn dump_file(path: &Path, options: &Options, console: &mut Console) -> Result<()
         _ if is_of_kafka(path) => {
             console.note(path, None, "skipped: not a segment, index or snapshot")
         }
-        _ => Err(CliError::NotKafka { path: path.to_path_buf() }),
+        _ => Err(RepairError::NotKafka(path.to_path_buf()).into()),
     }
 }
 
 /// Whether a file that has no table may come along with `DIR/*`.
 fn is_of_kafka(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    is_small_file(name)
+    is_state_file(name)
         || [LogState::FILE_NAME, StoredConfig::FILE_NAME].contains(&name)
         || SegmentFileName::parse(name).is_some()
 }

@@ -3,35 +3,17 @@
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::{
+    FileInfo, LogFile, Partition, RepairError, Scanner, SegmentFiles,
+};
+use alluvium_log_manager::{OwnedRecord, RecordDecoder, RecordRef};
 use alluvium_record_format::{Corruption, Entry, Offset, Timestamp};
+use alluvium_segment::{EntryHead, WalkStep};
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
 
 use crate::console::Console;
+use crate::data_dir::{log_start_of, must_be_partition};
 use crate::error::CliError;
-use crate::inflate::{AnyRecord, Inflater};
-use crate::log_file::{LogFile, Window};
-use crate::partition::{FileInfo, Partition, SegmentFiles, must_be_partition};
-use crate::walk::{Head, Step, Walk, peek_head};
-
-/// A record, copied out of its batch.
-#[derive(Debug)]
-pub(super) struct FoundRecord {
-    pub(super) offset: Offset,
-    pub(super) timestamp: Option<Timestamp>,
-    pub(super) key: Option<Vec<u8>>,
-    pub(super) value: Option<Vec<u8>>,
-}
-
-impl FoundRecord {
-    fn copy(record: &AnyRecord<'_>) -> Self {
-        Self {
-            offset: record.offset,
-            timestamp: record.timestamp,
-            key: record.key.map(<[u8]>::to_vec),
-            value: record.value.map(<[u8]>::to_vec),
-        }
-    }
-}
 
 /// The way to a record.
 #[derive(Debug)]
@@ -45,14 +27,14 @@ pub(super) struct Found {
     pub(super) scanned: u64,
     /// First byte of the record's batch.
     pub(super) batch: u64,
-    pub(super) record: FoundRecord,
+    pub(super) record: OwnedRecord,
 }
 
 /// Looks for records in one partition.
 pub(super) struct Finder {
     partition: Partition,
     log_start: Offset,
-    inflater: Inflater,
+    decoder: RecordDecoder,
     /// The segment without timestamps at which the last search by time ended.
     stopped_at: Option<PathBuf>,
 }
@@ -62,8 +44,8 @@ impl Finder {
     pub(super) fn open(dir: &Path, console: &mut Console) -> Result<Self, CliError> {
         must_be_partition(dir)?;
         let partition = Partition::read(dir)?;
-        let log_start = partition.log_start(console)?;
-        Ok(Self { partition, log_start, inflater: Inflater::default(), stopped_at: None })
+        let log_start = log_start_of(&partition, console)?;
+        Ok(Self { partition, log_start, decoder: RecordDecoder::default(), stopped_at: None })
     }
 
     /// The segment without timestamps at which the last search by time ended, if it did.
@@ -85,7 +67,7 @@ impl Finder {
         for (segment, log) in segments.iter().skip(first.saturating_sub(1)) {
             let file = LogFile::open(&log.path)?;
             let way = Way::to_offset(segment, &file, target, None, console)?;
-            let wanted = |record: &AnyRecord<'_>| record.offset >= target;
+            let wanted = |record: &RecordRef<'_>| record.offset >= target;
             let found =
                 self.scan(&file, way, |head| head.last_offset >= target, wanted, console)?;
             if found.is_some() {
@@ -127,10 +109,10 @@ impl Finder {
             let from = entry.map_or(segment.base, |entry| entry.offset).max(self.log_start);
             let way = Way::to_offset(segment, &file, from, entry, console)?;
             let log_start = self.log_start;
-            let may_hold = |head: &Head| {
+            let may_hold = |head: &EntryHead| {
                 head.header.is_none_or(|header| header.max_timestamp() >= Some(target))
             };
-            let wanted = |record: &AnyRecord<'_>| {
+            let wanted = |record: &RecordRef<'_>| {
                 record.timestamp >= Some(target) && record.offset >= log_start
             };
             return self.scan(&file, way, may_hold, wanted, console);
@@ -143,19 +125,12 @@ impl Finder {
         &mut self,
         file: &LogFile,
         way: Way,
-        may_hold: impl Fn(&Head) -> bool,
-        wanted: impl Fn(&AnyRecord<'_>) -> bool,
+        may_hold: impl Fn(&EntryHead) -> bool,
+        wanted: impl Fn(&RecordRef<'_>) -> bool,
         console: &mut Console,
     ) -> Result<Option<Found>, CliError> {
-        let mut walk = Walk::new(file, way.start);
-        loop {
-            let step = walk.step()?;
-            let Step::Entry(head) = step else {
-                if step.name(file.path(), console)? {
-                    continue;
-                }
-                return Ok(None);
-            };
+        let mut walk = Scanner::new(file, way.start);
+        while let Some(head) = console.next_head(file.path(), &mut walk)? {
             if !may_hold(&head) {
                 continue;
             }
@@ -167,8 +142,8 @@ impl Finder {
                         time_entry: way.time_entry,
                         index_entry: way.index_entry,
                         start: way.start,
-                        scanned: head.position + head.size - way.start,
-                        batch: head.position,
+                        scanned: u64::from(head.end().get()) - way.start,
+                        batch: u64::from(head.position.get()),
                         record,
                     }));
                 }
@@ -176,17 +151,18 @@ impl Finder {
                 Err(corruption) => console.corruption(file.path(), corruption)?,
             }
         }
+        Ok(None)
     }
 
     /// The first wanted record of an entry.
     fn first(
         &mut self,
         entry: &Entry<'_>,
-        wanted: impl Fn(&AnyRecord<'_>) -> bool,
-    ) -> Result<Option<FoundRecord>, Corruption> {
-        self.inflater.visit(entry, |record| {
+        wanted: impl Fn(&RecordRef<'_>) -> bool,
+    ) -> Result<Option<OwnedRecord>, Corruption> {
+        self.decoder.visit(entry, |record| {
             if wanted(&record) {
-                ControlFlow::Break(FoundRecord::copy(&record))
+                ControlFlow::Break(record.into())
             } else {
                 ControlFlow::Continue(())
             }
@@ -218,8 +194,9 @@ impl Way {
         if start == 0 {
             return Ok(Self { start, index_entry: None, time_entry });
         }
-        let head = peek_head(&mut Window::new(log, start, log.len()))?;
-        if let Some(Ok(head)) = head
+        let mut walker = log.walker(u64::MAX).headers_only();
+        walker.seek(entry.position);
+        if let WalkStep::Entry(head) = walker.step()?
             && head.base_offset <= entry.offset
             && head.base_offset > segment.base
         {
@@ -248,17 +225,14 @@ fn largest_timestamp(
         return Ok(indexed);
     }
     let mut largest = indexed;
-    let mut walk = Walk::new(log, 0);
-    loop {
-        match walk.step()? {
-            Step::Entry(head) => largest = largest.max(head.max_timestamp),
-            Step::End => return Ok(largest),
-            Step::Damage { .. } | Step::Tail { .. } => {}
-        }
+    let mut walk = Scanner::new(log, 0);
+    while let Some(head) = walk.next_head()? {
+        largest = largest.max(head.max_timestamp);
     }
+    Ok(largest)
 }
 
-fn read_index(file: Option<&FileInfo>) -> Result<Vec<u8>, CliError> {
+fn read_index(file: Option<&FileInfo>) -> Result<Vec<u8>, RepairError> {
     file.map_or(Ok(Vec::new()), |file| LogFile::open(&file.path)?.read_index())
 }
 

@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{Inline, ManualClock, RetentionPlan, RetentionRule, RetentionState};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{Change, LoadPlan, Reason, Step, sync_directory};
@@ -17,7 +18,6 @@ use crate::changes::Changes;
 use crate::commands::compact;
 use crate::data_dir::{Bounds, DataDir, drops_records};
 use crate::error::CliError;
-use crate::partition::Partition;
 
 /// The retention plan of one partition.
 #[derive(Debug)]
@@ -54,8 +54,7 @@ impl<'a> Decision<'a> {
             RetentionState::new(load.log_start_offset(), end, now).high_watermark(watermark);
         let config = discount_tail(&rules.config, load.report().cut_bytes())?;
         let plan = compact::open(&config, partition, None)
-            .and_then(|segments| RetentionPlan::new(&segments, &config, state))
-            .map_err(|source| CliError::Segment { source })?;
+            .and_then(|segments| RetentionPlan::new(&segments, &config, state))?;
         let mut decision = Self {
             partition,
             rules,
@@ -106,7 +105,7 @@ impl<'a> Decision<'a> {
                 fs::remove_file(&path).map_err(CliError::io("delete", &path))?;
             }
             // Each deletion is durable before the next, so a crash cannot leave a gap.
-            sync_directory(&Io::new(), dir).map_err(|source| CliError::File { source })?;
+            sync_directory(&Io::new(), dir)?;
             self.has_unlinked = true;
         }
         Ok(())
@@ -118,7 +117,6 @@ impl<'a> Decision<'a> {
             return Ok(());
         }
         if !self.has_torn_tail {
-            let failed = |source| CliError::Log { source };
             let mut options = data
                 .options(self.partition, self.rules.config.clone())?
                 .clock(Arc::new(ManualClock::new(self.state.now)))
@@ -129,13 +127,13 @@ impl<'a> Decision<'a> {
                 let first = self.plan.segments[self.unlinkable()].base_offset;
                 options = options.log_start_offset(first.max(self.state.log_start_offset));
             }
-            let log = options.open(self.partition.location.path()).map_err(failed)?;
+            let log = options.open(self.partition.location.path())?;
             // Recovery may have changed segments or timestamps: the open log has the last word.
             let unlinked = if self.has_unlinked { self.unlinkable() } else { 0 };
             self.plan.segments.truncate(unlinked);
-            self.plan.segments.extend(log.retention_plan().map_err(failed)?.segments);
-            log.delete_old_segments().map_err(failed)?;
-            log.close().map_err(failed)?;
+            self.plan.segments.extend(log.retention_plan()?.segments);
+            log.delete_old_segments()?;
+            log.close()?;
         }
         data.apply(&data.checkpoint_changes(self.partition, self.bounds()))
     }

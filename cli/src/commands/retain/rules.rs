@@ -1,11 +1,11 @@
 //! Decides which retention limits may be applied to a partition.
 
+use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{CleanupPolicy, ConfigSource, LogConfig, TopicConfig, UnknownConfig};
 use alluvium_recovery::CheckpointKind;
 
 use crate::data_dir::DataDir;
 use crate::error::CliError;
-use crate::partition::Partition;
 use crate::settings::source_of;
 
 const LIMITS: [&str; 2] = ["retention.ms", "retention.bytes"];

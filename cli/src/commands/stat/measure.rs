@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use alluvium_log_manager::repair::{
+    LogFile, Partition, PayloadReader, ScanStep, Scanner, SegmentFiles,
+};
 use alluvium_record_format::{Codec, Entry, Offset, ProducerId, Timestamp, TimestampType};
+use alluvium_segment::EntryHead;
 use alluvium_sparse_index::OffsetIndex;
 
 use crate::cleaning_range::CleaningRange;
 use crate::error::CliError;
-use crate::inflate::Inflater;
-use crate::log_file::LogFile;
-use crate::partition::{Partition, SegmentFiles};
 use crate::progress::Progress;
-use crate::walk::{Head, Step, Walk};
 
 /// A segment to measure.
 #[derive(Clone, Debug)]
@@ -132,28 +132,28 @@ impl PartitionStat {
 /// Measures one segment.
 pub(super) fn segment(job: &SegmentJob, progress: &Progress) -> Result<SegmentStat, CliError> {
     let file = LogFile::open(&job.log)?;
-    let mut stat = SegmentStat { log_bytes: file.len(), ..SegmentStat::default() };
+    let mut stat = SegmentStat { log_bytes: file.size_bytes(), ..SegmentStat::default() };
     if let Some(index) = &job.files.index {
         let bytes = LogFile::open(&index.path)?.read_index()?;
         let real = OffsetIndex::new(job.files.base, &bytes).without_padding();
         stat.index_entries = real.len() as u64;
     }
-    let mut inflater = Inflater::default();
-    let mut walk = Walk::new(&file, 0);
+    let mut payloads = PayloadReader::default();
+    let mut walk = Scanner::new(&file, 0);
     let mut counted = 0;
     loop {
         match walk.step()? {
-            Step::Entry(head) => {
+            ScanStep::Entry(head) => {
                 stat.head(&head);
                 if head.header.is_none() || !job.is_quick {
                     match walk.entry(&head)? {
-                        Ok(entry) => stat.payload(&head, &entry, &mut inflater),
+                        Ok(entry) => stat.payload(&head, &entry, &mut payloads),
                         Err(_) => stat.damage += 1,
                     }
                 }
             }
-            Step::Damage { .. } | Step::Tail { .. } => stat.damage += 1,
-            Step::End => break,
+            ScanStep::Corrupt { .. } | ScanStep::Tail { .. } => stat.damage += 1,
+            ScanStep::End => break,
         }
         progress.add(walk.position() - counted);
         counted = walk.position();
@@ -164,7 +164,7 @@ pub(super) fn segment(job: &SegmentJob, progress: &Progress) -> Result<SegmentSt
 
 impl SegmentStat {
     /// Counts what the head of an entry says.
-    fn head(&mut self, head: &Head) {
+    fn head(&mut self, head: &EntryHead) {
         self.batches += 1;
         self.latest = self.latest.max(head.max_timestamp);
         let Some(header) = &head.header else { return };
@@ -181,28 +181,28 @@ impl SegmentStat {
         let codec = self.codecs.entry(header.attributes().codec().map_or("unknown", Codec::name));
         let codec = codec.or_default();
         codec.batches += 1;
-        codec.stored += head.size.saturating_sub(HEADER_BYTES);
+        codec.stored += u64::from(head.size_bytes).saturating_sub(HEADER_BYTES);
     }
 
     /// Counts what is in the payload of an entry.
-    fn payload(&mut self, head: &Head, entry: &Entry<'_>, inflater: &mut Inflater) {
+    fn payload(&mut self, head: &EntryHead, entry: &Entry<'_>, payloads: &mut PayloadReader) {
         match entry {
             Entry::Batch(batch) => {
                 let Some(codec) = batch.header().attributes().codec() else { return };
-                match inflater.inflated_bytes(batch) {
+                match payloads.decompressed_bytes(batch) {
                     Ok(bytes) => self.codecs.entry(codec.name()).or_default().inflated += bytes,
                     Err(_) => return self.damage += 1,
                 }
                 if !batch.header().attributes().is_control() {
-                    self.tombstones += inflater.tombstones(batch);
+                    self.tombstones += payloads.tombstones(batch);
                 }
             }
             Entry::Legacy(entry) => {
                 let name = entry.codec().map_or("unknown", Codec::name);
                 let codec = self.codecs.entry(name).or_default();
                 codec.batches += 1;
-                codec.stored += head.size;
-                match inflater.legacy_records(entry) {
+                codec.stored += u64::from(head.size_bytes);
+                match payloads.legacy_records(entry) {
                     Ok(records) => {
                         for record in records.flatten() {
                             self.records += 1;

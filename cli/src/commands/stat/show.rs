@@ -20,8 +20,8 @@ pub(super) fn partition(name: &str, stat: &PartitionStat, args: &StatArgs, conso
         let open = open.map(|(id, first)| json!({"producer": id.get(), "since": first.get()}));
         object.insert("open_transactions".into(), open.collect());
         if let Some(range) = &stat.cleaning {
-            object.insert("first_dirty_offset".into(), range.first_dirty.get().into());
-            object.insert("cleanable_bytes".into(), range.cleanable_bytes.into());
+            object.insert("first_dirty_offset".into(), range.dirty.first_dirty.get().into());
+            object.insert("cleanable_bytes".into(), range.dirty.cleanable_bytes.into());
             object.insert("dirty_ratio".into(), range.dirty_ratio().into());
         }
         return console.print(format_args!("{}\n", Value::Object(object)));
@@ -30,7 +30,7 @@ pub(super) fn partition(name: &str, stat: &PartitionStat, args: &StatArgs, conso
     console.print(format_args!("  offsets     {} to {}\n", stat.log_start, stat.log_end));
     numbers(stat, args.quick, console);
     if let Some(range) = &stat.cleaning {
-        let (from, to) = (range.first_dirty, range.first_uncleanable);
+        let (from, to) = (range.dirty.first_dirty, range.dirty.first_uncleanable);
         match range.dirty_ratio().filter(|_| from < to) {
             Some(ratio) => {
                 console

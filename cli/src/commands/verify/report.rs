@@ -1,11 +1,9 @@
 //! Prints findings and the summary, for people or as JSON.
 
+use alluvium_log_manager::repair::{Finding, Severity, VerifyEvent, VerifySummary};
 use anstyle::{AnsiColor, Style};
 use serde_json::json;
 
-use super::VerifySummary;
-use super::finding::{Finding, Severity};
-use super::run::Event;
 use crate::console::Console;
 use crate::error::CliError;
 use crate::readable::{Bytes, Count};
@@ -23,10 +21,10 @@ impl<'c> Report<'c> {
     }
 
     /// Prints what came up, at once: a long check is read while it runs.
-    pub(super) fn event(&mut self, event: &Event) -> Result<(), CliError> {
+    pub(super) fn event(&mut self, event: &VerifyEvent) -> Result<(), CliError> {
         match event {
-            Event::Failure(error) => self.console.failure(error),
-            Event::Finding(finding) => {
+            VerifyEvent::Failure(error) => self.console.failure(error),
+            VerifyEvent::Finding(finding) => {
                 if finding.kind.severity() == Severity::Damage {
                     self.console.mark_damaged();
                 }
@@ -37,11 +35,12 @@ impl<'c> Report<'c> {
                 }
                 self.console.flush()
             }
+            _ => Ok(()),
         }
     }
 
     fn json(&mut self, finding: &Finding) {
-        let Finding { kind, path, byte, detail } = finding;
+        let Finding { kind, path, byte, detail, .. } = finding;
         let object = json!({
             "severity": kind.severity().name(),
             "kind": kind.code(),
@@ -55,10 +54,10 @@ impl<'c> Report<'c> {
     }
 
     fn text(&mut self, finding: &Finding) {
-        let Finding { kind, path, byte, detail } = finding;
+        let Finding { kind, path, byte, detail, .. } = finding;
         let colour = match kind.severity() {
             Severity::Damage => AnsiColor::Red.on_default().bold(),
-            Severity::Note => AnsiColor::Yellow.on_default(),
+            _ => AnsiColor::Yellow.on_default(),
         };
         let (style, dim) = (self.console.style(colour), self.console.style(Style::new().dimmed()));
         let (name, code) = (kind.severity().name(), kind.code());

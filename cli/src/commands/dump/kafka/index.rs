@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::repair::LogFile;
 use alluvium_record_format::{Corruption, Offset};
 
 use super::Options;
 use super::report::Report;
 use crate::console::Console;
 use crate::error::CliError;
-use crate::log_file::LogFile;
 use crate::text::java_path;
 
 /// One index file on its way to standard output.
@@ -40,7 +40,7 @@ impl IndexDump<'_, '_> {
                 self.console.damage(self.file.path(), None, what)?;
                 Ok(None)
             }
-            Err(error) => Err(error),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -76,7 +76,7 @@ impl IndexDump<'_, '_> {
         if count == 0 {
             return Ok(());
         }
-        let at = self.file.len().saturating_sub(count as u64);
+        let at = self.file.size_bytes().saturating_sub(count as u64);
         let what = format_args!("{count} trailing bytes after the last complete entry");
         self.console.damage(self.file.path(), at, what)
     }

@@ -1,9 +1,11 @@
 //! `.log` and `.checkpoint` files: a line a batch, and in depth a line a record.
 
+use alluvium_log_manager::repair::{LogFile, PayloadReader};
 use alluvium_record_format::{
     Batch, BatchHeader, Codec, CorruptKind, Corruption, LegacyEntry, Position, Prefix, Sequence,
     TimestampType,
 };
+use alluvium_segment::{BatchWalker, Resync};
 
 use super::record::{RecordLine, increment_sequence};
 use super::report::Report;
@@ -11,9 +13,6 @@ use super::{NO_LIMIT, Options};
 use crate::commands::dump::control;
 use crate::console::Console;
 use crate::error::CliError;
-use crate::inflate::Inflater;
-use crate::log_file::{LogFile, Window};
-use crate::resync::{self, Rest};
 
 /// Bytes up to and including the magic byte. A tail that is no longer is not looked at.
 const PREFIX_BYTES: u64 = 17;
@@ -26,9 +25,9 @@ pub(super) fn dump(
     console: &mut Console,
 ) -> Result<(), CliError> {
     heading(file, console)?;
-    let window = Window::new(file, 0, u64::from(options.max_bytes()));
+    let walker = file.walker(u64::from(options.max_bytes()));
     let lines = Lines { file, options, report, console, last_offset: -1 };
-    let mut dump = LogDump { window, inflater: Inflater::default(), lines };
+    let mut dump = LogDump { walker, at: 0, payloads: PayloadReader::default(), lines };
     while dump.step()? {
         dump.lines.console.spill()?;
     }
@@ -61,19 +60,26 @@ fn heading(file: &LogFile, console: &mut Console) -> Result<(), CliError> {
 
 /// A walk over one log by the rules of Kafka's file reader.
 struct LogDump<'a, 'f> {
-    window: Window<'f>,
-    inflater: Inflater,
+    walker: BatchWalker,
+    at: u64,
+    payloads: PayloadReader,
     lines: Lines<'a, 'f>,
 }
 
 impl LogDump<'_, '_> {
+    fn left(&self) -> u64 {
+        u64::from(self.walker.end().get()).saturating_sub(self.at)
+    }
+
     /// Dumps one batch; says whether there may be another.
     fn step(&mut self) -> Result<bool, CliError> {
-        if self.window.left() <= PREFIX_BYTES {
+        if self.left() <= PREFIX_BYTES {
             return Ok(false);
         }
-        let at = self.window.position();
-        let Some(prefix) = self.window.peek(Prefix::LEN)?.first_chunk::<{ Prefix::LEN }>() else {
+        let at = self.at;
+        let Some(prefix) =
+            self.walker.bytes(position(at), Prefix::LEN)?.first_chunk::<{ Prefix::LEN }>()
+        else {
             return Ok(false);
         };
         let length = i32::from_be_bytes([prefix[8], prefix[9], prefix[10], prefix[11]]);
@@ -83,23 +89,24 @@ impl LogDump<'_, '_> {
         }
         let size = u64::from(length.unsigned_abs()) + 12;
         let magic = prefix[16].cast_signed();
-        if size > self.window.left() {
+        if size > self.left() {
             return Ok(false);
         }
         let seen = Seen { at, size, magic };
         // Kafka shows the header of a batch that is shorter than its header.
         let need = usize::try_from(size).unwrap_or(usize::MAX).max(BatchHeader::LEN);
-        let bytes = self.window.peek(need)?;
+        let bytes = self.walker.bytes(position(at), need)?;
         match magic {
-            2.. => self.lines.batch(bytes, seen, &mut self.inflater)?,
-            _ => self.lines.legacy(bytes, seen, &mut self.inflater)?,
+            2.. => self.lines.batch(bytes, seen, &mut self.payloads)?,
+            _ => self.lines.legacy(bytes, seen, &mut self.payloads)?,
         }
         if size < BatchHeader::LEN as u64 && magic >= 2 && self.lines.options.deep() {
             // Here Kafka's tool dies, so the next batch need not be where this length says.
-            let damage = Prefix::parse(self.window.peek(Prefix::LEN)?, position(at)).err();
+            let damage =
+                Prefix::parse(self.walker.bytes(position(at), Prefix::LEN)?, position(at)).err();
             return self.skip_damage(damage);
         }
-        self.window.advance(size);
+        self.at += size;
         Ok(true)
     }
 
@@ -107,30 +114,32 @@ impl LogDump<'_, '_> {
     fn skip_damage(&mut self, damage: Option<Corruption>) -> Result<bool, CliError> {
         let Some(damage) = damage else { return Ok(false) };
         let (kind, byte) = (damage.kind(), u64::from(damage.position().get()));
-        let (file, at) = (self.window.file(), self.window.position());
-        let left = self.window.left();
+        let (file, at) = (self.lines.file, self.at);
+        let left = self.left();
         let console = &mut *self.lines.console;
-        match resync::next_batch(file, at, self.window.end())? {
-            Rest::Batch(next) => {
-                let lost = next - at;
+        match self.walker.resync(position(at), None)? {
+            Resync::Entry(next) => {
+                let lost = u64::from(next.get()) - at;
                 let what =
                     format_args!("{kind}; {lost} bytes are skipped, resuming at byte {next}");
                 console.damage(file.path(), byte, what)?;
-                self.window.advance(lost);
+                self.at += lost;
                 return Ok(true);
             }
-            Rest::Zeros if matches!(kind, CorruptKind::BatchLength { found: 0, .. }) => {
+            Resync::Zeros if matches!(kind, CorruptKind::BatchLength { found: 0, .. }) => {
                 let what = format_args!("{left} zero bytes up to the end, no batches");
                 console.damage(file.path(), at, what)?;
             }
-            Rest::Zeros | Rest::Noise => console.damage(file.path(), byte, kind)?,
+            Resync::Zeros | Resync::Noise | Resync::Undecided => {
+                console.damage(file.path(), byte, kind)?
+            }
         }
         Ok(false)
     }
 
     /// Says how much is left behind the last batch.
     fn trailing_bytes(self) -> Result<(), CliError> {
-        let (file, at, left) = (self.window.file(), self.window.position(), self.window.left());
+        let (file, at, left) = (self.lines.file, self.at, self.left());
         if left == 0 || self.lines.options.max_bytes() != NO_LIMIT {
             return Ok(());
         }
@@ -171,7 +180,12 @@ struct Lines<'a, 'f> {
 
 impl Lines<'_, '_> {
     /// `bytes` is the entry, or the 61 bytes of a header where the entry is shorter.
-    fn batch(&mut self, bytes: &[u8], seen: Seen, inflater: &mut Inflater) -> Result<(), CliError> {
+    fn batch(
+        &mut self,
+        bytes: &[u8],
+        seen: Seen,
+        payloads: &mut PayloadReader,
+    ) -> Result<(), CliError> {
         let at = position(seen.at);
         // Kafka's file reader takes any magic above 1 for 2 and shows headers of impossible
         // lengths, so this one has to see past both. What is wrong is named below.
@@ -203,14 +217,14 @@ impl Lines<'_, '_> {
         if let Err(corruption) = crc {
             self.damage(corruption)?;
         }
-        if self.options.deep() { self.records(&batch, inflater) } else { Ok(()) }
+        if self.options.deep() { self.records(&batch, payloads) } else { Ok(()) }
     }
 
     fn legacy(
         &mut self,
         bytes: &[u8],
         seen: Seen,
-        inflater: &mut Inflater,
+        payloads: &mut PayloadReader,
     ) -> Result<(), CliError> {
         let entry = match LegacyEntry::parse(bytes, position(seen.at)) {
             Ok(entry) => entry,
@@ -233,7 +247,7 @@ impl Lines<'_, '_> {
         if !self.options.deep() {
             return Ok(());
         }
-        let records = match inflater.legacy_records(&entry) {
+        let records = match payloads.legacy_records(&entry) {
             Ok(records) => records,
             Err(corruption) => return self.damage(corruption),
         };
@@ -246,8 +260,8 @@ impl Lines<'_, '_> {
         Ok(())
     }
 
-    fn records(&mut self, batch: &Batch<'_>, inflater: &mut Inflater) -> Result<(), CliError> {
-        let mut records = match inflater.records(batch) {
+    fn records(&mut self, batch: &Batch<'_>, payloads: &mut PayloadReader) -> Result<(), CliError> {
+        let mut records = match payloads.records(batch) {
             Ok(records) => records,
             Err(corruption) => return self.damage(corruption),
         };

@@ -1,12 +1,12 @@
 //! `.index` files: a line an entry, compared with the batch that it points to.
 
+use alluvium_log_manager::repair::LogFile;
+use alluvium_segment::WalkStep;
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex};
 
 use super::index::IndexDump;
 use crate::error::CliError;
-use crate::log_file::{LogFile, Window};
 use crate::text::java_path;
-use crate::walk::peek_head;
 
 impl IndexDump<'_, '_> {
     /// Dumps an offset index.
@@ -48,7 +48,9 @@ impl IndexDump<'_, '_> {
     ) -> Result<(), CliError> {
         let start = u64::from(entry.position.get());
         let end = start.saturating_add(u64::from(self.options.max_message_size()));
-        if let Some(Ok(head)) = peek_head(&mut Window::new(log, start, end))? {
+        let mut walker = log.walker(end).headers_only();
+        walker.seek(entry.position);
+        if let WalkStep::Entry(head) = walker.step()? {
             if head.last_offset != entry.offset {
                 let (index, found) = (entry.offset.get(), head.last_offset.get());
                 self.report.index_mismatch(self.file.path(), index, found);

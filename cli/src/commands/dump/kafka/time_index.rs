@@ -1,13 +1,15 @@
 //! `.timeindex` files: a line an entry, compared with the batch that it names.
 
-use alluvium_record_format::{Corruption, Offset};
+use std::ops::ControlFlow;
+
+use alluvium_log_manager::RecordDecoder;
+use alluvium_log_manager::repair::LogFile;
+use alluvium_record_format::{CorruptClass, Corruption, Offset, Prefix, Timestamp};
+use alluvium_segment::{BatchWalker, EntryHead, WalkStep};
 use alluvium_sparse_index::{OffsetIndex, TimeEntry, TimeIndex};
 
 use super::index::IndexDump;
 use crate::error::CliError;
-use crate::inflate::Inflater;
-use crate::log_file::{LogFile, Window};
-use crate::walk::{Head, peek_entry, peek_head};
 
 impl IndexDump<'_, '_> {
     /// Dumps a time index.
@@ -50,7 +52,7 @@ impl IndexDump<'_, '_> {
         &mut self,
         entry: TimeEntry,
         at: u64,
-        checker: &mut Checker<'_, '_>,
+        checker: &mut Checker<'_>,
     ) -> Result<(), CliError> {
         let path = self.file.path();
         let (timestamp, offset) = (entry.timestamp.get(), entry.offset.get());
@@ -80,47 +82,51 @@ impl IndexDump<'_, '_> {
 }
 
 /// Finds the batches that the entries of a time index name.
-struct Checker<'i, 'f> {
-    log: &'f LogFile,
+struct Checker<'i> {
     offsets: OffsetIndex<'i>,
-    window: Window<'f>,
+    walker: BatchWalker,
     /// The offset looked for last: no batch before the window reaches it.
     target: Offset,
     /// The timestamp of the entry before.
     previous: Option<i64>,
-    inflater: Inflater,
+    decoder: RecordDecoder,
     /// Where the log could not be walked on.
     damage: Option<Corruption>,
 }
 
-impl<'i, 'f> Checker<'i, 'f> {
-    fn new(log: &'f LogFile, offsets: OffsetIndex<'i>) -> Self {
+impl<'i> Checker<'i> {
+    fn new(log: &LogFile, offsets: OffsetIndex<'i>) -> Self {
         Self {
-            log,
             offsets,
-            window: Window::new(log, 0, log.len()),
+            walker: log.walker(u64::MAX),
             target: Offset::new(0),
             previous: None,
-            inflater: Inflater::default(),
+            decoder: RecordDecoder::default(),
             damage: None,
         }
     }
 
     /// The first batch whose last offset is `target` or above.
-    fn find(&mut self, target: Offset) -> Result<Option<Head>, CliError> {
-        let start = u64::from(self.offsets.lookup(target).position.get());
-        if target < self.target || start > self.window.position() {
-            self.window = Window::new(self.log, start, self.log.len());
+    fn find(&mut self, target: Offset) -> Result<Option<EntryHead>, CliError> {
+        let mut at = self.offsets.lookup(target).position;
+        if target >= self.target {
+            at = at.max(self.walker.position());
         }
         self.target = target;
-        while let Some(walked) = peek_head(&mut self.window)? {
-            match walked {
-                Ok(head) if head.last_offset >= target => return Ok(Some(head)),
-                Ok(head) => self.window.advance(head.size),
-                Err(corruption) => {
+        // Kafka ignores a tail of up to 17 bytes.
+        while self.walker.bytes(at, Prefix::LEN + 1)?.len() > Prefix::LEN {
+            self.walker.seek(at);
+            match self.walker.step()? {
+                WalkStep::Entry(head) if head.last_offset >= target => {
+                    self.walker.seek(at);
+                    return Ok(Some(head));
+                }
+                WalkStep::Entry(head) => at = head.end(),
+                WalkStep::Corrupt(corruption) if corruption.class() != CorruptClass::Incomplete => {
                     self.damage = Some(corruption);
                     break;
                 }
+                _ => break,
             }
         }
         Ok(None)
@@ -137,8 +143,13 @@ impl<'i, 'f> Checker<'i, 'f> {
 
     /// The largest timestamp of the records of the batch under the window, -1 without records.
     /// `None` where they cannot be read.
-    fn max_timestamp(&mut self, head: &Head) -> Result<Option<i64>, CliError> {
-        let Ok(entry) = peek_entry(&mut self.window, head)? else { return Ok(None) };
-        Ok(self.inflater.max_timestamp(&entry))
+    fn max_timestamp(&mut self, head: &EntryHead) -> Result<Option<i64>, CliError> {
+        let Ok(entry) = self.walker.entry(head)? else { return Ok(None) };
+        let mut max = -1;
+        let visited = self.decoder.visit(&entry, |record| {
+            max = max.max(record.timestamp.map_or(-1, Timestamp::get));
+            ControlFlow::<()>::Continue(())
+        });
+        Ok(visited.ok().map(|_| max))
     }
 }

@@ -1,12 +1,12 @@
 //! The tables of indexes and snapshots.
 
+use alluvium_log_manager::repair::LogFile;
 use alluvium_record_format::Offset;
 use alluvium_recovery::ProducerSnapshot;
 use alluvium_sparse_index::{OffsetIndex, TimeIndex, TransactionIndex};
 
 use crate::console::Console;
 use crate::error::CliError;
-use crate::log_file::LogFile;
 use crate::readable::Time;
 
 /// An offset index: where batches lie.
@@ -104,7 +104,7 @@ fn spare(file: &LogFile, count: usize, console: &mut Console) -> Result<(), CliE
     if count == 0 {
         return Ok(());
     }
-    let at = file.len().saturating_sub(count as u64);
+    let at = file.size_bytes().saturating_sub(count as u64);
     let what = format_args!("{count} trailing bytes after the last complete entry");
     console.damage(file.path(), at, what)
 }

@@ -2,6 +2,8 @@
 
 use std::ops::ControlFlow;
 
+use alluvium_log_manager::repair::{LogFile, Scanner};
+use alluvium_log_manager::{RecordDecoder, RecordRef};
 use alluvium_record_format::{Batch, Entry, LegacyEntry, Offset, Timestamp, TimestampType};
 use anstyle::{AnsiColor, Style};
 
@@ -9,11 +11,8 @@ use super::Options;
 use crate::commands::dump::control;
 use crate::console::Console;
 use crate::error::CliError;
-use crate::inflate::{AnyRecord, Inflater};
-use crate::log_file::LogFile;
 use crate::preview::Preview;
 use crate::readable::{Bytes, Time};
-use crate::walk::{Step, Walk};
 
 /// Prints the table of one log.
 pub(super) fn dump(
@@ -22,35 +21,29 @@ pub(super) fn dump(
     console: &mut Console,
 ) -> Result<(), CliError> {
     let bold = console.style(Style::new().bold());
-    let (path, size) = (file.path().display(), Bytes(file.len()));
+    let (path, size) = (file.path().display(), Bytes(file.size_bytes()));
     console.print(format_args!("{bold}{path}{bold:#}  {size}\n"));
     console.print(format_args!(
         "{:>10}  {:>21}  {:>7}  {:<6}  {:>10}  {:<24}  {:>5}  producer, flags\n",
         "byte", "offsets", "records", "codec", "size", "max timestamp", "epoch"
     ));
-    let mut table = Table { file, options, console, inflater: Inflater::default() };
-    let mut walk = Walk::new(file, 0);
-    loop {
-        let step = walk.step()?;
-        let Step::Entry(head) = step else {
-            if step.name(file.path(), table.console)? {
-                continue;
-            }
-            return Ok(());
-        };
+    let mut table = Table { file, options, console, decoder: RecordDecoder::default() };
+    let mut walk = Scanner::new(file, 0);
+    while let Some(head) = table.console.next_head(file.path(), &mut walk)? {
         match walk.entry(&head)? {
             Ok(entry) => table.entry(&entry)?,
             Err(corruption) => table.console.corruption(file.path(), corruption)?,
         }
         table.console.spill()?;
     }
+    Ok(())
 }
 
 struct Table<'a> {
     file: &'a LogFile,
     options: &'a Options,
     console: &'a mut Console,
-    inflater: Inflater,
+    decoder: RecordDecoder,
 }
 
 impl Table<'_> {
@@ -127,7 +120,7 @@ impl Table<'_> {
             _ => false,
         };
         let (width, console) = (self.options.width(), &mut *self.console);
-        let failed = self.inflater.visit(entry, |record| {
+        let failed = self.decoder.visit(entry, |record| {
             if is_control {
                 control_line(console, &record);
             } else {
@@ -164,7 +157,7 @@ impl std::fmt::Display for Range {
 }
 
 /// A record.
-fn line(console: &mut Console, width: usize, record: AnyRecord<'_>) {
+fn line(console: &mut Console, width: usize, record: RecordRef<'_>) {
     let dim = console.style(Style::new().dimmed());
     console.print(format_args!(
         "            {:>12}  {dim}{}{dim:#}  {} = {}",
@@ -184,7 +177,7 @@ fn line(console: &mut Console, width: usize, record: AnyRecord<'_>) {
 }
 
 /// A control record.
-fn control_line(console: &mut Console, record: &AnyRecord<'_>) {
+fn control_line(console: &mut Console, record: &RecordRef<'_>) {
     let dim = console.style(Style::new().dimmed());
     console.print(format_args!(
         "            {:>12}  {dim}{}{dim:#} ",

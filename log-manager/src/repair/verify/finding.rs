@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Severity {
+#[non_exhaustive]
+pub enum Severity {
     /// Bytes are lost or will mislead a reader; exit code 1.
     Damage,
     /// Unusual, but sound: no influence on the exit code.
@@ -13,7 +14,9 @@ pub(crate) enum Severity {
 }
 
 impl Severity {
-    pub(crate) const fn name(self) -> &'static str {
+    /// Returns the stable name used in reports.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Damage => "damage",
             Self::Note => "note",
@@ -26,28 +29,34 @@ macro_rules! kinds {
     ($($variant:ident $code:literal $severity:ident $meaning:literal $advice:tt)*) => {
         /// What is wrong.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(crate) enum Kind { $($variant),* }
+        #[non_exhaustive]
+        pub enum FindingKind { $(#[doc = $meaning] $variant),* }
 
-        impl Kind {
+        impl FindingKind {
             /// All kinds, in the order of the help.
-            pub(crate) const ALL: &[Self] = &[$(Self::$variant),*];
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
 
             /// The name in reports and JSON.
-            pub(crate) const fn code(self) -> &'static str {
+            #[must_use]
+            pub const fn code(self) -> &'static str {
                 match self { $(Self::$variant => $code),* }
             }
 
-            pub(crate) const fn severity(self) -> Severity {
+            /// Returns the severity.
+            #[must_use]
+            pub const fn severity(self) -> Severity {
                 match self { $(Self::$variant => Severity::$severity),* }
             }
 
             /// What the finding means.
-            pub(crate) const fn meaning(self) -> &'static str {
+            #[must_use]
+            pub const fn meaning(self) -> &'static str {
                 match self { $(Self::$variant => $meaning),* }
             }
 
             /// What to do about it.
-            pub(crate) const fn advice(self) -> &'static str {
+            #[must_use]
+            pub const fn advice(self) -> &'static str {
                 match self { $(Self::$variant => $advice),* }
             }
         }
@@ -196,20 +205,23 @@ kinds! {
 
 /// One finding.
 #[derive(Clone, Debug)]
-pub(crate) struct Finding {
-    pub(crate) kind: Kind,
-    pub(crate) path: PathBuf,
+#[non_exhaustive]
+pub struct Finding {
+    /// The type of problem.
+    pub kind: FindingKind,
+    /// The affected file or directory.
+    pub path: PathBuf,
     /// The byte of the file, where it is about one.
-    pub(crate) byte: Option<u64>,
+    pub byte: Option<u64>,
     /// What was found there.
-    pub(crate) detail: String,
+    pub detail: String,
 }
 
 /// Findings in order. Many of a kind about one file are counted, not kept.
 #[derive(Debug, Default)]
-pub(crate) struct Findings {
+pub(super) struct Findings {
     kept: Vec<Finding>,
-    counts: Vec<(Kind, PathBuf, u64)>,
+    counts: Vec<(FindingKind, PathBuf, u64)>,
 }
 
 /// Findings of a kind in one file that are kept. A file with more is bad throughout.
@@ -217,9 +229,9 @@ const MOST_OF_A_KIND: u64 = 1_000;
 
 impl Findings {
     /// Adds a finding.
-    pub(crate) fn add(
+    pub(super) fn add(
         &mut self,
-        kind: Kind,
+        kind: FindingKind,
         path: &Path,
         byte: impl Into<Option<u64>>,
         detail: impl Display,
@@ -231,7 +243,7 @@ impl Findings {
     }
 
     /// All findings; where some were left out, one more says how many.
-    pub(crate) fn into_vec(self) -> Vec<Finding> {
+    pub(super) fn into_vec(self) -> Vec<Finding> {
         let more = self.counts.into_iter().filter_map(|(kind, path, count)| {
             let left_out = count.checked_sub(MOST_OF_A_KIND).filter(|count| *count > 0)?;
             let detail = format!("and {left_out} more of this kind");
@@ -241,8 +253,8 @@ impl Findings {
     }
 
     /// Counts one more; returns how many there are.
-    fn count(&mut self, kind: Kind, path: &Path) -> u64 {
-        let same = |old: &&mut (Kind, PathBuf, u64)| old.0 == kind && old.1 == path;
+    fn count(&mut self, kind: FindingKind, path: &Path) -> u64 {
+        let same = |old: &&mut (FindingKind, PathBuf, u64)| old.0 == kind && old.1 == path;
         if let Some((_, _, count)) = self.counts.iter_mut().find(same) {
             *count += 1;
             return *count;

@@ -5,16 +5,15 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::DirKind;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{EpochEntry, read_epochs};
 use alluvium_segment::{FileKind, Io, PartitionDirName, PartitionDirState, SegmentFileName};
 
-use super::finding::{Findings, Kind};
+use super::finding::{FindingKind, Findings};
 use super::segment::SegmentJob;
-use crate::data_dir::log_dirs;
-use crate::error::CliError;
-use crate::partition::{FileInfo, Partition, is_small_file, list};
+use crate::DirKind;
+use crate::repair::partition::list;
+use crate::repair::{FileInfo, Partition, RepairError, is_state_file, log_dirs};
 
 /// What is to be done, in the order of the report.
 #[derive(Debug, Default)]
@@ -24,7 +23,7 @@ pub(super) struct Plan {
     /// Bytes of all files that will be read.
     pub(super) bytes: u64,
     /// Partitions of log directories that cannot be listed.
-    pub(super) failures: Vec<CliError>,
+    pub(super) failures: Vec<RepairError>,
 }
 
 /// Some segments, and what is checked when they are done.
@@ -51,8 +50,8 @@ pub(super) enum Rest {
 
 impl Plan {
     /// Plans the check of one path: a file, a partition directory or a log directory.
-    pub(super) fn add(&mut self, path: &Path) -> Result<(), CliError> {
-        let metadata = fs::metadata(path).map_err(CliError::io("open", path))?;
+    pub(super) fn add(&mut self, path: &Path) -> Result<(), RepairError> {
+        let metadata = fs::metadata(path).map_err(RepairError::io("open", path))?;
         if metadata.is_file() {
             return self.add_file(path, metadata.len());
         }
@@ -62,10 +61,10 @@ impl Plan {
         }
     }
 
-    fn add_file(&mut self, path: &Path, bytes: u64) -> Result<(), CliError> {
+    fn add_file(&mut self, path: &Path, bytes: u64) -> Result<(), RepairError> {
         let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
         let parsed = SegmentFileName::parse(name);
-        if is_small_file(name) || parsed.is_some_and(|name| name.kind == FileKind::Snapshot) {
+        if is_state_file(name) || parsed.is_some_and(|name| name.kind == FileKind::Snapshot) {
             let rest = Rest::File(path.to_path_buf());
             return self.group(Vec::new(), rest, Findings::default());
         }
@@ -74,17 +73,17 @@ impl Plan {
             None if matches!(path.extension(), Some(e) if e == "checkpoint" || e == "log") => {
                 Some(SegmentJob { log: path.to_path_buf(), is_active: true, ..Default::default() })
             }
-            None => return Err(CliError::NotKafka { path: path.to_path_buf() }),
+            None => return Err(RepairError::NotKafka(path.to_path_buf())),
         };
         let mut findings = Findings::default();
         if job.is_none() {
-            findings.add(Kind::IndexOrphan, path, None, "the matching .log file is missing");
+            findings.add(FindingKind::IndexOrphan, path, None, "the matching .log file is missing");
         }
         self.bytes += bytes;
         self.group(job.into_iter().collect(), Rest::Nothing, findings)
     }
 
-    fn add_partition(&mut self, path: &Path, is_alone: bool) -> Result<(), CliError> {
+    fn add_partition(&mut self, path: &Path, is_alone: bool) -> Result<(), RepairError> {
         let partition = Partition::survey(path)?;
         let mut findings = Findings::default();
         let epochs = epochs(path, &mut findings)?;
@@ -107,7 +106,7 @@ impl Plan {
         self.group(jobs, Rest::Partition { partition, is_alone }, findings)
     }
 
-    fn add_log_dir(&mut self, path: &Path) -> Result<(), CliError> {
+    fn add_log_dir(&mut self, path: &Path) -> Result<(), RepairError> {
         let mut findings = Findings::default();
         let mut names = list(path)?;
         names.sort();
@@ -115,13 +114,13 @@ impl Plan {
             let child = path.join(&name);
             let text = name.to_str().unwrap_or_default();
             if text == "bootstrap.checkpoint" {
-                let bytes = fs::metadata(&child).map_err(CliError::io("stat", &child))?.len();
+                let bytes = fs::metadata(&child).map_err(RepairError::io("stat", &child))?.len();
                 self.add_file(&child, bytes)?;
             }
             // A dangling symlink is a partition on a disk that is not mounted.
             if PartitionDirName::parse(text).is_some() && child.is_symlink() {
                 self.failures
-                    .extend(fs::metadata(&child).map_err(CliError::io("open", &child)).err());
+                    .extend(fs::metadata(&child).map_err(RepairError::io("open", &child)).err());
             }
             if !child.is_dir() || text == "remote-log-index-cache" {
                 continue;
@@ -134,7 +133,7 @@ impl Plan {
                 }
                 None => {
                     let detail = "the directory is not named TOPIC-PARTITION";
-                    findings.add(Kind::Name, &child, None, detail);
+                    findings.add(FindingKind::Name, &child, None, detail);
                 }
             }
         }
@@ -147,7 +146,7 @@ impl Plan {
         jobs: Vec<SegmentJob>,
         rest: Rest,
         findings: Findings,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RepairError> {
         let start = self.segments.len();
         self.segments.extend(jobs);
         self.groups.push(Group { segments: start..self.segments.len(), rest, findings });
@@ -176,16 +175,16 @@ fn segment_around(path: &Path, name: SegmentFileName) -> Option<SegmentJob> {
 }
 
 /// The leader epochs of a partition. A damaged file is named here, and taken for empty.
-fn epochs(path: &Path, findings: &mut Findings) -> Result<Vec<EpochEntry>, CliError> {
+fn epochs(path: &Path, findings: &mut Findings) -> Result<Vec<EpochEntry>, RepairError> {
     match read_epochs(&Io::new(), path) {
         Ok(epochs) => Ok(epochs),
         Err(error) => match error.damage() {
             Some(damage) => {
                 let at = u64::from(damage.position().get());
-                findings.add(Kind::EpochFile, error.path(), at, damage.kind());
+                findings.add(FindingKind::EpochFile, error.path(), at, damage.kind());
                 Ok(Vec::new())
             }
-            None => Err(CliError::File { source: error }),
+            None => Err(RepairError::File(error)),
         },
     }
 }

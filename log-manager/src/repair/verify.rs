@@ -1,27 +1,41 @@
 //! Carries out a plan on several threads, and hands findings over in order.
 
+mod directory;
+mod entries;
+mod finding;
+mod offset_index;
+mod plan;
+mod segment;
+mod time_index;
+mod txn_index;
+
+pub use self::finding::{Finding, FindingKind, Severity};
+
 use std::iter::Peekable;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use alluvium_record_format::Offset;
 
-use super::directory::{self, Ends};
-use super::finding::{Finding, Findings, Severity};
-use super::plan::{Group, Plan, Rest};
-use super::segment::{self, SegmentFacts, SegmentJob};
-use crate::error::CliError;
-use crate::parallel;
-use crate::progress::Progress;
+use self::directory::Ends;
+use self::finding::Findings;
+use self::plan::{Group, Plan, Rest};
+use self::segment::{SegmentFacts, SegmentJob};
+use crate::repair::{RepairError, run_ordered};
 
 /// What comes up during a check.
 #[derive(Debug)]
-pub(super) enum Event {
+#[non_exhaustive]
+pub enum VerifyEvent {
+    /// The bytes read so far, and the total to read.
+    Progress(u64, u64),
+    /// A corruption or a note.
     Finding(Finding),
     /// Something could not be read.
-    Failure(CliError),
+    Failure(RepairError),
 }
 
 /// What a check came to.
@@ -48,25 +62,42 @@ pub struct VerifySummary {
     pub elapsed: Duration,
 }
 
-/// Gets what comes up, in the order of the plan.
-pub(super) type Listener<'a> = dyn FnMut(&Progress, Event) -> Result<(), CliError> + 'a;
-
-/// Checks `paths` on `jobs` threads.
+/// Checks files, partitions or log directories on `jobs` threads, without modifying them.
+///
+/// Covers file names, checksums, records, offsets, every index entry, producer snapshots, leader
+/// epochs, checkpoints and the metadata log. `listener` runs on the calling thread and receives
+/// findings in path order. Each thread buffers one batch at a time.
 ///
 /// # Errors
 ///
-/// Only those of the listener; what cannot be read is an event.
-pub(super) fn check(
+/// Stops at the listener's first error. An unreadable path is a [`VerifyEvent::Failure`].
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log_manager::repair::{VerifyEvent, default_jobs, verify};
+///
+/// # let dir = tempfile::tempdir()?;
+/// let segment = dir.path().join("00000000000000000000.log");
+/// std::fs::write(&segment, b"torn")?;
+/// let summary = verify(&[segment], default_jobs(), &mut |event| match event {
+///     VerifyEvent::Finding(found) => Ok(println!("{}: {}", found.kind.code(), found.detail)),
+///     VerifyEvent::Failure(error) => Err(error),
+///     _ => Ok(()),
+/// })?;
+/// assert_eq!(summary.damage, 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub fn verify<E>(
     paths: &[PathBuf],
     jobs: NonZeroUsize,
-    listener: &mut Listener<'_>,
-) -> Result<VerifySummary, CliError> {
+    listener: &mut dyn FnMut(VerifyEvent) -> Result<(), E>,
+) -> Result<VerifySummary, E> {
     let mut plan = Plan::default();
     let unplanned: Vec<_> = paths.iter().filter_map(|path| plan.add(path).err()).collect();
     let Plan { segments, groups, bytes, failures } = plan;
-    let progress = Progress::new(bytes);
+    let (progress, started) = (AtomicU64::new(0), Instant::now());
     let mut check = Check {
-        progress: &progress,
         summary: VerifySummary::default(),
         groups: groups.into_iter().peekable(),
         ends: Ends::new(),
@@ -82,19 +113,19 @@ pub(super) fn check(
         let facts = segment::check(job, &progress, &mut findings);
         (facts, findings)
     };
-    let each = |index, (facts, findings)| {
-        check.segment(facts, findings)?;
-        check.finish_groups(index + 1)
-    };
-    parallel::run(jobs, &segments, work, each, || progress.draw())?;
-    progress.finish();
-    check.summary.elapsed = progress.elapsed();
+    run_ordered(jobs, &segments, work, |done| {
+        if let Some((index, (facts, findings))) = done {
+            check.segment(facts, findings)?;
+            check.finish_groups(index + 1)?;
+        }
+        (check.listener)(VerifyEvent::Progress(progress.load(Ordering::Relaxed), bytes))
+    })?;
+    check.summary.elapsed = started.elapsed();
     Ok(check.summary)
 }
 
 /// A check on its way through the plan.
-struct Check<'p, 'l> {
-    progress: &'p Progress,
+struct Check<'a, E> {
     summary: VerifySummary,
     /// Groups that are not finished.
     groups: Peekable<IntoIter<Group>>,
@@ -102,16 +133,16 @@ struct Check<'p, 'l> {
     ends: Ends,
     /// Where the last segment of the group at hand ends.
     end: Option<Offset>,
-    listener: &'p mut Listener<'l>,
+    listener: &'a mut dyn FnMut(VerifyEvent) -> Result<(), E>,
 }
 
-impl Check<'_, '_> {
+impl<E> Check<'_, E> {
     /// Takes the result of one segment.
     fn segment(
         &mut self,
-        facts: Result<SegmentFacts, CliError>,
+        facts: Result<SegmentFacts, RepairError>,
         findings: Findings,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), E> {
         self.findings(findings)?;
         match facts {
             Ok(facts) => {
@@ -127,14 +158,14 @@ impl Check<'_, '_> {
     }
 
     /// Rounds off the groups whose segments are among the first `done`.
-    fn finish_groups(&mut self, done: usize) -> Result<(), CliError> {
+    fn finish_groups(&mut self, done: usize) -> Result<(), E> {
         while let Some(group) = self.groups.next_if(|group| group.segments.end <= done) {
             self.finish_group(group)?;
         }
         Ok(())
     }
 
-    fn finish_group(&mut self, group: Group) -> Result<(), CliError> {
+    fn finish_group(&mut self, group: Group) -> Result<(), E> {
         let end = self.end.take().unwrap_or(Offset::new(0));
         let mut findings = group.findings;
         let checked = match group.rest {
@@ -160,19 +191,19 @@ impl Check<'_, '_> {
         checked.or_else(|error| self.failure(error))
     }
 
-    fn findings(&mut self, findings: Findings) -> Result<(), CliError> {
+    fn findings(&mut self, findings: Findings) -> Result<(), E> {
         for finding in findings.into_vec() {
             match finding.kind.severity() {
                 Severity::Damage => self.summary.damage += 1,
                 Severity::Note => self.summary.notes += 1,
             }
-            (self.listener)(self.progress, Event::Finding(finding))?;
+            (self.listener)(VerifyEvent::Finding(finding))?;
         }
         Ok(())
     }
 
-    fn failure(&mut self, error: CliError) -> Result<(), CliError> {
+    fn failure(&mut self, error: RepairError) -> Result<(), E> {
         self.summary.failures += 1;
-        (self.listener)(self.progress, Event::Failure(error))
+        (self.listener)(VerifyEvent::Failure(error))
     }
 }

@@ -1,35 +1,33 @@
 //! Creates the output directory and carries over the state that batches cannot rebuild.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::{fs, io};
 
-use alluvium_log_manager::StoredConfig;
 use alluvium_recovery::{FileError, LeaderEpochCache, read_epochs, sync_directory};
 use alluvium_segment::{Io, ownership};
 
-use crate::error::CliError;
-use crate::partition::Partition;
+use crate::StoredConfig;
+use crate::repair::{Partition, RepairError};
 
 /// Creates `out` with the owner, group and mode of `source`, so that the broker can use the copy.
-pub(super) fn create(source: &Path, out: &Path) -> Result<(), CliError> {
+pub(super) fn create(source: &Path, out: &Path) -> Result<(), RepairError> {
     let created = fs::create_dir(out).and_then(|()| copy_ownership(source, out));
-    created.map_err(CliError::io("create", out))
+    created.map_err(RepairError::io("create", out))
 }
 
 /// Copies the stored topic config, and a metadata log's snapshots and quorum state.
-pub(super) fn copy_state_files(partition: &Partition, out: &Path) -> Result<(), CliError> {
+pub(super) fn copy_state_files(partition: &Partition, out: &Path) -> Result<(), RepairError> {
     for file in partition.others.iter().filter(|file| file.path.is_file()) {
         let is_snapshot = file.path.extension().is_some_and(|suffix| suffix == "checkpoint");
         if is_snapshot || file.name == StoredConfig::FILE_NAME || file.name == "quorum-state" {
             let to = out.join(&file.name);
             fs::copy(&file.path, &to)
                 .and_then(|_| copy_ownership(&file.path, &to))
-                .map_err(CliError::io("copy", &file.path))?;
+                .map_err(RepairError::io("copy", &file.path))?;
         }
     }
-    sync_directory(&Io::new(), out).map_err(|source| CliError::File { source })
+    sync_directory(&Io::new(), out).map_err(RepairError::File)
 }
 
 /// Restores the leader epochs below the first local segment of a tiered partition. Kafka looks up

@@ -3,23 +3,21 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use alluvium_record_format::{
-    Batch, BatchHeader, ControlRecord, Corruption, Entry, LeaderEpoch, LegacyEntry, Offset,
-    OffsetRange, TxnOutcome,
+    Batch, BatchHeader, ControlRecord, CorruptKind, Corruption, Entry, LeaderEpoch, LegacyEntry,
+    Offset, OffsetRange, TxnOutcome,
 };
 use alluvium_recovery::EpochEntry;
+use alluvium_segment::{EntryHead, Resync};
 
-use super::finding::{Findings, Kind};
+use super::finding::{FindingKind, Findings};
 use super::offset_index::OffsetIndexCheck;
 use super::time_index::TimeIndexCheck;
 use super::txn_index::TxnIndexCheck;
-use crate::error::CliError;
-use crate::inflate::{Checked, Inflater};
-use crate::log_file::{LogFile, MAX_LOG_BYTES};
-use crate::progress::Progress;
-use crate::resync::{CRC_START, Rest, crc_of};
-use crate::walk::{Head, Step, Walk};
+use crate::repair::log_file::MAX_LOG_BYTES;
+use crate::repair::{LogFile, PayloadReader, RepairError, ScanStep, Scanner};
 
 /// A segment to check. Index files that are not there are `None`.
 #[derive(Clone, Debug, Default)]
@@ -49,10 +47,6 @@ pub(super) struct SegmentFacts {
     pub(super) records: u64,
 }
 
-/// Batches larger than this are held in memory only after their checksum has proved right, so
-/// that a wrong length takes no memory.
-const BIG_BATCH_BYTES: u64 = 64 * 1024 * 1024;
-
 /// Byte of the record count in a batch.
 const COUNT_AT: u64 = 57;
 
@@ -62,12 +56,17 @@ const EPOCH_AT: u64 = 12;
 /// Checks one segment.
 pub(super) fn check(
     job: &SegmentJob,
-    progress: &Progress,
+    progress: &AtomicU64,
     findings: &mut Findings,
-) -> Result<SegmentFacts, CliError> {
+) -> Result<SegmentFacts, RepairError> {
     let log = LogFile::open(&job.log)?;
-    if log.len() > MAX_LOG_BYTES {
-        findings.add(Kind::SegmentSize, &job.log, None, format_args!("{} bytes", log.len()));
+    if log.size_bytes() > MAX_LOG_BYTES {
+        findings.add(
+            FindingKind::SegmentSize,
+            &job.log,
+            None,
+            format_args!("{} bytes", log.size_bytes()),
+        );
     }
     let open = |path: &Option<PathBuf>| path.as_deref().map(LogFile::open).transpose();
     let (index, time_index) = (open(&job.index)?, open(&job.time_index)?);
@@ -75,10 +74,10 @@ pub(super) fn check(
     let mut check = SegmentCheck {
         job,
         log: &log,
-        facts: SegmentFacts { end: job.base, bytes: log.len(), ..SegmentFacts::default() },
+        facts: SegmentFacts { end: job.base, bytes: log.size_bytes(), ..SegmentFacts::default() },
         previous: None,
         epoch: None,
-        inflater: Inflater::default(),
+        payloads: PayloadReader::default(),
         index: index.as_ref().map(|file| OffsetIndexCheck::new(file, job.base)).transpose()?,
         time_index: time_index.as_ref().map(|f| TimeIndexCheck::new(f, job.base)).transpose()?,
         txn_index: TxnIndexCheck::new(txn_index.as_ref(), &job.log, job.base)?,
@@ -93,7 +92,7 @@ pub(super) fn check(
     }
     check.txn_index.finish(check.findings)?;
     for file in [&index, &time_index, &txn_index].into_iter().flatten() {
-        progress.add(file.len());
+        progress.fetch_add(file.size_bytes(), Ordering::Relaxed);
     }
     Ok(check.facts)
 }
@@ -107,7 +106,7 @@ struct SegmentCheck<'a, 'f> {
     previous: Option<Offset>,
     /// The largest leader epoch so far.
     epoch: Option<LeaderEpoch>,
-    inflater: Inflater,
+    payloads: PayloadReader,
     index: Option<OffsetIndexCheck<'f>>,
     time_index: Option<TimeIndexCheck<'f>>,
     txn_index: TxnIndexCheck<'f>,
@@ -124,42 +123,50 @@ pub(super) struct Content {
 }
 
 impl SegmentCheck<'_, '_> {
-    fn walk(&mut self, progress: &Progress) -> Result<(), CliError> {
-        let mut walk = Walk::new(self.log, 0);
+    fn walk(&mut self, progress: &AtomicU64) -> Result<(), RepairError> {
+        let mut walk = Scanner::new(self.log, 0);
         let mut counted = 0;
         loop {
             match walk.step()? {
-                Step::Entry(head) => self.entry(&head, &mut walk)?,
-                Step::Damage { at, corruption, rest } => self.damage(at, corruption, rest),
-                Step::Tail { at, left, is_zero } => {
-                    let kind = if is_zero { Kind::ZeroTail } else { Kind::TornTail };
+                ScanStep::Entry(head) => self.entry(&head, &mut walk)?,
+                ScanStep::Corrupt { at, corruption, rest } => self.damage(at, corruption, rest),
+                ScanStep::Tail { at, left, is_zero } => {
+                    let kind = if is_zero { FindingKind::ZeroTail } else { FindingKind::TornTail };
                     self.add(
                         kind,
                         at,
                         format_args!("the last {left} bytes are an incomplete batch"),
                     );
                 }
-                Step::End => return Ok(()),
+                ScanStep::End => return Ok(()),
             }
-            progress.add(walk.position() - counted);
+            progress.fetch_add(walk.position() - counted, Ordering::Relaxed);
             counted = walk.position();
         }
     }
 
-    fn damage(&mut self, at: u64, corruption: Corruption, rest: Rest) {
-        let (kind, left) = (corruption.kind(), self.log.len() - at);
+    fn damage(&mut self, at: u64, corruption: Corruption, rest: Resync) {
+        let (kind, left) = (corruption.kind(), self.log.size_bytes() - at);
         let byte = u64::from(corruption.position().get());
         match rest {
-            Rest::Batch(next) => {
-                let lost = next - at;
-                self.add(Kind::BatchBroken, byte, format_args!("{kind}; {lost} bytes are lost"));
+            Resync::Entry(next) => {
+                let lost = u64::from(next.get()) - at;
+                self.add(
+                    FindingKind::BatchBroken,
+                    byte,
+                    format_args!("{kind}; {lost} bytes are lost"),
+                );
             }
-            Rest::Zeros => {
-                self.add(Kind::ZeroTail, at, format_args!("{left} zero bytes up to the end"));
+            Resync::Zeros => {
+                self.add(
+                    FindingKind::ZeroTail,
+                    at,
+                    format_args!("{left} zero bytes up to the end"),
+                );
             }
-            Rest::Noise => {
+            Resync::Noise | Resync::Undecided => {
                 let detail = format_args!("{kind}; no batch follows in {left} bytes");
-                self.add(Kind::BatchBroken, byte, detail);
+                self.add(FindingKind::BatchBroken, byte, detail);
             }
         }
         if let Some(time_index) = &mut self.time_index {
@@ -168,19 +175,23 @@ impl SegmentCheck<'_, '_> {
         self.txn_index.doubt();
     }
 
-    fn entry(&mut self, head: &Head, walk: &mut Walk<'_>) -> Result<(), CliError> {
+    fn entry(&mut self, head: &EntryHead, walk: &mut Scanner) -> Result<(), RepairError> {
         self.facts.batches += 1;
         self.offsets(head);
         let mut content = Content::default();
-        if head.size > BIG_BATCH_BYTES && !self.big_batch_is_sound(head)? {
-            self.add(Kind::BatchCrc, head.position, Offsets(head));
-        } else {
-            match walk.entry(head)? {
-                Ok(Entry::Batch(batch)) => content = self.batch(head, &batch),
-                Ok(Entry::Legacy(entry)) => content = self.legacy(head, &entry),
-                Ok(_) => {}
-                Err(corruption) => self.add(Kind::BatchBroken, head.position, corruption.kind()),
+        let at = u64::from(head.position.get());
+        match walk.entry(head)? {
+            Ok(Entry::Batch(batch)) => content = self.batch(head, &batch),
+            Ok(Entry::Legacy(entry)) => content = self.legacy(head, &entry),
+            Ok(_) => {}
+            Err(corruption) if matches!(corruption.kind(), CorruptKind::Crc { .. }) => {
+                self.add(
+                    FindingKind::BatchCrc,
+                    at,
+                    format!("{}; {}", corruption.kind(), Offsets(head)),
+                );
             }
+            Err(corruption) => self.add(FindingKind::BatchBroken, at, corruption.kind()),
         }
         if let Some(index) = &mut self.index {
             index.batch(head, content, self.findings)?;
@@ -191,15 +202,8 @@ impl SegmentCheck<'_, '_> {
         self.txn_index.batch(head, content, self.findings)
     }
 
-    /// The checksum of a batch that is too large to be held on trust.
-    fn big_batch_is_sound(&self, head: &Head) -> Result<bool, CliError> {
-        let Some(header) = &head.header else { return Ok(true) };
-        let (start, end) = (head.position + CRC_START, head.position + head.size);
-        Ok(crc_of(self.log, start, end)? == header.crc())
-    }
-
     /// Offsets against the batch before, the segment and its neighbour; the leader epoch.
-    fn offsets(&mut self, head: &Head) {
+    fn offsets(&mut self, head: &EntryHead) {
         let (base, last, segment) = (head.base_offset, head.last_offset, self.job.base);
         let previous = self.previous.replace(last);
         let detail = if last < base {
@@ -216,7 +220,7 @@ impl SegmentCheck<'_, '_> {
             None
         };
         if let Some(detail) = detail {
-            self.add(Kind::BatchOrder, head.position, detail);
+            self.add(FindingKind::BatchOrder, u64::from(head.position.get()), detail);
         }
         self.facts.end = self.facts.end.max(last.checked_add(1).unwrap_or(last));
         if let Some(header) = &head.header {
@@ -224,11 +228,15 @@ impl SegmentCheck<'_, '_> {
         }
     }
 
-    fn leader_epoch(&mut self, head: &Head, header: &BatchHeader) {
+    fn leader_epoch(&mut self, head: &EntryHead, header: &BatchHeader) {
         let Some(epoch) = header.leader_epoch() else {
             if header.leader_epoch_raw() != -1 {
                 let detail = format_args!("leader epoch {}", header.leader_epoch_raw());
-                self.add(Kind::BatchEpoch, head.position + EPOCH_AT, detail);
+                self.add(
+                    FindingKind::BatchEpoch,
+                    u64::from(head.position.get()) + EPOCH_AT,
+                    detail,
+                );
             }
             return;
         };
@@ -245,14 +253,14 @@ impl SegmentCheck<'_, '_> {
                 return;
             }
         };
-        self.add(Kind::BatchEpoch, head.position + EPOCH_AT, detail);
+        self.add(FindingKind::BatchEpoch, u64::from(head.position.get()) + EPOCH_AT, detail);
     }
 
     /// Checksum and records of a batch.
-    fn batch(&mut self, head: &Head, batch: &Batch<'_>) -> Content {
+    fn batch(&mut self, head: &EntryHead, batch: &Batch<'_>) -> Content {
         if let Err(corruption) = batch.verify_crc() {
             let detail = format_args!("{}; {}", corruption.kind(), Offsets(head));
-            self.add(Kind::BatchCrc, head.position, detail);
+            self.add(FindingKind::BatchCrc, u64::from(head.position.get()), detail);
             return Content::default();
         }
         let header = batch.header();
@@ -260,12 +268,11 @@ impl SegmentCheck<'_, '_> {
         let bytes = batch.payload().len();
         if header.record_count() == 0 && bytes > 0 {
             let detail = format_args!("{bytes} payload bytes but 0 records; {}", Offsets(head));
-            self.add(Kind::BatchCount, head.position + COUNT_AT, detail);
+            self.add(FindingKind::BatchCount, u64::from(head.position.get()) + COUNT_AT, detail);
         }
-        match self.inflater.check(batch) {
-            Ok(Checked::Offsets(Some(range))) => self.record_offsets(head, header, range),
-            Ok(Checked::Offsets(None)) => {}
-            Ok(Checked::TooLarge) => self.stream(head, batch),
+        match self.payloads.check(batch) {
+            Ok(Some(range)) => self.record_offsets(head, header, range),
+            Ok(None) => {}
             Err(corruption) => self.payload(head, corruption),
         }
         let is_marker = header.attributes().is_control();
@@ -273,27 +280,20 @@ impl SegmentCheck<'_, '_> {
         Content { is_sound: true, outcome }
     }
 
-    /// The records of a batch that inflates to more than is held at once.
-    fn stream(&mut self, head: &Head, batch: &Batch<'_>) {
-        if let Err(corruption) = self.inflater.check_parts(batch) {
-            self.payload(head, corruption);
-        }
-    }
-
-    fn record_offsets(&mut self, head: &Head, header: &BatchHeader, range: OffsetRange) {
+    fn record_offsets(&mut self, head: &EntryHead, header: &BatchHeader, range: OffsetRange) {
         let OffsetRange { min, max, offsets_rise, .. } = range;
         if min >= header.base_offset() && max <= header.last_offset() && offsets_rise {
             return;
         }
         let order = if offsets_rise { "increase" } else { "do not increase" };
         let detail = format_args!("offsets {min} to {max} {order} in a batch of {}", Offsets(head));
-        self.add(Kind::RecordOffsets, head.position, detail);
+        self.add(FindingKind::RecordOffsets, u64::from(head.position.get()), detail);
     }
 
-    fn payload(&mut self, head: &Head, corruption: Corruption) {
+    fn payload(&mut self, head: &EntryHead, corruption: Corruption) {
         let byte = u64::from(corruption.position().get());
         let detail = format_args!("{}; {}", corruption.kind(), Offsets(head));
-        self.add(Kind::BatchPayload, byte, detail);
+        self.add(FindingKind::BatchPayload, byte, detail);
     }
 
     /// Reads control records; says how the transaction ended, if one did.
@@ -301,14 +301,14 @@ impl SegmentCheck<'_, '_> {
         let at = u64::from(batch.position().get());
         let mut outcome = None;
         // What cannot be read was named when the records were checked.
-        let mut records = self.inflater.records(batch).ok()?;
+        let mut records = self.payloads.records(batch).ok()?;
         while let Some(Ok(record)) = records.next_record() {
             match ControlRecord::parse(record.key(), record.value()) {
                 Ok(ControlRecord::EndTxn(marker)) => outcome = Some(marker.outcome),
                 Ok(_) => {}
                 Err(kind) => {
                     let detail = format_args!("{kind} at offset {}", record.offset());
-                    self.findings.add(Kind::ControlRecord, &self.job.log, at, detail);
+                    self.findings.add(FindingKind::ControlRecord, &self.job.log, at, detail);
                 }
             }
         }
@@ -316,14 +316,14 @@ impl SegmentCheck<'_, '_> {
     }
 
     /// Checksum and messages of an entry of magic 0 or 1.
-    fn legacy(&mut self, head: &Head, entry: &LegacyEntry<'_>) -> Content {
+    fn legacy(&mut self, head: &EntryHead, entry: &LegacyEntry<'_>) -> Content {
         if let Err(corruption) = entry.verify_crc() {
             let detail = format_args!("{}; offset {}", corruption.kind(), entry.offset());
-            self.add(Kind::BatchCrc, head.position, detail);
+            self.add(FindingKind::BatchCrc, u64::from(head.position.get()), detail);
             return Content::default();
         }
         let mut count = 0;
-        let failed = match self.inflater.legacy_records(entry) {
+        let failed = match self.payloads.legacy_records(entry) {
             Ok(mut records) => records.find_map(|record| {
                 count += 1;
                 record.err()
@@ -337,13 +337,13 @@ impl SegmentCheck<'_, '_> {
         Content { is_sound: true, outcome: None }
     }
 
-    fn add(&mut self, kind: Kind, byte: u64, detail: impl fmt::Display) {
+    fn add(&mut self, kind: FindingKind, byte: u64, detail: impl fmt::Display) {
         self.findings.add(kind, &self.job.log, byte, detail);
     }
 }
 
 /// The offsets of a batch.
-struct Offsets<'h>(&'h Head);
+struct Offsets<'h>(&'h EntryHead);
 
 impl fmt::Display for Offsets<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

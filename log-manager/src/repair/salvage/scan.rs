@@ -1,88 +1,93 @@
 //! Walks a damaged log from one sound entry to the next.
 
 use alluvium_record_format::{Corruption, Offset};
+use alluvium_segment::{EntryHead, Resync};
 
-use crate::error::CliError;
-use crate::log_file::LogFile;
-use crate::resync::{self, Rest};
-use crate::walk::{Head, Step, Walk};
+use crate::repair::log_file::position_of;
+use crate::repair::{LogFile, RepairError, ScanStep, Scanner};
 
 /// A part of a log.
 pub(super) enum Piece {
     /// An entry that has the checksum it states.
-    Sound(Head),
+    Sound(EntryHead),
     /// What cannot be kept.
-    Lost(Lost),
+    Lost(Loss),
 }
 
 /// Bytes that cannot be kept.
-pub(super) struct Lost {
-    pub(super) bytes: (u64, u64),
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Loss {
+    /// The first byte and the byte after the last.
+    pub bytes: (u64, u64),
     /// The offsets that they state.
-    pub(super) offsets: Option<(Offset, Offset)>,
-    pub(super) reason: String,
+    pub offsets: Option<(Offset, Offset)>,
+    /// Why the bytes were not copied.
+    pub reason: String,
 }
 
 /// A walk that takes no length on trust: in an entry with a wrong checksum others may lie.
 pub(super) struct Scan<'f> {
     file: &'f LogFile,
-    walk: Walk<'f>,
+    walk: Scanner,
     /// Below this byte no sound batch begins that the walk has not come to.
     searched: u64,
 }
 
 impl<'f> Scan<'f> {
     pub(super) fn new(file: &'f LogFile) -> Self {
-        Self { file, walk: Walk::new(file, 0), searched: 0 }
+        Self { file, walk: Scanner::new(file, 0), searched: 0 }
     }
 
     /// The walk itself, to look at the entry that was given out last.
-    pub(super) const fn walk(&mut self) -> &mut Walk<'f> {
+    pub(super) const fn walk(&mut self) -> &mut Scanner {
         &mut self.walk
     }
 
     /// The next part, none at the end.
-    pub(super) fn step(&mut self) -> Result<Option<Piece>, CliError> {
+    pub(super) fn step(&mut self) -> Result<Option<Piece>, RepairError> {
         let lost = match self.walk.step()? {
-            Step::Entry(head) => match self.damage(&head)? {
+            ScanStep::Entry(head) => match self.damage(&head)? {
                 None => return Ok(Some(Piece::Sound(head))),
                 Some(corruption) => {
                     let end = self.end_of(&head)?;
-                    self.walk.go_on_at(end);
-                    Lost {
-                        bytes: (head.position, end),
+                    if end < self.walk.position() {
+                        self.walk.0.seek(position_of(end));
+                    }
+                    Loss {
+                        bytes: (u64::from(head.position.get()), end),
                         offsets: Some((head.base_offset, head.last_offset)),
                         reason: corruption.kind().to_string(),
                     }
                 }
             },
-            Step::Damage { at, corruption, .. } => Lost {
+            ScanStep::Corrupt { at, corruption, .. } => Loss {
                 bytes: (at, self.walk.position().max(at)),
                 offsets: None,
                 reason: corruption.kind().to_string(),
             },
-            Step::Tail { at, left, .. } => Lost {
+            ScanStep::Tail { at, left, .. } => Loss {
                 bytes: (at, at + left),
                 offsets: None,
                 reason: "incomplete batch".to_owned(),
             },
-            Step::End => return Ok(None),
+            ScanStep::End => return Ok(None),
         };
         Ok(Some(Piece::Lost(lost)))
     }
 
-    fn damage(&mut self, head: &Head) -> Result<Option<Corruption>, CliError> {
+    fn damage(&mut self, head: &EntryHead) -> Result<Option<Corruption>, RepairError> {
         Ok(self.walk.entry(head)?.and_then(|entry| entry.verify_crc()).err())
     }
 
     /// Where an entry with a wrong checksum ends: where it says, or before, at a sound batch, if
     /// its length is what is wrong. Each byte is searched once.
-    fn end_of(&mut self, head: &Head) -> Result<u64, CliError> {
-        let (from, end) = (head.position + 1, head.position + head.size);
+    fn end_of(&mut self, head: &EntryHead) -> Result<u64, RepairError> {
+        let (from, end) = (u64::from(head.position.get()) + 1, u64::from(head.end().get()));
         if self.searched < from && !self.is_followed(head)? {
-            self.searched = match resync::next_batch(self.file, from, self.file.len())? {
-                Rest::Batch(at) => at,
-                Rest::Zeros | Rest::Noise => self.file.len(),
+            self.searched = match self.file.walker(u64::MAX).resync(position_of(from), None)? {
+                Resync::Entry(at) => at.get().into(),
+                Resync::Zeros | Resync::Noise | Resync::Undecided => self.file.size_bytes(),
             };
         }
         Ok(if (from..end).contains(&self.searched) { self.searched } else { end })
@@ -90,13 +95,13 @@ impl<'f> Scan<'f> {
 
     /// Whether the length of an entry is right: what follows goes on from its offsets. Then records
     /// that hold batches are not taken for such.
-    fn is_followed(&self, head: &Head) -> Result<bool, CliError> {
-        let end = head.position + head.size;
-        if end == self.file.len() {
+    fn is_followed(&self, head: &EntryHead) -> Result<bool, RepairError> {
+        let end = u64::from(head.end().get());
+        if end == self.file.size_bytes() {
             return Ok(true);
         }
-        let mut walk = Walk::new(self.file, end);
-        let Step::Entry(next) = walk.step()? else { return Ok(false) };
+        let mut walk = Scanner::new(self.file, end);
+        let ScanStep::Entry(next) = walk.step()? else { return Ok(false) };
         let goes_on = head.last_offset.checked_add(1) == Some(next.base_offset);
         Ok(goes_on && walk.entry(&next)?.is_ok_and(|entry| entry.verify_crc().is_ok()))
     }

@@ -4,14 +4,13 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use alluvium_record_format::{Corruption, Offset, ProducerId, TxnOutcome};
+use alluvium_segment::EntryHead;
 use alluvium_sparse_index::{AbortedTxn, TransactionIndex};
 
 use super::entries::{Entries, Slot};
-use super::finding::{Findings, Kind};
+use super::finding::{FindingKind, Findings};
 use super::segment::Content;
-use crate::error::CliError;
-use crate::log_file::LogFile;
-use crate::walk::Head;
+use crate::repair::{LogFile, RepairError};
 
 /// A transaction index under check, or the lack of one.
 #[derive(Debug)]
@@ -35,7 +34,7 @@ impl<'f> TxnIndexCheck<'f> {
         file: Option<&'f LogFile>,
         log: &'f Path,
         base: Offset,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, RepairError> {
         let mut check = Self {
             entries: file.map(|file| Entries::new(file, TransactionIndex::ENTRY_LEN)),
             log,
@@ -57,10 +56,10 @@ impl<'f> TxnIndexCheck<'f> {
     /// Follows the transaction of a batch, and compares the entries up to its last offset.
     pub(super) fn batch(
         &mut self,
-        head: &Head,
+        head: &EntryHead,
         content: Content,
         findings: &mut Findings,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RepairError> {
         self.in_doubt |= !content.is_sound;
         let producer = head.header.as_ref().and_then(|header| {
             header.producer_id().filter(|_| header.attributes().is_transactional())
@@ -97,13 +96,18 @@ impl<'f> TxnIndexCheck<'f> {
                  but is not in the transaction index",
                 head.last_offset
             );
-            findings.add(Kind::TxnIndexEntry, self.log, head.position, detail);
+            findings.add(
+                FindingKind::TxnIndexEntry,
+                self.log,
+                u64::from(head.position.get()),
+                detail,
+            );
         }
         Ok(())
     }
 
     /// Says what is left when the log has ended.
-    pub(super) fn finish(mut self, findings: &mut Findings) -> Result<(), CliError> {
+    pub(super) fn finish(mut self, findings: &mut Findings) -> Result<(), RepairError> {
         while let Some(slot) = self.next {
             match slot.entry {
                 Ok(txn) => {
@@ -125,7 +129,7 @@ impl<'f> TxnIndexCheck<'f> {
         &mut self,
         at: u64,
         txn: AbortedTxn,
-        (head, aborted, began): (&Head, Option<ProducerId>, Option<Offset>),
+        (head, aborted, began): (&EntryHead, Option<ProducerId>, Option<Offset>),
         findings: &mut Findings,
     ) {
         let AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset, .. } = txn;
@@ -165,11 +169,11 @@ impl<'f> TxnIndexCheck<'f> {
 
     fn add(&self, at: u64, detail: &str, findings: &mut Findings) {
         if let Some(entries) = &self.entries {
-            findings.add(Kind::TxnIndexEntry, entries.path(), at, detail);
+            findings.add(FindingKind::TxnIndexEntry, entries.path(), at, detail);
         }
     }
 
-    fn read(&mut self) -> Result<(), CliError> {
+    fn read(&mut self) -> Result<(), RepairError> {
         let base = self.base;
         let Some(entries) = &mut self.entries else { return Ok(()) };
         self.next = entries.next(|bytes| TransactionIndex::new(base, bytes).iter().next())?;

@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
-use super::finding::{Findings, Kind};
-use crate::error::CliError;
-use crate::log_file::{LogFile, Window};
+use alluvium_segment::BatchWalker;
+
+use super::finding::{FindingKind, Findings};
+use crate::repair::log_file::position_of;
+use crate::repair::{LogFile, RepairError};
 
 /// Entries that are searched for zeros in one go.
 const BLOCK_ENTRIES: usize = 4096;
@@ -22,7 +24,9 @@ pub(super) struct Slot<T> {
 /// The entries of an index file, in order.
 #[derive(Debug)]
 pub(super) struct Entries<'f> {
-    window: Window<'f>,
+    file: &'f LogFile,
+    reader: BatchWalker,
+    position: u64,
     entry_len: usize,
     /// Slots of zeros since the last entry that is none.
     padding: u64,
@@ -31,27 +35,27 @@ pub(super) struct Entries<'f> {
 impl<'f> Entries<'f> {
     /// The entries of a file, of `entry_len` bytes each.
     pub(super) fn new(file: &'f LogFile, entry_len: usize) -> Self {
-        Self { window: Window::new(file, 0, MAX_INDEX_BYTES), entry_len, padding: 0 }
+        Self { file, reader: file.walker(MAX_INDEX_BYTES), position: 0, entry_len, padding: 0 }
     }
 
     /// The file.
     pub(super) fn path(&self) -> &'f Path {
-        self.window.file().path()
+        self.file.path()
     }
 
     /// The next entry, read by `parse` from its bytes; `None` behind the last whole one.
     pub(super) fn next<T>(
         &mut self,
         parse: impl FnOnce(&[u8]) -> Option<T>,
-    ) -> Result<Option<Slot<T>>, CliError> {
-        let at = self.window.position();
+    ) -> Result<Option<Slot<T>>, RepairError> {
+        let at = self.position;
         let len = self.entry_len;
-        let bytes = self.window.peek(len)?;
+        let bytes = self.reader.bytes(position_of(self.position), len)?;
         if bytes.len() < len {
             return Ok(None);
         }
         let entry = parse(bytes);
-        self.window.advance(len as u64);
+        self.position += len as u64;
         Ok(entry.map(|entry| Slot { at, entry }))
     }
 
@@ -60,7 +64,7 @@ impl<'f> Entries<'f> {
         &mut self,
         padding: &T,
         parse: impl Fn(&[u8]) -> Option<T>,
-    ) -> Result<Option<Slot<T>>, CliError> {
+    ) -> Result<Option<Slot<T>>, RepairError> {
         loop {
             let next = self.next(&parse)?;
             if next.as_ref().is_none_or(|slot| slot.entry != *padding) {
@@ -81,7 +85,7 @@ impl<'f> Entries<'f> {
     }
 
     /// Names the padding before an entry at byte `at`, if there is any.
-    pub(super) fn name_hidden(&mut self, kind: Kind, at: u64, findings: &mut Findings) {
+    pub(super) fn name_hidden(&mut self, kind: FindingKind, at: u64, findings: &mut Findings) {
         let slots = std::mem::take(&mut self.padding);
         if slots > 0 {
             let detail = format_args!("an entry follows {slots} slots of zero padding");
@@ -93,19 +97,19 @@ impl<'f> Entries<'f> {
     pub(super) fn name_padding(&self, is_active: bool, findings: &mut Findings) {
         if self.padding > 0 && !is_active {
             let detail = format_args!("{} slots", self.padding);
-            findings.add(Kind::IndexPadding, self.path(), None, detail);
+            findings.add(FindingKind::IndexPadding, self.path(), None, detail);
         }
     }
 
     /// Steps over entries that are all zeros; returns how many.
-    fn skip_zeros(&mut self) -> Result<u64, CliError> {
+    fn skip_zeros(&mut self) -> Result<u64, RepairError> {
         let len = self.entry_len;
         let mut skipped = 0;
         loop {
-            let bytes = self.window.peek(len * BLOCK_ENTRIES)?;
+            let bytes = self.reader.bytes(position_of(self.position), len * BLOCK_ENTRIES)?;
             let whole = bytes.len() / len;
             let zeros = bytes.iter().position(|byte| *byte != 0).unwrap_or(bytes.len()) / len;
-            self.window.advance((zeros * len) as u64);
+            self.position += (zeros * len) as u64;
             skipped += zeros as u64;
             if zeros < whole || whole == 0 {
                 return Ok(skipped);
@@ -115,13 +119,13 @@ impl<'f> Entries<'f> {
 
     /// Names the bytes after the last complete entry.
     pub(super) fn finish(&self, findings: &mut Findings) {
-        let spare = self.window.file().len().saturating_sub(self.window.position());
+        let spare = self.file.size_bytes().saturating_sub(self.position);
         if spare >= self.entry_len as u64 {
             let detail = format!("{spare} bytes past the maximum index size");
-            findings.add(Kind::IndexLength, self.path(), self.window.position(), detail);
+            findings.add(FindingKind::IndexLength, self.path(), self.position, detail);
         } else if spare > 0 {
             let detail = format!("{spare} bytes after the last complete entry");
-            findings.add(Kind::IndexLength, self.path(), self.window.position(), detail);
+            findings.add(FindingKind::IndexLength, self.path(), self.position, detail);
         }
     }
 }

@@ -1,14 +1,13 @@
 //! Checks a time index in step with the walk over its log.
 
 use alluvium_record_format::{Offset, Timestamp};
+use alluvium_segment::EntryHead;
 use alluvium_sparse_index::{TimeEntry, TimeIndex};
 
 use super::entries::{Entries, Slot};
-use super::finding::{Findings, Kind};
+use super::finding::{FindingKind, Findings};
 use super::segment::Content;
-use crate::error::CliError;
-use crate::log_file::LogFile;
-use crate::walk::Head;
+use crate::repair::{LogFile, RepairError};
 
 /// A time index under check.
 #[derive(Debug)]
@@ -30,7 +29,7 @@ pub(super) struct TimeIndexCheck<'f> {
 
 impl<'f> TimeIndexCheck<'f> {
     /// Begins to check the index of the segment at `base`.
-    pub(super) fn new(file: &'f LogFile, base: Offset) -> Result<Self, CliError> {
+    pub(super) fn new(file: &'f LogFile, base: Offset) -> Result<Self, RepairError> {
         let mut check = Self {
             entries: Entries::new(file, TimeIndex::ENTRY_LEN),
             base,
@@ -54,10 +53,10 @@ impl<'f> TimeIndexCheck<'f> {
     /// Compares the entries up to the last offset of this batch.
     pub(super) fn batch(
         &mut self,
-        head: &Head,
+        head: &EntryHead,
         content: Content,
         findings: &mut Findings,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RepairError> {
         self.in_doubt |= !content.is_sound;
         if let Some(time) = head.max_timestamp
             && self.largest.is_none_or(|(largest, _)| time > largest)
@@ -87,16 +86,21 @@ impl<'f> TimeIndexCheck<'f> {
         mut self,
         is_active: bool,
         findings: &mut Findings,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RepairError> {
         let path = self.entries.path();
         while let Some(slot) = self.next {
             self.order(slot, findings);
             let detail = format_args!("lists offset {}, past the last batch", slot.entry.offset);
-            findings.add(Kind::TimeIndexEntry, path, slot.at, detail);
+            findings.add(FindingKind::TimeIndexEntry, path, slot.at, detail);
             self.read()?;
         }
         if self.old_style > 0 {
-            findings.add(Kind::IndexOld, path, None, format_args!("{} entries", self.old_style));
+            findings.add(
+                FindingKind::IndexOld,
+                path,
+                None,
+                format_args!("{} entries", self.old_style),
+            );
         }
         self.entries.name_padding(is_active, findings);
         if let Some((largest, offset)) = self.largest
@@ -105,13 +109,13 @@ impl<'f> TimeIndexCheck<'f> {
             && self.before.is_none_or(|last| last.timestamp < largest)
         {
             let detail = format_args!("{largest} at offset {offset} is missing at the end");
-            findings.add(Kind::TimeIndexEnd, path, None, detail);
+            findings.add(FindingKind::TimeIndexEnd, path, None, detail);
         }
         self.entries.finish(findings);
         Ok(())
     }
 
-    fn compare(&mut self, slot: Slot<TimeEntry>, head: &Head, findings: &mut Findings) {
+    fn compare(&mut self, slot: Slot<TimeEntry>, head: &EntryHead, findings: &mut Findings) {
         let TimeEntry { timestamp, offset, .. } = slot.entry;
         if self.in_doubt || self.largest == Some((timestamp, offset)) {
             return;
@@ -127,7 +131,7 @@ impl<'f> TimeIndexCheck<'f> {
             None => "no batch so far has a timestamp".to_owned(),
         };
         let detail = format_args!("says that {timestamp} was reached at offset {offset}; {found}");
-        findings.add(Kind::TimeIndexEntry, self.entries.path(), slot.at, detail);
+        findings.add(FindingKind::TimeIndexEntry, self.entries.path(), slot.at, detail);
     }
 
     fn order(&mut self, slot: Slot<TimeEntry>, findings: &mut Findings) {
@@ -139,13 +143,13 @@ impl<'f> TimeIndexCheck<'f> {
                 "{timestamp} at offset {offset} is not above {} at offset {}",
                 before.timestamp, before.offset
             );
-            findings.add(Kind::TimeIndexEntry, self.entries.path(), slot.at, detail);
+            findings.add(FindingKind::TimeIndexEntry, self.entries.path(), slot.at, detail);
         }
-        self.entries.name_hidden(Kind::TimeIndexEntry, slot.at, findings);
+        self.entries.name_hidden(FindingKind::TimeIndexEntry, slot.at, findings);
     }
 
     /// Reads the next entry that is not padding.
-    fn read(&mut self) -> Result<(), CliError> {
+    fn read(&mut self) -> Result<(), RepairError> {
         let (base, padding) = (self.base, TimeEntry::new(Timestamp::new(0), self.base));
         let parse = |bytes: &[u8]| TimeIndex::new(base, bytes).entry(0);
         self.next = self.entries.next_but(&padding, parse)?;

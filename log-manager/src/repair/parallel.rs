@@ -11,7 +11,8 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(100);
 
 /// Threads to use when the caller names none.
-pub(crate) fn default_jobs() -> NonZeroUsize {
+#[must_use]
+pub fn default_jobs() -> NonZeroUsize {
     thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
 }
 
@@ -21,24 +22,23 @@ pub(crate) fn default_jobs() -> NonZeroUsize {
 /// # Errors
 ///
 /// The first error of `each`; items that were not begun by then are left out.
-pub(crate) fn run<T: Sync, R: Send, E>(
+pub fn run_ordered<T: Sync, R: Send, E>(
     jobs: NonZeroUsize,
     items: &[T],
     work: impl Fn(&T) -> R + Sync,
-    mut each: impl FnMut(usize, R) -> Result<(), E>,
-    mut idle: impl FnMut(),
+    mut each: impl FnMut(Option<(usize, R)>) -> Result<(), E>,
 ) -> Result<(), E> {
     if jobs == NonZeroUsize::MIN {
         // Run inline: on a busy machine, waking a thread can take longer than the work.
         for (index, item) in items.iter().enumerate() {
-            each(index, work(item))?;
-            idle();
+            each(Some((index, work(item))))?;
         }
         return Ok(());
     }
     let next = AtomicUsize::new(0);
-    let (sender, receiver) = mpsc::channel();
     thread::scope(|scope| {
+        // An early return drops the receiver, which stops the workers.
+        let (sender, receiver) = mpsc::channel();
         for _ in 0..jobs.get().min(items.len()) {
             let (sender, next, work) = (sender.clone(), &next, &work);
             scope.spawn(move || {
@@ -57,17 +57,13 @@ pub(crate) fn run<T: Sync, R: Send, E>(
                 Ok((index, result)) => {
                     early.insert(index, result);
                 }
-                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Timeout) => each(None)?,
                 Err(RecvTimeoutError::Disconnected) => break Ok(()),
             }
             while let Some(result) = early.remove(&due) {
-                if let Err(error) = each(due, result) {
-                    next.store(items.len(), Ordering::Relaxed);
-                    return Err(error);
-                }
+                each(Some((due, result)))?;
                 due += 1;
             }
-            idle();
         }
     })
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::Path;
 
-use alluvium_log_manager::MetadataLog;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
     CheckpointKind, FileError, MetaProperties, OffsetCheckpoint, PartitionMetadata, TopicPartition,
@@ -12,9 +11,9 @@ use alluvium_recovery::{
 };
 use alluvium_segment::{Io, SegmentFileName, Suffix};
 
-use super::finding::{Findings, Kind};
-use crate::error::CliError;
-use crate::partition::{Partition, SegmentFiles};
+use super::finding::{FindingKind, Findings};
+use crate::MetadataLog;
+use crate::repair::{Partition, RepairError, SegmentFiles};
 
 /// Where the logs of a log directory end.
 pub(super) type Ends = BTreeMap<TopicPartition, Offset>;
@@ -24,19 +23,19 @@ pub(super) fn partition(
     partition: &Partition,
     end: Offset,
     findings: &mut Findings,
-) -> Result<(), CliError> {
+) -> Result<(), RepairError> {
     names(partition, findings);
     if partition.is_metadata_log() {
         metadata_log(&partition.path, findings);
     }
     for (offset, file) in &partition.snapshots {
-        named(read_snapshot(&Io::new(), &file.path), Kind::Snapshot, findings)?;
+        named(read_snapshot(&Io::new(), &file.path), FindingKind::Snapshot, findings)?;
         if *offset > end && end.get() > 0 {
             let detail = format_args!("the log ends at offset {end}");
-            findings.add(Kind::SnapshotAhead, &file.path, None, detail);
+            findings.add(FindingKind::SnapshotAhead, &file.path, None, detail);
         }
     }
-    named(PartitionMetadata::read(&Io::new(), &partition.path), Kind::Metadata, findings)?;
+    named(PartitionMetadata::read(&Io::new(), &partition.path), FindingKind::Metadata, findings)?;
     epochs(&partition.path, end, findings)
 }
 
@@ -46,19 +45,20 @@ fn metadata_log(dir: &Path, findings: &mut Findings) {
         // Corrupt batches in segments have their own findings.
         let is_in_segment = problem.path().extension().is_some_and(|suffix| suffix == "log");
         if !is_in_segment || problem.corruption().is_none() {
-            findings.add(Kind::MetadataLog, problem.path(), None, problem);
+            findings.add(FindingKind::MetadataLog, problem.path(), None, problem);
         }
     }
 }
 
 /// Checks that `meta.properties` identifies a node, and exists next to a metadata log.
-fn meta_properties(dir: &Path, findings: &mut Findings) -> Result<(), CliError> {
-    let detail = match named(MetaProperties::read(&Io::new(), dir), Kind::Metadata, findings)? {
-        Some(Some(meta)) if meta.node_id.is_none() => "the file is empty or has no node ID",
-        Some(None) if dir.join("__cluster_metadata-0").is_dir() => "the file is missing",
-        _ => return Ok(()),
-    };
-    findings.add(Kind::Metadata, &dir.join(MetaProperties::FILE_NAME), None, detail);
+fn meta_properties(dir: &Path, findings: &mut Findings) -> Result<(), RepairError> {
+    let detail =
+        match named(MetaProperties::read(&Io::new(), dir), FindingKind::Metadata, findings)? {
+            Some(Some(meta)) if meta.node_id.is_none() => "the file is empty or has no node ID",
+            Some(None) if dir.join("__cluster_metadata-0").is_dir() => "the file is missing",
+            _ => return Ok(()),
+        };
+    findings.add(FindingKind::Metadata, &dir.join(MetaProperties::FILE_NAME), None, detail);
     Ok(())
 }
 
@@ -68,7 +68,7 @@ fn names(partition: &Partition, findings: &mut Findings) {
         let SegmentFiles { log, index, time_index, txn_index, .. } = segment;
         let Some(log) = log else {
             for file in [index, time_index, txn_index].into_iter().flatten() {
-                findings.add(Kind::IndexOrphan, &file.path, None, "there is no .log");
+                findings.add(FindingKind::IndexOrphan, &file.path, None, "there is no .log");
             }
             continue;
         };
@@ -80,11 +80,11 @@ fn names(partition: &Partition, findings: &mut Findings) {
             (Some(_), None) => "no time index",
             (Some(_), Some(_)) => continue,
         };
-        findings.add(Kind::IndexMissing, &log.path, None, missing);
+        findings.add(FindingKind::IndexMissing, &log.path, None, missing);
     }
     for (name, path) in &partition.suffixed {
         if matches!(name.suffix, Suffix::Cleaned | Suffix::Swap) {
-            findings.add(Kind::LeftOver, path, None, "a replacement was interrupted");
+            findings.add(FindingKind::LeftOver, path, None, "a replacement was interrupted");
         }
     }
     for other in &partition.others {
@@ -98,19 +98,19 @@ fn names(partition: &Partition, findings: &mut Findings) {
                 (false, Some(_)) => "not a regular file",
                 (_, None) => "the name is not an offset of 20 digits",
             };
-            findings.add(Kind::Name, &other.path, None, detail);
+            findings.add(FindingKind::Name, &other.path, None, detail);
         }
     }
 }
 
 /// Whether epochs and their offsets rise, and stay within the log.
-fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), CliError> {
+fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), RepairError> {
     let path = dir.join("leader-epoch-checkpoint");
     let entries = match read_epochs(&Io::new(), dir) {
         Ok(entries) => entries,
         // Damage was named when the segments were planned.
         Err(FileError::Corrupt { .. }) => return Ok(()),
-        Err(source) => return Err(CliError::File { source }),
+        Err(source) => return Err(RepairError::File(source)),
     };
     for pair in entries.windows(2) {
         let [before, after] = pair else { continue };
@@ -119,7 +119,7 @@ fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), CliErr
                 "epoch {} at offset {} after epoch {} at offset {}",
                 after.epoch, after.start_offset, before.epoch, before.start_offset
             );
-            findings.add(Kind::EpochFile, &path, None, detail);
+            findings.add(FindingKind::EpochFile, &path, None, detail);
         }
     }
     if let Some(last) = entries.last().filter(|last| last.start_offset > end && end.get() > 0) {
@@ -127,18 +127,18 @@ fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), CliErr
             "epoch {} begins at offset {}, the log ends at {end}",
             last.epoch, last.start_offset
         );
-        findings.add(Kind::EpochAhead, &path, None, detail);
+        findings.add(FindingKind::EpochAhead, &path, None, detail);
     }
     Ok(())
 }
 
 /// Checks the files of a log directory against its partitions.
-pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Result<(), CliError> {
+pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Result<(), RepairError> {
     meta_properties(dir, findings)?;
     for kind in CheckpointKind::ALL {
         let read = match OffsetCheckpoint::read(&Io::new(), kind, dir) {
             Err(error) if error.is_not_found() => continue,
-            read => named(read, Kind::Checkpoint, findings)?,
+            read => named(read, FindingKind::Checkpoint, findings)?,
         };
         let path = kind.path(dir);
         let mut strangers = Vec::new();
@@ -153,7 +153,7 @@ pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Resul
                 1 => format!("{first} is not in the directory"),
                 count => format!("{first} and {} more are not in the directory", count - 1),
             };
-            findings.add(Kind::CheckpointStranger, &path, None, detail);
+            findings.add(FindingKind::CheckpointStranger, &path, None, detail);
         }
     }
     Ok(())
@@ -185,12 +185,12 @@ fn entry(
     }
     let detail = format_args!("{partition}: offset {offset}, the log ends at {end}");
     let is_start = kind == CheckpointKind::LogStart;
-    let kind = if is_start { Kind::LogStart } else { Kind::CheckpointAhead };
+    let kind = if is_start { FindingKind::LogStart } else { FindingKind::CheckpointAhead };
     findings.add(kind, path, None, detail);
 }
 
 /// Checks a file that is no segment, alone.
-pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), CliError> {
+pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), RepairError> {
     let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match name {
@@ -198,17 +198,21 @@ pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), CliError>
             meta_properties(dir, findings)?;
         }
         "partition.metadata" => {
-            named(PartitionMetadata::read(&Io::new(), dir), Kind::Metadata, findings)?;
+            named(PartitionMetadata::read(&Io::new(), dir), FindingKind::Metadata, findings)?;
         }
         "leader-epoch-checkpoint" => {
-            named(read_epochs(&Io::new(), dir), Kind::EpochFile, findings)?;
+            named(read_epochs(&Io::new(), dir), FindingKind::EpochFile, findings)?;
             epochs(dir, Offset::MAX, findings)?;
         }
         _ if name.ends_with(".snapshot") => {
-            named(read_snapshot(&Io::new(), path), Kind::Snapshot, findings)?;
+            named(read_snapshot(&Io::new(), path), FindingKind::Snapshot, findings)?;
         }
         _ => {
-            named(OffsetCheckpoint::read_file(&Io::new(), path), Kind::Checkpoint, findings)?;
+            named(
+                OffsetCheckpoint::read_file(&Io::new(), path),
+                FindingKind::Checkpoint,
+                findings,
+            )?;
         }
     }
     Ok(())
@@ -217,9 +221,9 @@ pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), CliError>
 /// What was read, or `None` with its damage named as `kind`.
 fn named<T>(
     read: Result<T, FileError>,
-    kind: Kind,
+    kind: FindingKind,
     findings: &mut Findings,
-) -> Result<Option<T>, CliError> {
+) -> Result<Option<T>, RepairError> {
     match read {
         Ok(value) => Ok(Some(value)),
         Err(error) => match error.damage() {
@@ -229,7 +233,7 @@ fn named<T>(
                 findings.add(kind, error.path(), at, format_args!("{line}{}", damage.kind()));
                 Ok(None)
             }
-            None => Err(CliError::File { source: error }),
+            None => Err(RepairError::File(error)),
         },
     }
 }

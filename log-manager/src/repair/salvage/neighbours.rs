@@ -2,12 +2,10 @@
 //! checksum, can be right.
 
 use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_segment::EntryHead;
 
 use super::scan::{Piece, Scan};
-use crate::error::CliError;
-use crate::log_file::LogFile;
-use crate::partition::FileInfo;
-use crate::walk::Head;
+use crate::repair::{FileInfo, LogFile, RepairError};
 
 /// What a segment lies between.
 pub(super) struct Near {
@@ -30,7 +28,10 @@ pub(super) struct Place {
 
 impl Near {
     /// For the segment at `base`, before another one.
-    pub(super) fn new(base: Offset, next: Option<(Offset, &FileInfo)>) -> Result<Self, CliError> {
+    pub(super) fn new(
+        base: Offset,
+        next: Option<(Offset, &FileInfo)>,
+    ) -> Result<Self, RepairError> {
         let mut near = Self { base, next_base: None, next_epoch: None };
         let Some((next_base, next)) = next else { return Ok(near) };
         near.next_base = Some(next_base);
@@ -49,7 +50,7 @@ impl Near {
     }
 
     /// Whether the offsets of a batch can lie in the segment.
-    pub(super) fn holds(&self, head: &Head) -> bool {
+    pub(super) fn holds(&self, head: &EntryHead) -> bool {
         let (base, last) = (head.base_offset, head.last_offset);
         let is_beyond = self.next_base.is_some_and(|next| last >= next);
         self.base <= base && base <= last && !is_beyond && last.relative_to(self.base).is_some()
@@ -61,7 +62,7 @@ impl Near {
         &self,
         file: &LogFile,
         before: Option<LeaderEpoch>,
-    ) -> Result<Vec<Place>, CliError> {
+    ) -> Result<Vec<Place>, RepairError> {
         let mut places = Vec::new();
         let mut scan = Scan::new(file);
         while let Some(piece) = scan.step()? {
@@ -69,7 +70,7 @@ impl Near {
                 && head.header.is_some()
                 && self.holds(&head)
             {
-                let (position, epoch) = (head.position, epoch_of(&head));
+                let (position, epoch) = (u64::from(head.position.get()), epoch_of(&head));
                 let offsets = (head.base_offset, head.last_offset);
                 places.push(Place { position, offsets, epoch, is_in_order: false });
             }
@@ -144,7 +145,7 @@ fn longest_chain(spans: impl IntoIterator<Item = (i64, i64)>) -> Vec<bool> {
 }
 
 /// The leader epoch of a batch, `None` where it has none.
-fn epoch_of(head: &Head) -> Option<LeaderEpoch> {
+fn epoch_of(head: &EntryHead) -> Option<LeaderEpoch> {
     head.header.as_ref()?.leader_epoch()
 }
 

@@ -1,14 +1,13 @@
 //! Checks an offset index in step with the walk over its log.
 
 use alluvium_record_format::{Offset, Position};
+use alluvium_segment::EntryHead;
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex};
 
 use super::entries::{Entries, Slot};
-use super::finding::{Findings, Kind};
+use super::finding::{FindingKind, Findings};
 use super::segment::Content;
-use crate::error::CliError;
-use crate::log_file::LogFile;
-use crate::walk::Head;
+use crate::repair::{LogFile, RepairError};
 
 /// An offset index under check. Entries are read in order, as the walk reaches their batches.
 #[derive(Debug)]
@@ -27,7 +26,7 @@ pub(super) struct OffsetIndexCheck<'f> {
 
 impl<'f> OffsetIndexCheck<'f> {
     /// Begins to check the index of the segment at `base`.
-    pub(super) fn new(file: &'f LogFile, base: Offset) -> Result<Self, CliError> {
+    pub(super) fn new(file: &'f LogFile, base: Offset) -> Result<Self, RepairError> {
         let mut check = Self {
             entries: Entries::new(file, OffsetIndex::ENTRY_LEN),
             base,
@@ -43,19 +42,19 @@ impl<'f> OffsetIndexCheck<'f> {
     /// Compares the entries that point to or before this batch.
     pub(super) fn batch(
         &mut self,
-        head: &Head,
+        head: &EntryHead,
         content: Content,
         findings: &mut Findings,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RepairError> {
         self.close(head.base_offset, findings);
         while let Some(slot) = self.next
-            && u64::from(slot.entry.position.get()) <= head.position
+            && slot.entry.position <= head.position
         {
             self.order(slot, findings);
-            if u64::from(slot.entry.position.get()) < head.position {
+            if slot.entry.position < head.position {
                 let detail =
                     format!("points to byte {}, where no batch begins", slot.entry.position);
-                findings.add(Kind::IndexEntry, self.entries.path(), slot.at, detail);
+                findings.add(FindingKind::IndexEntry, self.entries.path(), slot.at, detail);
             } else if !content.is_sound {
                 // What the batch says of its offsets cannot be believed.
             } else if slot.entry.offset > head.last_offset {
@@ -65,7 +64,7 @@ impl<'f> OffsetIndexCheck<'f> {
                     "lists offset {}, but the batch at byte {} ends at {}",
                     slot.entry.offset, slot.entry.position, head.last_offset
                 );
-                findings.add(Kind::IndexEntry, self.entries.path(), slot.at, detail);
+                findings.add(FindingKind::IndexEntry, self.entries.path(), slot.at, detail);
             }
             self.read()?;
         }
@@ -80,17 +79,17 @@ impl<'f> OffsetIndexCheck<'f> {
         mut self,
         is_active: bool,
         findings: &mut Findings,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RepairError> {
         self.close(Offset::MAX, findings);
         while let Some(slot) = self.next {
             self.order(slot, findings);
             let detail = format!("points to byte {}, past the last batch", slot.entry.position);
-            findings.add(Kind::IndexEntry, self.entries.path(), slot.at, detail);
+            findings.add(FindingKind::IndexEntry, self.entries.path(), slot.at, detail);
             self.read()?;
         }
         let path = self.entries.path();
         if self.old_style > 0 {
-            findings.add(Kind::IndexOld, path, None, format!("{} entries", self.old_style));
+            findings.add(FindingKind::IndexOld, path, None, format!("{} entries", self.old_style));
         }
         self.entries.name_padding(is_active, findings);
         self.entries.finish(findings);
@@ -101,7 +100,7 @@ impl<'f> OffsetIndexCheck<'f> {
     fn close(&mut self, reached: Offset, findings: &mut Findings) {
         if let Some(slot) = self.open.take_if(|slot| slot.entry.offset < reached) {
             let detail = format!("no batch ends at offset {}", slot.entry.offset);
-            findings.add(Kind::IndexEntry, self.entries.path(), slot.at, detail);
+            findings.add(FindingKind::IndexEntry, self.entries.path(), slot.at, detail);
         }
     }
 
@@ -114,13 +113,13 @@ impl<'f> OffsetIndexCheck<'f> {
                 "offset {offset} at byte {position} is not above offset {} at byte {}",
                 before.offset, before.position
             );
-            findings.add(Kind::IndexEntry, self.entries.path(), slot.at, detail);
+            findings.add(FindingKind::IndexEntry, self.entries.path(), slot.at, detail);
         }
-        self.entries.name_hidden(Kind::IndexEntry, slot.at, findings);
+        self.entries.name_hidden(FindingKind::IndexEntry, slot.at, findings);
     }
 
     /// Reads the next entry that is not padding.
-    fn read(&mut self) -> Result<(), CliError> {
+    fn read(&mut self) -> Result<(), RepairError> {
         let (base, padding) = (self.base, OffsetEntry::new(self.base, Position::new(0)));
         let parse = |bytes: &[u8]| OffsetIndex::new(base, bytes).entry(0);
         self.next = self.entries.next_but(&padding, parse)?;

@@ -6,89 +6,105 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{DirKind, LogDir, LogState, PartitionPath};
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
+use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
 
-use crate::console::Console;
-use crate::error::CliError;
-use crate::log_file::LogFile;
-use crate::walk::{Step, Walk};
+use crate::repair::{LogFile, RepairError, Scanner};
+use crate::{DirKind, LogDir, LogState, PartitionPath};
 
 /// A file and its size when the directory was listed.
 #[derive(Clone, Debug)]
-pub(crate) struct FileInfo {
-    pub(crate) path: PathBuf,
-    pub(crate) bytes: u64,
+#[non_exhaustive]
+pub struct FileInfo {
+    /// The path, based on the one that was listed.
+    pub path: PathBuf,
+    /// The size.
+    pub bytes: u64,
 }
 
 /// The files of one segment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SegmentFiles {
-    pub(crate) base: Offset,
-    pub(crate) log: Option<FileInfo>,
-    pub(crate) index: Option<FileInfo>,
-    pub(crate) time_index: Option<FileInfo>,
-    pub(crate) txn_index: Option<FileInfo>,
+#[non_exhaustive]
+pub struct SegmentFiles {
+    /// The base offset.
+    pub base: Offset,
+    /// The `.log` file.
+    pub log: Option<FileInfo>,
+    /// The offset index.
+    pub index: Option<FileInfo>,
+    /// The time index.
+    pub time_index: Option<FileInfo>,
+    /// The transaction index.
+    pub txn_index: Option<FileInfo>,
 }
 
 impl SegmentFiles {
     /// Bytes of all files.
-    pub(crate) fn bytes(&self) -> u64 {
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
         self.all().map(|file| file.bytes).sum()
     }
 
     /// Returns the files that exist, the `.log` first.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &FileInfo> {
+    pub fn all(&self) -> impl Iterator<Item = &FileInfo> {
         [&self.log, &self.index, &self.time_index, &self.txn_index].into_iter().flatten()
     }
 }
 
 /// Something in the directory that belongs to no segment.
 #[derive(Clone, Debug)]
-pub(crate) struct Other {
-    pub(crate) name: OsString,
-    pub(crate) path: PathBuf,
-    pub(crate) is_dir: bool,
+#[non_exhaustive]
+pub struct OtherFile {
+    /// The file name.
+    pub name: OsString,
+    /// The path, based on the one that was listed.
+    pub path: PathBuf,
+    /// Whether the entry is a directory.
+    pub is_dir: bool,
 }
 
-impl Other {
+impl OtherFile {
     /// Why it cannot be what its name says: a file of a segment.
-    pub(crate) fn not_a_file(&self) -> Option<CliError> {
+    #[must_use]
+    pub fn not_a_file(&self) -> Option<RepairError> {
         self.name.to_str().and_then(SegmentFileName::parse)?;
-        Some(CliError::NotAFile { path: self.path.clone(), is_dir: self.is_dir })
+        let kind = if self.is_dir { "a directory" } else { "a pipe, socket or device" };
+        Some(RepairError::NotAFile(self.path.clone(), kind))
     }
 }
 
 /// What lies in a partition directory.
 #[derive(Debug)]
-pub(crate) struct Partition {
-    pub(crate) path: PathBuf,
+#[non_exhaustive]
+pub struct Partition {
+    /// The path, based on the one that was listed.
+    pub path: PathBuf,
     /// The name and log directory under which the broker knows the partition.
-    pub(crate) location: PartitionPath,
+    pub location: PartitionPath,
     /// By base offset. Indexes without a log are here too, logs of other names are not.
-    pub(crate) segments: Vec<SegmentFiles>,
+    pub segments: Vec<SegmentFiles>,
     /// By offset.
-    pub(crate) snapshots: Vec<(Offset, FileInfo)>,
+    pub snapshots: Vec<(Offset, FileInfo)>,
     /// Files with a suffix: `.deleted`, `.cleaned`, `.swap`.
-    pub(crate) suffixed: Vec<(SegmentFileName, PathBuf)>,
-    pub(crate) others: Vec<Other>,
+    pub suffixed: Vec<(SegmentFileName, PathBuf)>,
+    /// All other entries, sorted by name.
+    pub others: Vec<OtherFile>,
 }
 
 impl Partition {
     /// Lists `path`. Refuses a directory, pipe or device under the name of a file of a segment:
     /// who passes it over takes the log for another one.
-    pub(crate) fn read(path: &Path) -> Result<Self, CliError> {
+    pub fn read(path: &Path) -> Result<Self, RepairError> {
         let partition = Self::survey(path)?;
-        match partition.others.iter().find_map(Other::not_a_file) {
+        match partition.others.iter().find_map(OtherFile::not_a_file) {
             Some(error) => Err(error),
             None => Ok(partition),
         }
     }
 
     /// Lists `path`. The caller names what among [`others`](Self::others) should be a file.
-    pub(crate) fn survey(path: &Path) -> Result<Self, CliError> {
+    pub fn survey(path: &Path) -> Result<Self, RepairError> {
         let mut partition = Self {
             path: path.to_path_buf(),
             location: PartitionPath::resolve(path)?,
@@ -98,8 +114,8 @@ impl Partition {
             others: Vec::new(),
         };
         let mut segments = BTreeMap::new();
-        for entry in fs::read_dir(path).map_err(CliError::io("list", path))? {
-            let entry = entry.map_err(CliError::io("list", path))?;
+        for entry in fs::read_dir(path).map_err(RepairError::io("list", path))? {
+            let entry = entry.map_err(RepairError::io("list", path))?;
             partition.add(&entry, &mut segments)?;
         }
         partition.segments = segments.into_values().collect();
@@ -110,53 +126,42 @@ impl Partition {
     }
 
     /// Segments that have a log.
-    pub(crate) fn logs(&self) -> impl DoubleEndedIterator<Item = (&SegmentFiles, &FileInfo)> {
+    pub fn logs(&self) -> impl DoubleEndedIterator<Item = (&SegmentFiles, &FileInfo)> {
         self.segments.iter().filter_map(|segment| Some((segment, segment.log.as_ref()?)))
     }
 
     /// The key of this partition in checkpoints; `None` for a stray and one that waits for
     /// deletion, as those lines are of the partition that took its place.
-    pub(crate) fn key(&self) -> Option<TopicPartition> {
+    #[must_use]
+    pub fn key(&self) -> Option<TopicPartition> {
         self.location.topic_partition()
     }
 
     /// Returns the topic, or an empty string if the directory is not named like a partition.
-    pub(crate) fn topic(&self) -> &str {
+    #[must_use]
+    pub fn topic(&self) -> &str {
         self.location.name().map_or("", |name| &name.topic)
     }
 
     /// Returns whether a standalone `Log` keeps its offsets in this directory.
-    pub(crate) fn has_state_file(&self) -> bool {
+    #[must_use]
+    pub fn has_state_file(&self) -> bool {
         self.others.iter().any(|file| file.name == LogState::FILE_NAME)
     }
 
     /// Returns whether this is the KRaft metadata log.
-    pub(crate) fn is_metadata_log(&self) -> bool {
+    #[must_use]
+    pub fn is_metadata_log(&self) -> bool {
         self.topic() == "__cluster_metadata"
     }
 
-    /// The log start offset: the base offset of the first segment, or what the checkpoint of
-    /// the log directory says when that is more.
-    pub(crate) fn log_start(&self, console: &mut Console) -> Result<Offset, CliError> {
-        let first = self.logs().next().map_or(Offset::new(0), |(segment, _)| segment.base);
-        let stated = match self.noted(CheckpointKind::LogStart) {
-            Err(CliError::File { source }) if source.damage().is_some() => {
-                console.shared_file_error(source)?;
-                None
-            }
-            other => other?,
-        };
-        Ok(stated.map_or(first, |stated| stated.max(first)))
-    }
-
     /// What a checkpoint of the log directory says of the partition.
-    pub(crate) fn noted(&self, kind: CheckpointKind) -> Result<Option<Offset>, CliError> {
+    pub fn checkpoint(&self, kind: CheckpointKind) -> Result<Option<Offset>, FileError> {
         if self.has_state_file() && kind != CheckpointKind::Cleaner {
             let io = Io::new();
             let state = LogDir::new(self.location.log_dir())
                 .checkpoints(&io)
-                .and_then(|checkpoints| LogState::read(&io, &self.location, &checkpoints))
-                .map_err(|source| CliError::File { source })?;
+                .and_then(|checkpoints| LogState::read(&io, &self.location, &checkpoints))?;
             return Ok(match kind {
                 CheckpointKind::LogStart => Some(state.log_start_offset),
                 CheckpointKind::HighWatermark => state.high_watermark,
@@ -167,31 +172,30 @@ impl Partition {
         match OffsetCheckpoint::read(&Io::new(), kind, self.location.log_dir()) {
             Ok(checkpoint) => Ok(checkpoint.offset(&key)),
             Err(error) if error.is_not_found() => Ok(None),
-            Err(source) => Err(CliError::File { source }),
+            Err(error) => Err(error),
         }
     }
 
     /// The largest time of the batch that holds `offset`, where there is one.
-    pub(crate) fn time_at(&self, offset: Offset) -> Result<Option<Timestamp>, CliError> {
+    pub fn time_at(&self, offset: Offset) -> Result<Option<Timestamp>, RepairError> {
         let Some((_, log)) = self.logs().rfind(|(files, _)| files.base <= offset) else {
             return Ok(None);
         };
         let file = LogFile::open(&log.path)?;
-        let mut walk = Walk::new(&file, 0);
-        loop {
-            match walk.step()? {
-                Step::Entry(head) if head.last_offset >= offset => return Ok(head.max_timestamp),
-                Step::End => return Ok(None),
-                _ => {}
+        let mut walk = Scanner::new(&file, 0);
+        while let Some(head) = walk.next_head()? {
+            if head.last_offset >= offset {
+                return Ok(head.max_timestamp);
             }
         }
+        Ok(None)
     }
 
     fn add(
         &mut self,
         entry: &fs::DirEntry,
         segments: &mut BTreeMap<Offset, SegmentFiles>,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), RepairError> {
         let (name, path) = (entry.file_name(), self.path.join(entry.file_name()));
         let parsed = name.to_str().and_then(SegmentFileName::parse);
         let metadata = match fs::metadata(&path) {
@@ -204,10 +208,10 @@ impl Partition {
             {
                 return Ok(());
             }
-            Err(error) => return Err(CliError::io("stat", &path)(error)),
+            Err(error) => return Err(RepairError::io("stat", &path)(error)),
         };
         let Some(parsed) = parsed.filter(|_| metadata.is_file()) else {
-            self.others.push(Other { name, path, is_dir: metadata.is_dir() });
+            self.others.push(OtherFile { name, path, is_dir: metadata.is_dir() });
             return Ok(());
         };
         if parsed.suffix != Suffix::None {
@@ -233,22 +237,26 @@ impl Partition {
     }
 }
 
-/// Fails unless `path` is a partition directory.
-pub(crate) fn must_be_partition(path: &Path) -> Result<(), CliError> {
-    match DirKind::of(path)? {
-        DirKind::Partition => Ok(()),
-        _ => Err(CliError::NotAPartition { path: path.to_path_buf() }),
-    }
-}
-
 /// Whether a file is one of the small ones that stand beside partitions or segments.
-pub(crate) fn is_small_file(name: &str) -> bool {
+#[must_use]
+pub fn is_state_file(name: &str) -> bool {
     CheckpointKind::ALL.iter().any(|kind| kind.file_name() == name)
         || matches!(name, "meta.properties" | "partition.metadata" | "leader-epoch-checkpoint")
 }
 
 /// The names in a directory.
-pub(crate) fn list(path: &Path) -> Result<Vec<OsString>, CliError> {
-    let entries = fs::read_dir(path).map_err(CliError::io("list", path))?;
-    entries.map(|entry| Ok(entry.map_err(CliError::io("list", path))?.file_name())).collect()
+pub(super) fn list(path: &Path) -> Result<Vec<OsString>, RepairError> {
+    let entries = fs::read_dir(path).map_err(RepairError::io("list", path))?;
+    entries.map(|entry| Ok(entry.map_err(RepairError::io("list", path))?.file_name())).collect()
+}
+
+/// Returns the log directories of a partition, log directory or volume.
+pub fn log_dirs(dir: &Path) -> Result<Vec<PathBuf>, RepairError> {
+    match DirKind::of(dir)? {
+        DirKind::LogDir => Ok(vec![dir.to_path_buf()]),
+        DirKind::Partition | DirKind::Volume => {
+            Ok(LogDir::find(dir)?.iter().map(|found| found.path().to_path_buf()).collect())
+        }
+        _ => Err(RepairError::NotKafka(dir.to_path_buf())),
+    }
 }

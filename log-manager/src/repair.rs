@@ -1,0 +1,31 @@
+//! Offline inspection, verification and salvage of log directories (feature `repair`).
+//!
+//! - [`verify`] checks files, partitions or log directories and reports each [`Finding`].
+//! - [`Salvage`] copies the valid batches of a corrupt partition into a new partition.
+//! - [`Partition`], [`LogFile`] and [`Scanner`] read files that are too corrupt to open as a
+//!   [`Log`](crate::Log). They never write, lock or map a file.
+//!
+//! Corrupt batches are returned as values, so that the caller can continue past them. A
+//! [`RepairError`] means that a path could not be read or written.
+
+#![expect(clippy::missing_errors_doc, reason = "the readers share the error rule stated above")]
+
+mod error;
+mod log_end;
+mod log_file;
+mod parallel;
+mod partition;
+mod payload;
+mod salvage;
+mod scanner;
+mod verify;
+
+pub use error::RepairError;
+pub use log_end::LogEnd;
+pub use log_file::LogFile;
+pub use parallel::{default_jobs, run_ordered};
+pub use partition::{FileInfo, OtherFile, Partition, SegmentFiles, is_state_file, log_dirs};
+pub use payload::PayloadReader;
+pub use salvage::{Loss, Salvage, SalvageEvent, SalvageSummary};
+pub use scanner::{ScanStep, Scanner};
+pub use verify::{Finding, FindingKind, Severity, VerifyEvent, VerifySummary, verify};

@@ -1,0 +1,93 @@
+//! Reads files in order through one buffer, with `pread` alone: no map, no write, no lock.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use alluvium_record_format::{Offset, Position};
+use alluvium_segment::{BatchWalker, Io};
+
+use crate::repair::RepairError;
+
+/// The largest log file that Kafka opens: nothing behind it is looked at.
+pub(super) const MAX_LOG_BYTES: u64 = 0x7fff_ffff;
+
+/// The smallest batch takes 61 bytes of at most 2 GiB, and its index entry 8.
+const MAX_INDEX_BYTES: u64 = 256 * 1024 * 1024;
+
+/// A file opened for reading, with the name that the caller gave it.
+#[derive(Debug)]
+pub struct LogFile {
+    path: PathBuf,
+    file: Arc<File>,
+    len: u64,
+}
+
+impl LogFile {
+    /// Opens `path` for reading. Only regular files: a pipe would keep us waiting, a device never
+    /// ends.
+    pub fn open(path: &Path) -> Result<Self, RepairError> {
+        let metadata = fs::metadata(path).map_err(RepairError::io("open", path))?;
+        if metadata.is_dir() {
+            return Err(RepairError::io("read", path)(io::ErrorKind::IsADirectory.into()));
+        }
+        if !metadata.is_file() {
+            let kind = io::Error::new(io::ErrorKind::InvalidInput, "not a regular file");
+            return Err(RepairError::io("read", path)(kind));
+        }
+        let file = File::open(path).map_err(RepairError::io("open", path))?;
+        let metadata = file.metadata().map_err(RepairError::io("open", path))?;
+        Ok(Self { path: path.to_path_buf(), file: Arc::new(file), len: metadata.len() })
+    }
+
+    /// The name as the caller gave it.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The base offset that the name begins with.
+    #[must_use]
+    pub fn base_offset(&self) -> Option<Offset> {
+        let name = self.path.file_name().unwrap_or_default().to_string_lossy();
+        name.split('.').next()?.parse().ok().map(Offset::new)
+    }
+
+    /// Bytes of the file when it was opened.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.len
+    }
+
+    /// When the file was last changed, in milliseconds since the epoch.
+    pub fn modified_ms(&self) -> Result<i64, RepairError> {
+        let metadata = self.file.metadata().map_err(RepairError::io("stat", &self.path))?;
+        let (seconds, nanos) = (metadata.mtime(), metadata.mtime_nsec());
+        Ok(seconds.saturating_mul(1_000).saturating_add(nanos / 1_000_000))
+    }
+
+    /// The bytes of an index file, or its first 256 MiB: more than the entries of any log take,
+    /// so that the rest could only be padding or damage.
+    pub fn read_index(&self) -> Result<Vec<u8>, RepairError> {
+        let len = self.len.min(MAX_INDEX_BYTES);
+        let mut bytes = Vec::with_capacity(usize::try_from(len).unwrap_or(0));
+        let mut walker = self.walker(len);
+        while let block @ [_, ..] = walker.bytes(position_of(bytes.len() as u64), 256 << 10)? {
+            bytes.extend_from_slice(block);
+        }
+        Ok(bytes)
+    }
+
+    /// Returns a walker over the first `max_bytes` of the file, up to 2 GiB.
+    #[must_use]
+    pub fn walker(&self, max_bytes: u64) -> BatchWalker {
+        BatchWalker::from_file(Io::new(), self.file.clone(), &self.path, 0..self.len.min(max_bytes))
+    }
+}
+
+/// A byte of a file as the formats count it. Behind 4 GiB, where no log reaches, the last one.
+pub(super) fn position_of(byte: u64) -> Position {
+    Position::new(u32::try_from(byte).unwrap_or(u32::MAX))
+}
