@@ -48,6 +48,9 @@ pub(crate) enum CliError {
     /// The log directory is in use, or cannot be locked.
     #[error(transparent)]
     Lock { source: LockError },
+    /// Another process has a segment open.
+    #[error("{} is open in process {pid}; stop the broker first", path.display())]
+    InUse { path: PathBuf, pid: u32 },
     /// A setting is unknown or out of bounds.
     #[error("invalid config {origin}: {reason}")]
     Config { origin: String, reason: String },
@@ -91,11 +94,11 @@ pub(crate) enum CliError {
     NoRetention { path: PathBuf },
     /// The metadata log is damaged, and may have said more of topics than could be read.
     #[error(
-        "{}: the metadata log is corrupt, so topic configs are unreliable; repair it, or pass \
-         another node's copy with --metadata-log-dir",
+        "{}: the metadata log is corrupt, so topic configs are unreliable; repair it, pass \
+         another node's copy with --metadata-log-dir, or --set each of: {keys}",
         path.display()
     )]
-    DamagedSettings { path: PathBuf },
+    CorruptMetadata { path: PathBuf, keys: String },
     /// The topic's own settings do not ask for compaction.
     #[error(
         "{}: its topic is not compacted, and records without a key would be lost; pass --set \

@@ -9,6 +9,7 @@ mod console;
 mod data_dir;
 mod each;
 mod error;
+mod open_files;
 mod preview;
 mod progress;
 mod readable;

@@ -8,6 +8,7 @@ use alluvium_segment::DirLock;
 use crate::console::Console;
 use crate::data_dir::DataDir;
 use crate::error::CliError;
+use crate::open_files::refuse_if_open;
 use crate::settings::TopicArgs;
 
 /// A locked log directory and the node that it belongs to.
@@ -29,6 +30,7 @@ impl Session {
         console: &mut Console,
     ) -> Result<Self, CliError> {
         let dir = listed_path(dir, topic)?;
+        refuse_if_open(&dir)?;
         let (data, lock) = DataDir::locked(&dir, is_dry_run, console)?;
         let node = topic.open_checked(&dir, console)?;
         Ok(Self { dir, node, data, lock })

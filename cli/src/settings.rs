@@ -118,21 +118,25 @@ pub(crate) fn source_of(config: &TopicConfig, key: &str) -> ConfigSource {
     config.value(key).map_or(ConfigSource::Default, |value| value.source)
 }
 
-/// Reports unreadable parts of the metadata log. They may hide any config, so only a read-only
-/// command may continue.
+/// Reports unreadable parts of the metadata log. They may hide any config, so the command then
+/// continues only if `--set` states one key of each group in `required`.
 pub(crate) fn check_metadata_log(
     node: &Node,
-    is_read_only: bool,
+    args: &TopicArgs,
+    required: &[&[&str]],
     console: &mut Console,
 ) -> Result<(), CliError> {
     let Some(log) = node.metadata_log() else { return Ok(()) };
     for problem in log.problems() {
         console.damage(problem.path(), u64::from(problem.position().get()), problem)?;
     }
-    if is_read_only || log.problems().is_empty() {
+    let is_set = |group: &[&str]| args.pairs.iter().any(|(key, _)| group.contains(&key.as_str()));
+    let missing: Vec<_> =
+        required.iter().filter(|group| !is_set(group)).map(|group| group.join(" or ")).collect();
+    if missing.is_empty() || log.problems().is_empty() {
         return Ok(());
     }
-    Err(CliError::DamagedSettings { path: log.path().to_path_buf() })
+    Err(CliError::CorruptMetadata { path: log.path().to_path_buf(), keys: missing.join(", ") })
 }
 
 /// Prints the values that a deletion relies on but that nothing on this node confirms,

@@ -87,7 +87,9 @@ pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliEr
     if let Some((_, path)) = partition.suffixed.iter().find(|(name, _)| half_done(name.suffix)) {
         return Err(CliError::HalfDone { path: path.clone() });
     }
-    check_metadata_log(&node, args.dry_run, console)?;
+    let keys: &[&[&str]] =
+        &[&["cleanup.policy"], &["delete.retention.ms"], &["min.compaction.lag.ms"]];
+    check_metadata_log(&node, &args.topic, if args.dry_run { &[] } else { keys }, console)?;
     let config = config(args, &node, &partition, console)?;
     let log_start = log_start_of(&partition, console)?;
     let mut ends = partition.log_end(log_start)?;

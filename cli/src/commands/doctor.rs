@@ -105,7 +105,7 @@ pub(crate) fn run(args: &DoctorArgs, console: &mut Console) -> Result<(), CliErr
     let target = listed_path(&args.dir, &args.topic)?;
     let data = data_dir(&target, console)?;
     let node = args.topic.open(&target)?;
-    check_metadata_log(&node, true, console)?;
+    check_metadata_log(&node, &args.topic, &[], console)?;
     let checked = readable(&target, console)?;
     // Limits hold for a whole broker, so all that shares the log directory counts.
     let counts = match (DirKind::of(&target)?, DirKind::of(&data.path)?) {
@@ -175,7 +175,8 @@ fn report(
         }
         let findings = Count(found.len() as u64, "finding");
         let (partitions, segments) = (Count(partitions, "partition"), Count(segments, "segment"));
-        console.print(format_args!("{findings} on {partitions}, {segments}\n"));
+        let caveat = if unknown > 0 { "incomplete, some checks were skipped: " } else { "" };
+        console.print(format_args!("{caveat}{findings} on {partitions}, {segments}\n"));
     }
     Ok(())
 }

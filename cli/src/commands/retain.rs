@@ -72,7 +72,8 @@ Exit codes:
 pub(crate) fn run(args: &RetainArgs, console: &mut Console) -> Result<(), CliError> {
     let session = Session::open(&args.dir, &args.topic, args.dry_run, console)?;
     let partitions = readable(&session.dir, console)?;
-    check_metadata_log(&session.node, args.dry_run, console)?;
+    let keys: &[&[&str]] = &[&["cleanup.policy"], &["retention.ms", "retention.bytes"]];
+    check_metadata_log(&session.node, &args.topic, if args.dry_run { &[] } else { keys }, console)?;
     if !args.dry_run {
         console.hold_errors();
     }

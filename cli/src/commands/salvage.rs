@@ -12,6 +12,7 @@ use serde_json::json;
 use crate::console::Console;
 use crate::data_dir::{DataDir, hold, lock, log_dir_of, must_be_partition};
 use crate::error::CliError;
+use crate::open_files::refuse_if_open;
 use crate::readable::Count;
 use crate::session::listed_path;
 use crate::settings::{TopicArgs, log_config};
@@ -71,6 +72,7 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
         return Err(CliError::io("create", &args.out)(error));
     }
     let dir = listed_path(&args.dir, &args.topic)?;
+    refuse_if_open(&dir)?;
     let held = hold(&log_dir_of(&dir)?)?;
     let partition = Partition::read(&dir)?;
     let config = log_config(&args.topic.open_checked(&dir, console)?, &partition);

@@ -159,3 +159,17 @@ fn repairs_keep_the_mode_of_the_files_that_they_replace() {
         }
     }
 }
+
+#[test]
+fn a_symlink_target_is_refused_while_another_process_has_a_segment_open() {
+    if !requires("/proc", fs::metadata("/proc/self/fd").is_ok()) {
+        return;
+    }
+    let host = symlinked();
+    let segment = fs::File::open(host.path(&file(6, "log"))).unwrap();
+    for line in REPAIRS.into_iter().chain(["salvage d/t-0 out/t-0"]) {
+        host.refuses(&line.replace("d/t-0", "disk2/moved"), "is open in process");
+    }
+    drop(segment);
+    host.exits(0, "reindex disk2/moved");
+}

@@ -90,3 +90,47 @@ fn reindex_uses_the_topics_index_interval() {
     host.exits(0, "reindex --metadata-log-dir m d");
     assert_eq!(host.path(&crate::fixture::file(0, "index")).metadata().unwrap().len(), 16);
 }
+
+#[test]
+fn explicit_values_replace_a_corrupt_metadata_log() {
+    for (line, missing, left) in [
+        ("retain --set retention.bytes=400", "cleanup.policy=delete", 6),
+        ("retain --set cleanup.policy=delete", "retention.bytes=400", 6),
+        (
+            "compact --set cleanup.policy=compact --set delete.retention.ms=9",
+            "min.compaction.lag.ms=0",
+            4,
+        ),
+    ] {
+        let host = Host::new();
+        // The readable part may be outdated, so its time limit must not apply.
+        host.metadata("d", &[("retention.ms", "1")]);
+        host.edit("d/__cluster_metadata-0/00000000000000000000.log", |log| log.extend([7; 99]));
+        host.refuses(&format!("{line} d/t-0"), missing.split_once('=').unwrap().0);
+        host.exits(1, &format!("{line} --set {missing} d/t-0"));
+        assert_eq!(host.offsets("d/t-0").len(), left, "{line}");
+    }
+}
+
+#[test]
+fn the_doctor_summary_says_when_checks_were_skipped() {
+    let host = Host::new();
+    let summary = || host.run("doctor --root none d").text().lines().last().unwrap().to_owned();
+    assert!(summary().starts_with("incomplete"));
+    host.metadata("d", &[]);
+    assert!(!summary().contains("incomplete"));
+}
+
+#[test]
+fn doctor_compares_a_high_cleaner_checkpoint_with_the_log_end() {
+    let host = Host::new();
+    host.write("d/cleaner-offset-checkpoint", "0\n1\nt 0 50\n");
+    assert!(host.run("doctor --root none d").text().contains("says 50, the log ends at 9"));
+}
+
+#[test]
+fn a_torn_tail_does_not_change_the_reported_size_limit() {
+    let host = Host::new();
+    host.crash();
+    assert!(host.run("retain --set retention.bytes=400 d").text().contains("the limit of 400\n"));
+}

@@ -207,8 +207,9 @@ fn check_cleaner(
         let start = range.dirty.first_dirty;
         // Where retention drops segments too, it overtakes the cleaner now and then.
         if offset > start || !config.cleanup_policy().deletes() {
-            let text =
-                format!("cleaner-offset-checkpoint says {offset}, the log starts at {start}");
+            let (verb, edge) =
+                if offset > start { ("ends", *range.log.end()) } else { ("starts", start) };
+            let text = format!("cleaner-offset-checkpoint says {offset}, the log {verb} at {edge}");
             add(Pitfall::StuckCleaner, text);
             return;
         }

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_log_manager::repair::Partition;
-use alluvium_log_manager::{Inline, ManualClock, RetentionPlan, RetentionRule, RetentionState};
+use alluvium_log_manager::{
+    Inline, ManualClock, RetentionFinding, RetentionPlan, RetentionRule, RetentionState,
+};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{Change, LoadPlan, Reason, Step, sync_directory};
 use alluvium_segment::{DirLock, FileKind, Io, Suffix};
@@ -53,8 +55,15 @@ impl<'a> Decision<'a> {
         let state =
             RetentionState::new(load.log_start_offset(), end, now).high_watermark(watermark);
         let config = discount_tail(&rules.config, load.report().cut_bytes())?;
-        let plan = compact::open(&config, partition, None)
+        let mut plan = compact::open(&config, partition, None)
             .and_then(|segments| RetentionPlan::new(&segments, &config, state))?;
+        // Report the stated limit, and sizes without the torn tail.
+        for verdict in plan.segments.iter_mut().flat_map(|segment| &mut segment.verdicts) {
+            if let RetentionFinding::Holds { rest_bytes, keep_bytes, .. } = &mut verdict.finding {
+                *rest_bytes = rest_bytes.and_then(|it| it.checked_sub(load.report().cut_bytes()));
+                *keep_bytes = rules.config.retention_bytes().unwrap_or(*keep_bytes);
+            }
+        }
         let mut decision = Self {
             partition,
             rules,
