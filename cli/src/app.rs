@@ -1,4 +1,4 @@
-//! The command line: one subcommand a module, one exit code for all.
+//! Argument parsing and subcommand dispatch.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -65,8 +65,9 @@ enum Command {
     Man(ManArgs),
 }
 
-/// Runs the command line `args`, the program's name first. Returns the exit code of the process:
-/// 0 good, 1 damage found, 2 usage or I/O error.
+/// Runs a command line whose first element is the program name.
+///
+/// Returns exit code 0 on success, 1 if corruption was found, and 2 on a usage or I/O error.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let matches = match command().try_get_matches_from(args) {
         Ok(matches) => matches,
@@ -80,17 +81,17 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let result = dispatch(&app.command, &mut console).and_then(|()| console.finish());
     match result {
         Ok(()) => console.exit_code(),
-        // The reader has seen enough.
+        // The reader closed the pipe, as `head` does.
         Err(error) if error.is_closed_pipe() => console.exit_code(),
         Err(error) => {
-            // When standard error is closed too, the exit code is all that is left to say.
+            // If standard error is closed too, only the exit code reports the failure.
             let _ = console.failure(&error);
             console.exit_code()
         }
     }
 }
 
-/// The command line as clap sees it: for completions, man pages and tests.
+/// Returns the clap definition of the command line, for completions and man pages.
 #[must_use]
 pub fn command() -> clap::Command {
     App::command()
@@ -121,9 +122,9 @@ fn dispatch(command: &Command, console: &mut Console) -> Result<(), CliError> {
     }
 }
 
-/// Prints help, version or what is wrong with the arguments.
+/// Prints the help, the version or a usage error.
 fn usage(error: &clap::Error) -> ExitCode {
-    // A closed pipe under `--help` is no fault.
+    // A closed pipe during `--help` is not a failure.
     let _ = error.print();
     ExitCode::from(if error.use_stderr() { 2 } else { 0 })
 }

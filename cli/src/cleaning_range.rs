@@ -1,4 +1,4 @@
-//! From where to where a partition is cleaned, and why.
+//! Explains what bounds the cleanable range of a partition on disk.
 
 use std::ops::RangeInclusive;
 
@@ -23,18 +23,18 @@ pub(crate) struct CleaningRange {
     pub(crate) high_watermark: Offset,
 }
 
-/// Why cleaning ends where it does.
+/// The limit that ends the range.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum End {
     ActiveSegment,
     HighWatermark,
     OpenTransaction(ProducerId),
-    /// The segment there has records that are younger than so many milliseconds.
+    /// The segment has records newer than this lag, in milliseconds.
     Young(u64),
 }
 
 impl CleaningRange {
-    /// The range of a partition that ends so.
+    /// Computes the range from the partition's checkpoints and open transactions.
     pub(crate) fn of(
         partition: &Partition,
         log_start: Offset,
@@ -59,7 +59,7 @@ impl CleaningRange {
         Ok(Self { dirty, checkpoint, log, bound, end, high_watermark })
     }
 
-    /// As [`of`](Self::of). Where a checkpoint is damaged, that is named and the range not known.
+    /// Like [`of`](Self::of), but reports a corrupt checkpoint and returns `None`.
     pub(crate) fn if_known(
         partition: &Partition,
         log_start: Offset,
@@ -75,8 +75,7 @@ impl CleaningRange {
         }
     }
 
-    /// Leaves the segment with this base and all after it: it has records younger than
-    /// `min.compaction.lag.ms`.
+    /// Ends the range at a segment that is newer than `min.compaction.lag.ms`.
     pub(crate) fn stop_at_young(&mut self, base: Offset, lag_ms: u64, partition: &Partition) {
         if base >= self.bound {
             return;

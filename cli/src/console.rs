@@ -1,4 +1,4 @@
-//! Standard output through one buffer, messages on standard error, and the exit code.
+//! Buffered standard output, diagnostics on standard error, and the exit code.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -16,51 +16,51 @@ use anstyle::Style;
 
 use crate::error::CliError;
 
-/// Bytes of output that are collected before they are written.
+/// The buffer size that triggers a write.
 const SPILL_BYTES: usize = 64 * 1024;
 
-/// Where a command prints, and what it has found so far.
+/// The output and exit status of a command.
 #[derive(Debug, Default)]
 pub(crate) struct Console {
     buffer: Vec<u8>,
     is_coloured: bool,
     damaged: bool,
     failed: bool,
-    /// Files of several partitions that were named.
+    /// Shared files whose errors were already reported.
     named: BTreeSet<PathBuf>,
-    /// The first error of the output, where errors wait for [`finish`](Self::finish).
+    /// The first output error, while errors are deferred until [`finish`](Self::finish).
     held: Option<Result<(), CliError>>,
 }
 
 impl Console {
-    /// A console that colours its output where standard output is a terminal.
+    /// Creates a console that uses colour if standard output is a terminal.
     pub(crate) fn new() -> Self {
         let choice = AutoStream::choice(&io::stdout());
         Self { is_coloured: choice != ColorChoice::Never, ..Self::default() }
     }
 
-    /// `style`, or none at all where output is not coloured.
+    /// Returns `style`, or the plain style if colour is off.
     pub(crate) fn style(&self, style: Style) -> Style {
         if self.is_coloured { style } else { Style::new() }
     }
 
     /// Adds text to standard output.
     pub(crate) fn print(&mut self, text: fmt::Arguments<'_>) {
-        // A Vec takes every byte, so there is no error to hand on.
+        // Writing to a `Vec` cannot fail.
         let _ = self.buffer.write_fmt(text);
     }
 
-    /// The bytes that wait for standard output, to append to.
+    /// Returns the output buffer, for appending.
     pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
     }
 
-    /// Writes out what was printed if it has become much. Call it once a line or so.
+    /// Flushes the buffer if it is full. Call this about once per line.
     pub(crate) fn spill(&mut self) -> Result<(), CliError> {
         if self.buffer.len() < SPILL_BYTES { Ok(()) } else { self.flush() }
     }
 
-    /// Writes out all that was printed.
+    /// Writes the buffer to standard output.
     pub(crate) fn flush(&mut self) -> Result<(), CliError> {
         let mut stdout = io::stdout().lock();
         let written = stdout.write_all(&self.buffer).and_then(|()| stdout.flush());
@@ -83,13 +83,13 @@ impl Console {
         self.held.get_or_insert(Ok(()));
     }
 
-    /// Writes out all that was printed, and hands on an error that was held.
+    /// Flushes the buffer and returns any deferred error.
     pub(crate) fn finish(&mut self) -> Result<(), CliError> {
         self.flush()?;
         self.held.take().unwrap_or(Ok(()))
     }
 
-    /// Names damage on standard error; the command then exits with 1.
+    /// Reports corruption on standard error and sets exit code 1.
     pub(crate) fn damage(
         &mut self,
         path: &Path,
@@ -100,7 +100,7 @@ impl Console {
         self.message(path, byte.into(), &what)
     }
 
-    /// Names damage in a batch on standard error; the command then exits with 1.
+    /// Reports a corrupt batch or index entry and sets exit code 1.
     pub(crate) fn corruption(
         &mut self,
         path: &Path,
@@ -148,7 +148,7 @@ impl Console {
         }
     }
 
-    /// Names a small file that is damaged, or could not be read.
+    /// Reports a corrupt or unreadable state file.
     pub(crate) fn file_error(&mut self, error: FileError) -> Result<(), CliError> {
         match error.damage() {
             Some(damage) => {
@@ -159,18 +159,18 @@ impl Console {
         }
     }
 
-    /// As [`file_error`](Self::file_error), for a file of several partitions: it is named once.
+    /// Like [`file_error`](Self::file_error), but reports each file only once.
     pub(crate) fn shared_file_error(&mut self, error: FileError) -> Result<(), CliError> {
         let path = fs::canonicalize(error.path()).unwrap_or_else(|_| error.path().to_path_buf());
         if self.named.insert(path) { self.file_error(error) } else { Ok(()) }
     }
 
-    /// Makes the command exit with 1; what is damaged is printed elsewhere.
-    pub(crate) fn mark_damaged(&mut self) {
+    /// Sets exit code 1 without printing.
+    pub(crate) fn mark_corrupt(&mut self) {
         self.damaged = true;
     }
 
-    /// Says on standard error what is no damage but worth knowing.
+    /// Prints a note on standard error without affecting the exit code.
     pub(crate) fn note(
         &mut self,
         path: &Path,
@@ -185,15 +185,15 @@ impl Console {
         self.report(format_args!("alluvium: estimate only, a real run would stop: {refusal}"))
     }
 
-    /// Prints a line of a report on standard error, as it is.
+    /// Prints a line on standard error without a prefix.
     pub(crate) fn report(&mut self, line: fmt::Arguments<'_>) -> Result<(), CliError> {
         self.flush()?;
-        // Standard error may be closed; there is nowhere left to say so.
+        // A failure to write to standard error cannot be reported.
         let _ = writeln!(io::stderr().lock(), "{line}");
         Ok(())
     }
 
-    /// Names an error with its causes on standard error; the command then exits with 2.
+    /// Reports an error with its causes and sets exit code 2.
     pub(crate) fn failure(&mut self, error: &dyn Error) -> Result<(), CliError> {
         self.failed = true;
         let mut text = format!("alluvium: {error}");
@@ -206,7 +206,7 @@ impl Console {
         self.report(format_args!("{text}"))
     }
 
-    /// 0 good, 1 damage found, 2 something could not be read.
+    /// Returns 2 after a failure, 1 after corruption, and 0 otherwise.
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(if self.failed { 2 } else { u8::from(self.damaged) })
     }

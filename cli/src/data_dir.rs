@@ -1,5 +1,4 @@
-//! The log directory around a partition: its lock, its marker, its checkpoints. For the commands
-//! that change something, or tell what a start of the broker would change.
+//! The lock, clean-shutdown marker and checkpoints of a log directory.
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -26,7 +25,7 @@ use crate::error::CliError;
 #[derive(Debug)]
 pub(crate) struct DataDir {
     pub(crate) path: PathBuf,
-    /// Whether the last stop was a clean one.
+    /// Whether the last shutdown was clean.
     pub(crate) is_clean: bool,
     checkpoints: Checkpoints,
 }
@@ -51,7 +50,7 @@ impl Bounds {
 }
 
 impl DataDir {
-    /// Reads marker and checkpoints. A damaged checkpoint is named, and taken for empty.
+    /// Reads the marker and checkpoints. Reports a corrupt checkpoint and treats it as empty.
     pub(crate) fn read(path: &Path, console: &mut Console) -> Result<Self, CliError> {
         let mut checkpoints = LogDir::new(path).checkpoints(&Io::new())?;
         for error in checkpoints.take_errors() {
@@ -61,9 +60,8 @@ impl DataDir {
         Ok(Self { path: path.to_path_buf(), is_clean, checkpoints })
     }
 
-    /// Takes the lock of the log directory of `dir`, as a broker does, and only then reads it: what
-    /// was read before may be what a broker replaced on its way out. A dry run looks whether the
-    /// lock is free, and takes none.
+    /// Locks the log directory of `dir` before reading it, because a broker rewrites checkpoints
+    /// during shutdown. A dry run only checks that the lock is free.
     pub(crate) fn locked(
         dir: &Path,
         is_dry_run: bool,
@@ -82,7 +80,7 @@ impl DataDir {
         Ok((Self::read(&path, console)?, lock))
     }
 
-    /// What a checkpoint says of a partition.
+    /// Returns a partition's checkpointed offset.
     pub(crate) fn offset(&self, kind: CheckpointKind, key: &TopicPartition) -> Option<Offset> {
         self.checkpoints.offset(kind, key)
     }
@@ -144,7 +142,7 @@ impl DataDir {
 
     /// Runs `work` without the clean-shutdown marker, so that a crash triggers recovery. Restores
     /// the marker only on success. A closed output pipe does not interrupt the work.
-    pub(crate) fn unmarked<T>(
+    pub(crate) fn without_shutdown_marker<T>(
         &self,
         console: &mut Console,
         work: impl FnOnce(&Self, &mut Console) -> Result<T, CliError>,
@@ -251,15 +249,13 @@ fn is_there(dir: &Path, name: &str) -> bool {
     fs::symlink_metadata(dir.join(name)).is_ok()
 }
 
-/// Whether a start drops records for this reason.
+/// Returns whether recovery removes records for this reason.
 pub(crate) const fn drops_records(reason: &Reason) -> bool {
     use Reason::{AfterCut, Damage, LogStartBeyondEnd, OutOfOrder};
     matches!(reason, Damage(_) | OutOfOrder { .. } | AfterCut(_) | LogStartBeyondEnd)
 }
 
-/// The partitions in `dir`, or the one that it is. Those that wait for deletion and strays, which a
-/// start of the broker passes over, are left out; those that cannot be listed are named, and the
-/// command exits with 2.
+/// Lists each of [`partition_paths`]. Reports unreadable partitions as failures.
 pub(crate) fn readable(dir: &Path, console: &mut Console) -> Result<Vec<Partition>, CliError> {
     let mut found = Vec::new();
     for path in partition_paths(dir)? {
@@ -271,7 +267,7 @@ pub(crate) fn readable(dir: &Path, console: &mut Console) -> Result<Vec<Partitio
     Ok(found)
 }
 
-/// As [`readable`], not listed yet.
+/// Returns `dir` if it is a partition, or else its partitions, except deleted and stray ones.
 pub(crate) fn partition_paths(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
     if DirKind::of(dir)? == DirKind::Partition {
         return Ok(vec![dir.to_path_buf()]);
@@ -305,12 +301,12 @@ pub(crate) fn log_start_of(
     }
 }
 
-/// The log directory of `dir`, which is one or a partition in one.
+/// Reads the log directory that `dir` is or belongs to.
 pub(crate) fn data_dir(dir: &Path, console: &mut Console) -> Result<DataDir, CliError> {
     DataDir::read(&log_dir_of(dir)?, console)
 }
 
-/// As [`data_dir`], not read yet.
+/// Returns the path of the log directory that `dir` is or belongs to.
 pub(crate) fn log_dir_of(dir: &Path) -> Result<PathBuf, CliError> {
     match &log_dirs(dir)?[..] {
         [only] => Ok(only.clone()),
@@ -324,9 +320,9 @@ mod tests {
 
     use super::*;
 
-    /// The log of the one lowers its line before it is cut, and fails at the cut.
+    /// One log lowers its checkpoint entries, then fails to truncate.
     #[test]
-    fn a_line_that_a_log_has_kept_itself_outlives_the_work_on_another_partition() {
+    fn applying_changes_keeps_the_entries_of_other_partitions() {
         let dir = tempfile::tempdir().unwrap();
         let (start, point) = ("log-start-offset-checkpoint", "recovery-point-offset-checkpoint");
         for name in [start, point] {

@@ -1,4 +1,4 @@
-//! Work on several partitions, some of which may fail.
+//! Iteration over partitions that continues after a failure.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use alluvium_log_manager::repair::Partition;
 use crate::console::Console;
 use crate::error::CliError;
 
-/// Lists and works on every partition, also behind one that fails, as [`each_of`].
+/// Lists each partition and runs `work` on it. See [`each_of`].
 pub(crate) fn each(
     paths: &[PathBuf],
     console: &mut Console,
@@ -16,8 +16,7 @@ pub(crate) fn each(
     each_of(paths, console, |path, console| work(&Partition::read(path)?, console))
 }
 
-/// Works on everything, also behind one that fails. Each failure is named; the last one is the
-/// caller's to name.
+/// Runs `work` on every item. Returns the last failure and reports the earlier ones.
 pub(crate) fn each_of<T>(
     items: impl IntoIterator<Item = T>,
     console: &mut Console,
@@ -39,8 +38,7 @@ pub(crate) fn each_of<T>(
     failed.map_or(Ok(()), Err)
 }
 
-/// As [`each`], with partitions that are listed. Every failure is named here, so that the caller
-/// can sum up what did not fail; the command exits with 2.
+/// Runs `work` on listed partitions and reports all failures, so the caller can print a summary.
 pub(crate) fn each_listed(
     partitions: &[Partition],
     console: &mut Console,
@@ -65,7 +63,7 @@ mod tests {
     use crate::error::CliError;
 
     #[test]
-    fn work_goes_on_behind_a_listed_partition_that_fails() {
+    fn work_continues_after_a_failed_partition() {
         let dir = tempfile::tempdir().unwrap();
         let listed: Vec<_> = [0, 1, 2].map(|_| Partition::read(dir.path()).unwrap()).into();
         let (mut console, mut calls) = (Console::default(), 0);

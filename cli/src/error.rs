@@ -1,4 +1,4 @@
-//! What stops a command: the disk, the output, or the way it was called.
+//! The error type of the commands.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,25 +9,23 @@ use alluvium_log_manager::{ConfigError, LogError, NodeError};
 use alluvium_recovery::{FileError, LoadError, Step};
 use alluvium_segment::{LockError, SegmentError};
 
-/// Why a command cannot go on with a file, or at all. Damage is not an error here: commands
-/// name it and go on.
+/// A failure with exit code 2. Commands report corruption separately and continue.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum CliError {
-    /// The operating system refused.
+    /// A system call failed.
     #[error("cannot {action} {}", path.display())]
     Io { action: &'static str, path: PathBuf, source: io::Error },
-    /// A checkpoint, snapshot or metadata file is damaged or could not be read.
+    /// A checkpoint, snapshot or metadata file is corrupt or unreadable.
     #[error(transparent)]
     File(#[from] FileError),
     /// A partition could not be compacted.
     #[error(transparent)]
     Clean { source: CleanError },
-    /// A replacement of segments was interrupted; a start finishes or undoes it.
+    /// A segment swap was interrupted and needs recovery.
     #[error("{} is from an interrupted compaction; run alluvium recover first", path.display())]
-    HalfDone { path: PathBuf },
-    /// A start of the broker would drop records of the partition, which the command was not asked
-    /// to do.
+    InterruptedSwap { path: PathBuf },
+    /// Opening the log would remove records as a side effect.
     #[error(
         "{}: recovery would {} ({}); run alluvium recover first",
         path.display(),
@@ -82,7 +80,7 @@ pub(crate) enum CliError {
     /// A log failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Offsets are not negative.
+    /// The truncation offset is negative.
     #[error("--to must not be negative")]
     NegativeOffset,
     /// No source states a retention limit.
@@ -92,30 +90,30 @@ pub(crate) enum CliError {
         path.display()
     )]
     NoRetention { path: PathBuf },
-    /// The metadata log is damaged, and may have said more of topics than could be read.
+    /// The unreadable part of the metadata log may hold topic configs.
     #[error(
         "{}: the metadata log is corrupt, so topic configs are unreliable; repair it, pass \
          another node's copy with --metadata-log-dir, or --set each of: {keys}",
         path.display()
     )]
     CorruptMetadata { path: PathBuf, keys: String },
-    /// The topic's own settings do not ask for compaction.
+    /// The topic's cleanup policy does not include compaction.
     #[error(
         "{}: its topic is not compacted, and records without a key would be lost; pass --set \
          cleanup.policy=compact to compact it anyway",
         path.display()
     )]
     NotCompacted { path: PathBuf },
-    /// A name that is no command's.
+    /// The subcommand does not exist.
     #[error("unknown command `{name}`")]
     NoSuchCommand { name: String },
-    /// A directory that should be that of a partition.
+    /// The command requires a partition directory.
     #[error("{} is not a partition directory", path.display())]
     NotAPartition { path: PathBuf },
-    /// An option of another form of output.
+    /// The option belongs to another output format.
     #[error("`{option}` {requirement}")]
     Misplaced { option: &'static str, requirement: &'static str },
-    /// Standard output is gone or full.
+    /// Standard output is closed or full.
     #[error("cannot write to standard output")]
     Output { source: io::Error },
 }
@@ -129,12 +127,12 @@ impl CliError {
         Self::Unrecovered { path: path.to_path_buf(), step: Box::new(step.clone()) }
     }
 
-    /// Adds what was tried on which path, for `map_err`.
+    /// Returns a `map_err` adapter that adds the action and path.
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { action, path: path.to_path_buf(), source }
     }
 
-    /// Whether the reader of our output has gone: the end, but no fault.
+    /// Returns whether the reader closed standard output, which is not a failure.
     pub(crate) fn is_closed_pipe(&self) -> bool {
         matches!(self, Self::Output { source } if source.kind() == io::ErrorKind::BrokenPipe)
     }

@@ -1,8 +1,8 @@
-//! Keys and values, short enough for a line.
+//! Abbreviated display of keys and values.
 
 use std::fmt::{self, Write};
 
-/// The first characters of a key or value: as text where it is text, else in hexadecimal.
+/// Displays the start of a key or value, as UTF-8 if valid and otherwise in hexadecimal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Preview<'a> {
     bytes: Option<&'a [u8]>,
@@ -10,7 +10,7 @@ pub(crate) struct Preview<'a> {
 }
 
 impl<'a> Preview<'a> {
-    /// The first `width` characters of `bytes`, `None` for null.
+    /// Creates a preview of `width` characters. `None` is displayed as null.
     pub(crate) const fn new(bytes: Option<&'a [u8]>, width: usize) -> Self {
         Self { bytes, width }
     }
@@ -19,7 +19,7 @@ impl<'a> Preview<'a> {
 impl fmt::Display for Preview<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(bytes) = self.bytes else { return f.write_str("null") };
-        let is_cut = match str::from_utf8(bytes) {
+        let is_truncated = match str::from_utf8(bytes) {
             Ok(text) => {
                 f.write_char('"')?;
                 for character in text.chars().take(self.width) {
@@ -36,7 +36,7 @@ impl fmt::Display for Preview<'_> {
                 bytes.len() > self.width / 2
             }
         };
-        if is_cut {
+        if is_truncated {
             write!(f, "... ({} bytes)", bytes.len())?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! A bar on standard error for work that takes longer than a second.
+//! A progress bar on standard error for work that takes longer than a second.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,11 +7,9 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// Work shorter than this shows no bar.
-const PATIENCE: Duration = Duration::from_secs(1);
+const INITIAL_DELAY: Duration = Duration::from_secs(1);
 
-/// Counts bytes from any thread, and draws a bar when it is asked to.
-///
-/// Silent when standard error is no terminal.
+/// A thread-safe byte counter. The bar is hidden unless standard error is a terminal.
 #[derive(Debug)]
 pub(crate) struct Progress {
     total: u64,
@@ -21,7 +19,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Progress over `total` bytes.
+    /// Creates a counter for `total` bytes.
     pub(crate) fn new(total: u64) -> Self {
         let (started, bar) = (Instant::now(), OnceLock::new());
         Self { total, done: AtomicU64::new(0), started, bar }
@@ -32,17 +30,17 @@ impl Progress {
         self.done.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Draws the bar, if it is time.
+    /// Draws the bar once the initial delay has passed.
     pub(crate) fn draw(&self) {
-        if self.started.elapsed() < PATIENCE {
+        if self.started.elapsed() < INITIAL_DELAY {
             return;
         }
         let bar = self.bar.get_or_init(|| ProgressBar::new(self.total).with_style(style()));
         bar.set_position(self.done.load(Ordering::Relaxed).min(self.total));
     }
 
-    /// Runs `print` with the bar out of the way.
-    pub(crate) fn beside<R>(&self, print: impl FnOnce() -> R) -> R {
+    /// Hides the bar while `print` runs.
+    pub(crate) fn suspend<R>(&self, print: impl FnOnce() -> R) -> R {
         match self.bar.get() {
             Some(bar) => bar.suspend(print),
             None => print(),

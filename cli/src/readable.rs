@@ -1,8 +1,8 @@
-//! Numbers as people read them.
+//! Human-readable times, sizes and counts.
 
 use std::fmt;
 
-/// Milliseconds since the epoch as a UTC time, or the number where no calendar reaches.
+/// Displays Unix milliseconds in UTC, or as a number if out of range.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Time(pub(crate) i64);
 
@@ -16,7 +16,7 @@ impl fmt::Display for Time {
     }
 }
 
-/// A number of bytes in a unit of its size.
+/// Displays a size in binary units.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bytes(pub(crate) u64);
 
@@ -37,7 +37,7 @@ impl fmt::Display for Bytes {
     }
 }
 
-/// A number of milliseconds in its two largest units.
+/// Displays milliseconds in the two largest units.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span(pub(crate) u64);
 
@@ -56,7 +56,7 @@ impl fmt::Display for Span {
     }
 }
 
-/// A number of things, with an s where they are many.
+/// Displays a count with a singular or plural noun.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Count(pub(crate) u64, pub(crate) &'static str);
 

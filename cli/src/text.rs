@@ -1,4 +1,4 @@
-//! Text as Java shows it, so that our output can equal that of Kafka's tools.
+//! Java-compatible formatting, for output identical to Kafka's tools.
 
 use std::path::{Path, PathBuf};
 
@@ -40,7 +40,7 @@ pub(crate) fn push_json_string(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-/// A path as `java.io.File` holds it: without doubled or trailing slashes.
+/// Formats a path like `java.io.File`, without repeated or trailing slashes.
 pub(crate) fn java_path(path: &Path) -> String {
     let text = path.to_string_lossy();
     let mut out = String::with_capacity(text.len());
@@ -55,7 +55,7 @@ pub(crate) fn java_path(path: &Path) -> String {
     out
 }
 
-/// A path as `File.getAbsolutePath` gives it: the current directory in front, dots kept.
+/// Formats a path like `File.getAbsolutePath`, which keeps `.` and `..`.
 pub(crate) fn java_absolute_path(path: &Path) -> String {
     if path.is_absolute() {
         return java_path(path);

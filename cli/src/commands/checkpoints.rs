@@ -1,4 +1,4 @@
-//! `alluvium checkpoints`: what the checkpoint files say, beside where the logs end.
+//! `alluvium checkpoints`: lists checkpointed offsets and log end offsets.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `alluvium compact`: the cleaner on one partition, without a broker.
+//! `alluvium compact`: compacts one partition offline.
 
 mod show;
 
@@ -83,9 +83,9 @@ pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliEr
     let Session { dir, node, data, lock } =
         Session::open(&args.dir, &args.topic, args.dry_run, console)?;
     let partition = Partition::read(&dir)?;
-    let half_done = |suffix| matches!(suffix, Suffix::Cleaned | Suffix::Swap);
-    if let Some((_, path)) = partition.suffixed.iter().find(|(name, _)| half_done(name.suffix)) {
-        return Err(CliError::HalfDone { path: path.clone() });
+    let is_pending = |suffix| matches!(suffix, Suffix::Cleaned | Suffix::Swap);
+    if let Some((_, path)) = partition.suffixed.iter().find(|(name, _)| is_pending(name.suffix)) {
+        return Err(CliError::InterruptedSwap { path: path.clone() });
     }
     let keys: &[&[&str]] =
         &[&["cleanup.policy"], &["delete.retention.ms"], &["min.compaction.lag.ms"]];
@@ -138,7 +138,11 @@ pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliEr
         }
         data.apply(checkpoint.as_slice())
     };
-    if args.dry_run { work(console) } else { data.unmarked(console, |_, console| work(console)) }
+    if args.dry_run {
+        work(console)
+    } else {
+        data.without_shutdown_marker(console, |_, console| work(console))
+    }
 }
 
 /// Returns the config to compact with, or the reason why the partition must not be compacted.
@@ -195,7 +199,7 @@ fn clean(
     report
 }
 
-/// Opens the segments of a partition; without a lock, to read.
+/// Opens the segments of a partition, read-only if there is no lock.
 pub(crate) fn open(
     config: &LogConfig,
     partition: &Partition,
@@ -209,7 +213,7 @@ pub(crate) fn open(
     partition.logs().map(|(files, _)| Segment::open(&dir, files.base, config.segment())).collect()
 }
 
-/// Cleans offline, and draws a bar.
+/// An offline cleaner host with a progress bar.
 struct WithBar(progress::Progress);
 
 impl CleanHost for WithBar {

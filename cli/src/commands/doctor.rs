@@ -1,4 +1,4 @@
-//! `alluvium doctor`: what operators of such logs regret later, found early.
+//! `alluvium doctor`: checks the host, configs and partitions for common problems.
 
 mod block;
 mod disk;
@@ -78,7 +78,7 @@ pub(crate) struct DoctorArgs {
     topic: TopicArgs,
 }
 
-/// Something that was found.
+/// A detected problem.
 #[derive(Debug)]
 struct Finding {
     pitfall: Pitfall,
@@ -92,7 +92,7 @@ impl Finding {
     }
 }
 
-/// How much there is.
+/// The totals of a log directory.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
     partitions: u64,
@@ -107,7 +107,7 @@ pub(crate) fn run(args: &DoctorArgs, console: &mut Console) -> Result<(), CliErr
     let node = args.topic.open(&target)?;
     check_metadata_log(&node, &args.topic, &[], console)?;
     let checked = readable(&target, console)?;
-    // Limits hold for a whole broker, so all that shares the log directory counts.
+    // OS limits apply to the whole broker, so count the whole log directory.
     let counts = match (DirKind::of(&target)?, DirKind::of(&data.path)?) {
         (DirKind::Partition, DirKind::LogDir) => counts(&readable(&data.path, console)?),
         _ => counts(&checked),
@@ -155,7 +155,7 @@ fn report(
         }
     }
     if !found.is_empty() {
-        console.mark_damaged();
+        console.mark_corrupt();
     }
     let Counts { partitions, segments, .. } = counts;
     if args.json {
@@ -190,7 +190,7 @@ fn counts(all: &[Partition]) -> Counts {
     }
 }
 
-/// The times of all segments, partition by partition. A segment that cannot be read has none.
+/// Scans the timestamps of each partition's segments. An unreadable segment has none.
 fn times(checked: &[Partition], console: &mut Console) -> Result<Vec<Vec<Times>>, CliError> {
     let logs: Vec<_> = checked
         .iter()
@@ -205,7 +205,7 @@ fn times(checked: &[Partition], console: &mut Console) -> Result<Vec<Vec<Times>>
         progress.draw();
         let Some((index, read)) = done else { return Ok(()) };
         times[logs[index].0].push(read.as_ref().copied().unwrap_or_default());
-        read.map(drop).or_else(|error| progress.beside(|| console.failure(&error)))
+        read.map(drop).or_else(|error| progress.suspend(|| console.failure(&error)))
     })?;
     progress.finish();
     Ok(times)
@@ -225,7 +225,7 @@ fn show(finding: &Finding, is_json: bool, console: &mut Console) {
     console.print(format_args!("{bold}{id}{bold:#} {subject}\n  {text}\n"));
 }
 
-/// Says once, behind all findings of a pitfall, where it comes from and what helps.
+/// Prints the cause and remedy of a pitfall.
 fn explain(pitfall: Pitfall, console: &mut Console) {
     let dim = console.style(Style::new().dimmed());
     for (title, paragraph) in [("cause", pitfall.cause()), ("remedy", pitfall.remedy())] {
@@ -240,7 +240,7 @@ fn ids() -> Vec<&'static str> {
     Pitfall::ALL.iter().map(|pitfall| pitfall.id()).collect()
 }
 
-/// The help of all pitfalls, for the end of `--help`.
+/// Returns the examples and check descriptions for `--help`.
 fn help() -> String {
     let mut text = String::from(
         "Examples:\n  \
@@ -251,7 +251,7 @@ fn help() -> String {
          Checks:\n",
     );
     for pitfall in Pitfall::ALL {
-        // A String takes every character, so there is no error to hand on.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "\n  {}\n", pitfall.id());
         for paragraph in [pitfall.cause(), pitfall.remedy()] {
             for line in wrap(paragraph, 88) {

@@ -1,4 +1,4 @@
-//! `alluvium dump`: what is in a file, or in a partition.
+//! `alluvium dump`: prints the contents of files and partitions.
 
 mod control;
 mod jsonl;
@@ -53,7 +53,7 @@ Exit codes:
   1  corruption found
   2  usage or I/O error";
 
-/// Forms of output.
+/// Output formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
     /// The same output as kafka-dump-log.sh

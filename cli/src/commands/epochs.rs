@@ -1,4 +1,4 @@
-//! `alluvium epochs`: which leader epoch wrote which offsets.
+//! `alluvium epochs`: lists leader epochs and their offset ranges.
 
 use std::path::PathBuf;
 

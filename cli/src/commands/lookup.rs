@@ -1,4 +1,4 @@
-//! `alluvium lookup`: the way to one record.
+//! `alluvium lookup`: finds a record by offset or timestamp.
 
 mod find;
 mod show;
@@ -51,7 +51,7 @@ Exit codes:
   1  corruption found
   2  usage or I/O error";
 
-/// What is looked for.
+/// The lookup key.
 #[derive(Clone, Copy, Debug)]
 enum Target {
     Offset(Offset),
@@ -78,7 +78,7 @@ pub(crate) fn run(args: &LookupArgs, console: &mut Console) -> Result<(), CliErr
     Ok(())
 }
 
-/// A time as milliseconds since the epoch, or as RFC 3339 has it.
+/// Parses Unix milliseconds or an RFC 3339 time.
 fn parse_time(text: &str) -> Result<i64, jiff::Error> {
     match text.parse() {
         Ok(millis) => Ok(millis),

@@ -1,4 +1,4 @@
-//! `alluvium producers`: who wrote to a partition, and which transactions are open.
+//! `alluvium producers`: lists producers and open transactions.
 
 use std::path::PathBuf;
 

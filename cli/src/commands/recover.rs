@@ -76,7 +76,7 @@ pub(crate) fn run(args: &RecoverArgs, console: &mut Console) -> Result<(), CliEr
             show(args, partition, &report, &changes, console)
         })
     };
-    if lock.is_some() { data.unmarked(console, work) } else { work(&data, console) }
+    if lock.is_some() { data.without_shutdown_marker(console, work) } else { work(&data, console) }
 }
 
 /// Returns what recovery would do to the segments, and to the checkpoint files.
@@ -136,7 +136,7 @@ fn bounds(partition: &Partition, config: &LogConfig, start: Offset, end: Offset)
     Bounds { is_flushed: !partition.is_metadata_log(), ..Bounds::new(config, start, end) }
 }
 
-/// A bar over the segments that are scanned.
+/// A progress bar for the segment scan.
 struct Bar {
     progress: Progress,
 }
@@ -159,7 +159,7 @@ impl Bar {
     }
 }
 
-/// Prints what was found and done, or would be.
+/// Prints the planned or completed recovery steps.
 fn show(
     args: &RecoverArgs,
     partition: &Partition,
@@ -175,7 +175,7 @@ fn show(
             .any(|step| drops_records(&step.reason) || step.reason == Reason::InvalidSwap);
     let quarantined: Vec<_> = report.quarantined().map(|file| file.name.to_string()).collect();
     if is_damaged {
-        console.mark_damaged();
+        console.mark_corrupt();
     }
     let name = partition.path.display();
     if args.json {

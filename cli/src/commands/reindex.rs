@@ -58,7 +58,7 @@ pub(crate) fn run(args: &ReindexArgs, console: &mut Console) -> Result<(), CliEr
     if args.dry_run {
         return reindex(&paths, &session, console);
     }
-    session.data.unmarked(console, |_, console| reindex(&paths, &session, console))
+    session.data.without_shutdown_marker(console, |_, console| reindex(&paths, &session, console))
 }
 
 /// Rebuilds stale indexes, or lists them in a dry run.
@@ -67,7 +67,7 @@ fn reindex(paths: &[PathBuf], session: &Session, console: &mut Console) -> Resul
     let verb = if lock.is_some() { "rebuilt" } else { "would rebuild" };
     each(paths, console, |partition, console| {
         let config = &log_config(&session.node, partition);
-        let Found { stale, left, has_transactions } = look(partition, config, console)?;
+        let Found { stale, left, has_transactions } = compare_indexes(partition, config, console)?;
         if let Some(lock) = lock
             && !stale.is_empty()
         {
@@ -141,17 +141,17 @@ fn rebuild(
     dir.sync_names()
 }
 
-/// What there is to do for a partition.
+/// The result of comparing a partition's indexes with a rebuild.
 #[derive(Debug, Default)]
 struct Found {
-    /// The segments whose indexes are not what a rebuild gives, and which of them.
+    /// The segments with stale indexes, and a description of those indexes.
     stale: Vec<(SegmentFiles, &'static str)>,
-    /// Damaged logs whose indexes know more than a rebuild would.
+    /// Corrupt segments, whose indexes cover more batches than a rebuild would.
     left: Vec<PathBuf>,
     has_transactions: bool,
 }
 
-fn look(
+fn compare_indexes(
     partition: &Partition,
     config: &LogConfig,
     console: &mut Console,
@@ -178,8 +178,7 @@ fn look(
     Ok(found)
 }
 
-/// What a rebuild gives, and whether it has met no damage, which is named. What lies behind gets no
-/// entries.
+/// Builds indexes up to the first corruption, and returns whether the whole segment was valid.
 fn build(
     files: &SegmentFiles,
     log: &Path,

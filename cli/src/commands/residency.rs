@@ -1,4 +1,4 @@
-//! `alluvium residency`: which pages of which segments are in memory.
+//! `alluvium residency`: shows page cache usage per segment.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -44,14 +44,14 @@ Exit codes:
   0  success
   2  usage or I/O error";
 
-/// What is in memory of several files.
+/// The page cache usage of several files.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sum {
     bytes: u64,
     pages: u64,
     resident_pages: u64,
     resident_bytes: u64,
-    /// `None` where the kernel does not tell.
+    /// `None` if the kernel does not report dirty pages.
     dirty_pages: Option<u64>,
 }
 
@@ -86,7 +86,7 @@ impl Sum {
     }
 }
 
-/// What is in memory of all segments.
+/// The page cache usage of all segments.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sums {
     segments: u64,
@@ -125,7 +125,7 @@ fn show(
         title(partition, console);
     }
     for (files, log) in partition.logs() {
-        let found = ask(log)?;
+        let found = query(log)?;
         let mut of_log = Sum::default();
         of_log.add(log.bytes, &found);
         let of_indexes = ask_indexes(files)?;
@@ -144,7 +144,7 @@ fn show(
     Ok(())
 }
 
-fn ask(info: &FileInfo) -> Result<Residency, CliError> {
+fn query(info: &FileInfo) -> Result<Residency, CliError> {
     let file = File::open(&info.path).map_err(CliError::io("open", &info.path))?;
     page_cache::residency(&file, 0..info.bytes)
         .map_err(CliError::io("query the page cache for", &info.path))
@@ -153,7 +153,7 @@ fn ask(info: &FileInfo) -> Result<Residency, CliError> {
 fn ask_indexes(files: &SegmentFiles) -> Result<Sum, CliError> {
     let mut sum = Sum::default();
     for info in [&files.index, &files.time_index, &files.txn_index].into_iter().flatten() {
-        sum.add(info.bytes, &ask(info)?);
+        sum.add(info.bytes, &query(info)?);
     }
     Ok(sum)
 }
@@ -180,7 +180,7 @@ fn row(base: &str, log: &Sum, indexes: &Sum, strip: &str, console: &mut Console)
     ));
 }
 
-/// A character for each equal part of the log, the darker the more of it is in memory.
+/// Draws the page map. A darker cell has more cached pages.
 fn strip(found: &Residency, width: u64) -> String {
     let cells = width.min(found.page_count);
     let mut text = String::from("[");

@@ -1,4 +1,4 @@
-//! `alluvium retain`: which old segments go, and why the others stay.
+//! `alluvium retain`: applies retention offline.
 
 mod decision;
 mod rules;
@@ -91,7 +91,7 @@ pub(crate) fn run(args: &RetainArgs, console: &mut Console) -> Result<(), CliErr
     let Some(lock) = session.lock.as_ref().filter(|_| has_work) else {
         return each_of(&decisions, console, show);
     };
-    session.data.unmarked(console, |data, console| {
+    session.data.without_shutdown_marker(console, |data, console| {
         // On a full disk, all partitions release space before any of them needs some.
         let freed: Vec<_> = decisions.iter_mut().map(Decision::free_space).collect();
         each_of(decisions.iter_mut().zip(freed), console, |(decision, freed), console| {

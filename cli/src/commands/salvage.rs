@@ -1,4 +1,4 @@
-//! `alluvium salvage`: every sound batch of a damaged partition into a new one.
+//! `alluvium salvage`: copies the valid batches of a corrupt partition.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -87,7 +87,7 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
         _ => Path::new("."),
     };
     ownership::create_dir_all(parent).map_err(CliError::io("create", parent))?;
-    // The copy may lie in a log directory that was closed properly; half of a copy was not.
+    // The target may be a log directory whose clean-shutdown marker must not cover a partial copy.
     let absolute = fs::canonicalize(parent).map_err(CliError::io("open", parent))?;
     let lock = match &held {
         Some(held) if held.dir() == absolute => held.clone(),
@@ -95,7 +95,7 @@ pub(crate) fn run(args: &SalvageArgs, console: &mut Console) -> Result<(), CliEr
     };
     let around = DataDir::read(parent, console)?;
     let SalvageSummary { kept, losses, corrected, end, .. } =
-        around.unmarked(console, |_, console| {
+        around.without_shutdown_marker(console, |_, console| {
             // The console defers output errors until the command ends.
             let mut listener = |event: SalvageEvent<'_>| drop(show(event, args.json, console));
             Ok(salvage.run(&args.out, config, lock, &mut listener)?)
@@ -141,7 +141,7 @@ fn show(event: SalvageEvent<'_>, is_json: bool, console: &mut Console) -> Result
         SalvageEvent::StateFile(error) => return console.file_error(error),
         _ => return Ok(()),
     };
-    console.mark_damaged();
+    console.mark_corrupt();
     console.print(format_args!("{}\n", if is_json { object.to_string() } else { text }));
     console.spill()
 }

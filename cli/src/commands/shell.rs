@@ -1,4 +1,4 @@
-//! `alluvium completions` and `alluvium man`: for the shell and for packagers.
+//! `alluvium completions` and `alluvium man`.
 
 use clap::Args;
 use clap_complete::Shell;

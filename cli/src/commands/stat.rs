@@ -1,4 +1,4 @@
-//! `alluvium stat`: what partitions hold, in numbers.
+//! `alluvium stat`: prints partition statistics.
 
 mod measure;
 mod show;
@@ -69,7 +69,7 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
         progress.draw();
         match done {
             Some((index, Ok(segment))) => stats[jobs[index].partition].add(&segment),
-            Some((_, Err(error))) => return progress.beside(|| console.failure(&error)),
+            Some((_, Err(error))) => return progress.suspend(|| console.failure(&error)),
             None => {}
         }
         Ok(())
@@ -77,11 +77,11 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
     progress.finish();
     let mut total = PartitionStat::default();
     for (partition, stat) in partitions.iter().zip(&mut stats) {
-        if let Err(error) = look_beside(partition, stat, console) {
+        if let Err(error) = add_offsets(partition, stat, console) {
             console.failure(&error)?;
         }
         if stat.damage > 0 {
-            console.mark_damaged();
+            console.mark_corrupt();
         }
         let name = partition.path.display().to_string();
         show::partition(&name, stat, args, console);
@@ -94,8 +94,8 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
     Ok(())
 }
 
-/// What the files beside the segments tell of a partition.
-fn look_beside(
+/// Adds the offsets, open transactions and cleanable range.
+fn add_offsets(
     partition: &Partition,
     stat: &mut PartitionStat,
     console: &mut Console,

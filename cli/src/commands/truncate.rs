@@ -1,4 +1,4 @@
-//! `alluvium truncate`: cuts the end off a log.
+//! `alluvium truncate`: deletes all records at or after an offset.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -67,17 +67,17 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
     };
     let options = data.options(&partition, config.clone())?;
     let options = options.background(Arc::new(Inline::default())).lock(lock);
-    let (before, is_cut, end) = data.unmarked(console, |data, _| {
+    let (before, is_truncated, end) = data.without_shutdown_marker(console, |data, _| {
         let log = options.open(partition.location.path())?;
         let before = log.log_end_offset();
-        let is_cut = log.truncate_to(target)?;
-        // Of a log without records the next start knows the end by the name of its segment, and of
-        // one whose records all lie below its start it drops every segment.
+        let is_truncated = log.truncate_to(target)?;
+        // At startup, an empty log takes its end offset from the segment name, and a log that ends
+        // below its start offset loses all segments.
         let is_below_start = || -> Result<bool, CliError> {
             let stays = Partition::read(&dir)?.log_end(Offset::default())?.end;
             Ok(stays < log.log_start_offset())
         };
-        let restart_at = match is_cut {
+        let restart_at = match is_truncated {
             // Restarting clears the leader epochs, by which Kafka finds remote segments.
             true if log.size_bytes() == 0 && !config.remote_storage() => Some(target),
             true if is_below_start()? => Some(log.log_start_offset()),
@@ -88,13 +88,13 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
         }
         log.close()?;
         let log_start = log.log_start_offset();
-        // A batch that held the offset is gone as a whole: the log ends before it from now on.
+        // The batch that contained the target is deleted whole, so the log may end earlier.
         let end = Partition::read(&dir)?.log_end(log_start)?.end;
         data.apply(&data.checkpoint_changes(&partition, Bounds::new(&config, log_start, end)))?;
-        Ok((before, is_cut, end))
+        Ok((before, is_truncated, end))
     })?;
     let name = partition.path.display();
-    if is_cut {
+    if is_truncated {
         console.print(format_args!("{name}: truncated from offset {before} to {end}\n"));
     } else {
         console.print(format_args!("{name}: ends at offset {end}, nothing to truncate\n"));

@@ -1,4 +1,4 @@
-//! `alluvium verify`: is what lies on this disk sound?
+//! `alluvium verify`: checks for corruption.
 
 mod report;
 
@@ -48,8 +48,9 @@ pub(crate) fn run(args: &VerifyArgs, console: &mut Console) -> Result<(), CliErr
     Ok(())
 }
 
-/// Checks files and directories on `jobs` threads without printing anything: what the command
-/// does, for benchmarks and tests of the workspace.
+/// Verifies files and directories on `jobs` threads and returns only the totals.
+///
+/// Use [`repair::verify`] to receive the findings.
 #[must_use]
 pub fn verify(paths: &[PathBuf], jobs: NonZeroUsize) -> VerifySummary {
     check(paths, jobs, |_| Ok(())).unwrap_or_default()
@@ -64,7 +65,7 @@ fn check(
     let mut progress = Progress::new(0);
     let summary = repair::verify(paths, jobs, &mut |event| {
         let VerifyEvent::Progress(done, total) = event else {
-            return progress.beside(|| listener(&event));
+            return progress.suspend(|| listener(&event));
         };
         progress.set(done, total);
         Ok(())
@@ -87,7 +88,7 @@ pub(crate) fn has_bad_txn_index(partition: &Path) -> bool {
     checked.is_ok() && is_bad
 }
 
-/// The help of all findings, for the end of `--help`.
+/// Returns the examples and finding descriptions for `--help`.
 fn help() -> String {
     let mut text = String::from(
         "Examples:\n  \
@@ -98,7 +99,7 @@ fn help() -> String {
     );
     for kind in FindingKind::ALL {
         let note = if kind.severity() == Severity::Note { " (note)" } else { "" };
-        // A String takes every character, so there is no error to hand on.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "\n  {}{note}\n", kind.code());
         for paragraph in [kind.meaning(), kind.advice()] {
             for line in wrap(paragraph, 88) {

@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// The head of a batch of offsets 100 and 101 by producer 7 in epoch 3, at time 5.
+    /// Returns a header for offsets 100 and 101, producer 7, epoch 3 and timestamp 5.
     fn head(attributes: u8, record_count: u8) -> BatchHeader {
         let mut bytes = [0; 61];
         bytes[7] = 100;

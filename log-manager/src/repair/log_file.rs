@@ -1,4 +1,4 @@
-//! Reads files in order through one buffer, with `pread` alone: no map, no write, no lock.
+//! A read-only handle to a segment, index or snapshot file.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,13 +11,13 @@ use alluvium_segment::{BatchWalker, Io};
 
 use crate::repair::RepairError;
 
-/// The largest log file that Kafka opens: nothing behind it is looked at.
+/// The largest segment that Kafka opens.
 pub(super) const MAX_LOG_BYTES: u64 = 0x7fff_ffff;
 
-/// The smallest batch takes 61 bytes of at most 2 GiB, and its index entry 8.
+/// The read limit for an index: about 8 bytes per 61-byte batch of a 2 GiB segment.
 const MAX_INDEX_BYTES: u64 = 256 * 1024 * 1024;
 
-/// A file opened for reading, with the name that the caller gave it.
+/// A regular file opened for reading.
 #[derive(Debug)]
 pub struct LogFile {
     path: PathBuf,
@@ -26,8 +26,7 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Opens `path` for reading. Only regular files: a pipe would keep us waiting, a device never
-    /// ends.
+    /// Opens `path`. Rejects pipes and devices, which could block or never end.
     pub fn open(path: &Path) -> Result<Self, RepairError> {
         let metadata = fs::metadata(path).map_err(RepairError::io("open", path))?;
         if metadata.is_dir() {
@@ -42,34 +41,33 @@ impl LogFile {
         Ok(Self { path: path.to_path_buf(), file: Arc::new(file), len: metadata.len() })
     }
 
-    /// The name as the caller gave it.
+    /// Returns the path that was opened.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The base offset that the name begins with.
+    /// Parses the base offset from the file name.
     #[must_use]
     pub fn base_offset(&self) -> Option<Offset> {
         let name = self.path.file_name().unwrap_or_default().to_string_lossy();
         name.split('.').next()?.parse().ok().map(Offset::new)
     }
 
-    /// Bytes of the file when it was opened.
+    /// Returns the size at the time of opening.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.len
     }
 
-    /// When the file was last changed, in milliseconds since the epoch.
+    /// Returns the modification time in milliseconds since the Unix epoch.
     pub fn modified_ms(&self) -> Result<i64, RepairError> {
         let metadata = self.file.metadata().map_err(RepairError::io("stat", &self.path))?;
         let (seconds, nanos) = (metadata.mtime(), metadata.mtime_nsec());
         Ok(seconds.saturating_mul(1_000).saturating_add(nanos / 1_000_000))
     }
 
-    /// The bytes of an index file, or its first 256 MiB: more than the entries of any log take,
-    /// so that the rest could only be padding or damage.
+    /// Reads up to 256 MiB of an index or snapshot.
     pub fn read_index(&self) -> Result<Vec<u8>, RepairError> {
         let len = self.len.min(MAX_INDEX_BYTES);
         let mut bytes = Vec::with_capacity(usize::try_from(len).unwrap_or(0));
@@ -87,7 +85,7 @@ impl LogFile {
     }
 }
 
-/// A byte of a file as the formats count it. Behind 4 GiB, where no log reaches, the last one.
+/// Converts a byte position, saturating at 4 GiB.
 pub(super) fn position_of(byte: u64) -> Position {
     Position::new(u32::try_from(byte).unwrap_or(u32::MAX))
 }

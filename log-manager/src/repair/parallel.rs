@@ -1,4 +1,4 @@
-//! Runs jobs on several threads and hands the results back in order.
+//! Parallel execution with ordered results.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -7,21 +7,19 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-/// How often `idle` is called while results are waited for.
+/// The interval between callbacks while no result is ready.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Threads to use when the caller names none.
+/// Returns the number of available CPUs.
 #[must_use]
 pub fn default_jobs() -> NonZeroUsize {
     thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
 }
 
-/// Runs `work` for each of `items` on `jobs` threads; `each` gets the results in the order of
-/// the items, on the calling thread. `idle` is called now and then.
+/// Runs `work` for each item on `jobs` threads.
 ///
-/// # Errors
-///
-/// The first error of `each`; items that were not begun by then are left out.
+/// `each` receives the index and result of every item, in order, on the calling thread. While it
+/// waits for worker threads, it receives `None` every 100 ms. Its first error stops the run.
 pub fn run_ordered<T: Sync, R: Send, E>(
     jobs: NonZeroUsize,
     items: &[T],
@@ -42,7 +40,7 @@ pub fn run_ordered<T: Sync, R: Send, E>(
         for _ in 0..jobs.get().min(items.len()) {
             let (sender, next, work) = (sender.clone(), &next, &work);
             scope.spawn(move || {
-                // Work is handed out in order; each slot is taken once whatever the ordering.
+                // `fetch_add` yields each index once under any memory ordering.
                 while let index = next.fetch_add(1, Ordering::Relaxed)
                     && let Some(item) = items.get(index)
                     && sender.send((index, work(item))).is_ok()

@@ -1,4 +1,4 @@
-//! Lists a partition directory: its segments, snapshots, and what else lies there.
+//! Lists the segments, snapshots and other files of a partition directory.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -40,7 +40,7 @@ pub struct SegmentFiles {
 }
 
 impl SegmentFiles {
-    /// Bytes of all files.
+    /// Returns the total size of the files.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.all().map(|file| file.bytes).sum()
@@ -52,7 +52,7 @@ impl SegmentFiles {
     }
 }
 
-/// Something in the directory that belongs to no segment.
+/// A directory entry that is not part of a segment.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct OtherFile {
@@ -65,7 +65,7 @@ pub struct OtherFile {
 }
 
 impl OtherFile {
-    /// Why it cannot be what its name says: a file of a segment.
+    /// Returns an error if the entry is named like a segment file.
     #[must_use]
     pub fn not_a_file(&self) -> Option<RepairError> {
         self.name.to_str().and_then(SegmentFileName::parse)?;
@@ -74,7 +74,7 @@ impl OtherFile {
     }
 }
 
-/// What lies in a partition directory.
+/// The listing of a partition directory.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Partition {
@@ -82,9 +82,9 @@ pub struct Partition {
     pub path: PathBuf,
     /// The name and log directory under which the broker knows the partition.
     pub location: PartitionPath,
-    /// By base offset. Indexes without a log are here too, logs of other names are not.
+    /// Segments by base offset, including indexes that have no `.log` file.
     pub segments: Vec<SegmentFiles>,
-    /// By offset.
+    /// Producer snapshots by offset.
     pub snapshots: Vec<(Offset, FileInfo)>,
     /// Files with a suffix: `.deleted`, `.cleaned`, `.swap`.
     pub suffixed: Vec<(SegmentFileName, PathBuf)>,
@@ -93,8 +93,8 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Lists `path`. Refuses a directory, pipe or device under the name of a file of a segment:
-    /// who passes it over takes the log for another one.
+    /// Lists `path`. Rejects a directory, pipe or device that is named like a segment file, because
+    /// ignoring it would misrepresent the log.
     pub fn read(path: &Path) -> Result<Self, RepairError> {
         let partition = Self::survey(path)?;
         match partition.others.iter().find_map(OtherFile::not_a_file) {
@@ -103,7 +103,7 @@ impl Partition {
         }
     }
 
-    /// Lists `path`. The caller names what among [`others`](Self::others) should be a file.
+    /// Lists `path`, leaving irregular segment files in [`others`](Self::others).
     pub fn survey(path: &Path) -> Result<Self, RepairError> {
         let mut partition = Self {
             path: path.to_path_buf(),
@@ -125,13 +125,13 @@ impl Partition {
         Ok(partition)
     }
 
-    /// Segments that have a log.
+    /// Returns the segments that have a `.log` file.
     pub fn logs(&self) -> impl DoubleEndedIterator<Item = (&SegmentFiles, &FileInfo)> {
         self.segments.iter().filter_map(|segment| Some((segment, segment.log.as_ref()?)))
     }
 
-    /// The key of this partition in checkpoints; `None` for a stray and one that waits for
-    /// deletion, as those lines are of the partition that took its place.
+    /// Returns the key in checkpoint files. A stray or deleted partition has none, because the
+    /// entries belong to its successor.
     #[must_use]
     pub fn key(&self) -> Option<TopicPartition> {
         self.location.topic_partition()
@@ -155,7 +155,7 @@ impl Partition {
         self.topic() == "__cluster_metadata"
     }
 
-    /// What a checkpoint of the log directory says of the partition.
+    /// Returns the offset in a checkpoint file, or in a standalone log's state file.
     pub fn checkpoint(&self, kind: CheckpointKind) -> Result<Option<Offset>, FileError> {
         if self.has_state_file() && kind != CheckpointKind::Cleaner {
             let io = Io::new();
@@ -176,7 +176,7 @@ impl Partition {
         }
     }
 
-    /// The largest time of the batch that holds `offset`, where there is one.
+    /// Returns the largest timestamp of the batch that contains `offset`.
     pub fn time_at(&self, offset: Offset) -> Result<Option<Timestamp>, RepairError> {
         let Some((_, log)) = self.logs().rfind(|(files, _)| files.base <= offset) else {
             return Ok(None);
@@ -200,8 +200,7 @@ impl Partition {
         let parsed = name.to_str().and_then(SegmentFileName::parse);
         let metadata = match fs::metadata(&path) {
             Ok(metadata) => metadata,
-            // Gone since the directory was listed, as files of a running broker go; or a link to
-            // nothing, which is no absence where a segment should be.
+            // A running broker may have deleted the file. A dangling segment symlink is an error.
             Err(error)
                 if error.kind() == ErrorKind::NotFound
                     && (parsed.is_none() || fs::symlink_metadata(&path).is_err()) =>
@@ -237,14 +236,14 @@ impl Partition {
     }
 }
 
-/// Whether a file is one of the small ones that stand beside partitions or segments.
+/// Returns whether `name` is one of Kafka's checkpoint or identity files.
 #[must_use]
 pub fn is_state_file(name: &str) -> bool {
     CheckpointKind::ALL.iter().any(|kind| kind.file_name() == name)
         || matches!(name, "meta.properties" | "partition.metadata" | "leader-epoch-checkpoint")
 }
 
-/// The names in a directory.
+/// Returns the entry names of a directory.
 pub(super) fn list(path: &Path) -> Result<Vec<OsString>, RepairError> {
     let entries = fs::read_dir(path).map_err(RepairError::io("list", path))?;
     entries.map(|entry| Ok(entry.map_err(RepairError::io("list", path))?.file_name())).collect()

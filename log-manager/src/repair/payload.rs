@@ -1,26 +1,25 @@
-//! The records of an entry, whatever its codec and magic.
+//! Validates and measures batch payloads in bounded memory.
 
 use alluvium_record_format::{
     Batch, Codec, CorruptKind, Corruption, Decompressor, LegacyEntry, LegacyRecords, OffsetRange,
     RecordStream,
 };
 
-/// The largest record that is stepped over: Kafka's default of `max.decompressed.message.bytes`.
+/// The size limit for a skipped record: Kafka's default `max.decompressed.message.bytes`.
 const MAX_RECORD_BYTES: usize = 2_147_483_639;
 
-/// The largest record that is shown, and held for that: some KiB on the disk may inflate to this.
-const SHOWN_RECORD_BYTES: usize = 256 << 20;
+/// The size limit for a buffered record. A few KiB on disk can decompress to this.
+const MAX_BUFFERED_BYTES: usize = 256 << 20;
 
-/// The largest set of messages in a wrapper of magic 0 or 1 that is inflated. Wrappers were at
-/// most `message.max.bytes` long when they were written.
+/// The decompressed size limit for a magic 0 or 1 wrapper, far above `message.max.bytes`.
 const MAX_WRAPPER_BYTES: usize = 64 * 1024 * 1024;
 
-/// Payloads that inflate to no more are checked in one piece, which is faster.
-const ONE_PIECE_BYTES: usize = 4 * 1024 * 1024;
+/// The largest payload that is decompressed whole, which is faster than streaming.
+const MAX_WHOLE_BYTES: usize = 4 * 1024 * 1024;
 
-/// Decompresses batches, and keeps its buffers from one to the next.
+/// Inspects payloads in their stored format, reusing its buffers.
 ///
-/// Memory is bounded by the largest record, whatever a payload inflates to.
+/// To read records regardless of magic, use [`RecordDecoder`](crate::RecordDecoder).
 #[derive(Debug, Default)]
 pub struct PayloadReader {
     decompressor: Decompressor,
@@ -28,17 +27,17 @@ pub struct PayloadReader {
 }
 
 impl PayloadReader {
-    /// The records of a batch, one by one: of [`SHOWN_RECORD_BYTES`] at most, each held.
+    /// Streams the records of a batch, each up to 256 MiB.
     pub fn records<'s>(&'s mut self, batch: &Batch<'s>) -> Result<RecordStream<'s>, Corruption> {
-        self.decompressor.records(batch, SHOWN_RECORD_BYTES)
+        self.decompressor.records(batch, MAX_BUFFERED_BYTES)
     }
 
-    /// The records of a batch, to be read by their parts alone: none of them is held.
+    /// Returns a stream for partial reads, which buffer no record.
     fn parts<'s>(&'s mut self, batch: &Batch<'s>) -> Result<RecordStream<'s>, Corruption> {
         self.decompressor.records(batch, MAX_RECORD_BYTES)
     }
 
-    /// The messages of an entry of magic 0 or 1.
+    /// Decompresses the messages of a magic 0 or 1 entry, up to 64 MiB.
     pub fn legacy_records<'b>(
         &'b mut self,
         entry: &LegacyEntry<'b>,
@@ -51,7 +50,7 @@ impl PayloadReader {
         if batch.header().attributes().codec() == Some(Codec::None) {
             return batch.records()?.check_offsets();
         }
-        match self.decompressor.inflate(batch, ONE_PIECE_BYTES, &mut self.buffer) {
+        match self.decompressor.inflate(batch, MAX_WHOLE_BYTES, &mut self.buffer) {
             Err(corruption) if matches!(corruption.kind(), CorruptKind::OutputLimit { .. }) => {}
             records => return records?.check_offsets(),
         }
@@ -62,7 +61,7 @@ impl PayloadReader {
         Ok(None)
     }
 
-    /// Bytes of the payload of a batch once inflated, counted piece by piece.
+    /// Returns the decompressed size of a payload without buffering it.
     pub fn decompressed_bytes(&mut self, batch: &Batch<'_>) -> Result<u64, CorruptKind> {
         let codec = batch.header().attributes().codec().unwrap_or_default();
         if codec == Codec::None || batch.header().record_count() == 0 {
@@ -79,8 +78,7 @@ impl PayloadReader {
         }
     }
 
-    /// Records with a key and no value, up to the first that cannot be read. Keys and values are
-    /// stepped over: a record takes no memory, however large it is.
+    /// Counts the tombstones before the first unreadable record, skipping keys and values.
     pub fn tombstones(&mut self, batch: &Batch<'_>) -> u64 {
         let Ok(mut records) = self.parts(batch) else { return 0 };
         let mut count = 0;

@@ -15,7 +15,7 @@ use alluvium_record_format::{
 use alluvium_recovery::{FileError, PartitionMetadata};
 use alluvium_segment::{DirLock, EntryHead, Io};
 
-use self::neighbours::{Near, Place};
+use self::neighbours::{Place, SegmentBounds};
 use self::scan::{Piece, Scan};
 use crate::repair::{FileInfo, LogFile, Partition, PayloadReader, RepairError};
 use crate::{AppendError, Log, LogConfig};
@@ -124,7 +124,7 @@ impl<'a> Salvage<'a> {
         for (index, (base, file)) in self.sources.iter().enumerate() {
             let file = LogFile::open(&file.path)?;
             let next = self.sources[index..].iter().find(|(next, _)| next > base);
-            let near = Near::new(*base, next.map(|(next, file)| (*next, file)))?;
+            let near = SegmentBounds::new(*base, next.map(|(next, file)| (*next, file)))?;
             if copier.summary.kept == 0 && base.get() > 0 {
                 copier.log.truncate_fully_and_start_at(*base, None)?;
             }
@@ -151,13 +151,13 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    fn segment(&mut self, file: &LogFile, near: &Near) -> Result<(), RepairError> {
+    fn segment(&mut self, file: &LogFile, near: &SegmentBounds) -> Result<(), RepairError> {
         let places = near.places(file, self.epoch)?;
         let mut places = places.iter().peekable();
         let mut scan = Scan::new(file);
         while let Some(piece) = scan.step()? {
             let head = match piece {
-                Piece::Sound(head) => head,
+                Piece::Valid(head) => head,
                 Piece::Lost(lost) => {
                     self.lose(file, &lost);
                     continue;
@@ -190,15 +190,15 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Appends a sound batch; says why one is not.
+    /// Appends a batch, or returns the reason for rejecting it.
     fn batch(
         &mut self,
         batch: &Batch<'_>,
         (file, head): (&LogFile, &EntryHead),
         epoch: Option<LeaderEpoch>,
     ) -> Result<Option<String>, RepairError> {
-        if let Some(unsound) = self.unsound(batch) {
-            return Ok(Some(unsound));
+        if let Some(content_fault) = self.content_fault(batch) {
+            return Ok(Some(content_fault));
         }
         let found = batch.header().leader_epoch();
         let appended = if epoch == found && batch.header().leader_epoch_raw() >= -1 {
@@ -228,8 +228,8 @@ impl Copier<'_> {
         self.log.append_as_follower(bytes, epoch.unwrap_or(LeaderEpoch::new(0))).map(drop)
     }
 
-    /// Says what is wrong with what a batch holds.
-    fn unsound(&mut self, batch: &Batch<'_>) -> Option<String> {
+    /// Returns the fault in a batch's content, if any.
+    fn content_fault(&mut self, batch: &Batch<'_>) -> Option<String> {
         let bytes = batch.payload().len();
         let checked = batch.verify_crc().and_then(|()| self.payloads.check(batch));
         match checked.map(drop) {
@@ -237,13 +237,13 @@ impl Copier<'_> {
             Ok(()) if batch.header().record_count() == 0 && bytes > 0 => {
                 Some(format!("{bytes} payload bytes but 0 records"))
             }
-            Ok(()) if batch.header().attributes().is_control() => self.no_marker(batch),
+            Ok(()) if batch.header().attributes().is_control() => self.control_fault(batch),
             Ok(()) => None,
         }
     }
 
-    /// Says why a control batch is none.
-    fn no_marker(&mut self, batch: &Batch<'_>) -> Option<String> {
+    /// Returns the fault in a batch's control records, if any.
+    fn control_fault(&mut self, batch: &Batch<'_>) -> Option<String> {
         let mut records = self.payloads.records(batch).ok()?;
         while let Some(Ok(record)) = records.next_record() {
             if let Err(kind) = ControlRecord::parse(record.key(), record.value()) {

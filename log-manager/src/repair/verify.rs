@@ -1,4 +1,4 @@
-//! Carries out a plan on several threads, and hands findings over in order.
+//! Verifies segments in parallel and reports findings in order.
 
 mod directory;
 mod entries;
@@ -26,7 +26,7 @@ use self::plan::{Group, Plan, Rest};
 use self::segment::{SegmentFacts, SegmentJob};
 use crate::repair::{RepairError, run_ordered};
 
-/// What comes up during a check.
+/// A notification from [`verify`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum VerifyEvent {
@@ -34,11 +34,11 @@ pub enum VerifyEvent {
     Progress(u64, u64),
     /// A corruption or a note.
     Finding(Finding),
-    /// Something could not be read.
+    /// A file or directory could not be read.
     Failure(RepairError),
 }
 
-/// What a check came to.
+/// The totals of a verification.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct VerifySummary {
@@ -46,19 +46,19 @@ pub struct VerifySummary {
     pub partitions: u64,
     /// Segments.
     pub segments: u64,
-    /// Batches, those with damage included.
+    /// Batches, including corrupt ones.
     pub batches: u64,
-    /// Records in batches with a right checksum.
+    /// Records in batches with a valid checksum.
     pub records: u64,
-    /// Bytes of logs.
+    /// Total size of the `.log` files.
     pub bytes: u64,
-    /// Findings that are damage.
+    /// Findings that indicate corruption.
     pub damage: u64,
-    /// Findings that are none.
+    /// Informational findings.
     pub notes: u64,
     /// Files and directories that could not be read.
     pub failures: u64,
-    /// How long it took.
+    /// The duration of the run.
     pub elapsed: Duration,
 }
 
@@ -124,20 +124,20 @@ pub fn verify<E>(
     Ok(check.summary)
 }
 
-/// A check on its way through the plan.
+/// The state of a running verification.
 struct Check<'a, E> {
     summary: VerifySummary,
     /// Groups that are not finished.
     groups: Peekable<IntoIter<Group>>,
-    /// Where the logs of the log directory at hand end.
+    /// The log end offsets in the current log directory.
     ends: Ends,
-    /// Where the last segment of the group at hand ends.
+    /// The end offset of the current group's last segment.
     end: Option<Offset>,
     listener: &'a mut dyn FnMut(VerifyEvent) -> Result<(), E>,
 }
 
 impl<E> Check<'_, E> {
-    /// Takes the result of one segment.
+    /// Records the result of one segment.
     fn segment(
         &mut self,
         facts: Result<SegmentFacts, RepairError>,
@@ -157,7 +157,7 @@ impl<E> Check<'_, E> {
         }
     }
 
-    /// Rounds off the groups whose segments are among the first `done`.
+    /// Finishes the groups whose segments are among the first `done`.
     fn finish_groups(&mut self, done: usize) -> Result<(), E> {
         while let Some(group) = self.groups.next_if(|group| group.segments.end <= done) {
             self.finish_group(group)?;

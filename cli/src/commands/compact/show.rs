@@ -1,4 +1,4 @@
-//! What `compact` says.
+//! The output of `compact`.
 
 use alluvium_cleaner::{CleanReport, CleanedSegment, CompactionLags};
 use alluvium_log_manager::LogConfig;
@@ -9,7 +9,7 @@ use crate::cleaning_range::{CleaningRange, End};
 use crate::console::Console;
 use crate::readable::{Bytes, Count, Span};
 
-/// Says from where to where is cleaned.
+/// Prints the cleanable range.
 pub(super) fn range(
     partition: &Partition,
     range: &CleaningRange,
@@ -59,7 +59,7 @@ pub(super) fn range(
     }
 }
 
-/// Says whether a broker would clean now.
+/// Prints whether a broker would compact the partition now.
 pub(super) fn due(
     range: &CleaningRange,
     lags: &CompactionLags,
@@ -81,7 +81,7 @@ pub(super) fn due(
     }
 }
 
-/// Says what was, or would be, kept and freed.
+/// Prints the bytes kept and freed per segment.
 pub(super) fn report(report: &CleanReport, dry_run: bool, console: &mut Console) {
     console.print(format_args!(
         "{:>20}  {:>10}  {:>10}  {:>10}  records\n",

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A block device and what it is made of.
+/// A block device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Device {
     pub(super) name: String,
     pub(super) is_rotational: bool,
-    /// `raid1`, `raid5` and the like, for an array of the kernel's.
+    /// The level of a software RAID array, such as `raid5`.
     pub(super) raid: Option<String>,
 }
 
-/// The device `major:minor` and all devices below it: the members of arrays and volumes.
+/// Returns the device `major:minor` and, recursively, its member devices.
 pub(super) fn devices(sys: &Path, number: &str) -> Vec<Device> {
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
@@ -21,7 +21,7 @@ pub(super) fn devices(sys: &Path, number: &str) -> Vec<Device> {
     while let Some(path) = next.pop() {
         let Ok(path) = fs::canonicalize(path) else { continue };
         let path = whole(path);
-        // Links of a device to itself or back up would never end.
+        // Guard against symlink cycles.
         if !seen.insert(path.clone()) {
             continue;
         }
@@ -38,7 +38,7 @@ pub(super) fn devices(sys: &Path, number: &str) -> Vec<Device> {
     found
 }
 
-/// The disk of a partition; any other device is whole.
+/// Maps a disk partition to its disk. Returns other devices unchanged.
 fn whole(path: PathBuf) -> PathBuf {
     match path.parent() {
         Some(disk) if path.join("partition").exists() => disk.to_path_buf(),

@@ -1,4 +1,4 @@
-//! Checks of the machine: the mount, the devices, room and limits.
+//! Checks the mount, block devices, free space and OS limits.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use super::pitfall::Pitfall;
 use super::{Counts, Finding};
 use crate::readable::Bytes;
 
-/// What is asked of the disk.
+/// The free space thresholds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wanted {
     /// Minimum free space and inodes, in percent.
@@ -16,7 +16,7 @@ pub(super) struct Wanted {
     pub(super) segment_bytes: u64,
 }
 
-/// Checks the machine below the log directory `dir`.
+/// Checks the host of the log directory `dir`.
 pub(super) fn check(dir: &Path, machine: &Machine, counts: Counts, wanted: Wanted) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut add = |pitfall, text: String| found.push(Finding::new(pitfall, dir, text));
@@ -103,23 +103,23 @@ fn check_limits(machine: &Machine, counts: Counts, add: &mut impl FnMut(Pitfall,
             ),
         );
     }
-    let needed = 2 * segments + MAPS_OF_PROGRAM;
+    let needed = 2 * segments + JVM_MAPS;
     if let Some(limit) = machine.maps.filter(|limit| *limit < needed) {
         add(
             Pitfall::Maps,
             format!(
                 "{limit} maps allowed; {segments} segments need {needed}, including \
-                 {MAPS_OF_PROGRAM} for the JVM"
+                 {JVM_MAPS} for the JVM"
             ),
         );
     }
 }
 
-/// Descriptors that a broker wants beside its segments.
+/// The file descriptors reserved for sockets and the JVM.
 const SOCKETS: u64 = 1000;
 
-/// Maps that a Java program has of itself, rounded up.
-const MAPS_OF_PROGRAM: u64 = 2000;
+/// The memory mappings reserved for the JVM.
+const JVM_MAPS: u64 = 2000;
 
 #[cfg(test)]
 mod tests {
@@ -127,25 +127,25 @@ mod tests {
 
     const WANTED: Wanted = Wanted { free_percent: 10, segment_bytes: 1000 };
 
-    /// What is said of a disk of 1,000,000 bytes and 5,000 files with so many free.
-    fn said(free_bytes: u64, free_files: u64) -> Vec<String> {
+    /// Returns the findings for a disk with 1,000,000 bytes and 5,000 inodes.
+    fn findings(free_bytes: u64, free_files: u64) -> Vec<String> {
         let space = Space { total_bytes: 1_000_000, free_bytes, total_files: 5000, free_files };
-        let mut said = Vec::new();
+        let mut findings = Vec::new();
         check_space(space, WANTED, &mut |pitfall, text| {
             assert_eq!(pitfall.id(), Pitfall::FreeSpace.id());
-            said.push(text);
+            findings.push(text);
         });
-        said
+        findings
     }
 
     #[test]
     fn a_tenth_of_bytes_and_of_files_is_enough_and_one_less_is_not() {
-        assert_eq!(said(100_000, 500), [""; 0]);
-        let [bytes] = &said(99_999, 500)[..] else { panic!() };
+        assert_eq!(findings(100_000, 500), [""; 0]);
+        let [bytes] = &findings(99_999, 500)[..] else { panic!() };
         assert!(bytes.contains("free (9 %); minimum: 10 %"), "{bytes}");
-        let [files] = &said(100_000, 499)[..] else { panic!() };
+        let [files] = &findings(100_000, 499)[..] else { panic!() };
         assert_eq!(files, "499 of 5000 inodes free; minimum: 10 %");
-        assert_eq!(said(0, 0).len(), 2);
+        assert_eq!(findings(0, 0).len(), 2);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Checks of the partitions: sizes, times, transactions, the cleaner.
+//! Checks segment sizes, timestamps, transactions and compaction.
 
 use std::time::UNIX_EPOCH;
 
@@ -20,7 +20,7 @@ use crate::progress::Progress;
 use crate::readable::{Bytes, Span, Time};
 use crate::settings::source_of;
 
-/// What the checks go by.
+/// The inputs shared by all partition checks.
 #[derive(Debug)]
 pub(super) struct Context<'a> {
     pub(super) data: &'a DataDir,
@@ -51,15 +51,15 @@ impl Context<'_> {
     }
 }
 
-/// Times of a segment.
+/// The timestamp summary of a segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Times {
     largest: Option<Timestamp>,
-    /// The batch that lies furthest behind one before it, and by how many milliseconds.
+    /// The most out-of-order batch and its lag in milliseconds.
     latest: Option<(Offset, u64)>,
 }
 
-/// Reads the times of the batches of a segment.
+/// Scans the batch timestamps of a segment.
 pub(super) fn times(log: &FileInfo, progress: &Progress) -> Result<Times, CliError> {
     let file = LogFile::open(&log.path)?;
     let mut walk = Scanner::new(&file, 0);
@@ -76,7 +76,7 @@ pub(super) fn times(log: &FileInfo, progress: &Progress) -> Result<Times, CliErr
 
 impl Times {
     fn add(&mut self, offset: Offset, time: Timestamp) {
-        let behind = self.largest.map_or(0, |largest| behind(largest, time));
+        let behind = self.largest.map_or(0, |largest| lag_ms(largest, time));
         if behind > self.latest.map_or(0, |(_, most)| most) {
             self.latest = Some((offset, behind));
         }
@@ -84,8 +84,8 @@ impl Times {
     }
 }
 
-/// Milliseconds by which `time` lies before `largest`.
-fn behind(largest: Timestamp, time: Timestamp) -> u64 {
+/// Returns the milliseconds by which `time` precedes `largest`, or 0.
+fn lag_ms(largest: Timestamp, time: Timestamp) -> u64 {
     u64::try_from(largest.get().saturating_sub(time.get())).unwrap_or(0)
 }
 
@@ -108,7 +108,7 @@ pub(super) fn check(
     let ends = partition.log_end(log_start)?;
     for (producer, first) in &ends.open {
         let since = partition.time_at(*first)?;
-        let age = since.map_or(0, |since| behind(activity(partition).unwrap_or(since), since));
+        let age = since.map_or(0, |since| lag_ms(activity(partition).unwrap_or(since), since));
         if age > HANGING_MS {
             let (since, age) = (Time(since.map_or(-1, Timestamp::get)), Span(age));
             add(
@@ -137,7 +137,7 @@ fn check_sizes(
     let sealed = logs.split_last().map_or(&[][..], |(_, sealed)| sealed);
     let count = sealed.len() as u64;
     let bytes: u64 = sealed.iter().map(|(_, log)| log.bytes).sum();
-    // The cleaner leaves small segments behind, and merges them later.
+    // Compaction produces small segments and merges them later.
     if !is_compacted && count >= TINY_COUNT && bytes / count < TINY_BYTES {
         let mean = Bytes(bytes / count);
         add(Pitfall::TinySegments, format!("{count} sealed segments of {mean} on average"));
@@ -172,7 +172,7 @@ fn check_times(
         }
         let Some(time) = times.largest else { continue };
         if let Some((before, base)) = largest {
-            note(behind(before, time), files.base, base);
+            note(lag_ms(before, time), files.base, base);
         }
         if largest.is_none_or(|(before, _)| before < time) {
             largest = Some((time, files.base));
@@ -186,9 +186,9 @@ fn check_times(
         );
     }
     if let Some((time, base)) = largest
-        && behind(time, context.now) > 0
+        && lag_ms(time, context.now) > 0
     {
-        let (ahead, time) = (Span(behind(time, context.now)), Time(time.get()));
+        let (ahead, time) = (Span(lag_ms(time, context.now)), Time(time.get()));
         add(
             Pitfall::FutureTimestamps,
             format!("segment {base} has timestamp {time}, {ahead} ahead of the clock"),
@@ -205,7 +205,7 @@ fn check_cleaner(
 ) {
     if let Some(offset) = range.checkpoint.filter(|_| range.dirty.is_reset) {
         let start = range.dirty.first_dirty;
-        // Where retention drops segments too, it overtakes the cleaner now and then.
+        // With `compact,delete`, retention can overtake the cleaner.
         if offset > start || !config.cleanup_policy().deletes() {
             let (verb, edge) =
                 if offset > start { ("ends", *range.log.end()) } else { ("starts", start) };
@@ -223,12 +223,12 @@ fn check_cleaner(
     let above = (ratio > wanted)
         .then(|| dirty_since(partition, &range, wanted))
         .flatten()
-        .map(|since| behind(active, since).saturating_sub(config.min_compaction_lag_ms()))
+        .map(|since| lag_ms(active, since).saturating_sub(config.min_compaction_lag_ms()))
         .filter(|age| *age > STUCK_MS)
         .map(|age| format!("ratio {ratio:.2} above {wanted}, waiting for {}", Span(age)));
     let late = || {
         let arrived = cleanable(partition, &range).next().and_then(|(_, log)| modified(log));
-        let late_ms = lags.overdue_ms.min(behind(active, arrived?));
+        let late_ms = lags.overdue_ms.min(lag_ms(active, arrived?));
         let (age, lag) = (Span(late_ms), Span(config.max_compaction_lag_ms()));
         (late_ms > STUCK_MS)
             .then(|| format!("{age} late for max.compaction.lag.ms, which is {lag}"))
@@ -250,8 +250,7 @@ fn check_cleaner(
     }
 }
 
-/// How the dirty records lay to the compaction lags when the broker was last active. Segments that
-/// cannot be opened count as old, and in time.
+/// Returns the compaction lags at the broker's last activity, or none if a segment is unreadable.
 fn lags(
     partition: &Partition,
     range: &CleaningRange,
@@ -268,9 +267,7 @@ fn lags(
     lags.unwrap_or_default()
 }
 
-/// Since when the log is as dirty as that: the segment that brought the ratio above is sealed, so
-/// its file is as old as its last record's arrival, and since then the cleaner was allowed to take
-/// it after the lag.
+/// Returns the modification time of the sealed segment that raised the dirty ratio above `wanted`.
 fn dirty_since(partition: &Partition, range: &CleaningRange, wanted: f64) -> Option<Timestamp> {
     let mut until = range.clone();
     until.dirty.cleanable_bytes = 0;
@@ -281,7 +278,7 @@ fn dirty_since(partition: &Partition, range: &CleaningRange, wanted: f64) -> Opt
     modified(log)
 }
 
-/// The segments that the cleaner may take.
+/// Returns the cleanable segments.
 fn cleanable<'a>(
     partition: &'a Partition,
     range: &CleaningRange,
@@ -315,15 +312,15 @@ fn modified_at(path: &std::path::Path) -> Option<Timestamp> {
     Some(Timestamp::new(i64::try_from(since.as_millis()).ok()?))
 }
 
-/// Fewer small segments cost nothing worth a word.
+/// The number of small segments below which their cost is negligible.
 const TINY_COUNT: u64 = 20;
 const TINY_BYTES: u64 = 1 << 20;
 
-/// Producers of one partition differ by less in good order.
+/// The tolerated clock skew between producers.
 const DISORDER_MS: u64 = 600_000;
 
-/// The default of `transaction.max.timeout.ms`, and a quarter of an hour for the coordinator.
+/// The default `transaction.max.timeout.ms`, plus 15 minutes for the coordinator.
 const HANGING_MS: u64 = 1_800_000;
 
-/// The cleaner looks every 15 seconds; a large log may take hours.
+/// The tolerated compaction delay. The cleaner polls every 15 seconds, but a run can take hours.
 const STUCK_MS: u64 = 86_400_000;

@@ -1,11 +1,11 @@
-//! What the machine says of itself: mounts, block devices, limits, free space.
+//! Reads the host's mounts, block devices, limits and free space.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::block::{self, Device};
 
-/// The machine below a log directory. `None` is what it does not say.
+/// The host of a log directory. Unavailable values are `None`.
 #[derive(Debug, Default)]
 pub(super) struct Machine {
     pub(super) mount: Option<Mount>,
@@ -28,18 +28,18 @@ pub(super) struct Mount {
     pub(super) options: Vec<String>,
 }
 
-/// Room on the file system.
+/// The capacity and free space of a file system.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
     pub(super) total_bytes: u64,
     pub(super) free_bytes: u64,
-    /// Files that could be; 0 where the file system does not say.
+    /// The number of inodes, or 0 if the file system does not report it.
     pub(super) total_files: u64,
     pub(super) free_files: u64,
 }
 
 impl Machine {
-    /// Asks `/proc` and `/sys` below `root`, for the process `pid`, and the file system of `dir`.
+    /// Reads `/proc` and `/sys` under `root` for the process `pid` and the directory `dir`.
     pub(super) fn probe(root: &Path, pid: &str, dir: &Path) -> Self {
         let text = |path: &str| fs::read_to_string(root.join(path)).ok();
         let mounts = text("proc/self/mountinfo").unwrap_or_default();
@@ -59,7 +59,7 @@ impl Machine {
 }
 
 impl Mount {
-    /// The mount that holds `dir`, an absolute path: the one mounted last of the deepest.
+    /// Returns the deepest mount that contains the absolute path `dir`. The latest wins a tie.
     fn above(dir: &Path, mountinfo: &str) -> Option<Self> {
         mountinfo
             .lines()
@@ -96,7 +96,7 @@ fn unescape(text: &str) -> PathBuf {
     PathBuf::from(plain)
 }
 
-/// The soft limit of open files in the text of `/proc/PID/limits`.
+/// Parses the soft limit on open files from `/proc/PID/limits`.
 fn open_files(limits: &str) -> Option<u64> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     match line.split_whitespace().next()? {

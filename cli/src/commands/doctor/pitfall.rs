@@ -1,10 +1,9 @@
-//! The pitfalls that `doctor` knows: one table that the report, `--json`, `--help` and
-//! `docs/operations.md` share.
+//! The IDs, causes and remedies of `doctor` findings.
 
 /// Declares the pitfalls: variant, id, cause, remedy.
 macro_rules! pitfalls {
     ($($variant:ident $id:literal $cause:literal $remedy:literal)*) => {
-        /// Something that operators of such logs regret later.
+        /// A common operational problem.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub(crate) enum Pitfall { $($variant),* }
 
@@ -12,17 +11,17 @@ macro_rules! pitfalls {
             /// All pitfalls, in the order of the checks.
             pub(crate) const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// The name in reports, in JSON and for `--ignore`.
+            /// Returns the ID used in reports and by `--ignore`.
             pub(crate) const fn id(self) -> &'static str {
                 match self { $(Self::$variant => $id),* }
             }
 
-            /// Why it hurts.
+            /// Returns an explanation of the problem.
             pub(crate) const fn cause(self) -> &'static str {
                 match self { $(Self::$variant => $cause),* }
             }
 
-            /// What to do about it.
+            /// Returns the remedy.
             pub(crate) const fn remedy(self) -> &'static str {
                 match self { $(Self::$variant => $remedy),* }
             }

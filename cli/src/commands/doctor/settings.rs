@@ -1,4 +1,4 @@
-//! Checks of the settings.
+//! Checks broker and topic configs.
 
 use std::path::{Path, PathBuf};
 
@@ -98,10 +98,10 @@ fn check_log(log: &LogConfig, mut add: impl FnMut(Pitfall, &[&str], String)) {
     }
 }
 
-/// Segments of a compacted topic that are as large as the default.
+/// The segment size that is too large for a compacted topic: Kafka's default.
 pub(super) const LARGE_BYTES: u64 = 1 << 30;
 
-/// Where segments roll as often as this, their size does not matter.
+/// The roll interval up to which the segment size does not matter.
 const LARGE_MS: u64 = 86_400_000;
 
 const TINY_SETTING_BYTES: u64 = 10 << 20;

@@ -1,4 +1,4 @@
-//! What the line of a control record says.
+//! Formats control records.
 
 use alluvium_record_format::{
     ControlRecord, CorruptKind, KRaftVoter, KRaftVoters, LeaderChange, TxnOutcome, Voter,
@@ -7,7 +7,7 @@ use alluvium_record_format::{
 use crate::console::Console;
 use crate::text::push_json_string;
 
-/// Prints the content of a control record, a space in front.
+/// Prints a space and the content of a control record.
 pub(super) fn print(
     key: Option<&[u8]>,
     value: Option<&[u8]>,

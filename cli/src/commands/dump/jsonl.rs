@@ -1,4 +1,4 @@
-//! What a consumer sees of a partition: one JSON object a line.
+//! Prints the records that a consumer receives, as JSON Lines.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -55,7 +55,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// The first of these options that was given.
+    /// Returns the first of these options that is set.
     pub(crate) fn given(&self) -> Option<&'static str> {
         let isolation = self.isolation.map(|_| "--isolation");
         isolation.or_else(|| self.values.map(|_| "--values"))
@@ -131,7 +131,7 @@ fn aborted(partition: &Partition, console: &mut Console) -> Result<AbortFilter, 
     Ok(filter)
 }
 
-/// The view of a consumer, on its way over the segments.
+/// The state of a partition's dump.
 struct View {
     begin: Offset,
     end: Offset,
@@ -141,7 +141,7 @@ struct View {
 }
 
 impl View {
-    /// Shows a segment, behind which the next one begins at `next`.
+    /// Prints a segment. `next` is the base offset of the following segment.
     fn segment(
         &mut self,
         log: &LogFile,
@@ -165,7 +165,7 @@ impl View {
                 beyond.get_or_insert(head);
                 continue;
             }
-            // Only what goes on below shows that the offset was a wrong one, and not the end.
+            // A lower offset afterwards shows that the high one was corrupt, not the end.
             if let Some(wrong) = beyond.take() {
                 let (offset, back) = (wrong.base_offset, head.base_offset);
                 let what = format_args!("offset {offset}, but {back} follows it");
@@ -182,7 +182,7 @@ impl View {
         Ok(())
     }
 
-    /// Whether a consumer does not get the batch: control records, and what was aborted.
+    /// Returns whether a consumer skips the batch because it is a control batch or aborted.
     fn is_hidden(&mut self, head: &EntryHead) -> bool {
         let Some(header) = &head.header else { return false };
         header.attributes().is_control() || self.aborted.is_aborted(header)
@@ -226,7 +226,7 @@ impl View {
     }
 }
 
-/// One line of the view.
+/// Prints one record.
 fn line(
     record: RecordRef<'_>,
     timestamp_type: &str,

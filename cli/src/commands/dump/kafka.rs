@@ -1,7 +1,7 @@
-//! The text of Kafka's own dump tool.
+//! The output format of `kafka-dump-log.sh`.
 //!
-//! Source: `DumpLogSegments` in Kafka. Where that one dies with a stack trace, this one prints
-//! what it can, names the damage on standard error and goes on.
+//! Source: `DumpLogSegments` in Kafka. Where that tool throws an exception, this one reports the
+//! corruption on standard error and continues.
 
 mod index;
 mod log;
@@ -58,14 +58,14 @@ pub(crate) struct Options {
     max_bytes: Option<u32>,
 }
 
-/// Kafka's default for the bytes to look at: all of them.
+/// Kafka's default for `--max-bytes`.
 const NO_LIMIT: u32 = i32::MAX.unsigned_abs();
 
-/// Kafka's default for the bytes to read to check an index entry.
+/// Kafka's default for `--max-message-size`.
 const MAX_MESSAGE_BYTES: u32 = 5 * 1024 * 1024;
 
 impl Options {
-    /// The first of these options that was given.
+    /// Returns the first of these options that is set.
     pub(crate) fn given(&self) -> Option<&'static str> {
         let options = [
             (self.deep_iteration, "--deep-iteration"),

@@ -1,4 +1,4 @@
-//! A table for people: a line a batch, its records indented, times readable.
+//! The default dump format: one line per batch, with indented records.
 
 mod index;
 mod log;
@@ -33,7 +33,7 @@ pub(crate) struct Options {
 const DEFAULT_WIDTH: usize = 40;
 
 impl Options {
-    /// The first of these options that was given.
+    /// Returns the first of these options that is set.
     pub(crate) fn given(&self) -> Option<&'static str> {
         let batches = self.batches.then_some("--batches");
         batches.or_else(|| self.width.map(|_| "--width"))
@@ -87,15 +87,15 @@ fn dump_file(path: &Path, options: &Options, console: &mut Console) -> Result<()
         _ if path.file_name().and_then(|name| QuarantineName::parse(name.to_str()?)).is_some() => {
             log::dump(&file, options, console)
         }
-        _ if is_of_kafka(path) => {
+        _ if is_known_file(path) => {
             console.note(path, None, "skipped: not a segment, index or snapshot")
         }
         _ => Err(RepairError::NotKafka(path.to_path_buf()).into()),
     }
 }
 
-/// Whether a file that has no table may come along with `DIR/*`.
-fn is_of_kafka(path: &Path) -> bool {
+/// Returns whether this is a known file without a table, which `DIR/*` may match.
+fn is_known_file(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     is_state_file(name)
         || [LogState::FILE_NAME, StoredConfig::FILE_NAME].contains(&name)

@@ -1,4 +1,4 @@
-//! Finds records through the indexes, which are hints, and the log, which is the truth.
+//! Finds records through the indexes, validating each offset index entry against the log.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::console::Console;
 use crate::data_dir::{log_start_of, must_be_partition};
 use crate::error::CliError;
 
-/// The way to a record.
+/// A record and the index entries that led to it.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) log: PathBuf,
@@ -48,12 +48,12 @@ impl Finder {
         Ok(Self { partition, log_start, decoder: RecordDecoder::default(), stopped_at: None })
     }
 
-    /// The segment without timestamps at which the last search by time ended, if it did.
+    /// Returns the segment without timestamps that ended the last timestamp lookup, if any.
     pub(super) fn stopped_at(&self) -> Option<&Path> {
         self.stopped_at.as_deref()
     }
 
-    /// The record at `target`, or the first one behind it where the cleaner has taken it away.
+    /// Returns the record at `target`, or the next one if compaction removed it.
     pub(super) fn by_offset(
         &mut self,
         target: Offset,
@@ -66,7 +66,7 @@ impl Finder {
         let first = segments.partition_point(|(segment, _)| segment.base <= target);
         for (segment, log) in segments.iter().skip(first.saturating_sub(1)) {
             let file = LogFile::open(&log.path)?;
-            let way = Way::to_offset(segment, &file, target, None, console)?;
+            let way = ScanStart::to_offset(segment, &file, target, None, console)?;
             let wanted = |record: &RecordRef<'_>| record.offset >= target;
             let found =
                 self.scan(&file, way, |head| head.last_offset >= target, wanted, console)?;
@@ -77,10 +77,10 @@ impl Finder {
         Ok(None)
     }
 
-    /// The first record with the time `target` or a later one.
+    /// Returns the first record with a timestamp at or after `target`.
     ///
-    /// A segment without any timestamp, such as the cleaner leaves, counts with the time of its
-    /// file, as in a broker: a search that comes to a later one ends there with nothing.
+    /// As in a broker, a segment without timestamps uses its modification time. If that is at or
+    /// after `target`, the lookup ends there without a result.
     ///
     /// Source: `UnifiedLog.fetchOffsetByTimestamp`, `LogSegment.largestTimestamp` and
     /// `FileRecords.searchForTimestamp` in Kafka.
@@ -107,7 +107,7 @@ impl Finder {
             }
             let entry = times.lookup(target);
             let from = entry.map_or(segment.base, |entry| entry.offset).max(self.log_start);
-            let way = Way::to_offset(segment, &file, from, entry, console)?;
+            let way = ScanStart::to_offset(segment, &file, from, entry, console)?;
             let log_start = self.log_start;
             let may_hold = |head: &EntryHead| {
                 head.header.is_none_or(|header| header.max_timestamp() >= Some(target))
@@ -120,11 +120,11 @@ impl Finder {
         Ok(None)
     }
 
-    /// The first wanted record from the start of `way` on, among batches that may hold it.
+    /// Returns the first matching record in the batches that pass `may_hold`.
     fn scan(
         &mut self,
         file: &LogFile,
-        way: Way,
+        way: ScanStart,
         may_hold: impl Fn(&EntryHead) -> bool,
         wanted: impl Fn(&RecordRef<'_>) -> bool,
         console: &mut Console,
@@ -154,7 +154,7 @@ impl Finder {
         Ok(None)
     }
 
-    /// The first wanted record of an entry.
+    /// Returns the first matching record of an entry.
     fn first(
         &mut self,
         entry: &Entry<'_>,
@@ -170,16 +170,16 @@ impl Finder {
     }
 }
 
-/// Where in a log to begin, and what said so.
+/// The start of a scan and the index entries that selected it.
 #[derive(Clone, Copy, Debug)]
-struct Way {
+struct ScanStart {
     start: u64,
     index_entry: Option<OffsetEntry>,
     time_entry: Option<TimeEntry>,
 }
 
-impl Way {
-    /// The way that the offset index gives to `target`, if the log bears it out.
+impl ScanStart {
+    /// Looks up `target` in the offset index. Falls back to byte 0 if the entry is wrong.
     fn to_offset(
         segment: &SegmentFiles,
         log: &LogFile,
@@ -213,8 +213,8 @@ impl Way {
     }
 }
 
-/// The largest timestamp of a segment: the last entry of its time index, or of the last segment
-/// and those without entries what the batches say.
+/// Returns a segment's largest timestamp. Scans the batches if the segment is active or its time
+/// index is empty.
 fn largest_timestamp(
     log: &LogFile,
     times: &TimeIndex<'_>,
@@ -236,7 +236,7 @@ fn read_index(file: Option<&FileInfo>) -> Result<Vec<u8>, RepairError> {
     file.map_or(Ok(Vec::new()), |file| LogFile::open(&file.path)?.read_index())
 }
 
-/// The segments with a log, free of the partition.
+/// Returns a copy of the segment list.
 fn owned(partition: &Partition) -> Vec<(SegmentFiles, FileInfo)> {
     partition.logs().map(|(segment, log)| (segment.clone(), log.clone())).collect()
 }

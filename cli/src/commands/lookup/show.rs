@@ -1,4 +1,4 @@
-//! Prints what was found.
+//! Prints lookup results.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::console::Console;
 use crate::preview::Preview;
 use crate::readable::{Bytes, Time};
 
-/// One JSON object a line. `offset` and `found_timestamp` are null where there is no record.
+/// Prints one JSON object. `offset` and `found_timestamp` are null if no record matches.
 pub(super) fn json(target: Target, found: Option<&Found>, console: &mut Console) {
     let (key, raw) = match target {
         Target::Offset(offset) => ("target_offset", offset.get()),
@@ -41,7 +41,7 @@ pub(super) fn json(target: Target, found: Option<&Found>, console: &mut Console)
     console.print(format_args!("{object}\n"));
 }
 
-/// A few lines for people.
+/// Prints the result as text.
 pub(super) fn text(
     target: Target,
     found: Option<&Found>,

@@ -1,4 +1,4 @@
-//! What `retain` says.
+//! The output of `retain`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::{Decision, RetainArgs};
 use crate::console::Console;
 use crate::readable::{Bytes, Count, Span, Time};
 
-/// Prints what goes, and why the rest stays.
+/// Prints the deleted segments and the reasons for keeping the others.
 pub(super) fn decision(
     decision: &Decision<'_>,
     node: &Node,
@@ -83,7 +83,7 @@ fn fate(segment: &SegmentFate, decision: &Decision<'_>, args: &RetainArgs, conso
     }
 }
 
-/// What one rule found, as a sentence.
+/// Describes one rule's verdict.
 fn reason(verdict: &RetentionVerdict, high_watermark: Offset) -> String {
     let text = match verdict.finding {
         RetentionFinding::AboveHighWatermark { end, .. } => {
@@ -93,13 +93,13 @@ fn reason(verdict: &RetentionVerdict, high_watermark: Offset) -> String {
         RetentionFinding::Off => "no limit".to_owned(),
         RetentionFinding::Starts { next: None, .. } => "the active segment".to_owned(),
         RetentionFinding::Starts { next: Some(next), log_start, .. } => {
-            let goes = if next <= log_start { "at or below" } else { "above" };
-            format!("the next segment begins at {next}, {goes} the log start {log_start}")
+            let relation = if next <= log_start { "at or below" } else { "above" };
+            format!("the next segment begins at {next}, {relation} the log start {log_start}")
         }
         RetentionFinding::Holds { rest_bytes, keep_bytes, .. } => {
             let (rest, keep) = (rest_bytes.unwrap_or(0), keep_bytes);
-            let goes = if verdict.finding.lets_go() { "at least" } else { "less than" };
-            format!("{rest} bytes would remain, {goes} the limit of {keep}")
+            let relation = if verdict.finding.lets_go() { "at least" } else { "less than" };
+            format!("{rest} bytes would remain, {relation} the limit of {keep}")
         }
         RetentionFinding::Ages { largest, is_of_file, keep_ms, now, .. } => {
             age(largest, is_of_file, keep_ms, now)

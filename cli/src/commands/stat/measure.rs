@@ -1,4 +1,4 @@
-//! Measures segments, and adds them up.
+//! Collects and aggregates segment statistics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,25 +17,25 @@ use crate::progress::Progress;
 /// A segment to measure.
 #[derive(Clone, Debug)]
 pub(super) struct SegmentJob {
-    /// The partition that it belongs to, by its place in the list.
+    /// The index of the partition in the list.
     pub(super) partition: usize,
     pub(super) files: SegmentFiles,
     pub(super) log: PathBuf,
-    /// Look at the heads of batches alone.
+    /// Whether to read only batch headers.
     pub(super) is_quick: bool,
 }
 
-/// What was stored with one codec.
+/// The totals for one codec.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CodecStat {
     pub(super) batches: u64,
     /// Bytes of the payloads as stored.
     pub(super) stored: u64,
-    /// Bytes of the payloads once inflated; 0 where that was not asked.
-    pub(super) inflated: u64,
+    /// The decompressed payload size, or 0 if not measured.
+    pub(super) decompressed: u64,
 }
 
-/// What a segment holds.
+/// The statistics of a segment.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SegmentStat {
     log_bytes: u64,
@@ -51,7 +51,7 @@ pub(super) struct SegmentStat {
     damage: u64,
 }
 
-/// What a partition holds, or all of them.
+/// The statistics of one or more partitions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PartitionStat {
     pub(super) segments: u64,
@@ -69,19 +69,19 @@ pub(super) struct PartitionStat {
     pub(super) open_txns: BTreeMap<ProducerId, Offset>,
     pub(super) index_entries: u64,
     pub(super) tombstones: u64,
-    /// What the cleaner would find; for partitions that it knows alone.
+    /// The cleanable range, if the partition has a cleaner checkpoint.
     pub(super) cleaning: Option<CleaningRange>,
-    /// Places with damage.
+    /// The number of corruptions.
     pub(super) damage: u64,
 }
 
 impl PartitionStat {
-    /// The files of a partition; what is in them comes with [`add`](Self::add).
+    /// Starts with the index and snapshot sizes. [`add`](Self::add) supplies the rest.
     pub(super) fn new(partition: &Partition) -> Self {
         let logs = partition.logs();
-        let beside = logs.map(|(files, log)| files.bytes() - log.bytes).sum::<u64>();
+        let indexes = logs.map(|(files, log)| files.bytes() - log.bytes).sum::<u64>();
         let snapshots = partition.snapshots.iter().map(|(_, file)| file.bytes).sum::<u64>();
-        Self { other_bytes: beside + snapshots, ..Self::default() }
+        Self { other_bytes: indexes + snapshots, ..Self::default() }
     }
 
     /// Adds a segment.
@@ -98,7 +98,7 @@ impl PartitionStat {
         self.damage += segment.damage;
     }
 
-    /// Adds another partition. Offsets of partitions have nothing in common, so they stay out.
+    /// Adds another partition, except for its offsets.
     pub(super) fn merge(&mut self, other: &Self) {
         self.segments += other.segments;
         self.log_bytes += other.log_bytes;
@@ -124,7 +124,7 @@ impl PartitionStat {
             let codec = self.codecs.entry(name).or_default();
             codec.batches += other.batches;
             codec.stored += other.stored;
-            codec.inflated += other.inflated;
+            codec.decompressed += other.decompressed;
         }
     }
 }
@@ -163,7 +163,7 @@ pub(super) fn segment(job: &SegmentJob, progress: &Progress) -> Result<SegmentSt
 }
 
 impl SegmentStat {
-    /// Counts what the head of an entry says.
+    /// Counts the fields of an entry's header.
     fn head(&mut self, head: &EntryHead) {
         self.batches += 1;
         self.latest = self.latest.max(head.max_timestamp);
@@ -171,7 +171,7 @@ impl SegmentStat {
         self.records += u64::try_from(header.record_count()).unwrap_or(0);
         let base = Timestamp::new(header.base_timestamp_raw());
         let first = match header.attributes().timestamp_type() {
-            // The broker's time, which all records have; the base is the producer's.
+            // All records have the broker's timestamp. The base timestamp is the producer's.
             TimestampType::LogAppendTime => head.max_timestamp,
             _ if header.delete_horizon().is_some() => None,
             _ => Some(base).filter(|base| base.get() >= 0),
@@ -184,13 +184,13 @@ impl SegmentStat {
         codec.stored += u64::from(head.size_bytes).saturating_sub(HEADER_BYTES);
     }
 
-    /// Counts what is in the payload of an entry.
+    /// Counts the contents of an entry's payload.
     fn payload(&mut self, head: &EntryHead, entry: &Entry<'_>, payloads: &mut PayloadReader) {
         match entry {
             Entry::Batch(batch) => {
                 let Some(codec) = batch.header().attributes().codec() else { return };
                 match payloads.decompressed_bytes(batch) {
-                    Ok(bytes) => self.codecs.entry(codec.name()).or_default().inflated += bytes,
+                    Ok(bytes) => self.codecs.entry(codec.name()).or_default().decompressed += bytes,
                     Err(_) => return self.damage += 1,
                 }
                 if !batch.header().attributes().is_control() {

@@ -1,4 +1,4 @@
-//! Prints what was measured.
+//! Prints statistics.
 
 use alluvium_record_format::Timestamp;
 use anstyle::Style;
@@ -9,7 +9,7 @@ use super::measure::PartitionStat;
 use crate::console::Console;
 use crate::readable::{Bytes, Count, Time};
 
-/// One partition.
+/// Prints one partition.
 pub(super) fn partition(name: &str, stat: &PartitionStat, args: &StatArgs, console: &mut Console) {
     if args.json {
         let mut object = object(stat, args.quick);
@@ -46,7 +46,7 @@ pub(super) fn partition(name: &str, stat: &PartitionStat, args: &StatArgs, conso
     }
 }
 
-/// All partitions.
+/// Prints the totals of all partitions.
 pub(super) fn total(count: usize, stat: &PartitionStat, args: &StatArgs, console: &mut Console) {
     if args.json {
         let mut object = object(stat, args.quick);
@@ -85,7 +85,7 @@ fn numbers(stat: &PartitionStat, is_quick: bool, console: &mut Console) {
             Count(codec.batches, "batch"),
             Bytes(codec.stored)
         ));
-        if let Some(ratio) = ratio(name, codec.stored, codec.inflated) {
+        if let Some(ratio) = ratio(name, codec.stored, codec.decompressed) {
             console.print(format_args!(", compression ratio {ratio:.2}"));
         }
         console.buffer().push(b'\n');
@@ -106,10 +106,10 @@ fn object(stat: &PartitionStat, is_quick: bool) -> Map<String, Value> {
         .codecs
         .iter()
         .map(|(name, codec)| {
-            let ratio = ratio(name, codec.stored, codec.inflated);
+            let ratio = ratio(name, codec.stored, codec.decompressed);
             let value = json!({
                 "batches": codec.batches, "payload_bytes": codec.stored,
-                "inflated_bytes": ratio.map(|_| codec.inflated), "ratio": ratio,
+                "inflated_bytes": ratio.map(|_| codec.decompressed), "ratio": ratio,
             });
             ((*name).to_owned(), value)
         })
@@ -129,9 +129,9 @@ fn object(stat: &PartitionStat, is_quick: bool) -> Map<String, Value> {
     }
 }
 
-/// How much larger payloads are once inflated; `None` where they were not inflated.
+/// Returns the compression ratio, if it was measured.
 #[expect(clippy::cast_precision_loss, reason = "shown with two decimals")]
-fn ratio(codec: &str, stored: u64, inflated: u64) -> Option<f64> {
-    let is_known = codec != "none" && stored > 0 && inflated > 0;
-    is_known.then(|| inflated as f64 / stored as f64)
+fn ratio(codec: &str, stored: u64, decompressed: u64) -> Option<f64> {
+    let is_known = codec != "none" && stored > 0 && decompressed > 0;
+    is_known.then(|| decompressed as f64 / stored as f64)
 }

@@ -1,4 +1,4 @@
-//! Prints findings and the summary, for people or as JSON.
+//! Prints findings and the summary as text or JSON.
 
 use alluvium_log_manager::repair::{Finding, Severity, VerifyEvent, VerifySummary};
 use anstyle::{AnsiColor, Style};
@@ -15,18 +15,17 @@ pub(super) struct Report<'c> {
 }
 
 impl<'c> Report<'c> {
-    /// A report for people, or as JSON.
     pub(super) fn new(is_json: bool, console: &'c mut Console) -> Self {
         Self { is_json, console }
     }
 
-    /// Prints what came up, at once: a long check is read while it runs.
+    /// Prints an event immediately, so that a long run shows findings as they occur.
     pub(super) fn event(&mut self, event: &VerifyEvent) -> Result<(), CliError> {
         match event {
             VerifyEvent::Failure(error) => self.console.failure(error),
             VerifyEvent::Finding(finding) => {
                 if finding.kind.severity() == Severity::Damage {
-                    self.console.mark_damaged();
+                    self.console.mark_corrupt();
                 }
                 if self.is_json {
                     self.json(finding);

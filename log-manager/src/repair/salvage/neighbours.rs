@@ -1,5 +1,4 @@
-//! What stands before and behind a batch: whether its offsets and its epoch, which have no
-//! checksum, can be right.
+//! Validates base offsets and leader epochs, which no checksum covers, against adjacent batches.
 
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::EntryHead;
@@ -7,27 +6,27 @@ use alluvium_segment::EntryHead;
 use super::scan::{Piece, Scan};
 use crate::repair::{FileInfo, LogFile, RepairError};
 
-/// What a segment lies between.
-pub(super) struct Near {
+/// The offset and epoch bounds of a segment.
+pub(super) struct SegmentBounds {
     base: Offset,
-    /// Where the next segment begins.
+    /// The base offset of the next segment.
     next_base: Option<Offset>,
-    /// The leader epoch in which the next segment begins, by its first sound batch.
+    /// The leader epoch of the next segment's first valid batch.
     next_epoch: Option<LeaderEpoch>,
 }
 
-/// A batch of a segment among the others.
+/// A batch's relation to the other batches in its segment.
 pub(super) struct Place {
     position: u64,
     offsets: (Offset, Offset),
-    /// The leader epoch that it is to have.
+    /// The leader epoch to write.
     pub(super) epoch: Option<LeaderEpoch>,
-    /// Whether its offsets go on from those before, and those behind from it.
+    /// Whether its offsets are consistent with the adjacent batches.
     pub(super) is_in_order: bool,
 }
 
-impl Near {
-    /// For the segment at `base`, before another one.
+impl SegmentBounds {
+    /// Reads the bounds of the segment at `base`.
     pub(super) fn new(
         base: Offset,
         next: Option<(Offset, &FileInfo)>,
@@ -39,7 +38,7 @@ impl Near {
         let file = LogFile::open(&next.path)?;
         let mut scan = Scan::new(&file);
         while let Some(piece) = scan.step()? {
-            if let Piece::Sound(head) = piece
+            if let Piece::Valid(head) = piece
                 && behind.holds(&head)
             {
                 near.next_epoch = epoch_of(&head);
@@ -49,15 +48,15 @@ impl Near {
         Ok(near)
     }
 
-    /// Whether the offsets of a batch can lie in the segment.
+    /// Returns whether a batch's offsets fit the segment.
     pub(super) fn holds(&self, head: &EntryHead) -> bool {
         let (base, last) = (head.base_offset, head.last_offset);
         let is_beyond = self.next_base.is_some_and(|next| last >= next);
         self.base <= base && base <= last && !is_beyond && last.relative_to(self.base).is_some()
     }
 
-    /// The sound batches of the segment, in their order: as many as can be right keep offset and
-    /// epoch. `before` is the leader epoch in which the log ends so far.
+    /// Lists the valid batches, preserving the offsets and epochs of as many as possible. `before`
+    /// is the last leader epoch copied so far.
     pub(super) fn places(
         &self,
         file: &LogFile,
@@ -66,7 +65,7 @@ impl Near {
         let mut places = Vec::new();
         let mut scan = Scan::new(file);
         while let Some(piece) = scan.step()? {
-            if let Piece::Sound(head) = piece
+            if let Piece::Valid(head) = piece
                 && head.header.is_some()
                 && self.holds(&head)
             {
@@ -81,19 +80,18 @@ impl Near {
         for (place, is_right) in places.iter_mut().zip(is_in_order) {
             place.is_in_order = is_right;
         }
-        self.mend_epochs(&mut places, before);
+        self.correct_epochs(&mut places, before);
         Ok(places)
     }
 
-    /// Gives batches whose epoch does not fit in between the one of the batch before, or where
-    /// there is none the next that fits.
-    fn mend_epochs(&self, places: &mut [Place], before: Option<LeaderEpoch>) {
+    /// Replaces each inconsistent epoch with the previous one, or else the next consistent one.
+    fn correct_epochs(&self, places: &mut [Place], before: Option<LeaderEpoch>) {
         let can_be = |epoch: &LeaderEpoch| before.is_none_or(|before| before <= *epoch);
         let in_order = |place: &&mut Place| place.is_in_order && place.epoch.is_some();
         let mut epochs: Vec<&mut LeaderEpoch> =
             places.iter_mut().filter(in_order).filter_map(|place| place.epoch.as_mut()).collect();
         let some = epochs.iter().map(|epoch| **epoch).chain(self.next_epoch);
-        // They may stay as they are: each begins where the one before ends, or behind.
+        // The span `(epoch + 1, epoch)` lets equal epochs form a chain.
         let some = some.filter(can_be).map(|epoch| i64::from(epoch.get()));
         let mut rises = longest_chain(some.map(|epoch| (epoch + 1, epoch))).into_iter();
         let fits: Vec<bool> =
@@ -111,7 +109,7 @@ impl Near {
 }
 
 impl Place {
-    /// The batch at a byte, from places in order; those before are passed over.
+    /// Advances `places` to the batch at `position`.
     pub(super) fn at<'p>(
         places: &mut std::iter::Peekable<impl Iterator<Item = &'p Self>>,
         position: u64,
@@ -121,9 +119,9 @@ impl Place {
     }
 }
 
-/// Which of these spans make up the longest chain, each beginning behind the end of the one before.
+/// Marks the longest subsequence of spans in which each starts after the previous one ends.
 fn longest_chain(spans: impl IntoIterator<Item = (i64, i64)>) -> Vec<bool> {
-    // By the length of a chain: the least end of such a one, and its last span.
+    // For each chain length: the smallest end, and the index of the last span.
     let mut ends: Vec<(i64, usize)> = Vec::new();
     let mut before = Vec::new();
     for (index, (start, end)) in spans.into_iter().enumerate() {
@@ -144,7 +142,6 @@ fn longest_chain(spans: impl IntoIterator<Item = (i64, i64)>) -> Vec<bool> {
     is_link
 }
 
-/// The leader epoch of a batch, `None` where it has none.
 fn epoch_of(head: &EntryHead) -> Option<LeaderEpoch> {
     head.header.as_ref()?.leader_epoch()
 }
@@ -153,7 +150,7 @@ fn epoch_of(head: &EntryHead) -> Option<LeaderEpoch> {
 mod tests {
     use super::*;
 
-    /// All ways to pick some of the spans, tried one by one.
+    /// Finds the longest chain by brute force.
     fn longest_by_trial(spans: &[(i64, i64)]) -> usize {
         let picks = 0..1_u32 << spans.len();
         let lengths = picks.filter_map(|pick| {

@@ -1,4 +1,4 @@
-//! Walks a damaged log from one sound entry to the next.
+//! Splits a corrupt segment into valid entries and lost ranges.
 
 use alluvium_record_format::{Corruption, Offset};
 use alluvium_segment::{EntryHead, Resync};
@@ -8,29 +8,28 @@ use crate::repair::{LogFile, RepairError, ScanStep, Scanner};
 
 /// A part of a log.
 pub(super) enum Piece {
-    /// An entry that has the checksum it states.
-    Sound(EntryHead),
-    /// What cannot be kept.
+    /// An entry with a valid checksum.
+    Valid(EntryHead),
     Lost(Loss),
 }
 
-/// Bytes that cannot be kept.
+/// A byte range that cannot be salvaged.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Loss {
     /// The first byte and the byte after the last.
     pub bytes: (u64, u64),
-    /// The offsets that they state.
+    /// The first and last offset according to the unverified header.
     pub offsets: Option<(Offset, Offset)>,
     /// Why the bytes were not copied.
     pub reason: String,
 }
 
-/// A walk that takes no length on trust: in an entry with a wrong checksum others may lie.
+/// A scan that also searches inside entries with a bad checksum, whose length may be corrupt.
 pub(super) struct Scan<'f> {
     file: &'f LogFile,
     walk: Scanner,
-    /// Below this byte no sound batch begins that the walk has not come to.
+    /// The position up to which the search for valid batches has run.
     searched: u64,
 }
 
@@ -39,16 +38,16 @@ impl<'f> Scan<'f> {
         Self { file, walk: Scanner::new(file, 0), searched: 0 }
     }
 
-    /// The walk itself, to look at the entry that was given out last.
+    /// Returns the scanner, for reading the current entry.
     pub(super) const fn walk(&mut self) -> &mut Scanner {
         &mut self.walk
     }
 
-    /// The next part, none at the end.
+    /// Returns the next piece, or `None` at the end.
     pub(super) fn step(&mut self) -> Result<Option<Piece>, RepairError> {
         let lost = match self.walk.step()? {
             ScanStep::Entry(head) => match self.damage(&head)? {
-                None => return Ok(Some(Piece::Sound(head))),
+                None => return Ok(Some(Piece::Valid(head))),
                 Some(corruption) => {
                     let end = self.end_of(&head)?;
                     if end < self.walk.position() {
@@ -80,8 +79,8 @@ impl<'f> Scan<'f> {
         Ok(self.walk.entry(head)?.and_then(|entry| entry.verify_crc()).err())
     }
 
-    /// Where an entry with a wrong checksum ends: where it says, or before, at a sound batch, if
-    /// its length is what is wrong. Each byte is searched once.
+    /// Returns the end of an entry with a bad checksum: its stated end, or an earlier valid batch
+    /// if its length is corrupt. Each byte is searched once.
     fn end_of(&mut self, head: &EntryHead) -> Result<u64, RepairError> {
         let (from, end) = (u64::from(head.position.get()) + 1, u64::from(head.end().get()));
         if self.searched < from && !self.is_followed(head)? {
@@ -93,8 +92,8 @@ impl<'f> Scan<'f> {
         Ok(if (from..end).contains(&self.searched) { self.searched } else { end })
     }
 
-    /// Whether the length of an entry is right: what follows goes on from its offsets. Then records
-    /// that hold batches are not taken for such.
+    /// Returns whether the next entry continues this entry's offsets, which confirms its length.
+    /// This keeps batches embedded in record values from being salvaged.
     fn is_followed(&self, head: &EntryHead) -> Result<bool, RepairError> {
         let end = u64::from(head.end().get());
         if end == self.file.size_bytes() {
@@ -102,7 +101,7 @@ impl<'f> Scan<'f> {
         }
         let mut walk = Scanner::new(self.file, end);
         let ScanStep::Entry(next) = walk.step()? else { return Ok(false) };
-        let goes_on = head.last_offset.checked_add(1) == Some(next.base_offset);
-        Ok(goes_on && walk.entry(&next)?.is_ok_and(|entry| entry.verify_crc().is_ok()))
+        let is_contiguous = head.last_offset.checked_add(1) == Some(next.base_offset);
+        Ok(is_contiguous && walk.entry(&next)?.is_ok_and(|entry| entry.verify_crc().is_ok()))
     }
 }

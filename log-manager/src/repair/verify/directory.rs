@@ -1,4 +1,4 @@
-//! Checks what stands beside the segments: names, snapshots, epochs, metadata, checkpoints.
+//! Checks file names, producer snapshots, leader epochs, metadata and checkpoints.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -15,7 +15,7 @@ use super::finding::{FindingKind, Findings};
 use crate::MetadataLog;
 use crate::repair::{Partition, RepairError, SegmentFiles};
 
-/// Where the logs of a log directory end.
+/// The log end offset of each partition in a log directory.
 pub(super) type Ends = BTreeMap<TopicPartition, Offset>;
 
 /// Checks a partition directory, whose segments hold offsets below `end`.
@@ -29,13 +29,17 @@ pub(super) fn partition(
         metadata_log(&partition.path, findings);
     }
     for (offset, file) in &partition.snapshots {
-        named(read_snapshot(&Io::new(), &file.path), FindingKind::Snapshot, findings)?;
+        or_report(read_snapshot(&Io::new(), &file.path), FindingKind::Snapshot, findings)?;
         if *offset > end && end.get() > 0 {
             let detail = format_args!("the log ends at offset {end}");
             findings.add(FindingKind::SnapshotAhead, &file.path, None, detail);
         }
     }
-    named(PartitionMetadata::read(&Io::new(), &partition.path), FindingKind::Metadata, findings)?;
+    or_report(
+        PartitionMetadata::read(&Io::new(), &partition.path),
+        FindingKind::Metadata,
+        findings,
+    )?;
     epochs(&partition.path, end, findings)
 }
 
@@ -53,7 +57,7 @@ fn metadata_log(dir: &Path, findings: &mut Findings) {
 /// Checks that `meta.properties` identifies a node, and exists next to a metadata log.
 fn meta_properties(dir: &Path, findings: &mut Findings) -> Result<(), RepairError> {
     let detail =
-        match named(MetaProperties::read(&Io::new(), dir), FindingKind::Metadata, findings)? {
+        match or_report(MetaProperties::read(&Io::new(), dir), FindingKind::Metadata, findings)? {
             Some(Some(meta)) if meta.node_id.is_none() => "the file is empty or has no node ID",
             Some(None) if dir.join("__cluster_metadata-0").is_dir() => "the file is missing",
             _ => return Ok(()),
@@ -62,7 +66,7 @@ fn meta_properties(dir: &Path, findings: &mut Findings) -> Result<(), RepairErro
     Ok(())
 }
 
-/// Names of files, and segments that lack some.
+/// Checks for missing, orphaned, leftover and misnamed files.
 fn names(partition: &Partition, findings: &mut Findings) {
     for segment in &partition.segments {
         let SegmentFiles { log, index, time_index, txn_index, .. } = segment;
@@ -72,7 +76,7 @@ fn names(partition: &Partition, findings: &mut Findings) {
             }
             continue;
         };
-        // Brokers make the indexes when they first use them, so an empty segment may have none.
+        // Brokers create indexes lazily, so an empty segment may have none.
         let missing = match (index, time_index) {
             _ if log.bytes == 0 => continue,
             (None, None) => "no offset index and no time index",
@@ -103,12 +107,12 @@ fn names(partition: &Partition, findings: &mut Findings) {
     }
 }
 
-/// Whether epochs and their offsets rise, and stay within the log.
+/// Checks that epochs and their start offsets increase and stay within the log.
 fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), RepairError> {
     let path = dir.join("leader-epoch-checkpoint");
     let entries = match read_epochs(&Io::new(), dir) {
         Ok(entries) => entries,
-        // Damage was named when the segments were planned.
+        // Planning has already reported the corruption.
         Err(FileError::Corrupt { .. }) => return Ok(()),
         Err(source) => return Err(RepairError::File(source)),
     };
@@ -138,18 +142,18 @@ pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Resul
     for kind in CheckpointKind::ALL {
         let read = match OffsetCheckpoint::read(&Io::new(), kind, dir) {
             Err(error) if error.is_not_found() => continue,
-            read => named(read, FindingKind::Checkpoint, findings)?,
+            read => or_report(read, FindingKind::Checkpoint, findings)?,
         };
         let path = kind.path(dir);
-        let mut strangers = Vec::new();
+        let mut unknown = Vec::new();
         for (partition, offset) in read.iter().flat_map(OffsetCheckpoint::iter) {
             match ends.get(partition) {
                 Some(end) => entry(kind, &path, (partition, offset), *end, findings),
-                None => strangers.push(partition.to_string()),
+                None => unknown.push(partition.to_string()),
             }
         }
-        if let Some(first) = strangers.iter().min() {
-            let detail = match strangers.len() {
+        if let Some(first) = unknown.iter().min() {
+            let detail = match unknown.len() {
                 1 => format!("{first} is not in the directory"),
                 count => format!("{first} and {} more are not in the directory", count - 1),
             };
@@ -159,12 +163,12 @@ pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Resul
     Ok(())
 }
 
-/// Checks the lines of one partition in the checkpoints of the directory above it.
+/// Checks one partition's entries in the checkpoints of its log directory.
 pub(super) fn above(partition: &Partition, end: Offset, findings: &mut Findings) {
     let Some(key) = partition.key() else { return };
     let dir = partition.location.log_dir();
     for kind in CheckpointKind::ALL {
-        // The checkpoints themselves are not what was asked about.
+        // The checkpoint files themselves are outside the requested path.
         let Ok(checkpoint) = OffsetCheckpoint::read(&Io::new(), kind, dir) else { continue };
         if let Some(offset) = checkpoint.offset(&key) {
             entry(kind, &kind.path(dir), (&key, offset), end, findings);
@@ -172,7 +176,7 @@ pub(super) fn above(partition: &Partition, end: Offset, findings: &mut Findings)
     }
 }
 
-/// One line of a checkpoint against the end of its log.
+/// Compares a checkpoint entry with the log end offset.
 fn entry(
     kind: CheckpointKind,
     path: &Path,
@@ -189,7 +193,7 @@ fn entry(
     findings.add(kind, path, None, detail);
 }
 
-/// Checks a file that is no segment, alone.
+/// Checks a single state file.
 pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), RepairError> {
     let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -198,17 +202,17 @@ pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), RepairErr
             meta_properties(dir, findings)?;
         }
         "partition.metadata" => {
-            named(PartitionMetadata::read(&Io::new(), dir), FindingKind::Metadata, findings)?;
+            or_report(PartitionMetadata::read(&Io::new(), dir), FindingKind::Metadata, findings)?;
         }
         "leader-epoch-checkpoint" => {
-            named(read_epochs(&Io::new(), dir), FindingKind::EpochFile, findings)?;
+            or_report(read_epochs(&Io::new(), dir), FindingKind::EpochFile, findings)?;
             epochs(dir, Offset::MAX, findings)?;
         }
         _ if name.ends_with(".snapshot") => {
-            named(read_snapshot(&Io::new(), path), FindingKind::Snapshot, findings)?;
+            or_report(read_snapshot(&Io::new(), path), FindingKind::Snapshot, findings)?;
         }
         _ => {
-            named(
+            or_report(
                 OffsetCheckpoint::read_file(&Io::new(), path),
                 FindingKind::Checkpoint,
                 findings,
@@ -218,8 +222,8 @@ pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), RepairErr
     Ok(())
 }
 
-/// What was read, or `None` with its damage named as `kind`.
-fn named<T>(
+/// Returns the value, or reports its corruption as `kind` and returns `None`.
+fn or_report<T>(
     read: Result<T, FileError>,
     kind: FindingKind,
     findings: &mut Findings,

@@ -1,4 +1,4 @@
-//! Reads the entries of an index file one after the other, through one small buffer.
+//! Streams the entries of an index file.
 
 use std::path::Path;
 
@@ -8,10 +8,10 @@ use super::finding::{FindingKind, Findings};
 use crate::repair::log_file::position_of;
 use crate::repair::{LogFile, RepairError};
 
-/// Entries that are searched for zeros in one go.
+/// The number of entries per read when skipping padding.
 const BLOCK_ENTRIES: usize = 4096;
 
-/// More than the entries of any log take: 34 bytes for each marker of 78, in 2 GiB.
+/// An upper bound for any index: 34 bytes per 78-byte marker of a 2 GiB segment.
 const MAX_INDEX_BYTES: u64 = 1 << 30;
 
 /// An entry and its first byte in the file.
@@ -28,22 +28,21 @@ pub(super) struct Entries<'f> {
     reader: BatchWalker,
     position: u64,
     entry_len: usize,
-    /// Slots of zeros since the last entry that is none.
+    /// The number of zeroed slots since the last entry.
     padding: u64,
 }
 
 impl<'f> Entries<'f> {
-    /// The entries of a file, of `entry_len` bytes each.
+    /// Creates a reader for entries of `entry_len` bytes.
     pub(super) fn new(file: &'f LogFile, entry_len: usize) -> Self {
         Self { file, reader: file.walker(MAX_INDEX_BYTES), position: 0, entry_len, padding: 0 }
     }
 
-    /// The file.
     pub(super) fn path(&self) -> &'f Path {
         self.file.path()
     }
 
-    /// The next entry, read by `parse` from its bytes; `None` behind the last whole one.
+    /// Parses the next entry. Returns `None` after the last complete one.
     pub(super) fn next<T>(
         &mut self,
         parse: impl FnOnce(&[u8]) -> Option<T>,
@@ -59,8 +58,8 @@ impl<'f> Entries<'f> {
         Ok(entry.map(|entry| Slot { at, entry }))
     }
 
-    /// As [`next`](Self::next), past slots that hold `padding`, which is all zeros.
-    pub(super) fn next_but<T: PartialEq>(
+    /// Like [`next`](Self::next), but skips `padding`, the value of a zeroed slot.
+    pub(super) fn next_skipping<T: PartialEq>(
         &mut self,
         padding: &T,
         parse: impl Fn(&[u8]) -> Option<T>,
@@ -74,18 +73,23 @@ impl<'f> Entries<'f> {
         }
     }
 
-    /// Whether slots of zeros were passed since the last entry.
+    /// Returns whether zeroed slots were skipped since the last entry.
     pub(super) const fn has_padding(&self) -> bool {
         self.padding > 0
     }
 
-    /// One of the slots of zeros is an entry after all.
+    /// Counts one zeroed slot as a real entry.
     pub(super) fn take_one_padding(&mut self) {
         self.padding = self.padding.saturating_sub(1);
     }
 
-    /// Names the padding before an entry at byte `at`, if there is any.
-    pub(super) fn name_hidden(&mut self, kind: FindingKind, at: u64, findings: &mut Findings) {
+    /// Reports any padding before the entry at byte `at`.
+    pub(super) fn report_inner_padding(
+        &mut self,
+        kind: FindingKind,
+        at: u64,
+        findings: &mut Findings,
+    ) {
         let slots = std::mem::take(&mut self.padding);
         if slots > 0 {
             let detail = format_args!("an entry follows {slots} slots of zero padding");
@@ -93,15 +97,15 @@ impl<'f> Entries<'f> {
         }
     }
 
-    /// Names the padding at the end, which the index of an active segment has by right.
-    pub(super) fn name_padding(&self, is_active: bool, findings: &mut Findings) {
+    /// Reports trailing padding, unless the segment is active.
+    pub(super) fn report_padding(&self, is_active: bool, findings: &mut Findings) {
         if self.padding > 0 && !is_active {
             let detail = format_args!("{} slots", self.padding);
             findings.add(FindingKind::IndexPadding, self.path(), None, detail);
         }
     }
 
-    /// Steps over entries that are all zeros; returns how many.
+    /// Skips zeroed slots and returns their count.
     fn skip_zeros(&mut self) -> Result<u64, RepairError> {
         let len = self.entry_len;
         let mut skipped = 0;
@@ -117,7 +121,7 @@ impl<'f> Entries<'f> {
         }
     }
 
-    /// Names the bytes after the last complete entry.
+    /// Reports bytes after the last complete entry.
     pub(super) fn finish(&self, findings: &mut Findings) {
         let spare = self.file.size_bytes().saturating_sub(self.position);
         if spare >= self.entry_len as u64 {

@@ -1,15 +1,15 @@
-//! What `verify` can find: one table that the report, `--json` and `--help` share.
+//! The kinds of findings, with their codes, meanings and remedies.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Severity {
-    /// Bytes are lost or will mislead a reader; exit code 1.
+    /// Data is lost or would mislead a reader.
     Damage,
-    /// Unusual, but sound: no influence on the exit code.
+    /// Unusual but valid.
     Note,
 }
 
@@ -27,16 +27,16 @@ impl Severity {
 /// Declares the kinds: variant, code, severity, meaning, advice.
 macro_rules! kinds {
     ($($variant:ident $code:literal $severity:ident $meaning:literal $advice:tt)*) => {
-        /// What is wrong.
+        /// The type of a finding.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum FindingKind { $(#[doc = $meaning] $variant),* }
 
         impl FindingKind {
-            /// All kinds, in the order of the help.
+            /// All kinds, in documentation order.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// The name in reports and JSON.
+            /// Returns the stable code used in reports.
             #[must_use]
             pub const fn code(self) -> &'static str {
                 match self { $(Self::$variant => $code),* }
@@ -48,13 +48,13 @@ macro_rules! kinds {
                 match self { $(Self::$variant => Severity::$severity),* }
             }
 
-            /// What the finding means.
+            /// Returns a description of the problem.
             #[must_use]
             pub const fn meaning(self) -> &'static str {
                 match self { $(Self::$variant => $meaning),* }
             }
 
-            /// What to do about it.
+            /// Returns the remedy.
             #[must_use]
             pub const fn advice(self) -> &'static str {
                 match self { $(Self::$variant => $advice),* }
@@ -203,7 +203,7 @@ kinds! {
          PARTITION`, which validates a .swap file before it replaces a segment."
 }
 
-/// One finding.
+/// A problem in a file or directory.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Finding {
@@ -211,21 +211,21 @@ pub struct Finding {
     pub kind: FindingKind,
     /// The affected file or directory.
     pub path: PathBuf,
-    /// The byte of the file, where it is about one.
+    /// The position in the file, if applicable.
     pub byte: Option<u64>,
-    /// What was found there.
+    /// The values involved.
     pub detail: String,
 }
 
-/// Findings in order. Many of a kind about one file are counted, not kept.
+/// An ordered list of findings, capped per kind and file.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     kept: Vec<Finding>,
     counts: Vec<(FindingKind, PathBuf, u64)>,
 }
 
-/// Findings of a kind in one file that are kept. A file with more is bad throughout.
-const MOST_OF_A_KIND: u64 = 1_000;
+/// The number of findings kept per kind and file. Further ones are only counted.
+const MAX_PER_KIND: u64 = 1_000;
 
 impl Findings {
     /// Adds a finding.
@@ -236,23 +236,23 @@ impl Findings {
         byte: impl Into<Option<u64>>,
         detail: impl Display,
     ) {
-        if self.count(kind, path) <= MOST_OF_A_KIND {
+        if self.count(kind, path) <= MAX_PER_KIND {
             let (path, byte, detail) = (path.to_path_buf(), byte.into(), detail.to_string());
             self.kept.push(Finding { kind, path, byte, detail });
         }
     }
 
-    /// All findings; where some were left out, one more says how many.
+    /// Returns the findings, followed by the counts of omitted ones.
     pub(super) fn into_vec(self) -> Vec<Finding> {
         let more = self.counts.into_iter().filter_map(|(kind, path, count)| {
-            let left_out = count.checked_sub(MOST_OF_A_KIND).filter(|count| *count > 0)?;
+            let left_out = count.checked_sub(MAX_PER_KIND).filter(|count| *count > 0)?;
             let detail = format!("and {left_out} more of this kind");
             Some(Finding { kind, path, byte: None, detail })
         });
         self.kept.into_iter().chain(more).collect()
     }
 
-    /// Counts one more; returns how many there are.
+    /// Increments and returns the count for a kind and file.
     fn count(&mut self, kind: FindingKind, path: &Path) -> u64 {
         let same = |old: &&mut (FindingKind, PathBuf, u64)| old.0 == kind && old.1 == path;
         if let Some((_, _, count)) = self.counts.iter_mut().find(same) {

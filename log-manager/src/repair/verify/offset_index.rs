@@ -1,4 +1,4 @@
-//! Checks an offset index in step with the walk over its log.
+//! Checks an offset index during the scan of its segment.
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::EntryHead;
@@ -9,23 +9,23 @@ use super::finding::{FindingKind, Findings};
 use super::segment::Content;
 use crate::repair::{LogFile, RepairError};
 
-/// An offset index under check. Entries are read in order, as the walk reaches their batches.
+/// Compares each index entry with its batch when the scan reaches it.
 #[derive(Debug)]
 pub(super) struct OffsetIndexCheck<'f> {
     entries: Entries<'f>,
     base: Offset,
     /// The entry whose batch has not been reached.
     next: Option<Slot<OffsetEntry>>,
-    /// The entry before it.
+    /// The previous entry.
     before: Option<OffsetEntry>,
-    /// An entry at the right byte with an offset that must end a later batch.
+    /// An entry with a valid position whose offset must end a later batch.
     open: Option<Slot<OffsetEntry>>,
-    /// Entries that named a later batch.
+    /// The number of entries with the offset of a later batch.
     old_style: u64,
 }
 
 impl<'f> OffsetIndexCheck<'f> {
-    /// Begins to check the index of the segment at `base`.
+    /// Starts checking the index of the segment at `base`.
     pub(super) fn new(file: &'f LogFile, base: Offset) -> Result<Self, RepairError> {
         let mut check = Self {
             entries: Entries::new(file, OffsetIndex::ENTRY_LEN),
@@ -55,8 +55,8 @@ impl<'f> OffsetIndexCheck<'f> {
                 let detail =
                     format!("points to byte {}, where no batch begins", slot.entry.position);
                 findings.add(FindingKind::IndexEntry, self.entries.path(), slot.at, detail);
-            } else if !content.is_sound {
-                // What the batch says of its offsets cannot be believed.
+            } else if !content.is_valid {
+                // The offsets of a corrupt batch are unreliable.
             } else if slot.entry.offset > head.last_offset {
                 self.open = Some(slot);
             } else if slot.entry.offset < head.last_offset {
@@ -74,7 +74,7 @@ impl<'f> OffsetIndexCheck<'f> {
         Ok(())
     }
 
-    /// Says what is left when the log has ended.
+    /// Reports the entries that remain after the last batch.
     pub(super) fn finish(
         mut self,
         is_active: bool,
@@ -91,12 +91,12 @@ impl<'f> OffsetIndexCheck<'f> {
         if self.old_style > 0 {
             findings.add(FindingKind::IndexOld, path, None, format!("{} entries", self.old_style));
         }
-        self.entries.name_padding(is_active, findings);
+        self.entries.report_padding(is_active, findings);
         self.entries.finish(findings);
         Ok(())
     }
 
-    /// An open entry whose batch did not come before offset `reached`.
+    /// Reports the open entry if no batch before `reached` matched it.
     fn close(&mut self, reached: Offset, findings: &mut Findings) {
         if let Some(slot) = self.open.take_if(|slot| slot.entry.offset < reached) {
             let detail = format!("no batch ends at offset {}", slot.entry.offset);
@@ -115,14 +115,14 @@ impl<'f> OffsetIndexCheck<'f> {
             );
             findings.add(FindingKind::IndexEntry, self.entries.path(), slot.at, detail);
         }
-        self.entries.name_hidden(FindingKind::IndexEntry, slot.at, findings);
+        self.entries.report_inner_padding(FindingKind::IndexEntry, slot.at, findings);
     }
 
     /// Reads the next entry that is not padding.
     fn read(&mut self) -> Result<(), RepairError> {
         let (base, padding) = (self.base, OffsetEntry::new(self.base, Position::new(0)));
         let parse = |bytes: &[u8]| OffsetIndex::new(base, bytes).entry(0);
-        self.next = self.entries.next_but(&padding, parse)?;
+        self.next = self.entries.next_skipping(&padding, parse)?;
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Turns the paths of the command line into segments to check and directories to round off.
+//! Expands paths into segment checks and directory checks.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -15,7 +15,7 @@ use crate::DirKind;
 use crate::repair::partition::list;
 use crate::repair::{FileInfo, Partition, RepairError, is_state_file, log_dirs};
 
-/// What is to be done, in the order of the report.
+/// The checks to run, in report order.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) segments: Vec<SegmentJob>,
@@ -26,23 +26,23 @@ pub(super) struct Plan {
     pub(super) failures: Vec<RepairError>,
 }
 
-/// Some segments, and what is checked when they are done.
+/// A range of segments and the check that follows them.
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) segments: Range<usize>,
     pub(super) rest: Rest,
-    /// What listing it has shown already.
+    /// Findings from the directory listing.
     pub(super) findings: Findings,
 }
 
-/// What is checked beside segments.
+/// The check that follows a group's segments.
 #[derive(Debug)]
 pub(super) enum Rest {
-    /// Nothing: segment files named one by one.
+    /// None, for an individual segment file.
     Nothing,
-    /// A file that is no segment.
+    /// A state file.
     File(PathBuf),
-    /// A partition directory; whether its log directory is checked, too.
+    /// A partition. `is_alone` is set if its log directory is not being checked.
     Partition { partition: Partition, is_alone: bool },
     /// A log directory, after its partitions.
     LogDir(PathBuf),
@@ -154,8 +154,7 @@ impl Plan {
     }
 }
 
-/// The segment of which `path` is a file; `None` where there is no log. A log is checked alone,
-/// an index with its log.
+/// Returns the job for a `.log` file, or for an index and its `.log` file if that exists.
 fn segment_around(path: &Path, name: SegmentFileName) -> Option<SegmentJob> {
     let file = |kind| {
         let name = SegmentFileName { kind, ..name };
@@ -174,7 +173,7 @@ fn segment_around(path: &Path, name: SegmentFileName) -> Option<SegmentJob> {
     })
 }
 
-/// The leader epochs of a partition. A damaged file is named here, and taken for empty.
+/// Reads the leader epochs. Reports a corrupt file and treats it as empty.
 fn epochs(path: &Path, findings: &mut Findings) -> Result<Vec<EpochEntry>, RepairError> {
     match read_epochs(&Io::new(), path) {
         Ok(epochs) => Ok(epochs),

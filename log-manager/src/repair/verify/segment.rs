@@ -1,4 +1,4 @@
-//! Checks one segment: its log in one pass, and its indexes in step with it.
+//! Checks a segment and its indexes in one pass.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -19,38 +19,37 @@ use super::txn_index::TxnIndexCheck;
 use crate::repair::log_file::MAX_LOG_BYTES;
 use crate::repair::{LogFile, PayloadReader, RepairError, ScanStep, Scanner};
 
-/// A segment to check. Index files that are not there are `None`.
+/// A segment to check. Missing indexes are `None`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SegmentJob {
-    /// The number of its name.
     pub(super) base: Offset,
     pub(super) log: PathBuf,
     pub(super) index: Option<PathBuf>,
     pub(super) time_index: Option<PathBuf>,
     pub(super) txn_index: Option<PathBuf>,
-    /// Base offset of the segment after it.
+    /// The base offset of the next segment.
     pub(super) next_base: Option<Offset>,
-    /// Whether more may be appended: the last segment of its partition.
+    /// Whether this is the partition's last segment.
     pub(super) is_active: bool,
-    /// What `leader-epoch-checkpoint` says; empty where there is none.
+    /// The entries of `leader-epoch-checkpoint`, if any.
     pub(super) epochs: Arc<[EpochEntry]>,
 }
 
-/// What a segment turned out to hold.
+/// The totals of one segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SegmentFacts {
     /// The offset after the last batch; the base offset of an empty segment.
     pub(super) end: Offset,
-    /// Bytes of the log.
+    /// The size of the `.log` file.
     pub(super) bytes: u64,
     pub(super) batches: u64,
     pub(super) records: u64,
 }
 
-/// Byte of the record count in a batch.
+/// The position of the record count in a batch.
 const COUNT_AT: u64 = 57;
 
-/// Byte of the leader epoch in a batch.
+/// The position of the leader epoch in a batch.
 const EPOCH_AT: u64 = 12;
 
 /// Checks one segment.
@@ -97,12 +96,12 @@ pub(super) fn check(
     Ok(check.facts)
 }
 
-/// A segment under check.
+/// The state of one segment's check.
 struct SegmentCheck<'a, 'f> {
     job: &'a SegmentJob,
     log: &'f LogFile,
     facts: SegmentFacts,
-    /// Last offset of the batch before.
+    /// The last offset of the previous batch.
     previous: Option<Offset>,
     /// The largest leader epoch so far.
     epoch: Option<LeaderEpoch>,
@@ -113,11 +112,11 @@ struct SegmentCheck<'a, 'f> {
     findings: &'a mut Findings,
 }
 
-/// What is known of a batch once its content was looked at.
+/// The result of checking a batch's content.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Content {
-    /// The checksum is right, so that the header can be believed.
-    pub(super) is_sound: bool,
+    /// Whether the checksum matches, so that the header is reliable.
+    pub(super) is_valid: bool,
     /// For a marker, how its transaction ended.
     pub(super) outcome: Option<TxnOutcome>,
 }
@@ -202,7 +201,7 @@ impl SegmentCheck<'_, '_> {
         self.txn_index.batch(head, content, self.findings)
     }
 
-    /// Offsets against the batch before, the segment and its neighbour; the leader epoch.
+    /// Checks a batch's offsets and leader epoch against the previous batch and the segment.
     fn offsets(&mut self, head: &EntryHead) {
         let (base, last, segment) = (head.base_offset, head.last_offset, self.job.base);
         let previous = self.previous.replace(last);
@@ -256,7 +255,7 @@ impl SegmentCheck<'_, '_> {
         self.add(FindingKind::BatchEpoch, u64::from(head.position.get()) + EPOCH_AT, detail);
     }
 
-    /// Checksum and records of a batch.
+    /// Checks the checksum and records of a batch.
     fn batch(&mut self, head: &EntryHead, batch: &Batch<'_>) -> Content {
         if let Err(corruption) = batch.verify_crc() {
             let detail = format_args!("{}; {}", corruption.kind(), Offsets(head));
@@ -277,7 +276,7 @@ impl SegmentCheck<'_, '_> {
         }
         let is_marker = header.attributes().is_control();
         let outcome = if is_marker { self.control_records(batch) } else { None };
-        Content { is_sound: true, outcome }
+        Content { is_valid: true, outcome }
     }
 
     fn record_offsets(&mut self, head: &EntryHead, header: &BatchHeader, range: OffsetRange) {
@@ -296,11 +295,11 @@ impl SegmentCheck<'_, '_> {
         self.add(FindingKind::BatchPayload, byte, detail);
     }
 
-    /// Reads control records; says how the transaction ended, if one did.
+    /// Checks control records and returns the outcome of a transaction marker.
     fn control_records(&mut self, batch: &Batch<'_>) -> Option<TxnOutcome> {
         let at = u64::from(batch.position().get());
         let mut outcome = None;
-        // What cannot be read was named when the records were checked.
+        // The payload check has already reported unreadable records.
         let mut records = self.payloads.records(batch).ok()?;
         while let Some(Ok(record)) = records.next_record() {
             match ControlRecord::parse(record.key(), record.value()) {
@@ -315,7 +314,7 @@ impl SegmentCheck<'_, '_> {
         outcome
     }
 
-    /// Checksum and messages of an entry of magic 0 or 1.
+    /// Checks the checksum and messages of a magic 0 or 1 entry.
     fn legacy(&mut self, head: &EntryHead, entry: &LegacyEntry<'_>) -> Content {
         if let Err(corruption) = entry.verify_crc() {
             let detail = format_args!("{}; offset {}", corruption.kind(), entry.offset());
@@ -334,7 +333,7 @@ impl SegmentCheck<'_, '_> {
         if let Some(corruption) = failed {
             self.payload(head, corruption);
         }
-        Content { is_sound: true, outcome: None }
+        Content { is_valid: true, outcome: None }
     }
 
     fn add(&mut self, kind: FindingKind, byte: u64, detail: impl fmt::Display) {
@@ -351,7 +350,7 @@ impl fmt::Display for Offsets<'_> {
     }
 }
 
-/// The epoch that the checkpoint gives for an offset.
+/// Returns the checkpointed epoch of an offset.
 fn epoch_of(epochs: &[EpochEntry], offset: Offset) -> Option<LeaderEpoch> {
     let after = epochs.partition_point(|entry| entry.start_offset <= offset);
     epochs.get(after.checked_sub(1)?).map(|entry| entry.epoch)

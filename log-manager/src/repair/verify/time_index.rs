@@ -1,4 +1,4 @@
-//! Checks a time index in step with the walk over its log.
+//! Checks a time index during the scan of its segment.
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::EntryHead;
@@ -9,18 +9,18 @@ use super::finding::{FindingKind, Findings};
 use super::segment::Content;
 use crate::repair::{LogFile, RepairError};
 
-/// A time index under check.
+/// Compares each time index entry with the largest timestamp so far.
 #[derive(Debug)]
 pub(super) struct TimeIndexCheck<'f> {
     entries: Entries<'f>,
     base: Offset,
     /// The entry whose batch has not been reached.
     next: Option<Slot<TimeEntry>>,
-    /// The entry before it.
+    /// The previous entry.
     before: Option<TimeEntry>,
     /// The largest timestamp so far, and the last offset of the batch that reached it first.
     largest: Option<(Timestamp, Offset)>,
-    /// Batches were damaged or lost, so that the largest timestamp is not known.
+    /// Whether corruption has made the largest timestamp unknown.
     in_doubt: bool,
     old_style: u64,
     /// The first slot is all zeros: padding, or the entry of a record from 1970 at the base offset.
@@ -28,7 +28,7 @@ pub(super) struct TimeIndexCheck<'f> {
 }
 
 impl<'f> TimeIndexCheck<'f> {
-    /// Begins to check the index of the segment at `base`.
+    /// Starts checking the index of the segment at `base`.
     pub(super) fn new(file: &'f LogFile, base: Offset) -> Result<Self, RepairError> {
         let mut check = Self {
             entries: Entries::new(file, TimeIndex::ENTRY_LEN),
@@ -45,7 +45,7 @@ impl<'f> TimeIndexCheck<'f> {
         Ok(check)
     }
 
-    /// From here on the largest timestamp of the log is not known.
+    /// Marks the largest timestamp as unknown.
     pub(super) fn doubt(&mut self) {
         self.in_doubt = true;
     }
@@ -57,7 +57,7 @@ impl<'f> TimeIndexCheck<'f> {
         content: Content,
         findings: &mut Findings,
     ) -> Result<(), RepairError> {
-        self.in_doubt |= !content.is_sound;
+        self.in_doubt |= !content.is_valid;
         if let Some(time) = head.max_timestamp
             && self.largest.is_none_or(|(largest, _)| time > largest)
             && time.get() >= 0
@@ -81,7 +81,7 @@ impl<'f> TimeIndexCheck<'f> {
         Ok(())
     }
 
-    /// Says what is left when the log has ended.
+    /// Reports the entries that remain after the last batch.
     pub(super) fn finish(
         mut self,
         is_active: bool,
@@ -102,7 +102,7 @@ impl<'f> TimeIndexCheck<'f> {
                 format_args!("{} entries", self.old_style),
             );
         }
-        self.entries.name_padding(is_active, findings);
+        self.entries.report_padding(is_active, findings);
         if let Some((largest, offset)) = self.largest
             && !is_active
             && !self.in_doubt
@@ -120,7 +120,7 @@ impl<'f> TimeIndexCheck<'f> {
         if self.in_doubt || self.largest == Some((timestamp, offset)) {
             return;
         }
-        // Brokers before 4.0 named the record itself, not the last one of its batch.
+        // Brokers before 4.0 indexed the record's offset instead of the batch's last offset.
         let is_old_style = self.largest == Some((timestamp, head.last_offset));
         if is_old_style && offset >= head.base_offset {
             self.old_style += 1;
@@ -145,14 +145,14 @@ impl<'f> TimeIndexCheck<'f> {
             );
             findings.add(FindingKind::TimeIndexEntry, self.entries.path(), slot.at, detail);
         }
-        self.entries.name_hidden(FindingKind::TimeIndexEntry, slot.at, findings);
+        self.entries.report_inner_padding(FindingKind::TimeIndexEntry, slot.at, findings);
     }
 
     /// Reads the next entry that is not padding.
     fn read(&mut self) -> Result<(), RepairError> {
         let (base, padding) = (self.base, TimeEntry::new(Timestamp::new(0), self.base));
         let parse = |bytes: &[u8]| TimeIndex::new(base, bytes).entry(0);
-        self.next = self.entries.next_but(&padding, parse)?;
+        self.next = self.entries.next_skipping(&padding, parse)?;
         Ok(())
     }
 }

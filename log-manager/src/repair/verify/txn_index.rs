@@ -1,4 +1,4 @@
-//! Checks a transaction index in step with the walk over its log.
+//! Checks a transaction index during the scan of its segment.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use super::finding::{FindingKind, Findings};
 use super::segment::Content;
 use crate::repair::{LogFile, RepairError};
 
-/// A transaction index under check, or the lack of one.
+/// Compares a transaction index, which may be missing, with the abort markers.
 #[derive(Debug)]
 pub(super) struct TxnIndexCheck<'f> {
     entries: Option<Entries<'f>>,
@@ -20,16 +20,16 @@ pub(super) struct TxnIndexCheck<'f> {
     base: Offset,
     /// The entry whose marker has not been reached.
     next: Option<Slot<Result<AbortedTxn, Corruption>>>,
-    /// Last offset of the entry before it.
+    /// The last offset of the previous entry.
     before: Option<Offset>,
-    /// Transactions with records in this segment that no marker has ended, and where they began.
+    /// The first offset in this segment of each open transaction.
     open: HashMap<ProducerId, Offset>,
-    /// Batches were damaged or lost, so that markers may be missing.
+    /// Whether corruption may have hidden a marker.
     in_doubt: bool,
 }
 
 impl<'f> TxnIndexCheck<'f> {
-    /// Begins to check the index of the segment at `base`, if it has one.
+    /// Starts checking the segment at `base`.
     pub(super) fn new(
         file: Option<&'f LogFile>,
         log: &'f Path,
@@ -48,7 +48,7 @@ impl<'f> TxnIndexCheck<'f> {
         Ok(check)
     }
 
-    /// From here on records of transactions may be missing.
+    /// Records that transactional batches may be missing.
     pub(super) fn doubt(&mut self) {
         self.in_doubt = true;
     }
@@ -60,7 +60,7 @@ impl<'f> TxnIndexCheck<'f> {
         content: Content,
         findings: &mut Findings,
     ) -> Result<(), RepairError> {
-        self.in_doubt |= !content.is_sound;
+        self.in_doubt |= !content.is_valid;
         let producer = head.header.as_ref().and_then(|header| {
             header.producer_id().filter(|_| header.attributes().is_transactional())
         });
@@ -106,7 +106,7 @@ impl<'f> TxnIndexCheck<'f> {
         Ok(())
     }
 
-    /// Says what is left when the log has ended.
+    /// Reports the entries that remain after the last batch.
     pub(super) fn finish(mut self, findings: &mut Findings) -> Result<(), RepairError> {
         while let Some(slot) = self.next {
             match slot.entry {
@@ -124,7 +124,7 @@ impl<'f> TxnIndexCheck<'f> {
         Ok(())
     }
 
-    /// One entry against the batch at or behind its last offset.
+    /// Compares an entry with the first batch at or after its last offset.
     fn compare(
         &mut self,
         at: u64,
@@ -154,8 +154,7 @@ impl<'f> TxnIndexCheck<'f> {
         }
     }
 
-    /// The largest that the last stable offset can have been behind a marker: that of the
-    /// earliest transaction still open in this segment, or the offset after the marker.
+    /// Returns an upper bound for the last stable offset after a marker.
     fn last_stable(&self, marker: Offset) -> Offset {
         let after = marker.checked_add(1).unwrap_or(marker);
         self.open.values().fold(after, |least, first| least.min(*first))

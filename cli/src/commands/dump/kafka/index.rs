@@ -1,4 +1,4 @@
-//! What the dumps of the index files have in common.
+//! Shared helpers for index dumps.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use crate::console::Console;
 use crate::error::CliError;
 use crate::text::java_path;
 
-/// One index file on its way to standard output.
+/// The state of one index file's dump.
 pub(super) struct IndexDump<'a, 'f> {
     pub(super) file: &'f LogFile,
     pub(super) options: &'a Options,
@@ -20,7 +20,7 @@ pub(super) struct IndexDump<'a, 'f> {
 }
 
 impl IndexDump<'_, '_> {
-    /// The base offset that the name begins with.
+    /// Parses the base offset from the file name.
     pub(super) fn base_offset(&mut self) -> Result<Option<Offset>, CliError> {
         let offset = self.file.base_offset();
         if offset.is_none() {
@@ -30,8 +30,8 @@ impl IndexDump<'_, '_> {
         Ok(offset)
     }
 
-    /// The file of the same segment with another extension; named as damage when it is missing.
-    pub(super) fn beside(&mut self, extension: &str) -> Result<Option<LogFile>, CliError> {
+    /// Opens another file of the same segment. Reports a missing file as corruption.
+    pub(super) fn open_sibling(&mut self, extension: &str) -> Result<Option<LogFile>, CliError> {
         let path = sibling(self.file.path(), extension);
         match LogFile::open(&path) {
             Ok(file) => Ok(Some(file)),
@@ -44,7 +44,7 @@ impl IndexDump<'_, '_> {
         }
     }
 
-    /// The outcome of Kafka's sanity check.
+    /// Prints the result of Kafka's sanity check.
     pub(super) fn sanity(&mut self, found: Result<(), Corruption>) -> Result<(), CliError> {
         match found {
             Ok(()) => {
@@ -56,14 +56,14 @@ impl IndexDump<'_, '_> {
         }
     }
 
-    /// Names damage inside the file.
+    /// Reports corruption in the index.
     pub(super) fn damage(&mut self, corruption: Corruption) -> Result<(), CliError> {
         let at = u64::from(corruption.position().get());
         self.console.damage(self.file.path(), at, corruption.kind())
     }
 
-    /// Says that the file ends in the zeros of an index that was not trimmed: no damage.
-    pub(super) fn name_padding(&mut self, slots: usize, at: usize) -> Result<(), CliError> {
+    /// Prints a note about untrimmed zero padding.
+    pub(super) fn report_padding(&mut self, slots: usize, at: usize) -> Result<(), CliError> {
         if slots == 0 {
             return Ok(());
         }
@@ -71,8 +71,8 @@ impl IndexDump<'_, '_> {
         self.console.note(self.file.path(), Some(at as u64), what)
     }
 
-    /// Names the bytes after the last complete entry.
-    pub(super) fn name_spare_bytes(&mut self, count: usize) -> Result<(), CliError> {
+    /// Reports bytes after the last complete entry.
+    pub(super) fn report_trailing_bytes(&mut self, count: usize) -> Result<(), CliError> {
         if count == 0 {
             return Ok(());
         }
@@ -82,8 +82,7 @@ impl IndexDump<'_, '_> {
     }
 }
 
-/// The path of a file of the same segment: what stands before the first dot of the name, and
-/// `extension`.
+/// Replaces everything after the first dot of the file name with `extension`.
 fn sibling(path: &Path, extension: &str) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let number = name.split('.').next().unwrap_or_default();

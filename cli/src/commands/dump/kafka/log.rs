@@ -1,4 +1,4 @@
-//! `.log` and `.checkpoint` files: a line a batch, and in depth a line a record.
+//! Dumps `.log` and `.checkpoint` files, one line per batch and optionally per record.
 
 use alluvium_log_manager::repair::{LogFile, PayloadReader};
 use alluvium_record_format::{
@@ -14,7 +14,7 @@ use crate::commands::dump::control;
 use crate::console::Console;
 use crate::error::CliError;
 
-/// Bytes up to and including the magic byte. A tail that is no longer is not looked at.
+/// The bytes up to and including the magic. Kafka ignores a tail of this size or less.
 const PREFIX_BYTES: u64 = 17;
 
 /// Dumps one log.
@@ -34,7 +34,7 @@ pub(super) fn dump(
     dump.trailing_bytes()
 }
 
-/// The line that says where the log or snapshot stands.
+/// Prints the segment's base offset or the snapshot's ID.
 fn heading(file: &LogFile, console: &mut Console) -> Result<(), CliError> {
     let path = file.path();
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -58,7 +58,7 @@ fn heading(file: &LogFile, console: &mut Console) -> Result<(), CliError> {
     Ok(())
 }
 
-/// A walk over one log by the rules of Kafka's file reader.
+/// A walk with the framing rules of Kafka's tool, which prints some invalid batches.
 struct LogDump<'a, 'f> {
     walker: BatchWalker,
     at: u64,
@@ -71,7 +71,7 @@ impl LogDump<'_, '_> {
         u64::from(self.walker.end().get()).saturating_sub(self.at)
     }
 
-    /// Dumps one batch; says whether there may be another.
+    /// Dumps one batch. Returns `false` at the end.
     fn step(&mut self) -> Result<bool, CliError> {
         if self.left() <= PREFIX_BYTES {
             return Ok(false);
@@ -85,7 +85,7 @@ impl LogDump<'_, '_> {
         let length = i32::from_be_bytes([prefix[8], prefix[9], prefix[10], prefix[11]]);
         if length < Prefix::MIN_LENGTH {
             let damage = Prefix::parse(prefix, position(at)).err();
-            return self.skip_damage(damage);
+            return self.skip_corruption(damage);
         }
         let size = u64::from(length.unsigned_abs()) + 12;
         let magic = prefix[16].cast_signed();
@@ -101,17 +101,17 @@ impl LogDump<'_, '_> {
             _ => self.lines.legacy(bytes, seen, &mut self.payloads)?,
         }
         if size < BatchHeader::LEN as u64 && magic >= 2 && self.lines.options.deep() {
-            // Here Kafka's tool dies, so the next batch need not be where this length says.
+            // Kafka's tool fails here, and the length cannot locate the next batch.
             let damage =
                 Prefix::parse(self.walker.bytes(position(at), Prefix::LEN)?, position(at)).err();
-            return self.skip_damage(damage);
+            return self.skip_corruption(damage);
         }
         self.at += size;
         Ok(true)
     }
 
-    /// Names the damage at the window and moves on to the next sound batch, if there is one.
-    fn skip_damage(&mut self, damage: Option<Corruption>) -> Result<bool, CliError> {
+    /// Reports corruption and skips to the next valid batch. Returns whether there is one.
+    fn skip_corruption(&mut self, damage: Option<Corruption>) -> Result<bool, CliError> {
         let Some(damage) = damage else { return Ok(false) };
         let (kind, byte) = (damage.kind(), u64::from(damage.position().get()));
         let (file, at) = (self.lines.file, self.at);
@@ -137,7 +137,7 @@ impl LogDump<'_, '_> {
         Ok(false)
     }
 
-    /// Says how much is left behind the last batch.
+    /// Reports the bytes after the last batch.
     fn trailing_bytes(self) -> Result<(), CliError> {
         let (file, at, left) = (self.lines.file, self.at, self.left());
         if left == 0 || self.lines.options.max_bytes() != NO_LIMIT {
@@ -154,7 +154,7 @@ impl LogDump<'_, '_> {
     }
 }
 
-/// What the prefix of an entry says.
+/// The framing of an entry.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     /// First byte in the file.
@@ -174,7 +174,7 @@ struct Lines<'a, 'f> {
     options: &'a Options,
     report: &'a mut Report,
     console: &'a mut Console,
-    /// Offset of the record before.
+    /// The offset of the previous record.
     last_offset: i64,
 }
 
@@ -187,8 +187,8 @@ impl Lines<'_, '_> {
         payloads: &mut PayloadReader,
     ) -> Result<(), CliError> {
         let at = position(seen.at);
-        // Kafka's file reader takes any magic above 1 for 2 and shows headers of impossible
-        // lengths, so this one has to see past both. What is wrong is named below.
+        // Kafka treats any magic above 1 as 2 and prints headers with invalid lengths. Patch both
+        // so that the header parses, and report the fault below.
         let is_short = seen.size < BatchHeader::LEN as u64;
         let mut patched = Vec::new();
         if is_short || seen.magic != 2 {
@@ -343,7 +343,7 @@ fn print_header(console: &mut Console, header: &BatchHeader, seen: Seen, is_vali
     );
 }
 
-/// What ends the line of a batch, whatever its magic.
+/// The trailing fields of a batch line, common to all magics.
 struct Tail {
     label: &'static str,
     max_timestamp: i64,

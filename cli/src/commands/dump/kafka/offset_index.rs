@@ -1,4 +1,4 @@
-//! `.index` files: a line an entry, compared with the batch that it points to.
+//! Dumps `.index` files and compares each entry with its batch.
 
 use alluvium_log_manager::repair::LogFile;
 use alluvium_segment::WalkStep;
@@ -14,10 +14,10 @@ impl IndexDump<'_, '_> {
         let Some(base) = self.base_offset()? else { return Ok(()) };
         let bytes = self.file.read_index()?;
         let index = OffsetIndex::new(base, &bytes);
-        let log = self.beside("log")?;
+        let log = self.open_sibling("log")?;
         if index.is_empty() {
             self.console.print(format_args!("{} is empty.\n", java_path(self.file.path())));
-            return self.name_spare_bytes(index.spare_bytes());
+            return self.report_trailing_bytes(index.spare_bytes());
         }
         if self.options.index_sanity_check {
             return self.sanity(index.sanity_check());
@@ -36,8 +36,8 @@ impl IndexDump<'_, '_> {
             }
             self.console.spill()?;
         }
-        self.name_padding(index.len() - real, real * OffsetIndex::ENTRY_LEN)?;
-        self.name_spare_bytes(index.spare_bytes())
+        self.report_padding(index.len() - real, real * OffsetIndex::ENTRY_LEN)?;
+        self.report_trailing_bytes(index.spare_bytes())
     }
 
     fn check_offset_entry(

@@ -1,11 +1,11 @@
-//! The line of one record.
+//! Formats one record.
 
 use alluvium_record_format::{BatchHeader, Headers, LegacyRecord, Record, Timestamp};
 
 use crate::console::Console;
 use crate::text::push_java_utf8;
 
-/// What the line of a record shows, whatever the magic of its batch.
+/// The printed fields of a record of any magic.
 #[derive(Debug)]
 pub(super) struct RecordLine<'a> {
     pub(super) offset: i64,
@@ -16,7 +16,7 @@ pub(super) struct RecordLine<'a> {
     pub(super) rest: Rest<'a>,
 }
 
-/// What only some magics have.
+/// The fields that depend on the magic.
 #[derive(Debug)]
 pub(super) enum Rest<'a> {
     /// Magic 2.
@@ -26,12 +26,12 @@ pub(super) enum Rest<'a> {
 }
 
 impl<'a> RecordLine<'a> {
-    /// The line of a record of a batch of magic 2.
+    /// Creates the line for a magic 2 record.
     pub(super) fn new(header: &BatchHeader, record: &Record<'a>) -> Self {
         let sequence = match header.base_sequence() {
             Some(base) if base.get() >= 0 => {
                 let delta = record.offset().get().wrapping_sub(header.base_offset().get());
-                // The delta is a 32-bit field: the low half is all of it.
+                // The delta comes from a 32-bit field, so the conversion succeeds.
                 increment_sequence(base.get(), i32::try_from(delta).unwrap_or_default())
             }
             _ => -1,
@@ -46,7 +46,7 @@ impl<'a> RecordLine<'a> {
         }
     }
 
-    /// The line of a message of magic 0 or 1; the label is that of its wrapper.
+    /// Creates the line for a magic 0 or 1 message, with its wrapper's timestamp type.
     pub(super) fn legacy(timestamp_label: &'static str, record: &LegacyRecord<'a>) -> Self {
         Self {
             offset: record.offset().get(),
@@ -86,7 +86,7 @@ impl<'a> RecordLine<'a> {
         }
     }
 
-    /// Prints key and value, as far as there are any; `prefix` stands before the first.
+    /// Prints the key and value unless null, with `prefix` before the first.
     pub(super) fn print_contents(&self, prefix: &str, console: &mut Console) {
         let out = console.buffer();
         let mut prefix = prefix;
@@ -100,8 +100,7 @@ impl<'a> RecordLine<'a> {
     }
 }
 
-/// The sequence `count` after `sequence` as Kafka computes it, also where damage makes either
-/// negative.
+/// Adds `count` to `sequence` exactly as Kafka does, even for corrupt negative values.
 ///
 /// Source: `DefaultRecordBatch.incrementSequence` in Kafka.
 pub(super) fn increment_sequence(sequence: i32, count: i32) -> i32 {

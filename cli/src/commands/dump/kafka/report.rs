@@ -1,4 +1,4 @@
-//! What is printed on standard error after all files: disagreements of indexes and logs.
+//! The index mismatches and offset gaps printed on standard error after all files.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +7,7 @@ use crate::console::Console;
 use crate::error::CliError;
 use crate::text::java_absolute_path;
 
-/// Disagreements found in all files, in the order of the files.
+/// The mismatches, in file order.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     index_mismatches: Vec<(String, BTreeMap<i64, i64>)>,
@@ -18,32 +18,32 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// An offset index entry whose batch ends at another offset.
+    /// Records an offset index entry that differs from its batch's last offset.
     pub(super) fn index_mismatch(&mut self, path: &Path, index_offset: i64, log_offset: i64) {
         entry(&mut self.index_mismatches, path).insert(index_offset, log_offset);
     }
 
-    /// A time index entry whose batch has another largest timestamp.
+    /// Records a time index entry that differs from its batch's largest timestamp.
     pub(super) fn time_mismatch(&mut self, path: &Path, index_time: i64, log_time: i64) {
         entry(&mut self.time_mismatches, path).push((index_time, log_time));
     }
 
-    /// A time index entry that is not above the one before it.
+    /// Records a time index entry that does not increase.
     pub(super) fn out_of_order(&mut self, path: &Path, index_time: i64, previous: i64) {
         entry(&mut self.out_of_order, path).push((index_time, previous));
     }
 
-    /// A time index entry whose offset ends no batch.
+    /// Records a time index entry whose offset is not the end of a batch.
     pub(super) fn not_found(&mut self, path: &Path, index_offset: i64, log_offset: i64) {
         entry(&mut self.not_found, path).push((index_offset, log_offset));
     }
 
-    /// Two records in a row whose offsets are not.
+    /// Records an offset gap between consecutive records.
     pub(super) fn gap(&mut self, path: &Path, offset: i64, next: i64) {
         entry(&mut self.gaps, path).insert(offset, next);
     }
 
-    /// Whether an index disagrees with its log. Gaps are no damage.
+    /// Returns whether an index contradicts its segment. Gaps are valid.
     pub(super) fn has_damage(&self) -> bool {
         !(self.index_mismatches.is_empty()
             && self.time_mismatches.is_empty()
@@ -54,7 +54,7 @@ impl Report {
     /// Prints the report, if there is anything in it.
     pub(super) fn print(&self, console: &mut Console) -> Result<(), CliError> {
         if self.has_damage() {
-            console.mark_damaged();
+            console.mark_corrupt();
         }
         for (path, pairs) in &self.index_mismatches {
             console.report(format_args!("Mismatches in :{path}"))?;
@@ -93,7 +93,7 @@ impl Report {
     }
 }
 
-/// The findings of one file. Files come one after the other, so the last one is looked at alone.
+/// Returns the findings of a file. Files are dumped in sequence, so only the last can match.
 fn entry<'m, T: Default>(files: &'m mut Vec<(String, T)>, path: &Path) -> &'m mut T {
     let path = java_absolute_path(path);
     if files.last().is_none_or(|(last, _)| *last != path) {

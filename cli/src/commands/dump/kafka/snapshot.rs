@@ -1,4 +1,4 @@
-//! `.snapshot` files: a line a producer.
+//! Dumps `.snapshot` files, one line per producer.
 
 use alluvium_recovery::{DamageKind, ProducerSnapshot, SnapshotEntry};
 
@@ -7,7 +7,7 @@ use crate::console::Console;
 use crate::error::CliError;
 
 impl IndexDump<'_, '_> {
-    /// Dumps a producer snapshot. Of a damaged one nothing is shown, as in Kafka.
+    /// Dumps a producer snapshot. Like Kafka, prints no entries of a corrupt one.
     pub(super) fn snapshot(&mut self) -> Result<(), CliError> {
         let bytes = self.file.read_index()?;
         let checked = ProducerSnapshot::parse(&bytes)

@@ -1,4 +1,4 @@
-//! `.timeindex` files: a line an entry, compared with the batch that it names.
+//! Dumps `.timeindex` files and compares each entry with its batch.
 
 use std::ops::ControlFlow;
 
@@ -17,8 +17,8 @@ impl IndexDump<'_, '_> {
         let Some(base) = self.base_offset()? else { return Ok(()) };
         let bytes = self.file.read_index()?;
         let index = TimeIndex::new(base, &bytes);
-        let log = self.beside("log")?;
-        let offsets = self.beside("index")?.map(|file| file.read_index()).transpose()?;
+        let log = self.open_sibling("log")?;
+        let offsets = self.open_sibling("index")?.map(|file| file.read_index()).transpose()?;
         if self.options.index_sanity_check {
             return self.sanity(index.sanity_check());
         }
@@ -44,8 +44,8 @@ impl IndexDump<'_, '_> {
             let at = u64::from(damage.position().get());
             self.console.damage(log.path(), at, damage.kind())?;
         }
-        self.name_padding(index.len() - real, real * TimeIndex::ENTRY_LEN)?;
-        self.name_spare_bytes(index.spare_bytes())
+        self.report_padding(index.len() - real, real * TimeIndex::ENTRY_LEN)?;
+        self.report_trailing_bytes(index.spare_bytes())
     }
 
     fn check_time_entry(
@@ -81,16 +81,16 @@ impl IndexDump<'_, '_> {
     }
 }
 
-/// Finds the batches that the entries of a time index name.
+/// Finds the batch for each time index entry.
 struct Checker<'i> {
     offsets: OffsetIndex<'i>,
     walker: BatchWalker,
-    /// The offset looked for last: no batch before the window reaches it.
+    /// The previous target. All batches before the walker end below it.
     target: Offset,
-    /// The timestamp of the entry before.
+    /// The timestamp of the previous entry.
     previous: Option<i64>,
     decoder: RecordDecoder,
-    /// Where the log could not be walked on.
+    /// The corruption that stopped the walk.
     damage: Option<Corruption>,
 }
 
@@ -106,7 +106,7 @@ impl<'i> Checker<'i> {
         }
     }
 
-    /// The first batch whose last offset is `target` or above.
+    /// Returns the first batch whose last offset is at least `target`.
     fn find(&mut self, target: Offset) -> Result<Option<EntryHead>, CliError> {
         let mut at = self.offsets.lookup(target).position;
         if target >= self.target {
@@ -132,8 +132,8 @@ impl<'i> Checker<'i> {
         Ok(None)
     }
 
-    /// The first damage of the log behind the first entry, if there is any. Kafka's tool reads
-    /// to the end of the log for every entry, and dies there.
+    /// Returns any corruption after the first entry's batch. Kafka's tool reads to the end of the
+    /// segment for each entry and fails there.
     fn damage(mut self) -> Result<Option<Corruption>, CliError> {
         if self.damage.is_none() && self.previous.is_some() {
             self.find(Offset::MAX)?;
@@ -141,8 +141,7 @@ impl<'i> Checker<'i> {
         Ok(self.damage)
     }
 
-    /// The largest timestamp of the records of the batch under the window, -1 without records.
-    /// `None` where they cannot be read.
+    /// Returns the largest record timestamp, -1 for an empty batch, or `None` if unreadable.
     fn max_timestamp(&mut self, head: &EntryHead) -> Result<Option<i64>, CliError> {
         let Ok(entry) = self.walker.entry(head)? else { return Ok(None) };
         let mut max = -1;

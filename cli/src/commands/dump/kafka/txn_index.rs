@@ -1,4 +1,4 @@
-//! `.txnindex` files: a line an aborted transaction.
+//! Dumps `.txnindex` files, one line per aborted transaction.
 
 use alluvium_record_format::Offset;
 use alluvium_sparse_index::TransactionIndex;
@@ -23,6 +23,6 @@ impl IndexDump<'_, '_> {
             }
             self.console.spill()?;
         }
-        self.name_spare_bytes(index.spare_bytes())
+        self.report_trailing_bytes(index.spare_bytes())
     }
 }

@@ -9,7 +9,7 @@ use crate::console::Console;
 use crate::error::CliError;
 use crate::readable::Time;
 
-/// An offset index: where batches lie.
+/// Prints an offset index.
 pub(super) fn offsets(file: &LogFile, console: &mut Console) -> Result<(), CliError> {
     let bytes = file.read_index()?;
     let index = OffsetIndex::new(base_offset(file), &bytes);
@@ -23,7 +23,7 @@ pub(super) fn offsets(file: &LogFile, console: &mut Console) -> Result<(), CliEr
     spare(file, index.spare_bytes(), console)
 }
 
-/// A time index: the largest time so far, and where it was reached.
+/// Prints a time index.
 pub(super) fn times(file: &LogFile, console: &mut Console) -> Result<(), CliError> {
     let bytes = file.read_index()?;
     let index = TimeIndex::new(base_offset(file), &bytes);
@@ -37,7 +37,7 @@ pub(super) fn times(file: &LogFile, console: &mut Console) -> Result<(), CliErro
     spare(file, index.spare_bytes(), console)
 }
 
-/// A transaction index: aborted transactions.
+/// Prints a transaction index.
 pub(super) fn transactions(file: &LogFile, console: &mut Console) -> Result<(), CliError> {
     let bytes = file.read_index()?;
     let index = TransactionIndex::new(base_offset(file), &bytes);
@@ -58,7 +58,7 @@ pub(super) fn transactions(file: &LogFile, console: &mut Console) -> Result<(), 
     spare(file, index.spare_bytes(), console)
 }
 
-/// A producer snapshot.
+/// Prints a producer snapshot.
 pub(super) fn producers(file: &LogFile, console: &mut Console) -> Result<(), CliError> {
     let bytes = file.read_index()?;
     let snapshot = ProducerSnapshot::parse(&bytes);
@@ -109,7 +109,7 @@ fn spare(file: &LogFile, count: usize, console: &mut Console) -> Result<(), CliE
     console.damage(file.path(), at, what)
 }
 
-/// The base offset of the segment, 0 where the name has none.
+/// Returns the base offset in the file name, or 0.
 fn base_offset(file: &LogFile) -> Offset {
     file.base_offset().unwrap_or_default()
 }

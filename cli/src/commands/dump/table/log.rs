@@ -1,4 +1,4 @@
-//! The table of a log.
+//! Prints a segment as a table.
 
 use std::ops::ControlFlow;
 
@@ -137,7 +137,7 @@ impl Table<'_> {
         }
     }
 
-    /// Ends the line of a batch, with a warning where its checksum is wrong.
+    /// Ends a batch line, with a warning if the checksum is wrong.
     fn end_of_line(&mut self, is_valid: bool) {
         if !is_valid {
             let red = self.console.style(AnsiColor::Red.on_default().bold());
@@ -156,7 +156,7 @@ impl std::fmt::Display for Range {
     }
 }
 
-/// A record.
+/// Prints a data record.
 fn line(console: &mut Console, width: usize, record: RecordRef<'_>) {
     let dim = console.style(Style::new().dimmed());
     console.print(format_args!(
@@ -176,7 +176,7 @@ fn line(console: &mut Console, width: usize, record: RecordRef<'_>) {
     console.buffer().push(b'\n');
 }
 
-/// A control record.
+/// Prints a control record.
 fn control_line(console: &mut Console, record: &RecordRef<'_>) {
     let dim = console.style(Style::new().dimmed());
     console.print(format_args!(
