@@ -1,4 +1,4 @@
-//! A partition that cannot be read among others that can.
+//! One unreadable partition does not stop work on the others.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -12,8 +12,8 @@ const FIRST: &str = "t-0/00000000000000000000.log";
 const LAST: &str = "t-2/00000000000000000000.log";
 const MARKER: &str = ".kafka_cleanshutdown";
 
-/// Three partitions, torn at the end; the log of the second is a link to nothing, or its index is a
-/// directory.
+/// Creates three partitions with torn tails. The second has a dangling segment symlink, or a
+/// directory in place of its index.
 fn disk(is_linked: bool) -> TempDir {
     let torn = &three_batches()[..300];
     let whole = three_batches();
@@ -71,7 +71,7 @@ fn producers_are_listed_behind_a_partition_that_cannot_be_read() {
     assert!(run.text().contains("transactions-0"), "{}", run.text());
 }
 
-/// Of one partition alone.
+/// Commands that take a single partition.
 #[test]
 fn recover_mends_the_others_and_leaves_the_marker_away() {
     for is_linked in [true, false] {

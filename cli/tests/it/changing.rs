@@ -1,5 +1,4 @@
-//! What holds for every command that changes something: it keeps off a disk in use, and a dry
-//! run changes no byte.
+//! Mutating commands refuse a locked log directory, and a dry run changes nothing.
 
 use std::fs::{self, Permissions};
 use std::io::Read;
@@ -16,7 +15,7 @@ use crate::process::{command, run};
 
 const MARKER: &str = ".kafka_cleanshutdown";
 
-/// Every command that changes something, called so that it has something to change.
+/// Every mutating command, with arguments that cause a change.
 const CHANGING: &[&[&str]] = &[
     &["compact", "--set", "cleanup.policy=compact", "--now", "1900000000000", "plain-0"],
     &["recover", "--all", "."],
@@ -28,13 +27,13 @@ const CHANGING: &[&[&str]] = &[
     &["truncate", "plain-0", "--to", "3"],
 ];
 
-/// Those that can say what they would do.
+/// The commands that support `--dry-run`.
 fn dry() -> Vec<Vec<&'static str>> {
     let can = CHANGING.iter().filter(|args| args[0] != "salvage");
     can.map(|args| [args, &["--dry-run"][..]].concat()).collect()
 }
 
-/// The golden disk, one index damaged so that a start would rebuild it.
+/// Copies the golden disk and corrupts one index, so that recovery rebuilds it.
 fn disk() -> tempfile::TempDir {
     let dir = copy("disk/clean");
     let index = dir.path().join("plain-0/00000000000000000000.index");
@@ -64,8 +63,7 @@ fn the_list_holds_every_command_with_a_dry_run_and_salvage() {
 fn a_disk_that_another_process_holds_is_refused_and_left_alone() {
     let dir = disk();
     let before = state(dir.path());
-    // The command is another process than this one, which holds the lock as a broker does.
-    // Reading the lock file here meanwhile would drop it.
+    // The test holds the lock as a broker would. Reading the lock file would release it.
     let lock = DirLock::acquire(dir.path()).unwrap();
     for args in CHANGING.iter().map(|args| args.to_vec()).chain(dry()) {
         let run = run(dir.path(), &args);
@@ -92,10 +90,10 @@ fn a_dry_run_changes_no_byte_where_the_run_changes_some() {
     }
 }
 
-/// A start meanwhile would cut and delete what is being copied.
+/// A broker that started during the copy could truncate or delete the source.
 #[test]
 fn salvage_holds_the_lock_of_the_disk_until_it_is_done() {
-    // More losses to tell than a pipe holds: it waits for us in the middle of its work.
+    // The output exceeds the pipe buffer, so the command blocks midway.
     let sound = three_batches();
     let log: Vec<u8> = (0..2000_i64)
         .flat_map(|offset| {
@@ -144,7 +142,7 @@ fn a_lock_that_cannot_be_opened_is_not_blamed_on_a_broker() {
     }
 }
 
-/// A broker that stops meanwhile replaces checkpoints and marker: those from before must not count.
+/// A broker rewrites the checkpoints and marker at shutdown, so earlier reads would be stale.
 #[test]
 fn nothing_is_read_before_the_lock_is_taken() {
     let dir = disk();
@@ -160,7 +158,7 @@ fn nothing_is_read_before_the_lock_is_taken() {
     drop(lock);
 }
 
-/// An operator of another account than the broker's.
+/// The operator and the broker are different users.
 #[test]
 fn who_may_only_read_the_lock_is_kept_off_a_disk_in_use() {
     let dir = disk();
@@ -207,8 +205,7 @@ fn a_dry_run_says_where_it_cannot_tell_who_uses_the_disk_and_salvage_is_refused(
     assert!(!dir.path().join("elsewhere").exists());
 }
 
-/// What makes each command fail after it has begun to change the disk: a file that cannot be
-/// written, or read. It is as good as a crash at that moment.
+/// An unreadable or unwritable file makes each command fail midway, which simulates a crash.
 const OBSTACLES: &[(&[&str], &str)] = &[
     (
         &["compact", "--set", "cleanup.policy=compact", "--now", "1900000000000", "plain-0"],

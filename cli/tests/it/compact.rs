@@ -1,4 +1,4 @@
-//! `alluvium compact`: what it says, what it changes, and what it leaves alone.
+//! The output and effects of `alluvium compact`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ fn copy() -> TempDir {
     dir
 }
 
-/// Every file with its bytes, the lock excepted.
+/// Returns the contents of all files except the lock.
 fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let files = disk::files(dir).into_iter().filter(|file| !file.ends_with(".lock"));
     files.map(|file| (file.clone(), fs::read(dir.join(file)).unwrap())).collect()
@@ -28,7 +28,7 @@ fn compact(dir: &Path, args: &[&str]) -> Run {
     run(dir, &[&["compact", "--now", "1900000000000"], args].concat())
 }
 
-/// Key, value and offset of all that a consumer sees, newest of each key alone.
+/// Returns the latest value and offset of each key.
 fn newest(dir: &Path, partition: &str) -> Vec<String> {
     let args = ["dump", "--format", "jsonl", "--isolation", "read_committed", partition];
     let dumped = run(dir, &args);

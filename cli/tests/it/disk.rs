@@ -1,4 +1,4 @@
-//! The golden disks, and copies of them to damage.
+//! Golden disks and writable copies of them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ pub(crate) fn state(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     files(dir).into_iter().map(|file| (file.clone(), fs::read(dir.join(file)).unwrap())).collect()
 }
 
-/// As [`state`], without the lock file, which stays behind a command that is refused.
+/// Like [`state`], without the lock file, which a refused command may create.
 pub(crate) fn state_but_lock(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut state = state(dir);
     state.retain(|(name, _)| name.as_os_str() != ".lock");
@@ -83,7 +83,7 @@ const THREE_BATCHES: &str = "
     ffffffffffffffffffffffffffff0000000324000000046b361476767676767676767676002400020204
     6b3714767676767676767676760024000404046b38147676767676767676767600";
 
-/// A copy of a golden folder, to damage.
+/// Returns a writable copy of a golden folder.
 pub(crate) fn copy(folder: &str) -> TempDir {
     let (from, dir) = (golden(folder), tempfile::tempdir().unwrap());
     for file in files(&from) {
@@ -100,7 +100,7 @@ pub(crate) fn metadata(topics: &[&str], settings: &[(&str, &str, &str)]) -> Vec<
     metadata_of(topics, &settings.collect::<Vec<_>>())
 }
 
-/// The kinds of what has settings in a metadata log.
+/// Config resource types in the metadata log.
 pub(crate) const TOPIC: u8 = 2;
 pub(crate) const BROKER: u8 = 4;
 

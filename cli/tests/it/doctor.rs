@@ -1,5 +1,4 @@
-//! `alluvium doctor`: for each pitfall a machine, settings or a disk that has it, and one that has
-//! none.
+//! `alluvium doctor`: positive and negative cases for each pitfall.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, FileTimes};
@@ -14,7 +13,7 @@ use crate::disk::{
 };
 use crate::process::{Run, run};
 
-/// A machine, settings and a disk that are as they should be, to spoil.
+/// A healthy simulated host, config and log directory.
 pub(crate) struct Patient {
     pub(crate) dir: TempDir,
     args: Vec<String>,
@@ -62,19 +61,19 @@ impl Patient {
     }
 }
 
-/// What was found, by id.
+/// Returns the IDs of the findings.
 pub(crate) fn found(run: &Run) -> BTreeSet<String> {
     assert_eq!(run.stderr, "");
     let lines = run.text().lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     lines.filter_map(|line| Some(line["id"].as_str()?.to_owned())).collect()
 }
 
-/// Puts a time into the header of the batch at byte `at`; heads are read without a checksum.
+/// Sets the timestamp of the batch at byte `at`. Doctor does not verify checksums.
 fn set_time(log: &mut [u8], at: usize, time: i64) {
     log[at + 35..at + 43].copy_from_slice(&time.to_be_bytes());
 }
 
-/// Ordinary settings of a broker, some of other parts of it but spelled much like ours.
+/// A typical broker config, including unrelated keys that resemble log configs.
 const PROPERTIES: &[u8] = b"\
 log.segment.bytes=16777216
 listeners=PLAINTEXT://:9092
@@ -104,7 +103,7 @@ fn uncleaned_of(patient: &Patient, batches: &[u8], since: Duration) {
     age(patient, "disk/t-0/00000000000000000000.log", since);
 }
 
-/// The metadata log says of the topic `t` that it is compacted, and this beside it.
+/// Writes a metadata log in which `t` is compacted and has these configs.
 pub(crate) fn says_compact(patient: &Patient, more: &[(&str, &str)]) {
     let own = [&[("cleanup.policy", "compact")], more].concat();
     let own: Vec<_> = own.into_iter().map(|(key, value)| ("t", key, value)).collect();
@@ -112,7 +111,7 @@ pub(crate) fn says_compact(patient: &Patient, more: &[(&str, &str)]) {
     patient.write(path, metadata(&["t"], &own));
 }
 
-/// The metadata log says this of all brokers.
+/// Writes a metadata log with these cluster-wide defaults.
 pub(crate) fn says_of_broker(patient: &Patient, settings: &[(&str, &str)]) {
     let own: Vec<_> = settings.iter().map(|(key, value)| (BROKER, "", *key, *value)).collect();
     let path = "disk/__cluster_metadata-0/00000000000000000000.log";
@@ -150,7 +149,7 @@ fn copy_partition(patient: &Patient, name: &str) {
 
 pub(crate) type Spoil = fn(&mut Patient);
 
-/// For each pitfall what has it. Some have it in more than one way.
+/// One or more setups that trigger each pitfall.
 pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
     ("atime", |patient| patient.mount("rw,relatime", "ext4 /dev/sda1 rw")),
     ("atime", |patient| patient.mount("rw", "ext4 /dev/sda1 rw")),
@@ -253,7 +252,7 @@ pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
         patient.arg("--ignore", "out-of-order-timestamps");
         patient.arg("--ignore", "future-timestamps");
     }),
-    // What the cluster sets for the broker.
+    // Dynamic broker configs.
     ("flush-every-message", |patient| {
         says_of_broker(patient, &[("log.flush.interval.messages", "1")]);
     }),
@@ -287,7 +286,7 @@ fn nothing_is_found_where_all_is_well() {
     assert_eq!(run.code, Some(0));
 }
 
-/// What is near a pitfall, and none.
+/// Setups that resemble a pitfall but must not trigger it.
 const NONE: &[(&str, Spoil)] = &[
     ("an unlimited number of descriptors", |patient| {
         patient.write("machine/proc/self/limits", "Max open files  unlimited unlimited files");
@@ -440,7 +439,7 @@ fn cause_and_remedy_stand_once_behind_all_findings_of_a_pitfall() {
     assert!(text.find("  cause   ") > text.find("topic u"), "{text}");
 }
 
-/// What retention never drops is not overtaken by it.
+/// Retention cannot overtake the cleaner on a topic that is only compacted.
 #[test]
 fn a_checkpoint_below_the_start_of_a_log_that_is_only_compacted_is_found() {
     let patient = Patient::healthy();
@@ -455,7 +454,7 @@ fn a_checkpoint_below_the_start_of_a_log_that_is_only_compacted_is_found() {
     assert!(run.text().contains("checkpoint says 0, the log starts at 3"), "{}", run.text());
 }
 
-/// It is told, and hides nothing else.
+/// The corruption is reported and hides no finding.
 #[test]
 fn a_checkpoint_that_is_damaged_is_named_once_beside_the_findings() {
     let patient = Patient::healthy();

@@ -1,4 +1,4 @@
-//! `alluvium doctor`: settings of file, command line and cluster, sound, refused or lost.
+//! `alluvium doctor` with valid, invalid and unreadable configs from each source.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::disk::{BROKER, TOPIC, metadata, metadata_of, three_batches};
 use crate::doctor::{Patient, says_of_broker, uncleaned};
 
-/// The damaged batch may hold any setting, so that nothing found is no good news.
+/// The corrupt batch may hold any config, so the absence of findings proves nothing.
 #[test]
 fn damage_of_the_metadata_log_is_named_where_nothing_else_is_found() {
     let patient = Patient::healthy();
@@ -21,7 +21,7 @@ fn damage_of_the_metadata_log_is_named_where_nothing_else_is_found() {
     assert!(run.text().contains(r#""findings":0"#), "{}", run.text());
 }
 
-/// Kafka takes some that are refused here.
+/// Kafka accepts some values that Alluvium rejects.
 #[test]
 fn a_setting_that_is_refused_is_named_once_and_hides_nothing_else() {
     let patient = Patient::healthy();
@@ -53,7 +53,7 @@ fn a_setting_that_is_refused_is_named_once_and_hides_nothing_else() {
     assert!(found.iter().any(|found| found.contains("ratio 1.00 above 0.5")), "{found:?}");
 }
 
-/// The command line is the caller's own.
+/// An invalid `--set` is a usage error.
 #[test]
 fn a_setting_of_the_command_line_that_is_refused_ends_the_doctor() {
     let mut patient = Patient::healthy();

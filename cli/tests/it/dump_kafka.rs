@@ -23,7 +23,7 @@ fn every_file_of_the_clean_disk_gives_the_text_of_kafkas_tool() {
     assert!(compared >= 40, "{compared} files compared");
 }
 
-/// A dump only looks.
+/// A dump is read-only.
 #[test]
 fn a_dump_of_a_read_only_directory_works_and_changes_nothing() {
     let log = crate::disk::three_batches();
@@ -46,7 +46,7 @@ fn a_dump_of_a_read_only_directory_works_and_changes_nothing() {
     set_read_only(&partition, false);
 }
 
-/// A missing file is an error, an unknown one is said to be unknown.
+/// A missing file is an error. An unknown file is reported and skipped.
 #[test]
 fn what_cannot_be_dumped_is_named_and_the_rest_is_dumped() {
     let log = crate::disk::three_batches();

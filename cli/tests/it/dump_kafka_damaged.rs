@@ -1,4 +1,4 @@
-//! `dump --format kafka` on damaged files: it prints what it can and goes on.
+//! `dump --format kafka` prints what it can of corrupt files.
 
 use crate::disk::{hex, scratch, three_batches};
 use crate::process::{Run, run};
@@ -89,7 +89,7 @@ fn zero_entries_are_named_as_padding() {
     assert!(run.stderr.contains("byte 0: 2 slots of zero padding"), "{}", run.stderr);
 }
 
-/// Kafka's file reader takes any magic above 1 for 2; shown as Kafka does, and named.
+/// Kafka treats any magic above 1 as 2. The dump does too, and reports it.
 #[test]
 fn an_unknown_magic_is_shown_and_named() {
     let mut log = three_batches();
@@ -100,7 +100,7 @@ fn an_unknown_magic_is_shown_and_named() {
     assert!(run.stderr.contains("byte 134: unexpected magic 3"), "{}", run.stderr);
 }
 
-/// The length field lies; the batch behind it is found by its checksum.
+/// The length is corrupt, so the next batch is found by its checksum.
 #[test]
 fn the_dump_goes_on_behind_a_length_that_cannot_be() {
     for length in [0_i32, 13, -1, 14, 48] {

@@ -1,4 +1,4 @@
-//! `dump` without a format: the table for people.
+//! The default table format of `dump`.
 
 use crate::disk::{clean, hex, scratch, three_batches};
 use crate::process::run;

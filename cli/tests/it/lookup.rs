@@ -57,7 +57,7 @@ fn an_offset_leads_to_its_record_or_the_next_one() {
     assert_eq!(found["batch_position"], 236);
 }
 
-/// An index is a hint, which the log has to bear out.
+/// Index entries are validated against the log.
 #[test]
 fn an_index_that_leads_astray_is_named_and_the_log_scanned_instead() {
     for entry in ["00000005 7fffffff", "00000005 00000010", "00000008 00000162"] {

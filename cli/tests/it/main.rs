@@ -1,4 +1,4 @@
-//! Runs the built command on disks that Kafka wrote, whole and damaged.
+//! Runs the binary on valid and corrupt Kafka log directories.
 
 mod broken_partition;
 mod changing;

@@ -1,4 +1,4 @@
-//! Lengths and payloads that lie take no memory: the command runs under a limit.
+//! Corrupt lengths and decompression bombs stay within a memory limit.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -61,8 +61,8 @@ fn a_bomb_takes_no_memory() {
     assert_eq!(code, Some(0), "{text}");
 }
 
-/// A batch of two records: a huge one, and one with the key `lost`. A few KiB that inflate to
-/// 300 MiB, in the value of the first record or in its key.
+/// Builds a batch of a few KiB with two records: one whose key or value decompresses to 300 MiB,
+/// and one with the key `lost`.
 fn huge(base: i64, codec: Codec, in_key: bool) -> Vec<u8> {
     let settings = BatchSettings::new(Offset::new(base)).codec(codec);
     let mut builder = BatchBuilder::new(settings);

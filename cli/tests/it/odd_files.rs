@@ -1,4 +1,4 @@
-//! Directories, pipes, sockets and devices under the names of files of a log.
+//! Directories, pipes, sockets and devices that are named like segment files.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -13,7 +13,7 @@ use crate::process::run;
 
 const LOG: &str = "t-0/00000000000000000000.log";
 
-/// Makes something at a path that is no regular file.
+/// Creates an irregular file at a path.
 type Make = fn(&Path);
 
 const ODD: [(&str, Make); 5] = [
@@ -24,7 +24,7 @@ const ODD: [(&str, Make); 5] = [
     ("link to nothing", |path| symlink("/nowhere", path).unwrap()),
 ];
 
-/// Every command on a partition, with those first that only look.
+/// Every partition command, read-only ones first.
 const COMMANDS: [&[&str]; 19] = [
     &["dump", "t-0"],
     &["dump", "--format", "jsonl", "t-0"],

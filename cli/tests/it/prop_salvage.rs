@@ -1,4 +1,4 @@
-//! Whatever is wrong with a log, what `salvage` makes of it is sound.
+//! `salvage` produces a valid partition from any corruption.
 
 use std::fs;
 use std::num::NonZeroUsize;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::disk::{copy, scratch, three_batches};
 use crate::process::run;
 
-/// One change of the bytes of a file; places are parts of its length.
+/// A mutation of a file. Positions are fractions of its length.
 #[derive(Clone, Debug)]
 enum Damage {
     Flip { at: f64, bit: u8 },
@@ -60,7 +60,7 @@ impl Damage {
     }
 }
 
-/// Salvages `from`, then checks what came of it.
+/// Salvages `from` and verifies the result.
 fn is_sound(dir: &Path, from: &str) -> Result<(), TestCaseError> {
     let saved = run(dir, &["salvage", "--json", from, "out/t-0"]);
     prop_assert!(matches!(saved.code, Some(0 | 1)), "{}", saved.stderr);
@@ -93,7 +93,7 @@ proptest! {
     }
 }
 
-/// What is done to one batch of 118 bytes.
+/// A mutation of one 118-byte batch.
 #[derive(Clone, Debug)]
 enum Harm {
     Flip { byte: usize, bit: u8 },
@@ -149,7 +149,7 @@ proptest! {
             log[number][7 - usize::from(bit / 8)] ^= 1 << (bit % 8);
         }
         for (number, harm) in &harms {
-            // Twice the same is none.
+            // Applying the same flip twice cancels it.
             if log[*number].len() == 118 {
                 harm.of(&mut log[*number]);
             }
@@ -170,8 +170,7 @@ proptest! {
     }
 }
 
-/// What no checksum covers: base offset and leader epoch. Five bits of each, in each of three
-/// batches.
+/// Flips five bits each of the base offset and leader epoch, which no checksum covers.
 #[test]
 fn a_flipped_offset_or_epoch_costs_its_batch_at_most() {
     for batch in 0..3 {

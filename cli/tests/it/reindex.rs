@@ -41,7 +41,7 @@ fn reindex_replaces_what_a_rebuild_would_not_give() {
     assert_eq!(run(dir.path(), &["verify", "transactions-0"]).code, Some(0));
 }
 
-/// A rebuild steps over headers, and ends where they do.
+/// A rebuild stops at the first corrupt header.
 #[test]
 fn reindex_leaves_the_indexes_of_a_damaged_log_alone() {
     let batch = |number: u8| {
@@ -71,7 +71,7 @@ fn reindex_leaves_the_indexes_of_a_damaged_log_alone() {
     let found = run(dir.path(), &["lookup", "t-0", "--offset", "149"]);
     assert_eq!(found.code, Some(0), "{}{}", found.text(), found.stderr);
 
-    // Where there are none, some are better.
+    // A partial index is better than none.
     for extension in ["index", "timeindex"] {
         fs::remove_file(dir.path().join(LOG).with_extension(extension)).unwrap();
     }

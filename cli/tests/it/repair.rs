@@ -1,4 +1,4 @@
-//! The commands that change something, and those that list what a start would find.
+//! The repair commands, and the commands that list recovered state.
 
 use std::fs;
 use std::os::fd::OwnedFd;
@@ -49,7 +49,7 @@ fn recover_cuts_a_torn_tail_and_a_dry_run_only_says_so() {
     assert_eq!((again.code, again.stderr.as_str()), (Some(0), ""));
 }
 
-/// The disk that it leads to is not mounted: the segment is unreadable, not gone.
+/// The symlink's disk is not mounted, so the segment is unreadable but not deleted.
 #[test]
 fn a_segment_that_is_a_link_to_nothing_fails_every_command_and_loses_no_file() {
     let dir = scratch(&[
@@ -91,7 +91,7 @@ fn a_disk_that_was_closed_cleanly_needs_no_recovery() {
     }
 }
 
-/// Whole batches go; checkpoints follow.
+/// Whole batches are deleted, and the checkpoints are lowered.
 #[test]
 fn truncate_cuts_whole_batches_and_lowers_checkpoints() {
     let dir = scratch(&[
@@ -119,7 +119,7 @@ fn truncate_cuts_whole_batches_and_lowers_checkpoints() {
     assert!(same.text().ends_with("nothing to truncate\n"), "{}", same.text());
 }
 
-/// A compacted log may begin far behind the base of its segment, or hold nothing below the offset.
+/// A compacted segment may start far above its base offset, or have no record below the target.
 #[test]
 fn truncate_leaves_the_end_that_the_next_start_finds() {
     let batches = three_batches();
@@ -189,7 +189,7 @@ fn truncate_tells_the_end_of_a_log_that_starts_inside_the_cut_batch() {
 fn truncate_leaves_no_log_that_ends_below_its_start() {
     let batches = three_batches();
     let gap = [&batches[..118], &batches[236..]].concat();
-    // What stays ends at 3, and the log starts at 5, above the gap.
+    // The remaining batches end at 3, below the log start offset 5.
     let dir = scratch(&[
         (LOG, &gap),
         ("log-start-offset-checkpoint", b"0\n1\nt 0 5\n"),
@@ -208,7 +208,7 @@ fn truncate_leaves_no_log_that_ends_below_its_start() {
     assert_eq!(opened.log_end_offset().get(), 5);
 }
 
-/// Neither command was asked to drop what a start drops.
+/// Neither command may remove records as a side effect of recovery.
 #[test]
 fn truncate_and_retain_refuse_a_log_that_a_start_would_cut() {
     let torn = torn();
@@ -267,7 +267,7 @@ fn the_marker_of_a_clean_stop_stays_away_from_checkpoints_beyond_the_end() {
         ("replication-offset-checkpoint", b"0\n1\nt 0 9\n"),
         (MARKER, br#"{"version":0,"brokerEpoch":7}"#),
     ]);
-    // The checkpoint cannot be written: as good as a crash before it is.
+    // An unwritable checkpoint simulates a crash before the write.
     let obstacle = dir.path().join("replication-offset-checkpoint.tmp");
     fs::create_dir(&obstacle).unwrap();
     let failed = run(dir.path(), &["truncate", "t-0", "--to", "4"]);
@@ -344,7 +344,7 @@ fn salvage_leaves_out_a_topic_id_that_kafka_cannot_read() {
     assert_eq!(run(dir.path(), &["verify", "out/t-1"]).code, Some(0));
 }
 
-/// Zeros are passed over by the stride, and a header may lie across the end of one.
+/// Zeros are skipped in blocks, and a header may span two blocks.
 #[test]
 fn salvage_finds_a_batch_behind_any_number_of_zeros() {
     let batches = three_batches();
@@ -402,7 +402,7 @@ fn epochs_producers_and_checkpoints_are_listed() {
     }
 }
 
-/// Not damage of a batch, but records go all the same.
+/// No batch is corrupt, but recovery still removes records.
 #[test]
 fn recover_exits_with_1_where_records_go_for_other_reasons_than_damage() {
     let starts_late = [
@@ -414,7 +414,7 @@ fn recover_exits_with_1_where_records_go_for_other_reasons_than_damage() {
     let doubled = [(LOG, &doubled[..]), ("recovery-point-offset-checkpoint", b"0\n1\nt 0 0\n")];
     for files in [&starts_late[..], &doubled] {
         let dir = scratch(files);
-        // What is indexed is compared, as in Kafka: here every batch but the first.
+        // As in Kafka, only indexed batches are compared: here all but the first.
         let recover = ["recover", "--set", "index.interval.bytes=100", "t-0"];
         for args in [[&recover[..], &["--dry-run"]].concat(), recover.to_vec()] {
             let run = run(dir.path(), &args);
@@ -467,7 +467,7 @@ fn work_is_done_to_its_end_though_nobody_reads_the_output() {
             fs::create_dir(&partition).unwrap();
             fs::write(partition.join("leader-epoch-checkpoint"), "0\n0\n").unwrap();
         }
-        // Each line names the path: more than what is collected before it is written.
+        // Each line includes the path, so the output exceeds the buffer.
         let path = "./".repeat(1500);
         let (ours, theirs) = UnixStream::pair().unwrap();
         drop(ours);

@@ -1,4 +1,4 @@
-//! `alluvium residency`: what is in memory, and that asking changes nothing.
+//! `alluvium residency` reports cached pages without changing the cache.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -15,7 +15,7 @@ const LOG: &str = "t-0/00000000000000000000.log";
 /// Pages of the log, of 4 KiB.
 const PAGES: u64 = 64;
 
-/// A log of zeros on a disk, not in memory; `None` where the file system keeps all in memory.
+/// Creates an uncached log of zeros. Returns `None` on an in-memory file system.
 fn cold() -> Option<TempDir> {
     let dir = scratch(&[(LOG, &vec![0; 4096 * usize::try_from(PAGES).unwrap()])]);
     let file = File::open(dir.path().join(LOG)).unwrap();

@@ -1,4 +1,4 @@
-//! `alluvium retain`: which segments go, why the others stay, and what a run changes.
+//! The decisions, output and effects of `alluvium retain`.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ fn objects(run: &Run) -> Vec<Value> {
     run.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// What is dropped, and by which rule.
+/// Returns the deleted segments and the rule for each.
 fn dropped(partition: &Value) -> Vec<(i64, String)> {
     let segments = partition["segments"].as_array().unwrap();
     let dropped = segments.iter().filter_map(|segment| {
@@ -33,7 +33,7 @@ fn plan(args: &[&str]) -> Value {
     objects(&run(&clean(), &all)).remove(0)
 }
 
-/// What is left is never less than the limit.
+/// The remaining size never falls below the limit.
 #[test]
 fn size_and_time_drop_whole_segments_from_the_oldest_on() {
     let rule = |base, rule: &str| (base, rule.to_owned());
@@ -99,7 +99,7 @@ fn nothing_goes_above_the_high_watermark() {
     assert_eq!(reason, "ends at 214, above the high watermark 213");
 }
 
-/// It may lie anywhere: the safe place is the log start.
+/// An unknown high watermark is treated as the log start offset.
 #[test]
 fn nothing_goes_where_the_high_watermark_cannot_be_read() {
     let dir = copy("disk/clean");
@@ -175,7 +175,7 @@ fn a_run_drops_what_the_dry_run_says_and_moves_the_log_start() {
     assert_eq!((&stat["log_start_offset"], &stat["log_end_offset"]), (&214.into(), &240.into()));
 }
 
-/// One sync does for many segments, and only where the log start is durable before the first goes.
+/// One fsync covers many deletions only if the log start offset is durable first.
 #[test]
 fn many_segments_go_only_once_the_log_start_is_kept() {
     let log = three_batches();
@@ -206,7 +206,7 @@ fn many_segments_go_only_once_the_log_start_is_kept() {
     assert_eq!(run(dir.path(), &["verify", "."]).code, Some(0));
 }
 
-/// Where all goes, a log of one empty segment stays, and offsets go on.
+/// Deleting everything leaves one empty segment at the log end offset.
 #[test]
 fn a_log_whose_last_segment_goes_keeps_its_end() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
@@ -268,14 +268,14 @@ fn a_topics_own_settings_go_before_the_brokers_and_the_command_line_before_both(
     let all = ["./codec-zstd-0", "./plain-0", "./transactions-0", "./trimmed-0"];
     assert_eq!(dropped(&now), all);
 
-    // What the topic says itself is enough for a run.
+    // A topic-level limit is sufficient.
     let wet = run(dir.path(), &["retain", "--explain", "trimmed-0"]);
     assert_eq!(wet.code, Some(0), "{}", wet.stderr);
     assert!(wet.text().contains("  topic overrides: retention.ms=1\n"), "{}", wet.text());
     assert!(wet.text().contains("deleted 1"), "{}", wet.text());
 }
 
-/// `log.cleanup.policy` is what topics have that say nothing; these may say something.
+/// `log.cleanup.policy` is only a default, which these topics may override.
 #[test]
 fn a_brokers_default_policy_takes_nothing_from_a_compacted_or_internal_partition() {
     let dir = copy("disk/clean");
@@ -343,7 +343,7 @@ fn what_the_cluster_sets_for_a_broker_goes_before_its_file() {
     }
 }
 
-/// It may have said that the topic keeps all.
+/// The corrupt part may have disabled retention for the topic.
 #[test]
 fn nothing_is_changed_by_the_settings_of_a_damaged_metadata_log() {
     let settings = [("plain", "retention.ms", "1"), ("plain", "retention.bytes", "1")];

@@ -1,11 +1,11 @@
-//! `alluvium salvage`: what the neighbours of a batch may decide about it, and which do.
+//! `alluvium salvage` validates offsets and epochs against adjacent batches.
 
 use serde_json::Value;
 
 use crate::disk::{scratch, three_batches};
 use crate::process::run;
 
-/// Salvages segments, by their bases, into a sound copy; the reasons of losses, and the summary.
+/// Salvages the segments and verifies the copy. Returns the loss reasons and the summary.
 fn salvaged(segments: &[(i64, &[u8])]) -> (Vec<String>, Value) {
     let names: Vec<_> = segments.iter().map(|(base, _)| format!("t-0/{base:020}.log")).collect();
     let files: Vec<(&str, &[u8])> =
@@ -29,7 +29,7 @@ fn batches() -> [Vec<u8>; 3] {
     [log[..118].to_vec(), log[118..236].to_vec(), log[236..].to_vec()]
 }
 
-/// The batch at 3 as if it lay at another offset, with a wrong checksum.
+/// Returns the batch at 3 with another base offset and a bad checksum.
 fn broken(base: u8) -> Vec<u8> {
     let [_, mut batch, _] = batches();
     batch[7] = base;
@@ -56,7 +56,7 @@ fn an_epoch_of_a_broken_batch_changes_no_sound_one() {
     }
 }
 
-/// Behind a broken batch the next sound one tells where a base offset jumps over it.
+/// The first valid batch after a corrupt one reveals an earlier base offset that is too high.
 #[test]
 fn a_jump_over_a_broken_batch_to_behind_a_sound_one_is_found() {
     let [mut first, _, last] = batches();

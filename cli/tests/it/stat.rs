@@ -1,4 +1,4 @@
-//! `stat`: numbers of partitions.
+//! `alluvium stat`.
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
 use serde_json::Value;
@@ -33,7 +33,7 @@ fn a_partition_is_counted() {
     assert_eq!(stat["codecs"]["none"]["payload_bytes"], 354 - 3 * 61);
 }
 
-/// Its base timestamp is what the producer said.
+/// The base timestamp is the producer's.
 #[test]
 fn the_times_of_a_topic_with_log_append_time_are_the_brokers() {
     let settings = BatchSettings::new(Offset::new(0)).log_append_time(Timestamp::new(5000));
@@ -72,7 +72,7 @@ fn the_ratio_is_that_of_inflated_and_stored_bytes() {
 #[test]
 fn an_open_transaction_is_shown() {
     let dir = copy("disk/clean/transactions-0");
-    // The last segment goes, and with it the snapshot that knows of the end of all transactions.
+    // Delete the last segment and the snapshot in which the transactions are complete.
     for file in ["00000000000000000083.log", "00000000000000000091.snapshot"] {
         std::fs::remove_file(dir.path().join(file)).unwrap();
     }
@@ -81,7 +81,7 @@ fn an_open_transaction_is_shown() {
     std::fs::write(&log, &bytes[..bytes.len() - 78]).unwrap();
     let stat = objects(dir.path(), &["."]).remove(0);
     let open = stat["open_transactions"].as_array().unwrap();
-    // One began in the batch before the marker that was cut off, one was never ended.
+    // One transaction lost its marker, and the other never had one.
     assert_eq!(open.iter().map(|txn| &txn["since"]).collect::<Vec<_>>(), [78, 79], "{stat}");
 }
 
@@ -127,7 +127,7 @@ fn a_partition_that_the_cleaner_knows_shows_tombstones_and_how_dirty_it_is() {
     assert!(text.text().contains("  dirty       ratio 0.87, from 421 to 510\n"));
 }
 
-/// Nothing but what the file says is unknown then.
+/// Only the values from the corrupt file are missing.
 #[test]
 fn a_checkpoint_that_is_damaged_is_named_once_and_the_rest_is_counted() {
     let log = three_batches();

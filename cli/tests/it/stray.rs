@@ -1,11 +1,11 @@
-//! Directories that a start of the broker passes over.
+//! Stray and deleted partition directories.
 
 use std::fs;
 
 use crate::disk::{scratch, state, three_batches};
 use crate::process::run;
 
-/// A start of the broker passes them over.
+/// Broker startup ignores them.
 #[test]
 fn a_stray_shares_nothing_with_the_partition_that_took_its_place() {
     let stray = "t-0.0123456789abcdef0123456789abcdef-stray";
@@ -38,7 +38,7 @@ fn a_stray_shares_nothing_with_the_partition_that_took_its_place() {
         let noted = |name| fs::read_to_string(dir.path().join(name)).unwrap();
         assert_eq!((&*noted(points), &*noted(starts)), ("0\n1\nt 0 109\n", "0\n1\nt 0 103\n"));
     }
-    // One that is named itself is worked on, by no line of the live one.
+    // An explicitly named stray is processed without the live partition's checkpoints.
     let recovered = run(dir.path(), &["recover", "--all", stray]);
     assert_eq!(recovered.code, Some(0), "{}", recovered.stderr);
     let kept = fs::read(dir.path().join(&stray_log)).unwrap();

@@ -1,4 +1,4 @@
-//! `verify`: what it says of sound disks, and of damaged ones.
+//! `alluvium verify` on valid and corrupt disks.
 
 use std::fs;
 use std::path::Path;
@@ -70,7 +70,7 @@ fn logs_of_magic_0_and_1_are_sound() {
     assert!(found.iter().all(|found| found.starts_with("index-missing ")), "{found:?}");
 }
 
-/// Silent damage in sealed data is named, and so is what follows.
+/// Corruption in a sealed segment is reported, and the check continues.
 #[test]
 fn the_check_goes_on_behind_a_wrong_checksum() {
     let mut log = three_batches();
@@ -81,7 +81,7 @@ fn the_check_goes_on_behind_a_wrong_checksum() {
     assert_eq!(found, [format!("batch-crc {LOG}:118"), format!("batch-crc {LOG}:236")]);
 }
 
-/// A length or magic that cannot be; the batch behind it is found.
+/// The batch after an invalid length or magic is found.
 #[test]
 fn a_broken_batch_does_not_hide_the_next_one() {
     for (byte, value, at) in [(126, 0x80, 126), (129, 0, 126), (134, 3, 134), (134, 0, 134)] {
@@ -164,7 +164,7 @@ fn the_time_index_of_a_sealed_segment_ends_with_its_largest_time() {
     assert_eq!(found, [format!("time-index-end {TIME_INDEX}:null")]);
 }
 
-/// Its slot holds zeros alone, as padding does.
+/// The entry is all zeros, like padding.
 #[test]
 fn a_record_from_1970_at_the_base_offset_has_a_sound_time_index() {
     let next = "t-0/00000000000000000001.log";
@@ -340,7 +340,7 @@ fn offsets_that_do_not_fit_a_segment_are_named() {
     assert_eq!(found, [format!("batch-order {LOG}:236")]);
 }
 
-/// Kafka takes such records from clients, so they are no damage.
+/// Kafka accepts such records from clients, so they are not corruption.
 #[test]
 fn records_out_of_order_are_a_note() {
     let descending = hex("0000000000000000000000430000000002ddd1a41500000000000100000000000003e8
@@ -350,7 +350,7 @@ fn records_out_of_order_are_a_note() {
     assert_eq!(found, [format!("record-offsets {LOG}:0")]);
 }
 
-/// What passes its checksum and yet cannot be read.
+/// The checksum is valid, but the payload is malformed.
 #[test]
 fn a_payload_that_cannot_be_read_is_named() {
     for batch in [
@@ -370,7 +370,7 @@ fn a_payload_that_cannot_be_read_is_named() {
     }
 }
 
-/// Readers pass over the payload, and the checksum is right: nothing else tells.
+/// Consumers silently skip the payload, and the checksum is valid.
 #[test]
 fn a_batch_that_counts_no_record_of_those_that_it_holds_is_named() {
     let batch = "00000000000000000000003a0000000002ba3c1a2c00000000000000000000000003e8

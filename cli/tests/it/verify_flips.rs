@@ -1,4 +1,4 @@
-//! `verify` sees every flipped bit and every cut, but for what the format leaves unprotected.
+//! `verify` detects every bit flip and truncation that the format makes detectable.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::disk::{copy, hex, scratch, three_batches};
 
-/// Whether the check of `path` finds damage or something to note.
+/// Returns whether verifying `path` yields any finding.
 fn is_reported(path: &Path) -> bool {
     let summary = alluvium::verify(&[path.to_path_buf()], NonZeroUsize::MIN);
     assert_eq!(summary.failures, 0);
@@ -34,7 +34,7 @@ fn unseen(partition: &Path, file: &str) -> BTreeSet<usize> {
     unseen
 }
 
-/// A partition with all its files: nothing is left to chance.
+/// With all files present, every bit is protected.
 fn whole() -> tempfile::TempDir {
     scratch(&[
         ("t-0/00000000000000000000.log", &three_batches()),
@@ -87,8 +87,8 @@ fn every_bit_of_a_snapshot_is_protected() {
     assert_eq!(unseen(dir.path(), "00000000000000000120.snapshot"), BTreeSet::new());
 }
 
-/// One bit of each byte, for time's sake: a compressed log with its indexes beside it. Its first
-/// batch is in no index, and nothing else names its offsets.
+/// Flips one bit per byte of a compressed segment, for speed. No index covers the first batch, so
+/// its offsets are unprotected.
 #[test]
 fn flips_in_a_compressed_log_are_seen() {
     let dir = copy("disk/clean/codec-zstd-0");
