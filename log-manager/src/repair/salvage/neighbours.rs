@@ -164,7 +164,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn no_chain_is_longer(spans in proptest::collection::vec((0_i64..30, 0_i64..6), 0..10)) {
-            let spans: Vec<_> = spans.into_iter().map(|(start, len)| (start, start + len)).collect();
+            let spans: Vec<_> = spans.into_iter().map(|(at, len)| (at, at + len)).collect();
             let links = longest_chain(spans.iter().copied());
             let links: Vec<_> =
                 spans.iter().zip(links).filter(|(_, is_link)| *is_link).map(|(s, _)| s).collect();
