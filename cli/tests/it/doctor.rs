@@ -418,7 +418,8 @@ fn a_finding_comes_with_its_cause_and_a_remedy_and_nothing_changes() {
     let text = run.text();
     assert!(text.starts_with("atime disk\n  / is mounted with relatime\n  cause   "), "{text}");
     assert!(text.contains("\n  remedy  Mount the disk with noatime"), "{text}");
-    assert!(text.ends_with("\n1 finding on 1 partition, 1 segment\n"), "{text}");
+    let summary = "\nincomplete, some checks were skipped: 1 finding on 1 partition, 1 segment\n";
+    assert!(text.ends_with(summary), "{text}");
     assert_eq!(state(patient.dir.path()), before);
 }
 
