@@ -126,6 +126,7 @@ impl Partition {
     }
 
     /// Returns the segments that have a `.log` file.
+    #[must_use]
     pub fn logs(&self) -> impl DoubleEndedIterator<Item = (&SegmentFiles, &FileInfo)> {
         self.segments.iter().filter_map(|segment| Some((segment, segment.log.as_ref()?)))
     }
