@@ -155,7 +155,7 @@ impl Console {
                 let at = u64::from(damage.position().get());
                 self.damage(error.path(), at, damage.kind())
             }
-            None => self.failure(&error),
+            None => self.failure(&CliError::File(error)),
         }
     }
 

@@ -251,7 +251,7 @@ mod tests {
         thread::scope(|scope| {
             let all_wait = || {
                 scope.spawn(|| log.append(|| Ok(())).unwrap());
-                Ok(())
+                Ok::<(), &str>(())
             };
             log.append(|| {
                 for _ in 0..COUNT {

@@ -131,7 +131,7 @@ impl LogDump<'_, '_> {
                 console.damage(file.path(), at, what)?;
             }
             Resync::Zeros | Resync::Noise | Resync::Undecided => {
-                console.damage(file.path(), byte, kind)?
+                console.damage(file.path(), byte, kind)?;
             }
         }
         Ok(false)
