@@ -3,7 +3,7 @@
 use std::fmt::{Formatter, Result, Write as _};
 
 use crate::schema::{Field, Type};
-use crate::{Struct, Value};
+use crate::{Message, Struct, TransactionState, Value, schemas};
 
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
@@ -12,6 +12,7 @@ pub(crate) fn write_struct(
     fields: &[Field],
     body: &Struct,
     version: i16,
+    expand: bool,
 ) -> Result {
     f.write_char('{')?;
     let mut separator = "";
@@ -21,14 +22,37 @@ pub(crate) fn write_struct(
             let mut name = field.name.chars();
             let initial = name.next().unwrap_or_default().to_ascii_lowercase();
             write!(f, "{separator}\"{initial}{}\":", name.as_str())?;
-            write_value(f, field.ty, &value, version)?;
+            match expand.then(|| expanded(field.name, &value)).flatten() {
+                Some(json) => f.write_str(&json)?,
+                None => write_value(f, field.ty, &value, version, expand)?,
+            }
             separator = ",";
         }
     }
     f.write_char('}')
 }
 
-fn write_value(f: &mut Formatter<'_>, ty: Type, value: &Value, version: i16) -> Result {
+/// Returns the JSON that the dump tool substitutes for a field, if any.
+fn expanded(field: &str, value: &Value) -> Option<String> {
+    let (schema, bytes) = match (field, value) {
+        ("subscription", Value::Bytes(bytes)) => (&schemas::CONSUMER_PROTOCOL_SUBSCRIPTION, bytes),
+        ("assignment", Value::Bytes(bytes)) => (&schemas::CONSUMER_PROTOCOL_ASSIGNMENT, bytes),
+        ("TransactionStatus", Value::Int(id)) => {
+            let state = TransactionState::from_id(*id);
+            return Some(state.map_or_else(|| format!("\"{id}\""), |it| format!("\"{it}\"")));
+        }
+        _ => return None,
+    };
+    Some(Message::decode(schema, bytes).ok()?.json().to_string())
+}
+
+fn write_value(
+    f: &mut Formatter<'_>,
+    ty: Type,
+    value: &Value,
+    version: i16,
+    expand: bool,
+) -> Result {
     match (value, ty) {
         (Value::Bool(flag), _) => write!(f, "{flag}"),
         (Value::Int(number), _) => write!(f, "{number}"),
@@ -36,12 +60,14 @@ fn write_value(f: &mut Formatter<'_>, ty: Type, value: &Value, version: i16) -> 
         (Value::Uuid(id), _) => write!(f, "\"{id}\""),
         (Value::String(text), _) => write_string(f, text),
         (Value::Bytes(bytes), _) => write_base64(f, bytes),
-        (Value::Struct(body), Type::Struct(fields)) => write_struct(f, fields, body, version),
+        (Value::Struct(body), Type::Struct(fields)) => {
+            write_struct(f, fields, body, version, expand)
+        }
         (Value::Array(items), Type::Array(element)) => {
             f.write_char('[')?;
             for (index, item) in items.iter().enumerate() {
                 f.write_str(if index == 0 { "" } else { "," })?;
-                write_value(f, *element, item, version)?;
+                write_value(f, *element, item, version, expand)?;
             }
             f.write_char(']')
         }

@@ -11,14 +11,18 @@
 
 mod coordinator;
 mod decode;
+mod dump;
 mod encode;
 mod error;
+mod groups;
 mod image;
+mod internal_log;
 mod json;
 mod kraft;
 mod message;
 mod schema;
 pub mod schemas;
+mod transactions;
 mod value;
 
 // The lower crates, and their types that appear in this API.
@@ -27,9 +31,12 @@ pub use alluvium_record_format::{self as record_format, LeaderEpoch, Uuid};
 
 pub use coordinator::{Coordinator, CoordinatorRecord};
 pub use error::{FieldError, MetadataError};
+pub use groups::{CommittedOffset, Group, GroupType, GroupsImage, ShareOffset};
 pub use image::{
     BrokerEndpoint, BrokerImage, Configs, ImageBuilder, MetadataImage, PartitionImage, TopicImage,
 };
+pub use internal_log::{Decoded, InternalLog};
 pub use message::Message;
 pub use schema::Schema;
+pub use transactions::{TransactionMetadata, TransactionState, TransactionsImage};
 pub use value::{FromValue, Struct, Value};

@@ -121,6 +121,17 @@ impl Message {
     #[doc(alias = "JsonConverter")]
     #[must_use]
     pub fn json(&self) -> impl fmt::Display {
-        fmt::from_fn(|f| json::write_struct(f, self.schema.fields, &self.body, self.version))
+        fmt::from_fn(|f| json::write_struct(f, self.schema.fields, &self.body, self.version, false))
+    }
+
+    /// Formats the fields as Kafka's dump tool does. Unlike [`json`](Self::json), this names a
+    /// transaction's state and decodes the subscriptions and assignments of classic consumers.
+    #[must_use]
+    pub fn expanded_json(&self) -> impl fmt::Display {
+        let expand = self.schema.name() == "TransactionLogValue"
+            || self.get("protocolType") == Ok("consumer");
+        fmt::from_fn(move |f| {
+            json::write_struct(f, self.schema.fields, &self.body, self.version, expand)
+        })
     }
 }
