@@ -8,6 +8,8 @@ mod clock;
 mod config;
 mod error_code;
 mod gate;
+#[cfg(feature = "repair")]
+pub mod inspect;
 mod keeper;
 mod log;
 mod manager;
