@@ -7,9 +7,12 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::checkpoints::CheckpointsArgs;
 use crate::commands::compact::CompactArgs;
+use crate::commands::diff::DiffArgs;
 use crate::commands::doctor::DoctorArgs;
 use crate::commands::dump::DumpArgs;
+use crate::commands::dump_log::{self, DumpLogArgs};
 use crate::commands::epochs::EpochsArgs;
+use crate::commands::groups::GroupsArgs;
 use crate::commands::lookup::LookupArgs;
 use crate::commands::producers::ProducersArgs;
 use crate::commands::recover::RecoverArgs;
@@ -19,6 +22,8 @@ use crate::commands::retain::RetainArgs;
 use crate::commands::salvage::SalvageArgs;
 use crate::commands::shell::{self, CompletionsArgs, ManArgs};
 use crate::commands::stat::StatArgs;
+use crate::commands::topics::TopicsArgs;
+use crate::commands::transactions::TransactionsArgs;
 use crate::commands::truncate::TruncateArgs;
 use crate::commands::verify::VerifyArgs;
 use crate::console::Console;
@@ -49,6 +54,11 @@ enum Command {
     Compact(CompactArgs),
     Doctor(DoctorArgs),
     Dump(DumpArgs),
+    DumpLog(DumpLogArgs),
+    Groups(GroupsArgs),
+    Topics(TopicsArgs),
+    Transactions(TransactionsArgs),
+    Diff(DiffArgs),
     Lookup(LookupArgs),
     Stat(StatArgs),
     Checkpoints(CheckpointsArgs),
@@ -68,7 +78,17 @@ enum Command {
 /// Runs a command line whose first element is the program name.
 ///
 /// Returns exit code 0 on success, 1 if corruption was found, and 2 on a usage or I/O error.
+/// `dump-log` uses the exit codes of Kafka's tool.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let args: Vec<_> = args.into_iter().collect();
+    let Some(translated) = dump_log::translate(&args) else { return execute(args) };
+    for word in &translated.ignored {
+        let _ = Console::new().note(word.as_ref(), None, "ignored; separate --files with commas");
+    }
+    ExitCode::from(u8::from(execute(translated.args) != ExitCode::SUCCESS))
+}
+
+fn execute(args: Vec<OsString>) -> ExitCode {
     let matches = match command().try_get_matches_from(args) {
         Ok(matches) => matches,
         Err(error) => return usage(&error),
@@ -102,6 +122,11 @@ fn dispatch(command: &Command, console: &mut Console) -> Result<(), CliError> {
         Command::Compact(args) => crate::commands::compact::run(args, console),
         Command::Doctor(args) => crate::commands::doctor::run(args, console),
         Command::Dump(args) => crate::commands::dump::run(args, console),
+        Command::Diff(args) => crate::commands::diff::run(args, console),
+        Command::DumpLog(args) => crate::commands::dump_log::run(args, console),
+        Command::Groups(args) => crate::commands::groups::run(args, console),
+        Command::Topics(args) => crate::commands::topics::run(args, console),
+        Command::Transactions(args) => crate::commands::transactions::run(args, console),
         Command::Lookup(args) => crate::commands::lookup::run(args, console),
         Command::Checkpoints(args) => crate::commands::checkpoints::run(args, console),
         Command::Epochs(args) => crate::commands::epochs::run(args, console),

@@ -2,9 +2,12 @@
 
 pub(crate) mod checkpoints;
 pub(crate) mod compact;
+pub(crate) mod diff;
 pub(crate) mod doctor;
 pub(crate) mod dump;
+pub(crate) mod dump_log;
 pub(crate) mod epochs;
+pub(crate) mod groups;
 pub(crate) mod lookup;
 pub(crate) mod producers;
 pub(crate) mod recover;
@@ -14,5 +17,7 @@ pub(crate) mod retain;
 pub(crate) mod salvage;
 pub(crate) mod shell;
 pub(crate) mod stat;
+pub(crate) mod topics;
+pub(crate) mod transactions;
 pub(crate) mod truncate;
 pub(crate) mod verify;

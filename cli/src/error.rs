@@ -107,6 +107,12 @@ pub(crate) enum CliError {
     /// The subcommand does not exist.
     #[error("unknown command `{name}`")]
     NoSuchCommand { name: String },
+    /// A group or topic named on the command line does not exist here.
+    #[error("{kind} `{name}` was not found in these directories")]
+    NotOnDisk { kind: &'static str, name: String },
+    /// The selected decoder is unavailable or does not fit a record.
+    #[error("cannot decode {}: {reason}", path.display())]
+    Decoder { path: PathBuf, reason: String },
     /// The command requires a partition directory.
     #[error("{} is not a partition directory", path.display())]
     NotAPartition { path: PathBuf },

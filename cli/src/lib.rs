@@ -4,9 +4,11 @@
 mod app;
 mod changes;
 mod cleaning_range;
+mod columns;
 mod commands;
 mod console;
 mod data_dir;
+mod disks;
 mod each;
 mod error;
 mod open_files;

@@ -1,8 +1,9 @@
 //! `alluvium dump`: prints the contents of files and partitions.
 
 mod control;
+mod internal;
 mod jsonl;
-mod kafka;
+pub(super) mod kafka;
 mod table;
 
 use std::path::PathBuf;

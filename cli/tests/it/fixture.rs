@@ -38,7 +38,7 @@ pub(crate) fn batch(offset: i64) -> Vec<u8> {
     batch_of(offset, b"key", b"value")
 }
 
-fn batch_of(offset: i64, key: &[u8], value: &[u8]) -> Vec<u8> {
+pub(crate) fn batch_of(offset: i64, key: &[u8], value: &[u8]) -> Vec<u8> {
     let settings = BatchSettings::new(Offset::new(offset)).leader_epoch(LeaderEpoch::new(1));
     let mut builder = BatchBuilder::new(settings);
     let record = SimpleRecord::new().timestamp(Timestamp::new(1000 + offset));

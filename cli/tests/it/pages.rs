@@ -8,6 +8,8 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::disk::copy;
+use crate::fixture::Host;
+use crate::inspect::complete_checkout;
 
 fn page(name: &str) -> String {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("docs");
@@ -59,12 +61,16 @@ fn follow_guide(name: &str, prepare: impl FnOnce(&Path)) {
     let data = dir.path().join("data");
     fs::rename(dir.path().join("clean"), &data).unwrap();
     prepare(&data);
-    let page = page(&format!("guides/{name}.md"));
+    follow_page(&format!("guides/{name}.md"), dir.path());
+}
+
+fn follow_page(name: &str, dir: &Path) {
+    let page = page(name);
     let steps = examples(&page);
     assert!(!steps.is_empty());
     assert_eq!(page.matches("```").count(), 2 * steps.len(), "a code block is not `console`");
     for step in steps {
-        assert_example(dir.path(), step);
+        assert_example(dir, step);
     }
 }
 
@@ -96,7 +102,16 @@ fn the_full_disk_guide_deletes_the_oldest_segment() {
 
 #[test]
 fn the_hanging_transaction_guide_finds_the_start_offset() {
-    follow_guide("hanging-transaction", |_| {});
+    let host = Host(copy("internal"));
+    complete_checkout(&host, 1);
+    follow_page("guides/hanging-transaction.md", host.0.path());
+}
+
+#[test]
+fn the_examples_on_internal_topics_print_what_the_pages_say() {
+    for name in ["dump-log.md", "inspection.md"] {
+        follow_page(name, copy("internal").path());
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::{LogEnd, LogFile, Partition, Scanner};
 use alluvium_log_manager::{AbortFilter, RecordDecoder, RecordRef};
+use alluvium_metadata::InternalLog;
 use alluvium_record_format::{Entry, Offset, Timestamp, TimestampType, crc32c};
 use alluvium_segment::EntryHead;
 use alluvium_sparse_index::TransactionIndex;
@@ -12,6 +13,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, ValueEnum};
 
+use super::internal;
 use crate::console::Console;
 use crate::data_dir::{log_start_of, must_be_partition};
 use crate::error::CliError;
@@ -52,13 +54,17 @@ pub(crate) struct Options {
     /// How values are shown [default: crc32c]
     #[arg(long, value_enum)]
     values: Option<Values>,
+
+    /// Add a "decoded" object to the records of Kafka's internal topics
+    #[arg(long)]
+    decode: bool,
 }
 
 impl Options {
     /// Returns the first of these options that is set.
     pub(crate) fn given(&self) -> Option<&'static str> {
         let isolation = self.isolation.map(|_| "--isolation");
-        isolation.or_else(|| self.values.map(|_| "--values"))
+        isolation.or_else(|| self.values.map(|_| "--values")).or(self.decode.then_some("--decode"))
     }
 }
 
@@ -100,7 +106,16 @@ fn partition(dir: &Path, options: &Options, console: &mut Console) -> Result<(),
         Isolation::ReadCommitted => aborted(&partition, console)?,
     };
     console.print(format_args!("{{\"begin\":{begin},\"end\":{end}}}\n"));
-    let mut view = View { begin, end, values, aborted, decoder: RecordDecoder::default() };
+    let internal = internal::of_dir(dir).filter(|_| options.decode);
+    if options.decode && internal.is_none() {
+        console.note(
+            dir,
+            None,
+            "not decoded: the directory is not named after an internal topic",
+        )?;
+    }
+    let mut view =
+        View { begin, end, internal, values, aborted, decoder: RecordDecoder::default() };
     let bases: Vec<Offset> = partition.logs().map(|(segment, _)| segment.base).collect();
     for (index, (segment, log)) in partition.logs().enumerate() {
         if segment.base >= end {
@@ -135,6 +150,7 @@ fn aborted(partition: &Partition, console: &mut Console) -> Result<AbortFilter, 
 struct View {
     begin: Offset,
     end: Offset,
+    internal: Option<InternalLog>,
     values: Values,
     aborted: AbortFilter,
     decoder: RecordDecoder,
@@ -212,7 +228,7 @@ impl View {
         let (shown, values) = (self.begin..self.end, self.values);
         let failed = self.decoder.visit(entry, |record| {
             if shown.contains(&record.offset) {
-                line(record, label, epoch, values, console);
+                line(record, label, epoch, values, self.internal, console);
             }
             match console.spill() {
                 Ok(()) => ControlFlow::Continue(()),
@@ -232,8 +248,10 @@ fn line(
     timestamp_type: &str,
     epoch: i32,
     values: Values,
+    log: Option<InternalLog>,
     console: &mut Console,
 ) {
+    let decoded = log.map(|log| internal::json(log, &record));
     console.print(format_args!(
         "{{\"offset\":{},\"timestamp\":{},\"timestamp_type\":\"{timestamp_type}\",\
          \"epoch\":{epoch},\"key\":",
@@ -252,7 +270,10 @@ fn line(
         push_base64(header.value, out);
         out.push(b']');
     }
-    out.extend_from_slice(b"]}\n");
+    match decoded {
+        Some(decoded) => console.print(format_args!("],\"decoded\":{decoded}}}\n")),
+        None => out.extend_from_slice(b"]}\n"),
+    }
 }
 
 fn push_value(value: Option<&[u8]>, values: Values, out: &mut Vec<u8>) {

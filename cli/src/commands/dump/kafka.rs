@@ -3,6 +3,7 @@
 //! Source: `DumpLogSegments` in Kafka. Where that tool throws an exception, this one reports the
 //! corruption on standard error and continues.
 
+mod decoder;
 mod index;
 mod log;
 mod offset_index;
@@ -17,6 +18,7 @@ use std::path::{Path, PathBuf};
 use alluvium_log_manager::repair::LogFile;
 use clap::Args;
 
+use self::decoder::DecoderOptions;
 use self::index::IndexDump;
 use self::report::Report;
 use crate::console::Console;
@@ -24,7 +26,7 @@ use crate::error::CliError;
 use crate::text::java_path;
 
 /// The options of Kafka's tool, under its names.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "flags are independent of each other")]
 #[group(skip)]
 #[command(next_help_heading = "Options for --format kafka")]
@@ -56,6 +58,13 @@ pub(crate) struct Options {
     /// Maximum bytes to read from each segment [default: all]
     #[arg(long, value_name = "BYTES")]
     max_bytes: Option<u32>,
+
+    #[command(flatten)]
+    decoders: DecoderOptions,
+
+    /// Whether problems that Kafka's tool tolerates leave the exit code at 0.
+    #[arg(skip)]
+    is_dump_log: bool,
 }
 
 /// Kafka's default for `--max-bytes`.
@@ -76,7 +85,35 @@ impl Options {
             (self.max_message_size.is_some(), "--max-message-size"),
             (self.max_bytes.is_some(), "--max-bytes"),
         ];
-        options.into_iter().find_map(|(is_given, name)| is_given.then_some(name))
+        options
+            .into_iter()
+            .find_map(|(is_given, name)| is_given.then_some(name))
+            .or_else(|| self.decoders.given())
+    }
+
+    /// Returns these options with the exit codes and the value ranges of Kafka's tool.
+    pub(crate) fn for_dump_log(&self) -> Result<Self, CliError> {
+        let sizes =
+            [("--max-bytes", self.max_bytes), ("--max-message-size", self.max_message_size)];
+        if let Some((option, _)) = sizes.into_iter().find(|(_, size)| *size > Some(NO_LIMIT)) {
+            return Err(CliError::Misplaced { option, requirement: "must be at most 2147483647" });
+        }
+        Ok(Self { is_dump_log: true, ..self.clone() })
+    }
+
+    /// Reports corruption after which Kafka's tool still exits with 0.
+    fn tolerated(
+        &self,
+        path: &Path,
+        at: u64,
+        what: impl std::fmt::Display,
+        console: &mut Console,
+    ) -> Result<(), CliError> {
+        if self.is_dump_log { console.note(path, at, what) } else { console.damage(path, at, what) }
+    }
+
+    fn prints_contents(&self) -> bool {
+        self.print_data_log || self.decoders.given().is_some()
     }
 
     fn max_bytes(&self) -> u32 {
@@ -88,7 +125,7 @@ impl Options {
     }
 
     fn deep(&self) -> bool {
-        self.deep_iteration || self.print_data_log
+        self.deep_iteration || self.prints_contents()
     }
 }
 
@@ -105,6 +142,9 @@ pub(crate) fn run(
             other => other?,
         }
     }
+    if report.has_damage() && !options.is_dump_log {
+        console.mark_corrupt();
+    }
     report.print(console)
 }
 
@@ -116,14 +156,23 @@ fn dump_file(
 ) -> Result<(), CliError> {
     let shown = java_path(path);
     console.print(format_args!("Dumping {shown}\n"));
+    let extension = shown.rsplit_once('.').unwrap_or_default().1;
+    let is_known =
+        matches!(extension, "log" | "checkpoint" | "index" | "timeindex" | "txnindex" | "snapshot");
+    let ignore =
+        |console: &mut Console| console.report(format_args!("Ignoring unknown file {shown}"));
+    // Kafka's tool does not check that an unknown file exists.
+    if options.is_dump_log && !is_known {
+        return ignore(console);
+    }
     let file = LogFile::open(path)?;
     let mut index = IndexDump { file: &file, options, report, console };
-    match path.extension().and_then(|extension| extension.to_str()) {
-        Some("log" | "checkpoint") => log::dump(&file, options, report, console),
-        Some("index") => index.offset_index(),
-        Some("timeindex") => index.time_index(),
-        Some("txnindex") => index.txn_index(),
-        Some("snapshot") => index.snapshot(),
-        _ => console.report(format_args!("Ignoring unknown file {shown}")),
+    match extension {
+        "log" | "checkpoint" => log::dump(&file, options, report, console),
+        "index" => index.offset_index(),
+        "timeindex" => index.time_index(),
+        "txnindex" => index.txn_index(),
+        "snapshot" => index.snapshot(),
+        _ => ignore(console),
     }
 }

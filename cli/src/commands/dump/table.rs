@@ -24,9 +24,13 @@ pub(crate) struct Options {
     #[arg(long)]
     batches: bool,
 
-    /// Characters of each key and value to show [default: 40]
+    /// Characters of each key and value to show [default: 40; all if decoded]
     #[arg(long, value_name = "COUNT")]
     width: Option<usize>,
+
+    /// Do not decode the records of Kafka's internal topics
+    #[arg(long)]
+    raw: bool,
 }
 
 /// Characters of a key or value that fit on a line.
@@ -36,7 +40,7 @@ impl Options {
     /// Returns the first of these options that is set.
     pub(crate) fn given(&self) -> Option<&'static str> {
         let batches = self.batches.then_some("--batches");
-        batches.or_else(|| self.width.map(|_| "--width"))
+        batches.or_else(|| self.width.map(|_| "--width")).or(self.raw.then_some("--raw"))
     }
 
     fn width(&self) -> usize {

@@ -78,7 +78,7 @@ impl IndexDump<'_, '_> {
         }
         let at = self.file.size_bytes().saturating_sub(count as u64);
         let what = format_args!("{count} trailing bytes after the last complete entry");
-        self.console.damage(self.file.path(), at, what)
+        self.options.tolerated(self.file.path(), at, what, self.console)
     }
 }
 

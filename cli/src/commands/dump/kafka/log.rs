@@ -7,6 +7,7 @@ use alluvium_record_format::{
 };
 use alluvium_segment::{BatchWalker, Resync};
 
+use super::decoder::Decoder;
 use super::record::{RecordLine, increment_sequence};
 use super::report::Report;
 use super::{NO_LIMIT, Options};
@@ -24,9 +25,12 @@ pub(super) fn dump(
     report: &mut Report,
     console: &mut Console,
 ) -> Result<(), CliError> {
+    let failed = |reason| CliError::Decoder { path: file.path().into(), reason };
+    let decoder =
+        Some(options.decoders.decoder().map_err(failed)?).filter(|_| options.prints_contents());
     heading(file, console)?;
     let walker = file.walker(u64::from(options.max_bytes()));
-    let lines = Lines { file, options, report, console, last_offset: -1 };
+    let lines = Lines { file, options, report, console, decoder, last_offset: -1 };
     let mut dump = LogDump { walker, at: 0, payloads: PayloadReader::default(), lines };
     while dump.step()? {
         dump.lines.console.spill()?;
@@ -146,11 +150,8 @@ impl LogDump<'_, '_> {
         let name = file.path().file_name().unwrap_or_default().to_string_lossy();
         let console = self.lines.console;
         console.print(format_args!("Found {left} invalid bytes at the end of {name}\n"));
-        console.damage(
-            file.path(),
-            at,
-            format_args!("the last {left} bytes are an incomplete batch"),
-        )
+        let what = format_args!("the last {left} bytes are an incomplete batch");
+        self.lines.options.tolerated(file.path(), at, what, console)
     }
 }
 
@@ -176,6 +177,8 @@ struct Lines<'a, 'f> {
     console: &'a mut Console,
     /// The offset of the previous record.
     last_offset: i64,
+    /// Set if keys and values are printed.
+    decoder: Option<Decoder>,
 }
 
 impl Lines<'_, '_> {
@@ -209,13 +212,13 @@ impl Lines<'_, '_> {
             return Ok(());
         }
         if let Err(corruption) = Prefix::parse(bytes, at) {
-            self.damage(corruption)?;
+            self.tolerated(corruption)?;
         }
         if is_short {
             return Ok(());
         }
         if let Err(corruption) = crc {
-            self.damage(corruption)?;
+            self.tolerated(corruption)?;
         }
         if self.options.deep() { self.records(&batch, payloads) } else { Ok(()) }
     }
@@ -242,7 +245,7 @@ impl Lines<'_, '_> {
         self.console.print(format_args!("offset: {}", entry.offset()));
         print_tail(self.console, seen, &tail);
         if let Err(corruption) = crc {
-            self.damage(corruption)?;
+            self.tolerated(corruption)?;
         }
         if !self.options.deep() {
             return Ok(());
@@ -290,12 +293,22 @@ impl Lines<'_, '_> {
                 self.console.damage(self.file.path(), u64::from(batch.position().get()), kind)?;
             }
         }
-        if self.options.print_data_log && control.is_none() {
+        if let Some(decoder) = self.decoder
+            && control.is_none()
+        {
             let prefix = if self.options.skip_record_metadata { "| " } else { " " };
-            line.print_contents(prefix, self.console);
+            decoder.print(line, prefix, self.console.buffer()).map_err(|reason| {
+                let reason = format!("offset {}: {reason}", line.offset);
+                CliError::Decoder { path: self.file.path().into(), reason }
+            })?;
         }
         self.console.buffer().push(b'\n');
         self.console.spill()
+    }
+
+    fn tolerated(&mut self, corruption: Corruption) -> Result<(), CliError> {
+        let at = u64::from(corruption.position().get());
+        self.options.tolerated(self.file.path(), at, corruption.kind(), self.console)
     }
 
     fn damage(&mut self, corruption: Corruption) -> Result<(), CliError> {

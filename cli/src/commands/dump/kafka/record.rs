@@ -85,19 +85,6 @@ impl<'a> RecordLine<'a> {
             }
         }
     }
-
-    /// Prints the key and value unless null, with `prefix` before the first.
-    pub(super) fn print_contents(&self, prefix: &str, console: &mut Console) {
-        let out = console.buffer();
-        let mut prefix = prefix;
-        for (name, bytes) in [("key: ", self.key), ("payload: ", self.value)] {
-            let Some(bytes) = bytes else { continue };
-            out.extend_from_slice(prefix.as_bytes());
-            out.extend_from_slice(name.as_bytes());
-            push_java_utf8(bytes, out);
-            prefix = " ";
-        }
-    }
 }
 
 /// Adds `count` to `sequence` exactly as Kafka does, even for corrupt negative values.

@@ -53,9 +53,6 @@ impl Report {
 
     /// Prints the report, if there is anything in it.
     pub(super) fn print(&self, console: &mut Console) -> Result<(), CliError> {
-        if self.has_damage() {
-            console.mark_corrupt();
-        }
         for (path, pairs) in &self.index_mismatches {
             console.report(format_args!("Mismatches in :{path}"))?;
             for (index, log) in pairs.iter().rev() {

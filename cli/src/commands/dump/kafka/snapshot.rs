@@ -22,9 +22,9 @@ impl IndexDump<'_, '_> {
                             "Snapshot is corrupt (CRC is no longer valid). \
                              Stored crc: {stored}. Computed crc: {computed}"
                         );
-                        self.console.damage(self.file.path(), at, what)
+                        self.options.tolerated(self.file.path(), at, what, self.console)
                     }
-                    kind => self.console.damage(self.file.path(), at, kind),
+                    kind => self.options.tolerated(self.file.path(), at, kind, self.console),
                 };
             }
         };

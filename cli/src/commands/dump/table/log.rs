@@ -4,11 +4,12 @@ use std::ops::ControlFlow;
 
 use alluvium_log_manager::repair::{LogFile, Scanner};
 use alluvium_log_manager::{RecordDecoder, RecordRef};
+use alluvium_metadata::InternalLog;
 use alluvium_record_format::{Batch, Entry, LegacyEntry, Offset, Timestamp, TimestampType};
 use anstyle::{AnsiColor, Style};
 
 use super::Options;
-use crate::commands::dump::control;
+use crate::commands::dump::{control, internal};
 use crate::console::Console;
 use crate::error::CliError;
 use crate::preview::Preview;
@@ -27,7 +28,8 @@ pub(super) fn dump(
         "{:>10}  {:>21}  {:>7}  {:<6}  {:>10}  {:<24}  {:>5}  producer, flags\n",
         "byte", "offsets", "records", "codec", "size", "max timestamp", "epoch"
     ));
-    let mut table = Table { file, options, console, decoder: RecordDecoder::default() };
+    let internal = internal::of_file(file.path()).filter(|_| !options.raw);
+    let mut table = Table { file, internal, options, console, decoder: RecordDecoder::default() };
     let mut walk = Scanner::new(file, 0);
     while let Some(head) = table.console.next_head(file.path(), &mut walk)? {
         match walk.entry(&head)? {
@@ -41,6 +43,7 @@ pub(super) fn dump(
 
 struct Table<'a> {
     file: &'a LogFile,
+    internal: Option<InternalLog>,
     options: &'a Options,
     console: &'a mut Console,
     decoder: RecordDecoder,
@@ -119,12 +122,12 @@ impl Table<'_> {
             Entry::Batch(batch) => batch.header().attributes().is_control(),
             _ => false,
         };
-        let (width, console) = (self.options.width(), &mut *self.console);
+        let console = &mut *self.console;
         let failed = self.decoder.visit(entry, |record| {
             if is_control {
                 control_line(console, &record);
             } else {
-                line(console, width, record);
+                line(console, self.options, self.internal, record);
             }
             match console.spill() {
                 Ok(()) => ControlFlow::Continue(()),
@@ -157,15 +160,25 @@ impl std::fmt::Display for Range {
 }
 
 /// Prints a data record.
-fn line(console: &mut Console, width: usize, record: RecordRef<'_>) {
+pub(in crate::commands::dump) fn line(
+    console: &mut Console,
+    options: &Options,
+    log: Option<InternalLog>,
+    record: RecordRef<'_>,
+) {
     let dim = console.style(Style::new().dimmed());
     console.print(format_args!(
-        "            {:>12}  {dim}{}{dim:#}  {} = {}",
+        "            {:>12}  {dim}{}{dim:#}  ",
         record.offset,
         Time(record.timestamp.map_or(-1, Timestamp::get)),
-        Preview::new(record.key, width),
-        Preview::new(record.value, width),
     ));
+    let width = options.width();
+    let [key, value] = [record.key, record.value].map(|bytes| Preview::new(bytes, width));
+    match log.map(|log| internal::text(log, &record, options.width)) {
+        Some(Ok(text)) => console.print(format_args!("{text}")),
+        Some(Err(error)) => console.print(format_args!("{key} = {value}  ({error})")),
+        None => console.print(format_args!("{key} = {value}")),
+    }
     for header in record.headers {
         console.print(format_args!(
             "  {}: {}",

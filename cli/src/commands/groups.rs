@@ -1,0 +1,103 @@
+//! `alluvium groups`: committed offsets and lag.
+
+use alluvium_log_manager::inspect::GroupLag;
+use alluvium_metadata::{GroupType, InternalLog};
+use alluvium_record_format::{Offset, Timestamp};
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::columns::{self, cell};
+use crate::console::Console;
+use crate::disks::{DiskArgs, reporting};
+use crate::error::CliError;
+use crate::readable::Time;
+
+/// List groups with their committed offsets and lag
+///
+/// Replays the local partitions of the group and share coordinators' topics. Lag is measured
+/// against the log end offset, and only for partitions in the given directories. Read-only.
+#[derive(Args, Debug)]
+pub(crate) struct GroupsArgs {
+    /// Only this group (repeatable)
+    #[arg(long, value_name = "ID")]
+    group: Vec<String>,
+
+    /// Print JSON Lines, one object per group
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    disks: DiskArgs,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &GroupsArgs, console: &mut Console) -> Result<(), CliError> {
+    let disks = args.disks.open(console)?;
+    let mut groups = reporting(console, |errors| disks.inventory.groups(errors))?;
+    groups.retain(|group| args.group.is_empty() || args.group.contains(&group.id));
+    for it in groups.iter_mut().flat_map(|group| &mut group.partitions) {
+        let name = || Some(disks.image()?.topic_by_id(it.topic_id?)?.name().to_owned());
+        it.topic = it.topic.take().or_else(name);
+    }
+    if args.json {
+        for group in &groups {
+            console.print(format_args!("{}\n", object(group)));
+            console.spill()?;
+        }
+    } else if groups.is_empty() {
+        console.print(format_args!("no groups\n"));
+    } else {
+        let headings =
+            ["group", "type", ">members", "partition", ">offset", ">log end", ">lag", "committed"];
+        columns::print(headings, groups.iter().flat_map(rows).collect(), console)?;
+    }
+    disks.note_missing(InternalLog::ConsumerOffsets, console)?;
+    if groups.iter().any(|group| group.group_type == GroupType::Share) {
+        disks.note_missing(InternalLog::ShareGroupState, console)?;
+    }
+    match args.group.iter().find(|id| groups.iter().all(|group| group.id != **id)) {
+        Some(id) => Err(CliError::NotOnDisk { kind: "group", name: id.clone() }),
+        None => Ok(()),
+    }
+}
+
+fn object(group: &GroupLag) -> Value {
+    let offsets = group.partitions.iter().map(|it| {
+        json!({
+            "topic": it.topic,
+            "topic_id": it.topic_id.map(|id| id.to_string()),
+            "partition": it.partition,
+            "offset": it.offset.map(Offset::get),
+            "log_end": it.log_end.map(Offset::get),
+            "lag": it.lag,
+            "commit_timestamp": it.committed.map(Timestamp::get),
+            "metadata": it.metadata,
+        })
+    });
+    json!({
+        "group": group.id,
+        "type": group.group_type.name(),
+        "members": group.members,
+        "offsets": offsets.collect::<Value>(),
+    })
+}
+
+/// Returns one row per partition, or one row for a group without offsets.
+fn rows(group: &GroupLag) -> impl Iterator<Item = [String; 8]> {
+    (0..group.partitions.len().max(1)).map(|index| {
+        let position = group.partitions.get(index);
+        let name = position.map(|it| {
+            format!("{}-{}", it.topic.clone().unwrap_or_else(|| cell(it.topic_id)), it.partition)
+        });
+        [
+            group.id.clone(),
+            group.group_type.name().to_owned(),
+            cell(group.members),
+            cell(name),
+            cell(position.and_then(|it| it.offset)),
+            cell(position.and_then(|it| it.log_end)),
+            cell(position.and_then(|it| it.lag)),
+            cell(position.and_then(|it| Some(Time(it.committed?.get())))),
+        ]
+    })
+}
