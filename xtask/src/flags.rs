@@ -94,7 +94,7 @@ xflags::xflags! {
             /// Skips the parts that need a broker, and uses the committed disk.
             optional --no-broker
             /// Runs one part: `lock`, `written`, `rounds`, `cleaning`, `salvaged`, `layouts`,
-            /// `brokers` or `disk`. CONTRIBUTING.md describes them.
+            /// `brokers`, `dump-log` or `disk`. CONTRIBUTING.md describes them.
             optional --only part: String
         }
         /// Measures startup time, memory and file descriptors with 10,000 partitions, and with

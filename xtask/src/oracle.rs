@@ -3,6 +3,7 @@
 mod brokers;
 mod cleaning;
 mod corruption;
+mod dump_log;
 mod expected;
 mod fresh;
 mod layouts;
@@ -64,6 +65,9 @@ pub(crate) fn run(flags: &flags::Oracle) -> Result<()> {
     }
     if wanted("brokers") && !flags.no_broker {
         brokers::check(&kafka, &work.join("brokers"), &mut tally)?;
+    }
+    if wanted("dump-log") && !flags.no_broker {
+        dump_log::check(&kafka, &work.join("dump-log"), &mut tally)?;
     }
     if wanted("disk") {
         let seed = (!flags.no_broker).then_some(flags.seed.unwrap_or(SEED));

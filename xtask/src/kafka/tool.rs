@@ -43,9 +43,13 @@ impl DumpTool {
 
     /// Runs the tool with these flags over these files.
     pub(crate) fn run(&mut self, flags: &[&str], files: &str) -> Result<Printed> {
+        self.run_args(&[flags, &["--files", files]].concat())
+    }
+
+    /// Runs the tool with this command line.
+    pub(crate) fn run_args(&mut self, args: &[&str]) -> Result<Printed> {
         let (out, err) = (self.out.to_string_lossy(), self.err.to_string_lossy());
-        let words = [&*out, &*err].into_iter().chain(flags.iter().copied());
-        let words: Vec<&str> = words.chain(["--files", files]).collect();
+        let words = [&[&*out, &*err], args].concat();
         let line = format!("{}\n", words.join("\t"));
         let runs = self.runs.as_mut().context("stdin is piped")?;
         runs.write_all(line.as_bytes()).context("lost the pipe to the dump tool")?;

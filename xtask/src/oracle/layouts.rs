@@ -12,6 +12,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result, ensure};
 
+pub(super) use self::node::TIERED;
 use self::node::{Layout, Node};
 use self::operation::Operation;
 use self::topic::Topic;

@@ -17,7 +17,8 @@ log.cleaner.enable=false
 broker.session.timeout.ms=60000
 ";
 
-const TIERED: &str = "remote.log.storage.system.enable=true
+/// Enables tiered storage. `rsm.config.dir` must name the remote directory.
+pub(crate) const TIERED: &str = "remote.log.storage.system.enable=true
 remote.log.storage.manager.class.name=harness.FileRemoteStorage
 remote.log.metadata.manager.listener.name=PLAINTEXT
 remote.log.manager.task.interval.ms=500
