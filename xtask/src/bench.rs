@@ -2,13 +2,20 @@
 
 mod append;
 mod batches;
+mod broker;
+#[cfg(target_os = "linux")]
+mod cold;
 mod commit;
 mod compact;
+mod compressed;
+mod contest;
+mod corpus;
 mod crc_pass;
 mod growing;
 mod io_count;
 mod iterate;
 mod leader;
+mod limit;
 mod log_dir;
 mod lookup;
 mod outcome;
@@ -16,56 +23,68 @@ mod pair;
 mod random;
 mod read;
 mod recover;
+mod results;
 mod rolls;
+mod scale;
 #[cfg(target_os = "linux")]
 mod serve;
 mod store;
+mod tail;
+mod tuning;
+mod units;
 mod verify;
 mod vs_kafka;
+mod vs_peers;
 mod walk;
 mod workers;
 
-use anyhow::{Result, bail};
+use std::path::PathBuf;
+
+use anyhow::Result;
 
 use self::pair::{Bench, Outcome};
+use self::results::Results;
 use crate::{flags, workspace};
 
 /// Runs the benchmarks in a release build.
 ///
 /// # Errors
 ///
-/// Fails if a benchmark's validation is inactive or, with `--strict`, if a target is missed.
+/// Fails after the last benchmark if any failed or, with `--strict`, missed its target.
 pub(crate) fn run(flags: &flags::Bench) -> Result<()> {
-    if cfg!(debug_assertions) {
-        return again_in_release(flags);
+    if let Some(results) = &flags.report {
+        let mut report = workspace::command(build_tool("report", "dev")?);
+        return workspace::run(report.arg(std::path::absolute(results)?).arg("docs"));
     }
-    if !flags.json {
-        println!("{}", Outcome::HEAD);
+    if cfg!(debug_assertions) && !flags.smoke {
+        let mut again = workspace::cargo();
+        again.args(["run", "--release", "--quiet", "--package", "xtask", "--"]);
+        again.current_dir(std::env::current_dir()?);
+        return workspace::run(again.args(std::env::args_os().skip(1)));
     }
-    let only = flags.only.as_deref().unwrap_or_default();
-    let mut below = 0;
-    let mut report = |outcome: &Outcome| {
-        below += usize::from(!outcome.reached());
-        println!("{}", if flags.json { outcome.json() } else { outcome.line() });
-    };
-    if flags.vs_kafka {
-        vs_kafka::run(only, &mut report)?;
-    } else {
-        let bench = Bench::new(flags.slices.unwrap_or(pair::MIN_ROUNDS));
-        for (name, run) in GROUPS.into_iter().flatten().filter(|(name, _)| name.contains(only)) {
-            report(&run(&bench, name)?);
+    let bench = if flags.smoke { Bench::smoke() } else { Bench::new(flags.slices.unwrap_or(0)) };
+    let mut results = Results::create(flags)?;
+    if flags.all || flags.vs_kafka {
+        vs_kafka::run(&bench, &mut results)?;
+    }
+    if flags.all || flags.vs_peers {
+        vs_peers::run(&bench, &mut results)?;
+    }
+    if flags.all {
+        broker::run(&bench, &mut results)?;
+    }
+    if flags.all || !(flags.vs_kafka || flags.vs_peers) {
+        for (name, run) in GROUPS.iter().copied().flatten() {
+            results.measure(name, || run(&bench, name))?;
         }
     }
-    if below > 0 && flags.strict {
-        bail!("{below} targets missed");
-    }
-    Ok(())
+    results.finish()
 }
 
 type Run = fn(&Bench, &'static str) -> Result<Outcome>;
 
 /// The benchmarks of each module, lowest layer first.
-const GROUPS: [&[(&str, Run)]; 13] = [
+const GROUPS: &[&[(&str, Run)]] = &[
     walk::BENCHES,
     iterate::BENCHES,
     lookup::BENCHES,
@@ -80,21 +99,20 @@ const GROUPS: [&[(&str, Run)]; 13] = [
     #[cfg(target_os = "linux")]
     serve::BENCHES,
     store::BENCHES,
-    #[cfg(not(target_os = "linux"))]
-    &[],
+    compressed::BENCHES,
+    #[cfg(target_os = "linux")]
+    cold::BENCHES,
+    tail::BENCHES,
+    tuning::BENCHES,
+    // Last, because deleting many files slows down inode allocation on ext4.
+    scale::BENCHES,
 ];
 
-fn again_in_release(flags: &flags::Bench) -> Result<()> {
-    let mut again = workspace::cargo();
-    again.args(["run", "--release", "--quiet", "--package", "xtask", "--", "bench"]);
-    let switches =
-        [(flags.vs_kafka, "--vs-kafka"), (flags.json, "--json"), (flags.strict, "--strict")];
-    again.args(switches.into_iter().filter_map(|(is_on, name)| is_on.then_some(name)));
-    if let Some(only) = &flags.only {
-        again.args(["--only", only]);
-    }
-    if let Some(slices) = flags.slices {
-        again.args(["--slices", &slices.to_string()]);
-    }
-    workspace::run(&mut again)
+/// Builds the separate workspace `xtask/NAME` and returns its executable.
+fn build_tool(name: &str, profile: &str) -> Result<PathBuf> {
+    let (mut cargo, target) = (workspace::cargo(), workspace::target().join(name));
+    cargo.args(["build", "--quiet", "--profile", profile, "--target-dir"]).arg(&target);
+    workspace::run(cargo.arg("--manifest-path").arg(format!("xtask/{name}/Cargo.toml")))?;
+    let dir = if profile == "dev" { "debug" } else { profile };
+    Ok(target.join(dir).join(format!("alluvium-{name}")))
 }

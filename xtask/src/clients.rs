@@ -1,6 +1,6 @@
 //! `clients`: tests the example broker with real Kafka clients.
 
-mod bench;
+pub(crate) mod bench;
 mod broker;
 mod cases;
 mod hostile;

@@ -117,13 +117,23 @@ xflags::xflags! {
         cmd bench {
             /// Compares with Kafka's log in a warm JVM instead, using the same batches.
             optional --vs-kafka
+            /// Compares with commitlog, raft-engine, okaywal and kafka-protocol instead.
+            optional --vs-peers
+            /// Runs everything: the baselines, Kafka's log, the other crates and both brokers.
+            optional --all
+            /// Runs one round on tiny inputs in a debug build. The figures are meaningless.
+            optional --smoke
+            /// Saves the results as JSON Lines here; default `target/xtask/bench.jsonl`.
+            optional --out file: PathBuf
+            /// Measures nothing, and generates `docs/benchmarks.md` from saved results.
+            optional --report results: PathBuf
             /// Prints one JSON object per line instead of a table.
             optional --json
             /// Fails if a target is missed.
             optional --strict
             /// Runs only the benchmarks whose name contains this text.
             optional --only name: String
-            /// Rounds per benchmark, at least 501.
+            /// Rounds per short benchmark, at least 501. Longer ones run a fraction of them.
             optional --slices count: usize
         }
         /// Checks with `strace` that a 1 GiB fetch uses `sendfile`, and copies only over TLS.

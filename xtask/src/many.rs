@@ -1,7 +1,7 @@
 //! `many-partitions`: thousands of partitions and segments with a limit of 1,024 file descriptors.
 
 mod baseline;
-mod disk;
+pub(crate) mod disk;
 mod one_log;
 mod process;
 

@@ -5,7 +5,7 @@ use alluvium_segment::{ActiveSegment, SegmentConfig};
 use anyhow::{Context, Result};
 
 use super::Run;
-use super::batches::{Batches, RECORDS};
+use super::batches::{BATCH_BYTES, Batches};
 use super::growing::{FILE_BYTES, GrowingFile};
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
@@ -18,7 +18,7 @@ const COUNT: usize = 64;
 
 /// The baseline appends each buffer with one `pwrite`.
 fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let batches = Batches::build(COUNT, RECORDS)?;
+    let batches = Batches::build(COUNT, BATCH_BYTES)?;
     let dir = LogDir::new("append")?;
     check_validation(&dir, &batches)?;
     let mut ours = Ours { dir: &dir, batches: batches.copies(), active: None, next: 0 };

@@ -1,71 +1,67 @@
-//! Benchmark input: record batches with 100-byte values.
+//! Benchmark input: the corpus encoded as record batches.
 
-use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
-use anyhow::{Context, Result};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, Codec, Header, Offset, SimpleRecord, Timestamp,
+};
+use anyhow::Result;
 
-use super::random::Random;
+use super::corpus::{Corpus, Event};
+use super::units::{float, mib};
 
-/// Records in a batch of about 16 KiB.
-pub(super) const RECORDS: usize = 150;
+/// The uncompressed size limit of a batch: the producer's default `batch.size`.
+pub(super) const BATCH_BYTES: usize = 16 << 10;
 
-/// The timestamp of the first record.
-pub(super) const FIRST_TIMESTAMP: i64 = 1_750_000_000_000;
-
-/// Bytes of each value.
-const VALUE_BYTES: usize = 100;
+/// A size limit that yields single-record batches.
+pub(super) const ONE_RECORD: usize = 0;
 
 /// Contiguous batches with consecutive offsets from 0, and each batch's end position.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Batches {
     pub(super) bytes: Vec<u8>,
     pub(super) ends: Vec<usize>,
+    pub(super) records: usize,
+    uncompressed_bytes: usize,
 }
 
 impl Batches {
-    /// Builds `count` batches of `records` records each.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a batch cannot be built.
-    pub(super) fn build(count: usize, records: usize) -> Result<Self> {
-        Self::timed(count, records, 1)
+    /// Builds `count` uncompressed batches of at most `batch_bytes`.
+    pub(super) fn build(count: usize, batch_bytes: usize) -> Result<Self> {
+        Self::compressed(count, batch_bytes, Codec::None)
     }
 
-    /// Like [`Self::build`], with `per_ms` records per millisecond.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a batch cannot be built.
-    pub(super) fn timed(count: usize, records: usize, per_ms: i64) -> Result<Self> {
-        let mut random = Random::new(7);
-        let mut built = Self { bytes: Vec::new(), ends: Vec::new() };
-        let mut value = [0; VALUE_BYTES];
-        let mut offset = 0;
+    /// Like [`Self::build`], with a codec. The records are the same for every codec.
+    pub(super) fn compressed(count: usize, batch_bytes: usize, codec: Codec) -> Result<Self> {
+        let mut corpus = Corpus::default();
+        Self::with(count, codec, |builder| encode(builder, &corpus.batch(batch_bytes)))
+    }
+
+    /// Builds `count` batches whose records `fill` appends.
+    pub(super) fn with(
+        count: usize,
+        codec: Codec,
+        mut fill: impl FnMut(&mut BatchBuilder) -> Result<()>,
+    ) -> Result<Self> {
+        let mut built = Self::default();
+        let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
         for _ in 0..count {
-            let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(offset)));
-            for _ in 0..records {
-                random.fill(&mut value);
-                let time = Timestamp::new(FIRST_TIMESTAMP + offset / per_ms);
-                let record = SimpleRecord::new().timestamp(time).value(&value);
-                builder.append(&record).context("cannot build a batch")?;
-                offset += 1;
-            }
-            built.bytes.extend_from_slice(builder.finish().context("cannot build a batch")?);
+            builder.reset(BatchSettings::new(Offset::new(built.records.try_into()?)).codec(codec));
+            fill(&mut builder)?;
+            built.records += usize::try_from(builder.record_count())?;
+            built.uncompressed_bytes += builder.size_bytes();
+            built.bytes.extend_from_slice(builder.finish()?);
             built.ends.push(built.bytes.len());
         }
         Ok(built)
     }
 
-    /// Returns the total size in MiB.
-    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
+    /// Returns the total uncompressed size in MiB.
     pub(super) fn mib(&self) -> f64 {
-        self.bytes.len() as f64 / f64::from(1 << 20)
+        mib(self.uncompressed_bytes)
     }
 
     /// Returns the number of batches.
-    #[expect(clippy::cast_precision_loss, reason = "the count is small")]
     pub(super) fn count(&self) -> f64 {
-        self.ends.len() as f64
+        float(self.ends.len())
     }
 
     /// Iterates over the batches.
@@ -77,5 +73,49 @@ impl Batches {
     /// Copies each batch into its own buffer.
     pub(super) fn copies(&self) -> Vec<Vec<u8>> {
         self.iter().map(<[u8]>::to_vec).collect()
+    }
+}
+
+/// Appends events to a batch.
+pub(super) fn encode(builder: &mut BatchBuilder, events: &[Event]) -> Result<()> {
+    for Event { timestamp, key, value, headers } in events {
+        let headers = headers
+            .each_ref()
+            .map(|(key, value)| Header::new(key.as_bytes(), Some(value.as_bytes())));
+        let record = SimpleRecord::new().timestamp(Timestamp::new(*timestamp)).headers(&headers);
+        builder.append(&record.key(key.as_bytes()).value(value.as_bytes()))?;
+    }
+    Ok(())
+}
+
+/// Returns the codec that a benchmark's name ends with, or no compression.
+pub(super) fn codec_of(name: &str) -> Codec {
+    (0..).map_while(Codec::from_id).find(|it| name.ends_with(it.name())).unwrap_or(Codec::None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_json_of_varying_size() {
+        let events = Corpus::default().batch(1 << 20);
+        for event in &events {
+            assert!((50..=2_000).contains(&event.value.len()), "{event:?}");
+            serde_json::from_str::<serde_json::Value>(&event.value).unwrap();
+        }
+        assert!(events.iter().any(|event| event.value.len() < 100));
+        assert!(events.iter().any(|event| event.value.len() > 1_500));
+    }
+
+    #[test]
+    fn every_codec_encodes_the_same_work() {
+        let plain = Batches::build(16, BATCH_BYTES).unwrap();
+        assert!(plain.iter().all(|batch| batch.len() <= BATCH_BYTES));
+        for name in ["x-gzip", "x-snappy", "x-lz4", "x-zstd"] {
+            let batches = Batches::compressed(16, BATCH_BYTES, codec_of(name)).unwrap();
+            assert_eq!(batches.uncompressed_bytes, plain.bytes.len(), "{name}");
+            assert!(batches.bytes.len() < plain.bytes.len(), "{name}");
+        }
     }
 }

@@ -9,7 +9,7 @@ use alluvium_record_format::LeaderEpoch;
 use anyhow::{Context, Result, ensure};
 
 use super::Run;
-use super::batches::Batches;
+use super::batches::{Batches, ONE_RECORD};
 use super::io_count::IoCount;
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Slice, Target};
@@ -24,14 +24,11 @@ const WRITERS: usize = 64;
 /// Appends per writer per slice.
 const APPENDS: usize = 16;
 
-/// Records per batch (about 1 KiB).
-const RECORDS: usize = 10;
-
 fn shared(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let (count, io) = IoCount::watched();
     let dir = LogDir::with_io("commit", io)?;
     let log = dir.log("ours-0", dir.options().durability(Durability::GroupCommit))?;
-    let batches = Batches::build(WRITERS, RECORDS)?;
+    let batches = Batches::build(WRITERS, ONE_RECORD)?;
     let mut ours =
         Workers::start(batches.copies().into_iter().map(|it| writer(&log, it)).collect());
     let file =
@@ -42,11 +39,11 @@ fn shared(bench: &Bench, name: &'static str) -> Result<Outcome> {
     ours.run()?;
     let before = count.syncs();
     let work = f64::from(u32::try_from(WRITERS * APPENDS)?);
-    let bench = bench.fewer(25);
+    let bench = bench.fewer(72);
     let appends_before = log.log_end_offset();
     let outcome = bench.sides(name, (work, "/s"), Target(10.0), &mut ours, &mut baseline)?;
     let records = log.log_end_offset().get() - appends_before.get();
-    let appends = f64::from(u32::try_from(records)?) / f64::from(u32::try_from(RECORDS)?);
+    let appends = f64::from(u32::try_from(records)?);
     let syncs = f64::from(u32::try_from(count.syncs() - before)?);
     Ok(outcome.at_least(("appends a sync", "appends per fsync"), appends / syncs, 24.0))
 }
@@ -56,22 +53,21 @@ fn alone(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let (count, io) = IoCount::watched();
     let dir = LogDir::with_io("commit-alone", io)?;
     let log = dir.log("ours-0", dir.options().durability(Durability::GroupCommit))?;
-    let batches = Batches::build(1, RECORDS)?;
+    let batches = Batches::build(1, ONE_RECORD)?;
     let mut ours = writer(&log, batches.bytes.clone());
     let file =
         File::create(dir.path().join("baseline")).context("cannot create the baseline file")?;
     let mut baseline = locked_writer(&Arc::new(Mutex::new((file, 0))), batches.bytes.clone());
     ours()?;
     let (syncs_before, appends_before) = (count.syncs(), log.log_end_offset());
-    let outcome = bench.pair(
+    let outcome = bench.fewer(8).pair(
         name,
         (f64::from(u32::try_from(APPENDS)?), "/s"),
         Target(0.9),
         &mut ours,
         &mut baseline,
     )?;
-    let records = log.log_end_offset().get() - appends_before.get();
-    let appends = records / i64::try_from(RECORDS)?;
+    let appends = log.log_end_offset().get() - appends_before.get();
     ensure!(
         i64::try_from(count.syncs() - syncs_before)? == appends,
         "expected one fsync per append"

@@ -1,4 +1,4 @@
-//! Compaction of a log with a million keys. Baseline: copying its files. Both sides fsync.
+//! Compaction of a log with five records per key. Baseline: copying its files. Both sides fsync.
 //!
 //! Deleting the old files is not timed, because a log also defers that for its readers.
 
@@ -7,13 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanOptions, CleanReport, Cleaner, CleanerConfig, LeaveOld};
-use alluvium_record_format::{BatchBuilder, BatchSettings, Codec, Offset, SimpleRecord, Timestamp};
+use alluvium_record_format::{BatchBuilder, BatchSettings, Codec, Offset, Timestamp};
 use alluvium_segment::{
     ActiveSegment, Birth, FileKind, PartitionDir, Segment, SegmentConfig, SegmentFileName,
 };
 use anyhow::{Context, Result, ensure};
 
 use super::Run;
+use super::batches::{BATCH_BYTES, codec_of, encode};
+use super::corpus::Corpus;
 use super::crc_pass::{LOG, corrupt};
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
@@ -21,35 +23,26 @@ use super::random::Random;
 use crate::workspace;
 
 /// This module's benchmarks.
-pub(super) const BENCHES: &[(&str, Run)] =
-    &[("compact-1GiB", plain), ("compact-1GiB-zstd", compressed)];
-
-const LOG_BYTES: u64 = 1 << 30;
-
-/// A smaller log, because zstd takes ten times as long.
-const ZSTD_BYTES: u64 = 128 << 20;
+pub(super) const BENCHES: &[(&str, Run)] = &[("compact-1GiB", run), ("compact-1GiB-zstd", run)];
 
 const SEGMENT_BYTES: u32 = 128 << 20;
 
-const KEYS: u64 = 1_000_000;
+/// The uncompressed size of about five records.
+const BYTES_PER_KEY: u64 = 2_800;
 
-const RECORDS: usize = 100;
-
-fn plain(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, Codec::None, LOG_BYTES, Target(0.35))
+/// Returns the log's uncompressed size. Compressed logs are smaller, because they take longer.
+pub(super) const fn log_bytes(codec: Codec) -> u64 {
+    match codec {
+        Codec::None => 1 << 30,
+        Codec::Zstd => 128 << 20,
+        _ => 64 << 20,
+    }
 }
 
-fn compressed(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, Codec::Zstd, ZSTD_BYTES, Target::NONE)
-}
-
-fn run(
-    bench: &Bench,
-    name: &'static str,
-    codec: Codec,
-    bytes: u64,
-    target: Target,
-) -> Result<Outcome> {
+fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
+    let codec = codec_of(name);
+    let bytes = bench.size(log_bytes(codec));
+    let target = if codec == Codec::None { Target(0.35) } else { Target::NONE };
     let dir = LogDir::new("compact")?;
     check_validation(&dir)?;
     let bytes = fill(&dir, "source-0", bytes, codec)?;
@@ -58,7 +51,7 @@ fn run(
     let mut baseline = Baseline { dir: &dir };
     #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
     let mib = bytes as f64 / f64::from(1 << 20);
-    let outcome = bench.fewer(64).sides(name, (mib, "MiB/s"), target, &mut ours, &mut baseline)?;
+    let outcome = bench.fewer(167).sides(name, (mib, "MiB/s"), target, &mut ours, &mut baseline)?;
     Ok(outcome.at_most(("MiB of memory at most", "MiB peak memory"), peak, 128.0 + 16.0 + 1.0))
 }
 
@@ -160,8 +153,8 @@ pub(super) fn link(dir: &Path, from: &str, to: &str) -> Result<()> {
     Ok(())
 }
 
-/// Writes sealed segments followed by an empty one, and returns their total size.
-fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> Result<u64> {
+/// Writes sealed segments followed by an empty one, and returns their uncompressed size.
+pub(super) fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> Result<u64> {
     workspace::empty_dir(&dir.path().join(partition))?;
     let partition = dir.partition(partition)?;
     let create =
@@ -169,19 +162,19 @@ fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> Result<u64> 
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     let mut active = create(Offset::new(0))?;
     let mut random = Random::new(5);
-    let (mut done, mut value) = (0, [0; 200]);
+    let mut corpus = Corpus::default();
+    let mut pool: Vec<_> = (0..256).map(|_| corpus.batch(BATCH_BYTES)).collect();
+    let mut done = 0;
     while done < bytes {
         let next = active.next_offset();
         builder.reset(BatchSettings::new(next).codec(codec));
-        for _ in 0..RECORDS {
-            let key = format!("key-{:08}", random.below(KEYS));
-            value.fill_with(|| b'a' + u8::try_from(random.below(16)).unwrap_or(0));
-            let time = Timestamp::new(1_700_000_000_000);
-            let record = SimpleRecord::new().timestamp(time).key(key.as_bytes()).value(&value);
-            builder.append(&record)?;
+        pool.rotate_left(1);
+        for event in &mut pool[0] {
+            event.key = format!("user-{}", random.below(bytes / BYTES_PER_KEY));
         }
+        encode(&mut builder, &pool[0])?;
+        done += builder.size_bytes() as u64;
         let batch = builder.finish()?;
-        done += batch.len() as u64;
         if active.segment().size_bytes() as usize + batch.len() > SEGMENT_BYTES as usize {
             std::mem::replace(&mut active, create(next)?).seal()?.flush()?;
         }

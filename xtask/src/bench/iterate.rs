@@ -1,18 +1,20 @@
-//! Iteration over uncompressed 100-byte records. Baseline: skipping by their length varints.
+//! Iteration over uncompressed records. Baseline: skipping by their length varints.
 
-mod reader;
+pub(super) mod reader;
 
-use alluvium_record_format::{Batch, Position};
+use alluvium_record_format::{Batch, Codec, Position, SimpleRecord, Timestamp};
 use anyhow::{Result, bail, ensure};
 
 use super::Run;
-use super::batches::{Batches, RECORDS};
+use super::batches::{BATCH_BYTES, Batches};
 use super::pair::{Bench, Outcome, Target, ensure_rejected};
+use super::random::Random;
 use crate::allocations;
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
-    ("iterate-100B-records", run),
+    ("iterate-records", |bench, name| run(bench, name, &Batches::build(COUNT, BATCH_BYTES)?)),
+    ("iterate-100B-records", uniform),
     ("reader-log", |bench, name| reader::run(bench, name, false)),
     ("reader-directory", |bench, name| reader::run(bench, name, true)),
 ];
@@ -20,16 +22,28 @@ pub(super) const BENCHES: &[(&str, Run)] = &[
 /// Batches per slice (1 MiB).
 const COUNT: usize = 64;
 
+/// Uses keyless 100-byte records instead of the corpus, to show the effect of the record shape.
+fn uniform(bench: &Bench, name: &'static str) -> Result<Outcome> {
+    let (mut random, mut value) = (Random::new(7), [0; 100]);
+    let batches = Batches::with(COUNT, Codec::None, |builder| {
+        for time in 0..150 {
+            random.fill(&mut value);
+            builder.append(&SimpleRecord::new().timestamp(Timestamp::new(time)).value(&value))?;
+        }
+        Ok(())
+    })?;
+    run(bench, name, &batches)
+}
+
 /// The baseline reads only each record's length, while Alluvium decodes every field.
-fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let batches = Batches::build(COUNT, RECORDS)?;
+fn run(bench: &Bench, name: &'static str, batches: &Batches) -> Result<Outcome> {
     let views = batches.iter().map(|bytes| Batch::parse(bytes, Position::new(0)));
     let views: Vec<Batch<'_>> = views.collect::<Result<_, _>>()?;
-    check_validation(&batches)?;
+    check_validation(batches)?;
     let payloads: Vec<&[u8]> = views.iter().map(Batch::payload).collect();
     let allocations = allocations::during(|| iterate(&views))?;
     ensure!(allocations == 0, "iterating allocates {allocations} times");
-    let count = u32::try_from(COUNT * RECORDS)?;
+    let count = u32::try_from(batches.records)?;
     bench.pair(
         name,
         (f64::from(count) / 1e6, "M/s"),

@@ -5,7 +5,7 @@ use alluvium_record_format::{BatchMut, LeaderEpoch, Offset, Position, crc32c};
 use anyhow::{Context, Result};
 
 use super::Run;
-use super::batches::{Batches, RECORDS};
+use super::batches::{BATCH_BYTES, Batches, ONE_RECORD};
 use super::growing::{FILE_BYTES, GrowingFile};
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
@@ -21,30 +21,30 @@ pub(super) const BENCHES: &[(&str, Run)] = &[
 /// 16 KiB batches per slice (1 MiB).
 const COUNT: usize = 64;
 
-/// Single-record batches per slice (170 KiB).
+/// Single-record batches per slice.
 const COUNT_OF_ONE: usize = 1_000;
 
 const EPOCH: LeaderEpoch = LeaderEpoch::new(0);
 
 fn leader(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let batches = Batches::build(COUNT, RECORDS)?;
+    let batches = Batches::build(COUNT, BATCH_BYTES)?;
     run(bench, name, &batches, Role::Leader, (batches.mib(), "MiB/s"), Target(0.65))
 }
 
 fn follower(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let batches = Batches::build(COUNT, RECORDS)?;
+    let batches = Batches::build(COUNT, BATCH_BYTES)?;
     run(bench, name, &batches, Role::Follower, (batches.mib(), "MiB/s"), Target(0.8))
 }
 
 fn leader_of_one(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let batches = Batches::build(COUNT_OF_ONE, 1)?;
+    let batches = Batches::build(COUNT_OF_ONE, ONE_RECORD)?;
     run(bench, name, &batches, Role::Leader, (batches.count() / 1e6, "M/s"), Target(0.4))
 }
 
 /// Estimates the cost of instrumentation without a subscriber by adding a second counter, span and
 /// event to each append.
 fn watched(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let batches = Batches::build(COUNT_OF_ONE, 1)?;
+    let batches = Batches::build(COUNT_OF_ONE, ONE_RECORD)?;
     let dir = LogDir::new("watched")?;
     let side = |partition| Appends {
         dir: &dir,
@@ -60,7 +60,7 @@ fn watched(bench: &Bench, name: &'static str) -> Result<Outcome> {
 
 /// The append path to measure.
 #[derive(Clone, Copy, Debug)]
-enum Role {
+pub(super) enum Role {
     Leader,
     Follower,
 }
@@ -83,7 +83,7 @@ fn run(
 
 /// Checks that validation is active. Both roles must reject a flipped bit, and the leader must also
 /// reject an invalid record with a valid CRC.
-fn check_validation(dir: &LogDir, batches: &Batches, role: Role) -> Result<()> {
+pub(super) fn check_validation(dir: &LogDir, batches: &Batches, role: Role) -> Result<()> {
     let log = dir.log("proof-0", dir.options())?;
     let first = batches.iter().next().context("no batches")?;
     role.append(&log, &mut first.to_vec())?;
@@ -93,7 +93,7 @@ fn check_validation(dir: &LogDir, batches: &Batches, role: Role) -> Result<()> {
     ensure_rejected("the append", &role.append(&log, &mut flipped))?;
     if matches!(role, Role::Leader) {
         let mut wrong = first.to_vec();
-        wrong[61] ^= 2; // the length of the first record
+        wrong[61] ^= 2; // the first record's length, or the codec's magic
         let crc = crc32c(&wrong[21..]).to_be_bytes();
         wrong[17..21].copy_from_slice(&crc);
         ensure_rejected("the leader", &role.append(&log, &mut wrong))?;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{Log, LogOptions};
-use alluvium_record_format::{Offset, Timestamp};
+use alluvium_log_manager::{LeaderRequest, Log, LogOptions};
+use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_segment::{ActiveSegment, Birth, DirLock, FilePool, Io, PartitionDir, SegmentConfig};
 use anyhow::{Context, Result};
 
+use super::batches::Batches;
 use crate::workspace;
 
 /// High enough that no benchmark evicts a file from the pool.
@@ -73,6 +74,24 @@ impl LogDir {
         Ok(options.open(path)?)
     }
 
+    /// Writes the batches `passes` times, closes the log and returns its directory.
+    pub(super) fn closed_log(
+        &self,
+        partition: &str,
+        batches: &Batches,
+        passes: usize,
+    ) -> Result<PathBuf> {
+        let (log, mut copies) = (self.log(partition, self.options())?, batches.copies());
+        (0..passes).try_for_each(|_| append_all(&log, &mut copies))?;
+        // Seal the segment: closing a Kafka log leaves zero padding in the active index, which
+        // breaks its next search.
+        log.roll()?;
+        log.close()?;
+        drop(log);
+        self.wait_for(partition)?;
+        Ok(self.path.join(partition))
+    }
+
     /// Waits until background work has released a closed log.
     ///
     /// # Errors
@@ -111,6 +130,15 @@ impl LogDir {
         PartitionDir::open(&path, &self.lock, &self.pool)
             .with_context(|| format!("cannot open {}", path.display()))
     }
+}
+
+/// Appends batches as the leader, resetting their base offsets so that they can be reused.
+pub(super) fn append_all(log: &Log, batches: &mut [Vec<u8>]) -> Result<()> {
+    for batch in batches {
+        batch[..8].fill(0);
+        log.append_as_leader(batch, LeaderRequest::new(LeaderEpoch::new(0)))?;
+    }
+    Ok(())
 }
 
 impl Drop for LogDir {

@@ -22,11 +22,11 @@ const COUNT: usize = 2_000;
 /// The baseline is `partition_point`. Every slice looks up different offsets.
 fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let dir = LogDir::new("lookup")?;
-    let active = fill(&dir)?;
+    let active = fill(&dir, bench.size(ENTRIES))?;
     let segment = active.segment();
     let entries = collect(&active)?;
     let mut random = (Random::new(3), Random::new(5));
-    let span = u64::from(ENTRIES);
+    let span = entries.len() as u64;
     let count = u32::try_from(COUNT)?;
     bench.pair(
         name,
@@ -54,12 +54,12 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
 }
 
 /// Writes single-record batches, with an index entry for each but the first.
-fn fill(dir: &LogDir) -> Result<ActiveSegment> {
+fn fill(dir: &LogDir, entries: u32) -> Result<ActiveSegment> {
     let config = SegmentConfig::new().index_interval_bytes(0);
     let mut active = dir.segment("ours-0", config)?;
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     let mut bytes = Vec::new();
-    for offset in 0..=i64::from(ENTRIES) {
+    for offset in 0..=i64::from(entries) {
         builder.reset(BatchSettings::new(Offset::new(offset)));
         builder.append(&SimpleRecord::new()).context("cannot build a batch")?;
         bytes.extend_from_slice(builder.finish().context("cannot build a batch")?);
@@ -75,7 +75,7 @@ fn fill(dir: &LogDir) -> Result<ActiveSegment> {
 /// Copies the index entries into a `Vec`.
 fn collect(active: &ActiveSegment) -> Result<Vec<(u32, u32)>> {
     let mut entries = Vec::new();
-    for offset in 1..=i64::from(ENTRIES) {
+    for offset in 1..active.next_offset().get() {
         let found = active.segment().index_entry(Offset::new(offset))?;
         let entry = found.context("every batch but the first has an entry")?;
         ensure!(entry.offset.get() == offset, "{offset} has the entry of {}", entry.offset);

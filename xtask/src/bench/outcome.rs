@@ -76,6 +76,12 @@ impl Outcome {
         }
     }
 
+    /// Creates the result of a single measurement in which lower is better. Its noise is unknown.
+    pub(super) fn costs(name: &'static str, unit: &'static str, ours: f64, baseline: f64) -> Self {
+        let (speed, noise) = (Quartiles::of(vec![baseline / ours]), Quartiles::of(vec![f64::NAN]));
+        Self::new(name, unit, Target::NONE, 1).rates(ours, baseline).speed(speed, noise)
+    }
+
     /// Sets each side's throughput.
     pub(super) const fn rates(mut self, ours: f64, baseline: f64) -> Self {
         (self.ours, self.baseline) = (ours, baseline);
@@ -145,6 +151,7 @@ impl Outcome {
             "twin_quartiles": [self.noise.low, self.noise.high],
             "bar": self.target.0,
             "counts": counts,
+            "labels": self.counts.iter().map(|count| count.what).collect::<Vec<_>>(),
             "reached": self.reached(),
             "rounds": self.rounds,
         })
@@ -184,8 +191,8 @@ impl Quartiles {
     /// Computes the quartiles of a non-empty sample.
     pub(super) fn of(mut figures: Vec<f64>) -> Self {
         figures.sort_by(f64::total_cmp);
-        let at = |quarter: usize| figures[(figures.len() - 1) * quarter / 4];
-        Self { low: at(1), median: at(2), high: at(3) }
+        let last = figures.len() - 1;
+        Self { low: figures[last / 4], median: figures[last / 2], high: figures[last - last / 4] }
     }
 
     fn shown(&self) -> String {

@@ -5,6 +5,7 @@
 //! the per-round ratios. The ratio between the two baseline slices shows the noise.
 
 use std::hint::black_box;
+use std::ops::Div;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -16,25 +17,41 @@ use super::random::Random;
 pub(super) const MIN_ROUNDS: usize = 501;
 
 /// The benchmark runner.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Bench {
+    is_smoke: bool,
     rounds: usize,
 }
 
 impl Bench {
     /// Creates a runner with at least [`MIN_ROUNDS`] rounds.
     pub(super) fn new(rounds: usize) -> Self {
-        Self { rounds: rounds.max(MIN_ROUNDS) }
+        Self { rounds: rounds.max(MIN_ROUNDS), is_smoke: false }
+    }
+
+    /// Creates a runner for one round on tiny inputs.
+    pub(super) const fn smoke() -> Self {
+        Self { rounds: 1, is_smoke: true }
+    }
+
+    /// Returns whether this is a smoke run.
+    pub(super) const fn is_smoke(&self) -> bool {
+        self.is_smoke
+    }
+
+    /// Returns an input size: `full`, or 1/64 of it in a smoke run.
+    pub(super) fn size<T: Div<Output = T> + From<u8>>(&self, full: T) -> T {
+        if self.is_smoke { full / T::from(64) } else { full }
     }
 
     /// Divides the round count for long slices, keeping it odd.
     pub(super) fn fewer(&self, divisor: usize) -> Self {
-        Self { rounds: self.rounds.div_ceil(divisor) | 1 }
+        Self { rounds: self.rounds.div_ceil(divisor) | 1, ..*self }
     }
 
     /// Raises the round count to at least `least`.
     pub(super) fn with_min_rounds(&self, least: usize) -> Self {
-        Self { rounds: self.rounds.max(least) }
+        Self { rounds: self.rounds.max(self.size(least)), ..*self }
     }
 
     /// Measures both sides. Each returns a value that depends on all of its work, so that none is
@@ -134,7 +151,7 @@ impl Bench {
 }
 
 /// Returns the per-round ratios.
-fn divided(over: &[f64], under: &[f64]) -> Vec<f64> {
+pub(super) fn divided(over: &[f64], under: &[f64]) -> Vec<f64> {
     over.iter().zip(under).map(|(over, under)| over / under).collect()
 }
 

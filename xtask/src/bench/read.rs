@@ -10,7 +10,7 @@ use alluvium_segment::Io;
 use anyhow::{Context, Result, ensure};
 
 use super::Run;
-use super::batches::{Batches, RECORDS};
+use super::batches::{BATCH_BYTES, Batches, ONE_RECORD};
 use super::io_count::IoCount;
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Target};
@@ -40,7 +40,7 @@ const COUNT_OF_TWO: usize = 4_000;
 const OURS_TO_ONE: usize = 6;
 
 fn one_thread(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let filled = Filled::make(Io::new(), LOG_BYTES, RECORDS)?;
+    let filled = Filled::make(Io::new(), bench.size(LOG_BYTES), BATCH_BYTES)?;
     let outcome = bench.pair(
         name,
         (f64::from(u32::try_from(COUNT)?) / 1e6, "M/s"),
@@ -48,12 +48,12 @@ fn one_thread(bench: &Bench, name: &'static str) -> Result<Outcome> {
         filled.reader(COUNT, 3),
         filled.baseline_reader(COUNT, 5),
     )?;
-    Ok(outcome.at_most(("preads a read", "preads per read"), preads(RECORDS)?, 1.0))
+    Ok(outcome.at_most(("preads a read", "preads per read"), preads(BATCH_BYTES)?, 1.0))
 }
 
-/// Uses single-record batches, about twenty per index entry. Has no speed target.
+/// Uses single-record batches, about seven per index entry. Has no speed target.
 fn small_batches(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let filled = Filled::make(Io::new(), LOG_BYTES / 4, 1)?;
+    let filled = Filled::make(Io::new(), bench.size(LOG_BYTES / 4), ONE_RECORD)?;
     let outcome = bench.pair(
         name,
         (f64::from(u32::try_from(COUNT)?) / 1e6, "M/s"),
@@ -61,11 +61,11 @@ fn small_batches(bench: &Bench, name: &'static str) -> Result<Outcome> {
         filled.reader(COUNT, 3),
         filled.baseline_reader(COUNT, 5),
     )?;
-    Ok(outcome.at_most(("preads a read", "preads per read"), preads(1)?, 1.0))
+    Ok(outcome.at_most(("preads a read", "preads per read"), preads(ONE_RECORD)?, 1.0))
 }
 
 fn two_threads(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let filled = Filled::make(Io::new(), LOG_BYTES, RECORDS)?;
+    let filled = Filled::make(Io::new(), bench.size(LOG_BYTES), BATCH_BYTES)?;
     let count = OURS_TO_ONE * COUNT_OF_TWO;
     let mut ours = Workers::start_pinned(vec![filled.reader(2 * count, 3)])?;
     let ours_two = [7, 9].map(|seed| filled.reader(count, seed));
@@ -73,7 +73,7 @@ fn two_threads(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let mut bare = Workers::start_pinned(vec![filled.baseline_reader(2 * COUNT_OF_TWO, 3)])?;
     let bare_two = [7, 9].map(|seed| filled.baseline_reader(COUNT_OF_TWO, seed));
     let mut bare_two = Workers::start_pinned(bare_two.into_iter().collect())?;
-    bench.scaling(
+    bench.fewer(8).scaling(
         name,
         ([2 * count, 2 * COUNT_OF_TWO].map(millions), "M/s"),
         Target(0.9),
@@ -88,9 +88,9 @@ fn millions(count: usize) -> f64 {
 }
 
 /// Returns the mean number of `pread` calls per read.
-fn preads(records: usize) -> Result<f64> {
+fn preads(batch_bytes: usize) -> Result<f64> {
     let (count, io) = IoCount::watched();
-    let filled = Filled::make(io, LOG_BYTES / 8, records)?;
+    let filled = Filled::make(io, LOG_BYTES / 8, batch_bytes)?;
     let mut read = filled.reader(COUNT, 11);
     read()?; // maps the indexes
     let before = count.reads();
@@ -107,11 +107,11 @@ struct Filled {
 }
 
 impl Filled {
-    fn make(io: Io, bytes: u64, records: usize) -> Result<Self> {
-        let dir = LogDir::with_io("read", io)?;
+    fn make(io: Io, bytes: u64, batch_bytes: usize) -> Result<Self> {
+        let dir = LogDir::with_io(&format!("read-{bytes}-{batch_bytes}"), io)?;
         let config = LogConfig::builder().segment_bytes(SEGMENT_BYTES).build()?;
         let log = dir.log("ours-0", dir.options().config(config))?;
-        let mut batches = Batches::build(1_024, records)?.copies();
+        let mut batches = Batches::build(1_024, batch_bytes)?.copies();
         let mut places = Vec::new();
         while log.size_bytes() < bytes {
             for batch in &mut batches {
@@ -126,19 +126,7 @@ impl Filled {
     }
 
     fn reader(&self, count: usize, seed: u64) -> impl FnMut() -> Result<u64> + Send + use<> {
-        let (log, mut random) = (self.log.clone(), Random::new(seed));
-        let end = log.log_end_offset().get().unsigned_abs();
-        move || {
-            let mut sum = 0;
-            for _ in 0..count {
-                let offset = Offset::new(i64::try_from(random.below(end))?);
-                let found = log.read(offset, 1 << 20, Isolation::LogEnd, true)?;
-                let slice = found.slice.context("the read returned no data")?;
-                ensure!(slice.base_offset() <= offset, "{offset} is before the returned slice");
-                sum += u64::from(slice.position().get());
-            }
-            Ok(sum)
-        }
+        reader(self.log.clone(), count, seed)
     }
 
     /// Returns a reader that issues one `pread` per random batch header.
@@ -158,6 +146,23 @@ impl Filled {
             }
             Ok(sum)
         }
+    }
+}
+
+/// Returns a slice that resolves `count` random offsets.
+pub(super) fn reader(log: Log, count: usize, seed: u64) -> impl FnMut() -> Result<u64> + Send {
+    let mut random = Random::new(seed);
+    let end = log.log_end_offset().get().unsigned_abs();
+    move || {
+        let mut sum = 0;
+        for _ in 0..count {
+            let offset = Offset::new(i64::try_from(random.below(end))?);
+            let found = log.read(offset, 1 << 20, Isolation::LogEnd, true)?;
+            let slice = found.slice.context("the read returned no data")?;
+            ensure!(slice.base_offset() <= offset, "{offset} is before the returned slice");
+            sum += u64::from(slice.position().get());
+        }
+        Ok(sum)
     }
 }
 

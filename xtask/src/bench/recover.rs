@@ -4,15 +4,14 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use alluvium_log_manager::{LeaderRequest, LogConfig};
-use alluvium_record_format::LeaderEpoch;
+use alluvium_log_manager::LogConfig;
 use alluvium_recovery::ScanConfig;
 use anyhow::{Context, Result, ensure};
 
 use super::Run;
-use super::batches::{Batches, RECORDS};
+use super::batches::{BATCH_BYTES, Batches};
 use super::crc_pass::{CHUNK_BYTES, Crc, LOG, corrupt, read_range, sum};
-use super::log_dir::LogDir;
+use super::log_dir::{LogDir, append_all};
 use super::pair::{Bench, Outcome, Target};
 
 /// This module's benchmarks.
@@ -44,14 +43,14 @@ fn two_threads_crate(bench: &Bench, name: &'static str) -> Result<Outcome> {
 
 fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Outcome> {
     let dir = LogDir::new("recover")?;
-    let (path, end) = fill(&dir, "ours-0", LOG_BYTES)?;
+    let (path, end) = fill(&dir, "ours-0", bench.size(LOG_BYTES))?;
     check_validation(&dir, threads)?;
     let log = path.join(LOG);
     let bytes = fs::metadata(&log).context("cannot stat the log")?.len();
     #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
     let mib = bytes as f64 / f64::from(1 << 20);
     let target = if threads == 1 { Target(0.8) } else { Target(0.9) };
-    bench.fewer(16).pair(
+    bench.fewer(101).pair(
         name,
         (mib, "MiB/s"),
         target,
@@ -68,12 +67,9 @@ fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Ou
 fn fill(dir: &LogDir, partition: &str, bytes: u64) -> Result<(PathBuf, u64)> {
     let config = LogConfig::builder().segment_bytes(1 << 30).build()?;
     let log = dir.log(partition, dir.options().config(config))?;
-    let mut batches = Batches::build(256, RECORDS)?.copies();
+    let mut batches = Batches::build(256, BATCH_BYTES)?.copies();
     while log.size_bytes() < bytes {
-        for batch in &mut batches {
-            batch[..8].fill(0);
-            log.append_as_leader(batch, LeaderRequest::new(LeaderEpoch::new(0)))?;
-        }
+        append_all(&log, &mut batches)?;
     }
     ensure!(log.segment_count() == 1, "the log has rolled");
     Ok((dir.path().join(partition), log.log_end_offset().get().unsigned_abs()))

@@ -13,9 +13,10 @@ use alluvium_record_format::LeaderEpoch;
 use anyhow::{Context, Result, ensure};
 
 use super::Run;
-use super::batches::{Batches, RECORDS};
+use super::batches::{BATCH_BYTES, Batches};
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Slice, Target};
+use super::units::quantile_us;
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[("append-across-1000-rolls", run)];
@@ -30,7 +31,7 @@ const FILES: usize = 250;
 
 fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let dir = LogDir::new("rolls")?;
-    let batches = Batches::build(APPENDS, RECORDS)?;
+    let batches = Batches::build(APPENDS, BATCH_BYTES)?;
     let segment_bytes = u32::try_from(batches.bytes.len())?;
     let mut ours = Ours {
         dir: &dir,
@@ -54,29 +55,20 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let rolling = |all: &[f64]| all.iter().copied().step_by(APPENDS).collect::<Vec<f64>>();
     let (mut our_rolls, mut baseline_rolls) = (rolling(ours), rolling(baseline));
     Ok(outcome
-        .count(("us: our append, median", "us p50"), at(ours, 0.5))
-        .count(("us: our append that rolls, median", "us p50 with roll"), at(&mut our_rolls, 0.5))
-        .count(("us: our append, 99 of 100", "us p99"), at(ours, 0.99))
-        .count(("us: our append, slowest", "us max"), at(ours, 1.0))
-        .count(("us: the twin's append, median", "us baseline p50"), at(baseline, 0.5))
+        .count(("us: our append, median", "us p50"), quantile_us(ours, 500))
+        .count(
+            ("us: our append that rolls, median", "us p50 with roll"),
+            quantile_us(&mut our_rolls, 500),
+        )
+        .count(("us: our append, 99 of 100", "us p99"), quantile_us(ours, 990))
+        .count(("us: our append, slowest", "us max"), quantile_us(ours, 1_000))
+        .count(("us: the twin's append, median", "us baseline p50"), quantile_us(baseline, 500))
         .count(
             ("us: the twin's append that makes a file, median", "us baseline p50 with roll"),
-            at(&mut baseline_rolls, 0.5),
+            quantile_us(&mut baseline_rolls, 500),
         )
-        .count(("us: the twin's append, 99 of 100", "us baseline p99"), at(baseline, 0.99))
-        .count(("us: the twin's append, slowest", "us baseline max"), at(baseline, 1.0)))
-}
-
-/// Returns a latency quantile in microseconds.
-#[expect(
-    clippy::cast_precision_loss,
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "the index is small and non-negative"
-)]
-fn at(latencies: &mut [f64], share: f64) -> f64 {
-    latencies.sort_by(f64::total_cmp);
-    latencies[((latencies.len() - 1) as f64 * share) as usize] * 1e6
+        .count(("us: the twin's append, 99 of 100", "us baseline p99"), quantile_us(baseline, 990))
+        .count(("us: the twin's append, slowest", "us baseline max"), quantile_us(baseline, 1_000)))
 }
 
 /// Four appends, the first of which rolls.

@@ -230,7 +230,7 @@ fn measure(
     let mut baseline = side(baseline(Rc::clone(&wire))?);
     #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
     let mib = (FETCHES * FETCH_BYTES / MIB) as f64;
-    bench.sides(name, (mib, "MiB/s"), target, &mut ours, &mut baseline)
+    bench.fewer(4).sides(name, (mib, "MiB/s"), target, &mut ours, &mut baseline)
 }
 
 /// A cached file and a connection to a client that discards its input.

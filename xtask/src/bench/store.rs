@@ -4,11 +4,15 @@ use std::hint::black_box;
 use std::ops::ControlFlow;
 
 use alluvium_log_manager::{Clock, Isolation, LeaderRequest, ReadOptions, SystemClock};
-use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, Header, LeaderEpoch, Offset, SimpleRecord,
+};
 use alluvium_store::{Config, Durability, Log, Record, Store};
 use anyhow::{Result, ensure};
 
 use super::Run;
+use super::batches::ONE_RECORD;
+use super::corpus::{Corpus, Event};
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Target};
 
@@ -20,8 +24,6 @@ pub(super) const BENCHES: &[(&str, Run)] = &[
 ];
 
 const TARGET: Target = Target(0.9);
-const KEY: &[u8] = &[b'k'; 16];
-const VALUE: &[u8] = &[b'v'; 100];
 const SCAN_RECORDS: u32 = 10_000;
 
 /// Opens a log that neither syncs nor rolls, so that disk latency cannot hide the store's overhead.
@@ -30,9 +32,16 @@ fn open(dir: &LogDir, name: &str) -> Result<Log> {
     Ok(store.log_with(name, Config::new().segment_bytes(1 << 30).set("flush.ms", i64::MAX))?)
 }
 
-fn write(log: &Log, records: u32, batches: u32) -> Result<u64> {
-    for _ in 0..batches {
-        log.append((0..records).map(|_| Record::new(KEY, black_box(VALUE))))?;
+fn events(records: u32, batches: u32) -> Vec<Vec<Event>> {
+    let mut corpus = Corpus::default();
+    (0..batches).map(|_| (0..records).flat_map(|_| corpus.batch(ONE_RECORD)).collect()).collect()
+}
+
+fn write(log: &Log, batches: &[Vec<Event>]) -> Result<u64> {
+    for events in batches {
+        log.append(events.iter().map(|Event { key, value, headers: [one, two], .. }| {
+            Record::new(key, value).header(one.0, &one.1).header(two.0, &two.1)
+        }))?;
     }
     Ok(log.end_offset())
 }
@@ -46,12 +55,18 @@ fn append<const RECORDS: u32, const BATCHES: u32>(
     let (log, other) = (open(&dir, "store")?, open(&dir, "baseline")?);
     let (raw, settings) = (other.raw(), BatchSettings::new(Offset::new(0)));
     let (mut builder, mut batch) = (BatchBuilder::new(settings), Vec::new());
+    let batches = events(RECORDS, BATCHES);
     let baseline = || {
-        for _ in 0..BATCHES {
+        for events in &batches {
             builder.reset(settings);
             let record = SimpleRecord::new().timestamp(SystemClock.now());
-            for _ in 0..RECORDS {
-                builder.append(&record.key(KEY).value(black_box(VALUE)))?;
+            for Event { key, value, headers, .. } in events {
+                let headers = headers
+                    .each_ref()
+                    .map(|it| Header::new(it.0.as_bytes(), Some(it.1.as_bytes())));
+                builder.append(
+                    &record.key(key.as_bytes()).value(value.as_bytes()).headers(&headers),
+                )?;
             }
             builder.finish()?.clone_into(&mut batch);
             raw.append_as_leader(&mut batch, LeaderRequest::new(LeaderEpoch::new(0)))?;
@@ -60,7 +75,7 @@ fn append<const RECORDS: u32, const BATCHES: u32>(
         Ok(other.end_offset())
     };
     let work = (f64::from(RECORDS * BATCHES) / 1e6, "M/s");
-    bench.pair(name, work, TARGET, || write(&log, RECORDS, BATCHES), baseline)
+    bench.fewer(3).pair(name, work, TARGET, || write(&log, &batches), baseline)
 }
 
 fn scan_borrowed(bench: &Bench, name: &'static str) -> Result<Outcome> {
@@ -95,7 +110,9 @@ type Scan = fn(&Log, &mut u64) -> Result<()>;
 fn scan(bench: &Bench, name: &'static str, store: Scan, baseline: Scan) -> Result<Outcome> {
     let dir = LogDir::new(name)?;
     let log = open(&dir, "store")?;
-    let expected = write(&log, 100, SCAN_RECORDS / 100)? * size(Some(VALUE));
+    let batches = events(100, SCAN_RECORDS / 100);
+    write(&log, &batches)?;
+    let expected: u64 = batches.iter().flatten().map(|event| event.value.len() as u64).sum();
     let run = |scan: Scan| {
         let mut bytes = 0;
         scan(&log, &mut bytes)?;
@@ -103,7 +120,7 @@ fn scan(bench: &Bench, name: &'static str, store: Scan, baseline: Scan) -> Resul
         Ok(bytes)
     };
     let work = (f64::from(SCAN_RECORDS) / 1e6, "M/s");
-    bench.pair(name, work, TARGET, || run(store), || run(baseline))
+    bench.fewer(3).pair(name, work, TARGET, || run(store), || run(baseline))
 }
 
 fn committed() -> ReadOptions {

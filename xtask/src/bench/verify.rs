@@ -1,5 +1,5 @@
 //! `verify` on 1 GiB of uncompressed batches. Baseline: reading and checksumming 256 KiB chunks on
-//! as many threads, with Alluvium's CRC or with the `crc32c` crate's, which is half as fast.
+//! as many threads, with Alluvium's CRC or with the `crc32c` crate's.
 
 use std::fs::File;
 use std::num::NonZeroUsize;
@@ -11,7 +11,7 @@ use alluvium_segment::SegmentConfig;
 use anyhow::{Context, Result, ensure};
 
 use super::Run;
-use super::batches::{Batches, RECORDS};
+use super::batches::{BATCH_BYTES, Batches};
 use super::crc_pass::{Crc, LOG, corrupt, read_range, sum};
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Target, ensure_rejected};
@@ -55,7 +55,7 @@ fn two_threads_crate(bench: &Bench, name: &'static str) -> Result<Outcome> {
 
 fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Outcome> {
     let dir = LogDir::new("verify")?;
-    let batches = Batches::build(BATCHES, RECORDS)?;
+    let batches = Batches::build(bench.size(BATCHES), BATCH_BYTES)?;
     let partitions: Vec<PathBuf> = (0..PARTITIONS)
         .map(|number| fill(&dir, &format!("part-{number}"), &batches))
         .collect::<Result<_>>()?;
@@ -64,11 +64,11 @@ fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Ou
     let mib = (batches.bytes.len() * PARTITIONS_PER_THREAD * threads) as f64 / f64::from(1 << 20);
     let groups: Vec<&[PathBuf]> = partitions.chunks(PARTITIONS_PER_THREAD * threads).collect();
     let (mut ours, mut baselines) = (groups.iter().cycle(), groups.iter().cycle());
-    bench.pair(
+    bench.fewer(16).pair(
         name,
         (mib, "MiB/s"),
-        Target(0.75),
-        || check(ours.next().context("cycles")?, threads),
+        Target(0.8),
+        || check(ours.next().context("cycles")?, &batches, threads),
         || read(baselines.next().context("cycles")?, threads, crc),
     )
 }
@@ -87,14 +87,17 @@ fn fill(dir: &LogDir, partition: &str, batches: &Batches) -> Result<PathBuf> {
 fn check_validation(dir: &LogDir, batches: &Batches) -> Result<()> {
     let partition = fill(dir, "proof-0", batches)?;
     corrupt(&partition.join(LOG))?;
-    ensure_rejected("verify", &check(&[partition], 1))
+    ensure_rejected("verify", &check(&[partition], batches, 1))
 }
 
-fn check(partitions: &[PathBuf], threads: usize) -> Result<u64> {
+fn check(partitions: &[PathBuf], each: &Batches, threads: usize) -> Result<u64> {
     let jobs = NonZeroUsize::new(threads).context("thread count is 0")?;
     let summary = verify(partitions, jobs);
     ensure!(summary.damage == 0 && summary.failures == 0, "verify finds {summary:?}");
-    ensure!(summary.batches == (BATCHES * partitions.len()) as u64, "verify saw {summary:?}");
+    ensure!(
+        summary.batches == (each.ends.len() * partitions.len()) as u64,
+        "verify saw {summary:?}"
+    );
     Ok(summary.records)
 }
 

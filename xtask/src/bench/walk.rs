@@ -4,7 +4,7 @@ use alluvium_record_format::{Batch, Position};
 use anyhow::Result;
 
 use super::Run;
-use super::batches::{Batches, RECORDS};
+use super::batches::{BATCH_BYTES, Batches};
 use super::pair::{Bench, Outcome, Target, ensure_rejected};
 
 /// This module's benchmarks.
@@ -15,7 +15,7 @@ const COUNT: usize = 256;
 
 /// The baseline is one call to the `crc32c` crate on the same bytes.
 fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let mut batches = Batches::build(COUNT, RECORDS)?;
+    let mut batches = Batches::build(COUNT, BATCH_BYTES)?;
     let middle = batches.bytes.len() / 2 + 1_000; // among the records of a batch
     batches.bytes[middle] ^= 1;
     ensure_rejected("the walk", &walk(&batches.bytes))?;
@@ -26,7 +26,7 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     bench.pair(
         name,
         (mib, "MiB/s"),
-        Target(0.8),
+        Target(0.95),
         || walk(bytes),
         || Ok(u64::from(crc32c::crc32c(bytes))),
     )

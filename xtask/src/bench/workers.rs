@@ -14,7 +14,7 @@ pub(super) struct Workers {
     start: Arc<Barrier>,
     stop: Arc<AtomicBool>,
     results: mpsc::Receiver<Result<u64>>,
-    workers: Vec<JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
 impl Workers {
@@ -34,8 +34,8 @@ impl Workers {
             };
             std::thread::spawn(move || while is_called() && sender.send(work()).is_ok() {})
         };
-        let workers = workers.into_iter().map(spawn).collect();
-        Self { start, stop, results, workers }
+        let threads = workers.into_iter().map(spawn).collect();
+        Self { start, stop, results, threads }
     }
 
     /// Like [`Self::start`], but pins each thread to its own CPU. If two threads wake on the same
@@ -85,7 +85,7 @@ impl Slice for Workers {
     fn run(&mut self) -> Result<u64> {
         self.start.wait();
         let mut sum = 0_u64;
-        for _ in &self.workers {
+        for _ in &self.threads {
             sum = sum.wrapping_add(self.results.recv().context("a worker has exited")??);
         }
         Ok(sum)
@@ -96,7 +96,7 @@ impl Drop for Workers {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Release);
         self.start.wait();
-        for worker in self.workers.drain(..) {
+        for worker in self.threads.drain(..) {
             // A panicking worker has already printed its message.
             let _joined = worker.join();
         }

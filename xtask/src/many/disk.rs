@@ -17,9 +17,9 @@ pub(super) const TOPIC: &str = "many";
 
 /// The number of partitions and of segments per partition.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Layout {
-    pub(super) partitions: u32,
-    pub(super) segments: u32,
+pub(crate) struct Layout {
+    pub(crate) partitions: u32,
+    pub(crate) segments: u32,
 }
 
 pub(super) fn partition(number: u32) -> TopicPartition {
@@ -36,7 +36,7 @@ pub(super) fn batch(offset: i64) -> Vec<u8> {
 }
 
 /// Writes one partition, copies it for the others and returns the total file count.
-pub(super) fn make(dir: &Path, layout: Layout) -> Result<usize> {
+pub(crate) fn make(dir: &Path, layout: Layout) -> Result<usize> {
     let first = dir.join(partition(0).to_string());
     let config = LogConfig::builder().retention_ms(None).build()?;
     // With `clean`, the log writes no standalone state files, which a broker would not have.

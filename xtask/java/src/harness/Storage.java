@@ -8,68 +8,76 @@ import java.io.UncheckedIOException;
 import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Random;
 import java.util.stream.Stream;
-import org.apache.kafka.common.compress.Compression;
-import org.apache.kafka.common.record.TimestampType;
 import org.apache.kafka.common.record.internal.MemoryRecords;
-import org.apache.kafka.common.record.internal.MemoryRecordsBuilder;
 import org.apache.kafka.common.utils.Time;
+import org.apache.kafka.common.utils.internals.BufferSupplier;
+import org.apache.kafka.server.common.RequestLocal;
 import org.apache.kafka.server.storage.log.FetchIsolation;
 import org.apache.kafka.server.util.KafkaScheduler;
+import org.apache.kafka.storage.internals.log.AppendOrigin;
 import org.apache.kafka.storage.internals.log.LogConfig;
 import org.apache.kafka.storage.internals.log.LogDirFailureChannel;
 import org.apache.kafka.storage.internals.log.ProducerStateManagerConfig;
 import org.apache.kafka.storage.internals.log.UnifiedLog;
+import org.apache.kafka.storage.internals.log.VerificationGuard;
 import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
 
 /**
  * Times operations on Kafka's log in one warm JVM.
  *
- * <p>Each line of stdin is a command; the answer is one line with a number:
+ * <p>Each line of stdin is {@code COMMAND COUNT DIR}. The answer is one line with a number, by
+ * default the elapsed seconds. Batches and queries come from the file {@code DIR/../input}.
  *
  * <pre>
- * append DIR MIB RECORDS   bytes per second of a leader, batches of that many 100-byte records
- * read DIR COUNT           random reads per second
- * times DIR COUNT FROM TO  timestamp lookups per second
- * recover DIR              bytes per second of startup without the clean-shutdown marker
- * many DIR SEGMENTS        writes that many small segments; returns their number
- * open DIR                 segments per second of startup with the clean-shutdown marker
- * fill DIR MIB CODEC       writes a log for the cleaner, a million keys; returns its bytes
- * clean DIR                bytes of input per second of the cleaner, map of 128 MiB, one thread
+ * append    appends the batches COUNT times as the leader
+ * decode    decodes the batches COUNT times
+ * checksum  returns the checksum of the decoded records
+ * read      reads at each (offset, timestamp) query COUNT times; times the last pass
+ * times     the same with timestamp lookups
+ * recover   opens the log without the clean-shutdown marker
+ * many      writes COUNT small segments; returns the number of segments
+ * open      opens the log with the clean-shutdown marker
+ * clean     compacts the log with one thread and a 128 MiB map
+ * count     returns the number of records in the log
  * </pre>
  */
 public final class Storage {
-  private static final int BATCHES = 64;
+  private final BufferSupplier buffers = BufferSupplier.create();
 
-  private final Random random = new Random(1);
+  /** Keeps the JIT compiler from removing the decoding. */
+  private volatile long sink;
 
   public static void main(String[] args) throws Exception {
     Storage storage = new Storage();
     BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));
     for (String line = commands.readLine(); line != null; line = commands.readLine()) {
-      System.out.println(storage.run(line.split(" ")));
+      System.out.println(storage.run(line.split(" ", 3)));
       System.out.flush();
     }
     System.exit(0);
   }
 
   private double run(String[] words) throws Exception {
-    File dir = new File(words[1]);
+    int count = Integer.parseInt(words[1]);
+    File dir = new File(words[2]);
     return switch (words[0]) {
-      case "append" -> append(dir, Long.parseLong(words[2]) << 20, Integer.parseInt(words[3]));
-      case "read" -> read(dir, Integer.parseInt(words[2]));
-      case "times" -> times(dir, Integer.parseInt(words[2]), Long.parseLong(words[3]),
-          Long.parseLong(words[4]));
+      case "append" -> append(dir, count);
+      case "decode" -> decode(batches(dir), count);
+      case "checksum" -> batches(dir).stream().mapToLong(this::checksum).sum();
+      case "read" -> lookUp(dir, count, Storage::read);
+      case "times" -> lookUp(dir, count, Storage::findTime);
       case "recover" -> recover(dir);
-      case "many" -> many(dir, Integer.parseInt(words[2]));
+      case "many" -> many(dir, count);
       case "open" -> open(dir);
-      case "fill" -> Compaction.fill(dir, Long.parseLong(words[2]) << 20, words[3]);
       case "clean" -> Compaction.clean(dir);
+      case "count" -> count(dir);
       default -> throw new IllegalArgumentException(words[0]);
     };
   }
@@ -106,66 +114,107 @@ public final class Storage {
     return config;
   }
 
-  private MemoryRecords batch(int records) {
-    MemoryRecordsBuilder builder = MemoryRecords.builder(ByteBuffer.allocate(records * 150 + 200),
-        Compression.NONE, TimestampType.CREATE_TIME, 0L);
-    long now = System.currentTimeMillis();
-    for (int i = 0; i < records; i++) {
-      byte[] value = new byte[100];
-      random.nextBytes(value);
-      builder.append(now, null, value);
-    }
-    return builder.build();
+  private static ByteBuffer input(File dir) throws IOException {
+    return ByteBuffer.wrap(Files.readAllBytes(dir.toPath().resolveSibling("input")));
   }
 
-  private double append(File dir, long bytes, int records) throws Exception {
+  private static List<MemoryRecords> batches(File dir) throws IOException {
+    List<MemoryRecords> batches = new ArrayList<>();
+    for (ByteBuffer input = input(dir); input.hasRemaining(); ) {
+      byte[] batch = new byte[12 + input.getInt(input.position() + 8)];
+      input.get(batch);
+      batches.add(MemoryRecords.readableRecords(ByteBuffer.wrap(batch)));
+    }
+    return batches;
+  }
+
+  private double append(File dir, int passes) throws Exception {
     remove(dir);
-    MemoryRecords[] batches = new MemoryRecords[BATCHES];
-    for (int i = 0; i < BATCHES; i++) {
-      batches[i] = batch(records);
-    }
+    List<MemoryRecords> batches = batches(dir);
+    // A broker's request handler reuses its decompression buffers.
+    RequestLocal local = new RequestLocal(buffers);
     try (Opened opened = new Opened(dir, config(), true)) {
-      long written = 0;
       long start = System.nanoTime();
-      for (int i = 0; written < bytes; i++) {
-        MemoryRecords next = batches[i % BATCHES];
-        next.buffer().putLong(0, 0L);
-        written += next.sizeInBytes();
-        opened.log.appendAsLeader(next, 0);
+      for (int pass = 0; pass < passes; pass++) {
+        for (MemoryRecords batch : batches) {
+          batch.buffer().putLong(0, 0L);
+          opened.log.appendAsLeader(batch, 0, AppendOrigin.CLIENT, local,
+              VerificationGuard.SENTINEL, (short) 0);
+        }
       }
-      double rate = written / seconds(start);
-      // A bare close leaves the indexes of the active segment at full length.
-      opened.log.roll();
-      return rate;
+      return seconds(start);
+    } finally {
+      // Discard the dirty pages, so that their writeback does not slow the next turn.
+      remove(dir);
     }
   }
 
-  private double read(File dir, int count) throws Exception {
-    try (Opened opened = new Opened(dir, config(), true)) {
-      long end = opened.log.logEndOffset();
-      long start = System.nanoTime();
-      for (int i = 0; i < count; i++) {
-        long offset = (long) (random.nextDouble() * end);
-        var fetched = opened.log.read(offset, 4096, FetchIsolation.LOG_END, true);
-        if (fetched.records.sizeInBytes() == 0) {
-          throw new IllegalStateException("nothing at " + offset);
+  private double decode(List<MemoryRecords> batches, int passes) {
+    long start = System.nanoTime();
+    long sum = 0;
+    for (int pass = 0; pass < passes; pass++) {
+      for (MemoryRecords batch : batches) {
+        sum += checksum(batch);
+      }
+    }
+    sink = sum;
+    return seconds(start);
+  }
+
+  private long checksum(MemoryRecords batches) {
+    long sum = 0;
+    for (var batch : batches.batches()) {
+      batch.ensureValid();
+      try (var records = batch.streamingIterator(buffers)) {
+        while (records.hasNext()) {
+          var record = records.next();
+          sum += record.offset() + (record.timestamp() & 0xffff) + record.keySize()
+              + record.valueSize() + record.headers().length;
         }
       }
-      return count / seconds(start);
+    }
+    return sum;
+  }
+
+  private interface Lookup {
+    boolean finds(UnifiedLog log, long offset, long time) throws IOException;
+  }
+
+  private static boolean read(UnifiedLog log, long offset, long time) throws IOException {
+    return log.read(offset, 4096, FetchIsolation.LOG_END, true).records.sizeInBytes() > 0;
+  }
+
+  private static boolean findTime(UnifiedLog log, long offset, long time) {
+    var found = log.fetchOffsetByTimestamp(time, Optional.empty());
+    return found.timestampAndOffsetOpt().orElseThrow().offset == offset;
+  }
+
+  private double lookUp(File dir, int passes, Lookup lookup) throws Exception {
+    ByteBuffer queries = input(dir);
+    try (Opened opened = new Opened(dir, config(), true)) {
+      long start = 0;
+      for (int pass = 0; pass < passes; pass++) {
+        start = System.nanoTime();
+        for (queries.rewind(); queries.hasRemaining(); ) {
+          long offset = queries.getLong();
+          if (!lookup.finds(opened.log, offset, queries.getLong())) {
+            throw new IllegalStateException("offset " + offset + " was not found");
+          }
+        }
+      }
+      return seconds(start);
     }
   }
 
-  private double times(File dir, int count, long from, long to) throws Exception {
+  private double count(File dir) throws Exception {
     try (Opened opened = new Opened(dir, config(), true)) {
-      long start = System.nanoTime();
-      for (int i = 0; i < count; i++) {
-        long time = from + (long) (random.nextDouble() * (to - from));
-        var found = opened.log.fetchOffsetByTimestamp(time, Optional.empty());
-        if (found.timestampAndOffsetOpt().isEmpty()) {
-          throw new IllegalStateException("nothing at " + time);
+      long records = 0;
+      for (var segment : opened.log.logSegments()) {
+        for (var batch : segment.log().batches()) {
+          records += batch.countOrNull();
         }
       }
-      return count / seconds(start);
+      return records;
     }
   }
 
@@ -175,9 +224,7 @@ public final class Storage {
     }
     long start = System.nanoTime();
     try (Opened opened = new Opened(dir, config(), false)) {
-      double rate = opened.log.size() / seconds(start);
-      opened.log.roll();
-      return rate;
+      return seconds(start);
     }
   }
 
@@ -185,7 +232,7 @@ public final class Storage {
     remove(dir);
     Map<String, String> config = config();
     config.put("segment.index.bytes", "4096");
-    MemoryRecords batch = batch(10);
+    MemoryRecords batch = batches(dir).get(0);
     try (Opened opened = new Opened(dir, config, true)) {
       for (int i = 0; i < segments; i++) {
         batch.buffer().putLong(0, 0L);
@@ -201,8 +248,7 @@ public final class Storage {
     config.put("segment.index.bytes", "4096");
     long start = System.nanoTime();
     try (Opened opened = new Opened(dir, config, true)) {
-      double seconds = seconds(start);
-      return opened.log.numberOfSegments() / seconds;
+      return seconds(start);
     }
   }
 

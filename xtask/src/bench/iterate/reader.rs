@@ -4,7 +4,7 @@ use alluvium_log_manager::{Isolation, Log, LogConfig, ReadOptions, RecordReader}
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position};
 use anyhow::{Result, ensure};
 
-use crate::bench::batches::{Batches, RECORDS};
+use crate::bench::batches::{BATCH_BYTES, Batches};
 use crate::bench::pair::{Bench, Outcome, Target};
 use crate::{allocations, workspace};
 
@@ -14,7 +14,7 @@ const COUNT: usize = 2048;
 pub(super) fn run(bench: &Bench, name: &'static str, is_directory: bool) -> Result<Outcome> {
     let disk = workspace::scratch().join("bench").join(name);
     workspace::empty_dir(&disk)?;
-    let (dir, batches) = (disk.join("scan-0"), Batches::build(COUNT, RECORDS)?);
+    let (dir, batches) = (disk.join("scan-0"), Batches::build(bench.size(COUNT), BATCH_BYTES)?);
     let log = Log::open(&dir, LogConfig::default())?;
     for batch in batches.iter() {
         log.append_as_follower(batch, LeaderEpoch::new(0))?;
@@ -25,15 +25,16 @@ pub(super) fn run(bench: &Bench, name: &'static str, is_directory: bool) -> Resu
     };
     ensure!(ours()? == baseline(&log)?, "the reader and the baseline see different records");
     let allocations = allocations::during(ours)?;
-    ensure!(allocations < COUNT * RECORDS / 100, "the scan allocates {allocations} times");
+    ensure!(allocations < COUNT * 3 / 2, "the scan allocates {allocations} times");
     let work = (batches.mib(), "MiB/s");
-    let outcome = bench.fewer(5).pair(name, work, Target(0.9), ours, || baseline(&log))?;
+    let outcome = bench.fewer(10).pair(name, work, Target(0.9), ours, || baseline(&log))?;
     log.close()?;
     std::fs::remove_dir_all(disk)?;
     Ok(outcome)
 }
 
-fn scan(mut reader: RecordReader) -> Result<u64> {
+/// Decodes every record and returns a checksum.
+pub(in crate::bench) fn scan(mut reader: RecordReader) -> Result<u64> {
     let mut sum = 0;
     while let Some(batch) = reader.next_batch()? {
         for record in batch.records()? {

@@ -1,63 +1,72 @@
-//! Compaction of a Kafka-written log, with one thread and a 128 MiB offset map on each side.
+//! Compaction of the same log, with a 128 MiB offset map on each side.
 
-use std::time::Instant;
+use std::hint::black_box;
+use std::io::Write;
+use std::path::Path;
 
 use alluvium_cleaner::{Cleaner, CleanerConfig};
+use alluvium_record_format::{Codec, Compressor, crc32c};
 use anyhow::{Result, ensure};
 
 use super::Harness;
-use crate::bench::compact::{clean, link};
-use crate::bench::outcome::{Outcome, Quartiles, Target};
+use crate::bench::batches::codec_of;
+use crate::bench::compact::{clean, fill, link, log_bytes};
+use crate::bench::contest::{Contest, Turn};
+use crate::bench::crc_pass::CHUNK_BYTES;
+use crate::bench::limit::read_payloads;
+use crate::bench::outcome::Outcome;
+use crate::bench::units::{float, mib, seconds};
 
-/// Fewer rounds than usual, because each run takes seconds.
-const ROUNDS: usize = 5;
-
-pub(super) fn plain(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
-    run(harness, name, "1024 none", Target(5.0))
+pub(super) fn run(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
+    let (codec, path) = (codec_of(name), harness.dir.path().to_path_buf());
+    let target = match codec {
+        Codec::None => 7.0,
+        Codec::Zstd => 3.0,
+        _ => 0.0,
+    };
+    let bytes = fill(&harness.dir, "source-0", harness.bench.size(log_bytes(codec)), codec)?;
+    let config = CleanerConfig::new();
+    let (mut cleaner, mut retained) = (Cleaner::new(config), 0);
+    let contest = Contest::rate(&harness.bench, name, mib(bytes), "MiB/s").target(target);
+    let outcome = contest.rounds(1, 3).with_limit().run(|turn| match turn {
+        Turn::Ours => {
+            link(&path, "source-0", "ours-0")?;
+            seconds(|| {
+                retained = clean(&harness.dir, "ours-0", &mut cleaner)?.counts.records_written;
+                Ok(())
+            })
+        }
+        Turn::Baseline => {
+            link(&path, "source-0", "kafka-0")?;
+            harness.kafka("clean", 1)
+        }
+        Turn::Limit => limit(&path, codec),
+    })?;
+    let kafka = harness.kafka("count", 1)?;
+    ensure!((float(retained) - kafka).abs() < 0.5, "retained {retained} records, Kafka {kafka}");
+    Ok(outcome)
 }
 
-pub(super) fn compressed(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
-    run(harness, name, "128 zstd", Target(2.0))
-}
-
-fn run(harness: &mut Harness, name: &'static str, log: &str, target: Target) -> Result<Outcome> {
-    let path = harness.dir.path().to_path_buf();
-    harness.storage.run(&format!("fill {} {log}", path.join("source-0").display()))?;
-    let mut cleaner = Cleaner::new(CleanerConfig::new());
-    let mut rates = [const { Vec::new() }; 3];
-    for round in 0..=ROUNDS {
-        for turn in 0..3 {
-            let turn = (turn + round) % 3;
-            let rate = if turn == 0 {
-                link(&path, "source-0", "ours-0")?;
-                ours(harness, &mut cleaner)?
-            } else {
-                link(&path, "source-0", "kafka-0")?;
-                harness.storage.run(&format!("clean {}", path.join("kafka-0").display()))?
-            };
-            // The first round warms both up.
-            if round > 0 {
-                rates[turn].push(rate);
+/// Times one thread that reads the log twice, then compresses, writes and syncs what was retained.
+fn limit(dir: &Path, codec: Codec) -> Result<f64> {
+    let mut retained = Vec::new();
+    read_payloads(&dir.join("kafka-0"), codec, |payload| retained.push(payload.to_vec()))?;
+    let (mut file, mut out) = (tempfile::tempfile_in(dir)?, Vec::new());
+    let mut compressor = Compressor::new(codec, None)?;
+    seconds(|| {
+        for _ in 0..2 {
+            read_payloads(&dir.join("source-0"), codec, |_| ())?;
+        }
+        for payload in &retained {
+            compressor.write(payload, &mut out)?;
+            compressor.finish(&mut out)?;
+            if out.len() >= CHUNK_BYTES {
+                black_box(crc32c(&out));
+                file.write_all(&out)?;
+                out.clear();
             }
         }
-    }
-    let [ours, kafka, again] = rates;
-    let median = |rates: &[f64]| Quartiles::of(rates.to_vec()).median / f64::from(1 << 20);
-    let ratios = |over: &[f64]| {
-        Quartiles::of(over.iter().zip(&kafka).map(|(over, under)| over / under).collect())
-    };
-    Ok(Outcome::new(name, "MiB/s", target, ROUNDS)
-        .rates(median(&ours), median(&kafka))
-        .speed(ratios(&ours), ratios(&again)))
-}
-
-/// Returns input bytes per second.
-fn ours(harness: &Harness, cleaner: &mut Cleaner) -> Result<f64> {
-    let start = Instant::now();
-    let report = clean(&harness.dir, "ours-0", cleaner)?;
-    let seconds = start.elapsed().as_secs_f64();
-    ensure!(!report.is_map_full, "the map is full");
-    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
-    let bytes = report.counts.bytes_read as f64;
-    Ok(bytes / seconds)
+        file.write_all(&out)?;
+        Ok(file.sync_data()?)
+    })
 }

@@ -1,129 +1,114 @@
-//! Offset and timestamp lookups on identical logs.
+//! Offset and timestamp lookups of existing records, in the same random order on both sides.
+//!
+//! A pass looks up one record of every batch. Each turn opens the log and times the last of
+//! `PASSES` passes, so one pass measures first lookups and two measure repeated lookups.
 
-use std::time::Instant;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 
 use alluvium_log_manager::{Isolation, Log, OffsetQuery};
-use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
+use alluvium_record_format::{BatchHeader, Offset, Position, Timestamp};
 use anyhow::{Context, Result, ensure};
 
 use super::Harness;
-use crate::bench::batches::{Batches, FIRST_TIMESTAMP, RECORDS};
-use crate::bench::log_dir::LogDir;
-use crate::bench::outcome::{Outcome, Target};
+use crate::bench::batches::{BATCH_BYTES, Batches};
+use crate::bench::compact::link;
+use crate::bench::contest::{Contest, Turn};
+use crate::bench::corpus::FIRST_TIMESTAMP;
+use crate::bench::crc_pass::LOG;
+use crate::bench::outcome::Outcome;
 use crate::bench::random::Random;
-use crate::kafka::copy_tree;
+use crate::bench::units::seconds;
 
 /// Batches in the log (64 MiB).
 const BATCHES: usize = 4_096;
 
-/// Batches in the log whose timestamps span one second (1 GiB, one segment).
-const RECENT_BATCHES: usize = 62_000;
-
-const TEN_MINUTES_MS: i64 = 600_000;
-
-/// Reads per slice.
-const READS: u32 = 50_000;
-
-/// Timestamp lookups per slice.
-const TIMES: u32 = 5_000;
-
-/// Maximum bytes per read.
-const READ_BYTES: u32 = 4_096;
-
-pub(super) fn by_offset(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
-    fill(&harness.dir)?;
-    let command = format!("read {} {READS}", harness.dir.path().join("kafka-0").display());
-    let mut random = Random::new(3);
-    harness.compare((name, "k/s", 1e3), Target(5.0), &mut |dir| read(dir, &mut random), &command)
+/// One kind of lookup.
+struct Lookup {
+    command: &'static str,
+    ours: fn(&Log, i64) -> Result<()>,
+    /// The size of the limit's single `pread`.
+    read_bytes: usize,
+    target: f64,
 }
 
-/// Looks up times from the last ten minutes in a log written entirely in the last second.
-pub(super) fn by_recent_time(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
-    let records = i64::try_from(RECENT_BATCHES * RECORDS)?;
-    fill_with(&harness.dir, &Batches::timed(RECENT_BATCHES, RECORDS, records / 1_000)?)?;
-    let end = FIRST_TIMESTAMP + 1_000;
-    by_time(harness, name, Target(8.0), (end - TEN_MINUTES_MS, end), &|time| {
-        (time <= FIRST_TIMESTAMP).then_some(0)
+pub(super) fn by_offset<const PASSES: usize>(
+    harness: &mut Harness,
+    name: &'static str,
+) -> Result<Outcome> {
+    let ours = |log: &Log, offset| {
+        let found = log.read(Offset::new(offset), 4_096, Isolation::LogEnd, true)?;
+        ensure!(!found.is_empty(), "nothing at {offset}");
+        Ok(())
+    };
+    let target = if PASSES == 1 { 0.0 } else { 5.0 };
+    run(
+        harness,
+        name,
+        PASSES,
+        &Lookup { command: "read", ours, read_bytes: BatchHeader::LEN, target },
+    )
+}
+
+pub(super) fn by_time<const PASSES: usize>(
+    harness: &mut Harness,
+    name: &'static str,
+) -> Result<Outcome> {
+    let ours = |log: &Log, offset| {
+        let query = OffsetQuery::AtOrAfter(Timestamp::new(FIRST_TIMESTAMP + offset));
+        let found = log.offset_for(query)?.context("no such time")?.offset.get();
+        ensure!(found == offset, "found offset {found} instead of {offset}");
+        Ok(())
+    };
+    // On average, the record is in the middle of its batch.
+    run(
+        harness,
+        name,
+        PASSES,
+        &Lookup { command: "times", ours, read_bytes: BATCH_BYTES / 2, target: 4.0 },
+    )
+}
+
+fn run(
+    harness: &mut Harness,
+    name: &'static str,
+    passes: usize,
+    lookup: &Lookup,
+) -> Result<Outcome> {
+    let batches = Batches::build(harness.bench.size(BATCHES), BATCH_BYTES)?;
+    let path = harness.dir.closed_log("ours-0", &batches, 1)?;
+    link(harness.dir.path(), "ours-0", "kafka-0")?;
+    let queries = queries(&batches)?;
+    let input = queries.iter().flat_map(|&(offset, _)| [offset, FIRST_TIMESTAMP + offset]);
+    harness.set_input(&input.flat_map(i64::to_be_bytes).collect::<Vec<_>>())?;
+    // Warm up the JIT compiler.
+    harness.kafka(lookup.command, 20)?;
+    let (file, mut buffer) = (File::open(path.join(LOG))?, vec![0; lookup.read_bytes]);
+    let contest = Contest::rate(&harness.bench, name, batches.count() / 1e3, "k/s");
+    contest.target(lookup.target).rounds(3, 9).with_limit().run(|turn| match turn {
+        Turn::Ours => {
+            harness.dir.wait_for("ours-0")?;
+            let log = harness.dir.options().open(&path)?;
+            let pass = || queries.iter().try_for_each(|&(offset, _)| (lookup.ours)(&log, offset));
+            (1..passes).try_for_each(|_| pass())?;
+            seconds(pass)
+        }
+        Turn::Baseline => harness.kafka(lookup.command, passes),
+        Turn::Limit => seconds(|| {
+            Ok(queries.iter().try_for_each(|&(_, at)| file.read_exact_at(&mut buffer, at))?)
+        }),
     })
 }
 
-/// Looks up the timestamps of random records.
-pub(super) fn by_scattered_time(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
-    let records = fill(&harness.dir)?;
-    let span = (FIRST_TIMESTAMP, FIRST_TIMESTAMP + i64::try_from(records)?);
-    by_time(harness, name, Target::NONE, span, &|time| Some(time - FIRST_TIMESTAMP))
-}
-
-fn by_time(
-    harness: &mut Harness,
-    name: &'static str,
-    target: Target,
-    (from, to): (i64, i64),
-    offset_of: &dyn Fn(i64) -> Option<i64>,
-) -> Result<Outcome> {
-    let path = harness.dir.path().join("kafka-0");
-    let command = format!("times {} {TIMES} {from} {to}", path.display());
-    let mut random = Random::new(3);
-    let mut ours = |dir: &LogDir| look_up(dir, &mut random, (from, to), offset_of);
-    harness.compare((name, "k/s", 1e3), target, &mut ours, &command)
-}
-
-/// Writes a log whose records are a millisecond apart, and gives Kafka a copy. Returns how many
-/// records there are.
-fn fill(dir: &LogDir) -> Result<u64> {
-    fill_with(dir, &Batches::build(BATCHES, RECORDS)?)?;
-    Ok((BATCHES * RECORDS) as u64)
-}
-
-/// Writes these batches as a follower, and gives Kafka a copy.
-fn fill_with(dir: &LogDir, batches: &Batches) -> Result<()> {
-    let log = dir.log("ours-0", dir.options())?;
+/// Returns a random offset and the file position of each batch, shuffled.
+fn queries(batches: &Batches) -> Result<Vec<(i64, u64)>> {
+    let (mut random, mut queries, mut position) = (Random::new(3), Vec::new(), 0);
     for batch in batches.iter() {
-        log.append_as_follower(batch, LeaderEpoch::new(0))?;
+        let header = BatchHeader::parse(batch, Position::new(0))?;
+        let delta = i64::try_from(random.below(header.record_count().try_into()?))?;
+        queries.push((header.base_offset().get() + delta, position));
+        position += header.size_bytes();
     }
-    // Seal the segment: closing a Kafka log leaves zero padding in the active index, which breaks
-    // its next search.
-    log.roll()?;
-    log.close()?;
-    drop(log);
-    dir.wait_for("ours-0")?;
-    let copy = dir.path().join("kafka-0");
-    crate::workspace::empty_dir(&copy)?;
-    copy_tree(&dir.path().join("ours-0"), &copy)
-}
-
-fn open(dir: &LogDir) -> Result<Log> {
-    Ok(dir.options().open(dir.path().join("ours-0"))?)
-}
-
-/// Returns reads per second.
-fn read(dir: &LogDir, random: &mut Random) -> Result<f64> {
-    let log = open(dir)?;
-    let end = log.log_end_offset().get().unsigned_abs();
-    let start = Instant::now();
-    for _ in 0..READS {
-        let offset = Offset::new(i64::try_from(random.below(end))?);
-        let found = log.read(offset, READ_BYTES, Isolation::LogEnd, true)?;
-        ensure!(!found.is_empty(), "nothing at {offset}");
-    }
-    Ok(f64::from(READS) / start.elapsed().as_secs_f64())
-}
-
-/// Returns lookups per second, checking each result against `offset_of`.
-fn look_up(
-    dir: &LogDir,
-    random: &mut Random,
-    (from, to): (i64, i64),
-    offset_of: &dyn Fn(i64) -> Option<i64>,
-) -> Result<f64> {
-    let log = open(dir)?;
-    let start = Instant::now();
-    for _ in 0..TIMES {
-        let time = from + i64::try_from(random.below((to - from).unsigned_abs()))?;
-        let query = OffsetQuery::AtOrAfter(Timestamp::new(time));
-        let found = log.offset_for(query)?.context("no such time")?.offset.get();
-        let is_right = offset_of(time).is_none_or(|offset| offset == found);
-        ensure!(is_right, "{time} is not at {found}");
-    }
-    Ok(f64::from(TIMES) / start.elapsed().as_secs_f64())
+    random.shuffle(&mut queries);
+    Ok(queries)
 }

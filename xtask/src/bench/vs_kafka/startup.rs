@@ -1,87 +1,61 @@
 //! Startup: crash recovery, and opening many segments after a clean shutdown.
 
-use std::time::Instant;
-
 use alluvium_log_manager::LogConfig;
-use alluvium_record_format::LeaderEpoch;
 use alluvium_recovery::ScanConfig;
 use anyhow::{Result, ensure};
 
 use super::Harness;
-use crate::bench::batches::{Batches, RECORDS};
-use crate::bench::log_dir::LogDir;
-use crate::bench::outcome::{Outcome, Target};
-use crate::kafka::copy_tree;
-use crate::workspace;
+use crate::bench::batches::{BATCH_BYTES, Batches};
+use crate::bench::compact::link;
+use crate::bench::contest::{Contest, Turn};
+use crate::bench::outcome::Outcome;
+use crate::bench::units::{float, seconds};
 
-/// Batches in the recovered log (one segment, just under 1 GiB).
-const BATCHES: usize = 62_000;
+/// Repetitions of 4 MiB in the recovered log.
+const PASSES: usize = 128;
 
-/// Segments of the log that is opened.
-const SEGMENTS: u32 = 2_000;
-
-pub(super) fn recover_by_one(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
-    recover(harness, name, 1, Target(1.3))
-}
-
-/// Kafka still uses one thread, because it cannot recover a single log in parallel.
-pub(super) fn recover_by_two(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
-    recover(harness, name, 2, Target(2.2))
-}
-
-fn recover(
+/// Kafka always uses one thread, because it cannot recover a single log in parallel.
+pub(super) fn recover<const THREADS: usize>(
     harness: &mut Harness,
     name: &'static str,
-    threads: usize,
-    target: Target,
 ) -> Result<Outcome> {
-    let log = harness.dir.log("ours-0", harness.dir.options())?;
-    let batches = Batches::build(BATCHES, RECORDS)?;
-    for batch in batches.iter() {
-        log.append_as_follower(batch, LeaderEpoch::new(0))?;
-    }
-    drop(batches);
-    log.close()?;
-    drop(log);
-    harness.dir.wait_for("ours-0")?;
-    copy(&harness.dir, "ours-0", "kafka-0")?;
-    let command = format!("recover {}", harness.dir.path().join("kafka-0").display());
-    let mut ours = |dir: &LogDir| recovered(dir, threads);
-    harness.compare((name, "MiB/s", f64::from(1 << 20)), target, &mut ours, &command)
+    let batches = Batches::build(harness.bench.size(256), BATCH_BYTES)?;
+    let path = harness.dir.closed_log("ours-0", &batches, PASSES)?;
+    link(harness.dir.path(), "ours-0", "kafka-0")?;
+    let end = i64::try_from(batches.records * PASSES)?;
+    let contest = Contest::rate(&harness.bench, name, batches.mib() * float(PASSES), "MiB/s");
+    contest.target(if THREADS == 1 { 1.3 } else { 2.2 }).rounds(2, 5).run(|turn| {
+        if turn == Turn::Baseline {
+            return harness.kafka("recover", 1);
+        }
+        harness.dir.wait_for("ours-0")?;
+        let options = harness.dir.options().clean(false).scan(ScanConfig::new().threads(THREADS));
+        seconds(|| {
+            let log = options.open(&path)?;
+            ensure!(log.log_end_offset().get() == end, "the log was truncated");
+            Ok(log)
+        })
+    })
 }
 
-/// Returns bytes per second.
-fn recovered(dir: &LogDir, threads: usize) -> Result<f64> {
-    let options = dir.options().clean(false).scan(ScanConfig::new().threads(threads));
-    let start = Instant::now();
-    let log = options.open(dir.path().join("ours-0"))?;
-    let seconds = start.elapsed().as_secs_f64();
-    ensure!(log.log_end_offset().get() == i64::try_from(BATCHES * RECORDS)?, "log truncated");
-    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
-    let bytes = log.size_bytes() as f64;
-    Ok(bytes / seconds)
-}
-
-/// Kafka writes the log, and each side opens a copy of its own.
+/// Kafka writes the log, and each side opens a copy.
 pub(super) fn open_many(harness: &mut Harness, name: &'static str) -> Result<Outcome> {
-    let path = harness.dir.path().join("kafka-0").display().to_string();
-    harness.storage.run(&format!("many {path} {SEGMENTS}"))?;
-    copy(&harness.dir, "kafka-0", "ours-0")?;
-    harness.compare((name, "/s", 1.0), Target(5.0), &mut opened, &format!("open {path}"))
-}
-
-/// Returns segments per second.
-fn opened(dir: &LogDir) -> Result<f64> {
+    let segments = harness.bench.size(2_000);
+    harness.set_input(&Batches::build(1, BATCH_BYTES)?.bytes)?;
+    harness.kafka("many", segments)?;
+    link(harness.dir.path(), "kafka-0", "many-0")?;
     let config = LogConfig::builder().segment_index_bytes(4_096).build()?;
-    let start = Instant::now();
-    let log = dir.options().config(config).open(dir.path().join("ours-0"))?;
-    let seconds = start.elapsed().as_secs_f64();
-    ensure!(log.segment_count() > SEGMENTS as usize, "{} segments", log.segment_count());
-    Ok(f64::from(SEGMENTS) / seconds)
-}
-
-fn copy(dir: &LogDir, from: &str, to: &str) -> Result<()> {
-    let to = dir.path().join(to);
-    workspace::empty_dir(&to)?;
-    copy_tree(&dir.path().join(from), &to)
+    let contest = Contest::rate(&harness.bench, name, float(segments), "/s");
+    contest.target(5.0).rounds(2, 5).run(|turn| {
+        if turn == Turn::Baseline {
+            return harness.kafka("open", 1);
+        }
+        harness.dir.wait_for("many-0")?;
+        let options = harness.dir.options().config(config.clone());
+        seconds(|| {
+            let log = options.open(harness.dir.path().join("many-0"))?;
+            ensure!(log.segment_count() > segments, "{} segments", log.segment_count());
+            Ok(log)
+        })
+    })
 }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 /// # Errors
 ///
 /// Fails if the process has exited.
-pub(super) fn cpu_seconds(pid: u32) -> Result<f64> {
+pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the broker has exited")?;
     let (_, fields) = stat.rsplit_once(')').context("no stat line")?;
     let ticks = |at: usize| -> Option<f64> { fields.split_whitespace().nth(at)?.parse().ok() };
@@ -23,7 +23,7 @@ pub(super) fn cpu_seconds(pid: u32) -> Result<f64> {
 /// # Errors
 ///
 /// Fails if the process has exited.
-pub(in crate::clients) fn resident_kib(pid: u32) -> Result<f64> {
+pub(crate) fn resident_kib(pid: u32) -> Result<f64> {
     let status =
         fs::read_to_string(format!("/proc/{pid}/status")).context("the broker has exited")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;

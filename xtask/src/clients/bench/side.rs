@@ -15,7 +15,7 @@ use crate::workspace;
 
 /// The broker under test.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Side {
+pub(crate) enum Side {
     Ours,
     Kafka,
 }
@@ -34,7 +34,7 @@ impl Side {
 
 /// The broker binaries and their scratch directory.
 #[derive(Debug)]
-pub(super) struct Harness {
+pub(crate) struct Harness {
     pub(super) kafka: Kafka,
     binary: PathBuf,
     scratch: PathBuf,
@@ -42,7 +42,7 @@ pub(super) struct Harness {
 
 /// A running broker. Dropping it kills the process and deletes its data.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(crate) struct Running {
     // Dropped in this order.
     process: Process,
     _data: Data,
@@ -60,14 +60,14 @@ enum Process {
 
 impl Harness {
     /// Builds the example broker and finds Kafka's jars.
-    pub(super) fn ready() -> Result<Self> {
+    pub(crate) fn ready(profile: &str) -> Result<Self> {
         let kafka = Kafka::ready()?;
-        let binary = broker::build("release")?;
+        let binary = broker::build(profile)?;
         Ok(Self { kafka, binary, scratch: workspace::scratch().join("clients-bench") })
     }
 
     /// Starts a broker and also returns the milliseconds until its first response.
-    pub(super) fn start(&self, side: Side) -> Result<(Running, f64)> {
+    pub(crate) fn start(&self, side: Side) -> Result<(Running, f64)> {
         let dir = self.scratch.join(side.name());
         workspace::empty_dir(&dir)?;
         let (data, log) = (dir.join("data"), dir.join("log"));
@@ -89,7 +89,7 @@ impl Harness {
 
 impl Running {
     /// Returns the bootstrap address.
-    pub(super) fn bootstrap(&self) -> String {
+    pub(crate) fn bootstrap(&self) -> String {
         match &self.process {
             Process::Ours(server) => server.bootstrap(),
             Process::Kafka(broker) => broker.bootstrap(),
@@ -97,7 +97,7 @@ impl Running {
     }
 
     /// Returns the process ID.
-    pub(super) fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         match &self.process {
             Process::Ours(server) => server.pid(),
             Process::Kafka(broker) => broker.pid(),
