@@ -17,6 +17,8 @@ pub(in crate::codec) struct Writer {
 impl Writer {
     /// Creates a writer. `level` is 1 to 9, or -1 for zlib's default.
     pub(in crate::codec) fn new(level: i32) -> Self {
+        // Level 1 of zlib-rs uses only static Huffman codes. Its level 2 matches zlib's level 1.
+        let level = if level == 1 { 2 } else { level };
         let level = u32::try_from(level).map_or(Compression::default(), Compression::new);
         let deflate = Compress::new(level, false);
         Self { level, deflate, crc: crc32fast::Hasher::new(), begun: false }
@@ -50,7 +52,7 @@ impl Writer {
 
     pub(in crate::codec) fn reset(&mut self) {
         if self.begun {
-            // Replace the state: at level 1, zlib-rs 0.6 keeps an open block across a reset.
+            // Replace the state: zlib-rs 0.6 can keep an open block across a reset.
             self.deflate = Compress::new(self.level, false);
             self.crc.reset();
             self.begun = false;

@@ -62,6 +62,14 @@ fn a_higher_level_packs_tighter_where_there_is_one() {
     }
 }
 
+#[test]
+fn gzip_level_1_uses_dynamic_huffman_codes_like_zlib() {
+    let mut payload = Vec::new();
+    compress(Codec::Gzip, Some(1), &lines(), &mut payload).unwrap();
+    // The block type is in bits 1 and 2 of the first byte after the header.
+    assert_eq!(payload[10] >> 1 & 3, 2);
+}
+
 /// 200,000 bytes: over three blocks of lz4.
 fn lines() -> Vec<u8> {
     let mut state = 1_u32;
