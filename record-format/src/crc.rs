@@ -13,7 +13,12 @@ use crc_fast::CrcAlgorithm;
 #[cfg(feature = "std")]
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    crc_fast::crc32_iscsi(bytes)
+    // `crc-fast` has a separate path for short inputs, which is about 10% faster.
+    if bytes.len() <= 256 || prefers_crc_fast() {
+        crc_fast::crc32_iscsi(bytes)
+    } else {
+        ::crc32c::crc32c(bytes)
+    }
 }
 
 /// Computes the CRC-32C (Castagnoli) of `bytes`.
@@ -27,6 +32,9 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 #[cfg(feature = "std")]
 #[must_use]
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
+    if !prefers_crc_fast() {
+        return ::crc32c::crc32c_append(crc, bytes);
+    }
     let state = u64::from(!crc);
     let mut digest = crc_fast::Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, state);
     digest.update(bytes);
@@ -39,6 +47,16 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
 #[must_use]
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
     table::append(crc, bytes)
+}
+
+/// Returns whether `crc-fast` can use 512-bit carry-less multiplication, which makes it twice as
+/// fast as `crc32c` (Zen 4). Its SSE fallback is slower than `crc32c` (Zen 3).
+#[cfg(feature = "std")]
+fn prefers_crc_fast() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return is_x86_feature_detected!("avx512vl") && is_x86_feature_detected!("vpclmulqdq");
+    #[cfg(not(target_arch = "x86_64"))]
+    false
 }
 
 /// Extends the running CRC-32 `crc` with `bytes`. Start with 0.
