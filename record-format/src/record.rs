@@ -6,7 +6,6 @@ mod encode;
 mod fast_path;
 mod iter;
 mod keys;
-mod shape;
 mod simple;
 mod view;
 

@@ -143,8 +143,9 @@ impl<'s> RecordStream<'s> {
     /// # Errors
     ///
     /// See [`next_record`](Self::next_record).
+    #[inline]
     pub fn next_partial(&mut self) -> Option<Result<PartialRecord, Corruption>> {
-        self.next_by(Self::read_partial)
+        self.next_buffered().map(Ok).or_else(|| self.next_by(Self::read_partial))
     }
 
     /// Like [`next_partial`](Self::next_partial), but validates the record fully.
@@ -154,8 +155,9 @@ impl<'s> RecordStream<'s> {
     /// # Errors
     ///
     /// Yields the same errors as [`next_record`](Self::next_record).
+    #[inline]
     pub fn next_checked(&mut self) -> Option<Result<PartialRecord, Corruption>> {
-        self.next_by(Self::read_checked)
+        self.next_buffered().map(Ok).or_else(|| self.next_by(Self::read_checked))
     }
 
     /// Like [`next_checked`](Self::next_checked), but passes each fragment of the record to `visit`
@@ -181,6 +183,19 @@ impl<'s> RecordStream<'s> {
 
     pub(crate) const fn context(&self) -> &RecordContext {
         &self.context
+    }
+
+    /// Consumes the next record if it is fully buffered, valid and within the size limit.
+    #[inline]
+    fn next_buffered(&mut self) -> Option<PartialRecord> {
+        let left = self.left.checked_sub(1).filter(|_| !self.done)?;
+        let record = self.context.check_first(self.window.unread())?;
+        if record.size_bytes > self.max_record_bytes {
+            return None;
+        }
+        self.left = left;
+        self.window.take(record.size_bytes);
+        Some(record)
     }
 
     fn next_by(

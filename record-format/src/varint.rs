@@ -114,7 +114,7 @@ fn write_raw(out: &mut Vec<u8>, raw: u64) {
 
 /// Encodes a raw value of 8 to 14 bits.
 #[inline]
-pub(crate) const fn two_bytes(raw: u64) -> [u8; 2] {
+const fn two_bytes(raw: u64) -> [u8; 2] {
     let [low, high, ..] = (raw & 0x7f | 0x80 | raw << 1 & 0x7f00).to_le_bytes();
     [low, high]
 }
@@ -134,13 +134,21 @@ fn write_long(out: &mut Vec<u8>, value: u64) {
 }
 
 /// Returns the encoded size of a length.
+#[inline]
 pub(crate) fn len_usize(len: usize) -> usize {
     len_i64(i64::try_from(len).unwrap_or(i64::MAX))
 }
 
 /// Returns the encoded size of `value`, from 1 to 10 bytes.
+#[inline]
 pub(crate) fn len_i64(value: i64) -> usize {
-    let sevens = zigzag(value).checked_ilog2().map_or(0, |log| log / 7);
+    let raw = zigzag(value);
+    // Avoids the bit scan, which is microcoded on AMD CPUs.
+    if raw < 0x4000 {
+        return usize::from(raw >= 0x80).wrapping_add(1);
+    }
+    core::hint::cold_path();
+    let sevens = raw.ilog2() / 7;
     usize::try_from(sevens).unwrap_or(0).saturating_add(1)
 }
 

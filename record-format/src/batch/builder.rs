@@ -260,14 +260,14 @@ impl BatchBuilder {
         let record = Encoded::new(timestamp_delta, offset_delta, key, value, headers);
         let size = record.size_bytes();
         batch_length(self.plain.len().saturating_add(size))?;
-        // The encoder copies fixed-size blocks and then truncates, so it needs some slack.
-        self.plain.reserve(size.saturating_add(64));
+        self.plain.reserve(size);
         record.write(&mut self.plain);
         self.count(meta);
         Ok(())
     }
 
     /// Validates the next record's timestamp and offset, and returns their deltas.
+    #[inline]
     fn deltas(
         &self,
         RecordMeta { offset, timestamp }: RecordMeta,

@@ -3,7 +3,6 @@
 use super::Records;
 use super::decode::Start;
 use super::fast_path::Whole;
-use super::shape::ShapeDetector;
 use crate::{Corruption, Offset, RecordStream, Timestamp};
 
 /// The range of record offsets in a batch, returned by [`Records::check_offsets`].
@@ -56,7 +55,7 @@ impl Records<'_> {
     }
 
     /// The fast path for typical produced batches, which have consecutive offsets and a timestamp
-    /// on every record. It takes two thirds of the time of the general path.
+    /// on every record.
     fn check_fast(mut self) -> Option<RecordsSummary> {
         let context = *self.context();
         let (mut record_count, mut all_keyed) = (0_u32, true);
@@ -102,7 +101,7 @@ impl Records<'_> {
 
     /// Validates all remaining records and returns their offset range, or `None` if there are none.
     ///
-    /// About twice as fast as [`check`](Self::check).
+    /// Does less work than [`check`](Self::check), because it ignores timestamps and keys.
     ///
     /// # Errors
     ///
@@ -128,27 +127,19 @@ impl Records<'_> {
     /// Calls `take` with each record's timestamp delta, offset delta and whether it has a key,
     /// until it returns `false`.
     ///
-    /// Returns `true` if all records were accepted. `take` may see a rejected record twice.
+    /// Returns `true` if all records were accepted.
     #[inline]
     fn visit_deltas(
         &mut self,
         mut take: impl FnMut(i64, i32, bool) -> bool,
     ) -> Result<bool, Corruption> {
-        let mut shapes = ShapeDetector::new();
-        loop {
-            let payload = self.rest;
-            let Some(fields) = self.next_part::<Whole>() else { return Ok(true) };
+        while let Some(fields) = self.next_part::<Whole>() {
             let Start { timestamp_delta, offset_delta, key } = fields?.start;
             if !take(timestamp_delta, offset_delta, key.is_some()) {
                 return Ok(false);
             }
-            if let Some(shape) = shapes.of_record(payload, self.rest) {
-                // Records with the same shape either all have a key or all lack one.
-                let passed =
-                    self.skip_matching(&shape, |time, offset| take(time, offset, key.is_some()));
-                shapes.passed(passed);
-            }
         }
+        Ok(true)
     }
 }
 
@@ -235,3 +226,6 @@ impl Tally {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,8 +1,9 @@
 //! The general record decoder, which accepts every valid encoding and reports precise errors.
 
+use super::fast_path::{Key, Part};
 use super::{Header, Headers, Record, RecordKey};
 use crate::varint::{VarintError, read_i32, read_i64};
-use crate::{BatchHeader, CorruptKind, Offset, TimestampType};
+use crate::{BatchHeader, CorruptKind, Offset, PartialRecord, TimestampType};
 
 /// The batch header fields needed to resolve record offsets and timestamps.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +29,21 @@ impl RecordContext {
     /// Decodes and validates a record from the bytes after its length field.
     pub(crate) fn read_body<'b>(&self, body: &'b [u8]) -> Result<Record<'b>, CorruptKind> {
         Fields::read_body(body).map(|fields| self.record(fields))
+    }
+
+    /// Validates the first record of `payload` on the fast path, which may decline any record.
+    #[inline]
+    pub(crate) fn check_first(&self, payload: &[u8]) -> Option<PartialRecord> {
+        let (layout, rest) = Key::find(payload)?;
+        let (start, value_bytes) = Key::make(layout, payload);
+        let record = self.key(&start, value_bytes);
+        Some(PartialRecord {
+            offset: record.offset(),
+            timestamp: record.timestamp(),
+            size_bytes: payload.len().wrapping_sub(rest.len()),
+            key_bytes: start.key.map(<[u8]>::len),
+            value_bytes,
+        })
     }
 
     /// Builds a [`Record`] from decoded fields.

@@ -5,14 +5,12 @@ use alloc::vec::Vec;
 use super::Header;
 use crate::varint;
 
-/// A record prepared for writing, with its small fields already encoded on the stack.
+/// A record whose encoded size is known.
 pub(crate) struct Encoded<'r, H> {
-    /// Attributes, deltas, and the length of the key.
-    start: StackBuffer,
-    key: &'r [u8],
-    /// The length of the value.
-    middle: StackBuffer,
-    value: &'r [u8],
+    timestamp_delta: i64,
+    offset_delta: i64,
+    key: Option<&'r [u8]>,
+    value: Option<&'r [u8]>,
     headers: H,
     body_bytes: usize,
 }
@@ -29,21 +27,19 @@ where
         value: Option<&'r [u8]>,
         headers: H,
     ) -> Self {
-        let mut start = StackBuffer::new();
-        start.put(0);
-        start.put_i64(timestamp_delta);
-        start.put_i64(i64::from(offset_delta));
-        start.put_i64(length(key));
-        let mut middle = StackBuffer::new();
-        middle.put_i64(length(value));
-        let (key, value) = (key.unwrap_or_default(), value.unwrap_or_default());
-        let body_bytes = start
-            .len
-            .saturating_add(key.len())
-            .saturating_add(middle.len)
-            .saturating_add(value.len())
-            .saturating_add(headers_size(headers.clone()));
-        Self { start, key, middle, value, headers, body_bytes }
+        let offset_delta = i64::from(offset_delta);
+        let start_bytes = 1_usize // attributes
+            .wrapping_add(varint::len_i64(timestamp_delta))
+            .wrapping_add(varint::len_i64(offset_delta))
+            .wrapping_add(varint::len_usize(headers.len()));
+        let add = |sum: usize, key, value| {
+            sum.saturating_add(field_size(key)).saturating_add(field_size(value))
+        };
+        let mut body_bytes = add(start_bytes, key, value);
+        for header in headers.clone() {
+            body_bytes = add(body_bytes, Some(header.key), header.value);
+        }
+        Self { timestamp_delta, offset_delta, key, value, headers, body_bytes }
     }
 
     /// Returns the encoded size, including the length field.
@@ -56,95 +52,30 @@ where
     #[inline]
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         varint::write_len(out, self.body_bytes);
-        self.start.write(out);
-        out.extend_from_slice(self.key);
-        self.middle.write(out);
-        out.extend_from_slice(self.value);
+        out.push(0); // attributes
+        varint::write_i64(out, self.timestamp_delta);
+        varint::write_i64(out, self.offset_delta);
+        write_field(out, self.key);
+        write_field(out, self.value);
         varint::write_len(out, self.headers.len());
         for header in self.headers {
-            varint::write_len(out, header.key.len());
-            out.extend_from_slice(header.key);
-            varint::write_i64(out, length(header.value));
-            out.extend_from_slice(header.value.unwrap_or_default());
+            write_field(out, Some(header.key));
+            write_field(out, header.value);
         }
     }
 }
 
-/// Returns the encoded size of the headers, including their count.
-fn headers_size<'h>(headers: impl ExactSizeIterator<Item = Header<'h>>) -> usize {
-    let field = |bytes: &[u8]| varint::len_usize(bytes.len()).saturating_add(bytes.len());
-    headers.len().checked_sub(1).map_or(1, |_some| {
-        let count = varint::len_usize(headers.len());
-        headers.fold(count, |sum, header| {
-            sum.saturating_add(field(header.key)).saturating_add(header.value.map_or(1, field))
-        })
-    })
-}
-
-/// Returns the length of a field, or -1 for null.
+/// Returns the encoded size of a field, including its length.
 #[inline]
-fn length(field: Option<&[u8]>) -> i64 {
-    field.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
+fn field_size(field: Option<&[u8]>) -> usize {
+    field.map_or(1, |bytes| varint::len_usize(bytes.len()).wrapping_add(bytes.len()))
 }
 
-/// A 32-byte stack buffer. It is copied whole and the output then truncated, because a fixed-size
-/// copy is cheaper than a `memcpy` call.
-struct StackBuffer {
-    bytes: [u8; 32],
-    len: usize,
-}
-
-impl StackBuffer {
-    #[inline]
-    const fn new() -> Self {
-        Self { bytes: [0; 32], len: 0 }
-    }
-
-    #[inline]
-    fn put_i64(&mut self, value: i64) {
-        self.put(varint::zigzag(value));
-    }
-
-    /// Appends a raw varint. The longest record start takes 26 bytes.
-    #[inline]
-    fn put(&mut self, raw: u64) {
-        if raw < 0x80 {
-            let [byte, ..] = raw.to_le_bytes();
-            self.put_byte(byte);
-        } else if raw < 0x4000 {
-            let [low, high] = varint::two_bytes(raw);
-            self.put_byte(low);
-            self.put_byte(high);
-        } else {
-            self.put_long(raw);
-        }
-    }
-
-    #[inline(never)]
-    fn put_long(&mut self, raw: u64) {
-        let mut rest = raw;
-        loop {
-            let [low, ..] = rest.to_le_bytes();
-            rest >>= 7;
-            if rest == 0 {
-                return self.put_byte(low & 0x7f);
-            }
-            self.put_byte(low | 0x80);
-        }
-    }
-
-    #[inline]
-    fn put_byte(&mut self, byte: u8) {
-        if let Some(slot) = self.bytes.get_mut(self.len) {
-            *slot = byte;
-            self.len = self.len.wrapping_add(1);
-        }
-    }
-
-    #[inline]
-    fn write(&self, out: &mut Vec<u8>) {
-        let end = out.len().saturating_add(self.len);
-        out.extend_from_slice(&self.bytes);
-        out.truncate(end);
-    }
+/// Appends a field with its length, which is -1 for null.
+#[expect(clippy::inline_always, reason = "each field needs its own branch history")]
+#[inline(always)]
+fn write_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
+    let Some(bytes) = field else { return varint::write_i64(out, -1) };
+    varint::write_len(out, bytes.len());
+    out.extend_from_slice(bytes);
 }

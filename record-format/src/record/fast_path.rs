@@ -6,7 +6,7 @@
 
 use super::decode::{Fields, Start};
 use crate::varint::{unzigzag32, unzigzag64};
-use crate::{CorruptKind, Headers};
+use crate::{CorruptKind, Header, Headers};
 
 /// Selects the fields to decode from each record.
 pub(super) trait Part<'a> {
@@ -90,23 +90,20 @@ type KeyFields<'a> = (Start<'a>, Option<usize>);
 /// The positions of a record's fields, relative to its first byte. Deltas and lengths are still
 /// ZigZag-encoded. Positions and lengths are small enough that their sums cannot overflow.
 pub(super) struct Layout {
-    fields_at: u32,
     timestamp_delta: u64,
-    offset_at: u32,
     offset_delta: u32,
-    key_length_at: u32,
     key_at: u32,
     key_length: u32,
-    pub(super) value_at: u32,
+    value_at: u32,
     value_length: u32,
-    pub(super) end: u32,
+    end: u32,
 }
 
 impl Layout {
     /// Locates all fields except the headers. Does not check that they end within the record.
     #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
-    pub(super) fn read(payload: &[u8]) -> Option<Self> {
+    fn read(payload: &[u8]) -> Option<Self> {
         let head: &[u8; 16] = payload.first_chunk()?;
         let (body_bytes, body_at) = length(u32::from_le_bytes(*head.first_chunk()?))?;
         let end = body_at.wrapping_add(body_bytes);
@@ -120,9 +117,7 @@ impl Layout {
             word = after;
             delta
         };
-        let offset_at = word.at;
         let offset_delta = word.take3()?;
-        let key_length_at = word.at;
         let key_length = word.take2()?;
         let key_at = word.at;
         let value_length_at = key_at.wrapping_add(size(key_length));
@@ -131,11 +126,8 @@ impl Layout {
         let (value_length, length_bytes) = short_varint(first, second)?;
         let value_at = value_length_at.wrapping_add(length_bytes);
         Some(Self {
-            fields_at,
             timestamp_delta,
-            offset_at,
             offset_delta,
-            key_length_at,
             key_at,
             key_length,
             value_at,
@@ -144,20 +136,8 @@ impl Layout {
         })
     }
 
-    /// Returns the end positions of the record length, timestamp delta, offset delta and key
-    /// length. The attributes byte follows the record length.
-    pub(super) const fn varint_ends(&self) -> [u32; 4] {
-        let length_end = self.fields_at.wrapping_sub(1);
-        [length_end, self.offset_at, self.key_length_at, self.key_at]
-    }
-
-    /// Returns the position of the value's length.
-    pub(super) const fn value_length_at(&self) -> u32 {
-        self.key_at.wrapping_add(size(self.key_length))
-    }
-
     /// Returns the position just after the value.
-    pub(super) const fn value_end(&self) -> u32 {
+    const fn value_end(&self) -> u32 {
         self.value_at.wrapping_add(size(self.value_length))
     }
 
@@ -260,13 +240,10 @@ const fn length(bits: u32) -> Option<(u32, u32)> {
 /// Decodes a varint of one or two bytes. Returns its raw value and encoded size.
 #[inline]
 fn short_varint(first: u8, second: u8) -> Option<(u32, u32)> {
-    if first < 0x80 {
-        Some((u32::from(first), 1))
-    } else if second < 0x80 {
-        Some((u32::from(first & 0x7f) | u32::from(second) << 7, 2))
-    } else {
-        None
-    }
+    // Branch-free, because value sizes vary unpredictably.
+    let is_wide = u32::from(first >> 7);
+    let high = u32::from(second).wrapping_mul(is_wide);
+    (high < 0x80).then_some((u32::from(first & 0x7f) | high << 7, is_wide.wrapping_add(1)))
 }
 
 /// Converts a ZigZag-encoded length to a size, which is 0 for null.
@@ -285,12 +262,13 @@ fn field(record: &[u8], at: u32, length: u32) -> Option<&[u8]> {
 }
 
 #[inline]
-pub(super) fn index(at: u32) -> usize {
+fn index(at: u32) -> usize {
     usize::try_from(at).unwrap_or(usize::MAX)
 }
 
 /// Validates headers that must fill `bytes` exactly.
-#[inline(never)]
+#[expect(clippy::inline_always, reason = "a call spills the record loop's registers")]
+#[inline(always)]
 fn read_headers(bytes: &[u8]) -> Option<Headers<'_>> {
     let (count, bytes) = header_length(bytes)?;
     if count & 1 != 0 {
@@ -299,14 +277,38 @@ fn read_headers(bytes: &[u8]) -> Option<Headers<'_>> {
     let count = index(count >> 1);
     let mut rest = bytes;
     for _ in 0..count {
-        let (key_length, after) = header_length(rest)?;
-        if key_length & 1 != 0 {
-            return None;
-        }
-        let (value_length, after) = header_length(after.get(index(size(key_length))..)?)?;
-        rest = after.get(index(size(value_length))..)?;
+        rest = match short_header(rest) {
+            Some((_header, after)) => after,
+            None => skip_header(rest)?,
+        };
     }
     rest.is_empty().then_some(Headers { count, bytes })
+}
+
+/// Decodes a header whose key and non-null value are each shorter than 64 bytes.
+#[inline]
+pub(super) fn short_header(bytes: &[u8]) -> Option<(Header<'_>, &[u8])> {
+    let key_length = *bytes.first()?;
+    let key_end = usize::from(key_length >> 1).wrapping_add(1);
+    let value_length = *bytes.get(key_end)?;
+    // Tests both continuation bits and both sign bits.
+    if (key_length | value_length) & 0x81 != 0 {
+        return None;
+    }
+    let after = bytes.get(key_end.wrapping_add(1)..)?;
+    let (value, rest) = after.split_at_checked(usize::from(value_length >> 1))?;
+    Some((Header::new(bytes.get(1..key_end)?, Some(value)), rest))
+}
+
+/// Validates a header with a longer field or a null value, and returns the remaining bytes.
+#[cold]
+fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
+    let (key_length, after) = header_length(bytes)?;
+    if key_length & 1 != 0 {
+        return None;
+    }
+    let (value_length, after) = header_length(after.get(index(size(key_length))..)?)?;
+    after.get(index(size(value_length))..)
 }
 
 #[inline]

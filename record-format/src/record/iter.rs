@@ -36,8 +36,8 @@ use crate::{BatchHeader, CorruptKind, Corruption, Position};
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     context: RecordContext,
-    pub(super) rest: &'a [u8],
-    pub(super) left: u32,
+    rest: &'a [u8],
+    left: u32,
     location: PayloadLocation,
 }
 

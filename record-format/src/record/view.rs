@@ -3,6 +3,7 @@
 use core::str;
 
 use super::decode::read_header;
+use super::fast_path::short_header;
 use crate::{Offset, Timestamp};
 
 /// A record borrowed from its batch. See [`Records`](crate::Records) for an example.
@@ -105,9 +106,10 @@ impl<'a> Header<'a> {
 impl<'a> Iterator for Headers<'a> {
     type Item = Header<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Header<'a>> {
         self.count = self.count.checked_sub(1)?;
-        let (header, rest) = read_header(self.bytes).ok()?;
+        let (header, rest) = short_header(self.bytes).or_else(|| read_header(self.bytes).ok())?;
         self.bytes = rest;
         Some(header)
     }

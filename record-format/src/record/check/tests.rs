@@ -1,4 +1,4 @@
-//! Checks that the shape fast path agrees with decoding each record.
+//! Checks that validating a whole batch agrees with decoding each record.
 
 #![expect(clippy::arithmetic_side_effects, reason = "small numbers")]
 
@@ -6,11 +6,10 @@ use alloc::vec::Vec;
 
 use proptest::prelude::*;
 
-use super::{Shape, ShapeDetector};
 use crate::record::Records;
 use crate::{
-    Batch, BatchBuilder, BatchSettings, Corruption, Header, Offset, Position, SimpleRecord,
-    Timestamp,
+    Batch, BatchBuilder, BatchSettings, Corruption, Decompressor, Header, Offset, Position,
+    SimpleRecord, Timestamp,
 };
 
 const START: Position = Position::new(0);
@@ -66,80 +65,25 @@ fn summary_by_check(records: Records<'_>) -> Result<Summary, Corruption> {
 }
 
 #[test]
-fn a_shape_matches_until_a_varint_grows() {
-    for (key, value) in
-        [(None, Some(100)), (Some(12), Some(0)), (Some(70), None), (Some(64), Some(9))]
-    {
-        let bytes = uniform_batch(200, key, value, 1);
-        let mut all = records(&bytes);
-        let shape = Shape::of(all.rest).unwrap();
-        // Deltas of 64 and above need two bytes.
-        assert_eq!(all.skip_matching(&shape, |_, _| true), 64, "{key:?} {value:?}");
-        let shape = Shape::of(all.rest).unwrap();
-        assert_eq!(all.skip_matching(&shape, |_, _| true), 136, "{key:?} {value:?}");
-        assert_eq!((all.rest.len(), all.left), (0, 0));
-    }
-}
-
-#[test]
-fn a_rejected_record_is_not_consumed() {
-    let bytes = uniform_batch(9, None, Some(50), 5);
-    let mut all = records(&bytes);
-    let shape = Shape::of(all.rest).unwrap();
-    let mut seen = Vec::new();
-    let take = |timestamp, offset| {
-        seen.push((timestamp, offset));
-        offset < 3
-    };
-    assert_eq!(all.skip_matching(&shape, take), 3);
-    assert_eq!(seen, [(0, 0), (5, 1), (10, 2), (15, 3)]);
-    assert_eq!(all.next().unwrap().unwrap().offset(), Offset::new(10));
-}
-
-#[test]
-fn skipping_stops_at_the_record_count() {
-    let mut bytes = uniform_batch(9, None, Some(50), 5);
-    bytes[60] = 4; // the count
-    let mut all = records(&bytes);
-    let shape = Shape::of(all.rest).unwrap();
-    assert_eq!(all.skip_matching(&shape, |_, _| true), 4);
-    assert!(records(&bytes).check().is_err());
-}
-
-#[test]
-fn headers_short_records_and_wide_fields_have_no_shape() {
-    let value = [0; 30];
-    let headers = [Header::new(b"h", None)];
+fn stream_validation_agrees_with_the_general_decoder_on_every_bit_flip() {
+    let headers =
+        [Header::new(b"a", Some(b"1")), Header::new(b"", None), Header::new(b"c", Some(&[2; 64]))];
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-    builder.append(&SimpleRecord::new().value(&value).headers(&headers)).unwrap();
-    let with_header = builder.finish().unwrap().to_vec();
-    for bytes in
-        [with_header, uniform_batch(3, None, Some(6), 0), uniform_batch(1, None, Some(8_192), 0)]
-    {
-        assert!(Shape::of(records(&bytes).rest).is_none(), "{} bytes", bytes.len());
+    for value in [&[0; 63][..], &[0; 64], &[]] {
+        builder.append(&SimpleRecord::new().key(b"key").value(value).headers(&headers)).unwrap();
     }
-    let far = uniform_batch(3, None, Some(30), 1 << 40);
-    let mut all = records(&far);
-    all.next().unwrap().unwrap();
-    assert!(Shape::of(all.rest).is_none());
-}
-
-#[test]
-fn detection_stops_after_repeated_short_runs() {
-    let bytes = uniform_batch(4, None, Some(50), 5);
-    let payload = records(&bytes).rest;
-    let (_first, rest) = payload.split_at(payload.len() / 4);
-    let mut shapes = ShapeDetector::new();
-    assert!(shapes.of_record(payload, rest).is_none(), "one record is not a run");
-    for _ in 0..4 {
-        assert!(shapes.of_record(payload, rest).is_some());
-        shapes.passed(8);
+    let valid = builder.finish().unwrap();
+    let (mut one, mut two) = (Decompressor::new(), Decompressor::new());
+    for bit in 61 * 8..valid.len() * 8 {
+        let mut bytes = valid.to_vec();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let batch = Batch::parse(&bytes, START).unwrap();
+        let mut fast = one.records(&batch, usize::MAX).unwrap();
+        let mut general = two.records(&batch, usize::MAX).unwrap();
+        for _ in 0..5 {
+            assert_eq!(fast.next_checked(), general.next_pieces(&mut |_| {}), "bit {bit}");
+        }
     }
-    for _ in 0..4 {
-        assert!(shapes.of_record(payload, rest).is_some());
-        shapes.passed(7);
-    }
-    assert!(shapes.of_record(payload, rest).is_none());
 }
 
 #[test]
