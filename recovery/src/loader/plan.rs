@@ -59,7 +59,8 @@ pub struct LoadPlan {
 
 /// Computes the result of a load without changing any file.
 ///
-/// The plan holds rebuilt indexes in memory, about 0.5% of the size of the scanned segments.
+/// The plan holds rebuilt indexes in memory, about 0.5% of the size of the scanned segments. It
+/// also holds each producer snapshot that is missing or out of date.
 ///
 /// # Errors
 ///

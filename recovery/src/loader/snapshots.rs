@@ -2,16 +2,26 @@
 //!
 //! Recovering a segment deletes the later snapshots and writes a new one. These changes stay in
 //! memory and only the net result is written, so loading a healthy log changes no file.
+//!
+//! When the buffer is full, the oldest snapshots are committed early. They describe segments that
+//! are already recovered, and a load that restarts after a crash computes them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use alluvium_record_format::{Offset, Position};
+use alluvium_segment::FileKind;
 
 use super::directory::Directory;
 use super::{Change, Reason};
 use crate::producers::snapshot_name;
 use crate::snapshot::decode;
 use crate::{DamageKind, FileError, ProducerEntry, SnapshotStore};
+
+/// The size of the pending writes above which the oldest are committed.
+const MAX_PENDING_BYTES: usize = 1 << 20;
+
+/// The number of writes that stay pending at any size: those at the start and end of a segment.
+const MIN_PENDING: usize = 2;
 
 /// A snapshot store that discards its changes.
 ///
@@ -54,22 +64,56 @@ pub(super) struct Snapshots {
     pub(super) in_view: BTreeSet<Offset>,
     /// Pending writes.
     written: BTreeMap<Offset, Vec<u8>>,
+    /// The total size of `written`.
+    written_bytes: usize,
     /// Pending deletions and their reasons.
     dropped: BTreeMap<Offset, &'static str>,
+}
+
+impl Snapshots {
+    /// Removes and returns the pending write at `offset`.
+    fn take_pending(&mut self, offset: Offset) -> Option<Vec<u8>> {
+        let bytes = self.written.remove(&offset)?;
+        self.written_bytes = self.written_bytes.saturating_sub(bytes.len());
+        Some(bytes)
+    }
 }
 
 impl Directory {
     /// Applies the pending snapshot writes and deletions.
     pub(super) fn commit_snapshots(&mut self) -> Result<(), FileError> {
-        for (offset, bytes) in std::mem::take(&mut self.snapshots.written) {
-            let name = snapshot_name(offset);
-            if !self.has_same_producers(offset, &bytes)? {
-                self.write(name, bytes, Reason::ProducerState, false)?;
-            }
+        while let Some(&offset) = self.snapshots.written.keys().next() {
+            self.commit_snapshot(offset)?;
         }
         for (offset, why) in std::mem::take(&mut self.snapshots.dropped) {
             self.change(Change::Remove(snapshot_name(offset)), Reason::Snapshot(why))?;
             tracing::info!(offset = offset.get(), why, "Deleted producer state snapshot");
+        }
+        Ok(())
+    }
+
+    /// Applies one pending write, unless the file is already up to date.
+    fn commit_snapshot(&mut self, offset: Offset) -> Result<(), FileError> {
+        if let Some(bytes) = self.snapshots.take_pending(offset)
+            && !self.has_same_producers(offset, &bytes)?
+        {
+            self.write(snapshot_name(offset), bytes, Reason::ProducerState, false)?;
+        }
+        Ok(())
+    }
+
+    /// Commits the oldest pending writes until the rest fit in the buffer.
+    fn limit_pending_snapshots(&mut self) -> Result<(), FileError> {
+        while self.snapshots.written_bytes > MAX_PENDING_BYTES
+            && self.snapshots.written.len() > MIN_PENDING
+            && let Some(&oldest) = self.snapshots.written.keys().next()
+        {
+            if self.has(oldest, FileKind::Log) {
+                self.commit_snapshot(oldest)?;
+            } else {
+                // The final pass would delete it as a stray snapshot.
+                self.remove(oldest, "no segment starts at the snapshot's offset")?;
+            }
         }
         Ok(())
     }
@@ -81,6 +125,9 @@ impl Directory {
             Err(FileError::Corrupt { .. }) => return Ok(false),
             there => there?,
         };
+        if there == bytes {
+            return Ok(true);
+        }
         let sorted = |bytes: &[u8]| {
             let mut entries = decode(bytes).ok()?;
             entries.sort_by_key(|entry| entry.producer_id);
@@ -116,14 +163,16 @@ impl SnapshotStore for Directory {
 
     fn write(&mut self, offset: Offset, bytes: &[u8], _sync: bool) -> Result<(), FileError> {
         self.snapshots.dropped.remove(&offset);
+        self.snapshots.take_pending(offset);
+        self.snapshots.written_bytes = self.snapshots.written_bytes.saturating_add(bytes.len());
         self.snapshots.written.insert(offset, bytes.to_vec());
         self.snapshots.in_view.insert(offset);
-        Ok(())
+        self.limit_pending_snapshots()
     }
 
     fn remove(&mut self, offset: Offset, why: &'static str) -> Result<(), FileError> {
         self.snapshots.in_view.remove(&offset);
-        self.snapshots.written.remove(&offset);
+        self.snapshots.take_pending(offset);
         if self.exists(snapshot_name(offset)) {
             self.snapshots.dropped.insert(offset, why);
         }

@@ -11,6 +11,7 @@ mod load_crash;
 mod load_golden;
 mod load_headers;
 mod load_indexes;
+mod load_memory;
 mod load_producers;
 mod load_quarantine;
 mod load_state_files;
