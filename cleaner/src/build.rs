@@ -1,17 +1,19 @@
 //! First pass: builds the offset map from the dirty range of a log.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use alluvium_record_format::{CorruptKind, Corruption, Entry, Offset, Position};
+use alluvium_record_format::{Batch, CorruptKind, Corruption, Entry, Offset, Position, Records};
 use alluvium_segment::{FileKind, Segment};
 
 use crate::aborted::collect_aborted;
 use crate::error::CleanError;
 use crate::group::overlapping;
 use crate::host::{CleanHost, Progress, REPORT_BYTES};
-use crate::keys::{Hashed, Key, LOOKUP_BATCH_LEN, Reader, control_type};
+use crate::keys::{Hashed, Key, LOOKUP_BATCH_LEN, Reader, control_type, visit_keys};
 use crate::offset_map::{OffsetMap, Put};
 use crate::options::CleanOptions;
+use crate::pipeline;
 use crate::scan::{BatchValidator, walk};
 use crate::status::StatusBitmaps;
 use crate::transactions::Transactions;
@@ -57,7 +59,7 @@ impl MapSummary {
 /// Source: `Cleaner.buildOffsetMap` in Kafka; `docs/format/compaction.md#offset-map`.
 pub(crate) fn build(
     (map, status): (&mut OffsetMap, &mut StatusBitmaps),
-    reader: &mut Reader,
+    (reader, mut codec_reader): (&mut Reader, Option<&mut Reader>),
     segments: &[Arc<Segment>],
     options: &CleanOptions,
     host: &mut dyn CleanHost,
@@ -80,7 +82,8 @@ pub(crate) fn build(
     };
     for (index, segment) in dirty.iter().enumerate() {
         let next = dirty.get(index + 1).map_or(to, |next| next.base_offset());
-        build.segment(segment, BatchValidator::within(segment, segments), host)?;
+        let validator = BatchValidator::within(segment, segments);
+        build.segment(segment, validator, codec_reader.as_deref_mut(), host)?;
         if build.summary.is_full() {
             break;
         }
@@ -107,6 +110,7 @@ impl MapBuilder<'_> {
         &mut self,
         segment: &Segment,
         mut validator: BatchValidator,
+        codec_reader: Option<&mut Reader>,
         host: &mut dyn CleanHost,
     ) -> Result<(), CleanError> {
         let first_dirty = self.options.first_dirty;
@@ -121,13 +125,20 @@ impl MapBuilder<'_> {
         let corrupt = |source| CleanError::Corrupt { path: segment.path(FileKind::Log), source };
         let mut walker = walk(segment, start)?;
         let mut unreported = 0;
-        while let Some(entry) = walker.next_entry().map_err(CleanError::segment)? {
+        let limit = self.options.max_record_bytes;
+        let decompress = codec_reader.map(|reader| {
+            move |batch: &Batch<'_>| {
+                reader.inflate(batch, limit).ok()??;
+                Some(reader.buffer.clone())
+            }
+        });
+        pipeline::scan(&mut walker, decompress, |entry, payload| {
             unreported += entry.bytes().len() as u64;
-            validator.check(&entry).map_err(corrupt)?;
-            self.entry(&entry).map_err(corrupt)?;
+            validator.check(entry).map_err(corrupt)?;
+            self.entry(entry, payload).map_err(corrupt)?;
             if self.summary.is_full() {
-                self.summary.check_boundary(&entry).map_err(corrupt)?;
-                break;
+                self.summary.check_boundary(entry).map_err(corrupt)?;
+                return Ok(ControlFlow::Break(()));
             }
             let last = entry.last_offset();
             if last >= first_dirty {
@@ -137,7 +148,8 @@ impl MapBuilder<'_> {
                 self.summary.bytes += unreported;
                 host.progress(Progress::read(std::mem::take(&mut unreported)))?;
             }
-        }
+            Ok(ControlFlow::Continue(()))
+        })?;
         self.summary.bytes += unreported;
         host.progress(Progress::read(unreported))?;
         match walker.tail() {
@@ -146,7 +158,8 @@ impl MapBuilder<'_> {
         }
     }
 
-    fn entry(&mut self, entry: &Entry<'_>) -> Result<(), Corruption> {
+    /// Maps the keys of an entry. `payload` holds its records if they are already decompressed.
+    fn entry(&mut self, entry: &Entry<'_>, payload: Option<&[u8]>) -> Result<(), Corruption> {
         match entry {
             Entry::Batch(batch) if batch.header().attributes().is_control() => {
                 let kind = control_type(self.reader, batch, self.options.max_record_bytes)?;
@@ -164,7 +177,12 @@ impl MapBuilder<'_> {
                 let (mut put, reader) = self.put();
                 put.tracks_status = header.base_offset() >= put.first_dirty;
                 put.status.begin_batch(header);
-                reader.keys(batch, put.max_record_bytes, |key| put.key(key))?;
+                if let Some(payload) = payload {
+                    let records = Records::new(header, payload, batch.payload_position())?;
+                    visit_keys(records, |key| put.key(key))?;
+                } else {
+                    reader.keys(batch, put.max_record_bytes, |key| put.key(key))?;
+                }
                 put.flush();
                 Ok(())
             }

@@ -53,6 +53,8 @@ pub struct Cleaner {
     map: OffsetMap,
     status: StatusBitmaps,
     scratch: Scratch,
+    /// The codec thread's buffers, if it is enabled.
+    codec_scratch: Option<Scratch>,
 }
 
 /// Compacts a log that no broker has open.
@@ -79,6 +81,7 @@ impl Cleaner {
         Self {
             status: StatusBitmaps::new(status_bytes.max(MIN_STATUS_BYTES)),
             scratch: Scratch::of(&map),
+            codec_scratch: config.codec_thread.then(|| Scratch::of(&map)),
             map,
         }
     }
@@ -104,7 +107,8 @@ impl Cleaner {
     /// - the offset map, 16 MiB of buffers and three times the largest batch;
     /// - one bit per record of a batch (up to 256 MiB);
     /// - one zstd window if it exceeds 2 MiB, one snappy chunk, or the messages of one magic 0 or 1
-    ///   wrapper.
+    ///   wrapper;
+    /// - the buffers of the [codec thread](CleanerConfig::codec_thread()), if it is enabled.
     ///
     /// # Errors
     ///
@@ -125,15 +129,17 @@ impl Cleaner {
         if self.map.capacity() == 0 {
             return Err(CleanError::MapTooSmall);
         }
-        let reader = &mut self.scratch.reader;
+        let codec_reader = self.codec_scratch.as_mut().map(|scratch| &mut scratch.reader);
+        let readers = (&mut self.scratch.reader, codec_reader);
         let memory = (&mut self.map, &mut self.status);
-        let summary = build(memory, reader, segments, options, host)?;
+        let summary = build(memory, readers, segments, options, host)?;
         let mut report = self.report(options, summary);
         let Some(latest) = summary.latest else { return Ok(report) };
         let legacy_horizon = legacy_horizon(segments, options)?;
         let mut rewrite = Rewrite {
             rules: Rules { map: &self.map, status: &self.status, latest, options },
             scratch: &mut self.scratch,
+            codec_scratch: self.codec_scratch.as_mut(),
             transactions: Transactions::default(),
             legacy_horizon,
             counts: Counts::default(),

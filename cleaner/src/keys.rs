@@ -49,6 +49,25 @@ impl Hashed {
 /// Number of keys hashed before a batched lookup, so that their cache misses overlap.
 pub(crate) const LOOKUP_BATCH_LEN: usize = 64;
 
+/// Calls `visit` for each record until it returns `false`.
+pub(crate) fn visit_keys(
+    records: Records<'_>,
+    mut visit: impl FnMut(Key<'_>) -> bool,
+) -> Result<(), Corruption> {
+    for record in records.keys() {
+        let record = record?;
+        let key = Key {
+            offset: record.offset(),
+            bytes: record.key().map(KeyBytes::Whole),
+            is_tombstone: record.value_bytes().is_none(),
+        };
+        if !visit(key) {
+            break;
+        }
+    }
+    Ok(())
+}
+
 /// Reusable codec state and decompression buffer.
 #[derive(Debug)]
 pub(crate) struct Reader {
@@ -83,23 +102,12 @@ impl Reader {
         &mut self,
         batch: &Batch<'_>,
         max_record_bytes: usize,
-        mut visit: impl FnMut(Key<'_>) -> bool,
+        visit: impl FnMut(Key<'_>) -> bool,
     ) -> Result<(), Corruption> {
         let Some(records) = self.inflate(batch, max_record_bytes)? else {
             return self.stream_keys(batch, max_record_bytes, visit);
         };
-        for record in records.keys() {
-            let record = record?;
-            let key = Key {
-                offset: record.offset(),
-                bytes: record.key().map(KeyBytes::Whole),
-                is_tombstone: record.value_bytes().is_none(),
-            };
-            if !visit(key) {
-                break;
-            }
-        }
-        Ok(())
+        visit_keys(records, visit)
     }
 
     /// Decompresses a batch. Returns `None` if it is too large to buffer.

@@ -16,6 +16,7 @@ mod memory;
 mod offset_map;
 mod options;
 mod output;
+mod pipeline;
 mod report;
 mod rewrite;
 mod rules;

@@ -8,7 +8,7 @@ use alluvium_recovery::ProducerEntry;
 use alluvium_segment::SegmentConfig;
 use alluvium_sparse_index::AbortedTxn;
 
-/// The memory budget of one [`Cleaner`](crate::Cleaner).
+/// The memory and thread budget of one [`Cleaner`](crate::Cleaner).
 ///
 /// # Examples
 ///
@@ -25,13 +25,15 @@ pub struct CleanerConfig {
     pub map_bytes: usize,
     /// Usable fraction of the map's slots (`log.cleaner.io.buffer.load.factor`). Defaults to 0.9.
     pub load_factor: f64,
+    /// Whether a second thread shares the work on compressed batches. Defaults to `false`.
+    pub codec_thread: bool,
 }
 
 impl CleanerConfig {
     /// Returns Kafka's defaults.
     #[must_use]
     pub const fn new() -> Self {
-        Self { map_bytes: 128 << 20, load_factor: 0.9 }
+        Self { map_bytes: 128 << 20, load_factor: 0.9, codec_thread: false }
     }
 
     /// Sets the size of the offset map in bytes.
@@ -44,6 +46,15 @@ impl CleanerConfig {
     #[must_use]
     pub const fn load_factor(self, factor: f64) -> Self {
         Self { load_factor: factor, ..self }
+    }
+
+    /// Sets whether a second thread shares the decompression and recompression of batches.
+    ///
+    /// The output is identical, and uncompressed logs are unaffected. The thread needs its own
+    /// codec state and up to 32 MiB of buffers.
+    #[must_use]
+    pub const fn codec_thread(self, enabled: bool) -> Self {
+        Self { codec_thread: enabled, ..self }
     }
 }
 

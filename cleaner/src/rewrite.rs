@@ -1,5 +1,6 @@
 //! Second pass: copies the retained records of each segment group.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use alluvium_record_format::{
@@ -14,6 +15,7 @@ use crate::host::{CleanHost, Progress, REPORT_BYTES};
 use crate::keys::{MAX_LEGACY_BYTES, Reader, control_type};
 use crate::offset_map::OffsetMap;
 use crate::output::{Output, PushError};
+use crate::pipeline;
 use crate::report::{CleanedSegment, Counts};
 use crate::rules::{BatchRetention, Retained, Rules};
 use crate::scan::{BatchValidator, is_cached, walk};
@@ -36,6 +38,59 @@ impl Scratch {
             builder: BatchBuilder::new(BatchSettings::new(Offset::new(0))),
         }
     }
+
+    /// Cleans a data batch on the codec thread, assuming that it is not aborted.
+    ///
+    /// Returns `None` if the batch is invalid, is too large to buffer or retains no records.
+    fn prepare(&mut self, rules: &Rules<'_>, batch: &Batch<'_>) -> Option<Vec<u8>> {
+        // Bounds the bitmap of retained records.
+        if batch.header().record_count() > 1 << 20 {
+            return None;
+        }
+        rules.pick(&mut self.reader, batch, false, &mut self.retained).ok()?;
+        if self.retained.count == 0 {
+            return None;
+        }
+        if !self.retained.is_unchanged() || self.retained.has_tombstone {
+            self.reader.buffered(batch, rules.options.max_record_bytes).ok()??;
+        }
+        self.filter(rules, batch, false).ok().map(<[u8]>::to_vec)
+    }
+
+    /// Returns `batch` with only the retained records, preserving its offset range.
+    fn filter<'b>(
+        &'b mut self,
+        rules: &Rules<'_>,
+        batch: &Batch<'b>,
+        is_obsolete_marker: bool,
+    ) -> Result<&'b [u8], BatchError> {
+        let Self { reader, retained, builder } = self;
+        let (header, limit) = (batch.header(), rules.options.max_record_bytes);
+        let needs_horizon =
+            (retained.has_tombstone || is_obsolete_marker) && header.delete_horizon().is_none();
+        if retained.is_unchanged() && !needs_horizon {
+            return Ok(batch.bytes());
+        }
+        let mut settings = BatchSettings::of(header);
+        if needs_horizon {
+            settings = settings.delete_horizon(rules.horizon());
+        }
+        builder.reset(settings);
+        let mut keep = retained.keep.iter();
+        if let Some(records) = reader.buffered(batch, limit)? {
+            for record in records {
+                let record = record?;
+                if keep.next() == Some(true) {
+                    builder.append_record(&record)?;
+                }
+            }
+        } else {
+            let records = reader.decompressor.records(batch, limit)?;
+            append_pieces(records, keep, builder)?;
+        }
+        builder.set_last_offset(batch.header().last_offset())?;
+        Ok(builder.finish()?)
+    }
 }
 
 /// The state of the second pass. Transaction state carries over from group to group.
@@ -43,6 +98,8 @@ impl Scratch {
 pub(crate) struct Rewrite<'a> {
     pub(crate) rules: Rules<'a>,
     pub(crate) scratch: &'a mut Scratch,
+    /// The codec thread's buffers, if it is enabled.
+    pub(crate) codec_scratch: Option<&'a mut Scratch>,
     pub(crate) transactions: Transactions,
     /// Magic 0 and 1 tombstones are removed from segments last modified at or before this time.
     pub(crate) legacy_horizon: Timestamp,
@@ -108,14 +165,18 @@ impl Rewrite<'_> {
         output.set_cached(is_cached(segment)).map_err(CleanError::segment)?;
         let mut walker = walk(segment, Position::new(0))?;
         let mut unreported = 0;
-        while let Some(entry) = walker.next_entry().map_err(CleanError::segment)? {
+        let (rules, mut codec_scratch) = (self.rules, self.codec_scratch.take());
+        let prepare = codec_scratch
+            .as_deref_mut()
+            .map(|scratch| move |batch: &Batch<'_>| scratch.prepare(&rules, batch));
+        let scanned = pipeline::scan(&mut walker, prepare, |entry, prepared| {
             let len = entry.bytes().len() as u64;
             self.counts.bytes_read += len;
             let at = entry.position();
-            validator.check(&entry).map_err(|corruption| locate(corruption.into(), at))?;
+            validator.check(entry).map_err(|corruption| locate(corruption.into(), at))?;
             match entry {
-                Entry::Batch(batch) => self.batch(&batch, output),
-                Entry::Legacy(entry) => self.legacy(&entry, keeps_legacy_tombstones, output),
+                Entry::Batch(batch) => self.batch(batch, prepared, output),
+                Entry::Legacy(entry) => self.legacy(entry, keeps_legacy_tombstones, output),
                 _ => Ok(()),
             }
             .map_err(|error| locate(error, at))?;
@@ -124,7 +185,10 @@ impl Rewrite<'_> {
                 let read = std::mem::take(&mut unreported);
                 host.progress(Progress { read, written: output.take_written() })?;
             }
-        }
+            Ok(ControlFlow::Continue(()))
+        });
+        self.codec_scratch = codec_scratch;
+        scanned?;
         host.progress(Progress { read: unreported, written: output.take_written() })?;
         match walker.tail() {
             Some(source) => Err(CleanError::Corrupt { path: path(), source }),
@@ -132,13 +196,25 @@ impl Rewrite<'_> {
         }
     }
 
-    fn batch(&mut self, batch: &Batch<'_>, output: &mut Output) -> Result<(), BatchError> {
+    /// Copies the retained records of a batch. `prepared` is the result of [`Scratch::prepare`].
+    fn batch(
+        &mut self,
+        batch: &Batch<'_>,
+        prepared: Option<&[u8]>,
+        output: &mut Output,
+    ) -> Result<(), BatchError> {
         let header = batch.header();
         let is_obsolete = self.is_obsolete(batch, output)?;
         let drops_records = self.rules.drops_records(header, is_obsolete);
         let retention = self.rules.retention(header, drops_records);
         if retention == BatchRetention::Delete {
             return Ok(());
+        }
+        if let Some(cleaned) = prepared.filter(|_| !is_obsolete) {
+            let count = |header: &BatchHeader| u64::try_from(header.record_count()).unwrap_or(0);
+            self.counts.records_read += count(header);
+            self.counts.records_written += count(BatchHeader::parse(cleaned, batch.position())?);
+            return self.push(cleaned, output);
         }
         let Scratch { reader, retained, .. } = &mut *self.scratch;
         self.rules.pick(reader, batch, drops_records, retained)?;
@@ -151,16 +227,9 @@ impl Rewrite<'_> {
         }
         self.counts.records_written += retained.count;
         let is_obsolete_marker = is_obsolete && header.attributes().is_control();
-        let needs_horizon =
-            (retained.has_tombstone || is_obsolete_marker) && header.delete_horizon().is_none();
-        if retained.is_unchanged() && !needs_horizon {
-            return self.push(batch.bytes(), output);
-        }
-        let mut settings = BatchSettings::of(header);
-        if needs_horizon {
-            settings = settings.delete_horizon(self.horizon());
-        }
-        self.rebuild(batch, settings, output)
+        let cleaned = self.scratch.filter(&self.rules, batch, is_obsolete_marker)?;
+        self.counts.bytes_written += cleaned.len() as u64;
+        Ok(output.push(cleaned)?)
     }
 
     /// Returns `true` for aborted data, and for a marker whose transaction has no batches left.
@@ -180,32 +249,6 @@ impl Rewrite<'_> {
                 Ok(false)
             }
         }
-    }
-
-    /// Rebuilds a batch from its retained records, preserving its offset range.
-    fn rebuild(
-        &mut self,
-        batch: &Batch<'_>,
-        settings: BatchSettings,
-        output: &mut Output,
-    ) -> Result<(), BatchError> {
-        let limit = self.rules.options.max_record_bytes;
-        let Scratch { reader, retained, builder } = &mut *self.scratch;
-        builder.reset(settings);
-        let mut keep = retained.keep.iter();
-        if let Some(records) = reader.buffered(batch, limit)? {
-            for record in records {
-                let record = record?;
-                if keep.next() == Some(true) {
-                    builder.append_record(&record)?;
-                }
-            }
-        } else {
-            let records = reader.decompressor.records(batch, limit)?;
-            append_pieces(records, keep, builder)?;
-        }
-        builder.set_last_offset(batch.header().last_offset())?;
-        Self::push_built(builder, &mut self.counts, output)
     }
 
     /// Converts a magic 0 or 1 entry to a magic 2 batch, even if all its messages are retained.
@@ -240,7 +283,7 @@ impl Rewrite<'_> {
         entry: &LegacyEntry<'_>,
         output: &mut Output,
     ) -> Result<(), BatchError> {
-        let horizon = self.horizon();
+        let horizon = self.rules.horizon();
         let Scratch { reader, retained, builder } = &mut *self.scratch;
         let Reader { decompressor, buffer, .. } = reader;
         let records = decompressor.inflate_legacy(entry, MAX_LEGACY_BYTES, buffer)?;
@@ -268,12 +311,6 @@ impl Rewrite<'_> {
             builder.append_with_offset(record.offset(), &simple)?;
         }
         Self::push_built(builder, &mut self.counts, output)
-    }
-
-    /// Returns the delete horizon that this run assigns to tombstones and markers.
-    const fn horizon(&self) -> Timestamp {
-        let options = self.rules.options;
-        Timestamp::new(options.now.get().saturating_add(options.delete_retention_ms))
     }
 
     fn push_built(

@@ -1,6 +1,6 @@
 //! Decides which batches and records are retained.
 
-use alluvium_record_format::{Batch, BatchHeader, Corruption, LegacyEntry, Offset};
+use alluvium_record_format::{Batch, BatchHeader, Corruption, LegacyEntry, Offset, Timestamp};
 
 use crate::bits::Bits;
 use crate::keys::{Hashed, Key, LOOKUP_BATCH_LEN, Reader};
@@ -43,7 +43,7 @@ impl Retained {
 ///
 /// Source: `Cleaner.cleanInto` and `Cleaner.shouldRetainRecord` in Kafka;
 /// `docs/format/compaction.md#rules`.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules<'a> {
     pub(crate) map: &'a OffsetMap,
     pub(crate) status: &'a StatusBitmaps,
@@ -77,6 +77,12 @@ impl Rules<'_> {
     /// Returns `true` if `last_offset` is the last offset below the high watermark.
     pub(crate) fn is_at_high_watermark(&self, last_offset: Offset) -> bool {
         last_offset.checked_add(1).is_some_and(|next| Some(next) == self.options.high_watermark)
+    }
+
+    /// Returns the delete horizon that this run assigns to tombstones and markers.
+    pub(crate) const fn horizon(&self) -> Timestamp {
+        let options = self.options;
+        Timestamp::new(options.now.get().saturating_add(options.delete_retention_ms))
     }
 
     /// Selects the records of a batch to retain.

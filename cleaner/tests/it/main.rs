@@ -2,6 +2,7 @@
 
 mod broker;
 mod choosing;
+mod codec_thread;
 mod concurrency;
 mod crash;
 mod extremes;
