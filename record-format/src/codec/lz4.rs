@@ -139,7 +139,11 @@ fn append(bytes: &[u8], out: &mut Vec<u8>, room: usize) -> Result<usize, DecodeE
         return Err(DecodeError::TooLong);
     }
     reserve(out, bytes.len(), room);
-    out.extend_from_slice(bytes);
+    // glibc uses `rep movsb` for larger copies. On Zen 3 that is very slow if the destination is
+    // just past the source modulo 4 KiB, as it is when `out` is allocated after the scratch buffer.
+    for piece in bytes.chunks(2 << 10) {
+        out.extend_from_slice(piece);
+    }
     Ok(bytes.len())
 }
 
