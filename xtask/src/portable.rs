@@ -20,9 +20,9 @@ const LINUX_ONLY: &[&str] = &[
     "fallback::a_socket_that_takes_none",
     "fallback::bytes_are_counted",
     "runtime::a_connection_that_is_never_full",
-    "runtime::a_rest_that_is_little_more",
+    "runtime::a_remainder_slightly_larger",
     "strace::a_plaintext_fetch_is_sendfile",
-    "zero_copy::records_go_to_a_plaintext_consumer",
+    "zero_copy::a_plaintext_fetch_uses_sendfile",
     // Read-ahead and eviction.
     "page_cache::output_residency",
     "page_cache::uncached_input",

@@ -105,7 +105,7 @@ fn eventually(what: impl Fn() -> bool) {
 }
 
 #[test]
-fn threads_clean_all_logs_and_come_and_go() {
+fn threads_clean_all_logs_and_can_be_added_and_removed() {
     let broker = Broker::new(1);
     for number in 0..6 {
         broker.dirty(number, 3);
@@ -158,7 +158,7 @@ fn a_log_that_is_deleted_ends_the_cleaning_that_waits_for_its_rate() {
 }
 
 #[test]
-fn a_stop_ends_a_cleaning_that_waits_for_its_rate() {
+fn shutdown_ends_a_throttled_cleaning() {
     let broker = Broker::new(1);
     let log = broker.dirty(0, 3);
     broker.cleaner.reconfigure(settings().max_bytes_per_second(Some(1))).unwrap();

@@ -78,7 +78,7 @@ fn a_batch_below_the_base_of_its_segment_ends_the_cleaning() {
 }
 
 #[test]
-fn a_first_segment_that_lies_about_its_base_ends_the_cleaning() {
+fn a_first_segment_with_a_wrong_base_offset_ends_the_cleaning() {
     let fixture = log(&[(10, &[records(0, 5)]), (20, &[])]);
     assert_rejected(&fixture, options(10, 20), (10, 0), 0);
     assert_rejected(&fixture, options(0, 20), (10, 0), 0);

@@ -8,7 +8,7 @@ use crate::support::{
 };
 
 #[test]
-fn a_tombstone_goes_in_the_first_pass_at_its_horizon() {
+fn a_tombstone_is_removed_in_the_first_pass_at_its_horizon() {
     let fixture = Fixture::new();
     fixture.sealed(0, &[batch(0, &[("a", Some("1")), ("b", Some("2"))]), batch(2, &[("a", None)])]);
     fixture.sealed(3, &[]);
@@ -27,7 +27,7 @@ fn a_tombstone_goes_in_the_first_pass_at_its_horizon() {
 }
 
 #[test]
-fn a_batch_keeps_its_range_when_records_at_its_ends_go() {
+fn a_batch_keeps_its_range_when_its_outer_records_are_removed() {
     let fixture = Fixture::new();
     fixture.sealed(0, &[batch(0, &[("a", Some("1")), ("b", Some("2")), ("c", Some("3"))])]);
     fixture.sealed(3, &[batch(3, &[("a", Some("4")), ("c", Some("5"))])]);

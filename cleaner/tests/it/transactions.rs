@@ -7,7 +7,7 @@ use crate::support::{
 };
 
 #[test]
-fn aborted_data_goes_first_then_its_index_entry_then_its_marker() {
+fn aborted_data_is_removed_before_its_index_entry_and_then_its_marker() {
     let fixture = Fixture::new();
     let first = fixture.sealed(
         0,

@@ -36,7 +36,7 @@ fn disk(is_linked: bool) -> TempDir {
 }
 
 #[test]
-fn every_command_goes_on_behind_a_partition_that_cannot_be_read() {
+fn every_command_continues_after_a_partition_that_cannot_be_read() {
     for (args, seen) in [
         (&["recover", "--dry-run", "."][..], ["./t-0: 300 B", "./t-2: 300 B"]),
         (&["recover", "--dry-run", "--json", "."], ["\"./t-0\"", "\"./t-2\""]),
@@ -73,7 +73,7 @@ fn producers_are_listed_behind_a_partition_that_cannot_be_read() {
 
 /// Commands that take a single partition.
 #[test]
-fn recover_mends_the_others_and_leaves_the_marker_away() {
+fn recover_repairs_the_others_and_writes_no_shutdown_marker() {
     for is_linked in [true, false] {
         let dir = disk(is_linked);
         let run = run(dir.path(), &["recover", "--all", "."]);

@@ -111,7 +111,7 @@ fn with_settings(settings: &[(&str, &str)]) -> TempDir {
 }
 
 #[test]
-fn what_the_metadata_log_says_of_the_topic_counts_and_set_goes_before_it() {
+fn topic_config_comes_from_the_metadata_log_and_set_overrides_it() {
     let compacted = ("cleanup.policy", "compact");
     let args = ["--dry-run", "--explain", "transactions-0"];
     let dir = with_settings(&[compacted, ("delete.retention.ms", "0")]);

@@ -424,7 +424,7 @@ fn a_finding_comes_with_its_cause_and_a_remedy_and_nothing_changes() {
 }
 
 #[test]
-fn cause_and_remedy_stand_once_behind_all_findings_of_a_pitfall() {
+fn cause_and_remedy_are_printed_once_after_all_findings_of_a_pitfall() {
     let mut patient = Patient::healthy();
     let settings = [("t", "retention.ms", "3600000"), ("u", "retention.ms", "3600000")];
     patient.write(

@@ -45,7 +45,7 @@ fn values_are_shown_as_asked() {
 }
 
 #[test]
-fn the_view_goes_on_behind_a_batch_with_a_wrong_checksum() {
+fn the_view_continues_after_a_batch_with_a_wrong_checksum() {
     let mut log = three_batches();
     log[118 + 100] ^= 4;
     let dir = scratch(&[("t-0/00000000000000000000.log", &log)]);

@@ -23,7 +23,7 @@ fn zeros_behind_the_last_batch_are_counted() {
 }
 
 #[test]
-fn a_cut_batch_is_counted_as_invalid_bytes() {
+fn a_truncated_batch_is_counted_as_invalid_bytes() {
     let run = dump(LOG, &three_batches()[..178]);
     assert_eq!((run.code, batch_lines(&run)), (Some(1), 1));
     assert!(run.text().ends_with(&format!("Found 60 invalid bytes at the end of {LOG}\n")));
@@ -102,7 +102,7 @@ fn an_unknown_magic_is_shown_and_named() {
 
 /// The length is corrupt, so the next batch is found by its checksum.
 #[test]
-fn the_dump_goes_on_behind_a_length_that_cannot_be() {
+fn the_dump_continues_after_an_impossible_length() {
     for length in [0_i32, 13, -1, 14, 48] {
         let mut log = three_batches();
         log[126..130].copy_from_slice(&length.to_be_bytes());

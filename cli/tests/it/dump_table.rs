@@ -57,7 +57,7 @@ fn indexes_and_snapshots_have_tables_of_their_own() {
 }
 
 #[test]
-fn a_value_is_cut_and_shown_as_text_or_hexadecimal() {
+fn a_value_is_truncated_and_shown_as_text_or_hexadecimal() {
     let binary = hex("00000000000000000000003a0000000002716a618900000000000000000000000003e8
          00000000000003e8ffffffffffffffffffffffffffff0000000110000000026b02ff00");
     let dir = scratch(&[("00000000000000000000.log", &binary)]);

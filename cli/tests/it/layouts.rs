@@ -50,7 +50,7 @@ fn a_dangling_partition_link_is_an_error() {
 }
 
 #[test]
-fn a_volume_named_like_a_partition_stands_for_its_log_directory() {
+fn a_volume_named_like_a_partition_resolves_to_its_log_directory() {
     let host = Host::new();
     host.crash();
     host.rename("d", "data-0/kafka-log0");

@@ -98,7 +98,7 @@ fn a_record_that_is_too_large_to_show_is_named_and_what_follows_is_shown() {
 
 /// The map, three times the largest batch, 16 MiB, and what the program itself takes.
 #[test]
-fn compaction_takes_no_memory_for_what_a_record_inflates_to() {
+fn compaction_memory_is_independent_of_decompressed_record_size() {
     let last = SimpleRecord::new().key(b"lost").value(b"2");
     for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
         let (value, key) = (huge(0, codec, false), huge(2, codec, true));

@@ -79,7 +79,7 @@ fn a_segment_that_is_no_regular_file_is_named_and_stops_every_change() {
 
 /// The partition's other segments are there to be read.
 #[test]
-fn a_dump_goes_on_beside_a_segment_that_is_no_regular_file() {
+fn a_dump_continues_past_a_segment_that_is_not_a_regular_file() {
     let dir = partition("t-0/00000000000000000009.log", ODD[1].1);
     let run = run(dir.path(), &["dump", "t-0"]);
     assert_eq!(run.code, Some(2));

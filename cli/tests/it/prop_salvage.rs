@@ -74,7 +74,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn what_salvage_makes_of_any_damage_is_sound_to_verify(
+    fn salvage_output_passes_verify_after_any_corruption(
         changes in proptest::collection::vec((0..2_usize, damage()), 1..6),
         topic in prop_oneof![Just("plain-0"), Just("transactions-0")],
     ) {

@@ -29,7 +29,7 @@ fn torn() -> TempDir {
 }
 
 #[test]
-fn recover_cuts_a_torn_tail_and_a_dry_run_only_says_so() {
+fn recover_truncates_a_torn_tail_and_a_dry_run_only_reports_it() {
     let dir = torn();
     let before = state(dir.path());
     let dry = run(dir.path(), &["recover", "--dry-run", "t-0"]);
@@ -93,7 +93,7 @@ fn a_disk_that_was_closed_cleanly_needs_no_recovery() {
 
 /// Whole batches are deleted, and the checkpoints are lowered.
 #[test]
-fn truncate_cuts_whole_batches_and_lowers_checkpoints() {
+fn truncate_removes_whole_batches_and_lowers_checkpoints() {
     let dir = scratch(&[
         (LOG, &three_batches()),
         ("recovery-point-offset-checkpoint", b"0\n1\nt 0 9\n"),
@@ -121,7 +121,7 @@ fn truncate_cuts_whole_batches_and_lowers_checkpoints() {
 
 /// A compacted segment may start far above its base offset, or have no record below the target.
 #[test]
-fn truncate_leaves_the_end_that_the_next_start_finds() {
+fn truncate_leaves_the_end_that_the_next_startup_finds() {
     let batches = three_batches();
     for (log, to, end, base) in [
         // The first batch is gone: nothing is left below 2.
@@ -159,7 +159,7 @@ fn truncate_leaves_the_end_that_the_next_start_finds() {
 
 /// `DeleteRecords` moves the log start into the batch of 3 to 5.
 #[test]
-fn truncate_tells_the_end_of_a_log_that_starts_inside_the_cut_batch() {
+fn truncate_reports_the_end_of_a_log_that_starts_in_the_removed_batch() {
     for (to, end) in [("3", 3), ("4", 4), ("5", 4), ("6", 6), ("2", 2)] {
         let dir = scratch(&[
             (LOG, &three_batches()),
@@ -210,7 +210,7 @@ fn truncate_leaves_no_log_that_ends_below_its_start() {
 
 /// Neither command may remove records as a side effect of recovery.
 #[test]
-fn truncate_and_retain_refuse_a_log_that_a_start_would_cut() {
+fn truncate_and_retain_reject_a_log_that_startup_would_truncate() {
     let torn = torn();
     let starts_late = scratch(&[
         (LOG, &three_batches()),
@@ -248,7 +248,7 @@ fn truncate_and_retain_refuse_a_log_that_a_start_would_cut() {
 }
 
 #[test]
-fn truncate_lowers_the_kept_log_start_before_it_cuts() {
+fn truncate_lowers_the_checkpointed_log_start_first() {
     let dir = scratch(&[
         (LOG, &three_batches()),
         ("log-start-offset-checkpoint", b"0\n1\nt 0 4\n"),
@@ -283,7 +283,7 @@ fn the_marker_of_a_clean_stop_stays_away_from_checkpoints_beyond_the_end() {
 }
 
 #[test]
-fn salvage_keeps_every_sound_batch_and_lists_what_is_lost() {
+fn salvage_keeps_every_valid_batch_and_lists_what_is_lost() {
     let mut log = three_batches();
     log[118 + 90] ^= 1;
     let dir = scratch(&[(LOG, &log)]);
@@ -359,7 +359,7 @@ fn salvage_finds_a_batch_behind_any_number_of_zeros() {
 }
 
 #[test]
-fn salvage_goes_on_behind_broken_lengths_in_every_segment() {
+fn salvage_continues_after_corrupt_lengths_in_every_segment() {
     let dir = copy("disk/clean");
     let log = dir.path().join("plain-0/00000000000000000000.log");
     let mut bytes = fs::read(&log).unwrap();
@@ -404,7 +404,7 @@ fn epochs_producers_and_checkpoints_are_listed() {
 
 /// No batch is corrupt, but recovery still removes records.
 #[test]
-fn recover_exits_with_1_where_records_go_for_other_reasons_than_damage() {
+fn recover_exits_with_1_if_it_deletes_records_that_are_not_corrupt() {
     let starts_late = [
         (LOG, &three_batches()[..]),
         ("log-start-offset-checkpoint", b"0\n1\nt 0 20\n"),
@@ -425,7 +425,7 @@ fn recover_exits_with_1_where_records_go_for_other_reasons_than_damage() {
 }
 
 #[test]
-fn what_mends_takes_no_log_directory_for_a_partition() {
+fn repair_commands_do_not_mistake_a_log_directory_for_a_partition() {
     let dir = torn();
     let before = state(dir.path());
     for args in [
@@ -454,7 +454,7 @@ fn settings_are_checked() {
 
 /// `alluvium recover . | head -1`.
 #[test]
-fn work_is_done_to_its_end_though_nobody_reads_the_output() {
+fn work_completes_even_if_the_output_is_not_read() {
     let set = ["--set", "index.interval.bytes=64"];
     for (args, bytes, code) in [(&["reindex"][..], 354, 0), (&["recover", "--all"], 300, 1)] {
         let dir = scratch(&[

@@ -88,7 +88,7 @@ fn settings_come_from_a_file_of_the_broker_and_the_command_line_wins() {
 }
 
 #[test]
-fn nothing_goes_above_the_high_watermark() {
+fn nothing_above_the_high_watermark_is_deleted() {
     let dir = copy("disk/clean");
     let noted = dir.path().join("replication-offset-checkpoint");
     fs::write(noted, "0\n1\nplain 0 213\n").unwrap();
@@ -101,7 +101,7 @@ fn nothing_goes_above_the_high_watermark() {
 
 /// An unknown high watermark is treated as the log start offset.
 #[test]
-fn nothing_goes_where_the_high_watermark_cannot_be_read() {
+fn nothing_is_deleted_if_the_high_watermark_is_unreadable() {
     let dir = copy("disk/clean");
     fs::write(dir.path().join("replication-offset-checkpoint"), "0\n3\nplain 0 21").unwrap();
     for more in [&["--dry-run"][..], &[]] {
@@ -177,7 +177,7 @@ fn a_run_drops_what_the_dry_run_says_and_moves_the_log_start() {
 
 /// One fsync covers many deletions only if the log start offset is durable first.
 #[test]
-fn many_segments_go_only_once_the_log_start_is_kept() {
+fn many_segments_are_deleted_only_after_the_log_start_is_checkpointed() {
     let log = three_batches();
     let batch = |base: u8| {
         let mut bytes = log[..118].to_vec();
@@ -208,7 +208,7 @@ fn many_segments_go_only_once_the_log_start_is_kept() {
 
 /// Deleting everything leaves one empty segment at the log end offset.
 #[test]
-fn a_log_whose_last_segment_goes_keeps_its_end() {
+fn deleting_the_last_segment_keeps_the_log_end_offset() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
     let wet = run(dir.path(), &["retain", "--set", "retention.ms=1", "t-0"]);
     assert_eq!(wet.code, Some(0), "{}", wet.stderr);
@@ -244,7 +244,7 @@ fn without_a_setting_of_retention_nothing_is_dropped() {
 }
 
 #[test]
-fn a_topics_own_settings_go_before_the_brokers_and_the_command_line_before_both() {
+fn config_precedence_is_command_line_then_topic_then_broker() {
     let dir = copy("disk/clean");
     let settings = [
         ("plain", "retention.ms", "-1"),
@@ -318,7 +318,7 @@ fn a_topic_that_sets_nothing_itself_is_left_to_the_brokers_settings() {
 }
 
 #[test]
-fn a_rule_that_nobody_set_drops_nothing_beside_one_that_was() {
+fn an_unset_rule_deletes_nothing_when_another_rule_is_set() {
     let dir = copy("disk/clean");
     for more in [&["--dry-run"][..], &[]] {
         let base = ["retain", "--json", "--explain", "--set", "retention.bytes=1000000", "plain-0"];
@@ -329,7 +329,7 @@ fn a_rule_that_nobody_set_drops_nothing_beside_one_that_was() {
 }
 
 #[test]
-fn what_the_cluster_sets_for_a_broker_goes_before_its_file() {
+fn dynamic_broker_config_overrides_the_config_file() {
     let year = "31536000000000";
     for (name, expected) in [("", 0), ("1", 0), ("2", 2)] {
         let log = metadata_of(&["plain"], &[(BROKER, name, "log.retention.ms", year)]);
@@ -371,7 +371,7 @@ fn nothing_is_changed_by_the_settings_of_a_damaged_metadata_log() {
 
 /// With a file, a cluster and a command line, the message says which of them to correct.
 #[test]
-fn a_setting_that_is_refused_is_told_with_where_it_stands() {
+fn a_rejected_setting_is_reported_with_its_source() {
     let bad = "expected a whole number from -1 to 9223372036854775807";
     let refused = |file: &str, args: &[&str], settings: &[(u8, &str, &str, &str)]| {
         let dir = copy("disk/clean");

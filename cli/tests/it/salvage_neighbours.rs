@@ -38,7 +38,7 @@ fn broken(base: u8) -> Vec<u8> {
 }
 
 #[test]
-fn an_offset_of_a_broken_batch_costs_no_sound_one() {
+fn an_offset_of_a_corrupt_batch_costs_no_valid_one() {
     let [first, _, last] = batches();
     let (reasons, summary) = salvaged(&[(0, &[first, last, broken(3)].concat())]);
     assert_eq!(summary["kept_batches"], 2, "{reasons:?}");
@@ -46,7 +46,7 @@ fn an_offset_of_a_broken_batch_costs_no_sound_one() {
 }
 
 #[test]
-fn an_epoch_of_a_broken_batch_changes_no_sound_one() {
+fn an_epoch_of_a_corrupt_batch_changes_no_valid_one() {
     let [first, _, last] = batches();
     let (one, behind) = ([first, last].concat(), broken(9));
     for segments in [&[(0, &[&one[..], &behind].concat()[..])][..], &[(0, &one), (9, &behind)]] {
@@ -58,7 +58,7 @@ fn an_epoch_of_a_broken_batch_changes_no_sound_one() {
 
 /// The first valid batch after a corrupt one reveals an earlier base offset that is too high.
 #[test]
-fn a_jump_over_a_broken_batch_to_behind_a_sound_one_is_found() {
+fn a_jump_over_a_corrupt_batch_and_a_valid_one_is_detected() {
     let [mut first, _, last] = batches();
     first[6] = 1;
     let (reasons, summary) = salvaged(&[(0, &[first, broken(3), last].concat())]);
@@ -81,7 +81,7 @@ fn a_batch_that_reaches_into_the_next_segment_costs_none_of_it() {
 }
 
 #[test]
-fn the_next_segment_bounds_a_batch_where_nothing_in_it_is_sound() {
+fn the_next_segment_bounds_a_batch_where_nothing_in_it_is_valid() {
     let [first, mut second, _] = batches();
     second[7] = 11;
     let segment = [&first[..], &second].concat();

@@ -59,7 +59,7 @@ fn all_partitions_add_up() {
 }
 
 #[test]
-fn the_ratio_is_that_of_inflated_and_stored_bytes() {
+fn the_ratio_is_that_of_decompressed_and_stored_bytes() {
     let zstd = objects(&clean(), &["codec-zstd-0"])[0]["codecs"]["zstd"].clone();
     let (stored, inflated) = (&zstd["payload_bytes"], &zstd["inflated_bytes"]);
     let ratio = inflated.as_f64().unwrap() / stored.as_f64().unwrap();

@@ -38,7 +38,7 @@ fn damaged(files: &[(&str, &[u8])]) -> Vec<String> {
 }
 
 #[test]
-fn a_disk_that_kafka_closed_cleanly_is_sound() {
+fn a_disk_that_kafka_closed_cleanly_is_valid() {
     let (run, found) = findings(&clean(), &["."]);
     assert_eq!(run.code, Some(0), "{found:?}");
     // The golden disk holds fewer partitions than its checkpoints name.
@@ -50,7 +50,7 @@ fn a_disk_that_kafka_closed_cleanly_is_sound() {
 }
 
 #[test]
-fn each_partition_and_each_file_is_sound_alone() {
+fn each_partition_and_each_file_is_valid_alone() {
     for file in files(&clean()) {
         let name = file.to_str().unwrap();
         let is_known = !matches!(name, ".kafka_cleanshutdown") && !name.ends_with(".deleted");
@@ -64,7 +64,7 @@ fn each_partition_and_each_file_is_sound_alone() {
 }
 
 #[test]
-fn logs_of_magic_0_and_1_are_sound() {
+fn logs_of_magic_0_and_1_are_valid() {
     let (run, found) = findings(&golden("legacy"), &["magic0-0", "magic1-0"]);
     assert_eq!(run.code, Some(0), "{found:?}");
     assert!(found.iter().all(|found| found.starts_with("index-missing ")), "{found:?}");
@@ -72,7 +72,7 @@ fn logs_of_magic_0_and_1_are_sound() {
 
 /// Corruption in a sealed segment is reported, and the check continues.
 #[test]
-fn the_check_goes_on_behind_a_wrong_checksum() {
+fn the_check_continues_after_a_wrong_checksum() {
     let mut log = three_batches();
     log[118 + 116] ^= 1;
     log[236 + 100] ^= 1;
@@ -166,7 +166,7 @@ fn the_time_index_of_a_sealed_segment_ends_with_its_largest_time() {
 
 /// The entry is all zeros, like padding.
 #[test]
-fn a_record_from_1970_at_the_base_offset_has_a_sound_time_index() {
+fn a_record_from_1970_at_the_base_offset_has_a_valid_time_index() {
     let next = "t-0/00000000000000000001.log";
     let of_times = |times: &[i64]| {
         let batch = |(offset, time): (i64, &i64)| {

@@ -103,7 +103,7 @@ fn flips_in_a_compressed_log_are_seen() {
 }
 
 #[test]
-fn every_cut_that_is_not_between_batches_is_seen() {
+fn every_truncation_inside_a_batch_is_detected() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
     let path = dir.path().join("t-0/00000000000000000000.log");
     for name in ["index", "timeindex"] {

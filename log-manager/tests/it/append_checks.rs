@@ -364,7 +364,7 @@ fn a_batch_that_grows_past_the_limit_in_recompression_is_refused() {
 
 /// A decompression bomb: 64 MiB of zeros in about two kilobytes.
 #[test]
-fn a_record_that_inflates_past_the_limit_is_refused() {
+fn a_record_that_decompresses_past_the_limit_is_refused() {
     let settings = BatchSettings::new(Offset::new(0)).codec(Codec::Zstd);
     let sent = batch_with(settings, &[(Some(&vec![0; 64 << 20]), NOW.get())]);
     assert!(sent.len() < 8192);

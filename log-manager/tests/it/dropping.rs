@@ -201,7 +201,7 @@ fn a_disk_failure_during_retention_does_not_deadlock() {
 /// Otherwise the next startup would see a log start offset past the end and delete flushed records.
 /// A concurrent checkpoint must not restore the old value.
 #[test]
-fn a_log_start_that_goes_back_is_lowered_where_it_is_kept_before_anything_is_cut() {
+fn a_lowered_log_start_is_checkpointed_before_truncation() {
     for cut in ["fully", "to 3", "fully, beside checkpoints"] {
         let cluster = Cluster::new(1);
         let (manager, _) = cluster.start();

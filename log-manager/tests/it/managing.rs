@@ -35,7 +35,7 @@ fn the_directory_of_a_new_log_is_durable_before_it_is_used() {
 }
 
 #[test]
-fn new_logs_go_to_the_disk_with_the_fewest_the_first_of_several() {
+fn new_logs_are_placed_on_the_first_disk_with_the_fewest_logs() {
     let cluster = Cluster::new(3);
     let (manager, _) = cluster.start();
     for number in 0..7 {

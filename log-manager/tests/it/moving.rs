@@ -132,7 +132,7 @@ fn promotion_fails_while_the_source_may_be_offline() {
 /// An unregistered log must not keep its directory name. Shutdown would skip it, yet still write
 /// the clean-shutdown marker.
 #[test]
-fn a_log_goes_although_its_copy_cannot_be_renamed() {
+fn a_log_is_deleted_even_if_its_future_replica_cannot_be_renamed() {
     for is_deleted in [true, false] {
         let cluster = Cluster::new(2);
         let (manager, _log, copy) = with_copy(&cluster);
@@ -338,7 +338,7 @@ fn the_cleaner_is_paused_throughout_a_move() {
 /// A flush that still has the old path must not treat the files as deleted and advance the recovery
 /// point without syncing them.
 #[test]
-fn a_flush_beside_the_rename_of_a_directory_goes_on_by_the_new_name() {
+fn a_flush_concurrent_with_a_directory_rename_uses_the_new_name() {
     type IsMeant = fn(&IoCall<'_>) -> bool;
     let moments: [(&str, IsMeant); 3] = [
         ("names", |call| matches!(call, IoCall::SyncDir { path, .. } if is_old(path))),

@@ -100,7 +100,7 @@ const LOGS: i32 = 100;
 
 /// Runs this test in a child process and sends it `SIGKILL` while it loads 100 logs.
 #[test]
-fn a_start_that_was_killed_half_way_counts_as_unclean() {
+fn an_interrupted_startup_counts_as_unclean() {
     if let Some(dir) = env::var_os(CHILD) {
         load_half(dir.into());
     }
@@ -115,7 +115,7 @@ fn a_start_that_was_killed_half_way_counts_as_unclean() {
     drop(manager);
     assert!(CleanShutdown::read(&Io::new(), &dir).unwrap().is_some());
 
-    let test = "one_bad_disk::a_start_that_was_killed_half_way_counts_as_unclean";
+    let test = "one_bad_disk::an_interrupted_startup_counts_as_unclean";
     let mut child = Command::new(env::current_exe().unwrap())
         .args(["--exact", test, "--nocapture"])
         .env(CHILD, &dir)

@@ -20,7 +20,7 @@ fn refused(log: &Log, batch: &[u8]) -> ErrorCode {
 
 /// Sequence numbers wrap from `i32::MAX` to 0.
 #[test]
-fn sequences_go_on_at_0_after_the_largest() {
+fn sequences_wrap_to_0_after_the_maximum() {
     let disk = Disk::new();
     let log = disk.open_clean();
     append(&log, &sequenced(9, 2_147_483_646, &[NOW.get(); 3]));
@@ -65,7 +65,7 @@ fn the_last_five_batches_are_answered_again_and_after_a_restart_the_last_one() {
 
 /// As in Kafka, producer expiry uses record timestamps, here from 1970.
 #[test]
-fn a_producer_with_old_record_times_is_forgotten_at_the_next_start() {
+fn a_producer_with_old_record_times_is_forgotten_at_the_next_startup() {
     let disk = Disk::new();
     let log = disk.open_clean();
     for sequence in 0..6 {
@@ -155,7 +155,7 @@ fn append_marker_without_entry(disk: &Disk, log: &Log, base: i64) {
 
 /// The recovery point must stay below the marker, or recovery would not rebuild the entry.
 #[test]
-fn an_index_entry_that_failed_is_made_by_the_next_start_also_after_a_roll_and_a_flush() {
+fn startup_rebuilds_a_failed_index_entry_even_after_a_roll_and_a_flush() {
     for begins_below in [false, true] {
         let disk = Disk::new();
         let log = disk.open_clean();

@@ -39,7 +39,7 @@ fn a_read_below_the_log_start_is_out_of_range_and_one_at_it_begins_with_its_batc
 
 /// An empty segment in the middle is not the end of the log.
 #[test]
-fn a_read_goes_on_past_an_empty_segment() {
+fn a_read_continues_past_an_empty_segment() {
     let disk = Disk::new();
     let log = disk.open_clean();
     let [first, _, third] = l3();
@@ -103,7 +103,7 @@ fn a_reader_keeps_the_bytes_of_a_segment_that_is_deleted() {
 }
 
 #[test]
-fn a_limit_cuts_inside_a_batch_unless_one_message_is_wanted() {
+fn a_limit_splits_a_batch_unless_one_message_is_required() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &at_offset(l3().concat(), 0));
@@ -126,7 +126,7 @@ fn the_high_watermark_skips_a_leading_gap() {
 }
 
 #[test]
-fn a_high_watermark_is_raised_from_the_batch_that_it_lies_in() {
+fn a_high_watermark_is_raised_from_its_containing_batch() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3().concat());

@@ -22,7 +22,7 @@ const EXTREMES: [i64; 6] = [i64::MIN, i64::MIN + 1, -2, -1, i64::MAX - 1, i64::M
 
 /// A negative offset must not cause an endless loop while the log is locked.
 #[test]
-fn a_truncation_below_0_is_refused_and_the_log_goes_on() {
+fn a_truncation_below_0_is_rejected_and_the_log_stays_usable() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3().concat());

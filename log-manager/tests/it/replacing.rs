@@ -61,7 +61,7 @@ fn all(log: &Log) -> Vec<(i64, i64)> {
 }
 
 #[test]
-fn reads_after_a_replacement_see_the_new_segments_and_those_before_go_on() {
+fn new_reads_see_replacement_segments_and_earlier_reads_continue() {
     let disk = Disk::new();
     let log = three_sealed(&disk);
     let before = log.read(Offset::new(0), 1 << 20, Isolation::LogEnd, true).unwrap();
@@ -196,7 +196,7 @@ fn readers_never_miss_a_record_that_stays() {
 /// Compaction removes records based on newer records and on producer state. Both must survive a
 /// power failure.
 #[test]
-fn what_a_cleaning_relies_on_is_durable_before_the_old_segments_go() {
+fn cleaning_prerequisites_are_durable_before_old_segments_are_deleted() {
     let disk = Disk::new();
     let log = three_sealed(&disk);
     append(&log, &sequenced(1, 0, &[NOW.get()]));

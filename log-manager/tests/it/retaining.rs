@@ -129,7 +129,7 @@ fn a_record_from_the_future_keeps_its_segment_and_all_later_ones() {
 }
 
 #[test]
-fn a_segment_goes_once_it_is_older_than_the_limit_and_not_before() {
+fn a_segment_is_deleted_only_once_it_is_older_than_the_limit() {
     let disk = Disk::with(|config| config.retention_ms(Some(1000)));
     let log = disk.open_clean();
     append(&log, &batch(&[(None, NOW.get())]));
@@ -143,7 +143,7 @@ fn a_segment_goes_once_it_is_older_than_the_limit_and_not_before() {
 
 /// A timestamp of -1 means that there is none. It must not be read as 1970.
 #[test]
-fn records_without_times_go_by_the_time_of_the_last_write() {
+fn records_without_timestamps_expire_by_modification_time() {
     const HOUR: u64 = 3_600_000;
     let disk = Disk::with(|config| config.retention_ms(Some(HOUR)));
     let log = disk.open_clean();
@@ -176,7 +176,7 @@ fn records_without_times_go_by_the_time_of_the_last_write() {
 }
 
 #[test]
-fn files_go_after_the_delay_and_not_before() {
+fn files_are_deleted_only_after_the_delay() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3()[0]);
@@ -321,7 +321,7 @@ fn the_last_deletion_is_durable_when_retention_returns() {
 /// With the segments deleted and the newer snapshots torn, recovery would load an older snapshot in
 /// which a completed transaction is still open.
 #[test]
-fn the_producers_of_what_retention_drops_are_durable_before_it_goes() {
+fn producer_state_is_durable_before_retention_deletes_its_segments() {
     // After an earlier flush, the roll's flush has only the snapshot file to sync.
     for is_flushed in [false, true] {
         let disk = Disk::with(|config| config.retention_bytes(Some(0)));

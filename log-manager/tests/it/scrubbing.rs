@@ -109,7 +109,7 @@ fn corruption_is_reported_with_its_file_and_position() {
 }
 
 #[test]
-fn ticks_read_as_much_as_the_time_allows_and_go_on_where_they_ended() {
+fn ticks_read_within_their_time_budget_and_resume_where_they_stopped() {
     let cluster = Cluster::new(1);
     let manager = two_logs(&cluster);
     let (scrubber, _) = scrubber(&manager, 1000);

@@ -228,7 +228,7 @@ fn any_directory_name_works_except_in_a_managed_log_directory() {
 }
 
 #[test]
-fn a_manager_restarts_after_a_stop_or_drop_with_an_offline_disk() {
+fn a_manager_restarts_after_shutdown_or_drop_with_an_offline_disk() {
     let cluster = Cluster::new(2);
     for round in 0..20 {
         let manager = LogManager::start(cluster.config()).unwrap();

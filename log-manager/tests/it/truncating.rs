@@ -17,7 +17,7 @@ use crate::disk::{Disk, append, append_marker, bases, follow, is_about, read, re
 
 /// The target offset is inside a batch or in a gap.
 #[test]
-fn a_batch_goes_as_a_whole_and_the_log_ends_at_the_target() {
+fn truncation_removes_a_whole_batch_and_the_log_ends_at_the_target() {
     let [first, second, third] = l3();
     for batches in [vec![&first, &second, &third], vec![&first, &third]] {
         let disk = Disk::new();
@@ -144,7 +144,7 @@ fn a_truncation_that_stops_half_way_leaves_no_hole() {
 
 /// In this order, a power failure always leaves a prefix of the log.
 #[test]
-fn segments_go_from_the_newest_on_and_each_loss_is_durable_before_the_next() {
+fn segments_are_deleted_newest_first_and_each_deletion_is_synced() {
     let disk = Disk::new();
     let log = disk.open_clean();
     for _ in 0..4 {
@@ -273,7 +273,7 @@ fn a_truncation_is_durable_before_anything_is_appended() {
 /// Otherwise a truncated epoch could reappear and cover records that a follower appended in an
 /// earlier epoch.
 #[test]
-fn epochs_that_are_cut_off_are_gone_from_their_file_when_the_truncation_returns() {
+fn truncation_removes_epochs_from_their_checkpoint_before_returning() {
     let disk = Disk::new();
     let log = disk.open_clean();
     for base in [0, 3] {
@@ -297,7 +297,7 @@ fn epochs_that_are_cut_off_are_gone_from_their_file_when_the_truncation_returns(
 
 /// Otherwise the abort entry could reappear after a commit marker replaced the abort marker.
 #[test]
-fn a_transaction_that_is_cut_off_is_gone_from_its_index_when_the_truncation_returns() {
+fn truncation_removes_transaction_index_entries_before_returning() {
     let disk = Disk::new();
     let log = disk.open_clean();
     append(&log, &transactional(1, 0));
@@ -336,7 +336,7 @@ impl OffsetKeeper for Keeper {
 /// Truncation can zero part of a block before the new length is durable. After a power failure,
 /// recovery must start early enough to find those zeros.
 #[test]
-fn the_recovery_point_is_lowered_where_it_is_kept_before_anything_is_cut() {
+fn a_lowered_recovery_point_is_checkpointed_before_truncation() {
     let disk = Disk::new();
     let keeper = Keeper::of(&disk, false);
     let kept: Arc<dyn OffsetKeeper> = Arc::<Keeper>::clone(&keeper);

@@ -245,11 +245,11 @@ const CHILD: &str = "ALLUVIUM_TEST_WATCH";
 
 /// Loader threads see only the global recorder, so the test installs one in a child process.
 #[test]
-fn nothing_is_left_to_load_after_a_start_even_if_a_disk_fails_in_it() {
+fn nothing_is_left_to_load_after_startup_even_if_a_disk_fails() {
     if env::var_os(CHILD).is_some() {
         return watch_a_start();
     }
-    let test = "watching::nothing_is_left_to_load_after_a_start_even_if_a_disk_fails_in_it";
+    let test = "watching::nothing_is_left_to_load_after_startup_even_if_a_disk_fails";
     let child = Command::new(env::current_exe().unwrap())
         .args(["--exact", test, "--nocapture"])
         .env(CHILD, "1")

@@ -45,7 +45,7 @@ fn a_leader_epoch_can_be_taken_away() {
 }
 
 #[test]
-fn append_time_and_its_type_go_in_with_a_new_crc() {
+fn setting_the_append_time_and_timestamp_type_updates_the_crc() {
     let mut bytes = hex::one_record();
     let before = bytes.clone();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();

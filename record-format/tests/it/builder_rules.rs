@@ -157,7 +157,7 @@ fn a_delete_horizon_may_be_0_and_not_below() {
 }
 
 #[test]
-fn a_batch_keeps_its_offset_range_when_records_go() {
+fn a_batch_keeps_its_offset_range_when_records_are_removed() {
     let mut builder = BatchBuilder::new(BASE);
     builder.append_with_offset(Offset::new(1003), &at(5)).unwrap();
     let below = builder.set_last_offset(Offset::new(1002));

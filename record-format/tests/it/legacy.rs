@@ -182,7 +182,7 @@ fn zstd_and_unknown_codecs_have_no_wrappers() {
 }
 
 #[test]
-fn a_cut_message_at_the_end_of_a_wrapper_is_left_out() {
+fn a_truncated_message_at_the_end_of_a_wrapper_is_omitted() {
     let whole = inner(&[0, 1]);
     let bytes = wrapper(100, 0, &whole[..whole.len() - 1]);
     assert_eq!(read(&bytes), Ok(vec![(100, 50)]));

@@ -150,7 +150,7 @@ fn any_flipped_bit_of_a_legacy_message_is_seen_but_in_the_offset() {
 }
 
 #[test]
-fn every_cut_of_a_real_log_ends_in_one_incomplete_entry() {
+fn every_truncation_of_a_real_log_ends_in_one_incomplete_entry() {
     for log in [BATCHES, CONTROL, MAGIC0, MAGIC1] {
         let ends: Vec<_> = Entries::new(log, START)
             .scan(0, |end, entry| {

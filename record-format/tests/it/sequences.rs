@@ -31,7 +31,7 @@ fn a_batch_may_straddle_the_wrap() {
 
 /// A batch of 21 offsets that crosses the wrap.
 #[test]
-fn the_last_sequence_lies_as_far_from_the_first_as_the_offsets() {
+fn the_sequence_range_is_as_long_as_the_offset_range() {
     assert_eq!(Sequence::new(2_147_483_637).wrapping_add(20), Sequence::new(9));
     assert_eq!(Sequence::new(9).wrapping_add(1), Sequence::new(10));
 }

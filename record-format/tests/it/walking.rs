@@ -35,7 +35,7 @@ fn walk_by_prefix(bytes: &[u8]) -> (usize, u32, Option<Corruption>) {
 
 /// The file and buffer readers must classify an invalid length in the same way.
 #[test]
-fn a_length_that_lies_is_corrupt_or_incomplete() {
+fn a_wrong_length_is_corrupt_or_incomplete() {
     for (length, class) in [
         (0, CorruptClass::Corrupt),
         (13, CorruptClass::Corrupt),
@@ -86,7 +86,7 @@ fn an_unknown_magic_is_refused_by_its_value() {
 
 /// A fetch size limit can truncate the last batch at any byte.
 #[test]
-fn a_cut_buffer_yields_the_whole_batches_before_the_cut() {
+fn a_truncated_buffer_yields_its_complete_batches() {
     let whole = hex::three_batches();
     for len in 0..whole.len() {
         let mut with_neighbour = whole[..len].to_vec();

@@ -71,7 +71,7 @@ fn a_replaced_file_is_synced_renamed_and_its_directory_synced_in_that_order() {
 }
 
 #[test]
-fn a_failed_sync_of_a_checkpoint_is_an_error_and_the_old_one_stands() {
+fn a_failed_checkpoint_sync_is_an_error_and_keeps_the_old_file() {
     let dir = tempfile::tempdir().unwrap();
     let kind = CheckpointKind::RecoveryPoint;
     checkpoint(5).write(&Io::new(), kind, dir.path()).unwrap();

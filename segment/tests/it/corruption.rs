@@ -100,7 +100,7 @@ fn any_bytes_as_an_index_leave_every_offset_readable() {
 
 /// A length field that claims most of a sparse file costs a block of memory.
 #[test]
-fn a_length_that_lies_costs_no_memory() {
+fn a_wrong_length_costs_no_memory() {
     for magic in [0_u8, 1, 2] {
         let fixture = Fixture::new();
         let mut log = three()[..118].to_vec();

@@ -131,7 +131,7 @@ fn an_entry_with_an_offset_that_no_batch_ends_at_is_wrong() {
 /// The second of eight batches has a corrupt length. Valid batches keep their entries whether the
 /// wrong entry is before, at or after the corruption.
 #[test]
-fn a_wrong_entry_does_not_cost_what_lies_after_damage() {
+fn a_wrong_entry_does_not_lose_the_data_after_corruption() {
     let batches: Vec<_> = (0..8).map(|base| moved(&one(), base)).collect();
     let len = u32::try_from(one().len()).unwrap();
     let entry = |offset: u32, at: u32| [offset.to_be_bytes(), at.to_be_bytes()].concat();

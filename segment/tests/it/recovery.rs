@@ -192,7 +192,7 @@ fn the_visitor_sees_every_valid_batch_and_can_refuse_one() {
 
 /// Runs with an index entry per batch, and with none at Kafka's default interval.
 #[test]
-fn offsets_that_go_back_stop_the_scan_at_the_first_batch_that_has_them() {
+fn the_scan_stops_at_the_first_batch_with_decreasing_offsets() {
     for config in [every_batch(), SegmentConfig::new()] {
         let fixture = Fixture::new();
         let [first, second, third] = [0, 118, 236].map(|at| three()[at..at + 118].to_vec());

@@ -35,7 +35,7 @@ fn the_first_record_at_or_after_a_time_is_found() {
 
 /// A record that is late does not hide the one that came before it.
 #[test]
-fn times_that_go_back_give_the_first_record_by_offset() {
+fn decreasing_timestamps_give_the_first_record_by_offset() {
     let fixture = Fixture::new();
     let batches = [
         batch_at(0, &[100, 300, 200], 10),

@@ -97,7 +97,7 @@ async fn a_connection_that_is_never_full_leaves_turns_to_others() {
 }
 
 #[tokio::test]
-async fn a_rest_that_is_little_more_than_a_turn_goes_along_with_it() {
+async fn a_remainder_slightly_larger_than_a_turn_is_sent_in_that_turn() {
     let file = file_of(&pattern(1_000_000));
     let turns = Mutex::new(String::new());
     let send = async |name, len| {

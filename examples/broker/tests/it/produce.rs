@@ -101,7 +101,7 @@ fn far_future_timestamp_is_rejected() {
 }
 
 #[test]
-fn a_batch_above_the_limit_is_refused_and_the_connection_goes_on() {
+fn an_oversized_batch_is_rejected_and_the_connection_stays_open() {
     let (_disk, _broker, mut client) = started();
     let large = "x".repeat((1 << 20) + 100);
     assert_eq!(client.produce("t", batch(&[&large])).error_code, 10);

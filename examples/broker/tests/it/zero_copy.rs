@@ -27,7 +27,7 @@ const VALUE_BYTES: usize = 16_000;
 const VERSION: i16 = 12;
 
 #[test]
-fn records_go_to_a_plaintext_consumer_by_sendfile() {
+fn a_plaintext_fetch_uses_sendfile() {
     let Some(traced) = Traced::start(&[]) else { return };
     let socket = TcpStream::connect(traced.addr).unwrap();
     let received = fetch_all(socket);
@@ -43,7 +43,7 @@ fn records_go_to_a_plaintext_consumer_by_sendfile() {
 
 #[cfg(feature = "tls")]
 #[test]
-fn records_go_to_a_tls_consumer_by_a_copy_unless_the_kernel_encrypts() {
+fn a_tls_fetch_copies_unless_the_kernel_encrypts() {
     use alluvium_zerocopy_net::kernel_tls::KernelTls;
 
     let folder = tempfile::tempdir().unwrap();

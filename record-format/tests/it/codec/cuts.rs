@@ -11,7 +11,7 @@ fn content() -> Vec<u8> {
 }
 
 #[test]
-fn a_batch_whose_payload_is_cut_anywhere_is_an_error_by_both_readers() {
+fn both_readers_reject_a_payload_truncated_at_any_byte() {
     let mut decompressor = Decompressor::new();
     for codec in CODECS {
         let payload = pack(codec, &content());

@@ -74,7 +74,7 @@ fn content() -> Vec<u8> {
 }
 
 #[test]
-fn a_payload_of_each_codec_inflates_to_what_was_packed() {
+fn a_payload_round_trips_through_each_codec() {
     let mut out = Vec::new();
     for (codec, payload) in PAYLOADS {
         decompress(codec, &bytes(payload), 1 << 20, &mut out).unwrap();
@@ -131,7 +131,7 @@ fn compressed_batches_match_kafkas_dump() {
 }
 
 #[test]
-fn blocks_of_every_kind_of_level_inflate_to_what_was_packed() {
+fn blocks_round_trip_at_every_kind_of_level() {
     let values = text_and_noise();
     let mut decompressor = Decompressor::new();
     let mut seen = 0;

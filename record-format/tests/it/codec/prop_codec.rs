@@ -125,7 +125,7 @@ proptest! {
     }
 
     #[test]
-    fn any_inflated_bytes_are_records_or_an_error_and_the_readers_agree(
+    fn any_decompressed_bytes_are_records_or_an_error_and_the_readers_agree(
         codec in codec(),
         content in vec(prop_oneof![0..8_u8, any::<u8>()], 0..200),
         record_count in 0..20_i32,

@@ -159,7 +159,7 @@ fn frame_of(header: &Header<'_>, blocks: &[(u32, Vec<u8>)]) -> Vec<u8> {
 
 /// libzstd checks block sizes only when streaming.
 #[test]
-fn a_compressed_zstd_block_inflates_to_no_more_than_128_kib() {
+fn a_compressed_zstd_block_decompresses_to_no_more_than_128_kib() {
     // Matches of 32,771 and of 65,539 bytes: with their literals 65,544 and 131,080.
     let valid = (2, run_block(51, &[0, 0, 0, 0x40]));
     let long = (2, run_block(52, &[0, 0, 0, 0, 1]));
