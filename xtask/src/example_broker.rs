@@ -24,8 +24,7 @@ pub(crate) struct ExampleBroker {
 impl ExampleBroker {
     /// Builds the broker and returns the path of the executable.
     pub(crate) fn build() -> Result<PathBuf> {
-        workspace::run(workspace::cargo().args(["build", "--quiet", "-p", "alluvium-broker"]))?;
-        Ok(workspace::target().join("debug/alluvium-broker"))
+        workspace::build_executable("alluvium-broker")
     }
 
     /// Starts the broker on a free port and waits until it is ready. Its output goes to `log`.

@@ -88,17 +88,12 @@ fn test_executables() -> Result<Vec<Artifact>> {
 
 const MACOS: &str = "aarch64-apple-darwin";
 
-/// The `links` keys of the dependencies that compile C code, which needs Apple's SDK.
-const C_LIBRARIES: [&str; 2] = ["zstd", "ring_core_0_17_14_"];
-
 /// Type-checks all libraries and executables for macOS, with the compiler in `MACOS_RUSTC` if set.
 pub(crate) fn macos() -> Result<()> {
     let mut check = workspace::cargo();
     check.args(["check", "--workspace", "--all-features", "--quiet", "--target", MACOS]);
-    // An override replaces the build script. Nothing is linked, so the library is not needed.
-    for library in C_LIBRARIES {
-        check.arg("--config").arg(format!("target.{MACOS}.{library}.rustc-link-lib=[]"));
-    }
+    // Compiling C code would need Apple's SDK.
+    workspace::skip_c_libraries(&mut check, MACOS);
     if let Some(rustc) = env::var_os("MACOS_RUSTC") {
         check.env("RUSTC", rustc).arg("--target-dir").arg(workspace::scratch().join("macos"));
     }

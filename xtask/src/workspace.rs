@@ -40,6 +40,27 @@ pub(crate) fn cargo_in_copy(dir: &Path) -> Command {
     cargo
 }
 
+/// Builds an executable with the dev profile and returns its path.
+///
+/// The features match the `test` stage, so nothing is recompiled after it. `--examples` adds the
+/// features that dev-dependencies enable.
+pub(crate) fn build_executable(name: &str) -> Result<PathBuf> {
+    let mut build = cargo();
+    build.args(["build", "--quiet", "--workspace", "--all-features", "--examples", "--bin", name]);
+    run(&mut build)?;
+    Ok(target().join("debug").join(name))
+}
+
+/// The `links` keys of the dependencies that compile C code.
+const C_LIBRARIES: [&str; 2] = ["zstd", "ring_core_0_17_14_"];
+
+/// Disables the build scripts that compile C code for `triple`. The command must not link.
+pub(crate) fn skip_c_libraries(cargo: &mut Command, triple: &str) {
+    for library in C_LIBRARIES {
+        cargo.arg("--config").arg(format!("target.{triple}.{library}.rustc-link-lib=[]"));
+    }
+}
+
 /// Returns a command that runs in the repository root.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);

@@ -31,11 +31,13 @@ pub(super) struct Server {
 ///
 /// Fails if the build fails.
 pub(super) fn build(profile: &str) -> Result<PathBuf> {
+    if profile == "dev" {
+        return workspace::build_executable("alluvium-broker");
+    }
     let mut cargo = workspace::cargo();
     cargo.args(["build", "--quiet", "--package", "alluvium-broker", "--profile", profile]);
     workspace::run(&mut cargo)?;
-    let dir = if profile == "dev" { "debug" } else { profile };
-    Ok(workspace::target().join(dir).join("alluvium-broker"))
+    Ok(workspace::target().join(profile).join("alluvium-broker"))
 }
 
 impl Server {

@@ -17,9 +17,7 @@ pub(crate) struct Alluvium {
 impl Alluvium {
     /// Builds the executable with the dev profile.
     pub(crate) fn build() -> Result<Self> {
-        let mut build = workspace::cargo();
-        workspace::run(build.args(["build", "--quiet", "--package", "alluvium"]))?;
-        Ok(Self { path: workspace::target().join("debug/alluvium") })
+        Ok(Self { path: workspace::build_executable("alluvium")? })
     }
 
     /// Runs it in `dir` and returns stdout. A non-zero exit fails with the last line of stderr.

@@ -61,6 +61,8 @@ pub(super) fn generate(root: &Path, target: &Path) -> Result<Crates> {
     doc.env("RUSTC_BOOTSTRAP", "1");
     doc.env("RUSTDOCFLAGS", "-Zunstable-options --output-format json --cap-lints allow");
     doc.args(["doc", "--quiet", "--no-deps", "--all-features", "--lib"]);
+    let host = workspace::output(workspace::command("rustc").args(["--print", "host-tuple"]))?;
+    workspace::skip_c_libraries(&mut doc, String::from_utf8_lossy(&host).trim());
     workspace::run(doc.args(packages.iter().flat_map(|package| ["--package", &package.name])))?;
     let mut crates = Crates::new();
     for package in packages {
