@@ -23,6 +23,8 @@ use crate::Log;
 pub use abort_filter::AbortFilter;
 pub use batch::{BatchRecords, ReadBatch};
 pub use decoder::RecordDecoder;
+#[cfg(feature = "repair")]
+pub(crate) use dir::files::last_match;
 pub use error::ReadError;
 pub use log_source::LogSource;
 pub use options::ReadOptions;

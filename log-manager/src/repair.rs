@@ -2,6 +2,7 @@
 //!
 //! - [`verify`] checks files, partitions or log directories and reports each [`Finding`].
 //! - [`Salvage`] copies the valid batches of a corrupt partition into a new partition.
+//! - [`Search`] finds records in parallel, and [`Import`] builds a partition from records.
 //! - [`Partition`], [`LogFile`] and [`Scanner`] read files that are too corrupt to open as a
 //!   [`Log`](crate::Log). They never write, lock or map a file.
 //!
@@ -11,6 +12,7 @@
 #![expect(clippy::missing_errors_doc, reason = "the readers share the error rule stated above")]
 
 mod error;
+mod import;
 mod log_end;
 mod log_file;
 mod parallel;
@@ -18,9 +20,11 @@ mod partition;
 mod payload;
 mod salvage;
 mod scanner;
+mod search;
 mod verify;
 
 pub use error::RepairError;
+pub use import::{Import, ImportError, ImportRecord};
 pub use log_end::LogEnd;
 pub use log_file::LogFile;
 pub use parallel::{default_jobs, run_ordered};
@@ -28,4 +32,5 @@ pub use partition::{FileInfo, OtherFile, Partition, SegmentFiles, is_state_file,
 pub use payload::PayloadReader;
 pub use salvage::{Loss, Salvage, SalvageEvent, SalvageSummary};
 pub use scanner::{ScanStep, Scanner};
+pub use search::{RecordFilter, Search, SearchEvent};
 pub use verify::{Finding, FindingKind, Severity, VerifyEvent, VerifySummary, verify};

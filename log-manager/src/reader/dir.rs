@@ -1,6 +1,6 @@
 //! Fetches batches from a partition directory that another process may be changing.
 
-mod files;
+pub(super) mod files;
 mod markers;
 mod segments;
 

@@ -84,7 +84,7 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
 /// Binary-searches an index for the last slot that `matches`. Preallocated zeros never match.
 ///
 /// Also returns whether that slot ends the file.
-fn last_match<const LEN: usize, T>(
+pub(crate) fn last_match<const LEN: usize, T>(
     path: &Path,
     matches: impl Fn(&[u8; LEN]) -> Option<T>,
 ) -> Option<(T, bool)> {
