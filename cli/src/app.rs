@@ -13,6 +13,7 @@ use crate::commands::dump::DumpArgs;
 use crate::commands::dump_log::{self, DumpLogArgs};
 use crate::commands::epochs::EpochsArgs;
 use crate::commands::groups::GroupsArgs;
+use crate::commands::import::ImportArgs;
 use crate::commands::lookup::LookupArgs;
 use crate::commands::producers::ProducersArgs;
 use crate::commands::recover::RecoverArgs;
@@ -64,6 +65,7 @@ enum Command {
     Checkpoints(CheckpointsArgs),
     Epochs(EpochsArgs),
     Producers(ProducersArgs),
+    Import(ImportArgs),
     Recover(RecoverArgs),
     Reindex(ReindexArgs),
     Residency(ResidencyArgs),
@@ -131,6 +133,7 @@ fn dispatch(command: &Command, console: &mut Console) -> Result<(), CliError> {
         Command::Checkpoints(args) => crate::commands::checkpoints::run(args, console),
         Command::Epochs(args) => crate::commands::epochs::run(args, console),
         Command::Producers(args) => crate::commands::producers::run(args, console),
+        Command::Import(args) => crate::commands::import::run(args, console),
         Command::Salvage(args) => crate::commands::salvage::run(args, console),
         Command::Truncate(args) => crate::commands::truncate::run(args, console),
         Command::Reindex(args) => crate::commands::reindex::run(args, console),

@@ -8,6 +8,7 @@ pub(crate) mod dump;
 pub(crate) mod dump_log;
 pub(crate) mod epochs;
 pub(crate) mod groups;
+pub(crate) mod import;
 pub(crate) mod lookup;
 pub(crate) mod producers;
 pub(crate) mod recover;

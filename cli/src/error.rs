@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use alluvium_cleaner::CleanError;
-use alluvium_log_manager::repair::RepairError;
-use alluvium_log_manager::{ConfigError, LogError, NodeError};
+use alluvium_log_manager::repair::{ImportError, RepairError};
+use alluvium_log_manager::{ConfigError, LogError, NodeError, ReadError};
 use alluvium_recovery::{FileError, LoadError, Step};
 use alluvium_segment::{LockError, SegmentError};
 
@@ -77,6 +77,15 @@ pub(crate) enum CliError {
     /// A segment failed.
     #[error(transparent)]
     Segment(#[from] SegmentError),
+    /// A partition could not be followed.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// An imported partition could not be completed.
+    #[error(transparent)]
+    Import(#[from] ImportError),
+    /// A line of an export could not be imported.
+    #[error("nothing was imported: {}: line {line}", path.display())]
+    Line { path: PathBuf, line: u64, source: Box<dyn std::error::Error + Send + Sync> },
     /// A log failed.
     #[error(transparent)]
     Log(#[from] LogError),

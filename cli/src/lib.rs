@@ -11,6 +11,7 @@ mod data_dir;
 mod disks;
 mod each;
 mod error;
+mod inputs;
 mod open_files;
 mod preview;
 mod progress;
@@ -18,6 +19,7 @@ mod readable;
 mod session;
 mod settings;
 mod text;
+mod values;
 
 #[doc(inline)]
 pub use alluvium_log_manager::repair::VerifySummary;

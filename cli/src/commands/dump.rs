@@ -1,32 +1,40 @@
 //! `alluvium dump`: prints the contents of files and partitions.
 
 mod control;
+mod filter;
+mod follow;
 mod internal;
 mod jsonl;
 pub(super) mod kafka;
+mod search;
 mod table;
 
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+pub(crate) use self::jsonl::Encoding;
 use crate::console::Console;
 use crate::error::CliError;
+use crate::inputs::Inputs;
 
-/// Print the contents of segments, indexes and snapshots
+/// Print, search or export records, indexes, snapshots and checkpoints
 ///
 /// Prints a table by default, with one line per batch and per record. Reports corruption on
 /// standard error with its byte position and continues at the next valid batch. Read-only.
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct DumpArgs {
-    /// Files to dump, in this order; with --format jsonl, partition directories
+    /// Files or partitions; with a filter, also log directories; - is a segment on standard input
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
 
     /// Output format [default: a table]
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, ignore_case = true)]
     format: Option<Format>,
+
+    #[command(flatten)]
+    filter: filter::Options,
 
     #[command(flatten)]
     table: table::Options,
@@ -38,10 +46,22 @@ pub(crate) struct DumpArgs {
     kafka: kafka::Options,
 }
 
+impl DumpArgs {
+    /// Returns whether the export has batch fields and transaction markers. A partial export does
+    /// not, because importing a transaction without its marker would leave it hanging.
+    fn exports_batches(&self) -> bool {
+        self.jsonl.lossless && !self.jsonl.is_committed() && self.filter.narrowing().is_none()
+    }
+}
+
 const EXAMPLES: &str = "\
 Examples:
   alluvium dump orders-0/00000000000000000000.log
       a table of batches and records
+  alluvium dump /var/lib/kafka/data --topic orders --key user-7 --since 2d
+      one key's records of the last two days, from all local partitions
+  alluvium dump orders-0 --from-offset latest --follow
+      new records as they are appended
   alluvium dump --format jsonl --isolation read_committed --values utf8 orders-0
       the records that a consumer receives; the first line holds the start and end offsets
   alluvium dump --format kafka --deep-iteration --print-data-log orders-0/*.log
@@ -80,9 +100,19 @@ pub(crate) fn run(args: &DumpArgs, console: &mut Console) -> Result<(), CliError
             return Err(CliError::Misplaced { option, requirement });
         }
     }
-    match args.format {
-        Some(Format::Kafka) => kafka::run(&args.paths, &args.kafka, console),
-        Some(Format::Jsonl) => jsonl::run(&args.paths, &args.jsonl, console),
-        None => table::run(&args.paths, &args.table, console),
+    args.filter.check()?;
+    args.jsonl.check()?;
+    let inputs = Inputs::new(&args.paths)?;
+    let conflict = |option, requirement| Err(CliError::Misplaced { option, requirement });
+    match (args.format, args.filter.given()) {
+        (Some(Format::Kafka), Some(option)) => {
+            conflict(option, "cannot be used with `--format kafka`")
+        }
+        (None, Some(option)) if args.table.batches => {
+            conflict(option, "cannot be used with `--batches`")
+        }
+        (Some(Format::Kafka), None) => kafka::run(&inputs.paths, &args.kafka, console),
+        (None, None) => table::run(&inputs.paths, &args.table, console),
+        _ => search::run(&inputs.paths, args, console),
     }
 }

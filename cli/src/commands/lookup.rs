@@ -3,7 +3,7 @@
 mod find;
 mod show;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{Offset, Timestamp};
 use clap::{ArgGroup, Args};
@@ -11,6 +11,8 @@ use clap::{ArgGroup, Args};
 use self::find::Finder;
 use crate::console::Console;
 use crate::error::CliError;
+use crate::inputs::Inputs;
+use crate::values::{self, Point};
 
 /// Find a record by offset or timestamp
 ///
@@ -21,19 +23,19 @@ use crate::error::CliError;
 #[command(after_long_help = EXAMPLES)]
 #[command(group(ArgGroup::new("target").required(true).multiple(true)))]
 pub(crate) struct LookupArgs {
-    /// Partition directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition directories or segments; - reads a segment from standard input
+    #[arg(value_name = "PATH", required = true)]
+    paths: Vec<PathBuf>,
 
-    /// Offset to find (repeatable)
+    /// Offset to find, or `earliest` or `latest` for the first or last record (repeatable)
     #[arg(long, value_name = "N", group = "target", allow_negative_numbers = true)]
-    #[arg(value_parser = clap::value_parser!(i64).range(0..))]
-    offset: Vec<i64>,
+    #[arg(value_parser = values::offset)]
+    offset: Vec<Point>,
 
-    /// Timestamp to find, as Unix milliseconds or like 2025-10-10T08:53:20Z (repeatable)
-    #[arg(long, value_name = "MS|RFC3339", group = "target", allow_negative_numbers = true)]
-    #[arg(value_parser = parse_time)]
-    timestamp: Vec<i64>,
+    /// Time to find: Unix milliseconds, 2025-10-10T08:53:20, or an age such as 7d (repeatable)
+    #[arg(long, value_name = "TIME", group = "target", allow_negative_numbers = true)]
+    #[arg(value_parser = values::time_point)]
+    timestamp: Vec<Point>,
 
     /// Print JSON Lines
     #[arg(long)]
@@ -60,28 +62,44 @@ enum Target {
 
 /// Runs the command.
 pub(crate) fn run(args: &LookupArgs, console: &mut Console) -> Result<(), CliError> {
-    let mut finder = Finder::open(&args.dir, console)?;
-    let offsets = args.offset.iter().map(|raw| Target::Offset(Offset::new(*raw)));
-    let times = args.timestamp.iter().map(|raw| Target::Timestamp(Timestamp::new(*raw)));
-    for target in offsets.chain(times) {
+    let inputs = Inputs::new(&args.paths)?;
+    for path in &inputs.paths {
+        match look_up(path, inputs.paths.len() > 1, args, console) {
+            Err(error @ CliError::Output { .. }) => return Err(error),
+            result => result.or_else(|error| console.failure(&error))?,
+        }
+    }
+    Ok(())
+}
+
+fn look_up(
+    log: &Path,
+    is_labelled: bool,
+    args: &LookupArgs,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let mut finder = Finder::open(log, console)?;
+    if is_labelled && !args.json {
+        console.print(format_args!("{}\n", log.display()));
+    }
+    let offsets = args.offset.iter().map(|point| (*point, false));
+    for (point, is_time) in offsets.chain(args.timestamp.iter().map(|point| (*point, true))) {
+        let target = match point {
+            Point::Earliest => Target::Offset(finder.log_start),
+            Point::Latest => Target::Offset(finder.last_offset()?),
+            Point::At(millis) if is_time => Target::Timestamp(Timestamp::new(millis)),
+            Point::At(offset) => Target::Offset(Offset::new(offset)),
+        };
         let found = match target {
             Target::Offset(offset) => finder.by_offset(offset, console)?,
             Target::Timestamp(timestamp) => finder.by_timestamp(timestamp, console)?,
         };
         if args.json {
-            show::json(target, found.as_ref(), console);
+            show::json(target, found.as_ref(), &finder, is_labelled.then_some(log), console);
         } else {
-            show::text(target, found.as_ref(), finder.stopped_at(), console);
+            show::text(target, found.as_ref(), &finder, console);
         }
         console.spill()?;
     }
     Ok(())
-}
-
-/// Parses Unix milliseconds or an RFC 3339 time.
-fn parse_time(text: &str) -> Result<i64, jiff::Error> {
-    match text.parse() {
-        Ok(millis) => Ok(millis),
-        Err(_not_a_number) => text.parse::<jiff::Timestamp>().map(jiff::Timestamp::as_millisecond),
-    }
 }

@@ -1,21 +1,21 @@
-//! Prints the records that a consumer receives, as JSON Lines.
+//! Formats records as JSON Lines. The format is documented in `docs/search.md`.
 
-use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
+use std::ops::Range;
+use std::path::Path;
 
-use alluvium_log_manager::repair::{LogEnd, LogFile, Partition, Scanner};
-use alluvium_log_manager::{AbortFilter, RecordDecoder, RecordRef};
+use alluvium_log_manager::{BatchMeta, RecordRef};
 use alluvium_metadata::InternalLog;
-use alluvium_record_format::{Entry, Offset, Timestamp, TimestampType, crc32c};
-use alluvium_segment::EntryHead;
-use alluvium_sparse_index::TransactionIndex;
+use alluvium_record_format::{
+    Codec, LeaderEpoch, Offset, Sequence, Timestamp, TimestampType, crc32c,
+};
+use alluvium_recovery::PartitionMetadata;
+use alluvium_segment::Io;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, ValueEnum};
 
 use super::internal;
 use crate::console::Console;
-use crate::data_dir::{log_start_of, must_be_partition};
 use crate::error::CliError;
 use crate::text::push_json_string;
 
@@ -39,21 +39,40 @@ pub(crate) enum Values {
     /// All bytes
     Base64,
     /// A string; bytes that are not UTF-8 as {"base64": ...}
+    #[value(alias = "utf-8")]
     Utf8,
 }
 
-/// Options of the view.
+/// A reversible representation of bytes in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Encoding {
+    /// A base64 string
+    Base64,
+    /// A string; bytes that are not UTF-8 as {"base64": ...}
+    #[value(alias = "utf-8")]
+    Utf8,
+}
+
+/// Options of the JSON Lines format.
 #[derive(Args, Debug)]
 #[group(skip)]
 #[command(next_help_heading = "Options for --format jsonl")]
 pub(crate) struct Options {
     /// Consumer isolation level; uncommitted records are included by default
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, ignore_case = true)]
     isolation: Option<Isolation>,
 
-    /// How values are shown [default: crc32c]
-    #[arg(long, value_enum)]
+    /// How keys and headers are shown [default: base64; utf8 with --lossless]
+    #[arg(long, value_enum, ignore_case = true)]
+    keys: Option<Encoding>,
+
+    /// How values are shown [default: crc32c; utf8 with --lossless]
+    #[arg(long, value_enum, ignore_case = true)]
     values: Option<Values>,
+
+    /// Export everything that `alluvium import` needs to rebuild the partition
+    #[arg(long)]
+    pub(super) lossless: bool,
 
     /// Add a "decoded" object to the records of Kafka's internal topics
     #[arg(long)]
@@ -64,216 +83,134 @@ impl Options {
     /// Returns the first of these options that is set.
     pub(crate) fn given(&self) -> Option<&'static str> {
         let isolation = self.isolation.map(|_| "--isolation");
-        isolation.or_else(|| self.values.map(|_| "--values")).or(self.decode.then_some("--decode"))
+        isolation
+            .or(self.keys.map(|_| "--keys"))
+            .or(self.values.map(|_| "--values"))
+            .or(self.lossless.then_some("--lossless"))
+            .or(self.decode.then_some("--decode"))
     }
-}
 
-/// Prints the records of each partition directory.
-pub(crate) fn run(
-    dirs: &[PathBuf],
-    options: &Options,
-    console: &mut Console,
-) -> Result<(), CliError> {
-    for dir in dirs {
-        match partition(dir, options, console) {
-            Err(
-                error @ (CliError::Repair(_)
-                | CliError::Node(_)
-                | CliError::File(_)
-                | CliError::NotAPartition { .. }),
-            ) => {
-                console.failure(&error)?;
-            }
-            other => other?,
-        }
-    }
-    Ok(())
-}
-
-fn partition(dir: &Path, options: &Options, console: &mut Console) -> Result<(), CliError> {
-    let isolation = options.isolation.unwrap_or_default();
-    let values = options.values.unwrap_or_default();
-    must_be_partition(dir)?;
-    let partition = Partition::read(dir)?;
-    let begin = log_start_of(&partition, console)?;
-    let LogEnd { end, last_stable, .. } = partition.log_end(begin)?;
-    let end = match isolation {
-        Isolation::ReadUncommitted => end,
-        Isolation::ReadCommitted => last_stable,
-    };
-    let aborted = match isolation {
-        Isolation::ReadUncommitted => AbortFilter::default(),
-        Isolation::ReadCommitted => aborted(&partition, console)?,
-    };
-    console.print(format_args!("{{\"begin\":{begin},\"end\":{end}}}\n"));
-    let internal = internal::of_dir(dir).filter(|_| options.decode);
-    if options.decode && internal.is_none() {
-        console.note(
-            dir,
-            None,
-            "not decoded: the directory is not named after an internal topic",
-        )?;
-    }
-    let mut view =
-        View { begin, end, internal, values, aborted, decoder: RecordDecoder::default() };
-    let bases: Vec<Offset> = partition.logs().map(|(segment, _)| segment.base).collect();
-    for (index, (segment, log)) in partition.logs().enumerate() {
-        if segment.base >= end {
-            break;
-        }
-        let next = bases.get(index + 1).copied();
-        if next.is_some_and(|next| next <= begin) {
-            continue;
-        }
-        view.segment(&LogFile::open(&log.path)?, next, console)?;
-    }
-    Ok(())
-}
-
-/// Reads the transaction indexes. Reports corrupt entries and uses the others.
-fn aborted(partition: &Partition, console: &mut Console) -> Result<AbortFilter, CliError> {
-    let mut filter = AbortFilter::default();
-    for segment in &partition.segments {
-        let Some(index) = &segment.txn_index else { continue };
-        let bytes = LogFile::open(&index.path)?.read_index()?;
-        for txn in &TransactionIndex::new(segment.base, &bytes) {
-            match txn {
-                Ok(txn) => filter.extend([txn]),
-                Err(corruption) => console.corruption(&index.path, corruption)?,
-            }
-        }
-    }
-    Ok(filter)
-}
-
-/// The state of a partition's dump.
-struct View {
-    begin: Offset,
-    end: Offset,
-    internal: Option<InternalLog>,
-    values: Values,
-    aborted: AbortFilter,
-    decoder: RecordDecoder,
-}
-
-impl View {
-    /// Prints a segment. `next` is the base offset of the following segment.
-    fn segment(
-        &mut self,
-        log: &LogFile,
-        next: Option<Offset>,
-        console: &mut Console,
-    ) -> Result<(), CliError> {
-        let mut walk = Scanner::new(log, 0);
-        let mut beyond: Option<EntryHead> = None;
-        while let Some(head) = console.next_head(log.path(), &mut walk)? {
-            if let Some(next) = next
-                && head.base_offset >= next
-            {
-                let what = format_args!(
-                    "offset {}, but the next segment begins at {next}",
-                    head.base_offset
-                );
-                console.damage(log.path(), u64::from(head.position.get()), what)?;
-                continue;
-            }
-            if head.base_offset >= self.end {
-                beyond.get_or_insert(head);
-                continue;
-            }
-            // A lower offset afterwards shows that the high one was corrupt, not the end.
-            if let Some(wrong) = beyond.take() {
-                let (offset, back) = (wrong.base_offset, head.base_offset);
-                let what = format_args!("offset {offset}, but {back} follows it");
-                console.damage(log.path(), u64::from(wrong.position.get()), what)?;
-            }
-            if head.last_offset < self.begin || self.is_hidden(&head) {
-                continue;
-            }
-            match walk.entry(&head)? {
-                Ok(entry) => self.entry(&entry, log.path(), console)?,
-                Err(corruption) => console.corruption(log.path(), corruption)?,
-            }
+    /// Rejects options that contradict each other.
+    pub(super) fn check(&self) -> Result<(), CliError> {
+        if self.lossless && self.values == Some(Values::Crc32c) {
+            let requirement = "cannot be used with `--values crc32c`";
+            return Err(CliError::Misplaced { option: "--lossless", requirement });
         }
         Ok(())
     }
 
-    /// Returns whether a consumer skips the batch because it is a control batch or aborted.
-    fn is_hidden(&mut self, head: &EntryHead) -> bool {
-        let Some(header) = &head.header else { return false };
-        header.attributes().is_control() || self.aborted.is_aborted(header)
+    pub(super) fn is_committed(&self) -> bool {
+        self.isolation == Some(Isolation::ReadCommitted)
     }
 
-    fn entry(
-        &mut self,
-        entry: &Entry<'_>,
-        path: &Path,
-        console: &mut Console,
-    ) -> Result<(), CliError> {
-        let (crc, label, epoch) = match entry {
-            Entry::Batch(batch) => {
-                let header = batch.header();
-                let label = header.attributes().timestamp_type().name();
-                (batch.verify_crc(), label, header.leader_epoch_raw())
-            }
-            Entry::Legacy(entry) => {
-                let label = entry.timestamp_type().map_or("NoTimestampType", TimestampType::name);
-                (entry.verify_crc(), label, -1)
-            }
-            _ => return Ok(()),
+    /// Returns the representation of keys and that of values.
+    fn encodings(&self) -> [Values; 2] {
+        let keys = match (self.keys, self.lossless) {
+            (Some(Encoding::Utf8), _) | (None, true) => Values::Utf8,
+            _ => Values::Base64,
         };
-        if let Err(corruption) = crc {
-            return console.corruption(path, corruption);
-        }
-        let (shown, values) = (self.begin..self.end, self.values);
-        let failed = self.decoder.visit(entry, |record| {
-            if shown.contains(&record.offset) {
-                line(record, label, epoch, values, self.internal, console);
-            }
-            match console.spill() {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(error) => ControlFlow::Break(error),
-            }
-        });
-        match failed {
-            Ok(failed) => failed.map_or(Ok(()), Err),
-            Err(corruption) => console.corruption(path, corruption),
-        }
+        [keys, self.values.or(self.lossless.then_some(Values::Utf8)).unwrap_or_default()]
     }
 }
 
-/// Prints one record.
-fn line(
-    record: RecordRef<'_>,
-    timestamp_type: &str,
-    epoch: i32,
-    values: Values,
+/// Prints the line that precedes the records of a partition or segment.
+pub(super) fn header(
+    log: &Path,
+    Range { start, end }: &Range<Offset>,
+    is_labelled: bool,
+    options: &Options,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    if options.decode && internal::of_dir(log).or_else(|| internal::of_file(log)).is_none() {
+        console.note(
+            log,
+            None,
+            "not decoded: the directory is not named after an internal topic",
+        )?;
+    }
+    let metadata = if options.lossless && log.is_dir() {
+        let read = PartitionMetadata::read(&Io::new(), log);
+        read.or_else(|error| console.file_error(error).map(|()| None))?
+    } else {
+        None
+    };
+    console.print(format_args!("{{\"begin\":{start},\"end\":{end}"));
+    if options.lossless || options.keys.is_some() {
+        let names = options.encodings().map(|it| it.to_possible_value());
+        for (field, name) in ["keys", "values"].iter().zip(names.iter().flatten()) {
+            console.print(format_args!(",\"{field}\":\"{}\"", name.get_name()));
+        }
+    }
+    if let Some(metadata) = metadata {
+        console.print(format_args!(",\"topic_id\":\"{}\"", metadata.topic_id));
+    }
+    end_line(is_labelled.then_some(log), console);
+    Ok(())
+}
+
+/// Prints a record's fields. The object stays open until [`end_line`].
+pub(super) fn record(
+    record: &RecordRef<'_>,
+    options: &Options,
     log: Option<InternalLog>,
     console: &mut Console,
 ) {
-    let decoded = log.map(|log| internal::json(log, &record));
     console.print(format_args!(
-        "{{\"offset\":{},\"timestamp\":{},\"timestamp_type\":\"{timestamp_type}\",\
-         \"epoch\":{epoch},\"key\":",
+        "{{\"offset\":{},\"timestamp\":{},\"timestamp_type\":\"{}\",\"epoch\":{},\"key\":",
         record.offset,
         record.timestamp.map_or(-1, Timestamp::get),
+        record.batch.timestamp_type.map_or("NoTimestampType", TimestampType::name),
+        record.batch.leader_epoch.map_or(-1, LeaderEpoch::get),
     ));
-    let out = console.buffer();
-    push_base64(record.key, out);
+    let (out, [keys, values]) = (console.buffer(), options.encodings());
+    push_value(record.key, keys, out);
     out.extend_from_slice(b",\"value\":");
     push_value(record.value, values, out);
     out.extend_from_slice(b",\"headers\":[");
-    for (index, header) in record.headers.enumerate() {
+    for (index, header) in record.headers.clone().enumerate() {
         out.extend_from_slice(if index > 0 { b",[" } else { b"[" });
-        push_base64(Some(header.key), out);
+        push_value(Some(header.key), keys, out);
         out.push(b',');
-        push_base64(header.value, out);
+        push_value(header.value, keys, out);
         out.push(b']');
     }
-    match decoded {
-        Some(decoded) => console.print(format_args!("],\"decoded\":{decoded}}}\n")),
-        None => out.extend_from_slice(b"]}\n"),
+    out.push(b']');
+    if let Some(log) = log.filter(|_| options.decode && !record.batch.is_control) {
+        console.print(format_args!(",\"decoded\":{}", internal::json(log, record)));
     }
+}
+
+/// Prints the `batch` field. Messages of magic 0 and 1 have none.
+pub(super) fn batch(meta: &BatchMeta, codec: Codec, console: &mut Console) {
+    if meta.magic < 2 {
+        return;
+    }
+    let (base, last, codec) = (meta.base_offset, meta.last_offset, codec.name());
+    console.print(format_args!(
+        ",\"batch\":{{\"base_offset\":{base},\"last_offset\":{last},\"codec\":\"{codec}\""
+    ));
+    if let Some((id, epoch)) = meta.producer_id.zip(meta.producer_epoch) {
+        let sequence = meta.base_sequence.map_or(-1, Sequence::get);
+        console.print(format_args!(
+            ",\"producer_id\":{id},\"producer_epoch\":{epoch},\"base_sequence\":{sequence}"
+        ));
+    }
+    for (name, is_set) in [("transactional", meta.is_transactional), ("control", meta.is_control)] {
+        if is_set {
+            console.print(format_args!(",\"{name}\":true"));
+        }
+    }
+    console.buffer().push(b'}');
+}
+
+/// Closes an object, after a `partition` field if one is given.
+pub(super) fn end_line(partition: Option<&Path>, console: &mut Console) {
+    let out = console.buffer();
+    if let Some(path) = partition {
+        out.extend_from_slice(b",\"partition\":");
+        push_json_string(&path.to_string_lossy(), out);
+    }
+    out.extend_from_slice(b"}\n");
 }
 
 fn push_value(value: Option<&[u8]>, values: Values, out: &mut Vec<u8>) {

@@ -1,5 +1,6 @@
 //! The default dump format: one line per batch, with indented records.
 
+mod checkpoint;
 mod index;
 mod log;
 
@@ -7,13 +8,14 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::{LogFile, OtherFile, Partition, RepairError, is_state_file};
 use alluvium_log_manager::{LogState, StoredConfig};
-use alluvium_recovery::QuarantineName;
 use alluvium_segment::SegmentFileName;
 use clap::Args;
 
+pub(super) use self::log::record;
 use crate::console::Console;
 use crate::data_dir::must_be_partition;
 use crate::error::CliError;
+use crate::inputs;
 
 /// Options of the table.
 #[derive(Args, Debug)]
@@ -22,7 +24,7 @@ use crate::error::CliError;
 pub(crate) struct Options {
     /// Print only batches, without their records
     #[arg(long)]
-    batches: bool,
+    pub(super) batches: bool,
 
     /// Characters of each key and value to show [default: 40; all if decoded]
     #[arg(long, value_name = "COUNT")]
@@ -82,15 +84,13 @@ fn dump(path: &Path, options: &Options, console: &mut Console) -> Result<(), Cli
 
 fn dump_file(path: &Path, options: &Options, console: &mut Console) -> Result<(), CliError> {
     let file = LogFile::open(path)?;
-    match path.extension().and_then(|extension| extension.to_str()) {
-        Some("log" | "checkpoint") => log::dump(&file, options, console),
+    match inputs::extension(path) {
+        Some("log") => log::dump(&file, options, console),
         Some("index") => index::offsets(&file, console),
         Some("timeindex") => index::times(&file, console),
         Some("txnindex") => index::transactions(&file, console),
         Some("snapshot") => index::producers(&file, console),
-        _ if path.file_name().and_then(|name| QuarantineName::parse(name.to_str()?)).is_some() => {
-            log::dump(&file, options, console)
-        }
+        _ if checkpoint::dump(path, console)? => Ok(()),
         _ if is_known_file(path) => {
             console.note(path, None, "skipped: not a segment, index or snapshot")
         }

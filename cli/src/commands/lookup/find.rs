@@ -14,6 +14,7 @@ use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
 use crate::console::Console;
 use crate::data_dir::{log_start_of, must_be_partition};
 use crate::error::CliError;
+use crate::inputs;
 
 /// A record and the index entries that led to it.
 #[derive(Debug)]
@@ -30,22 +31,37 @@ pub(super) struct Found {
     pub(super) record: OwnedRecord,
 }
 
-/// Looks for records in one partition.
+/// Looks for records in one partition or segment.
 pub(super) struct Finder {
-    partition: Partition,
-    log_start: Offset,
+    /// Each segment and the path of its `.log` file.
+    segments: Vec<(SegmentFiles, PathBuf)>,
+    pub(super) log_start: Offset,
     decoder: RecordDecoder,
     /// The segment without timestamps at which the last search by time ended.
     stopped_at: Option<PathBuf>,
 }
 
 impl Finder {
-    /// Lists the partition in `dir`.
-    pub(super) fn open(dir: &Path, console: &mut Console) -> Result<Self, CliError> {
-        must_be_partition(dir)?;
-        let partition = Partition::read(dir)?;
-        let log_start = log_start_of(&partition, console)?;
-        Ok(Self { partition, log_start, decoder: RecordDecoder::default(), stopped_at: None })
+    /// Opens a partition, or a single segment without its indexes.
+    pub(super) fn open(path: &Path, console: &mut Console) -> Result<Self, CliError> {
+        let (log_start, segments) = if path.is_file() && inputs::extension(path) == Some("log") {
+            let mut files = SegmentFiles::default();
+            files.base = LogFile::open(path)?.start_offset()?;
+            (files.base, vec![(files, path.to_path_buf())])
+        } else {
+            must_be_partition(path)?;
+            let partition = Partition::read(path)?;
+            let segments = partition.logs().map(|(files, log)| (files.clone(), log.path.clone()));
+            (log_start_of(&partition, console)?, segments.collect())
+        };
+        Ok(Self { segments, log_start, decoder: RecordDecoder::default(), stopped_at: None })
+    }
+
+    /// Returns the offset before the log end, or the log start offset if the log is empty.
+    pub(super) fn last_offset(&self) -> Result<Offset, CliError> {
+        let Some((_, log)) = self.segments.last() else { return Ok(self.log_start) };
+        let end = LogFile::open(log)?.end_offset()?;
+        Ok(Offset::new(end.get().saturating_sub(1)).max(self.log_start))
     }
 
     /// Returns the segment without timestamps that ended the last timestamp lookup, if any.
@@ -62,10 +78,10 @@ impl Finder {
         if target < self.log_start {
             return Ok(None);
         }
-        let segments: Vec<_> = owned(&self.partition);
+        let segments = self.segments.clone();
         let first = segments.partition_point(|(segment, _)| segment.base <= target);
         for (segment, log) in segments.iter().skip(first.saturating_sub(1)) {
-            let file = LogFile::open(&log.path)?;
+            let file = LogFile::open(log)?;
             let way = ScanStart::to_offset(segment, &file, target, None, console)?;
             let wanted = |record: &RecordRef<'_>| record.offset >= target;
             let found =
@@ -90,9 +106,9 @@ impl Finder {
         console: &mut Console,
     ) -> Result<Option<Found>, CliError> {
         self.stopped_at = None;
-        let segments: Vec<_> = owned(&self.partition);
+        let segments = self.segments.clone();
         for (index, (segment, log)) in segments.iter().enumerate() {
-            let file = LogFile::open(&log.path)?;
+            let file = LogFile::open(log)?;
             let times = read_index(segment.time_index.as_ref())?;
             let times = TimeIndex::new(segment.base, &times).without_padding();
             let is_last = index + 1 == segments.len();
@@ -101,7 +117,7 @@ impl Finder {
                 Some(_) => {}
                 None if file.modified_ms()? < target.get() => continue,
                 None => {
-                    self.stopped_at = Some(log.path.clone());
+                    self.stopped_at = Some(log.clone());
                     return Ok(None);
                 }
             }
@@ -234,9 +250,4 @@ fn largest_timestamp(
 
 fn read_index(file: Option<&FileInfo>) -> Result<Vec<u8>, RepairError> {
     file.map_or(Ok(Vec::new()), |file| LogFile::open(&file.path)?.read_index())
-}
-
-/// Returns a copy of the segment list.
-fn owned(partition: &Partition) -> Vec<(SegmentFiles, FileInfo)> {
-    partition.logs().map(|(segment, log)| (segment.clone(), log.clone())).collect()
 }

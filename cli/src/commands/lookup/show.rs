@@ -7,18 +7,30 @@ use anstyle::Style;
 use serde_json::{Value, json};
 
 use super::Target;
-use super::find::Found;
+use super::find::{Finder, Found};
 use crate::console::Console;
 use crate::preview::Preview;
 use crate::readable::{Bytes, Time};
 
 /// Prints one JSON object. `offset` and `found_timestamp` are null if no record matches.
-pub(super) fn json(target: Target, found: Option<&Found>, console: &mut Console) {
+pub(super) fn json(
+    target: Target,
+    found: Option<&Found>,
+    finder: &Finder,
+    partition: Option<&Path>,
+    console: &mut Console,
+) {
     let (key, raw) = match target {
         Target::Offset(offset) => ("target_offset", offset.get()),
         Target::Timestamp(timestamp) => ("timestamp", timestamp.get()),
     };
     let mut object = json!({ key: raw, "offset": Value::Null, "found_timestamp": Value::Null });
+    if let Some(path) = partition {
+        object["partition"] = path.display().to_string().into();
+    }
+    if matches!(target, Target::Offset(offset) if offset < finder.log_start) {
+        object["log_start_offset"] = finder.log_start.get().into();
+    }
     if let Some(found) = found {
         object["offset"] = found.record.offset.get().into();
         object["found_timestamp"] = found.record.timestamp.map_or(-1, Timestamp::get).into();
@@ -42,12 +54,7 @@ pub(super) fn json(target: Target, found: Option<&Found>, console: &mut Console)
 }
 
 /// Prints the result as text.
-pub(super) fn text(
-    target: Target,
-    found: Option<&Found>,
-    stopped_at: Option<&Path>,
-    console: &mut Console,
-) {
+pub(super) fn text(target: Target, found: Option<&Found>, finder: &Finder, console: &mut Console) {
     let bold = console.style(Style::new().bold());
     match target {
         Target::Offset(offset) => console.print(format_args!("{bold}offset {offset}{bold:#}\n")),
@@ -57,7 +64,12 @@ pub(super) fn text(
         }
     }
     let Some(found) = found else {
-        if let Some(log) = stopped_at {
+        let start = finder.log_start;
+        if matches!(target, Target::Offset(offset) if offset < start) {
+            return console
+                .print(format_args!("  no record: below the log start offset {start}\n"));
+        }
+        if let Some(log) = finder.stopped_at() {
             return console.print(format_args!(
                 "  no record: {} has no timestamps and a later modification time;\n  \
                  a broker's lookup also stops there\n",

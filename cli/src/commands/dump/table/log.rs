@@ -28,7 +28,7 @@ pub(super) fn dump(
         "{:>10}  {:>21}  {:>7}  {:<6}  {:>10}  {:<24}  {:>5}  producer, flags\n",
         "byte", "offsets", "records", "codec", "size", "max timestamp", "epoch"
     ));
-    let internal = internal::of_file(file.path()).filter(|_| !options.raw);
+    let internal = internal::of_file(file.path());
     let mut table = Table { file, internal, options, console, decoder: RecordDecoder::default() };
     let mut walk = Scanner::new(file, 0);
     while let Some(head) = table.console.next_head(file.path(), &mut walk)? {
@@ -118,17 +118,9 @@ impl Table<'_> {
     }
 
     fn records(&mut self, entry: &Entry<'_>) -> Result<(), CliError> {
-        let is_control = match entry {
-            Entry::Batch(batch) => batch.header().attributes().is_control(),
-            _ => false,
-        };
         let console = &mut *self.console;
         let failed = self.decoder.visit(entry, |record| {
-            if is_control {
-                control_line(console, &record);
-            } else {
-                line(console, self.options, self.internal, record);
-            }
+            self::record(record, self.options, self.internal, console);
             match console.spill() {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(error) => ControlFlow::Break(error),
@@ -159,13 +151,22 @@ impl std::fmt::Display for Range {
     }
 }
 
-/// Prints a data record.
-pub(in crate::commands::dump) fn line(
-    console: &mut Console,
+/// Prints a data or control record.
+pub(in crate::commands::dump) fn record(
+    record: RecordRef<'_>,
     options: &Options,
     log: Option<InternalLog>,
-    record: RecordRef<'_>,
+    console: &mut Console,
 ) {
+    if record.batch.is_control {
+        control_line(console, &record);
+    } else {
+        line(console, options, log.filter(|_| !options.raw), record);
+    }
+}
+
+/// Prints a data record.
+fn line(console: &mut Console, options: &Options, log: Option<InternalLog>, record: RecordRef<'_>) {
     let dim = console.style(Style::new().dimmed());
     console.print(format_args!(
         "            {:>12}  {dim}{}{dim:#}  ",

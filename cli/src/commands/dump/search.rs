@@ -1,0 +1,236 @@
+//! Prints the selected records of segments and partitions, as a table or as JSON Lines.
+
+use std::ops::{ControlFlow, Range};
+use std::path::{Path, PathBuf};
+
+use alluvium_log_manager::repair::{
+    LogFile, Partition, RecordFilter, Search, SearchEvent, default_jobs,
+};
+use alluvium_log_manager::{AbortFilter, RecordRef};
+use alluvium_metadata::InternalLog;
+use alluvium_record_format::{Codec, Offset};
+use alluvium_sparse_index::TransactionIndex;
+use anstyle::Style;
+
+use super::follow::{self, Tail};
+use super::{DumpArgs, internal, jsonl, table};
+use crate::console::Console;
+use crate::data_dir::{log_start_of, must_be_partition};
+use crate::error::CliError;
+use crate::inputs;
+use crate::values::Point;
+
+/// Breaks at the record limit or with an output error.
+pub(super) type Flow = ControlFlow<Result<(), CliError>>;
+
+/// Prints the selected records of each path.
+pub(super) fn run(
+    paths: &[PathBuf],
+    args: &DumpArgs,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let (mut logs, topics) = (Vec::new(), &args.filter.topic);
+    for path in paths {
+        // Without a filter, a log directory is more likely a mistake.
+        let is_allowed = path.is_file() || args.filter.given().is_some();
+        let checked = if is_allowed { Ok(()) } else { must_be_partition(path) };
+        match checked.and_then(|()| inputs::logs(path, topics)) {
+            Ok(found) => logs.extend(found),
+            Err(error) => console.failure(&error)?,
+        }
+    }
+    if logs.is_empty() && !topics.is_empty() {
+        let reason = format!("no partition of topic {}", topics.join(" or "));
+        return Err(CliError::Unsupported { path: paths[0].clone(), reason });
+    }
+    let is_labelled = logs.iter().any(|log| !paths.contains(log))
+        || (logs.len() > 1 && args.filter.given().is_some());
+    let remaining = args.filter.limit.unwrap_or(u64::MAX);
+    let mut printer =
+        Printer { args, console, remaining, is_labelled, file: PathBuf::new(), internal: None };
+    let mut tails = Vec::new();
+    for path in &logs {
+        match printer.log(path) {
+            Ok(tail) => tails.extend(tail),
+            Err(error @ CliError::Output { .. }) => return Err(error),
+            Err(error) => printer.console.failure(&error)?,
+        }
+        if printer.remaining == 0 {
+            return Ok(());
+        }
+    }
+    follow::run(tails, &mut printer)
+}
+
+enum Source {
+    Segment(LogFile),
+    Partition(Box<Partition>),
+}
+
+impl Source {
+    fn search<B>(
+        &self,
+        search: Search,
+        listener: &mut dyn FnMut(&Path, SearchEvent<'_>) -> ControlFlow<B>,
+    ) -> Result<Option<B>, CliError> {
+        Ok(match self {
+            Self::Segment(file) => search.segment(file, listener)?,
+            Self::Partition(partition) => search.partition(partition, listener)?,
+        })
+    }
+
+    /// Returns the first offset in the filter's range whose timestamp reaches its upper bound.
+    fn first_too_late(&self, filter: &RecordFilter) -> Result<Option<Offset>, CliError> {
+        let mut late = RecordFilter::default();
+        (late.offsets, late.since) = (filter.offsets.clone(), filter.until);
+        self.search(Search::new(late), &mut |_, event| match event {
+            SearchEvent::Record(record, _) => ControlFlow::Break(record.offset),
+            _ => ControlFlow::Continue(()),
+        })
+    }
+}
+
+/// The output state across all logs.
+pub(super) struct Printer<'a> {
+    args: &'a DumpArgs,
+    pub(super) console: &'a mut Console,
+    /// The number of records that `--limit` still allows.
+    remaining: u64,
+    /// Whether JSON lines name their partition.
+    is_labelled: bool,
+    /// The segment of the last record.
+    file: PathBuf,
+    /// The internal topic of that segment.
+    internal: Option<InternalLog>,
+}
+
+impl Printer<'_> {
+    /// Prints the records up to the current end of a log. With `--follow`, returns its tail.
+    fn log(&mut self, path: &Path) -> Result<Option<Tail>, CliError> {
+        let args = self.args;
+        let (source, offsets) = self.open(path)?;
+        let mut filter = args.filter.resolve(&offsets);
+        filter.control_records = args.format.is_none() || args.exports_batches();
+        let mut rest = filter.clone();
+        rest.offsets.start = rest.offsets.start.max(offsets.end);
+        filter.offsets = filter.offsets.start.min(offsets.end)..filter.offsets.end.min(offsets.end);
+        if args.filter.assume_ordered && filter.until.is_some() {
+            filter.offsets.end = source.first_too_late(&filter)?.unwrap_or(filter.offsets.end);
+        }
+        if let Some(Point::At(from)) = args.filter.from_offset
+            && !(offsets.start..=offsets.end).contains(&Offset::new(from))
+        {
+            let Range { start, end } = offsets;
+            let text = format_args!("offset {from} is outside the log ({start}..{end})");
+            self.console.note(path, None, text)?;
+        }
+        if args.format.is_some() {
+            jsonl::header(path, &filter.offsets, self.is_labelled, &args.jsonl, self.console)?;
+        }
+        let mut search = Search::new(filter).jobs(args.filter.jobs.unwrap_or_else(default_jobs));
+        if let (Source::Partition(partition), true) = (&source, args.jsonl.is_committed()) {
+            search = search.aborted(aborted(partition, self.console)?);
+        }
+        if self.remaining > 0 {
+            source.search(search, &mut |file, event| self.event(path, file, event))?.transpose()?;
+        }
+        let follows = args.filter.follow && !rest.offsets.is_empty();
+        follows.then(|| Tail::open(path, offsets.end, rest, args.jsonl.is_committed())).transpose()
+    }
+
+    /// Opens a log and returns the offsets that a consumer can read.
+    fn open(&mut self, path: &Path) -> Result<(Source, Range<Offset>), CliError> {
+        let is_committed = self.args.jsonl.is_committed();
+        if path.is_file() {
+            if is_committed || self.args.filter.follow {
+                let option = if is_committed { "--isolation read_committed" } else { "--follow" };
+                let requirement = "requires a partition directory, not a segment";
+                return Err(CliError::Misplaced { option, requirement });
+            }
+            let file = LogFile::open(path)?;
+            let offsets = file.start_offset()?..file.end_offset()?;
+            return Ok((Source::Segment(file), offsets));
+        }
+        let partition = Partition::read(path)?;
+        let start = log_start_of(&partition, self.console)?;
+        let end = if is_committed {
+            partition.log_end(start)?.last_stable
+        } else {
+            partition.end_offset()?.max(start)
+        };
+        Ok((Source::Partition(Box::new(partition)), start..end))
+    }
+
+    /// Prints an event in segment `file` of `log`.
+    pub(super) fn event(&mut self, log: &Path, file: &Path, event: SearchEvent<'_>) -> Flow {
+        let console = &mut *self.console;
+        let printed = match event {
+            SearchEvent::Record(record, codec) => self.record(log, file, record, codec),
+            SearchEvent::Skipped(step) => console.scan_step(file, step).map(drop),
+            SearchEvent::Corrupt(corruption) => console.corruption(file, corruption),
+            SearchEvent::PastSegment(head, next) => {
+                let offset = head.base_offset;
+                let what = format_args!("offset {offset}, but the next segment begins at {next}");
+                console.damage(file, u64::from(head.position.get()), what)
+            }
+            SearchEvent::OutOfOrder(head, next) => {
+                let what = format_args!("offset {}, but {next} follows it", head.base_offset);
+                console.damage(file, u64::from(head.position.get()), what)
+            }
+            SearchEvent::Deleted(Range { start, end }) => {
+                let what = format_args!("offsets {start}..{end} were deleted before being read");
+                console.note(log, None, what)
+            }
+            _ => Ok(()),
+        };
+        if printed.is_ok() && self.remaining > 0 {
+            Flow::Continue(())
+        } else {
+            Flow::Break(printed)
+        }
+    }
+
+    fn record(
+        &mut self,
+        log: &Path,
+        file: &Path,
+        record: RecordRef<'_>,
+        codec: Codec,
+    ) -> Result<(), CliError> {
+        let (args, console) = (self.args, &mut *self.console);
+        if self.file.as_os_str() != file.as_os_str() {
+            (self.file, self.internal) = (file.to_path_buf(), internal::of_file(file));
+            if args.format.is_none() {
+                let bold = console.style(Style::new().bold());
+                console.print(format_args!("{bold}{}{bold:#}\n", file.display()));
+            }
+        }
+        if args.format.is_none() {
+            table::record(record, &args.table, self.internal, console);
+        } else {
+            jsonl::record(&record, &args.jsonl, self.internal, console);
+            if args.exports_batches() {
+                jsonl::batch(record.batch, codec, console);
+            }
+            jsonl::end_line(self.is_labelled.then_some(log), console);
+        }
+        self.remaining -= 1;
+        console.spill()
+    }
+}
+
+/// Reads the transaction indexes. Reports corrupt entries and uses the others.
+fn aborted(partition: &Partition, console: &mut Console) -> Result<AbortFilter, CliError> {
+    let mut filter = AbortFilter::default();
+    for segment in &partition.segments {
+        let Some(index) = &segment.txn_index else { continue };
+        let bytes = LogFile::open(&index.path)?.read_index()?;
+        for txn in &TransactionIndex::new(segment.base, &bytes) {
+            match txn {
+                Ok(txn) => filter.extend([txn]),
+                Err(corruption) => console.corruption(&index.path, corruption)?,
+            }
+        }
+    }
+    Ok(filter)
+}

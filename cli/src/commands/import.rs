@@ -1,0 +1,174 @@
+//! `alluvium import`: builds a partition from a JSON Lines export.
+
+mod line;
+
+use std::error::Error;
+use std::io::{BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use alluvium_log_manager::LogConfig;
+use alluvium_log_manager::repair::Import;
+use alluvium_record_format::{Offset, Uuid};
+use alluvium_recovery::{CheckpointKind, MetaProperties, TopicPartition};
+use alluvium_segment::{PartitionDirName, ownership};
+use clap::Args;
+use serde_json::json;
+
+use self::line::{Fields, Header};
+use crate::changes::CheckpointChange;
+use crate::commands::dump::Encoding;
+use crate::console::Console;
+use crate::data_dir::{DataDir, hold};
+use crate::error::CliError;
+use crate::readable::Count;
+use crate::{inputs, values};
+
+/// The longest line. It holds the largest record that `dump` decodes, in base64.
+const MAX_LINE_BYTES: u64 = 512 << 20;
+
+/// Build a partition from a JSON Lines export
+///
+/// Reads the output of `dump --format jsonl --lossless` and preserves offsets, timestamps, headers,
+/// leader epochs and transactions. The partition appears only if every line is valid. If OUT is in
+/// a log directory, the broker must be stopped.
+#[derive(Args, Debug)]
+#[command(after_long_help = EXAMPLES)]
+pub(crate) struct ImportArgs {
+    /// Export to read, or - for standard input
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+
+    /// New partition directory, such as restored/orders-0; must not exist
+    #[arg(value_name = "OUT")]
+    out: PathBuf,
+
+    /// Encoding of keys and headers, if the export does not state it
+    #[arg(long, value_enum, ignore_case = true)]
+    keys: Option<Encoding>,
+
+    /// Encoding of values, if the export does not state it
+    #[arg(long, value_enum, ignore_case = true)]
+    values: Option<Encoding>,
+
+    /// Topic ID for partition.metadata [default: the exported topic's]
+    #[arg(long, value_name = "ID", value_parser = line::topic_id, allow_hyphen_values = true)]
+    topic_id: Option<Uuid>,
+
+    /// Set a topic config, such as segment.bytes=128M (repeatable)
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = values::setting)]
+    settings: Vec<(String, String)>,
+
+    /// Print JSON Lines
+    #[arg(long)]
+    json: bool,
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  alluvium dump --format jsonl --lossless orders-0 > orders.jsonl
+  alluvium import orders.jsonl restored/orders-0";
+
+/// Runs the command.
+pub(crate) fn run(args: &ImportArgs, console: &mut Console) -> Result<(), CliError> {
+    let refuse = |path: &Path, reason: &str| CliError::Unsupported {
+        path: path.to_path_buf(),
+        reason: reason.to_owned(),
+    };
+    let name = args.out.file_name().and_then(|name| PartitionDirName::parse(name.to_str()?));
+    let name = name.ok_or_else(|| refuse(&args.out, "OUT must be named TOPIC-PARTITION"))?;
+    if args.out.symlink_metadata().is_ok() {
+        return Err(refuse(&args.out, "already exists; import only creates new partitions"));
+    }
+    let stream = inputs::open_stream(&args.file).map_err(CliError::io("open", &args.file))?;
+    let parent = args.out.parent().filter(|parent| *parent != "").unwrap_or(Path::new("."));
+    let mut loader = Loader { args, config: config(args)?, state: None, records: 0, next: None };
+    ownership::create_dir_all(parent).map_err(CliError::io("create", parent))?;
+    let _lock = hold(parent)?;
+    let data = DataDir::read(parent, console)?;
+    loader.read(BufReader::new(stream))?;
+    let (import, header) = loader.state.ok_or_else(|| refuse(&args.file, "the input is empty"))?;
+    let topic_id = args.topic_id.or(header.topic_id);
+    // Entries left by an earlier partition of this name would hide or delete imported records.
+    let key = TopicPartition::new(&*name.topic, name.partition);
+    let reset = |kind| {
+        let from = data.offset(kind, &key).filter(|offset| *offset > header.begin)?;
+        Some(CheckpointChange { kind, key: key.clone(), from: Some(from), to: header.begin })
+    };
+    let is_current = args.out.ends_with(key.to_string());
+    let kinds = CheckpointKind::ALL.into_iter().filter(|_| is_current);
+    data.apply(&kinds.filter_map(reset).collect::<Vec<_>>())?;
+    let (begin, end) = (header.begin, import.finish(header.end, topic_id)?);
+    if let Some(next) = loader.next.or(Some(begin)).filter(|next| *next < end) {
+        let text = format_args!("no records at offsets {next}..{end}; is the export complete?");
+        console.note(&args.file, None, text)?;
+    }
+    if topic_id.is_none() && parent.join(MetaProperties::FILE_NAME).exists() {
+        console.note(&args.out, None, "no topic ID, which a KRaft broker needs; see --topic-id")?;
+    }
+    let (out, records) = (args.out.display().to_string(), loader.records);
+    if args.json {
+        let object =
+            json!({ "partition": out, "records": records, "begin": begin.get(), "end": end.get() });
+        console.print(format_args!("{object}\n"));
+    } else {
+        let records = Count(records, "record");
+        console.print(format_args!("{out}: {records}, offsets {begin} to {end}\n"));
+    }
+    Ok(())
+}
+
+fn config(args: &ImportArgs) -> Result<LogConfig, CliError> {
+    // Rolling by time would create a segment per week of record timestamps.
+    let no_roll = ("segment.ms", "9223372036854775807");
+    let settings = args.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    Ok(LogConfig::from_properties([no_roll].into_iter().chain(settings))?)
+}
+
+/// Feeds lines to an import, which the first line creates.
+struct Loader<'a> {
+    args: &'a ImportArgs,
+    config: LogConfig,
+    state: Option<(Import, Header)>,
+    records: u64,
+    /// The offset after the last record or its batch.
+    next: Option<Offset>,
+}
+
+impl Loader<'_> {
+    fn read(&mut self, mut input: impl BufRead) -> Result<(), CliError> {
+        let (path, mut bytes) = (&self.args.file, Vec::new());
+        for line in 1.. {
+            bytes.clear();
+            let read = (&mut input).take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes);
+            let loaded = match read.map_err(CliError::io("read", path))? as u64 {
+                0 => break,
+                MAX_LINE_BYTES => Err("the line exceeds the limit of 512 MiB".into()),
+                _ => self.line(&bytes),
+            };
+            loaded.map_err(|source| CliError::Line { path: path.clone(), line, source })?;
+        }
+        Ok(())
+    }
+
+    fn line(&mut self, bytes: &[u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let Some(fields) = Fields::parse(bytes)? else { return Ok(()) };
+        let (import, header) = match &mut self.state {
+            Some(_) if fields.is_header() => {
+                return Err("a second export starts here; import one partition at a time".into());
+            }
+            Some(state) => state,
+            state @ None => {
+                let header = fields.header(self.args.keys, self.args.values)?;
+                let import = Import::create(&self.args.out, self.config.clone(), header.begin)?;
+                state.insert((import, header))
+            }
+        };
+        if !fields.is_header() {
+            let record = fields.record(header)?;
+            import.append(&record)?;
+            self.next = record.offset.max(record.batch.last_offset).checked_add(1);
+            self.records += 1;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! Parses the times, durations, sizes, percentages and offsets in command-line arguments.
+
+use std::io::{self, Write};
+
+use alluvium_log_manager::{Clock, SystemClock};
+use jiff::civil::DateTime;
+use jiff::tz::Offset as UtcOffset;
+
+use crate::readable::Time;
+
+/// An offset or timestamp, or one end of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Point {
+    Earliest,
+    Latest,
+    At(i64),
+}
+
+/// Parses an offset, `earliest` or `latest`.
+pub(crate) fn offset(text: &str) -> Result<Point, String> {
+    point(text, |text| {
+        let offset = text.replace('_', "").parse().ok().filter(|offset| *offset >= 0);
+        offset.ok_or_else(|| "expected an offset of 0 or more, `earliest` or `latest`".to_owned())
+    })
+}
+
+/// Parses a [`time`], `earliest` or `latest`.
+pub(crate) fn time_point(text: &str) -> Result<Point, String> {
+    point(text, time)
+}
+
+fn point(text: &str, parse: fn(&str) -> Result<i64, String>) -> Result<Point, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "earliest" => Ok(Point::Earliest),
+        "latest" => Ok(Point::Latest),
+        _ => parse(text.trim()).map(Point::At),
+    }
+}
+
+/// Parses a time into Unix milliseconds. Reports any assumption on standard error.
+pub(crate) fn time(text: &str) -> Result<i64, String> {
+    let (millis, note) = time_at(text.trim(), SystemClock.now().get())?;
+    if let Some(note) = note {
+        // A failure to write to standard error cannot be reported.
+        let _ = writeln!(io::stderr().lock(), "alluvium: {note}");
+    }
+    Ok(millis)
+}
+
+fn time_at(text: &str, now: i64) -> Result<(i64, Option<String>), String> {
+    if let Ok(millis) = text.parse::<i64>() {
+        // As seconds, this range covers the years 2001 to 2286.
+        let hint = (1_000_000_000..10_000_000_000).contains(&millis).then(|| {
+            let (read, meant) = (Time(millis), Time(millis * 1000));
+            format!("{millis} ms is {read}; if you meant seconds ({meant}), pass {millis}000")
+        });
+        return Ok((millis, hint));
+    }
+    if text.eq_ignore_ascii_case("now") {
+        return Ok((now, None));
+    }
+    let zoned = text.to_ascii_uppercase().replace(" UTC", "Z");
+    if let Ok(time) = zoned.replace(" +", "+").replace(" -", "-").parse::<jiff::Timestamp>() {
+        return Ok((time.as_millisecond(), None));
+    }
+    // The civil parser would silently drop a zone name in brackets.
+    let civil = text.parse::<DateTime>().ok().filter(|_| !text.contains('['));
+    if let Some(time) = civil.and_then(|civil| UtcOffset::UTC.to_timestamp(civil).ok()) {
+        let millis = time.as_millisecond();
+        let note = format!("{text} has no time zone; using UTC ({})", Time(millis));
+        return Ok((millis, Some(note)));
+    }
+    let relative = match text.strip_prefix('+') {
+        Some(ahead) => duration(ahead),
+        None => duration(text.trim_start_matches('-').trim_end_matches("ago")).map(|ms| -ms),
+    };
+    let millis = relative.ok().and_then(|delta| now.checked_add(delta)).ok_or(
+        "expected Unix milliseconds, a valid date such as 2025-10-10 or \
+         2025-10-10T08:53:21.000+02:00, `now`, or an age such as 7d",
+    )?;
+    Ok((millis, Some(format!("{text} is {}", Time(millis)))))
+}
+
+/// Parses a duration such as `7d` or `1h30m` into milliseconds.
+pub(crate) fn duration(text: &str) -> Result<i64, String> {
+    const EXPECTED: &str = "expected a duration such as 500ms, 30s, 15min, 1h30m, 7d or 2w";
+    let (mut rest, mut total) = (text.trim(), 0_i64);
+    loop {
+        let (number, tail) = split_number(rest);
+        let (unit, tail) = tail.split_at(tail.find(char::is_numeric).unwrap_or(tail.len()));
+        let factor = match unit.trim().to_ascii_lowercase().as_str() {
+            _ if unit.trim() == "M" => {
+                return Err("`M` could mean minutes or months; use `min` or `d`".to_owned());
+            }
+            "ms" => 1,
+            "s" | "sec" | "secs" | "second" | "seconds" => 1000,
+            "m" | "min" | "mins" | "minute" | "minutes" => 60_000,
+            "h" | "hr" | "hrs" | "hour" | "hours" => 3_600_000,
+            "d" | "day" | "days" => 86_400_000,
+            "w" | "week" | "weeks" => 604_800_000,
+            _ => return Err(EXPECTED.to_owned()),
+        };
+        let sum = scale(number, factor).and_then(|millis| total.checked_add_unsigned(millis));
+        (rest, total) = (tail, sum.ok_or(EXPECTED)?);
+        if rest.is_empty() {
+            return Ok(total);
+        }
+    }
+}
+
+/// Parses a size such as `128M` into bytes. All units are powers of 1024.
+pub(crate) fn size(text: &str) -> Result<u64, String> {
+    const EXPECTED: &str = "expected a size such as 4096, 512K, 128M or 1.5G";
+    let (number, unit) = split_number(text.trim().trim_start_matches('+'));
+    let shift = match unit.to_ascii_lowercase().as_str() {
+        "" | "b" if !number.contains('.') => 0,
+        "k" | "kb" | "ki" | "kib" => 10,
+        "m" | "mb" | "mi" | "mib" => 20,
+        "g" | "gb" | "gi" | "gib" => 30,
+        "t" | "tb" | "ti" | "tib" => 40,
+        _ => return Err(EXPECTED.to_owned()),
+    };
+    Ok(scale(number, 1 << shift).ok_or(EXPECTED)?)
+}
+
+/// Parses a whole percentage, with or without `%`.
+pub(crate) fn percent(text: &str) -> Result<u64, String> {
+    let number = text.trim().trim_end_matches('%').trim_end().parse().ok();
+    number.ok_or_else(|| "expected a whole percentage such as 10%".to_owned())
+}
+
+/// Parses `KEY=VALUE`, converting a value with a unit to the unit in the key's name.
+pub(crate) fn setting(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    let (key, value) = (key.trim(), value.trim());
+    let has_unit = value.starts_with(|first: char| first.is_ascii_digit())
+        && value.ends_with(|last: char| last.is_ascii_alphabetic() || last == '%');
+    let whole = |unit: i64| match duration(value)? {
+        millis if millis % unit == 0 => Ok((millis / unit).to_string()),
+        _ => Err(format!("{value} is not a whole number in the unit of {key}")),
+    };
+    let value = match key.rsplit('.').next().filter(|_| has_unit) {
+        Some("ms") => whole(1)?,
+        Some("minutes") => whole(60_000)?,
+        Some("hours") => whole(3_600_000)?,
+        Some("bytes" | "size") => size(value)?.to_string(),
+        Some("ratio") if value.ends_with('%') => {
+            percent(value).map(|percent| format!("{}.{:02}", percent / 100, percent % 100))?
+        }
+        _ => value.to_owned(),
+    };
+    Ok((key.to_owned(), value))
+}
+
+fn split_number(text: &str) -> (&str, &str) {
+    let rest = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.' || it == '_');
+    (&text[..text.len() - rest.len()], rest.trim_start())
+}
+
+/// Multiplies a decimal number by `factor`, rounding up.
+fn scale(number: &str, factor: u128) -> Option<u64> {
+    let number = number.replace('_', "");
+    let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    digits.checked_mul(factor)?.div_ceil(divisor).try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_state_their_assumptions() {
+        const NOW: i64 = 1_760_086_401_000;
+        for (text, millis, note) in [
+            ("1760086401000", NOW, ""),
+            ("NOW", NOW, ""),
+            ("2025-10-10T10:53:21+02:00", NOW, ""),
+            ("2025-10-10 10:53:21 +0200", NOW, ""),
+            ("2025-10-10 08:53:21 utc", NOW, ""),
+            ("2025-10-10T08:53:21.000", NOW, "using UTC"),
+            ("2025-10-10 08:53:21,000", NOW, "using UTC"),
+            ("2025-10-10", 1_760_054_400_000, "using UTC"),
+            ("1760086401", 1_760_086_401, "pass 1760086401000"),
+            ("7 days ago", NOW - 604_800_000, "2025-10-03"),
+            ("+1h", NOW + 3_600_000, "09:53"),
+        ] {
+            let (found, said) = time_at(text, NOW).unwrap();
+            assert_eq!((found, said.is_none()), (millis, note.is_empty()), "{text}");
+            assert!(said.unwrap_or_default().contains(note), "{text}");
+        }
+        for text in ["", "01/02/2025", "2025-02-30", "2025-10-10T08:00[Asia/Tokyo]", "1d²"] {
+            assert!(time_at(text, NOW).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn settings_convert_to_the_unit_of_their_key() {
+        for (text, value) in [
+            ("retention.ms = 7D", "604800000"),
+            ("retention.ms=1h 30m", "5400000"),
+            ("retention.ms=-1", "-1"),
+            ("log.retention.hours=1.5d", "36"),
+            ("retention.bytes=1.5 GiB", "1610612736"),
+            ("segment.bytes=128m", "134217728"),
+            ("min.cleanable.dirty.ratio=5%", "0.05"),
+            ("cleanup.policy=compact", "compact"),
+        ] {
+            assert_eq!(setting(text).unwrap().1, value, "{text}");
+        }
+        for text in ["a.ms=1M", "a.ms=1G", "a.hours=90m", "a.bytes=1,5G", "a.bytes=99999999T"] {
+            assert!(setting(text).is_err(), "{text}");
+        }
+    }
+}

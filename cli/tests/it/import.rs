@@ -1,0 +1,83 @@
+//! Export with `dump --lossless`, followed by `import`.
+
+use std::fs;
+
+use alluvium_segment::DirLock;
+
+use crate::disk::{clean, copy};
+use crate::fixture::{Host, STARTS};
+
+const HEADER: &str = r#"{"begin":0,"keys":"utf8","values":"base64"}"#;
+const FIRST: &str = r#"{"offset":5,"epoch":2,"key":" 007 ","value":"YQ=="}"#;
+
+#[test]
+fn every_kafka_partition_keeps_its_consumer_views() {
+    let (host, mut compared) = (Host(copy("disk")), 0);
+    let dump = |flags: &str, dir: &str| {
+        host.exits(0, &format!("dump --format jsonl {flags} {dir}")).text().to_owned()
+    };
+    for entry in fs::read_dir(clean()).unwrap().flatten().filter(|it| it.path().is_dir()) {
+        let name = entry.file_name().into_string().unwrap();
+        let [source, whole, flat] = ["clean", "whole", "flat"].map(|dir| format!("{dir}/{name}"));
+        let committed = "--lossless --values base64 --isolation read_committed";
+        for (flags, out) in [("--lossless", &whole), (committed, &flat)] {
+            host.write("export", dump(flags, &source));
+            host.exits(0, &format!("import export {out}"));
+            host.exits(0, &format!("verify {out}"));
+            assert!(dump(committed, out) == dump(committed, &source), "{out}");
+        }
+        assert!(dump("--values utf8", &whole) == dump("--values utf8", &source), "{name}");
+        compared += 1;
+    }
+    assert!(compared >= 5);
+    let log = |dir| fs::read(host.path(dir).join("plain-0/00000000000000000000.log")).unwrap();
+    assert!(log("whole").starts_with(&log("clean")), "uncompressed batches are identical");
+}
+
+#[test]
+fn a_malformed_line_is_named_and_leaves_nothing() {
+    let host = Host::new();
+    for (line, reason) in [
+        (r#"{"offset":6,"val"#, "JSON"),
+        (r#"{"offset":5,"value":null}"#, "out of order"),
+        (r#"{"offset":6}"#, "`value` is missing"),
+        (r#"{"offset":6.5,"value":null}"#, "integer"),
+        (r#"{"offset":9223372036854775807,"value":null}"#, "must be below"),
+        (r#"{"offset":6,"value":"!"}"#, "not base64"),
+        (r#"{"offset":6,"value":{"len":1,"crc32c":2}}"#, "--lossless"),
+        (r#"{"offset":6,"value":null,"kye":"a"}"#, "unknown field"),
+        (r#"{"offset":6,"value":null,"epoch":1}"#, "leader epoch"),
+        (r#"{"offset":6,"value":null,"headers":[["a"]]}"#, "pairs"),
+        (r#"{"offset":6,"value":null,"batch":{"base_offset":7,"last_offset":8}}"#, "outside"),
+        (HEADER, "second export"),
+    ] {
+        host.write("in", [HEADER, "", FIRST, line].join("\n"));
+        let error = host.exits(2, "import in out/u-0").stderr;
+        assert!(error.contains("in: line 4: ") && error.contains(reason), "{line}\n{error}");
+        assert_eq!(fs::read_dir(host.path("out")).unwrap().count(), 0);
+    }
+}
+
+#[test]
+fn an_edited_export_replaces_stale_checkpoints() {
+    let host = Host::new();
+    let (quoted, far) = (r#"{"offset":"6","value":"YQ"}"#, r#"{"offset":5e9,"value":null}"#);
+    host.write("in", format!("\u{feff}{HEADER}\r\n\r\n {FIRST}\r\n{quoted}\r\n{far}"));
+    host.write(STARTS, "0\n2\nt 0 4\nu 0 6\n");
+    host.exits(0, "import in d/u-0");
+    assert_eq!(host.offsets("d/u-0"), [5, 6, 5_000_000_000]);
+    assert_eq!(host.json("dump --format jsonl --keys utf8 d/u-0")[1]["key"], " 007 ");
+    assert!(host.text(STARTS).contains("t 0 4"));
+}
+
+#[test]
+fn import_never_overwrites_or_guesses() {
+    let host = Host::new();
+    host.write("in", FIRST);
+    host.refuses("import in d/t-0", "already exists");
+    host.refuses("import in d/u", "TOPIC-PARTITION");
+    host.refuses("import in d/u-0", "--values base64");
+    host.refuses("import /dev/null d/u-0", "empty");
+    let _broker = DirLock::acquire(&host.path("d")).unwrap();
+    host.refuses("import in d/u-0 --keys utf8 --values utf8", "lock");
+}
