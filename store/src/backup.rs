@@ -9,7 +9,8 @@ use alluvium_log_manager::{CleaningGate, CleaningView, LogManager, StoredConfig}
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
 
-use crate::engine::{Engine, broker_config, create_dir, stop_manager};
+use crate::directory::create_dir;
+use crate::engine::{Engine, broker_config, stop_manager};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Options;
 use crate::store::Store;
@@ -30,6 +31,9 @@ impl Store {
     /// `<destination>.partial`, verified, synced and then renamed. To restore, open it;
     /// transactions that were open at the instant of the backup are aborted.
     ///
+    /// An existing `destination` keeps its permissions, and must not be a mount point. A new one
+    /// gets the permissions of the store's directory.
+    ///
     /// # Errors
     ///
     /// Returns `InvalidInput` if `destination` is not empty or is inside the store, and `Corrupt`
@@ -43,9 +47,11 @@ impl Store {
         }
         let destination = resolve_destination(destination.as_ref(), &engine.path)?;
         let partial = destination.with_added_extension("partial");
+        let template = fs::metadata(&destination).or_else(|_| fs::metadata(&engine.path))?;
         fs::create_dir(&partial).map_err(Error::io("create directory", &partial))?;
-        let result = copy_logs(engine, &partial).and_then(|logs| {
-            verify(&logs, &partial)?;
+        let restricted = fs::set_permissions(&partial, template.permissions());
+        let result = restricted.map_err(Error::io("set permissions on", &partial)).and_then(|()| {
+            verify(&copy_logs(engine, &partial)?, &partial)?;
             // A concurrent close or disk failure hides logs from the manager's list.
             engine.check_open()?;
             let (io, parent) = (Io::new(), destination.parent().unwrap_or(&destination));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use alluvium_log_manager::{CleanupPolicy, LogConfig};
@@ -10,8 +11,9 @@ use alluvium_record_format::Codec;
 use crate::error::{Error, Result};
 use crate::units::signed;
 
-/// The upper limit for `max.message.bytes`: the most that a reader decompresses.
-const BATCH_BYTES_LIMIT: u32 = 256 << 20;
+/// The range of `max.message.bytes`. A transaction marker must fit, and a reader must be able to
+/// decompress the batch.
+const BATCH_BYTES: RangeInclusive<u32> = 128..=256 << 20;
 
 /// The config of one log. The default keeps every record forever.
 ///
@@ -59,6 +61,8 @@ impl Config {
     }
 
     /// Deletes the oldest segments as long as at least `bytes` remain.
+    ///
+    /// The log can exceed `bytes` by one [segment](Self::segment_bytes), by default 16 to 64 MiB.
     pub fn retention_bytes(self, bytes: u64) -> Self {
         self.set("retention.bytes", signed(bytes))
     }
@@ -77,7 +81,7 @@ impl Config {
         self.set("segment.bytes", bytes)
     }
 
-    /// Limits the uncompressed size of one append. Defaults to 16 MiB; the maximum is 256 MiB.
+    /// Limits the uncompressed size of one append, from 128 bytes to 256 MiB. Defaults to 16 MiB.
     pub fn max_batch_bytes(self, bytes: u32) -> Self {
         self.set("max.message.bytes", bytes)
     }
@@ -113,8 +117,8 @@ impl Config {
             return Err(Error::invalid("a retention limit requires `delete` in `cleanup.policy`"));
         }
         let bytes = config.max_message_bytes();
-        if bytes > BATCH_BYTES_LIMIT {
-            let message = format!("`max.message.bytes` is {bytes}; the maximum is 256 MiB");
+        if !BATCH_BYTES.contains(&bytes) {
+            let message = format!("`max.message.bytes` is {bytes}; use 128 bytes to 256 MiB");
             return Err(Error::invalid(message));
         }
         Ok(config)

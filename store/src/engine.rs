@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
 use alluvium_log_manager::{BrokerConfig, LogManager, StartReport};
-use alluvium_segment::{DirLock, Io, ownership};
 use parking_lot::{Mutex, RwLock};
 
 use crate::config::Config;
+use crate::directory;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{Durability, Options};
 use crate::producers::ProducerPool;
@@ -38,16 +38,7 @@ pub(crate) struct Engine {
 
 impl Engine {
     pub(crate) fn start(path: &Path, options: &Options) -> Result<Self> {
-        let path = create_dir(path)?;
-        if path.join("meta.properties").exists() {
-            // The store would expose unreplicated records and abort the broker's transactions.
-            return Err(Error::invalid(format!(
-                "{} belongs to a Kafka broker (it has meta.properties); use `read_partition`",
-                path.display()
-            )));
-        }
-        // The manager reports an unwritable directory as offline, without the cause.
-        drop(DirLock::acquire(&path)?);
+        let path = directory::prepare(path)?;
         let (config, gate) = (broker_config(&path, options)?, CleanerGate::new());
         let (manager, report) =
             LogManager::options(config.clone()).cleaning_gate(Arc::clone(&gate) as _).start()?;
@@ -122,18 +113,6 @@ pub(crate) fn stop_manager(manager: &LogManager) -> Result<()> {
         Some((_, error)) => Err(error.into()),
         None => check_online(manager),
     }
-}
-
-/// Creates a directory and its missing parents durably, and returns its canonical path.
-pub(crate) fn create_dir(path: &Path) -> Result<PathBuf> {
-    let create = || {
-        let path = std::path::absolute(path)?;
-        let missing = path.ancestors().take_while(|dir| !dir.exists()).count();
-        ownership::create_dir_all(&path)?;
-        path.ancestors().skip(1).take(missing).try_for_each(|dir| Io::new().sync_dir(dir))?;
-        path.canonicalize()
-    };
-    create().map_err(Error::io("create directory", path))
 }
 
 fn check_online(manager: &LogManager) -> Result<()> {

@@ -3,6 +3,7 @@
 
 mod backup;
 mod config;
+mod directory;
 mod encode;
 mod engine;
 mod error;

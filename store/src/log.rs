@@ -14,6 +14,7 @@ use crate::engine::Engine;
 use crate::error::Result;
 use crate::options::Durability;
 use crate::producers::{ProducerPool, request};
+use crate::read::committed;
 use crate::record::Record;
 use crate::units::{from_offset, to_offset, to_timestamp};
 
@@ -89,17 +90,24 @@ impl Log {
         from_offset(self.raw.log_end_offset())
     }
 
-    /// Returns the first offset with a timestamp at or after `time`, or else the end offset.
+    /// Returns the offset of the first committed record with a timestamp at or after `time`.
+    ///
+    /// Without one, returns the end offset, or an earlier one if an uncommitted record may match.
     ///
     /// # Errors
     ///
     /// Fails if the log is closed or cannot be read.
     #[doc(alias = "seek", alias = "offsetsForTimes")]
     pub fn offset_at(&self, time: SystemTime) -> Result<u64> {
-        // Read the end first, so that a concurrent append is not skipped.
-        let end = self.end_offset();
-        let query = OffsetQuery::AtOrAfter(to_timestamp(time).unwrap_or_default());
-        Ok(self.raw.offset_for(query)?.map_or(end, |found| from_offset(found.offset)))
+        // Read the bounds first, so that a concurrent append or commit is not skipped.
+        let (stable, end) = (self.raw.last_stable_offset(), self.raw.log_end_offset());
+        let time = to_timestamp(time).unwrap_or_default();
+        if let Some(record) = self.raw.reader(committed(&..).since(time)).into_iter().next() {
+            return Ok(from_offset(record?.offset));
+        }
+        // This lookup also matches transaction markers and aborted records.
+        let found = self.raw.offset_for(OffsetQuery::AtOrAfter(time))?;
+        Ok(from_offset(found.map_or(end, |found| found.offset.max(stable))))
     }
 
     /// Returns the underlying log, for zero-copy reads, other isolation levels and statistics.
@@ -114,6 +122,7 @@ impl Log {
     /// Writes a batch to the page cache and returns its offsets.
     pub(crate) fn write(&self, batch: &mut [u8], request: LeaderRequest) -> Result<Range<u64>> {
         let _writing = self.engine.write_barrier.read();
+        self.producers.lock().abort_abandoned(&self.raw)?;
         let appended = self.raw.append_as_leader(batch, request)?;
         let end =
             appended.last_offset.map_or_else(|| self.end_offset(), |last| from_offset(last) + 1);

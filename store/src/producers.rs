@@ -26,6 +26,8 @@ pub(crate) struct Producer {
 #[derive(Debug)]
 pub(crate) struct ProducerPool {
     idle: Vec<Producer>,
+    /// Producers whose transaction is still open because its marker could not be written.
+    abandoned: Vec<Producer>,
     next_id: i64,
 }
 
@@ -37,15 +39,13 @@ impl ProducerPool {
         for entry in log.active_producers()? {
             next_id = next_id.max(entry.producer_id.get().saturating_add(1));
             if entry.current_txn_first_offset.is_some() {
-                let abort =
-                    EndTxnMarker::new(TxnOutcome::Abort, entry.coordinator_epoch.unwrap_or(0));
-                let mut batch = marker_batch(entry.producer_id, entry.producer_epoch, abort)?;
-                log.append_as_leader(&mut batch, request(log).coordinator(TRANSACTION_VERSION))?;
+                let coordinator_epoch = entry.coordinator_epoch.unwrap_or(0);
+                abort(log, entry.producer_id, entry.producer_epoch, coordinator_epoch)?;
             }
         }
         log.commit(log.log_end_offset())?;
         log.increment_high_watermark(log.log_end_offset())?;
-        Ok(Self { idle: Vec::new(), next_id })
+        Ok(Self { idle: Vec::new(), abandoned: Vec::new(), next_id })
     }
 
     pub(crate) fn acquire(&mut self) -> Producer {
@@ -59,6 +59,26 @@ impl ProducerPool {
     pub(crate) fn release(&mut self, producer: Producer) {
         self.idle.push(producer);
     }
+
+    pub(crate) fn abandon(&mut self, producer: Producer) {
+        self.abandoned.push(producer);
+    }
+
+    /// Aborts the abandoned transactions, which would hide all later records from readers.
+    pub(crate) fn abort_abandoned(&mut self, log: &Log) -> Result<()> {
+        while let Some(producer) = self.abandoned.last() {
+            abort(log, producer.id, producer.epoch, 0)?;
+            self.abandoned.pop();
+        }
+        Ok(())
+    }
+}
+
+fn abort(log: &Log, id: ProducerId, epoch: ProducerEpoch, coordinator_epoch: i32) -> Result<()> {
+    let marker = EndTxnMarker::new(TxnOutcome::Abort, coordinator_epoch);
+    let mut batch = marker_batch(id, epoch, marker)?;
+    log.append_as_leader(&mut batch, request(log).coordinator(TRANSACTION_VERSION))?;
+    Ok(())
 }
 
 /// Returns a client append request that continues the log's leader epoch.

@@ -58,7 +58,8 @@ impl Store {
     /// # Errors
     ///
     /// Returns `Locked` if the store is already open, `InvalidInput` for a Kafka broker's
-    /// directory, and `Storage` if the directory is unusable.
+    /// directory or one with a foreign subdirectory named like a partition, such as `reports-2024`,
+    /// and `Storage` if the directory is unusable.
     pub fn open(path: impl AsRef<Path>) -> Result<Self> {
         Self::options().open(path)
     }
@@ -95,7 +96,8 @@ impl Store {
         self.engine.logs.lock().keys().cloned().collect()
     }
 
-    /// Deletes a log with its records and config. Its files are removed in the background.
+    /// Deletes a log with its records and config. Its files are removed after one minute, or when
+    /// the store is next opened.
     ///
     /// # Errors
     ///

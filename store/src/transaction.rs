@@ -76,7 +76,7 @@ impl Transaction {
     /// # Errors
     ///
     /// Aborts and returns `InvalidInput` if an earlier append failed. After a `Storage` error the
-    /// outcome is unknown, but still atomic; reopen the store to resolve it.
+    /// outcome is unknown, but still atomic; the next write or a reopen resolves it.
     pub fn commit(mut self) -> Result<()> {
         self.check_usable()?;
         self.end(TxnOutcome::Commit)
@@ -87,7 +87,7 @@ impl Transaction {
     /// # Errors
     ///
     /// Fails if the abort marker cannot be written. Readers then stop at this transaction until
-    /// the store is reopened.
+    /// the next successful write to the log, or until the store is reopened.
     pub fn abort(mut self) -> Result<()> {
         self.end(TxnOutcome::Abort)
     }
@@ -109,6 +109,7 @@ impl Transaction {
         let request = request(self.log.raw()).coordinator(TRANSACTION_VERSION);
         marker_batch(id, epoch, EndTxnMarker::new(outcome, 0))
             .and_then(|mut batch| self.log.write(&mut batch, request))
+            .inspect_err(|_| self.log.producers.lock().abandon(self.producer))
             .and_then(|offsets| self.log.publish(offsets.end))
             .inspect_err(|_| self.has_failed = true)
     }
@@ -117,7 +118,7 @@ impl Transaction {
 impl Drop for Transaction {
     fn drop(&mut self) {
         if let Err(error) = self.end(TxnOutcome::Abort) {
-            tracing::warn!(log = self.log.name(), %error, "transaction stays open until reopen");
+            tracing::warn!(log = self.log.name(), %error, "cannot abort a transaction");
         }
         // A failed producer has an unknown sequence, and its next commit could cover these records.
         if !self.has_failed {

@@ -1,6 +1,6 @@
 //! Online backups.
 
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::{fs, thread};
 
 use alluvium_store::record_format::Offset;
@@ -72,4 +72,18 @@ fn a_failed_backup_leaves_nothing_behind() {
     assert_eq!(log.get(0).unwrap_err().kind(), ErrorKind::Corrupt);
     assert_eq!(store.backup(target.path().join("new")).unwrap_err().kind(), ErrorKind::Corrupt);
     assert_eq!(fs::read_dir(&target).unwrap().count(), 1);
+}
+
+#[test]
+fn a_backup_has_the_permissions_of_its_destination_or_else_of_the_store() {
+    let (dir, store, _) = open();
+    let target = tempfile::tempdir().unwrap();
+    let [new, existing] = ["new", "existing"].map(|name| target.path().join(name));
+    fs::create_dir(&existing).unwrap();
+    fs::set_permissions(&existing, fs::Permissions::from_mode(0o700)).unwrap();
+    fs::set_permissions(&dir, fs::Permissions::from_mode(0o710)).unwrap();
+    for (path, mode) in [(new, 0o710), (existing, 0o700)] {
+        store.backup(&path).unwrap();
+        assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, mode);
+    }
 }

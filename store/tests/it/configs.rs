@@ -90,6 +90,7 @@ fn invalid_or_ineffective_settings_are_rejected() {
         (Config::new().set("segment.byte", 1), "did you mean `segment.bytes`"),
         (Config::new().segment_bytes(1), "segment.bytes"),
         (Config::new().max_batch_bytes(1 << 30), "256 MiB"),
+        (Config::new().max_batch_bytes(70), "128 bytes"),
         (Config::new().set("min.insync.replicas", 2), "no effect"),
         (Config::new().set("remote.storage.enable", true), "no effect"),
         (Config::new().retention_bytes(1).set("cleanup.policy", "compact"), "requires `delete`"),

@@ -60,3 +60,26 @@ fn paths_are_validated() {
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
     Store::open(dir.path().join("nested/é, and blanks ")).unwrap().log("log").unwrap();
 }
+
+#[test]
+fn a_foreign_directory_is_not_recovered_as_a_partition() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("reports-2024/draft.deleted");
+    fs::create_dir(file.parent().unwrap()).unwrap();
+    fs::write(&file, "kept").unwrap();
+    assert!(Store::open(&dir).unwrap_err().to_string().contains("reports-2024"));
+    assert_eq!(fs::read_to_string(file).unwrap(), "kept");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+}
+
+#[test]
+fn reopening_removes_the_files_of_a_deleted_log() {
+    let (dir, store, _) = open();
+    store.log("kept-delete").unwrap();
+    store.delete_log("log").unwrap();
+    drop(store);
+    Store::open(&dir).unwrap();
+    let paths = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
+    let dirs: Vec<_> = paths.filter(|path| path.is_dir()).collect();
+    assert_eq!(dirs, [dir.path().join("kept-delete-0")]);
+}

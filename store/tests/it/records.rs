@@ -73,3 +73,22 @@ fn an_invalid_record_rejects_its_whole_batch() {
     }
     assert_eq!(log.append([Record::new("k", "v")]).unwrap(), 0);
 }
+
+#[test]
+fn a_seek_ignores_markers_and_aborted_records() {
+    let (_dir, _, log) = open();
+    let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+    let batch = |seconds| [Record::unkeyed("v").timestamp(at(seconds))];
+    log.transaction().append(batch(99)).unwrap();
+    let offsets = [10, 20, 30].map(|seconds| {
+        let mut transaction = log.transaction();
+        let offset = transaction.append(batch(seconds)).unwrap();
+        transaction.commit().unwrap();
+        offset
+    });
+    assert_eq!([5, 20, 21].map(|seconds| log.offset_at(at(seconds)).unwrap()), offsets);
+    assert_eq!(log.offset_at(at(31)).unwrap(), log.end_offset());
+    let mut pending = log.transaction();
+    let offset = pending.append(batch(40)).unwrap();
+    assert_eq!(log.offset_at(at(31)).unwrap(), offset);
+}

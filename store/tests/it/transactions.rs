@@ -53,3 +53,21 @@ fn sequential_transactions_share_one_producer() {
     assert_eq!(values(&log), ["a"; 20]);
     assert_eq!(log.raw().producer_count(), 1);
 }
+
+#[test]
+fn the_next_write_aborts_a_transaction_whose_marker_failed() {
+    let (_dir, _, log) = open();
+    let [mut committed, mut dropped] = [(); 2].map(|()| log.transaction());
+    committed.append([Record::unkeyed("x")]).unwrap();
+    dropped.append([Record::unkeyed("y")]).unwrap();
+    // Make every write fail, as on a full disk.
+    let config = log.raw().config();
+    log.raw().set_config(config.to_builder().max_message_bytes(1).build().unwrap());
+    committed.commit().unwrap_err();
+    drop(dropped);
+    log.raw().set_config(config);
+    let mut retry = log.transaction();
+    retry.append([Record::unkeyed("a")]).unwrap();
+    retry.commit().unwrap();
+    assert_eq!(values(&log), ["a"]);
+}

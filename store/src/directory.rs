@@ -1,0 +1,65 @@
+//! Creates and validates the store's directory before recovery changes anything in it.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use alluvium_segment::{DirLock, Io, PartitionDirName, PartitionDirState, ownership};
+
+use crate::error::{Error, Result};
+
+/// Creates or validates a store directory, removes deleted logs and returns the canonical path.
+pub(crate) fn prepare(path: &Path) -> Result<PathBuf> {
+    let path = create_dir(path)?;
+    if path.join("meta.properties").exists() {
+        // The store would expose unreplicated records and abort the broker's transactions.
+        return Err(Error::invalid(format!(
+            "{} belongs to a Kafka broker (it has meta.properties); use `read_partition`",
+            path.display()
+        )));
+    }
+    let partitions = list_partitions(&path).map_err(Error::io("list", &path))?;
+    // Recovery would delete and truncate files in a directory such as `reports-2024`.
+    if let Some((dir, _)) = partitions.iter().find(|(_, name)| name.partition != 0) {
+        return Err(Error::invalid(format!(
+            "{} was not created by a store; move it, or give the store its own directory",
+            dir.display()
+        )));
+    }
+    // Locking also reports why a directory is unwritable, which the log manager does not.
+    let _lock = DirLock::acquire(&path)?;
+    for (dir, name) in partitions {
+        // The log manager restarts its delay on each open, which a short process never outlives.
+        if matches!(name.state, PartitionDirState::Delete(_))
+            && !dir.is_symlink()
+            && let Err(error) = fs::remove_dir_all(&dir)
+        {
+            tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted log");
+        }
+    }
+    Ok(path)
+}
+
+/// Creates a directory and its missing parents durably, and returns its canonical path.
+pub(crate) fn create_dir(path: &Path) -> Result<PathBuf> {
+    let create = || {
+        let path = std::path::absolute(path)?;
+        let missing = path.ancestors().take_while(|dir| !dir.exists()).count();
+        ownership::create_dir_all(&path)?;
+        path.ancestors().skip(1).take(missing).try_for_each(|dir| Io::new().sync_dir(dir))?;
+        path.canonicalize()
+    };
+    create().map_err(Error::io("create directory", path))
+}
+
+fn list_partitions(path: &Path) -> io::Result<Vec<(PathBuf, PartitionDirName)>> {
+    let mut partitions = Vec::new();
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        if let Some(name) = PartitionDirName::parse(&entry.file_name().to_string_lossy())
+            && entry.path().is_dir()
+        {
+            partitions.push((entry.path(), name));
+        }
+    }
+    Ok(partitions)
+}
