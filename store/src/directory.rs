@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use alluvium_segment::{DirLock, Io, PartitionDirName, PartitionDirState, ownership};
+use alluvium_segment::{DirLock, Io, LockError, PartitionDirName, PartitionDirState, ownership};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 /// Creates or validates a store directory, removes deleted logs and returns the canonical path.
 pub(crate) fn prepare(path: &Path) -> Result<PathBuf> {
@@ -26,7 +26,14 @@ pub(crate) fn prepare(path: &Path) -> Result<PathBuf> {
         )));
     }
     // Locking also reports why a directory is unwritable, which the log manager does not.
-    let _lock = DirLock::acquire(&path)?;
+    let _lock = DirLock::acquire(&path).map_err(|error| match error {
+        LockError::Held { holder, .. } => {
+            let advice = "close it and drop its logs and iterators first";
+            let message = format!("store {} is locked by {holder}; {advice}", path.display());
+            Error::new(ErrorKind::Locked, message)
+        }
+        error => error.into(),
+    })?;
     for (dir, name) in partitions {
         // The log manager restarts its delay on each open, which a short process never outlives.
         if matches!(name.state, PartitionDirState::Delete(_))

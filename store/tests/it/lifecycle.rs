@@ -13,7 +13,9 @@ fn handles_keep_the_store_open_and_the_last_one_closes_it_cleanly() {
     log.append([Record::unkeyed("a")]).unwrap();
     let records = log.records(..);
     drop(log);
-    assert_eq!(Store::open(&dir).unwrap_err().kind(), ErrorKind::Locked);
+    let error = Store::open(&dir).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Locked);
+    assert!(error.to_string().contains("drop its logs and iterators"), "{error}");
     assert_eq!(records.map(Result::unwrap).count(), 1);
     assert!(Store::open(&dir).unwrap().recovery_report().dirs[0].was_clean);
 }
