@@ -68,6 +68,8 @@ pub enum Advice {
     DontNeed,
     /// Increase read-ahead.
     Sequential,
+    /// Disable read-ahead.
+    Random,
 }
 
 /// Passes a hint for `len` bytes, or for the rest of the file. The fallback does nothing.
@@ -86,6 +88,7 @@ pub fn advise(
             Advice::WillNeed => rustix::fs::Advice::WillNeed,
             Advice::DontNeed => rustix::fs::Advice::DontNeed,
             Advice::Sequential => rustix::fs::Advice::Sequential,
+            Advice::Random => rustix::fs::Advice::Random,
         };
         Ok(rustix::fs::fadvise(file, position, len, advice)?)
     });

@@ -11,6 +11,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_platform::cache::{Advice, advise};
 use rustix::fs::OFlags;
 
 use crate::page_cache::{read_uncached, write_uncached};
@@ -127,11 +128,12 @@ pub trait IoHook: Send + Sync {
 #[derive(Clone, Default)]
 pub struct Io {
     hook: Option<Arc<dyn IoHook>>,
+    uncached: bool,
 }
 
 impl fmt::Debug for Io {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Io").field("hooked", &self.hook.is_some()).finish()
+        f.debug_struct("Io").field("hooked", &self.hook.is_some()).finish_non_exhaustive()
     }
 }
 
@@ -139,13 +141,19 @@ impl Io {
     /// Creates a handle without a hook.
     #[must_use]
     pub const fn new() -> Self {
-        Self { hook: None }
+        Self { hook: None, uncached: false }
     }
 
     /// Creates a handle that consults `hook` before each call.
     #[must_use]
     pub fn with_hook(hook: Arc<dyn IoHook>) -> Self {
-        Self { hook: Some(hook) }
+        Self { hook: Some(hook), uncached: false }
+    }
+
+    /// Makes all reads use [`read_uncached`], and disables read-ahead in [`open`](Self::open).
+    #[must_use]
+    pub fn uncached(self) -> Self {
+        Self { uncached: true, ..self }
     }
 
     /// Opens an existing file for reading, and for writing if `write` is set.
@@ -158,7 +166,12 @@ impl Io {
     pub fn open(&self, path: &Path, write: bool) -> io::Result<File> {
         self.ask(|| IoCall::Open { path, create: false })?;
         let flags = OFlags::NONBLOCK.bits().cast_signed();
-        OpenOptions::new().read(true).write(write).custom_flags(flags).open(path)
+        let file = OpenOptions::new().read(true).write(write).custom_flags(flags).open(path)?;
+        if self.uncached {
+            // Pages that were read ahead would look cached and stay. The hint is optional.
+            let _ = advise(&file, 0, None, Advice::Random);
+        }
+        Ok(file)
     }
 
     /// Opens a file for reading and writing without truncating it.
@@ -197,6 +210,9 @@ impl Io {
         buffer: &mut [u8],
         position: u64,
     ) -> io::Result<usize> {
+        if self.uncached {
+            return self.read_full_uncached(file, path, buffer, position);
+        }
         self.read_by(read_at, file, path, buffer, position)
     }
 

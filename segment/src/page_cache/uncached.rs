@@ -6,14 +6,14 @@ use std::io;
 use alluvium_platform::cache::{try_read_uncached, try_write_uncached};
 use rustix::io::{pread, pwrite, retry_on_intr};
 
-use super::{drop_pages, is_resident};
+use super::{drop_pages, is_resident, residency};
 
 /// Reads into `buffer` at `position` without populating the page cache.
 ///
 /// Returns the number of bytes read, which is 0 at the end of the file.
 ///
-/// Without `RWF_DONTCACHE`, the range is evicted after the read unless it was fully cached before.
-/// This may evict pages that another reader uses.
+/// Without `RWF_DONTCACHE`, the pages that were not cached before are evicted after the read. If
+/// the kernel does not reveal which those are, nothing is evicted.
 ///
 /// # Errors
 ///
@@ -24,10 +24,19 @@ pub fn read_uncached(file: &File, buffer: &mut [u8], position: u64) -> io::Resul
     }
     let len = u64::try_from(buffer.len()).unwrap_or(u64::MAX);
     let bytes = position..position.saturating_add(len);
-    let stays = is_resident(file, bytes.clone()).unwrap_or(false);
+    let before = match is_resident(file, bytes.clone()) {
+        Ok(false) => residency(file, bytes).ok(),
+        _ => None,
+    };
     let read = retry_on_intr(|| pread(file, &mut *buffer, position))?;
-    if !stays {
-        drop_pages(file, &bytes)?;
+    let Some(before) = before else { return Ok(read) };
+    let (mut from, page_bytes) = (position / before.page_bytes, before.page_bytes);
+    let end = from + before.page_count;
+    for cached in before.resident.into_iter().chain(std::iter::once(end..end)) {
+        if from < cached.start {
+            drop_pages(file, &(from * page_bytes..cached.start * page_bytes))?;
+        }
+        from = cached.end;
     }
     Ok(read)
 }
