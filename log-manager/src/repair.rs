@@ -6,6 +6,8 @@
 //! - [`Partition`], [`LogFile`] and [`Scanner`] read files that are too corrupt to open as a
 //!   [`Log`](crate::Log). They never write, lock or map a file.
 //!
+//! The readers work while another process runs a broker on the directory; see [`is_live`].
+//!
 //! Corrupt batches are returned as values, so that the caller can continue past them. A
 //! [`RepairError`] means that a path could not be read or written.
 
@@ -13,6 +15,7 @@
 
 mod error;
 mod import;
+mod live;
 mod log_end;
 mod log_file;
 mod parallel;
@@ -21,10 +24,12 @@ mod payload;
 mod salvage;
 mod scanner;
 mod search;
+mod tail;
 mod verify;
 
 pub use error::RepairError;
 pub use import::{Import, ImportError, ImportRecord};
+pub use live::{is_live, read_io, rechecks, set_max_read_rate};
 pub use log_end::LogEnd;
 pub use log_file::LogFile;
 pub use parallel::{default_jobs, run_ordered};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{BatchWalker, Io};
 
-use crate::repair::RepairError;
+use crate::repair::{RepairError, is_live, read_io, tail};
 
 /// The largest segment that Kafka opens.
 pub(super) const MAX_LOG_BYTES: u64 = 0x7fff_ffff;
@@ -23,10 +23,14 @@ pub struct LogFile {
     path: PathBuf,
     file: Arc<File>,
     len: u64,
+    io: Io,
 }
 
 impl LogFile {
     /// Opens `path`. Rejects pipes and devices, which could block or never end.
+    ///
+    /// If the directory [is live](is_live), reads bypass the page cache, and the active segment's
+    /// files end before any unfinished append or preallocated space.
     pub fn open(path: &Path) -> Result<Self, RepairError> {
         let metadata = fs::metadata(path).map_err(RepairError::io("open", path))?;
         if metadata.is_dir() {
@@ -36,9 +40,26 @@ impl LogFile {
             let kind = io::Error::new(io::ErrorKind::InvalidInput, "not a regular file");
             return Err(RepairError::io("read", path)(kind));
         }
-        let file = File::open(path).map_err(RepairError::io("open", path))?;
+        let is_live = path.parent().is_some_and(is_live);
+        let io = read_io(is_live);
+        let file = io.open(path, false).map_err(RepairError::io("open", path))?;
         let metadata = file.metadata().map_err(RepairError::io("open", path))?;
-        Ok(Self { path: path.to_path_buf(), file: Arc::new(file), len: metadata.len() })
+        let mut file = Self { path: path.into(), file: Arc::new(file), len: metadata.len(), io };
+        if is_live {
+            file.len = tail::written_bytes(&file)?;
+        }
+        Ok(file)
+    }
+
+    pub(super) fn is_resized(&self) -> bool {
+        self.file.metadata().is_ok_and(|now| now.len() != self.len)
+    }
+
+    /// Reads `len` bytes without buffering. Bytes past the end of the file are zero.
+    pub(super) fn read_at(&self, position: u64, len: usize) -> Result<Vec<u8>, RepairError> {
+        let mut bytes = vec![0; len];
+        let read = self.io.read_full(&self.file, &|| self.path.clone(), &mut bytes, position);
+        read.map(|_| bytes).map_err(RepairError::io("read", &self.path))
     }
 
     /// Returns the path that was opened.
@@ -81,7 +102,12 @@ impl LogFile {
     /// Returns a walker over the first `max_bytes` of the file, up to 2 GiB.
     #[must_use]
     pub fn walker(&self, max_bytes: u64) -> BatchWalker {
-        BatchWalker::from_file(Io::new(), self.file.clone(), &self.path, 0..self.len.min(max_bytes))
+        BatchWalker::from_file(
+            self.io.clone(),
+            self.file.clone(),
+            &self.path,
+            0..self.len.min(max_bytes),
+        )
     }
 }
 

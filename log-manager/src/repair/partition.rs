@@ -10,7 +10,8 @@ use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
 
-use crate::repair::{LogFile, RepairError, Scanner};
+use crate::repair::live::is_locked;
+use crate::repair::{LogFile, RepairError, Scanner, rechecks};
 use crate::{DirKind, LogDir, LogState, PartitionPath};
 
 /// A file and its size when the directory was listed.
@@ -90,6 +91,8 @@ pub struct Partition {
     pub suffixed: Vec<(SegmentFileName, PathBuf)>,
     /// All other entries, sorted by name.
     pub others: Vec<OtherFile>,
+    /// Whether another process held the log directory's lock.
+    pub is_live: bool,
 }
 
 impl Partition {
@@ -104,10 +107,39 @@ impl Partition {
     }
 
     /// Lists `path`, leaving irregular segment files in [`others`](Self::others).
+    ///
+    /// On a running broker, waits briefly for a segment swap to finish, and omits the `.cleaned`
+    /// files of a compaction in progress.
     pub fn survey(path: &Path) -> Result<Self, RepairError> {
+        let mut partition = Self::list(path)?;
+        if !partition.is_live {
+            return Ok(partition);
+        }
+        // A listing can miss a file that is being renamed, so two in a row must agree.
+        let mut pauses = rechecks();
+        loop {
+            let earlier = std::mem::replace(&mut partition, Self::list(path)?);
+            let is_stable = earlier.bases().eq(partition.bases())
+                && partition.suffixed.iter().all(|(name, _)| name.suffix != Suffix::Swap);
+            if is_stable || pauses.next().is_none() {
+                break;
+            }
+            partition = Self::list(path)?;
+        }
+        partition.suffixed.retain(|(name, _)| name.suffix != Suffix::Cleaned);
+        Ok(partition)
+    }
+
+    fn bases(&self) -> impl Iterator<Item = Offset> {
+        self.logs().map(|(files, _)| files.base)
+    }
+
+    fn list(path: &Path) -> Result<Self, RepairError> {
+        let location = PartitionPath::resolve(path)?;
         let mut partition = Self {
             path: path.to_path_buf(),
-            location: PartitionPath::resolve(path)?,
+            is_live: is_locked(location.log_dir()),
+            location,
             segments: Vec::new(),
             snapshots: Vec::new(),
             suffixed: Vec::new(),
@@ -204,7 +236,7 @@ impl Partition {
             // A running broker may have deleted the file. A dangling segment symlink is an error.
             Err(error)
                 if error.kind() == ErrorKind::NotFound
-                    && (parsed.is_none() || fs::symlink_metadata(&path).is_err()) =>
+                    && (parsed.is_none() || !path.is_symlink()) =>
             {
                 return Ok(());
             }

@@ -5,6 +5,7 @@ mod entries;
 mod finding;
 mod offset_index;
 mod plan;
+mod recheck;
 mod segment;
 mod time_index;
 mod txn_index;
@@ -68,6 +69,9 @@ pub struct VerifySummary {
 /// epochs, checkpoints and the metadata log. `listener` runs on the calling thread and receives
 /// findings in path order. Each thread buffers one batch at a time.
 ///
+/// If a directory [is live](super::is_live), a finding is reported only if it persists on a
+/// recheck. Segments that the broker deletes during the run are skipped.
+///
 /// # Errors
 ///
 /// Stops at the listener's first error. An unreadable path is a [`VerifyEvent::Failure`].
@@ -108,11 +112,7 @@ pub fn verify<E>(
         check.failure(error)?;
     }
     check.finish_groups(0)?;
-    let work = |job: &SegmentJob| {
-        let mut findings = Findings::default();
-        let facts = segment::check(job, &progress, &mut findings);
-        (facts, findings)
-    };
+    let work = |job: &SegmentJob| recheck::segment(job, &progress);
     run_ordered(jobs, &segments, work, |done| {
         if let Some((index, (facts, findings))) = done {
             check.segment(facts, findings)?;
@@ -140,12 +140,13 @@ impl<E> Check<'_, E> {
     /// Records the result of one segment.
     fn segment(
         &mut self,
-        facts: Result<SegmentFacts, RepairError>,
+        facts: Result<Option<SegmentFacts>, RepairError>,
         findings: Findings,
     ) -> Result<(), E> {
         self.findings(findings)?;
         match facts {
-            Ok(facts) => {
+            Ok(None) => Ok(()),
+            Ok(Some(facts)) => {
                 self.end = Some(facts.end);
                 self.summary.segments += 1;
                 self.summary.batches += facts.batches;
@@ -174,9 +175,11 @@ impl<E> Check<'_, E> {
             Rest::Partition { partition, is_alone } => {
                 self.summary.partitions += 1;
                 if let Some(key) = partition.key() {
-                    self.ends.insert(key, end);
+                    self.ends.insert(key, (partition.path.clone(), end));
                 }
-                directory::partition(&partition, end, &mut findings).map(|()| {
+                let (checked, found) = recheck::partition(&partition, end);
+                self.findings(std::mem::replace(&mut findings, found))?;
+                checked.map(|()| {
                     if is_alone {
                         directory::above(&partition, end, &mut findings);
                     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
@@ -12,11 +12,12 @@ use alluvium_recovery::{
 use alluvium_segment::{Io, SegmentFileName, Suffix};
 
 use super::finding::{FindingKind, Findings};
+use super::recheck::is_past_end;
 use crate::MetadataLog;
-use crate::repair::{Partition, RepairError, SegmentFiles};
+use crate::repair::{LogFile, Partition, RepairError, SegmentFiles, is_live};
 
-/// The log end offset of each partition in a log directory.
-pub(super) type Ends = BTreeMap<TopicPartition, Offset>;
+/// The path and log end offset of each partition in a log directory.
+pub(super) type Ends = BTreeMap<TopicPartition, (PathBuf, Offset)>;
 
 /// Checks a partition directory, whose segments hold offsets below `end`.
 pub(super) fn partition(
@@ -29,8 +30,11 @@ pub(super) fn partition(
         metadata_log(&partition.path, findings);
     }
     for (offset, file) in &partition.snapshots {
-        or_report(read_snapshot(&Io::new(), &file.path), FindingKind::Snapshot, findings)?;
-        if *offset > end && end.get() > 0 {
+        match read_snapshot(&Io::new(), &file.path) {
+            Err(error) if partition.is_live && error.is_not_found() => continue,
+            read => or_report(read, FindingKind::Snapshot, findings)?,
+        };
+        if end.get() > 0 && is_past_end(&partition.path, *offset, end) {
             let detail = format_args!("the log ends at offset {end}");
             findings.add(FindingKind::SnapshotAhead, &file.path, None, detail);
         }
@@ -79,6 +83,7 @@ fn names(partition: &Partition, findings: &mut Findings) {
         // Brokers create indexes lazily, so an empty segment may have none.
         let missing = match (index, time_index) {
             _ if log.bytes == 0 => continue,
+            (None, _) | (_, None) if partition.is_live && is_unwritten(&log.path) => continue,
             (None, None) => "no offset index and no time index",
             (None, Some(_)) => "no offset index",
             (Some(_), None) => "no time index",
@@ -107,6 +112,10 @@ fn names(partition: &Partition, findings: &mut Findings) {
     }
 }
 
+fn is_unwritten(log: &Path) -> bool {
+    LogFile::open(log).is_ok_and(|log| log.size_bytes() == 0)
+}
+
 /// Checks that epochs and their start offsets increase and stay within the log.
 fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), RepairError> {
     let path = dir.join("leader-epoch-checkpoint");
@@ -126,7 +135,10 @@ fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), Repair
             findings.add(FindingKind::EpochFile, &path, None, detail);
         }
     }
-    if let Some(last) = entries.last().filter(|last| last.start_offset > end && end.get() > 0) {
+    if let Some(last) = entries.last()
+        && end.get() > 0
+        && is_past_end(dir, last.start_offset, end)
+    {
         let detail = format_args!(
             "epoch {} begins at offset {}, the log ends at {end}",
             last.epoch, last.start_offset
@@ -148,11 +160,12 @@ pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Resul
         let mut unknown = Vec::new();
         for (partition, offset) in read.iter().flat_map(OffsetCheckpoint::iter) {
             match ends.get(partition) {
-                Some(end) => entry(kind, &path, (partition, offset), *end, findings),
+                Some((log, end)) => entry(kind, &path, (partition, offset), (log, *end), findings),
                 None => unknown.push(partition.to_string()),
             }
         }
-        if let Some(first) = unknown.iter().min() {
+        // On a running broker, checkpoints lag behind the creation and deletion of partitions.
+        if let Some(first) = unknown.iter().min().filter(|_| !is_live(dir)) {
             let detail = match unknown.len() {
                 1 => format!("{first} is not in the directory"),
                 count => format!("{first} and {} more are not in the directory", count - 1),
@@ -171,7 +184,7 @@ pub(super) fn above(partition: &Partition, end: Offset, findings: &mut Findings)
         // The checkpoint files themselves are outside the requested path.
         let Ok(checkpoint) = OffsetCheckpoint::read(&Io::new(), kind, dir) else { continue };
         if let Some(offset) = checkpoint.offset(&key) {
-            entry(kind, &kind.path(dir), (&key, offset), end, findings);
+            entry(kind, &kind.path(dir), (&key, offset), (&partition.path, end), findings);
         }
     }
 }
@@ -181,10 +194,10 @@ fn entry(
     kind: CheckpointKind,
     path: &Path,
     (partition, offset): (&TopicPartition, Offset),
-    end: Offset,
+    (dir, end): (&Path, Offset),
     findings: &mut Findings,
 ) {
-    if offset <= end {
+    if !is_past_end(dir, offset, end) {
         return;
     }
     let detail = format_args!("{partition}: offset {offset}, the log ends at {end}");

@@ -73,7 +73,7 @@ const FIX_PRODUCER: &str = "\
      PARTITION`.";
 const REINDEX: &str = "Stop the broker and run `alluvium reindex PARTITION`.";
 const OPTIONAL_REINDEX: &str =
-    "No action is needed. `alluvium reindex PARTITION` rewrites the index.";
+    "No action is needed. `alluvium reindex --force PARTITION` rewrites the index.";
 const AT_STARTUP: &str =
     "No action is needed. Broker startup or `alluvium recover PARTITION` removes it.";
 const NO_ACTION: &str = "No action is needed.";
@@ -88,9 +88,8 @@ kinds! {
          is not the last segment, follow the remedy for batch-broken instead."
     ZeroTail "zero-tail" Damage
         "Zeros follow the last batch: untrimmed preallocation, or blocks lost in a power failure."
-        "Expected on a running broker with preallocate=true. Otherwise stop the broker and run \
-         `alluvium recover PARTITION`. If the file is not the last segment, follow the remedy for \
-         batch-broken instead."
+        "Stop the broker and run `alluvium recover PARTITION`. If the file is not the last \
+         segment, follow the remedy for batch-broken instead."
     BatchCrc "batch-crc" Damage
         "A batch does not match its checksum, so it changed after it was written. Consumers fail \
          at these offsets. The disk may be failing."
@@ -199,8 +198,8 @@ kinds! {
         "Move it out of the log directory."
     LeftOver "left-over" Note
         "An interrupted compaction or segment split left a .cleaned or .swap file."
-        "Expected while a broker is compacting. On a stopped broker, run `alluvium recover \
-         PARTITION`, which validates a .swap file before it replaces a segment."
+        "Stop the broker and run `alluvium recover PARTITION`, which validates a .swap file before \
+         it replaces a segment."
 }
 
 /// A problem in a file or directory.
@@ -240,6 +239,22 @@ impl Findings {
             let (path, byte, detail) = (path.to_path_buf(), byte.into(), detail.to_string());
             self.kept.push(Finding { kind, path, byte, detail });
         }
+    }
+
+    /// Returns whether a concurrent write could explain any finding.
+    pub(super) fn may_be_transient(&self) -> bool {
+        use FindingKind::{IndexOld, Name, RecordOffsets};
+        self.kept.iter().any(|found| !matches!(found.kind, IndexOld | Name | RecordOffsets))
+    }
+
+    /// Keeps the findings that an earlier check made at the same position.
+    pub(super) fn keep_common(&mut self, earlier: &Self) {
+        let same =
+            |a: &Finding, b: &Finding| (a.byte, a.kind, &a.path) == (b.byte, b.kind, &b.path);
+        self.kept.retain(|found| earlier.kept.iter().any(|old| same(found, old)));
+        let kept = &self.kept;
+        self.counts
+            .retain(|(kind, path, _)| kept.iter().any(|it| it.kind == *kind && it.path == *path));
     }
 
     /// Returns the findings, followed by the counts of omitted ones.

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{EpochEntry, read_epochs};
@@ -86,23 +87,8 @@ impl Plan {
     fn add_partition(&mut self, path: &Path, is_alone: bool) -> Result<(), RepairError> {
         let partition = Partition::survey(path)?;
         let mut findings = Findings::default();
-        let epochs = epochs(path, &mut findings)?;
-        let bases: Vec<Offset> = partition.logs().map(|(segment, _)| segment.base).collect();
-        let mut jobs = Vec::new();
-        for (index, (segment, log)) in partition.logs().enumerate() {
-            let path = |file: &Option<FileInfo>| file.as_ref().map(|file| file.path.clone());
-            self.bytes += segment.bytes();
-            jobs.push(SegmentJob {
-                base: segment.base,
-                log: log.path.clone(),
-                index: path(&segment.index),
-                time_index: path(&segment.time_index),
-                txn_index: path(&segment.txn_index),
-                next_base: bases.get(index + 1).copied(),
-                is_active: index + 1 == bases.len(),
-                epochs: epochs.clone().into(),
-            });
-        }
+        let jobs = jobs(&partition, &mut findings)?;
+        self.bytes += partition.logs().map(|(segment, _)| segment.bytes()).sum::<u64>();
         self.group(jobs, Rest::Partition { partition, is_alone }, findings)
     }
 
@@ -129,7 +115,8 @@ impl Plan {
                 Some(name) if matches!(name.state, PartitionDirState::Delete(_)) => {}
                 Some(_) => {
                     let added = self.add_partition(&child, false);
-                    self.failures.extend(added.err());
+                    // The broker may have deleted the partition since the listing.
+                    self.failures.extend(added.err().filter(|_| child.exists()));
                 }
                 None => {
                     let detail = "the directory is not named TOPIC-PARTITION";
@@ -152,6 +139,38 @@ impl Plan {
         self.groups.push(Group { segments: start..self.segments.len(), rest, findings });
         Ok(())
     }
+}
+
+/// Returns a job for each segment of a partition.
+fn jobs(partition: &Partition, findings: &mut Findings) -> Result<Vec<SegmentJob>, RepairError> {
+    let epochs: Arc<[EpochEntry]> = epochs(&partition.path, findings)?.into();
+    let bases: Vec<Offset> = partition.logs().map(|(segment, _)| segment.base).collect();
+    let path = |file: &Option<FileInfo>| file.as_ref().map(|file| file.path.clone());
+    let jobs = partition.logs().enumerate().map(|(index, (segment, log))| SegmentJob {
+        is_listed: true,
+        base: segment.base,
+        log: log.path.clone(),
+        index: path(&segment.index),
+        time_index: path(&segment.time_index),
+        txn_index: path(&segment.txn_index),
+        next_base: bases.get(index + 1).copied(),
+        is_active: index + 1 == bases.len(),
+        epochs: Arc::clone(&epochs),
+    });
+    Ok(jobs.collect())
+}
+
+/// Plans a job again from the current files. Returns `None` if its segment no longer exists.
+pub(super) fn refresh(job: &SegmentJob) -> Result<Option<SegmentJob>, RepairError> {
+    let Some(dir) = job.log.parent().filter(|_| job.is_listed) else {
+        let created = Some(job.log.with_extension("txnindex")).filter(|path| path.is_file());
+        return Ok(Some(SegmentJob {
+            txn_index: job.txn_index.clone().or(created),
+            ..job.clone()
+        }));
+    };
+    let jobs = jobs(&Partition::survey(dir)?, &mut Findings::default())?;
+    Ok(jobs.into_iter().find(|fresh| fresh.base == job.base))
 }
 
 /// Returns the job for a `.log` file, or for an index and its `.log` file if that exists.

@@ -20,8 +20,10 @@ use crate::repair::log_file::MAX_LOG_BYTES;
 use crate::repair::{LogFile, PayloadReader, RepairError, ScanStep, Scanner};
 
 /// A segment to check. Missing indexes are `None`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct SegmentJob {
+    /// Whether the job comes from a directory listing rather than a file argument.
+    pub(super) is_listed: bool,
     pub(super) base: Offset,
     pub(super) log: PathBuf,
     pub(super) index: Option<PathBuf>,
@@ -58,6 +60,10 @@ pub(super) fn check(
     progress: &AtomicU64,
     findings: &mut Findings,
 ) -> Result<SegmentFacts, RepairError> {
+    // A broker appends a batch before its index entries, so fix the index sizes first.
+    let open = |path: &Option<PathBuf>| path.as_deref().map(LogFile::open).transpose();
+    let (index, time_index) = (open(&job.index)?, open(&job.time_index)?);
+    let txn_index = open(&job.txn_index)?;
     let log = LogFile::open(&job.log)?;
     if log.size_bytes() > MAX_LOG_BYTES {
         findings.add(
@@ -67,9 +73,6 @@ pub(super) fn check(
             format_args!("{} bytes", log.size_bytes()),
         );
     }
-    let open = |path: &Option<PathBuf>| path.as_deref().map(LogFile::open).transpose();
-    let (index, time_index) = (open(&job.index)?, open(&job.time_index)?);
-    let txn_index = open(&job.txn_index)?;
     let mut check = SegmentCheck {
         job,
         log: &log,
