@@ -1,8 +1,10 @@
 //! Argument parsing and subcommand dispatch.
 
 use std::ffi::OsString;
+use std::num::NonZeroU64;
 use std::process::ExitCode;
 
+use alluvium_log_manager::repair::set_max_read_rate;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::checkpoints::CheckpointsArgs;
@@ -36,6 +38,15 @@ use crate::error::CliError;
 struct App {
     #[command(subcommand)]
     command: Command,
+
+    /// Limit scans to this many bytes per second, such as 50M
+    #[arg(long, global = true, value_name = "SIZE", value_parser = read_rate)]
+    max_read_rate: Option<NonZeroU64>,
+}
+
+fn read_rate(text: &str) -> Result<NonZeroU64, String> {
+    let bytes = crate::values::size(text.trim().trim_end_matches("/s"))?;
+    NonZeroU64::new(bytes).ok_or_else(|| "the rate must be positive".to_owned())
 }
 
 const EXAMPLES: &str = "\
@@ -99,6 +110,7 @@ fn execute(args: Vec<OsString>) -> ExitCode {
         Ok(app) => app,
         Err(error) => return usage(&error),
     };
+    set_max_read_rate(app.max_read_rate);
     let mut console = Console::new();
     let result = dispatch(&app.command, &mut console).and_then(|()| console.finish());
     match result {

@@ -10,6 +10,7 @@ use alluvium_recovery::{CheckpointKind, LoadPlan, TopicPartition};
 use alluvium_segment::{FileKind, SegmentFileName};
 
 use crate::console::Console;
+use crate::live;
 
 /// A new value for one partition's entry in a checkpoint file.
 #[derive(Clone, Debug)]
@@ -33,9 +34,9 @@ pub(crate) struct Changes(Vec<String>);
 
 impl Changes {
     /// Lists the repairs that opening the log makes.
-    pub(crate) fn of_load(plan: &LoadPlan) -> Self {
+    pub(crate) fn of_load(partition: &Partition, plan: &LoadPlan) -> Self {
         let mut changes = Self::default();
-        changes.extend(plan.report().steps.iter().map(|step| &step.change));
+        changes.extend(live::report(partition, plan).steps.iter().map(|step| &step.change));
         changes.epochs(plan.epochs().is_dirty());
         changes
     }

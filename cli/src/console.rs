@@ -30,6 +30,8 @@ pub(crate) struct Console {
     named: BTreeSet<PathBuf>,
     /// The first output error, while errors are deferred until [`finish`](Self::finish).
     held: Option<Result<(), CliError>>,
+    /// Captured lines of standard error, each with the standard output that precedes it.
+    captured: Option<Vec<(Vec<u8>, String)>>,
 }
 
 impl Console {
@@ -37,6 +39,35 @@ impl Console {
     pub(crate) fn new() -> Self {
         let choice = AutoStream::choice(&io::stdout());
         Self { is_coloured: choice != ColorChoice::Never, ..Self::default() }
+    }
+
+    /// Returns a console that keeps its output until [`replay`](Self::replay).
+    pub(crate) fn capture(&self) -> Self {
+        let (is_coloured, named) = (self.is_coloured, self.named.clone());
+        Self { is_coloured, named, captured: Some(Vec::new()), ..Self::default() }
+    }
+
+    /// Prints the output of a capturing console and adopts its exit status.
+    pub(crate) fn replay(&mut self, other: Self) -> Result<(), CliError> {
+        self.damaged |= other.damaged;
+        self.failed |= other.failed;
+        self.named = other.named;
+        for (output, line) in other.captured.into_iter().flatten() {
+            self.buffer.extend(output);
+            self.report(format_args!("{line}"))?;
+        }
+        self.buffer.extend(other.buffer);
+        self.spill()
+    }
+
+    /// Returns the captured standard error.
+    pub(crate) fn diagnostics(&self) -> String {
+        self.captured.iter().flatten().map(|(_, line)| line.as_str()).collect()
+    }
+
+    /// Returns whether the exit code is nonzero.
+    pub(crate) const fn has_problems(&self) -> bool {
+        self.damaged || self.failed
     }
 
     /// Returns `style`, or the plain style if colour is off.
@@ -62,6 +93,9 @@ impl Console {
 
     /// Writes the buffer to standard output.
     pub(crate) fn flush(&mut self) -> Result<(), CliError> {
+        if self.captured.is_some() {
+            return Ok(());
+        }
         let mut stdout = io::stdout().lock();
         let written = stdout.write_all(&self.buffer).and_then(|()| stdout.flush());
         self.buffer.clear();
@@ -187,6 +221,10 @@ impl Console {
 
     /// Prints a line on standard error without a prefix.
     pub(crate) fn report(&mut self, line: fmt::Arguments<'_>) -> Result<(), CliError> {
+        if let Some(captured) = &mut self.captured {
+            captured.push((std::mem::take(&mut self.buffer), line.to_string()));
+            return Ok(());
+        }
         self.flush()?;
         // A failure to write to standard error cannot be reported.
         let _ = writeln!(io::stderr().lock(), "{line}");

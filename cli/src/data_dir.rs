@@ -15,11 +15,15 @@ use alluvium_recovery::{
     CheckpointKind, CleanShutdown, LoadConfig, LoadPlan, MetaProperties, OffsetCheckpoint, Reason,
     TopicPartition, plan,
 };
-use alluvium_segment::{DirLock, FilePool, Io, LOCK_FILE, LockError, PartitionDir, ownership};
+use alluvium_segment::{DirLock, FilePool, Io, LOCK_FILE, LockError, ownership};
 
 use crate::changes::CheckpointChange;
 use crate::console::Console;
+use crate::each::each_of;
 use crate::error::CliError;
+use crate::live;
+
+const IN_USE: &str = "in use, so this plan is an estimate; to apply it, stop the broker first";
 
 /// A log directory.
 #[derive(Debug)]
@@ -61,7 +65,7 @@ impl DataDir {
     }
 
     /// Locks the log directory of `dir` before reading it, because a broker rewrites checkpoints
-    /// during shutdown. A dry run only checks that the lock is free.
+    /// during shutdown. A dry run takes no lock.
     pub(crate) fn locked(
         dir: &Path,
         is_dry_run: bool,
@@ -69,9 +73,13 @@ impl DataDir {
     ) -> Result<(Self, Option<DirLock>), CliError> {
         let path = log_dir_of(dir)?;
         let lock = if is_dry_run {
-            if let Some(unknown) = refuse_if_in_use(&path)? {
-                let what = format_args!("cannot tell whether a broker is using it: {unknown}");
-                console.note(&path, None, what)?;
+            match DirLock::holder(&path) {
+                Ok(None) => {}
+                Ok(Some(_)) => console.note(&path, None, IN_USE)?,
+                Err(unknown) => {
+                    let what = format_args!("cannot tell whether a broker is using it: {unknown}");
+                    console.note(&path, None, what)?;
+                }
             }
             None
         } else {
@@ -201,13 +209,13 @@ impl DataDir {
 
 /// Plans a load without modifying the partition.
 pub(crate) fn plan_load(partition: &Partition, load: &LoadConfig) -> Result<LoadPlan, CliError> {
-    let dir = PartitionDir::read_only(&partition.path, &FilePool::for_this_process());
+    let dir = live::read_only(partition);
     plan(&dir, load, &mut |_| ControlFlow::Continue(())).map_err(CliError::Load)
 }
 
 /// Fails if opening the partition would remove records as a side effect.
 pub(crate) fn refuse_unrecovered(partition: &Partition, plan: &LoadPlan) -> Result<(), CliError> {
-    match plan.report().steps.iter().find(|step| drops_records(&step.reason)) {
+    match live::report(partition, plan).steps.iter().find(|step| drops_records(&step.reason)) {
         Some(step) => Err(CliError::unrecovered(&partition.path, step)),
         None => Ok(()),
     }
@@ -261,8 +269,22 @@ pub(crate) fn readable(dir: &Path, console: &mut Console) -> Result<Vec<Partitio
     for path in partition_paths(dir)? {
         match Partition::read(&path) {
             Ok(partition) => found.push(partition),
+            Err(_) if live::is_deleted(&path) => {}
             Err(error) => console.failure(&error)?,
         }
+    }
+    Ok(found)
+}
+
+/// Like [`readable`], for several directories. Fails only if it finds no partition at all.
+pub(crate) fn readable_in(
+    dirs: &[PathBuf],
+    console: &mut Console,
+) -> Result<Vec<Partition>, CliError> {
+    let mut found = Vec::new();
+    match each_of(dirs, console, |dir, console| readable(dir, console).map(|it| found.extend(it))) {
+        Err(error) if !found.is_empty() => console.failure(&error)?,
+        listed => listed?,
     }
     Ok(found)
 }

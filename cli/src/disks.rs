@@ -16,7 +16,7 @@ use crate::settings::{TopicArgs, check_metadata_log};
 pub(crate) struct DiskArgs {
     /// Log directories or partitions of one cluster; --config adds the rest of log.dirs
     #[arg(required = true, value_name = "DIR")]
-    dirs: Vec<PathBuf>,
+    pub(crate) dirs: Vec<PathBuf>,
 
     #[command(flatten)]
     config: TopicArgs,

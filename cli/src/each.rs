@@ -6,14 +6,17 @@ use alluvium_log_manager::repair::Partition;
 
 use crate::console::Console;
 use crate::error::CliError;
+use crate::live::{is_deleted, recheck};
 
-/// Lists each partition and runs `work` on it. See [`each_of`].
+/// Lists each partition and runs `work` on it. See [`each_of`] and [`recheck`].
 pub(crate) fn each(
     paths: &[PathBuf],
     console: &mut Console,
     mut work: impl FnMut(&Partition, &mut Console) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    each_of(paths, console, |path, console| work(&Partition::read(path)?, console))
+    each_of(paths.iter().filter(|path| !is_deleted(path)), console, |path, console| {
+        recheck(path, console, |console| work(&Partition::read(path)?, console))
+    })
 }
 
 /// Runs `work` on every item. Returns the last failure and reports the earlier ones.
@@ -39,13 +42,19 @@ pub(crate) fn each_of<T>(
 }
 
 /// Runs `work` on listed partitions and reports all failures, so the caller can print a summary.
+/// A running broker's partitions are listed again, and `work` may be repeated.
 pub(crate) fn each_listed(
     partitions: &[Partition],
     console: &mut Console,
     mut work: impl FnMut(&Partition, &mut Console) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     for partition in partitions {
-        match work(partition, console) {
+        let result = if partition.is_live {
+            each(std::slice::from_ref(&partition.path), console, &mut work)
+        } else {
+            work(partition, console)
+        };
+        match result {
             Ok(()) => {}
             Err(error) if error.is_closed_pipe() => return Err(error),
             Err(error) => console.failure(&error)?,

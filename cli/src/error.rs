@@ -147,6 +147,11 @@ impl CliError {
         move |source| Self::Io { action, path: path.to_path_buf(), source }
     }
 
+    /// Returns whether a listed file no longer exists.
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, Self::Repair(error) if error.is_not_found())
+    }
+
     /// Returns whether the reader closed standard output, which is not a failure.
     pub(crate) fn is_closed_pipe(&self) -> bool {
         matches!(self, Self::Output { source } if source.kind() == io::ErrorKind::BrokenPipe)

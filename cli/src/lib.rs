@@ -12,6 +12,7 @@ mod disks;
 mod each;
 mod error;
 mod inputs;
+mod live;
 mod open_files;
 mod preview;
 mod progress;

@@ -30,7 +30,9 @@ impl Session {
         console: &mut Console,
     ) -> Result<Self, CliError> {
         let dir = listed_path(dir, topic)?;
-        refuse_if_open(&dir)?;
+        if !is_dry_run {
+            refuse_if_open(&dir)?;
+        }
         let (data, lock) = DataDir::locked(&dir, is_dry_run, console)?;
         let node = topic.open_checked(&dir, console)?;
         Ok(Self { dir, node, data, lock })

@@ -31,6 +31,7 @@ pub(crate) struct TopicArgs {
 
     /// Override a topic config, such as index.interval.bytes=512 (repeatable)
     ///
+    /// Accepts broker names such as log.retention.hours, and environment references.
     /// Precedence: --set, then the metadata log, then --config, then Kafka's defaults.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
     pairs: Vec<(String, String)>,
@@ -40,6 +41,12 @@ impl TopicArgs {
     /// Returns the path given with `--config`.
     pub(crate) fn file(&self) -> Option<&Path> {
         self.file.as_deref()
+    }
+
+    /// Returns whether `--set` states `key` or one of its broker synonyms.
+    pub(crate) fn sets(&self, node: &Node, key: &str) -> bool {
+        self.pairs.iter().any(|(given, _)| given == key)
+            || source_of(&node.topic_config(""), key) == ConfigSource::Override
     }
 
     /// Opens the node that `dir` belongs to. Invalid values stay in [`Node::errors`].
@@ -130,7 +137,7 @@ pub(crate) fn check_metadata_log(
     for problem in log.problems() {
         console.damage(problem.path(), u64::from(problem.position().get()), problem)?;
     }
-    let is_set = |group: &[&str]| args.pairs.iter().any(|(key, _)| group.contains(&key.as_str()));
+    let is_set = |group: &[&str]| group.iter().any(|key| args.sets(node, key));
     let missing: Vec<_> =
         required.iter().filter(|group| !is_set(group)).map(|group| group.join(" or ")).collect();
     if missing.is_empty() || log.problems().is_empty() {
@@ -163,7 +170,8 @@ pub(crate) fn print_assumed(
     console.note(&partition.path, None, text)
 }
 
-fn parse_setting(text: &str) -> Result<(String, String), &'static str> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    Ok((key.trim().to_owned(), value.trim().to_owned()))
+/// Parses `KEY=VALUE` after expanding `${env:NAME}` as in `server.properties`.
+fn parse_setting(text: &str) -> Result<(String, String), String> {
+    let expanded = ServerProperties::from_iter([("", text)]);
+    crate::values::setting(expanded.get("").unwrap_or(text))
 }

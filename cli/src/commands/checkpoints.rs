@@ -1,6 +1,6 @@
 //! `alluvium checkpoints`: lists checkpointed offsets and log end offsets.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::CheckpointKind;
@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::console::Console;
 use crate::data_dir::{data_dir, log_start_of, partition_paths};
-use crate::each::each;
+use crate::each::{each, each_of};
 use crate::error::CliError;
 
 /// List each partition's checkpointed offsets
@@ -18,9 +18,9 @@ use crate::error::CliError;
 /// next to the actual log end offset.
 #[derive(Args, Debug)]
 pub(crate) struct CheckpointsArgs {
-    /// Partition or log directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition or log directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// Print JSON Lines
     #[arg(long)]
@@ -37,7 +37,11 @@ const KINDS: [(&str, CheckpointKind); 4] = [
 
 /// Runs the command.
 pub(crate) fn run(args: &CheckpointsArgs, console: &mut Console) -> Result<(), CliError> {
-    let data = data_dir(&args.dir, console)?;
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+}
+
+fn run_in(args: &CheckpointsArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
+    let data = data_dir(dir, console)?;
     if !args.json {
         let marker = if data.is_clean { "clean" } else { "unclean, or running" };
         console.print(format_args!(
@@ -45,7 +49,7 @@ pub(crate) fn run(args: &CheckpointsArgs, console: &mut Console) -> Result<(), C
             "partition", "recovery point", "log start", "high watermark", "cleaner", "log end"
         ));
     }
-    each(&partition_paths(&args.dir)?, console, |partition, console| {
+    each(&partition_paths(dir)?, console, |partition, console| {
         let Some(key) = partition.key() else { return Ok(()) };
         let log_start = log_start_of(partition, console)?;
         let end = partition.log_end(log_start)?.end;

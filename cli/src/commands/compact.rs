@@ -2,7 +2,7 @@
 
 mod show;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_cleaner::{
@@ -22,10 +22,13 @@ use crate::changes::CheckpointChange;
 use crate::cleaning_range::CleaningRange;
 use crate::console::Console;
 use crate::data_dir::{log_start_of, must_be_partition};
+use crate::each::{each, each_of};
 use crate::error::CliError;
+use crate::live;
 use crate::progress;
 use crate::session::Session;
 use crate::settings::{TopicArgs, check_metadata_log, print_assumed, source_of};
+use crate::values;
 
 /// Compact a partition offline, as the broker's log cleaner would
 ///
@@ -34,13 +37,14 @@ use crate::settings::{TopicArgs, check_metadata_log, print_assumed, source_of};
 /// cleaner-offset-checkpoint and updates it.
 ///
 /// Refuses tiered topics and topics known not to be compacted. On a KRaft node it needs the
-/// metadata log or --set cleanup.policy=compact. The broker must be stopped.
+/// metadata log or --set cleanup.policy=compact. Only --dry-run works
+/// while the broker runs.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct CompactArgs {
-    /// Partition directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// List the changes without making them
     #[arg(long)]
@@ -50,22 +54,34 @@ pub(crate) struct CompactArgs {
     #[arg(long)]
     explain: bool,
 
-    /// Current time, in milliseconds since the Unix epoch [default: system clock]
-    #[arg(long, value_name = "MS", allow_negative_numbers = true)]
-    #[arg(value_parser = clap::value_parser!(i64).range(0..))]
+    /// Current time, as Unix milliseconds or like 2025-10-10T08:53:20Z [default: system clock]
+    #[arg(long, value_name = "TIME", allow_negative_numbers = true, value_parser = now)]
     now: Option<i64>,
 
     #[command(flatten)]
     topic: TopicArgs,
 
     /// Size of the offset map: 24 bytes per key, at most 64 GiB
-    #[arg(long, value_name = "BYTES", default_value = "134217728")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=MAX_MAP_BYTES))]
+    #[arg(long, value_name = "BYTES", default_value = "128M", value_parser = map_bytes)]
     map_bytes: u64,
 }
 
 /// More than two billion keys.
 const MAX_MAP_BYTES: u64 = 64 << 30;
+
+fn now(text: &str) -> Result<i64, String> {
+    match values::time(text)? {
+        ..0 => Err("the time must not be before 1970".to_owned()),
+        time => Ok(time),
+    }
+}
+
+fn map_bytes(text: &str) -> Result<u64, String> {
+    match values::size(text)? {
+        bytes @ 1..=MAX_MAP_BYTES => Ok(bytes),
+        bytes => Err(format!("{bytes} is not in 1..={MAX_MAP_BYTES}")),
+    }
+}
 
 const EXAMPLES: &str = "\
 Examples:
@@ -79,23 +95,35 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliError> {
-    must_be_partition(&args.dir)?;
-    let Session { dir, node, data, lock } =
-        Session::open(&args.dir, &args.topic, args.dry_run, console)?;
-    let partition = Partition::read(&dir)?;
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+}
+
+fn run_in(args: &CompactArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
+    must_be_partition(dir)?;
+    let session = Session::open(dir, &args.topic, args.dry_run, console)?;
+    let paths = std::slice::from_ref(&session.dir);
+    each(paths, console, |partition, console| compact(args, &session, partition, console))
+}
+
+fn compact(
+    args: &CompactArgs,
+    Session { node, data, lock, .. }: &Session,
+    partition: &Partition,
+    console: &mut Console,
+) -> Result<(), CliError> {
     let is_pending = |suffix| matches!(suffix, Suffix::Cleaned | Suffix::Swap);
     if let Some((_, path)) = partition.suffixed.iter().find(|(name, _)| is_pending(name.suffix)) {
         return Err(CliError::InterruptedSwap { path: path.clone() });
     }
     let keys: &[&[&str]] =
         &[&["cleanup.policy"], &["delete.retention.ms"], &["min.compaction.lag.ms"]];
-    check_metadata_log(&node, &args.topic, if args.dry_run { &[] } else { keys }, console)?;
-    let config = config(args, &node, &partition, console)?;
-    let log_start = log_start_of(&partition, console)?;
+    check_metadata_log(node, &args.topic, if args.dry_run { &[] } else { keys }, console)?;
+    let config = config(args, node, partition, console)?;
+    let log_start = log_start_of(partition, console)?;
     let mut ends = partition.log_end(log_start)?;
-    let mut range = CleaningRange::of(&partition, log_start, &ends)?;
+    let mut range = CleaningRange::of(partition, log_start, &ends)?;
     let now = Timestamp::new(args.now.unwrap_or_else(|| jiff::Timestamp::now().as_millisecond()));
-    let opened = open(&config, &partition, lock.as_ref()).and_then(|segments| {
+    let opened = open(&config, partition, lock.as_ref()).and_then(|segments| {
         let lags = CompactionLags::of(&segments, range.dirty.first_dirty, &config, now)?;
         Ok((segments, lags))
     });
@@ -104,9 +132,9 @@ pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliEr
         Err(error) => return damage_or_error(CleanError::segment(error), console),
     };
     if let Some(base) = lags.first_young {
-        range.stop_at_young(base, config.min_compaction_lag_ms(), &partition);
+        range.stop_at_young(base, config.min_compaction_lag_ms(), partition);
     }
-    show::range(&partition, &range, args.explain, console);
+    show::range(partition, &range, args.explain, console);
     if args.explain {
         show::due(&range, &lags, &config, console);
     }
@@ -133,7 +161,7 @@ pub(crate) fn run(args: &CompactArgs, console: &mut Console) -> Result<(), CliEr
             to,
         });
         if args.dry_run {
-            show::changes(&partition, &report, checkpoint, console);
+            show::changes(partition, &report, checkpoint, console);
             return Ok(());
         }
         data.apply(checkpoint.as_slice())
@@ -208,7 +236,7 @@ pub(crate) fn open(
     let pool = FilePool::for_this_process();
     let dir = match lock {
         Some(lock) => PartitionDir::open(partition.location.path(), lock, &pool)?,
-        None => PartitionDir::read_only(&partition.path, &pool),
+        None => live::read_only(partition),
     };
     partition.logs().map(|(files, _)| Segment::open(&dir, files.base, config.segment())).collect()
 }

@@ -11,6 +11,7 @@ use crate::columns::{self, cell};
 use crate::console::Console;
 use crate::disks::report;
 use crate::error::CliError;
+use crate::live::recheck_any;
 use crate::preview::Preview;
 use crate::settings::TopicArgs;
 
@@ -38,6 +39,10 @@ pub(crate) struct DiffArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &DiffArgs, console: &mut Console) -> Result<(), CliError> {
+    recheck_any(&[&args.a, &args.b], console, |console| run_once(args, console))
+}
+
+fn run_once(args: &DiffArgs, console: &mut Console) -> Result<(), CliError> {
     let (dirs, mut is_compacted) = ([&*args.a, &*args.b], false);
     for dir in dirs {
         if DirKind::of(dir)? != DirKind::Partition {

@@ -8,12 +8,13 @@ mod machine;
 mod pitfall;
 mod settings;
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::DirKind;
 use alluvium_log_manager::repair::{FileInfo, Partition, default_jobs, run_ordered};
-use alluvium_log_manager::{Clock, DirKind, SystemClock};
 use alluvium_record_format::Timestamp;
 use anstyle::{AnsiColor, Style};
 use clap::Args;
@@ -27,12 +28,13 @@ use self::pitfall::Pitfall;
 use crate::commands::verify::wrap;
 use crate::console::Console;
 use crate::data_dir::{data_dir, readable};
-use crate::each::each_listed;
+use crate::each::{each_listed, each_of};
 use crate::error::CliError;
 use crate::progress::Progress;
 use crate::readable::Count;
 use crate::session::listed_path;
 use crate::settings::{TopicArgs, check_metadata_log};
+use crate::values;
 
 /// Check the host, broker config and partitions for common problems
 ///
@@ -42,9 +44,9 @@ use crate::settings::{TopicArgs, check_metadata_log};
 #[derive(Args, Debug)]
 #[command(after_long_help = help())]
 pub(crate) struct DoctorArgs {
-    /// Partition or log directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition or log directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// Print JSON Lines: one object per finding, then a summary
     #[arg(long)]
@@ -59,7 +61,7 @@ pub(crate) struct DoctorArgs {
     quick: bool,
 
     /// Minimum free space and inodes, in percent
-    #[arg(long, value_name = "PERCENT", default_value_t = 10)]
+    #[arg(long, value_name = "PERCENT", default_value_t = 10, value_parser = values::percent)]
     min_free: u64,
 
     /// Broker process whose limits to check [default: this process]
@@ -70,8 +72,10 @@ pub(crate) struct DoctorArgs {
     #[arg(long, value_name = "DIR", default_value = "/")]
     root: PathBuf,
 
-    /// Current time, in milliseconds since the Unix epoch [default: system clock]
-    #[arg(long, value_name = "MS", allow_negative_numbers = true)]
+    /// Current time, as Unix milliseconds or like 2025-10-10T08:53:20Z [default: system clock]
+    ///
+    /// Without it, the ages of transactions and dirty segments end at the broker's last write.
+    #[arg(long, value_name = "TIME", allow_negative_numbers = true, value_parser = values::time)]
     now: Option<i64>,
 
     #[command(flatten)]
@@ -102,7 +106,11 @@ struct Counts {
 
 /// Runs the command.
 pub(crate) fn run(args: &DoctorArgs, console: &mut Console) -> Result<(), CliError> {
-    let target = listed_path(&args.dir, &args.topic)?;
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+}
+
+fn run_in(args: &DoctorArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
+    let target = listed_path(dir, &args.topic)?;
     let data = data_dir(&target, console)?;
     let node = args.topic.open(&target)?;
     check_metadata_log(&node, &args.topic, &[], console)?;
@@ -120,17 +128,20 @@ pub(crate) fn run(args: &DoctorArgs, console: &mut Console) -> Result<(), CliErr
     let mut found = disk::check(&data.path, &machine, counts, wanted);
     found.extend(files::ownership(&data.path, &checked));
     found.extend(settings::check(&args.topic, &node, console)?);
-    let times = if args.quick { Vec::new() } else { times(&checked, console)? };
-    let now = args.now.map_or_else(|| SystemClock.now(), Timestamp::new);
+    let times = if args.quick { BTreeMap::new() } else { times(&checked, console)? };
+    let now = args.now.map(Timestamp::new);
     let is_cleaner_disabled = settings::is_cleaner_disabled(&args.topic)?;
     let context = Context { data: &data, node: &node, is_cleaner_disabled, now };
-    let mut times = times.iter();
+    let mut by_partition = BTreeMap::new();
     each_listed(&checked, console, |partition, console| {
-        let times = times.next().map_or(&[][..], Vec::as_slice);
-        found.extend(files::quarantine(partition)?);
-        found.extend(logs::check(partition, times, &context, console)?);
+        let of = |(_, log): (_, &FileInfo)| times.get(&log.path).copied().unwrap_or_default();
+        let times: Vec<_> = partition.logs().map(of).collect();
+        let found = by_partition.entry(partition.path.clone()).or_default();
+        *found = Vec::from_iter(files::quarantine(partition)?);
+        found.extend(logs::check(partition, &times, &context, console)?);
         Ok(())
     })?;
+    found.extend(checked.iter().filter_map(|it| by_partition.remove(&it.path)).flatten());
     found.retain(|finding| args.ignore.iter().all(|id| id != finding.pitfall.id()));
     found.sort_by_key(|finding| finding.pitfall);
     let unknown = checked.iter().filter(|partition| context.is_policy_unknown(partition)).count();
@@ -191,21 +202,26 @@ fn counts(all: &[Partition]) -> Counts {
 }
 
 /// Scans the timestamps of each partition's segments. An unreadable segment has none.
-fn times(checked: &[Partition], console: &mut Console) -> Result<Vec<Vec<Times>>, CliError> {
-    let logs: Vec<_> = checked
-        .iter()
-        .map(Partition::logs)
-        .enumerate()
-        .flat_map(|(index, logs)| logs.map(move |(_, log)| (index, log)))
-        .collect();
+fn times(
+    checked: &[Partition],
+    console: &mut Console,
+) -> Result<BTreeMap<PathBuf, Times>, CliError> {
+    let logs: Vec<_> =
+        checked.iter().flat_map(|it| it.logs().map(|(_, log)| (it.is_live, log))).collect();
     let progress = Progress::new(logs.iter().map(|(_, log)| log.bytes).sum());
-    let mut times: Vec<Vec<Times>> = checked.iter().map(|_| Vec::new()).collect();
-    let work = |(_, log): &(usize, &FileInfo)| logs::times(log, &progress);
+    let mut times = BTreeMap::new();
+    let work = |(_, log): &(bool, &FileInfo)| logs::times(log, &progress);
     run_ordered(default_jobs(), &logs, work, |done| {
         progress.draw();
         let Some((index, read)) = done else { return Ok(()) };
-        times[logs[index].0].push(read.as_ref().copied().unwrap_or_default());
-        read.map(drop).or_else(|error| progress.suspend(|| console.failure(&error)))
+        let (is_live, log) = logs[index];
+        times.insert(log.path.clone(), read.as_ref().copied().unwrap_or_default());
+        match read {
+            Err(error) if !(is_live && error.is_not_found()) => {
+                progress.suspend(|| console.failure(&error))
+            }
+            _ => Ok(()),
+        }
     })?;
     progress.finish();
     Ok(times)

@@ -1,6 +1,6 @@
 //! `alluvium epochs`: lists leader epochs and their offset ranges.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alluvium_recovery::read_epochs;
 use alluvium_segment::Io;
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::console::Console;
 use crate::data_dir::{log_start_of, partition_paths};
-use crate::each::each;
+use crate::each::{each, each_of};
 use crate::error::CliError;
 
 /// List leader epochs and their offset ranges
@@ -17,9 +17,9 @@ use crate::error::CliError;
 /// Reads leader-epoch-checkpoint. Use `alluvium verify` to compare it with the batches.
 #[derive(Args, Debug)]
 pub(crate) struct EpochsArgs {
-    /// Partition or log directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition or log directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// Print JSON Lines
     #[arg(long)]
@@ -28,7 +28,11 @@ pub(crate) struct EpochsArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &EpochsArgs, console: &mut Console) -> Result<(), CliError> {
-    each(&partition_paths(&args.dir)?, console, |partition, console| {
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+}
+
+fn run_in(args: &EpochsArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
+    each(&partition_paths(dir)?, console, |partition, console| {
         let name = partition.path.display();
         let entries = match read_epochs(&Io::new(), &partition.path) {
             Ok(entries) => entries,

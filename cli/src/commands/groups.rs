@@ -10,6 +10,7 @@ use crate::columns::{self, cell};
 use crate::console::Console;
 use crate::disks::{DiskArgs, reporting};
 use crate::error::CliError;
+use crate::live::recheck_any;
 use crate::readable::Time;
 
 /// List groups with their committed offsets and lag
@@ -32,6 +33,10 @@ pub(crate) struct GroupsArgs {
 
 /// Runs the command.
 pub(crate) fn run(args: &GroupsArgs, console: &mut Console) -> Result<(), CliError> {
+    recheck_any(&args.disks.dirs, console, |console| run_once(args, console))
+}
+
+fn run_once(args: &GroupsArgs, console: &mut Console) -> Result<(), CliError> {
     let disks = args.disks.open(console)?;
     let mut groups = reporting(console, |errors| disks.inventory.groups(errors))?;
     groups.retain(|group| args.group.is_empty() || args.group.contains(&group.id));

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{Clock, SystemClock};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadConfig, ProducerEntry, Warning};
@@ -10,7 +11,7 @@ use serde_json::json;
 
 use crate::console::Console;
 use crate::data_dir::{log_start_of, partition_paths, plan_load};
-use crate::each::each;
+use crate::each::{each, each_of};
 use crate::error::CliError;
 use crate::readable::Time;
 
@@ -20,9 +21,9 @@ use crate::readable::Time;
 /// open transaction blocks `read_committed` consumers and the log cleaner.
 #[derive(Args, Debug)]
 pub(crate) struct ProducersArgs {
-    /// Partition or log directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition or log directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// Only producers with an open transaction
     #[arg(long)]
@@ -36,14 +37,17 @@ pub(crate) struct ProducersArgs {
 /// Runs the command.
 pub(crate) fn run(args: &ProducersArgs, console: &mut Console) -> Result<(), CliError> {
     let mut is_empty = true;
-    each(&partition_paths(&args.dir)?, console, |partition, console| {
+    let mut show = |partition: &Partition, console: &mut Console| {
         let log_start = log_start_of(partition, console)?;
+        // The active segment of a running broker can end in an unfinished append.
+        let active = partition.logs().next_back().filter(|_| partition.is_live);
+        let flushed = active.map_or(Offset::MAX, |(files, _)| files.base);
         let config = LoadConfig::new(SystemClock.now())
-            .clean_shutdown(true)
+            .clean_shutdown(!partition.is_live)
             .log_start_offset(log_start)
-            .recovery_point(Offset::MAX);
+            .recovery_point(flushed);
         let loaded = plan_load(partition, &config)?;
-        let report = loaded.report();
+        let report = crate::live::report(partition, &loaded);
         let is_skipped = |warning: &Warning| matches!(warning, Warning::DamageKept { .. });
         if report.quarantined().next().is_some() || report.warnings.iter().any(is_skipped) {
             let text = "the log is corrupt, so producers may be missing; run `alluvium verify`";
@@ -69,7 +73,8 @@ pub(crate) fn run(args: &ProducersArgs, console: &mut Console) -> Result<(), Cli
             console.spill()?;
         }
         Ok(())
-    })?;
+    };
+    each_of(&args.dirs, console, |dir, console| each(&partition_paths(dir)?, console, &mut show))?;
     if is_empty && !args.json {
         let what = if args.open { "no open transaction" } else { "no producers" };
         console.print(format_args!("{what}\n"));

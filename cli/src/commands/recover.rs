@@ -1,21 +1,22 @@
 //! `alluvium recover`: runs or previews log recovery.
 
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::LogConfig;
 use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadReport, Progress as LoadProgress, Reason, Warning, plan, read_epochs};
-use alluvium_segment::{DirLock, FilePool, Io, PartitionDir};
+use alluvium_segment::{DirLock, Io};
 use clap::Args;
 use serde_json::json;
 
 use crate::changes::Changes;
 use crate::console::Console;
 use crate::data_dir::{Bounds, DataDir, drops_records, partition_paths};
-use crate::each::each;
+use crate::each::{each, each_of};
 use crate::error::CliError;
+use crate::live;
 use crate::progress::Progress;
 use crate::readable::Bytes;
 use crate::session::Session;
@@ -27,13 +28,14 @@ use crate::settings::{TopicArgs, log_config};
 /// it move to quarantine files, which `alluvium salvage` reads. Rebuilds indexes, producer state
 /// and leader epochs, and completes or rolls back interrupted compactions.
 ///
-/// Flushed segments are not truncated unless you pass --all. The broker must be stopped.
+/// Flushed segments are not truncated unless you pass --all. Only --dry-run works
+/// while the broker runs.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct RecoverArgs {
-    /// Partition or log directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition or log directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// List the changes without making them
     #[arg(long)]
@@ -63,8 +65,11 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &RecoverArgs, console: &mut Console) -> Result<(), CliError> {
-    let Session { dir, node, data, lock } =
-        Session::open(&args.dir, &args.topic, args.dry_run, console)?;
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+}
+
+fn run_in(args: &RecoverArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
+    let Session { dir, node, data, lock } = Session::open(dir, &args.topic, args.dry_run, console)?;
     let paths = partition_paths(&dir)?;
     let work = |data: &DataDir, console: &mut Console| {
         each(&paths, console, |partition, console| {
@@ -90,7 +95,7 @@ fn preview(
     if args.all {
         load = load.clean_shutdown(false).recovery_point(Offset::default());
     }
-    let dir = PartitionDir::read_only(&partition.path, &FilePool::for_this_process());
+    let dir = live::read_only(partition);
     let bar = Bar::new(partition);
     let found = plan(&dir, &load, &mut |progress| bar.show(progress));
     bar.finish();
@@ -100,7 +105,7 @@ fn preview(
     changes.epochs(plan.epochs().is_dirty());
     changes.extend(data.checkpoint_changes(partition, bounds));
     changes.state_file(partition);
-    Ok((plan.report().clone(), changes))
+    Ok((live::report(partition, &plan), changes))
 }
 
 /// Recovers one partition and updates its checkpoint entries.

@@ -4,38 +4,46 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::LogConfig;
-use alluvium_log_manager::repair::{FileInfo, LogFile, Partition, ScanStep, Scanner, SegmentFiles};
+use alluvium_log_manager::repair::{
+    FileInfo, Finding, FindingKind, LogFile, Partition, ScanStep, Scanner, SegmentFiles,
+};
 use alluvium_record_format::{CorruptKind, Offset};
 use alluvium_segment::{DirLock, FilePool, Io, PartitionDir, Segment, SegmentError};
-use alluvium_sparse_index::{BatchInfo, BuiltIndexes, IndexBuilder};
+use alluvium_sparse_index::{BatchInfo, BuiltIndexes, IndexBuilder, OffsetIndex};
 use clap::Args;
 
 use crate::changes::Changes;
 use crate::commands::verify;
 use crate::console::Console;
 use crate::data_dir::{DataDir, partition_paths, plan_load, refuse_unrecovered};
-use crate::each::each;
+use crate::each::{each, each_of};
 use crate::error::CliError;
 use crate::session::Session;
 use crate::settings::{TopicArgs, log_config};
 
 /// Rebuild offset, time and transaction indexes from the log
 ///
-/// Replaces offset and time indexes that differ from a rebuild with the topic's
-/// index.interval.bytes, and transaction indexes that contradict the log.
+/// Replaces indexes that are missing or contradict the log, and leaves healthy ones alone.
 ///
 /// Keeps the existing indexes of a corrupt segment, because a rebuild would omit the batches after
-/// the corruption. The broker must be stopped.
+/// the corruption. Only --dry-run works
+/// while the broker runs.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct ReindexArgs {
-    /// Partition or log directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition or log directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// List the changes without making them
     #[arg(long)]
     dry_run: bool,
+
+    /// Also replace healthy indexes that differ from a rebuild
+    ///
+    /// Implied by --set index.interval.bytes.
+    #[arg(long)]
+    force: bool,
 
     #[command(flatten)]
     topic: TopicArgs,
@@ -53,21 +61,42 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &ReindexArgs, console: &mut Console) -> Result<(), CliError> {
-    let session = Session::open(&args.dir, &args.topic, args.dry_run, console)?;
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+}
+
+fn run_in(args: &ReindexArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
+    let session = Session::open(dir, &args.topic, args.dry_run, console)?;
     let paths = partition_paths(&session.dir)?;
     if args.dry_run {
-        return reindex(&paths, &session, console);
+        return reindex(args, &paths, &session, console);
     }
-    session.data.without_shutdown_marker(console, |_, console| reindex(&paths, &session, console))
+    session
+        .data
+        .without_shutdown_marker(console, |_, console| reindex(args, &paths, &session, console))
 }
 
 /// Rebuilds stale indexes, or lists them in a dry run.
-fn reindex(paths: &[PathBuf], session: &Session, console: &mut Console) -> Result<(), CliError> {
+fn reindex(
+    args: &ReindexArgs,
+    paths: &[PathBuf],
+    session: &Session,
+    console: &mut Console,
+) -> Result<(), CliError> {
     let lock = session.lock.as_ref();
     let verb = if lock.is_some() { "rebuilt" } else { "would rebuild" };
+    let is_forced = args.force || args.topic.sets(&session.node, "index.interval.bytes");
     each(paths, console, |partition, console| {
         let config = &log_config(&session.node, partition);
-        let Found { stale, left, has_transactions } = compare_indexes(partition, config, console)?;
+        let Found { mut stale, lost, left, has_transactions } =
+            compare_indexes(partition, config, console)?;
+        // A healthy index differs from a rebuild after a restart, compaction or config change.
+        let needs_check = has_transactions || (!is_forced && stale.len() > lost.len());
+        let findings = if needs_check { verify::findings(&partition.path)? } else { Vec::new() };
+        stale.retain(|(files, _)| {
+            is_forced
+                || lost.contains(&files.base)
+                || findings.iter().any(|finding| is_index_fault(finding, files))
+        });
         if let Some(lock) = lock
             && !stale.is_empty()
         {
@@ -83,7 +112,7 @@ fn reindex(paths: &[PathBuf], session: &Session, console: &mut Console) -> Resul
                 log.display()
             ));
         }
-        if has_transactions && verify::has_bad_txn_index(&partition.path) {
+        if findings.iter().any(is_txn_index_fault) {
             rebuild_txn_indexes(partition, &session.data, config, lock, console)?;
         } else if stale.is_empty() && left.is_empty() {
             console.print(format_args!("{}: no changes needed\n", partition.path.display()));
@@ -103,12 +132,16 @@ fn rebuild_txn_indexes(
     let load = data.load_config(partition, config)?.clean_shutdown(true).rebuild_indexes(true);
     let plan = plan_load(partition, &load)?;
     refuse_unrecovered(partition, &plan)?;
-    if plan.report().recovered.iter().any(|segment| segment.damage.is_some()) {
+    if crate::live::report(partition, &plan)
+        .recovered
+        .iter()
+        .any(|segment| segment.damage.is_some())
+    {
         let text = "transaction indexes not rebuilt: a corrupt batch may hide an abort marker; \
                     run `alluvium verify`";
         return console.damage(&partition.path, None, text);
     }
-    let changes = Changes::of_load(&plan);
+    let changes = Changes::of_load(partition, &plan);
     if let Some(lock) = lock {
         let (path, pool) = (partition.location.path(), FilePool::for_this_process());
         let dir = PartitionDir::open(path, lock, &pool)?;
@@ -146,6 +179,9 @@ fn rebuild(
 struct Found {
     /// The segments with stale indexes, and a description of those indexes.
     stale: Vec<(SegmentFiles, &'static str)>,
+    /// The stale segments that have a missing or wiped index. Empty on a running broker, where
+    /// only rechecked findings count.
+    lost: Vec<Offset>,
     /// Corrupt segments, whose indexes cover more batches than a rebuild would.
     left: Vec<PathBuf>,
     has_transactions: bool,
@@ -173,6 +209,15 @@ fn compare_indexes(
             (true, false) => "the time index",
             (false, false) => "offset and time index",
         };
+        let needs_entries = built.offset_index.len() > OffsetIndex::ENTRY_LEN;
+        // A broker adds the last time index entry only when it rolls or closes the segment.
+        let is_closed = files.time_index.as_ref().is_some_and(|it| it.bytes == 0);
+        if !partition.is_live
+            && ((!offsets && is_lost(files.index.as_ref(), needs_entries)?)
+                || (!times && is_lost(files.time_index.as_ref(), needs_entries || is_closed)?))
+        {
+            found.lost.push(files.base);
+        }
         found.stale.push((files.clone(), which));
     }
     Ok(found)
@@ -222,10 +267,28 @@ fn build(
 
 /// Returns whether the index holds `bytes`. Only an empty segment may lack its indexes.
 fn is_same(file: Option<&FileInfo>, bytes: &[u8], log: &FileInfo) -> Result<bool, CliError> {
-    let Some(file) = file else { return Ok(log.bytes == 0) };
-    if file.bytes != bytes.len() as u64 {
-        return Ok(false);
+    let Some(file) = file else { return Ok(LogFile::open(&log.path)?.size_bytes() == 0) };
+    Ok(file.bytes == bytes.len() as u64 && LogFile::open(&file.path)?.read_index()? == bytes)
+}
+
+/// Returns whether an index is missing, or has no entry although it should have some.
+fn is_lost(file: Option<&FileInfo>, needs_entries: bool) -> Result<bool, CliError> {
+    let Some(file) = file else { return Ok(true) };
+    Ok(needs_entries && LogFile::open(&file.path)?.read_index()?.iter().all(|byte| *byte == 0))
+}
+
+/// Returns whether a finding calls for a rebuild of this segment's offset or time index.
+fn is_index_fault(finding: &Finding, files: &SegmentFiles) -> bool {
+    let mut indexes = [&files.index, &files.time_index].into_iter().flatten();
+    match finding.kind {
+        FindingKind::IndexOld => false,
+        FindingKind::IndexMissing => files.all().any(|file| file.path == finding.path),
+        _ => indexes.any(|index| index.path == finding.path),
     }
-    let found = fs::read(&file.path).map_err(CliError::io("read", &file.path))?;
-    Ok(found == bytes)
+}
+
+fn is_txn_index_fault(finding: &Finding) -> bool {
+    let is_txn_index = finding.path.extension().is_some_and(|it| it == "txnindex");
+    finding.kind == FindingKind::TxnIndexEntry
+        || (finding.kind == FindingKind::IndexLength && is_txn_index)
 }

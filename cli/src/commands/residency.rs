@@ -9,7 +9,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::console::Console;
-use crate::data_dir::readable;
+use crate::data_dir::readable_in;
 use crate::each::each_listed;
 use crate::error::CliError;
 use crate::readable::{Bytes, Count};
@@ -21,9 +21,9 @@ use crate::readable::{Bytes, Count};
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct ResidencyArgs {
-    /// Partition or log directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition or log directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// Print JSON Lines: one object per segment, then the total
     #[arg(long)]
@@ -96,10 +96,12 @@ struct Sums {
 
 /// Runs the command.
 pub(crate) fn run(args: &ResidencyArgs, console: &mut Console) -> Result<(), CliError> {
-    let partitions = readable(&args.dir, console)?;
+    let partitions = readable_in(&args.dirs, console)?;
     let mut sums = Sums::default();
     each_listed(&partitions, console, |partition, console| {
-        show(args, partition, &mut sums, console)
+        // A failed attempt must not count.
+        let mut updated = sums;
+        show(args, partition, &mut updated, console).map(|()| sums = updated)
     })?;
     let Sums { segments, logs, indexes } = sums;
     if args.json {

@@ -4,7 +4,7 @@ mod decision;
 mod rules;
 mod show;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::Partition;
 use alluvium_log_manager::{Clock, SystemClock, UnknownConfig};
@@ -15,16 +15,18 @@ use self::decision::Decision;
 use self::rules::Rules;
 use crate::console::Console;
 use crate::data_dir::readable;
-use crate::each::each_of;
+use crate::each::{each_listed, each_of};
 use crate::error::CliError;
 use crate::session::Session;
 use crate::settings::{TopicArgs, check_metadata_log, print_assumed};
+use crate::values;
 
 /// Apply retention offline, deleting expired segments
 ///
 /// Deletes whole segments, oldest first: those below the log start offset, then by retention.bytes,
 /// then by retention.ms. Stops at the checkpointed high watermark, or at the log end if there is
-/// none. Works on a full disk. The broker must be stopped.
+/// none. Works on a full disk. Only --dry-run works
+/// while the broker runs.
 ///
 /// A limit applies only if --set, the metadata log or --config states it. On a KRaft node, the
 /// command needs the metadata log or a limit given with --set.
@@ -34,9 +36,9 @@ use crate::settings::{TopicArgs, check_metadata_log, print_assumed};
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct RetainArgs {
-    /// Partition or log directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition or log directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// List the changes without making them
     #[arg(long)]
@@ -46,8 +48,8 @@ pub(crate) struct RetainArgs {
     #[arg(long)]
     explain: bool,
 
-    /// Current time, in milliseconds since the Unix epoch [default: system clock]
-    #[arg(long, value_name = "MS", allow_negative_numbers = true)]
+    /// Current time, as Unix milliseconds or like 2025-10-10T08:53:20Z [default: system clock]
+    #[arg(long, value_name = "TIME", allow_negative_numbers = true, value_parser = values::time)]
     now: Option<i64>,
 
     /// Print JSON Lines: one object per partition
@@ -70,14 +72,17 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &RetainArgs, console: &mut Console) -> Result<(), CliError> {
-    let session = Session::open(&args.dir, &args.topic, args.dry_run, console)?;
+    each_of(&args.dirs, console, |dir, console| run_in(args, dir, console))
+}
+
+fn run_in(args: &RetainArgs, dir: &Path, console: &mut Console) -> Result<(), CliError> {
+    let session = Session::open(dir, &args.topic, args.dry_run, console)?;
     let partitions = readable(&session.dir, console)?;
     let keys: &[&[&str]] = &[&["cleanup.policy"], &["retention.ms", "retention.bytes"]];
     check_metadata_log(&session.node, &args.topic, if args.dry_run { &[] } else { keys }, console)?;
     if !args.dry_run {
         console.hold_errors();
     }
-    let mut decisions = decide(args, &session, &partitions, console)?;
     let show = |decision: &Decision<'_>, console: &mut Console| {
         show::decision(decision, &session.node, args, console);
         if decision.has_torn_tail {
@@ -87,6 +92,13 @@ pub(crate) fn run(args: &RetainArgs, console: &mut Console) -> Result<(), CliErr
         }
         console.spill()
     };
+    if args.dry_run && partitions.iter().any(|partition| partition.is_live) {
+        return each_listed(&partitions, console, |partition, console| {
+            let decisions = decide(args, &session, std::slice::from_ref(partition), console)?;
+            each_of(&decisions, console, show)
+        });
+    }
+    let mut decisions = decide(args, &session, &partitions, console)?;
     let has_work = decisions.iter().any(|decision| decision.count() > 0);
     let Some(lock) = session.lock.as_ref().filter(|_| has_work) else {
         return each_of(&decisions, console, show);

@@ -12,7 +12,8 @@ use clap::Args;
 use self::measure::{PartitionStat, SegmentJob};
 use crate::cleaning_range::CleaningRange;
 use crate::console::Console;
-use crate::data_dir::{log_start_of, readable};
+use crate::data_dir::{log_start_of, readable_in};
+use crate::each::each_listed;
 use crate::error::CliError;
 use crate::progress::Progress;
 
@@ -23,9 +24,9 @@ use crate::progress::Progress;
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct StatArgs {
-    /// Partition or log directory
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
+    /// Partition or log directories
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
 
     /// Print JSON Lines: one object per partition, then the total
     #[arg(long)]
@@ -52,7 +53,7 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError> {
-    let partitions = readable(&args.dir, console)?;
+    let partitions = readable_in(&args.dirs, console)?;
     let mut jobs = Vec::new();
     for (partition, files) in partitions.iter().enumerate() {
         jobs.extend(files.logs().map(|(files, log)| SegmentJob {
@@ -64,11 +65,17 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
     }
     let progress = Progress::new(jobs.iter().map(|job| job.files.bytes()).sum());
     let mut stats: Vec<_> = partitions.iter().map(PartitionStat::new).collect();
+    let mut is_stale = vec![false; partitions.len()];
     let work = |job: &SegmentJob| measure::segment(job, &progress);
     run_ordered(args.jobs.unwrap_or_else(default_jobs), &jobs, work, |done| {
         progress.draw();
         match done {
             Some((index, Ok(segment))) => stats[jobs[index].partition].add(&segment),
+            Some((index, Err(error)))
+                if partitions[jobs[index].partition].is_live && error.is_not_found() =>
+            {
+                is_stale[jobs[index].partition] = true;
+            }
             Some((_, Err(error))) => return progress.suspend(|| console.failure(&error)),
             None => {}
         }
@@ -76,10 +83,14 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
     })?;
     progress.finish();
     let mut total = PartitionStat::default();
-    for (partition, stat) in partitions.iter().zip(&mut stats) {
-        if let Err(error) = add_offsets(partition, stat, console) {
-            console.failure(&error)?;
-        }
+    for ((partition, stat), mut is_stale) in partitions.iter().zip(&mut stats).zip(is_stale) {
+        is_stale |= partition.is_live && stat.damage > 0;
+        each_listed(std::slice::from_ref(partition), console, |partition, console| {
+            if is_stale {
+                (*stat, is_stale) = (remeasure(partition, args.quick, &progress)?, false);
+            }
+            add_offsets(partition, stat, console)
+        })?;
         if stat.damage > 0 {
             console.mark_corrupt();
         }
@@ -92,6 +103,24 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
         show::total(partitions.len(), &total, args, console);
     }
     Ok(())
+}
+
+/// Measures a partition that the broker changed during the first pass. Skips deleted segments.
+fn remeasure(
+    partition: &Partition,
+    is_quick: bool,
+    progress: &Progress,
+) -> Result<PartitionStat, CliError> {
+    let mut stat = PartitionStat::new(partition);
+    for (files, log) in partition.logs() {
+        let job =
+            SegmentJob { partition: 0, files: files.clone(), log: log.path.clone(), is_quick };
+        match measure::segment(&job, progress) {
+            Err(error) if error.is_not_found() => {}
+            measured => stat.add(&measured?),
+        }
+    }
+    Ok(stat)
 }
 
 /// Adds the offsets, open transactions and cleanable range.

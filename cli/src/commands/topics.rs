@@ -13,6 +13,7 @@ use clap::Args;
 use crate::console::Console;
 use crate::disks::{DiskArgs, Disks, report};
 use crate::error::CliError;
+use crate::live::recheck_any;
 
 /// List topics by size, with their replicas and effective configs
 ///
@@ -94,6 +95,10 @@ impl<'a> Topic<'a> {
 
 /// Runs the command.
 pub(crate) fn run(args: &TopicsArgs, console: &mut Console) -> Result<(), CliError> {
+    recheck_any(&args.disks.dirs, console, |console| run_once(args, console))
+}
+
+fn run_once(args: &TopicsArgs, console: &mut Console) -> Result<(), CliError> {
     let disks = args.disks.open(console)?;
     let mut found: BTreeMap<&str, Vec<_>> =
         args.topic.iter().map(|it| (&**it, Vec::new())).collect();

@@ -12,6 +12,7 @@ use crate::columns::{self, cell};
 use crate::console::Console;
 use crate::disks::{DiskArgs, reporting};
 use crate::error::CliError;
+use crate::live::recheck_any;
 use crate::readable::Time;
 
 /// Find hanging transactions by comparing partitions with the transaction log
@@ -41,6 +42,10 @@ Status:
 
 /// Runs the command.
 pub(crate) fn run(args: &TransactionsArgs, console: &mut Console) -> Result<(), CliError> {
+    recheck_any(&args.disks.dirs, console, |console| run_once(args, console))
+}
+
+fn run_once(args: &TransactionsArgs, console: &mut Console) -> Result<(), CliError> {
     let disks = args.disks.open(console)?;
     let mut check = TransactionCheck::new(SystemClock.now());
     check.max_timeout = Duration::from_mins(args.max_transaction_timeout.into());

@@ -13,6 +13,7 @@ use clap::Args;
 use crate::changes::Changes;
 use crate::console::Console;
 use crate::data_dir::{Bounds, DataDir, log_start_of, must_be_partition, refuse_unrecovered};
+use crate::each::each;
 use crate::error::CliError;
 use crate::session::Session;
 use crate::settings::{TopicArgs, log_config};
@@ -20,8 +21,8 @@ use crate::settings::{TopicArgs, log_config};
 /// Truncate a partition, deleting all records at or after an offset
 ///
 /// If the offset is inside a batch, deletes that whole batch. Updates indexes, leader epochs,
-/// producer snapshots and checkpoints. The broker must be stopped. Other replicas are unaffected
-/// and may replicate the records back.
+/// producer snapshots and checkpoints. Only --dry-run works while the broker runs. Other replicas
+/// are unaffected and may replicate the records back.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct TruncateArgs {
@@ -53,20 +54,28 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
     if target.get() < 0 {
         return Err(CliError::NegativeOffset);
     }
-    let Session { dir, node, data, lock } =
-        Session::open(&args.dir, &args.topic, args.dry_run, console)?;
-    let partition = Partition::read(&dir)?;
-    let config = log_config(&node, &partition);
-    let load = data.plan_load(&partition, &config)?;
-    refuse_unrecovered(&partition, &load)?;
+    let session = Session::open(&args.dir, &args.topic, args.dry_run, console)?;
+    let paths = std::slice::from_ref(&session.dir);
+    each(paths, console, |partition, console| truncate(&session, partition, target, console))
+}
+
+fn truncate(
+    Session { dir, node, data, lock }: &Session,
+    partition: &Partition,
+    target: Offset,
+    console: &mut Console,
+) -> Result<(), CliError> {
+    let config = log_config(node, partition);
+    let load = data.plan_load(partition, &config)?;
+    refuse_unrecovered(partition, &load)?;
     if config.remote_storage() {
-        check_tiered(&partition, target, console)?;
+        check_tiered(partition, target, console)?;
     }
     let Some(lock) = lock else {
-        return preview(&partition, &data, &config, &load, target, console);
+        return preview(partition, data, &config, &load, target, console);
     };
-    let options = data.options(&partition, config.clone())?;
-    let options = options.background(Arc::new(Inline::default())).lock(lock);
+    let options = data.options(partition, config.clone())?;
+    let options = options.background(Arc::new(Inline::default())).lock(lock.clone());
     let (before, is_truncated, end) = data.without_shutdown_marker(console, |data, _| {
         let log = options.open(partition.location.path())?;
         let before = log.log_end_offset();
@@ -74,7 +83,7 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
         // At startup, an empty log takes its end offset from the segment name, and a log that ends
         // below its start offset loses all segments.
         let is_below_start = || -> Result<bool, CliError> {
-            let stays = Partition::read(&dir)?.log_end(Offset::default())?.end;
+            let stays = Partition::read(dir)?.log_end(Offset::default())?.end;
             Ok(stays < log.log_start_offset())
         };
         let restart_at = match is_truncated {
@@ -89,8 +98,8 @@ pub(crate) fn run(args: &TruncateArgs, console: &mut Console) -> Result<(), CliE
         log.close()?;
         let log_start = log.log_start_offset();
         // The batch that contained the target is deleted whole, so the log may end earlier.
-        let end = Partition::read(&dir)?.log_end(log_start)?.end;
-        data.apply(&data.checkpoint_changes(&partition, Bounds::new(&config, log_start, end)))?;
+        let end = Partition::read(dir)?.log_end(log_start)?.end;
+        data.apply(&data.checkpoint_changes(partition, Bounds::new(&config, log_start, end)))?;
         Ok((before, is_truncated, end))
     })?;
     let name = partition.path.display();
@@ -130,7 +139,7 @@ fn preview(
 ) -> Result<(), CliError> {
     let (start, end) = (load.log_start_offset(), load.log_end_offset());
     let name = partition.path.display();
-    let mut changes = Changes::of_load(load);
+    let mut changes = Changes::of_load(partition, load);
     let mut bounds = Bounds::new(config, start, end);
     if target >= end {
         console.print(format_args!("{name}: ends at offset {end}, nothing to truncate\n"));

@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::repair::{
-    self, FindingKind, Severity, VerifyEvent, VerifySummary, default_jobs,
+    self, Finding, FindingKind, Severity, VerifyEvent, VerifySummary, default_jobs,
 };
 use clap::Args;
 
@@ -20,6 +20,7 @@ use crate::progress::Progress;
 ///
 /// Checks file names, batch checksums, records, offsets, every index entry, producer snapshots,
 /// leader epochs, checkpoints and the metadata log. Prints a remedy for each finding. Read-only.
+/// While a broker runs, each finding is rechecked before it is reported.
 ///
 /// The checksum does not cover a batch's base offset or leader epoch. Corruption there is detected
 /// only if it contradicts neighbouring batches, an index or leader-epoch-checkpoint.
@@ -74,18 +75,16 @@ fn check(
     summary
 }
 
-/// Returns whether a transaction index of the partition disagrees with the log.
-pub(crate) fn has_bad_txn_index(partition: &Path) -> bool {
-    let mut is_bad = false;
-    let checked = check(&[partition.to_path_buf()], default_jobs(), |event| {
+/// Returns the findings for a partition.
+pub(crate) fn findings(partition: &Path) -> Result<Vec<Finding>, CliError> {
+    let mut findings = Vec::new();
+    check(&[partition.to_path_buf()], default_jobs(), |event| {
         if let VerifyEvent::Finding(finding) = event {
-            let is_txn_index = finding.path.extension().is_some_and(|it| it == "txnindex");
-            is_bad |= finding.kind == FindingKind::TxnIndexEntry
-                || (finding.kind == FindingKind::IndexLength && is_txn_index);
+            findings.push(finding.clone());
         }
         Ok(())
-    });
-    checked.is_ok() && is_bad
+    })?;
+    Ok(findings)
 }
 
 /// Returns the examples and finding descriptions for `--help`.

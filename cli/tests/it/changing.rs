@@ -65,8 +65,8 @@ fn a_disk_that_another_process_holds_is_refused_and_left_alone() {
     let before = state(dir.path());
     // The test holds the lock as a broker would. Reading the lock file would release it.
     let lock = DirLock::acquire(dir.path()).unwrap();
-    for args in CHANGING.iter().map(|args| args.to_vec()).chain(dry()) {
-        let run = run(dir.path(), &args);
+    for args in CHANGING {
+        let run = run(dir.path(), args);
         assert_eq!(run.code, Some(2), "{args:?}: {}", run.stderr);
         assert!(run.stderr.contains("stop the broker first"), "{args:?}: {}", run.stderr);
         assert!(run.stdout.is_empty(), "{args:?}: {}", run.text());
@@ -150,8 +150,8 @@ fn nothing_is_read_before_the_lock_is_taken() {
         fs::write(dir.path().join(name), "0\n9\nplain 0 3\n").unwrap();
     }
     let lock = DirLock::acquire(dir.path()).unwrap();
-    for args in CHANGING.iter().map(|args| args.to_vec()).chain(dry()) {
-        let run = run(dir.path(), &args);
+    for args in CHANGING {
+        let run = run(dir.path(), args);
         assert_eq!(run.code, Some(2), "{args:?}: {}", run.stderr);
         assert!(!run.stderr.contains("-offset-checkpoint"), "{args:?}: {}", run.stderr);
     }
@@ -160,7 +160,7 @@ fn nothing_is_read_before_the_lock_is_taken() {
 
 /// The operator and the broker are different users.
 #[test]
-fn who_may_only_read_the_lock_is_kept_off_a_disk_in_use() {
+fn a_dry_run_detects_the_broker_with_read_access_to_the_lock() {
     let dir = disk();
     let mode = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     mode(dir.path(), 0o755);
@@ -177,7 +177,7 @@ fn who_may_only_read_the_lock_is_kept_off_a_disk_in_use() {
     };
     for args in dry() {
         let (code, stderr) = output(&args);
-        assert_eq!(code, Some(2), "{args:?}: {stderr}");
+        assert_ne!(code, Some(2), "{args:?}: {stderr}");
         assert!(stderr.contains("stop the broker first"), "{args:?}: {stderr}");
     }
     drop(lock);

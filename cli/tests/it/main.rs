@@ -1,5 +1,6 @@
 //! Runs the binary on valid and corrupt Kafka log directories.
 
+mod arguments;
 mod broken_partition;
 mod changing;
 mod compact;
@@ -19,6 +20,7 @@ mod full_disk;
 mod import;
 mod inspect;
 mod layouts;
+mod live;
 mod lookup;
 mod memory;
 mod odd_files;

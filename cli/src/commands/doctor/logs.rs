@@ -4,7 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use alluvium_cleaner::CompactionLags;
 use alluvium_log_manager::repair::{FileInfo, LogFile, Partition, Scanner, SegmentFiles};
-use alluvium_log_manager::{ConfigSource, LogConfig, Node, NodeKind};
+use alluvium_log_manager::{Clock, ConfigSource, LogConfig, Node, NodeKind, SystemClock};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::CheckpointKind;
 
@@ -26,7 +26,8 @@ pub(super) struct Context<'a> {
     pub(super) data: &'a DataDir,
     pub(super) node: &'a Node,
     pub(super) is_cleaner_disabled: bool,
-    pub(super) now: Timestamp,
+    /// The value of `--now`.
+    pub(super) now: Option<Timestamp>,
 }
 
 impl Context<'_> {
@@ -89,7 +90,7 @@ fn lag_ms(largest: Timestamp, time: Timestamp) -> u64 {
     u64::try_from(largest.get().saturating_sub(time.get())).unwrap_or(0)
 }
 
-/// Checks one partition; `times` has an element for each segment, or none at all.
+/// Checks one partition; `times` has an element for each segment.
 pub(super) fn check(
     partition: &Partition,
     times: &[Times],
@@ -106,9 +107,10 @@ pub(super) fn check(
     check_times(&logs, times, context, &mut add);
     let log_start = log_start_of(partition, console)?;
     let ends = partition.log_end(log_start)?;
+    let now = || context.now.or_else(|| activity(partition));
     for (producer, first) in &ends.open {
         let since = partition.time_at(*first)?;
-        let age = since.map_or(0, |since| lag_ms(activity(partition).unwrap_or(since), since));
+        let age = since.map_or(0, |since| lag_ms(now().unwrap_or(since), since));
         if age > HANGING_MS {
             let (since, age) = (Time(since.map_or(-1, Timestamp::get)), Span(age));
             add(
@@ -122,7 +124,7 @@ pub(super) fn check(
         add(Pitfall::StuckCleaner, text.to_owned());
     } else if let Some(config) = compacted {
         let range = CleaningRange::if_known(partition, log_start, &ends, console)?;
-        if let (Some(range), Some(active)) = (range, activity(partition)) {
+        if let (Some(range), Some(active)) = (range, now()) {
             check_cleaner(partition, range, &config, active, &mut add);
         }
     }
@@ -185,10 +187,11 @@ fn check_times(
             format!("offset {offset} is {by} older than a record before it, in segment {base}"),
         );
     }
+    let now = context.now.unwrap_or_else(|| SystemClock.now());
     if let Some((time, base)) = largest
-        && lag_ms(time, context.now) > 0
+        && lag_ms(time, now) > 0
     {
-        let (ahead, time) = (Span(lag_ms(time, context.now)), Time(time.get()));
+        let (ahead, time) = (Span(lag_ms(time, now)), Time(time.get()));
         add(
             Pitfall::FutureTimestamps,
             format!("segment {base} has timestamp {time}, {ahead} ahead of the clock"),

@@ -20,6 +20,7 @@ use crate::changes::Changes;
 use crate::commands::compact;
 use crate::data_dir::{Bounds, DataDir, drops_records};
 use crate::error::CliError;
+use crate::live;
 
 /// The retention plan of one partition.
 #[derive(Debug)]
@@ -45,7 +46,7 @@ impl<'a> Decision<'a> {
         now: Timestamp,
     ) -> Result<Self, CliError> {
         let load = data.plan_load(partition, &rules.config)?;
-        let steps = &load.report().steps;
+        let steps = &live::report(partition, &load).steps;
         let blocks = |step: &&Step| drops_records(&step.reason) && !is_tail_repair(partition, step);
         if let Some(step) = steps.iter().find(blocks) {
             return Err(CliError::unrecovered(&partition.path, step));
@@ -179,7 +180,7 @@ impl<'a> Decision<'a> {
     fn list_changes(&self, load: &LoadPlan, data: &DataDir) -> Changes {
         let mut changes = Changes::default();
         if !self.has_torn_tail {
-            changes = Changes::of_load(load);
+            changes = Changes::of_load(self.partition, load);
             changes.epochs(load.epochs().clone().truncate_from_start(self.new_start()));
         }
         if self.count() == self.plan.segments.len() {

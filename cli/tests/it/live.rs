@@ -1,0 +1,219 @@
+//! Read-only commands and dry runs on a running broker. The test process holds the broker's lock.
+
+use std::fs::File;
+use std::num::NonZeroUsize;
+use std::process::Stdio;
+use std::time::Duration;
+
+use alluvium_log_manager::repair::{VerifyEvent, is_live, verify};
+use alluvium_segment::{DirLock, page_cache};
+
+use crate::fixture::{
+    EPOCHS, Host, MARKER, POINTS, STARTS, abort, batch, file, patched, requires, transactional,
+};
+use crate::process::command;
+
+const READERS: [&str; 15] = [
+    "verify d",
+    "stat d",
+    "epochs d",
+    "producers d",
+    "checkpoints d",
+    "residency d",
+    "doctor --root none --min-free 0 --ignore free-space d",
+    "dump d/t-0",
+    "dump --format jsonl d/t-0",
+    "lookup d/t-0 --offset 8 --offset 9",
+    "recover --dry-run --all d",
+    "reindex --dry-run d",
+    "retain --dry-run --set retention.bytes=1 d",
+    "compact --dry-run --set cleanup.policy=compact d/t-0",
+    "truncate --dry-run d/t-0 --to 4",
+];
+
+fn running() -> Host {
+    let host = Host::new();
+    host.remove(MARKER);
+    host.remove(&file(9, "snapshot"));
+    host.write(POINTS, "0\n1\nt 0 6\n");
+    for index in ["index", "timeindex"] {
+        host.write(&file(6, index), [0; 4800]);
+    }
+    host
+}
+
+fn lock(host: &Host) -> DirLock {
+    DirLock::acquire(&host.path("d")).unwrap()
+}
+
+#[test]
+fn unfinished_appends_and_compactions_are_not_corruption() {
+    for (written, zeros) in [(0, 0), (5, 0), (65, 0), (0, 9000), (12, 9000), (65, 9000)] {
+        let host = running();
+        host.edit(&file(6, "log"), |log| {
+            log.extend([&batch(9)[..written], &vec![0; zeros]].concat());
+        });
+        host.write(&file(0, "log.cleaned"), &batch(2)[..30]);
+        let (before, broker) = (host.state("d"), lock(&host));
+        for line in READERS {
+            let run = host.exits(0, line);
+            assert!(!format!("{}{}", run.text(), run.stderr).contains("corrupt"), "{line}");
+        }
+        assert_eq!(host.json("verify --json d")[0]["summary"]["records"], 9);
+        assert_eq!(host.run("reindex --dry-run d").text(), "d/t-0: no changes needed\n");
+        drop(broker);
+        assert!(host.state("d") == before);
+        host.exits((written + zeros > 0).into(), "verify d");
+    }
+}
+
+#[test]
+fn corruption_is_still_found() {
+    let check = |base, kind: &str, edit: fn(&mut Vec<u8>)| {
+        let host = running();
+        host.edit(&file(base, "log"), edit);
+        let _broker = lock(&host);
+        assert!(host.exits(1, "verify d").text().contains(kind), "{kind}");
+        host.exits(1, "recover --dry-run --all d");
+    };
+    check(3, "batch-crc", |log| log[70] ^= 1);
+    check(3, "torn-tail", |log| log.truncate(200));
+    check(3, "zero-tail", |log| log.extend([0; 100]));
+    check(6, "batch-crc", |log| *log.last_mut().unwrap() ^= 1);
+    check(6, "batch-broken", |log| log[9] = 1);
+}
+
+/// Runs `change` after `verify` has listed the disk and checked `segments` segments. Returns the
+/// findings and failures.
+///
+/// The lock must belong to another process. A `reindex` that waits for its config holds it.
+fn race(segments: usize, change: impl Fn(&Host)) -> Vec<String> {
+    let host = running();
+    let mut reindex = command(host.0.path(), &["reindex", "--config", "/dev/stdin", "d"]);
+    let mut holder = reindex.stdin(Stdio::piped()).spawn().unwrap();
+    while !is_live(&host.path("d")) {
+        assert_eq!(holder.try_wait().unwrap(), None);
+        std::thread::sleep(Duration::from_millis(5));
+    }
+
+    let (mut reports, mut checked) = (Vec::new(), 0);
+    let summary = verify(&[host.path("d")], NonZeroUsize::MIN, &mut |event| {
+        match event {
+            VerifyEvent::Progress(..) => {
+                checked += 1;
+                if checked == segments {
+                    change(&host);
+                }
+            }
+            VerifyEvent::Finding(finding) => reports.push(finding.kind.code().to_owned()),
+            other => reports.push(format!("{other:?}")),
+        }
+        Ok::<(), ()>(())
+    });
+    holder.kill().unwrap();
+    holder.wait().unwrap();
+    assert!(summary.is_ok() && checked >= segments);
+    reports
+}
+
+const NONE: [&str; 0] = [];
+
+fn delete(host: &Host, base: i64) {
+    for name in ["log", "index", "timeindex", "snapshot"].map(|kind| file(base, kind)) {
+        if host.path(&name).exists() {
+            host.rename(&name, &format!("{name}.deleted"));
+        }
+    }
+}
+
+#[test]
+fn retention_deletes_listed_segments() {
+    let retention = |host: &Host| {
+        delete(host, 0);
+        delete(host, 3);
+    };
+    assert_eq!(race(1, retention), NONE);
+}
+
+#[test]
+fn the_partition_is_deleted() {
+    assert_eq!(race(1, |host| host.rename("d/t-0", "deleted")), NONE);
+}
+
+#[test]
+fn the_log_rolls_and_checkpoints_pass_the_scanned_end() {
+    let roll = |host: &Host, checkpoint: i64| {
+        host.write(&file(9, "log"), batch(9));
+        host.write(EPOCHS, "0\n2\n1 0\n2 10\n");
+        for name in [POINTS, STARTS] {
+            host.write(name, format!("0\n2\nt 0 {checkpoint}\nnew 0 0\n"));
+        }
+    };
+    assert_eq!(race(1, |host| roll(host, 10)), NONE);
+    assert_eq!(race(1, |host| roll(host, 11)), ["checkpoint-ahead", "log-start"]);
+}
+
+#[test]
+fn compaction_merges_listed_segments() {
+    let merge = |host: &Host, flip: u8| {
+        host.write(&file(9, "log"), []);
+        delete(host, 3);
+        delete(host, 6);
+        host.write(&file(3, "log"), batch(8));
+        host.edit(&file(3, "log"), |log| log[70] ^= flip);
+        host.write(&file(3, "index"), []);
+        host.write(&file(3, "timeindex"), [&1008_i64.to_be_bytes()[..], &[0, 0, 0, 5]].concat());
+    };
+    assert_eq!(race(1, |host| merge(host, 0)), NONE);
+    assert_eq!(race(1, |host| merge(host, 1)), ["batch-crc"]);
+}
+
+#[test]
+fn a_new_leader_epoch_starts() {
+    let election = |host: &Host| {
+        host.write(EPOCHS, "0\n2\n1 0\n2 9\n");
+        host.edit(&file(6, "log"), |log| log.extend(patched(batch(9), 15, &[2])));
+    };
+    assert_eq!(race(2, election), NONE);
+}
+
+#[test]
+fn the_first_abort_creates_the_transaction_index() {
+    let append = |host: &Host| {
+        host.edit(&file(6, "log"), |log| log.extend([transactional(9), abort(10)].concat()));
+    };
+    let append_and_index = |host: &Host| {
+        append(host);
+        let entry = [77, 9, 10, 11].map(i64::to_be_bytes).concat();
+        host.write(&file(6, "txnindex"), [vec![0, 0], entry].concat());
+    };
+    assert_eq!(race(2, append_and_index), NONE);
+    assert_eq!(race(2, append), ["txn-index-entry"]);
+}
+
+#[test]
+fn a_swap_that_never_finishes_is_reported() {
+    let host = running();
+    host.write(&file(0, "log.swap"), batch(2));
+    let _broker = lock(&host);
+    host.refuses(READERS[13], "interrupted compaction");
+}
+
+#[test]
+fn reads_do_not_fill_the_page_cache() {
+    let host = running();
+    host.edit(&file(6, "log"), |log| log.extend((9..8000).flat_map(batch)));
+    let log = File::open(host.path(&file(6, "log"))).unwrap();
+    let all = 0..log.metadata().unwrap().len();
+    let cached = || page_cache::residency(&log, all.clone()).unwrap().resident_count();
+    log.sync_all().unwrap();
+    page_cache::drop_pages(&log, &(0..1 << 30)).unwrap();
+    if requires("a file system whose pages can be evicted", cached() == 0) {
+        let _broker = lock(&host);
+        for line in ["verify d", "stat d", "recover --dry-run --all d"] {
+            host.exits(0, &format!("{line} --max-read-rate 1G"));
+            // The kernel may keep a page that is busy at the time of eviction.
+            assert!(cached() < 64, "{line}: {} pages", cached());
+        }
+    }
+}
