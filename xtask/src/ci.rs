@@ -6,8 +6,8 @@ use crate::stage::Stages;
 use crate::tools::Tool;
 use crate::{
     clients, compat, conformance, crash, deny, docs, features, flags, fmt, fuzz, house, inject,
-    kill, layers, lint, oracle, packaged, patch, portable, replay, replay_compaction, schedules,
-    schemas, semver, spec, strace, workspace,
+    kill, layers, lint, live, oracle, packaged, patch, portable, replay, replay_compaction,
+    schedules, schemas, semver, spec, strace, workspace,
 };
 
 /// Runs all selected stages, even after a failure, and prints a summary.
@@ -25,6 +25,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         stages.run("semver", &format!("cargo xtask semver {}", api.baseline), || semver::run(&api));
         stages.run("schemas", "cargo xtask schemas --check", || schemas::run(true));
         stages.run("oracle", "cargo xtask oracle", oracle::run_whole);
+        stages.run("live", "cargo xtask live", || live::run(live::SHORT_RUNS));
         stages.run("strace", "cargo xtask strace", || strace::run(None));
         stages.run("clients", "cargo xtask clients", clients::run_cases);
         stages.run("soak", "cargo xtask clients --soak 20", || clients::soak(20));

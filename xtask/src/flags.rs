@@ -107,6 +107,11 @@ xflags::xflags! {
             /// Total segments in the four logs; default 100,000.
             optional --one-log count: u32
         }
+        /// Runs the read-only commands and dry runs against a Kafka broker under load.
+        cmd live {
+            /// Runs of each command; default 10.
+            optional --runs runs: u64
+        }
         /// Runs appends, reads, retention, rolls, truncations and deletions concurrently, and
         /// verifies every batch read. Release build.
         cmd load {

@@ -26,6 +26,7 @@ mod kafka;
 mod kill;
 mod layers;
 mod lint;
+mod live;
 mod load;
 mod many;
 mod mutants;
@@ -91,6 +92,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Replay(replay) => replay::run(&replay.dirs),
         Cmd::ReplayCompaction(replay) => replay_compaction::run(&replay.dirs),
         Cmd::ManyPartitions(many) => many::run(&many),
+        Cmd::Live(live) => live::run(live.runs.unwrap_or(live::SHORT_RUNS)),
         Cmd::Load(load) => load::run(load.seconds.unwrap_or(20)),
         Cmd::Conformance(conformance) => conformance::run(&conformance.dirs),
     }
