@@ -12,6 +12,7 @@ use self::find::Finder;
 use crate::console::Console;
 use crate::error::CliError;
 use crate::inputs::Inputs;
+use crate::live::recheck;
 use crate::values::{self, Point};
 
 /// Find a record by offset or timestamp
@@ -64,7 +65,8 @@ enum Target {
 pub(crate) fn run(args: &LookupArgs, console: &mut Console) -> Result<(), CliError> {
     let inputs = Inputs::new(&args.paths)?;
     for path in &inputs.paths {
-        match look_up(path, inputs.paths.len() > 1, args, console) {
+        match recheck(path, console, |console| look_up(path, inputs.paths.len() > 1, args, console))
+        {
             Err(error @ CliError::Output { .. }) => return Err(error),
             result => result.or_else(|error| console.failure(&error))?,
         }

@@ -31,7 +31,8 @@ pub fn rechecks() -> impl Iterator<Item = ()> {
 
 /// Sets or removes the process-wide limit for files that this module opens from now on.
 ///
-/// All threads share the limit. It does not affect an open [`Log`](crate::Log).
+/// All threads share the limit. It also covers [`RecordReader::open`](crate::RecordReader::open),
+/// but not an open [`Log`](crate::Log).
 pub fn set_max_read_rate(bytes_per_second: Option<NonZeroU64>) {
     let limit = |rate| Arc::new(ReadLimit { rate, due: Mutex::new(Instant::now()) });
     *READ_LIMIT.lock() = bytes_per_second.map(limit);

@@ -29,7 +29,10 @@ impl Partition {
     /// snapshot. Unlike recovery, this continues past corruption.
     pub fn log_end(&self, log_start: Offset) -> Result<LogEnd, RepairError> {
         let mut end = log_start;
-        if let Some((segment, log)) = self.logs().next_back() {
+        if self.is_live {
+            // Uncached reads make a second pass over the active segment expensive.
+            end = end.max(self.end_offset()?);
+        } else if let Some((segment, log)) = self.logs().next_back() {
             end = end.max(segment.base);
             let mut walk = Scanner::new(&LogFile::open(&log.path)?, 0);
             while let Some(head) = walk.next_head()? {

@@ -55,7 +55,7 @@ fn index_bytes(index: &LogFile, entry_len: usize) -> Result<u64, RepairError> {
 }
 
 /// Returns the position of the last indexed batch, or 0 if the index is unusable.
-pub(super) fn last_indexed(log: &LogFile) -> Position {
+fn last_indexed(log: &LogFile) -> Position {
     let find = || {
         let index = LogFile::open(&log.path().with_extension("index")).ok()?;
         // The index may have grown since the log was opened, so consider its last 512 entries.

@@ -18,6 +18,7 @@ use crate::console::Console;
 use crate::data_dir::{log_start_of, must_be_partition};
 use crate::error::CliError;
 use crate::inputs;
+use crate::live::recheck;
 use crate::values::Point;
 
 /// Breaks at the record limit or with an output error.
@@ -108,7 +109,11 @@ impl Printer<'_> {
     /// Prints the records up to the current end of a log. With `--follow`, returns its tail.
     fn log(&mut self, path: &Path) -> Result<Option<Tail>, CliError> {
         let args = self.args;
-        let (source, offsets) = self.open(path)?;
+        let mut opened = None;
+        recheck(path, self.console, |console| {
+            Self::open(path, args, console).map(|it| opened = Some(it))
+        })?;
+        let Some((source, offsets)) = opened else { return Ok(None) };
         let mut filter = args.filter.resolve(&offsets);
         filter.control_records = args.format.is_none() || args.exports_batches();
         let mut rest = filter.clone();
@@ -128,8 +133,13 @@ impl Printer<'_> {
             jsonl::header(path, &filter.offsets, self.is_labelled, &args.jsonl, self.console)?;
         }
         let mut search = Search::new(filter).jobs(args.filter.jobs.unwrap_or_else(default_jobs));
-        if let (Source::Partition(partition), true) = (&source, args.jsonl.is_committed()) {
-            search = search.aborted(aborted(partition, self.console)?);
+        if args.jsonl.is_committed() {
+            // List again: a broker may have created an index before the end offset was read.
+            let mut found = AbortFilter::default();
+            recheck(path, self.console, |console| {
+                aborted(&Partition::read(path)?, console).map(|it| found = it)
+            })?;
+            search = search.aborted(found);
         }
         if self.remaining > 0 {
             source.search(search, &mut |file, event| self.event(path, file, event))?.transpose()?;
@@ -139,10 +149,14 @@ impl Printer<'_> {
     }
 
     /// Opens a log and returns the offsets that a consumer can read.
-    fn open(&mut self, path: &Path) -> Result<(Source, Range<Offset>), CliError> {
-        let is_committed = self.args.jsonl.is_committed();
+    fn open(
+        path: &Path,
+        args: &DumpArgs,
+        console: &mut Console,
+    ) -> Result<(Source, Range<Offset>), CliError> {
+        let is_committed = args.jsonl.is_committed();
         if path.is_file() {
-            if is_committed || self.args.filter.follow {
+            if is_committed || args.filter.follow {
                 let option = if is_committed { "--isolation read_committed" } else { "--follow" };
                 let requirement = "requires a partition directory, not a segment";
                 return Err(CliError::Misplaced { option, requirement });
@@ -152,7 +166,7 @@ impl Printer<'_> {
             return Ok((Source::Segment(file), offsets));
         }
         let partition = Partition::read(path)?;
-        let start = log_start_of(&partition, self.console)?;
+        let start = log_start_of(&partition, console)?;
         let end = if is_committed {
             partition.log_end(start)?.last_stable
         } else {

@@ -75,7 +75,16 @@ fn dump(path: &Path, options: &Options, console: &mut Console) -> Result<(), Cli
             console.failure(&error)?;
         }
         for (_, log) in partition.logs() {
-            dump_file(&log.path, options, console)?;
+            match dump_file(&log.path, options, console) {
+                Err(error) if partition.is_live && error.is_not_found() => {
+                    console.note(
+                        &log.path,
+                        None,
+                        "skipped: deleted or compacted during the run",
+                    )?;
+                }
+                dumped => dumped?,
+            }
         }
         return Ok(());
     }

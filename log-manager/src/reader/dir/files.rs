@@ -48,7 +48,11 @@ impl SegmentFile {
     pub(super) fn walk(&self, dir: &Path) -> Result<BatchWalker, FileError> {
         let path = self.path(dir, FileKind::Log);
         let (file, len) = open(&path).map_err(|e| FileError::io(&path, FileAction::Open, e))?;
-        Ok(BatchWalker::from_file(Io::new(), Arc::new(file), &path, 0..len).headers_only())
+        #[cfg(feature = "repair")]
+        let io = crate::repair::read_io(false);
+        #[cfg(not(feature = "repair"))]
+        let io = Io::new();
+        Ok(BatchWalker::from_file(io, Arc::new(file), &path, 0..len).headers_only())
     }
 
     /// Returns the last offset index entry at or below `offset`, if the index is readable.

@@ -10,8 +10,7 @@ use alluvium_record_format::Offset;
 use super::finding::Findings;
 use super::segment::{self, SegmentFacts, SegmentJob};
 use super::{directory, plan};
-use crate::repair::tail::last_indexed;
-use crate::repair::{LogFile, Partition, RepairError, Scanner, is_live, rechecks};
+use crate::repair::{Partition, RepairError, is_live, rechecks};
 use crate::{Clock, SystemClock};
 
 /// The age after which a sealed segment is no longer part of a roll or swap.
@@ -97,19 +96,8 @@ pub(super) fn partition(listed: &Partition, end: Offset) -> (Result<(), RepairEr
 /// The log may have grown since. Its end is reread after `offset` was, so the order is reliable.
 pub(super) fn is_past_end(dir: &Path, offset: Offset, end: Offset) -> bool {
     offset > end
-        && match current_end(dir) {
+        && match Partition::survey(dir).and_then(|partition| partition.end_offset()) {
             Ok(end) => offset > end,
             Err(error) => !error.is_not_found() && dir.exists(),
         }
-}
-
-fn current_end(dir: &Path) -> Result<Offset, RepairError> {
-    let partition = Partition::survey(dir)?;
-    let Some((files, log)) = partition.logs().next_back() else { return Ok(Offset::new(0)) };
-    let (log, mut end) = (LogFile::open(&log.path)?, files.base);
-    let mut scanner = Scanner::new(&log, last_indexed(&log).get().into());
-    while let Some(head) = scanner.next_head()? {
-        end = end.max(head.last_offset.checked_add(1).unwrap_or(Offset::MAX));
-    }
-    Ok(end)
 }
