@@ -2,17 +2,50 @@
 
 use std::io::ErrorKind;
 use std::sync::Arc;
+use std::time::Duration;
 
-use alluvium_record_format::Offset;
+use alluvium_record_format::{BatchHeader, Offset};
 use alluvium_segment::{
     ActiveSegment, Birth, FileKind, RollInput, Segment, SegmentError, SegmentFileName, Suffix,
 };
 
-use super::append::Incoming;
-use super::{Effects, Log, LogError, SegmentList, Shared, Writer};
+use super::append::{Incoming, offset_after};
+use super::{Durability, Effects, Log, LogError, SegmentList, Shared, Writer};
 use crate::LogConfig;
 
+/// Longer than an append to the page cache normally holds the writer lock.
+const MAX_LOCK_WAIT: Duration = Duration::from_micros(500);
+
 impl Log {
+    /// Returns whether a leader append of this batch may do more than write to the page cache.
+    ///
+    /// An async caller uses this to move slow appends off its runtime threads. The result is `true`
+    /// if the log uses `flush.messages` or group commit, if the batch would roll a segment, or if
+    /// the writer lock stays held for 0.5 ms.
+    ///
+    /// This is a hint: a concurrent append can fill the segment first, and the kernel can throttle
+    /// any write. The first call on a reopened segment may read its first batch header and indexes.
+    #[must_use]
+    pub fn append_may_block(&self, batch: &BatchHeader) -> bool {
+        let shared = &*self.shared;
+        let config = shared.config.load();
+        if matches!(shared.durability, Durability::GroupCommit)
+            || config.flush_messages() < i64::MAX.unsigned_abs()
+        {
+            return true;
+        }
+        let input = RollInput {
+            append_bytes: u32::try_from(batch.size_bytes()).unwrap_or(u32::MAX),
+            max_timestamp: batch.max_timestamp(),
+            max_offset: offset_after(shared.log_end(), batch.last_offset_delta().into()),
+            segment_bytes: config.roll_bytes(),
+            max_age_ms: i64::try_from(config.roll_ms()).unwrap_or(i64::MAX),
+            now: shared.clock.now(),
+        };
+        let Some(mut writer) = shared.writer.try_lock_for(MAX_LOCK_WAIT) else { return true };
+        writer.active.as_mut().is_some_and(|active| !matches!(active.should_roll(&input), Ok(None)))
+    }
+
     /// Rolls a new segment at the log end offset and returns its base offset.
     ///
     /// An empty active segment is recreated.
