@@ -45,6 +45,7 @@ pub(super) async fn handle(
             let read = job.read();
             let is_done = read.has_error
                 || read.bytes >= job.min_bytes
+                || read.has_later_segment
                 || waits.is_empty()
                 || Instant::now() >= deadline;
             is_done.then(|| {
@@ -98,6 +99,8 @@ struct Reads {
     partitions: Vec<PartitionRead>,
     bytes: u64,
     has_error: bool,
+    /// Whether a read was from an older segment, so that waiting cannot add to it.
+    has_later_segment: bool,
 }
 
 struct Job<'a> {
@@ -161,7 +164,8 @@ impl<'a> Job<'a> {
     /// Reads the partitions in order, up to the byte limit. The first batch is returned even if it
     /// exceeds the limit. Source: `ReplicaManager.readFromLog` in Kafka.
     fn read(&self) -> Reads {
-        let mut reads = Reads { partitions: Vec::new(), bytes: 0, has_error: false };
+        let mut reads =
+            Reads { partitions: Vec::new(), bytes: 0, has_error: false, has_later_segment: false };
         for (requested, topic) in self.request.topics.iter().zip(&self.topics) {
             for partition in &requested.partitions {
                 let left = u64::from(self.max_bytes).saturating_sub(reads.bytes);
@@ -175,6 +179,11 @@ impl<'a> Job<'a> {
                         let fetched = found.fetched.as_ref();
                         reads.bytes += u64::from(fetched.map_or(0, Fetched::len));
                         reads.has_error |= found.diverging.is_some();
+                        let log = topic.as_ref().ok().and_then(|it| it.log(partition.partition));
+                        reads.has_later_segment |= reads.bytes < self.min_bytes
+                            && log
+                                .zip(fetched)
+                                .is_some_and(|(log, it)| self.is_on_older_segment(log, it));
                     }
                     Err(_) => reads.has_error = true,
                 }
@@ -182,6 +191,21 @@ impl<'a> Job<'a> {
             }
         }
         reads
+    }
+
+    /// Returns whether the visible end of the log is in a later segment than the fetched data.
+    ///
+    /// Source: `DelayedFetch.tryComplete` in Kafka.
+    fn is_on_older_segment(&self, log: &Log, fetched: &Fetched) -> bool {
+        let Some(place) = fetched.position.place.filter(|_| !fetched.is_empty()) else {
+            return false;
+        };
+        let end = match self.isolation {
+            Isolation::TxnCommitted => log.last_stable_offset(),
+            Isolation::HighWatermark => log.high_watermark(),
+            _ => log.log_end_offset(),
+        };
+        log.segments().iter().any(|&(base, _)| place.segment_base < base && base <= end)
     }
 
     fn read_one(

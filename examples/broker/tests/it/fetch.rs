@@ -176,3 +176,14 @@ fn disconnect_cancels_a_long_poll() {
     assert_eq!(client.append("t", &["a"]), 0);
     assert!(broker.stop());
 }
+
+#[test]
+fn fetch_below_min_bytes_in_an_older_segment_does_not_wait() {
+    let (_disk, _broker, mut client) = started();
+    assert_eq!(client.set_config("t", "segment.bytes", "1048576"), 0);
+    let value = "v".repeat(600_000);
+    client.append("t", &[&value]);
+    client.append("t", &[&value]);
+    let request = fetch("t", 0).with_min_bytes(1 << 20).with_max_wait_ms(i32::MAX);
+    assert_eq!(records_of(&client.call(12, &request), 0), batch(&[&value]).len());
+}
