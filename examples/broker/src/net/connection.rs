@@ -16,6 +16,10 @@ use super::{Disconnect, Reply};
 use crate::api;
 use crate::broker::Node;
 
+/// Request bytes after which a connection yields its runtime thread. tokio's own budget counts
+/// socket operations, which lets a pipelining producer append many megabytes in one turn.
+const MAX_TURN_BYTES: usize = 512 << 10;
+
 /// The connection that a request arrived on.
 #[derive(Debug)]
 pub(crate) struct Peer<'a> {
@@ -51,6 +55,7 @@ pub(super) async fn serve(
         stall: Duration::from_millis(node.settings.stall_ms),
     };
     let max_bytes = node.settings.max_request_bytes;
+    let mut turn_bytes = 0_usize;
     loop {
         let mut stop = stopping.clone();
         let next = tokio::select! {
@@ -58,6 +63,7 @@ pub(super) async fn serve(
             _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
         };
         let Some(mut frame) = next else { break };
+        turn_bytes = turn_bytes.saturating_add(frame.bytes.len());
         let header = Header::parse(&frame.bytes)?;
         let peer = Peer { stream: &stream, local, stopping: stopping.clone(), readers: &readers };
         let reply = api::handle(&node, &peer, &header, &mut frame.bytes).await?;
@@ -67,6 +73,10 @@ pub(super) async fn serve(
         }
         // Release only after sending, to apply backpressure to clients that do not read responses.
         drop(frame.share);
+        if turn_bytes >= MAX_TURN_BYTES {
+            turn_bytes = 0;
+            tokio::task::yield_now().await;
+        }
     }
     // The client has disconnected, so a shutdown error is harmless.
     stream.shutdown().await.ok();
