@@ -86,9 +86,20 @@ pub(crate) async fn handle(
         ApiKey::Fetch => fetch::handle(node, peer, header, frame).await.map(Some),
         ApiKey::Produce => produce::handle(node, header, frame).await,
         ApiKey::ApiVersions => node.usage.busy(|| api_versions::handle(header)).map(Some),
-        _ => {
+        ApiKey::Metadata => metadata::handle(node, peer, header, frame).await.map(Some),
+        key => {
+            let permits = match key {
+                ApiKey::InitProducerId => &node.disk_permits,
+                ApiKey::CreateTopics
+                | ApiKey::DeleteTopics
+                | ApiKey::DeleteRecords
+                | ApiKey::CreatePartitions
+                | ApiKey::DescribeLogDirs
+                | ApiKey::IncrementalAlterConfigs => &node.admin_permits,
+                _ => &node.request_permits,
+            };
             let handle = || handle_blocking(node, peer, header, frame);
-            node.run_blocking(&node.request_permits, handle).await.map(Some)
+            node.run_blocking(permits, handle).await.map(Some)
         }
     }
 }
@@ -103,7 +114,6 @@ fn handle_blocking(
     let version = header.version;
     match header.key {
         ApiKey::ListOffsets => typed(header, frame, |q| list_offsets::handle(node, version, &q)),
-        ApiKey::Metadata => typed(header, frame, |q| metadata::handle(node, peer, version, &q)),
         ApiKey::FindCoordinator => {
             typed(header, frame, |_: FindCoordinatorRequest| find_coordinator::handle())
         }
@@ -133,6 +143,11 @@ fn typed<Q: Request>(
     frame: &mut BytesMut,
     handle: impl FnOnce(Q) -> Q::Response,
 ) -> Result<Reply, Disconnect> {
+    encode(header, schema_version(header), &handle(decode(header, frame)?))
+}
+
+/// Validates and decodes a request, leaving `frame` empty.
+fn decode<Q: Request>(header: &Header, frame: &mut BytesMut) -> Result<Q, Disconnect> {
     let key = header.key;
     let version = schema_version(header);
     let mut reader = Reader::new(frame, false);
@@ -140,9 +155,7 @@ fn typed<Q: Request>(
     wire::check(key, version, reader)?;
     let mut body = frame.split().freeze();
     body.advance(header.len);
-    let request =
-        Q::decode(&mut body, version).map_err(|source| Disconnect::Decode { key, source })?;
-    encode(header, version, &handle(request))
+    Q::decode(&mut body, version).map_err(|source| Disconnect::Decode { key, source })
 }
 
 fn encode<R: Encodable>(header: &Header, version: i16, response: &R) -> Result<Reply, Disconnect> {

@@ -57,8 +57,12 @@ pub(crate) struct Node {
     pub(crate) producer_ids: ProducerIds,
     pub(crate) budget: Budget,
     pub(crate) usage: Usage,
-    /// Limits concurrent blocking appends to the number of CPUs.
+    /// Limits concurrent large or compressed appends to the number of CPUs.
     pub(crate) append_permits: Semaphore,
+    /// Limits producer requests that may wait for the disk, so that they hold no other permit.
+    pub(crate) disk_permits: Semaphore,
+    /// Limits admin requests that wait for the disk to the number of CPUs.
+    pub(crate) admin_permits: Semaphore,
     /// Limits other concurrent blocking requests to the number of CPUs.
     pub(crate) request_permits: Semaphore,
     #[cfg(feature = "tls")]
@@ -245,6 +249,8 @@ impl Node {
             budget,
             usage: Usage::new(),
             append_permits: Semaphore::new(threads),
+            disk_permits: Semaphore::new(threads.max(MIN_DISK_PERMITS)),
+            admin_permits: Semaphore::new(threads),
             request_permits: Semaphore::new(threads),
             #[cfg(feature = "tls")]
             tls,
@@ -274,4 +280,6 @@ fn log_report(report: &StartReport) {
     }
 }
 
+/// The default of `num.io.threads` in Kafka.
+const MIN_DISK_PERMITS: usize = 8;
 const TICK_MS: u64 = 500;

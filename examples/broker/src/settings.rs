@@ -400,6 +400,19 @@ mod tests {
     }
 
     #[test]
+    fn node_zero_an_unset_queue_limit_and_mixed_case_booleans_are_accepted() {
+        let settings = read(&[
+            "node.id=0",
+            "queued.max.request.bytes=-1",
+            "auto.create.topics.enable=False",
+            "log.cleaner.enable=False",
+        ])
+        .unwrap();
+        assert_eq!((settings.node_id, settings.max_in_flight_bytes), (Some(0), 256 << 20));
+        assert!(!settings.auto_create_topics && !settings.logs.cleaner_enable());
+    }
+
+    #[test]
     fn a_bad_value_names_its_key() {
         for (pair, key) in [
             ("num.partitions=0", "num.partitions"),

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use alluvium_record_format::Uuid;
+use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
@@ -13,8 +14,9 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, Topi
 use kafka_protocol::protocol::StrBytes;
 
 use super::codes::{self, ApiError};
+use super::{decode, encode};
 use crate::broker::Node;
-use crate::net::Peer;
+use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::store::{NewTopic, Topic, TopicError, leader_epoch};
 
 /// Bit set of all cluster operations. There is no authorizer, so all are allowed.
@@ -24,7 +26,42 @@ const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 /// Sentinel for a client that did not request authorized operations.
 pub(super) const NO_OPERATIONS: i32 = i32::MIN;
 
-pub(super) fn handle(
+/// Describes the requested topics. A request that creates a topic queues with the admin requests,
+/// so that its disk wait does not delay other Metadata requests.
+pub(super) async fn handle(
+    node: &Node,
+    peer: &Peer<'_>,
+    header: &Header,
+    frame: &mut BytesMut,
+) -> Result<Reply, Disconnect> {
+    let respond = |request: &MetadataRequest| {
+        encode(header, header.version, &describe(node, peer, header.version, request))
+    };
+    // A queued request keeps only its frame, because the decoded form can be much larger.
+    let from_memory = || {
+        let request = decode(header, &mut frame.clone())?;
+        (!creates_topic(node, &request)).then(|| respond(&request)).transpose()
+    };
+    if let Some(reply) = node.run_blocking(&node.request_permits, from_memory).await? {
+        return Ok(reply);
+    }
+    node.run_blocking(&node.admin_permits, || respond(&decode(header, frame)?)).await
+}
+
+fn creates_topic(node: &Node, request: &MetadataRequest) -> bool {
+    let mut names = request.topics.iter().flatten().filter_map(name_of);
+    request.allow_auto_topic_creation
+        && node.settings.auto_create_topics
+        && names.any(|name| node.topics.by_name(name).is_none())
+}
+
+/// Returns the topic's name, or `None` if it is requested by ID. The Java client sends an empty
+/// name with an ID.
+fn name_of(topic: &MetadataRequestTopic) -> Option<&TopicName> {
+    topic.name.as_ref().filter(|_| topic.topic_id.is_nil())
+}
+
+fn describe(
     node: &Node,
     peer: &Peer<'_>,
     version: i16,
@@ -81,11 +118,11 @@ fn wanted(version: i16, request: &MetadataRequest) -> Wanted<'_> {
 /// Deduplicates the requested topics, as Kafka does.
 fn deduplicate(topics: &[MetadataRequestTopic]) -> impl Iterator<Item = &MetadataRequestTopic> {
     let mut seen = HashSet::new();
-    topics.iter().filter(move |topic| seen.insert((topic.name.as_ref(), topic.topic_id)))
+    topics.iter().filter(move |topic| seen.insert((name_of(topic), topic.topic_id)))
 }
 
 fn look_up(node: &Node, wanted: &MetadataRequestTopic, may_create: bool) -> MetadataResponseTopic {
-    let Some(name) = wanted.name.as_ref() else {
+    let Some(name) = name_of(wanted) else {
         let id = Uuid::from_bytes(wanted.topic_id.into_bytes());
         return match node.topics.by_id(id) {
             Some(topic) => found(node, &topic),

@@ -22,14 +22,18 @@ use crate::wire::{Malformed, Reader};
 
 /// Appends each partition's records in request order.
 ///
-/// Large or compressed requests run as blocking work so that they do not stall other connections.
+/// A request that may wait for the disk, or is large or compressed, runs as blocking work so that
+/// it does not stall other connections. Other requests avoid the thread handoff.
 pub(super) async fn handle(
     node: &Node,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
     let request = Request::read(header, frame)?;
-    if frame.len() > LARGE || request.is_compressed(frame) {
+    if request.may_block(node, frame) {
+        let append = || append_all(node, header, &request, frame);
+        node.run_blocking(&node.disk_permits, append).await
+    } else if frame.len() > LARGE || request.is_compressed(frame) {
         let append = || append_all(node, header, &request, frame);
         node.run_blocking(&node.append_permits, append).await
     } else {
@@ -103,6 +107,19 @@ impl Request {
         }
         reader.tagged_fields()?;
         Ok(Self { is_transactional, acks, topics })
+    }
+
+    /// Returns whether any append may fsync, roll a segment or wait for a stalled writer.
+    fn may_block(&self, node: &Node, frame: &[u8]) -> bool {
+        self.topics.iter().any(|data| {
+            let Ok(topic) = data.find(node) else { return false };
+            let mut appends = data.partitions.iter().filter_map(|partition| {
+                let records = frame.get(partition.records.clone()?)?;
+                let batch = BatchHeader::parse(records, Position::new(0)).ok()?;
+                Some((topic.log(partition.index)?, batch))
+            });
+            appends.any(|(log, batch)| log.append_may_block(batch))
+        })
     }
 
     /// Returns whether any records are compressed, which makes the validation cost unpredictable.

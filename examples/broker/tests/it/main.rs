@@ -15,6 +15,7 @@ mod offline;
 mod produce;
 mod read_ahead;
 mod restart;
+mod slow_disk;
 mod state_files;
 #[cfg(feature = "tls")]
 mod tls;

@@ -166,3 +166,18 @@ fn the_cluster_has_one_broker() {
         assert_eq!(described.controller_id, described.brokers[0].broker_id);
     }
 }
+
+#[test]
+fn topic_id_with_an_empty_name_is_looked_up_by_id() {
+    let disk = tempfile::tempdir().unwrap();
+    let broker = TestBroker::start(disk.path());
+    let mut client = broker.client();
+    client.create("t", 1);
+    let ids = [client.metadata("t").topic_id, uuid::Uuid::from_u128(7)];
+    let wanted =
+        ids.map(|id| MetadataRequestTopic::default().with_name(Some(name(""))).with_topic_id(id));
+    let topics =
+        client.call(12, &MetadataRequest::default().with_topics(Some(wanted.into()))).topics;
+    assert_eq!((topics[0].error_code, &topics[0].name), (0, &Some(name("t"))));
+    assert_eq!((topics[1].error_code, topics[1].topic_id), (100, ids[1]));
+}

@@ -1,0 +1,102 @@
+//! Requests that need no disk are answered while `strace` holds another request's system call.
+
+use std::io::{BufRead, BufReader, ErrorKind};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+use std::{fs, thread};
+
+use alluvium_record_format::Codec;
+use kafka_protocol::messages::ApiVersionsRequest;
+
+use crate::client::{Client, batch, batch_in, produce};
+
+/// A broker under `strace`. Both are killed on drop.
+struct Traced {
+    strace: Child,
+    pid: String,
+}
+
+impl Drop for Traced {
+    fn drop(&mut self) {
+        Command::new("kill").args(["-KILL", &self.pid]).status().ok();
+        self.strace.kill().ok();
+        self.strace.wait().ok();
+    }
+}
+
+/// Holds `calls` on a segment of topic `slow`, in a broker with one runtime thread. `stall` sends
+/// the request that makes the call.
+#[expect(clippy::print_stdout, reason = "reports a skipped test")]
+fn assert_responsive(calls: &str, segment: u64, stall: impl FnOnce(&mut Client)) {
+    let probe = Command::new("strace").args(["-o", "/dev/null", "true"]).status();
+    if !probe.is_ok_and(|status| status.success()) {
+        println!("skipped: strace is unavailable");
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path().canonicalize().unwrap();
+    let (data, trace) = (root.join("data"), root.join("trace"));
+    let mut strace = Command::new("strace")
+        .args(["-f", &format!("-etrace={calls}"), &format!("-einject={calls}:delay_enter=600s")])
+        .arg("-P")
+        .arg(data.join(format!("slow-0/{segment:020}.log")))
+        .arg("-o")
+        .arg(&trace)
+        .args(["sh", "-c", r#"echo pid=$$ >&2; exec "$@""#, "sh"])
+        .args([env!("CARGO_BIN_EXE_alluvium-broker"), "--listen", "127.0.0.1:0"])
+        .args(["--set", "log.retention.ms=-1", "--data"])
+        .arg(&data)
+        .env("TOKIO_WORKER_THREADS", "1")
+        .env_remove("RUST_LOG")
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(strace.stderr.take().unwrap()).lines().map_while(Result::ok);
+    let mut logged = |key: &str| {
+        lines.find_map(|line| Some(line.split_once(key)?.1.split(' ').next()?.to_owned())).unwrap()
+    };
+    let _traced = Traced { strace, pid: logged("pid=") };
+    let addr = logged("listening=").parse().unwrap();
+    thread::spawn(move || lines.for_each(drop));
+
+    let mut stalled = Client::connect(addr);
+    stalled.create("slow", 1);
+    stalled.create("fast", 1);
+    stall(&mut stalled);
+    let is_held = (0..6000).any(|_| {
+        thread::sleep(Duration::from_millis(10));
+        fs::read_to_string(&trace).unwrap().contains('(')
+    });
+    assert!(is_held, "the broker never called {calls}");
+    let mut queued = Client::connect(addr);
+    queued.send(9, &produce("slow", 1, batch(&["a"])));
+
+    let mut client = Client::connect(addr);
+    assert_eq!(client.call(0, &ApiVersionsRequest::default()).error_code, 0);
+    assert_eq!(client.metadata("slow").error_code, 0);
+    assert_eq!(client.append("fast", &["a"]), 0);
+    assert_eq!(client.produce("fast", batch_in(Codec::Lz4, &["b"])).error_code, 0);
+    assert_eq!(client.fetch("fast", 0).high_watermark, 2);
+    for waiting in [stalled, queued] {
+        waiting.socket.set_nonblocking(true).unwrap();
+        assert_eq!(waiting.socket.peek(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    }
+}
+
+#[test]
+fn held_fsync_does_not_delay_other_requests() {
+    assert_responsive("fsync,fdatasync", 0, |client| {
+        assert_eq!(client.set_config("slow", "flush.messages", "1"), 0);
+        client.send(9, &produce("slow", 1, batch(&["a"])));
+    });
+}
+
+#[test]
+fn held_segment_roll_does_not_delay_other_requests() {
+    assert_responsive("/^open", 1, |client| {
+        assert_eq!(client.set_config("slow", "segment.bytes", "1048576"), 0);
+        let value = "v".repeat(600_000);
+        client.append("slow", &[&value]);
+        client.send(9, &produce("slow", 1, batch(&[&value])));
+    });
+}
