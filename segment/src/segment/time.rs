@@ -40,7 +40,7 @@ impl Segment {
     /// Compressed batches are decompressed one record at a time, each limited to `max_record_bytes`
     /// (`max.decompressed.message.bytes`). Control records match, as in Kafka.
     ///
-    /// Cost: two index lookups and usually one or two 8 KiB `pread` calls. A compressed batch is
+    /// Cost: two index lookups and usually one or two `pread` calls. A compressed batch is
     /// read in full. A target before the first record costs one 1 KiB `pread` and is then cached.
     ///
     /// Source: `LogSegment.findOffsetByTimestamp` in Kafka.
@@ -68,6 +68,7 @@ impl Segment {
         Search {
             segment: self,
             max_record_bytes,
+            target,
             may_match: |largest| largest >= target,
             wanted: |offset, timestamp| timestamp >= target && offset >= start,
         }
@@ -89,6 +90,7 @@ impl Segment {
         Search {
             segment: self,
             max_record_bytes,
+            target: entry.timestamp,
             may_match: |largest| largest == entry.timestamp,
             wanted: |_, timestamp| timestamp == entry.timestamp,
         }

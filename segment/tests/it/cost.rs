@@ -194,3 +194,27 @@ fn no_more_indexes_are_mapped_than_the_pool_allows_and_lookups_stay_right() {
     }
     assert!(pool.open_indexes() > 0, "they are kept as far as the bound allows");
 }
+
+/// Even timestamps cost one `pread`. Skewed ones defeat the estimate, but are still found.
+#[test]
+fn a_timestamp_lookup_sizes_its_read_from_the_time_index() {
+    for (power, most) in [(1, 1), (4, 3)] {
+        let counter = Arc::new(Counter::default());
+        let fixture = Fixture::with_io(Io::with_hook(counter.clone()));
+        let mut active = fixture.create(0, SegmentConfig::new());
+        let time = |offset: i64| offset / 32 * 32_i64.pow(power) + (offset % 32 + 1).pow(power);
+        for base in (0..160).step_by(32) {
+            let times: Vec<_> = (base..base + 32).map(time).collect();
+            active.append(&batch_at(base, &times, 500)).unwrap();
+        }
+        let segment = active.seal().unwrap();
+        for offset in 64..95 {
+            counter.0.store(0, Ordering::Relaxed);
+            let target = Timestamp::new(time(offset));
+            let found = segment.find_by_timestamp(target, Offset::new(0), usize::MAX).unwrap();
+            assert_eq!(found.unwrap().offset.get(), offset);
+            let reads = counter.0.load(Ordering::Relaxed);
+            assert!(reads <= most, "{reads} reads for {offset}, power {power}");
+        }
+    }
+}

@@ -8,6 +8,7 @@ use alluvium_record_format::{
     BatchHeader, Codec, CorruptClass, Corruption, Decompressor, Entry, Offset, Position, Records,
     Timestamp,
 };
+use alluvium_sparse_index::OffsetNeighbours;
 
 use super::{FoundRecord, Segment};
 use crate::error::{IoOp, SegmentError};
@@ -19,6 +20,8 @@ use crate::walk::{LARGE_BYTES, to_usize};
 pub(super) struct Search<'a, B, R> {
     pub(super) segment: &'a Segment,
     pub(super) max_record_bytes: usize,
+    /// The requested timestamp, which sizes the first read.
+    pub(super) target: Timestamp,
     /// Whether a batch with this largest timestamp can hold the record.
     pub(super) may_match: B,
     /// Whether a record with this offset and timestamp matches.
@@ -122,13 +125,32 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         if floor.offset != last {
             return Ok(None);
         }
-        self.read(file, work, next.position, to_usize(left).min(CHUNK_BYTES))?;
+        let prefix = self.estimate_prefix(&near).unwrap_or(CHUNK_BYTES);
+        self.read(file, work, next.position, to_usize(left).min(prefix))?;
         let Ok(batch) = BatchAt::of(work.bytes(), next.position) else { return Ok(None) };
         let adjoins = batch.magic == 2
             && last.checked_add(1) == Some(batch.base_offset)
             && batch.last_offset == next.offset
             && batch.size_bytes <= left;
         Ok(adjoins.then_some(batch))
+    }
+
+    /// Estimates how many bytes of the batch at `near.next` must be read to reach the match.
+    ///
+    /// Interpolates between two time index entries. Returns `None` unless both indexes have the
+    /// batch in the same slot, as they do while timestamps increase from batch to batch. A wrong
+    /// estimate affects only the number of reads.
+    fn estimate_prefix(&self, near: &OffsetNeighbours) -> Option<usize> {
+        let (next, after) = (near.next?, near.after?);
+        let size = u64::from(after.position.get().checked_sub(next.position.get())?);
+        let hints = self.segment.time_hints().ok()?;
+        let hints = hints.as_ref()?;
+        let high = hints.entry(near.slot).filter(|entry| entry.offset == next.offset)?;
+        let low = hints.entry(near.slot.checked_sub(1)?)?;
+        let elapsed = |time: Timestamp| time.get().abs_diff(low.timestamp.get());
+        let reach = size.checked_mul(elapsed(self.target))?.checked_div(elapsed(high.timestamp))?;
+        let prefix = reach.saturating_add(MARGIN_BYTES).min(size);
+        usize::try_from(prefix).ok().filter(|bytes| *bytes <= MAX_ESTIMATE_BYTES)
     }
 
     /// Reads the start of the first batch, if it contains `from`.
@@ -315,7 +337,13 @@ thread_local! {
     static WORK: RefCell<Work> = RefCell::default();
 }
 
-/// The size of the first read from a batch.
+/// The bytes read past an estimated match, to allow for records of different sizes.
+const MARGIN_BYTES: u64 = 2048;
+
+/// The largest read that is sized from index entries alone, which may be corrupt.
+const MAX_ESTIMATE_BYTES: usize = 64 << 10;
+
+/// The size of the first read from a batch when there is no estimate.
 const CHUNK_BYTES: usize = 8192;
 
 /// The size of the first read when the segment's first record is likely to match.
