@@ -36,6 +36,8 @@ pub struct LogCleanerConfig {
     pub max_bytes_per_second: Option<u64>,
     /// When to retry an uncleanable log. Kafka has no equivalent.
     pub retry: RetryPolicy,
+    /// Whether each cleaner thread has a codec thread. Defaults to `false`.
+    pub codec_thread: bool,
 }
 
 impl LogCleanerConfig {
@@ -49,6 +51,7 @@ impl LogCleanerConfig {
             backoff_ms: 15_000,
             max_bytes_per_second: None,
             retry: RetryPolicy::new(),
+            codec_thread: false,
         }
     }
 
@@ -101,12 +104,21 @@ impl LogCleanerConfig {
         Self { retry, ..self }
     }
 
+    /// Sets whether each cleaner thread has a [codec thread](CleanerConfig::codec_thread()).
+    #[must_use]
+    pub const fn codec_thread(self, enabled: bool) -> Self {
+        Self { codec_thread: enabled, ..self }
+    }
+
     /// Returns one thread's share of the memory budget.
     pub(super) fn per_thread(&self) -> CleanerConfig {
         let threads = u64::try_from(self.threads.max(1)).unwrap_or(u64::MAX);
         let bytes = (self.dedupe_buffer_bytes / threads).min(MAX_MAP_BYTES);
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        CleanerConfig::new().map_bytes(bytes).load_factor(self.load_factor)
+        CleanerConfig::new()
+            .map_bytes(bytes)
+            .load_factor(self.load_factor)
+            .codec_thread(self.codec_thread)
     }
 }
 
@@ -206,6 +218,12 @@ mod tests {
             .max_bytes_per_second(Some(1_000_000));
         assert_eq!(LogCleanerConfig::of(&broker), expected);
         assert_eq!(LogCleanerConfig::of(&BrokerConfig::default()), LogCleanerConfig::new());
+    }
+
+    #[test]
+    fn codec_thread_setting_reaches_each_cleaner() {
+        assert!(!LogCleanerConfig::new().per_thread().codec_thread);
+        assert!(LogCleanerConfig::new().codec_thread(true).per_thread().codec_thread);
     }
 
     #[test]
