@@ -157,3 +157,19 @@ fn a_stray_batch_costs_none_around_it() {
     let (reasons, summary) = salvaged(&[(0, &first), (15, &behind)]);
     assert_eq!((&summary["kept_batches"], reasons.len()), (&6.into(), 1), "{reasons:?}");
 }
+
+#[test]
+fn every_valid_batch_between_corrupt_ones_is_kept() {
+    use crate::fixture::{self, Host};
+
+    let host = Host::new();
+    let log = (0..3000_u16).flat_map(|offset| {
+        let mut bytes = fixture::batch(offset.into());
+        // Corrupts the length, the magic byte and the payload in turn.
+        bytes[[10, 16, 70][usize::from(offset % 3)]] ^= if offset % 2 == 0 { 8 } else { 0 };
+        bytes
+    });
+    host.write("d/u-0/00000000000000000000.log", log.collect::<Vec<_>>());
+    host.exits(1, "salvage d/u-0 out/u-0");
+    assert_eq!(host.offsets("out/u-0"), (1..3000).step_by(2).collect::<Vec<i64>>());
+}

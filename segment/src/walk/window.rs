@@ -108,7 +108,10 @@ impl Window {
         self.buffer.copy_within(self.filled - kept..self.filled, 0);
         (self.start, self.filled) = (position, kept);
         let len = len.min(source.left(position));
-        if self.buffer.len() < len {
+        if self.buffer.is_empty() {
+            // Every `resync` starts a window, and `resize` fills byte by byte in debug builds.
+            self.buffer = vec![0; len];
+        } else if self.buffer.len() < len {
             self.buffer.resize(len, 0);
         }
         let from = position + u32::try_from(kept).unwrap_or(0);

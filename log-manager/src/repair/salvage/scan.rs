@@ -1,7 +1,7 @@
 //! Splits a corrupt segment into valid entries and lost ranges.
 
 use alluvium_record_format::{Corruption, Offset};
-use alluvium_segment::{EntryHead, Resync};
+use alluvium_segment::{EntryHead, Resync, WalkStep};
 
 use crate::repair::log_file::position_of;
 use crate::repair::{LogFile, RepairError, ScanStep, Scanner};
@@ -50,9 +50,7 @@ impl<'f> Scan<'f> {
                 None => return Ok(Some(Piece::Valid(head))),
                 Some(corruption) => {
                     let end = self.end_of(&head)?;
-                    if end < self.walk.position() {
-                        self.walk.0.seek(position_of(end));
-                    }
+                    self.walk.0.seek(position_of(end));
                     Loss {
                         bytes: (u64::from(head.position.get()), end),
                         offsets: Some((head.base_offset, head.last_offset)),
@@ -80,11 +78,11 @@ impl<'f> Scan<'f> {
     }
 
     /// Returns the end of an entry with a bad checksum: its stated end, or an earlier valid batch
-    /// if its length is corrupt. Each byte is searched once.
+    /// if its length is corrupt. Each byte is searched once. Moves the scanner, to reuse its buffer.
     fn end_of(&mut self, head: &EntryHead) -> Result<u64, RepairError> {
         let (from, end) = (u64::from(head.position.get()) + 1, u64::from(head.end().get()));
         if self.searched < from && !self.is_followed(head)? {
-            self.searched = match self.file.walker(u64::MAX).resync(position_of(from), None)? {
+            self.searched = match self.walk.0.resync(position_of(from), None)? {
                 Resync::Entry(at) => at.get().into(),
                 Resync::Zeros | Resync::Noise | Resync::Undecided => self.file.size_bytes(),
             };
@@ -94,14 +92,13 @@ impl<'f> Scan<'f> {
 
     /// Returns whether the next entry continues this entry's offsets, which confirms its length.
     /// This keeps batches embedded in record values from being salvaged.
-    fn is_followed(&self, head: &EntryHead) -> Result<bool, RepairError> {
+    fn is_followed(&mut self, head: &EntryHead) -> Result<bool, RepairError> {
         let end = u64::from(head.end().get());
         if end == self.file.size_bytes() {
             return Ok(true);
         }
-        let mut walk = Scanner::new(self.file, end);
-        let ScanStep::Entry(next) = walk.step()? else { return Ok(false) };
+        let WalkStep::Entry(next) = self.walk.0.step()? else { return Ok(false) };
         let is_contiguous = head.last_offset.checked_add(1) == Some(next.base_offset);
-        Ok(is_contiguous && walk.entry(&next)?.is_ok_and(|entry| entry.verify_crc().is_ok()))
+        Ok(is_contiguous && self.damage(&next)?.is_none())
     }
 }
