@@ -291,6 +291,10 @@ pub(crate) fn readable_in(
 
 /// Returns `dir` if it is a partition, or else its partitions, except deleted and stray ones.
 pub(crate) fn partition_paths(dir: &Path) -> Result<Vec<PathBuf>, CliError> {
+    if dir.is_file() {
+        let reason = "not a directory; pass its directory, or print it with `alluvium dump`";
+        return Err(CliError::Unsupported { path: dir.into(), reason: reason.to_owned() });
+    }
     if DirKind::of(dir)? == DirKind::Partition {
         return Ok(vec![dir.to_path_buf()]);
     }

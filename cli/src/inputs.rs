@@ -1,11 +1,11 @@
-//! Resolves the paths given to `dump` and `lookup`.
+//! Resolves the paths given to `dump`, `lookup` and `verify`.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::PartitionPath;
-use alluvium_recovery::QuarantineName;
+pub(crate) use alluvium_log_manager::repair::kafka_extension as extension;
 use tempfile::TempDir;
 
 use crate::data_dir::partition_paths;
@@ -56,22 +56,6 @@ impl Inputs {
 /// Opens a file or pipe, or standard input for `-`.
 pub(crate) fn open_stream(path: &Path) -> io::Result<Box<dyn Read>> {
     Ok(if path == "-" { Box::new(io::stdin()) } else { Box::new(File::open(path)?) })
-}
-
-/// Returns a file's Kafka extension, ignoring case and suffixes such as `.deleted` or `.bak`.
-/// All files that hold batches count as `log`.
-pub(crate) fn extension(path: &Path) -> Option<&'static str> {
-    let name = path.file_name()?.to_string_lossy();
-    if QuarantineName::parse(&name).is_some() {
-        return Some("log");
-    }
-    let name = name.to_ascii_lowercase();
-    let words = name.split_once('.')?.1.rsplit(|it: char| !it.is_ascii_alphanumeric());
-    let is_archive = |word: &str| ["gz", "zst", "xz", "bz2", "lz4", "zip", "tar"].contains(&word);
-    words.take_while(|word| !is_archive(word)).find_map(|word| {
-        let word = if word == "checkpoint" { "log" } else { word };
-        ["log", "index", "timeindex", "txnindex", "snapshot"].into_iter().find(|it| *it == word)
-    })
 }
 
 /// Returns the segment or partition at `path`, or the partitions of a log directory. If `topics`

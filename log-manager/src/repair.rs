@@ -31,7 +31,7 @@ pub use error::RepairError;
 pub use import::{Import, ImportError, ImportRecord};
 pub use live::{is_live, read_io, rechecks, set_max_read_rate};
 pub use log_end::LogEnd;
-pub use log_file::LogFile;
+pub use log_file::{LogFile, kafka_extension};
 pub use parallel::{default_jobs, run_ordered};
 pub use partition::{FileInfo, OtherFile, Partition, SegmentFiles, is_state_file, log_dirs};
 pub use payload::PayloadReader;

@@ -31,7 +31,16 @@ pub(crate) struct DumpArgs {
 
     /// Output format [default: a table]
     #[arg(long, value_enum, ignore_case = true)]
+    #[arg(default_value_if("json", "true", "jsonl"))]
     format: Option<Format>,
+
+    /// Short for --format jsonl
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
+
+    /// Recognized only to point to `dump-log`
+    #[arg(long, hide = true)]
+    files: bool,
 
     #[command(flatten)]
     filter: filter::Options,
@@ -80,11 +89,16 @@ enum Format {
     /// The same output as kafka-dump-log.sh
     Kafka,
     /// The records that a consumer receives from a partition, as JSON Lines
+    #[value(alias = "json")]
     Jsonl,
 }
 
 /// Runs the command.
 pub(crate) fn run(args: &DumpArgs, console: &mut Console) -> Result<(), CliError> {
+    if args.files {
+        let requirement = "belongs to `alluvium dump-log`, which replaces kafka-dump-log.sh";
+        return Err(CliError::Misplaced { option: "--files", requirement });
+    }
     let misplaced = [
         (None, args.table.given()),
         (Some(Format::Jsonl), args.jsonl.given()),

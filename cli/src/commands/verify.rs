@@ -14,6 +14,7 @@ use clap::Args;
 use self::report::Report;
 use crate::console::Console;
 use crate::error::CliError;
+use crate::inputs::Inputs;
 use crate::progress::Progress;
 
 /// Check files, partitions or log directories for corruption
@@ -27,7 +28,7 @@ use crate::progress::Progress;
 #[derive(Args, Debug)]
 #[command(after_long_help = help())]
 pub(crate) struct VerifyArgs {
-    /// Files, partition directories or log directories
+    /// Files, partition directories or log directories; - is a segment on standard input
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
 
@@ -43,8 +44,9 @@ pub(crate) struct VerifyArgs {
 /// Runs the command.
 pub(crate) fn run(args: &VerifyArgs, console: &mut Console) -> Result<(), CliError> {
     let jobs = args.jobs.unwrap_or_else(default_jobs);
+    let inputs = Inputs::new(&args.paths)?;
     let mut report = Report::new(args.json, console);
-    let summary = check(&args.paths, jobs, |event| report.event(event))?;
+    let summary = check(&inputs.paths, jobs, |event| report.event(event))?;
     report.finish(&summary);
     Ok(())
 }

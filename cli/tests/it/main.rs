@@ -18,6 +18,7 @@ mod dump_table;
 mod fixture;
 mod full_disk;
 mod import;
+mod input_forms;
 mod inspect;
 mod layouts;
 mod live;

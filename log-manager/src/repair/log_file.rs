@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_record_format::{Offset, Position};
+use alluvium_recovery::QuarantineName;
 use alluvium_segment::{BatchWalker, Io};
 
 use crate::repair::{RepairError, is_live, read_io, tail};
@@ -109,6 +110,23 @@ impl LogFile {
             0..self.len.min(max_bytes),
         )
     }
+}
+
+/// Returns a file's Kafka extension, ignoring case and suffixes such as `.deleted` or `.bak`.
+/// All files that hold batches count as `log`.
+#[must_use]
+pub fn kafka_extension(path: &Path) -> Option<&'static str> {
+    let name = path.file_name()?.to_string_lossy();
+    if QuarantineName::parse(&name).is_some() {
+        return Some("log");
+    }
+    let name = name.to_ascii_lowercase();
+    let words = name.split_once('.')?.1.rsplit(|it: char| !it.is_ascii_alphanumeric());
+    let is_archive = |word: &str| ["gz", "zst", "xz", "bz2", "lz4", "zip", "tar"].contains(&word);
+    words.take_while(|word| !is_archive(word)).find_map(|word| {
+        let word = if word == "checkpoint" { "log" } else { word };
+        ["log", "index", "timeindex", "txnindex", "snapshot"].into_iter().find(|it| *it == word)
+    })
 }
 
 /// Converts a byte position, saturating at 4 GiB.

@@ -14,7 +14,7 @@ use super::finding::{FindingKind, Findings};
 use super::segment::SegmentJob;
 use crate::DirKind;
 use crate::repair::partition::list;
-use crate::repair::{FileInfo, Partition, RepairError, is_state_file, log_dirs};
+use crate::repair::{FileInfo, Partition, RepairError, is_state_file, kafka_extension, log_dirs};
 
 /// The checks to run, in report order.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl Plan {
         }
         let job = match parsed {
             Some(parsed) => segment_around(path, parsed),
-            None if matches!(path.extension(), Some(e) if e == "checkpoint" || e == "log") => {
+            None if kafka_extension(path) == Some("log") => {
                 Some(SegmentJob { log: path.to_path_buf(), is_active: true, ..Default::default() })
             }
             None => return Err(RepairError::NotKafka(path.to_path_buf())),
