@@ -26,6 +26,9 @@ use crate::{inputs, values};
 /// The longest line. It holds the largest record that `dump` decodes, in base64.
 const MAX_LINE_BYTES: u64 = 512 << 20;
 
+const MAYBE_ABORTED: &str = "this record may be aborted, and the export has no transaction \
+    markers; export the partition with `--isolation read_committed`, or pass --assume-committed";
+
 /// Build a partition from a JSON Lines export
 ///
 /// Reads the output of `dump --format jsonl --lossless` and preserves offsets, timestamps, headers,
@@ -57,6 +60,10 @@ pub(crate) struct ImportArgs {
     /// Set a topic config, such as segment.bytes=128M (repeatable)
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = values::setting)]
     settings: Vec<(String, String)>,
+
+    /// Import records as committed even if their transaction may have been aborted
+    #[arg(long)]
+    assume_committed: bool,
 
     /// Print JSON Lines
     #[arg(long)]
@@ -100,6 +107,10 @@ pub(crate) fn run(args: &ImportArgs, console: &mut Console) -> Result<(), CliErr
     let (begin, end) = (header.begin, import.finish(header.end, topic_id)?);
     if let Some(next) = loader.next.or(Some(begin)).filter(|next| *next < end) {
         let text = format_args!("no records at offsets {next}..{end}; is the export complete?");
+        console.note(&args.file, None, text)?;
+    }
+    if !header.marks_transactions && !args.assume_committed {
+        let text = "not a --lossless export: records without `batch` were imported as committed";
         console.note(&args.file, None, text)?;
     }
     if topic_id.is_none() && parent.join(MetaProperties::FILE_NAME).exists() {
@@ -165,6 +176,9 @@ impl Loader<'_> {
         };
         if !fields.is_header() {
             let record = fields.record(header)?;
+            if fields.flag("maybe_aborted")? && !self.args.assume_committed {
+                return Err(MAYBE_ABORTED.into());
+            }
             import.append(&record)?;
             self.next = record.offset.max(record.batch.last_offset).checked_add(1);
             self.records += 1;

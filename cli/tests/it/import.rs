@@ -5,7 +5,7 @@ use std::fs;
 use alluvium_segment::DirLock;
 
 use crate::disk::{clean, copy};
-use crate::fixture::{Host, STARTS};
+use crate::fixture::{Host, STARTS, abort, file, transactional};
 
 const HEADER: &str = r#"{"begin":0,"keys":"utf8","values":"base64"}"#;
 const FIRST: &str = r#"{"offset":5,"epoch":2,"key":" 007 ","value":"YQ=="}"#;
@@ -80,4 +80,28 @@ fn import_never_overwrites_or_guesses() {
     host.refuses("import /dev/null d/u-0", "empty");
     let _broker = DirLock::acquire(&host.path("d")).unwrap();
     host.refuses("import in d/u-0 --keys utf8 --values utf8", "lock");
+}
+
+#[test]
+fn aborted_records_never_become_committed_silently() {
+    let host = Host::new();
+    host.edit(&file(6, "log"), |log| log.extend([transactional(9), abort(10)].concat()));
+    host.run("recover --all d");
+    let export = |flags: &str| {
+        host.write("in", host.exits(0, &format!("dump --json --from-offset 8 {flags}")).stdout);
+    };
+    let segment = format!("--lossless {}", file(6, "log"));
+    for flags in ["--lossless d/t-0", "--keys utf8 --values utf8 d/t-0", segment.as_str()] {
+        export(flags);
+        host.refuses("import in out/u-0", "line 3: this record may be aborted");
+    }
+    host.exits(0, "import --assume-committed in out/u-0");
+    assert_eq!(host.offsets("out/u-0"), [8, 9]);
+
+    export("--lossless --isolation-level read-committed d/t-0");
+    host.exits(0, "import in out/v-0");
+    assert_eq!(host.offsets("out/v-0"), [8]);
+
+    export("--values utf8 d/t-0");
+    assert!(host.exits(0, "import --values utf8 in out/w-0").stderr.contains("as committed"));
 }

@@ -25,8 +25,10 @@ use crate::text::push_json_string;
 pub(crate) enum Isolation {
     /// Include aborted and open transactions
     #[default]
+    #[value(alias = "read-uncommitted")]
     ReadUncommitted,
     /// Skip aborted records and stop at the last stable offset
+    #[value(alias = "read-committed")]
     ReadCommitted,
 }
 
@@ -59,7 +61,7 @@ pub(crate) enum Encoding {
 #[command(next_help_heading = "Options for --format jsonl")]
 pub(crate) struct Options {
     /// Consumer isolation level; uncommitted records are included by default
-    #[arg(long, value_enum, ignore_case = true)]
+    #[arg(long, alias = "isolation-level", value_enum, ignore_case = true)]
     isolation: Option<Isolation>,
 
     /// How keys and headers are shown [default: base64; utf8 with --lossless]
@@ -103,6 +105,16 @@ impl Options {
         self.isolation == Some(Isolation::ReadCommitted)
     }
 
+    /// Returns whether the first line states the encodings.
+    const fn states_encodings(&self) -> bool {
+        self.lossless || self.keys.is_some()
+    }
+
+    /// Returns whether the output can hold aborted records and be imported without flags.
+    pub(super) fn exports_uncommitted(&self) -> bool {
+        self.states_encodings() && self.encodings()[1] != Values::Crc32c && !self.is_committed()
+    }
+
     /// Returns the representation of keys and that of values.
     fn encodings(&self) -> [Values; 2] {
         let keys = match (self.keys, self.lossless) {
@@ -135,7 +147,7 @@ pub(super) fn header(
         None
     };
     console.print(format_args!("{{\"begin\":{start},\"end\":{end}"));
-    if options.lossless || options.keys.is_some() {
+    if options.states_encodings() {
         let names = options.encodings().map(|it| it.to_possible_value());
         for (field, name) in ["keys", "values"].iter().zip(names.iter().flatten()) {
             console.print(format_args!(",\"{field}\":\"{}\"", name.get_name()));

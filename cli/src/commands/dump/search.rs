@@ -225,6 +225,8 @@ impl Printer<'_> {
             jsonl::record(&record, &args.jsonl, self.internal, console);
             if args.exports_batches() {
                 jsonl::batch(record.batch, codec, console);
+            } else if record.batch.is_transactional && args.jsonl.exports_uncommitted() {
+                console.buffer().extend_from_slice(b",\"maybe_aborted\":true");
             }
             jsonl::end_line(self.is_labelled.then_some(log), console);
         }

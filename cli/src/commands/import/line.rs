@@ -13,7 +13,7 @@ use crate::commands::dump::Encoding;
 
 const HEADER_FIELDS: &str = "begin end keys values topic_id partition";
 const RECORD_FIELDS: &str =
-    "offset timestamp timestamp_type epoch key value headers batch partition decoded";
+    "offset timestamp timestamp_type epoch key value headers batch partition decoded maybe_aborted";
 const BATCH_FIELDS: &str =
     "base_offset last_offset codec producer_id producer_epoch base_sequence transactional control";
 
@@ -22,6 +22,8 @@ pub(super) struct Header {
     pub(super) begin: Offset,
     pub(super) end: Option<Offset>,
     pub(super) topic_id: Option<Uuid>,
+    /// Whether this kind of export identifies transactional records.
+    pub(super) marks_transactions: bool,
     keys: Option<Encoding>,
     values: Option<Encoding>,
 }
@@ -58,7 +60,14 @@ impl Fields {
     ) -> Result<Header, String> {
         if !self.is_header() {
             let begin = self.offset("offset")?;
-            return Ok(Header { begin, end: None, topic_id: None, keys, values });
+            return Ok(Header {
+                begin,
+                end: None,
+                topic_id: None,
+                marks_transactions: false,
+                keys,
+                values,
+            });
         }
         self.only(HEADER_FIELDS)?;
         let encoding = |name, flag: Option<Encoding>| {
@@ -73,6 +82,7 @@ impl Fields {
             begin: self.offset("begin")?,
             end: self.number("end")?.map(Offset::new),
             topic_id: self.text("topic_id")?.map(topic_id).transpose()?,
+            marks_transactions: self.get("values").is_some(),
             // `dump` states any other key encoding.
             keys: encoding("keys", keys)?.or(Some(Encoding::Base64)),
             values: encoding("values", values)?,
@@ -116,10 +126,6 @@ impl Fields {
         let name = self.text("codec")?.unwrap_or("none");
         let codec = Codec::ALL.into_iter().find(|codec| codec.name().eq_ignore_ascii_case(name));
         record.codec = codec.ok_or("`codec` must be none, gzip, snappy, lz4 or zstd")?;
-        let flag = |name| match self.get(name) {
-            None => Ok(false),
-            Some(value) => value.as_bool().ok_or_else(|| format!("`{name}` must be true or false")),
-        };
         let batch = &mut record.batch;
         batch.magic = 2;
         batch.base_offset = self.offset("base_offset")?;
@@ -128,7 +134,8 @@ impl Fields {
         batch.producer_epoch =
             Some(ProducerEpoch::new(self.number("producer_epoch")?.unwrap_or(-1)));
         batch.base_sequence = self.number("base_sequence")?.map(Sequence::new);
-        (batch.is_transactional, batch.is_control) = (flag("transactional")?, flag("control")?);
+        batch.is_transactional = self.flag("transactional")?;
+        batch.is_control = self.flag("control")?;
         Ok(())
     }
 
@@ -142,6 +149,11 @@ impl Fields {
 
     fn get(&self, name: &str) -> Option<&Value> {
         self.0.get(name).filter(|value| !value.is_null())
+    }
+
+    pub(super) fn flag(&self, name: &str) -> Result<bool, String> {
+        let flag = self.get(name).map_or(Some(false), Value::as_bool);
+        flag.ok_or_else(|| format!("`{name}` must be true or false"))
     }
 
     fn text(&self, name: &str) -> Result<Option<&str>, String> {
