@@ -1,6 +1,7 @@
 //! Read-only commands and dry runs on a running broker. The test process holds the broker's lock.
 
 use std::fs::File;
+use std::io::Read;
 use std::num::NonZeroUsize;
 use std::process::Stdio;
 use std::time::Duration;
@@ -216,4 +217,41 @@ fn reads_do_not_fill_the_page_cache() {
             assert!(cached() < 64, "{line}: {} pages", cached());
         }
     }
+}
+
+#[test]
+fn dump_skips_a_segment_that_is_deleted_during_the_run() {
+    let host = running();
+    host.edit(&file(6, "log"), |log| log.extend((9..20_000).flat_map(batch)));
+    for base in [20_000, 20_001] {
+        host.write(&file(base, "log"), batch(base));
+    }
+    let _broker = lock(&host);
+    let mut dump = command(host.0.path(), &["dump", "d/t-0"]);
+    let mut dump = dump.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    // The first byte follows the listing. The full pipe then blocks the command in segment 6.
+    dump.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    for base in [0, 3, 6, 20_000] {
+        delete(&host, base);
+    }
+    let output = dump.wait_with_output().unwrap();
+    let notes = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && notes.contains("20000.log: skipped"), "{notes}");
+    assert!(String::from_utf8(output.stdout).unwrap().contains(" 20001  1970-"));
+}
+
+#[test]
+fn lookup_restarts_if_a_segment_is_deleted_during_the_run() {
+    let host = running();
+    let _broker = lock(&host);
+    // The read limit makes the race likely. The last answer is the same in any order.
+    let line = "lookup d/t-0 --max-read-rate 400 --offset 0 --offset 1 --offset 2 --timestamp 1004";
+    let run = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            std::thread::sleep(Duration::from_millis(500));
+            delete(&host, 0);
+        });
+        host.exits(0, line)
+    });
+    assert_eq!(run.text().matches("offset 4, ").count(), 1, "{}", run.text());
 }

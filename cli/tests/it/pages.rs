@@ -57,11 +57,10 @@ fn assert_example(dir: &Path, example: &str) {
 
 /// Runs the steps of a guide in order on one log directory, `data`, after `prepare` has changed it.
 fn follow_guide(name: &str, prepare: impl FnOnce(&Path)) {
-    let dir = copy("disk");
-    let data = dir.path().join("data");
-    fs::rename(dir.path().join("clean"), &data).unwrap();
-    prepare(&data);
-    follow_page(&format!("guides/{name}.md"), dir.path());
+    let host = Host(copy("disk"));
+    host.rename("clean", "data");
+    prepare(&host.path("data"));
+    follow_page(&format!("guides/{name}.md"), host.0.path());
 }
 
 fn follow_page(name: &str, dir: &Path) {
@@ -152,5 +151,18 @@ fn every_fact_names_tests_that_are_there() {
                 "{title}: {test}"
             );
         }
+    }
+}
+
+#[test]
+fn the_commands_in_the_readme_succeed() {
+    let host = Host(copy("disk"));
+    host.rename("clean", "data");
+    let readme = page("../README.md").replace("orders-0", "plain-0");
+    let commands: Vec<_> = readme.lines().filter(|line| line.starts_with("alluvium ")).collect();
+    assert!(commands.len() >= 5);
+    for command in commands {
+        let printed = transcript(host.0.path(), &format!("$ {command}"));
+        assert!(printed.lines().nth(1).is_some_and(|line| !line.starts_with("? ")), "{printed}");
     }
 }
