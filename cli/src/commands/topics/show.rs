@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use alluvium_log_manager::ConfigSource;
+use alluvium_log_manager::{ConfigSource, LogConfig};
 use alluvium_segment::PartitionDirState;
 use serde_json::{Value, json};
 
@@ -16,8 +16,14 @@ pub(super) fn summary(topics: &[Topic<'_>], console: &mut Console) -> Result<(),
     if topics.is_empty() {
         console.print(format_args!("no topics\n"));
     }
+    let defaults = LogConfig::default().to_properties();
     let rows = topics.iter().map(|topic| {
         let own = topic.values().into_iter().filter(|(_, it)| it.1 <= ConfigSource::InternalTopic);
+        // A stored config has every key, so its default values say nothing.
+        let own = own.filter(|(key, (value, source))| {
+            *source != ConfigSource::Stored
+                || defaults.get(*key).map(String::as_str) != Some(*value)
+        });
         let mut config: Vec<_> = own.map(|(key, (value, _))| format!("{key}={value}")).collect();
         config.extend(topic.unknown().map(|_| "(unknown)".to_owned()));
         [
