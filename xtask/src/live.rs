@@ -22,6 +22,9 @@ pub(crate) const SHORT_RUNS: u64 = 10;
 /// The minimum duration of a round, so that a short run spans several cleaner passes.
 const ROUND: Duration = Duration::from_millis(500);
 
+/// How long a run may continue while it waits for each kind of broker activity.
+const ACTIVITY_TIMEOUT: Duration = Duration::from_mins(5);
+
 /// Command lines, each with a text that its output must contain. `BUSY` rotates over the topics.
 const COMMANDS: [(&str, &str); 20] = [
     ("verify .", "valid: "),
@@ -56,7 +59,7 @@ const ACTIVITY: [(&str, &str); 3] = [
     ("compaction swaps", "Swapping in cleaned segment"),
 ];
 
-/// Runs every command `runs` times, then plants corruption.
+/// Runs every command at least `runs` times, then plants corruption.
 pub(crate) fn run(runs: u64) -> Result<()> {
     let (alluvium, kafka) = (Alluvium::build()?, Kafka::ready()?);
     let dir = workspace::scratch().join("live");
@@ -67,9 +70,19 @@ pub(crate) fn run(runs: u64) -> Result<()> {
     load::prepare(&mut client)?;
     let (mut tally, stop) = (Tally::default(), AtomicBool::new(false));
     let before = fs::read_to_string(&log)?;
+    let activity = || -> Result<[usize; 3]> {
+        let now = fs::read_to_string(&log)?;
+        Ok(ACTIVITY.map(|(_, text)| now.matches(text).count() - before.matches(text).count()))
+    };
+    let (deadline, mut round) = (Instant::now() + ACTIVITY_TIMEOUT, 0);
+    let is_waiting = || Instant::now() < deadline && activity().is_ok_and(|it| it.contains(&0));
     let transactions = thread::scope(|scope| {
         let load = scope.spawn(|| load::run(&mut client, &stop));
-        for (round, topic) in (0..runs).zip(load::BUSY.iter().cycle()) {
+        for topic in load::BUSY.iter().cycle() {
+            if load.is_finished() || (round >= runs && !is_waiting()) {
+                break;
+            }
+            round += 1;
             let started = Instant::now();
             for (line, expected) in COMMANDS {
                 let line = line.replace("BUSY", &format!("{topic}-0"));
@@ -85,12 +98,10 @@ pub(crate) fn run(runs: u64) -> Result<()> {
         load.join().map_err(|_panic| anyhow!("the load thread panicked"))?
     })?;
     broker.kill()?;
-    println!("{runs} runs of {} commands during {transactions} transactions", COMMANDS.len());
-    let after = fs::read_to_string(&log)?;
-    for (name, message) in ACTIVITY {
-        let count = after.matches(message).count() - before.matches(message).count();
+    println!("{round} runs of {} commands during {transactions} transactions", COMMANDS.len());
+    for ((name, _), count) in ACTIVITY.into_iter().zip(activity()?) {
         println!("{count} {name}");
-        tally.check(name, (count > 0).then_some(()).context("none occurred; raise --runs"));
+        tally.check(name, (count > 0).then_some(()).context("none occurred"));
     }
     tally.finish()
 }
@@ -98,6 +109,8 @@ pub(crate) fn run(runs: u64) -> Result<()> {
 fn check(alluvium: &Alluvium, data: &Path, line: &str, expected: &str) -> Result<()> {
     let output = alluvium.output(data, &line.split(' ').collect::<Vec<_>>())?;
     let text = String::from_utf8([output.stderr, output.stdout].concat())?;
+    // The checkout's path may contain any word.
+    let text = text.replace(&*fs::canonicalize(data)?.to_string_lossy(), ".");
     let finding = text.lines().find(|line| FALSE_FINDINGS.iter().any(|word| line.contains(word)));
     ensure!(finding.is_none(), "{}", finding.unwrap_or_default());
     ensure!(output.status.success() && text.contains(expected), "{}: {text:.600}", output.status);

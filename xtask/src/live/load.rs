@@ -34,7 +34,9 @@ pub(super) fn prepare(client: &mut Client) -> Result<()> {
     ] {
         client.run(&[&["create"], config, &["internal.segment.bytes=8192"]].concat())?;
     }
-    client.run(&["open", "p", "transactional.id=live", "linger.ms=0", "retry.backoff.ms=10"])?;
+    let open = ["open", "p", "transactional.id=live", "linger.ms=0", "retry.backoff.ms=10"];
+    // With the defaults, a stall of one minute would fail the producer.
+    client.run(&[&open[..], &["transaction.timeout.ms=600000", "max.block.ms=300000"]].concat())?;
     (0..5).try_for_each(|number| transaction(client, number, &[&BUSY[..], &["kept"]].concat()))
 }
 
@@ -51,7 +53,8 @@ pub(super) fn run(client: &mut Client, stop: &AtomicBool) -> Result<u64> {
 
 /// Writes 20 records to each topic. Every third transaction aborts.
 fn transaction(client: &mut Client, number: u64, topics: &[&str]) -> Result<()> {
-    let time = SystemClock.now().get() - 20;
+    // Backdated, so that a small clock correction does not make `doctor` find future timestamps.
+    let time = SystemClock.now().get() - 1000;
     let records: Vec<_> = (0..20).map(|index| Seen::sample(index, time)).collect();
     client.run(&["begin", "p"])?;
     for topic in topics {
