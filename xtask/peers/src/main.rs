@@ -1,0 +1,45 @@
+//! Runs one turn of a comparison with another crate, and prints the seconds per MiB.
+//!
+//! Every turn reads its output back and fails if it differs from the input.
+
+mod batches;
+#[path = "../../src/bench/corpus.rs"]
+mod corpus;
+mod engines;
+mod logs;
+
+use std::time::Instant;
+
+use anyhow::{Result, bail};
+
+/// The producer's default `batch.size`.
+const BATCH_BYTES: usize = 16 << 10;
+
+fn main() -> Result<()> {
+    let args: Vec<String> = std::env::args().collect();
+    let [_, work, side, codec, scratch] = &args[..] else {
+        bail!("usage: alluvium-peers WORK SIDE CODEC SCRATCH_DIR");
+    };
+    let dir = tempfile::tempdir_in(scratch)?;
+    let (seconds, bytes) = match (work.as_str(), side.as_str()) {
+        ("build" | "decode", _) => batches::run(work, side, codec)?,
+        (_, "alluvium") => logs::run::<engines::Alluvium>(work, dir.path())?,
+        (_, "commitlog") => logs::run::<engines::Commitlog>(work, dir.path())?,
+        (_, "raft-engine") => logs::run::<engines::RaftEngine>(work, dir.path())?,
+        (_, "okaywal") => logs::run::<engines::Okaywal>(work, dir.path())?,
+        _ => bail!("unknown side {side}"),
+    };
+    println!("{}", seconds * f64::from(1 << 20) / f64::from(u32::try_from(bytes)?));
+    Ok(())
+}
+
+/// Runs `work` once as a warmup, then for at least 30 ms, and returns the mean seconds.
+fn mean_seconds(mut work: impl FnMut() -> Result<()>) -> Result<f64> {
+    work()?;
+    let (start, mut passes) = (Instant::now(), 0);
+    while passes == 0 || start.elapsed().as_millis() < 30 {
+        work()?;
+        passes += 1;
+    }
+    Ok(start.elapsed().as_secs_f64() / f64::from(passes))
+}
