@@ -1,0 +1,66 @@
+//! Horizontal bar charts of speed ratios.
+
+use std::path::Path;
+
+use anyhow::Result;
+use plotters::prelude::*;
+use plotters::style::text_anchor::{HPos, Pos, VPos};
+use serde_json::Value;
+
+use crate::{figure, number};
+
+const FASTER: RGBColor = RGBColor(0x2b, 0x7b, 0xba);
+const SLOWER: RGBColor = RGBColor(0xe0, 0x8a, 0x2e);
+
+/// A chart with one bar per table row, and a line at the baseline's speed.
+pub(crate) struct Chart<'a> {
+    title: String,
+    file: String,
+    bars: Vec<(String, &'a Value)>,
+}
+
+impl<'a> Chart<'a> {
+    /// Creates an empty chart from a Markdown image, whose alternative text is the title.
+    pub(crate) fn parse(line: &str) -> Option<Self> {
+        let (title, file) = line.strip_prefix("![")?.strip_suffix(')')?.split_once("](")?;
+        Some(Self { title: title.to_owned(), file: file.to_owned(), bars: Vec::new() })
+    }
+
+    /// Adds a bar, unless the benchmark failed.
+    pub(crate) fn add(&mut self, label: &str, row: &'a Value) {
+        if row["speed"].is_number() {
+            self.bars.push((label.replace('`', ""), row));
+        }
+    }
+
+    /// Writes the SVG file.
+    pub(crate) fn draw(&self, docs: &Path) -> Result<()> {
+        let (path, count) = (docs.join(&self.file), u32::try_from(self.bars.len())?);
+        let root = SVGBackend::new(&path, (780, 90 + 24 * count)).into_drawing_area();
+        root.fill(&WHITE)?;
+        let max = self.bars.iter().map(|bar| number(&bar.1["speed"])).fold(1.0, f64::max);
+        let top = f64::from(count);
+        let mut chart = ChartBuilder::on(&root)
+            .caption(&self.title, ("sans-serif", 21))
+            .margin(14)
+            .x_label_area_size(24)
+            .y_label_area_size(270)
+            .build_cartesian_2d(0.0..max * 1.15, 0.0..top)?;
+        let font = TextStyle::from(("sans-serif", 16));
+        chart.configure_mesh().disable_mesh().disable_y_axis().label_style(font.clone()).draw()?;
+        let area = chart.plotting_area();
+        area.draw(&PathElement::new([(1.0, 0.0), (1.0, top)], BLACK.mix(0.5)))?;
+        for ((label, row), index) in self.bars.iter().zip(0..) {
+            let (speed, y) = (number(&row["speed"]), top - 0.5 - f64::from(index));
+            let color = if speed < 1.0 { SLOWER } else { FASTER };
+            area.draw(&Rectangle::new([(0.0, y - 0.34), (speed, y + 0.34)], color.filled()))?;
+            let write = |text: &str, x: f64, gap: i32, anchor| {
+                let (x, y) = chart.backend_coord(&(x, y));
+                root.draw_text(text, &font.pos(Pos::new(anchor, VPos::Center)), (x + gap, y))
+            };
+            write(label, 0.0, -8, HPos::Right)?;
+            write(&format!("{}×", figure(speed)), speed.max(1.0), 6, HPos::Left)?;
+        }
+        Ok(root.present()?)
+    }
+}

@@ -1,0 +1,47 @@
+//! Fills the tables and draws the charts of `benchmarks.md` from saved benchmark results.
+
+mod chart;
+mod page;
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
+
+fn main() -> Result<()> {
+    let args: Vec<PathBuf> = std::env::args_os().map(PathBuf::from).collect();
+    let [_, results, docs] = &args[..] else { bail!("usage: alluvium-report RESULTS DOCS_DIR") };
+    let read = |path: &PathBuf| {
+        fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+    };
+    let lines: Result<Vec<Value>, _> = read(results)?.lines().map(serde_json::from_str).collect();
+    let lines = lines.with_context(|| format!("{} is not JSON Lines", results.display()))?;
+    let (run, rows) = lines.split_first().context("the results file is empty")?;
+    ensure!(run["smoke"] == false, "expected the results of `bench --all` without `--smoke`");
+    let path = docs.join("benchmarks.md");
+    let page = page::fill(&read(&path)?, text(&run["machine"]), rows)?;
+    fs::create_dir_all(docs.join("benchmarks"))?;
+    for chart in &page.charts {
+        chart.draw(docs)?;
+    }
+    Ok(fs::write(path, page.text)?)
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn number(value: &Value) -> f64 {
+    value.as_f64().unwrap_or(f64::NAN)
+}
+
+/// Formats a figure with about three significant digits.
+fn figure(value: f64) -> String {
+    match value {
+        100.0.. => format!("{value:.0}"),
+        10.0.. => format!("{value:.1}"),
+        0.0.. => format!("{value:.2}"),
+        _ => String::new(),
+    }
+}

@@ -1,0 +1,98 @@
+//! Rewrites the generated parts of the page.
+//!
+//! In a table whose first column is `Benchmark`, the author writes each row's name and description,
+//! and the other column headings select the figures. An image charts the table that follows it.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::chart::Chart;
+use crate::{figure, number, text};
+
+/// The new text and the charts that it links to.
+#[derive(Default)]
+pub(crate) struct Page<'a> {
+    pub(crate) text: String,
+    pub(crate) charts: Vec<Chart<'a>>,
+}
+
+/// Fills in the figures. Fails unless the page and the results list the same benchmarks.
+pub(crate) fn fill<'a>(old: &str, machine: &str, rows: &'a [Value]) -> Result<Page<'a>> {
+    let (mut page, mut unlisted) = (Page::default(), rows.iter().collect::<Vec<_>>());
+    let (mut columns, mut chart) = (Vec::new(), None::<Chart<'_>>);
+    for line in old.lines() {
+        let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
+        let mut new = line.to_owned();
+        match cells[..] {
+            ["Benchmark", _, ref rest @ ..] => columns = rest.to_vec(),
+            [""] if !columns.is_empty() => {
+                columns.clear();
+                page.charts.extend(chart.take());
+            }
+            [name, label, ..] if !columns.is_empty() && name.starts_with('`') => {
+                let at = unlisted.iter().position(|row| row["bench"] == name.trim_matches('`'));
+                let row = unlisted.remove(at.with_context(|| format!("no result for {name}"))?);
+                let figures: Vec<_> = columns.iter().map(|column| cell(column, row)).collect();
+                new = format!("| {name} | {label} | {} |", figures.join(" | "));
+                if let Some(chart) = &mut chart {
+                    chart.add(label, row);
+                }
+            }
+            _ if line.starts_with("Machine:") => new = format!("Machine: {machine}."),
+            _ => chart = Chart::parse(line).or(chart),
+        }
+        page.text += &(new + "\n");
+    }
+    page.charts.extend(chart);
+    let names: Vec<_> = unlisted.iter().map(|row| text(&row["bench"])).collect();
+    ensure!(names.is_empty(), "add table rows to benchmarks.md for: {}", names.join(", "));
+    Ok(page)
+}
+
+fn cell(column: &str, row: &Value) -> String {
+    let shown = |value: &Value| figure(number(value));
+    let (speed, target) = (number(&row["speed"]), number(&row["bar"]));
+    let (limit, quartiles) = (&row["counts"]["limit"], &row["speed_quartiles"]);
+    match column {
+        _ if row["error"].is_string() => "failed".to_owned(),
+        "Result" => format!("{} {}", shown(&row["ours"]), text(&row["unit"])),
+        "Speed" if row["rounds"] == 1 => figure(speed),
+        "Speed" => format!("{} ({}–{})", figure(speed), shown(&quartiles[0]), shown(&quartiles[1])),
+        "Noise" => shown(&row["twin_against_itself"]),
+        "Limit" => shown(limit),
+        "Target" if speed < target => format!("{} **missed**", figure(target)),
+        "Target" if row["reached"] == false => "**bound exceeded**".to_owned(),
+        "Target" if target > 0.0 => figure(target),
+        "Target" => String::new(),
+        "Details" => {
+            let labels = row["labels"].as_array().into_iter().flatten();
+            let count =
+                |it: &Value| format!("{} {}", shown(&row["counts"][text(&it[0])]), text(&it[1]));
+            labels.filter(|it| it[0] != "limit").map(count).collect::<Vec<_>>().join(", ")
+        }
+        // Any other heading names the baseline.
+        _ => shown(&row["twin"]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::fill;
+
+    const PAGE: &str = "| Benchmark | Work | Speed | Target |\n|---|\n| `a` | Append | 9 | |\n";
+
+    #[test]
+    fn a_miss_is_marked() {
+        let rows = [json!({"bench": "a", "speed": 0.5, "bar": 2.0, "rounds": 1})];
+        let text = fill(PAGE, "", &rows).unwrap().text;
+        assert!(text.ends_with("| `a` | Append | 0.50 | 2.00 **missed** |\n"), "{text}");
+    }
+
+    #[test]
+    fn no_result_is_omitted_or_left_stale() {
+        assert!(fill(PAGE, "", &[]).is_err());
+        assert!(fill(PAGE, "", &[json!({"bench": "a"}), json!({"bench": "b"})]).is_err());
+    }
+}
