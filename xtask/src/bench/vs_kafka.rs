@@ -38,6 +38,7 @@ const BENCHES: &[(&str, RunWith<Harness>)] = &[
     ("kafka-open-2000-segments", startup::open_many),
     ("kafka-compact-1GiB", compaction::run),
     ("kafka-compact-1GiB-zstd", compaction::run),
+    ("kafka-compact-2-threads-zstd", compaction::run),
     ("kafka-compact-lz4", compaction::run),
     ("kafka-compact-snappy", compaction::run),
     ("kafka-compact-gzip", compaction::run),

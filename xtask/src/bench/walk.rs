@@ -8,13 +8,14 @@ use super::batches::{BATCH_BYTES, Batches};
 use super::pair::{Bench, Outcome, Target, ensure_rejected};
 
 /// This module's benchmarks.
-pub(super) const BENCHES: &[(&str, Run)] = &[("walk-16KiB-batches", run)];
+pub(super) const BENCHES: &[(&str, Run)] =
+    &[("walk-16KiB-batches", run::<false>), ("walk-16KiB-crc-per-batch", run::<true>)];
 
 /// Batches in the buffer (4 MiB, larger than the L2 cache).
 const COUNT: usize = 256;
 
-/// The baseline is one call to the `crc32c` crate on the same bytes.
-fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
+/// The baseline is one call to the `crc32c` crate on the same bytes, or one call per batch.
+fn run<const PER_BATCH: bool>(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let mut batches = Batches::build(COUNT, BATCH_BYTES)?;
     let middle = batches.bytes.len() / 2 + 1_000; // among the records of a batch
     batches.bytes[middle] ^= 1;
@@ -23,12 +24,13 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let bytes = &batches.bytes;
     #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
     let mib = bytes.len() as f64 / f64::from(1 << 20);
+    let pieces = if PER_BATCH { batches.iter().collect() } else { vec![&bytes[..]] };
     bench.pair(
         name,
         (mib, "MiB/s"),
         Target(0.95),
         || walk(bytes),
-        || Ok(u64::from(crc32c::crc32c(bytes))),
+        || Ok(pieces.iter().map(|piece| u64::from(crc32c::crc32c(piece))).sum()),
     )
 }
 

@@ -25,7 +25,7 @@ pub(super) fn run(harness: &mut Harness, name: &'static str) -> Result<Outcome> 
         _ => 0.0,
     };
     let bytes = fill(&harness.dir, "source-0", harness.bench.size(log_bytes(codec)), codec)?;
-    let config = CleanerConfig::new();
+    let config = CleanerConfig::new().codec_thread(name.contains("2-threads"));
     let (mut cleaner, mut retained) = (Cleaner::new(config), 0);
     let contest = Contest::rate(&harness.bench, name, mib(bytes), "MiB/s").target(target);
     let outcome = contest.rounds(1, 3).with_limit().run(|turn| match turn {
