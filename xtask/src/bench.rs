@@ -26,6 +26,7 @@ mod recover;
 mod results;
 mod rolls;
 mod scale;
+mod search;
 #[cfg(target_os = "linux")]
 mod serve;
 mod store;
@@ -52,6 +53,9 @@ use crate::{flags, workspace};
 ///
 /// Fails after the last benchmark if any failed or, with `--strict`, missed its target.
 pub(crate) fn run(flags: &flags::Bench) -> Result<()> {
+    if let Some(result) = search::run_as_cli() {
+        return result;
+    }
     if let Some(results) = &flags.report {
         let mut report = workspace::command(build_tool("report", "dev")?);
         return workspace::run(report.arg(std::path::absolute(results)?).arg("docs"));
@@ -104,6 +108,7 @@ const GROUPS: &[&[(&str, Run)]] = &[
     cold::BENCHES,
     tail::BENCHES,
     tuning::BENCHES,
+    search::BENCHES,
     // Last, because deleting many files slows down inode allocation on ext4.
     scale::BENCHES,
 ];
