@@ -16,9 +16,18 @@ pub(super) const LOG: &str = "00000000000000000000.log";
 /// A CRC-32C implementation: Alluvium's or the `crc32c` crate's.
 pub(super) type Crc = fn(&[u8]) -> u32;
 
+/// Returns `len` bytes of `buffer` that start at a page boundary. On Zen 3, the kernel copies five
+/// times slower to an address a few bytes past the source's page offset, as in a large new `Vec`.
+pub(super) fn page_aligned(buffer: &mut Vec<u8>, len: usize) -> &mut [u8] {
+    buffer.resize(len + 4_096, 0);
+    let start = buffer.as_ptr().align_offset(4_096);
+    &mut buffer[start..start + len]
+}
+
 /// Sums the CRCs of the chunks in `at..end`, which must be within the file.
 pub(super) fn read_range(file: &File, mut at: u64, end: u64, crc: Crc) -> Result<u64> {
-    let (mut chunk, mut sum) = (vec![0; CHUNK_BYTES], 0);
+    let (mut buffer, mut sum) = (Vec::new(), 0);
+    let chunk = page_aligned(&mut buffer, CHUNK_BYTES);
     while at < end {
         let want = usize::try_from((end - at).min(CHUNK_BYTES as u64))?;
         file.read_exact_at(&mut chunk[..want], at).context("cannot read a log")?;

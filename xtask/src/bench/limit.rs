@@ -10,7 +10,7 @@ use alluvium_record_format::{Batch, BatchHeader, Codec, Decompressor, Position, 
 use anyhow::{Context, Result, ensure};
 
 use super::batches::{BATCH_BYTES, Batches};
-use super::crc_pass::CHUNK_BYTES;
+use super::crc_pass::{CHUNK_BYTES, page_aligned};
 use super::units::seconds;
 use crate::workspace;
 
@@ -111,10 +111,11 @@ impl Payloads {
 
 /// Reads, checksums and decompresses a partition's batches, and returns their number.
 pub(super) fn read_payloads(dir: &Path, codec: Codec, mut visit: impl FnMut(&[u8])) -> Result<u64> {
-    let (mut chunk, mut payloads, mut count) = (vec![0; CHUNK_BYTES], Payloads::default(), 0);
+    let (mut buffer, mut payloads, mut count) = (Vec::new(), Payloads::default(), 0);
+    let chunk = page_aligned(&mut buffer, CHUNK_BYTES);
     for path in workspace::segments(dir)? {
         let (file, mut position) = (File::open(&path)?, 0);
-        while let read @ 1.. = file.read_at(&mut chunk, position)? {
+        while let read @ 1.. = file.read_at(chunk, position)? {
             let mut used = 0;
             while let Ok(batch) = Batch::parse(&chunk[used..read], Position::new(0)) {
                 batch.verify_crc()?;

@@ -23,6 +23,7 @@ use tokio::io::Interest;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Run;
+use super::crc_pass::page_aligned;
 use super::pair::{Bench, Outcome, Slice, Target};
 
 /// This module's benchmarks.
@@ -109,13 +110,14 @@ fn corked(bench: &Bench, name: &'static str) -> Result<Outcome> {
 /// Copies through a buffer with `pread` and `write`.
 fn copied(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let strategy = |wire: Rc<Wire>| -> Result<SendFn> {
-        let mut buffer = vec![0; 128 * 1024];
+        let mut buffer = Vec::new();
         Ok(Box::new(move |at| {
+            let buffer = page_aligned(&mut buffer, 128 * 1024);
             send(&wire.socket, &HEADER, SendFlags::MORE)?;
             let mut position = at;
             while position < at + FETCH_BYTES {
-                wire.file.read_exact_at(&mut buffer, position)?;
-                (&wire.socket).write_all(&buffer)?;
+                wire.file.read_exact_at(buffer, position)?;
+                (&wire.socket).write_all(buffer)?;
                 position += u64::try_from(buffer.len())?;
             }
             Ok(())
