@@ -62,7 +62,7 @@ pub(crate) fn run(flags: &flags::Bench) -> Result<()> {
     }
     if cfg!(debug_assertions) && !flags.smoke {
         let mut again = workspace::cargo();
-        again.args(["run", "--release", "--quiet", "--package", "xtask", "--"]);
+        again.args(["run", "--profile=bench", "--quiet", "--package", "xtask", "--"]);
         again.current_dir(std::env::current_dir()?);
         return workspace::run(again.args(std::env::args_os().skip(1)));
     }

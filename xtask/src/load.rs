@@ -29,7 +29,7 @@ const READERS_OF_EACH: usize = 2;
 pub(crate) fn run(seconds: u64) -> Result<()> {
     if cfg!(debug_assertions) {
         let mut again = workspace::cargo();
-        again.args(["run", "--release", "--quiet", "--package", "xtask", "--", "load"]);
+        again.args(["run", "--profile=bench", "--quiet", "--package", "xtask", "--", "load"]);
         again.args(["--seconds", &seconds.to_string()]);
         return workspace::run(&mut again);
     }

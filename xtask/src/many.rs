@@ -38,7 +38,7 @@ const MAX_BYTES: u64 = 8192;
 pub(crate) fn run(flags: &flags::ManyPartitions) -> Result<()> {
     if cfg!(debug_assertions) {
         let mut again = workspace::cargo();
-        again.args(["run", "--release", "--quiet", "--package", "xtask", "--"]);
+        again.args(["run", "--profile=bench", "--quiet", "--package", "xtask", "--"]);
         again.args(std::env::args_os().skip(1));
         return workspace::run(&mut again);
     }

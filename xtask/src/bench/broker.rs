@@ -45,7 +45,7 @@ struct Brokers {
 
 impl Brokers {
     fn start(bench: &Bench) -> Result<Self> {
-        let harness = Harness::ready(if bench.is_smoke() { "dev" } else { "release" })?;
+        let harness = Harness::ready(if bench.is_smoke() { "dev" } else { "bench" })?;
         let running = [harness.start(Side::Ours)?, harness.start(Side::Kafka)?];
         let [ours, kafka] = running.each_ref().map(|(it, _)| Client::connect(&it.bootstrap()));
         let bare = Client::connect(&bare_server(tempfile::tempfile_in(workspace::scratch())?)?)?;

@@ -32,7 +32,7 @@ pub(super) fn run(quick: bool) -> Result<()> {
     let (rounds, part) = if quick { (1, 0.125) } else { (3, 1.0) };
     let (small, large) = (load::SMALL.part(part), load::LARGE.part(part));
     let plan = Plan { small, large, half_load_s: 8.0 * part };
-    let harness = Harness::ready("release")?;
+    let harness = Harness::ready("bench")?;
     let half_load = half_load(&harness, plan)?;
     println!("half load: {half_load:.0} records of 1 KiB per second");
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());

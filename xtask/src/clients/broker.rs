@@ -37,7 +37,8 @@ pub(super) fn build(profile: &str) -> Result<PathBuf> {
     let mut cargo = workspace::cargo();
     cargo.args(["build", "--quiet", "--package", "alluvium-broker", "--profile", profile]);
     workspace::run(&mut cargo)?;
-    Ok(workspace::target().join(profile).join("alluvium-broker"))
+    // Cargo writes the bench profile to the release directory.
+    Ok(workspace::target().join("release/alluvium-broker"))
 }
 
 impl Server {
