@@ -78,7 +78,8 @@ impl<'f> Scan<'f> {
     }
 
     /// Returns the end of an entry with a bad checksum: its stated end, or an earlier valid batch
-    /// if its length is corrupt. Each byte is searched once. Moves the scanner, to reuse its buffer.
+    /// if its length is corrupt. Each byte is searched once. Moves the scanner, to reuse its
+    /// buffer.
     fn end_of(&mut self, head: &EntryHead) -> Result<u64, RepairError> {
         let (from, end) = (u64::from(head.position.get()) + 1, u64::from(head.end().get()));
         if self.searched < from && !self.is_followed(head)? {
