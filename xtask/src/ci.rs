@@ -18,6 +18,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         build_and_test(&mut stages, flags.full);
     }
     if flags.full {
+        stages.run("lint-tools", "cargo xtask lint-tools", lint::tools);
         stages.run("fallbacks", "cargo xtask fallbacks", portable::fallbacks);
         stages.run("macos", "cargo xtask macos", portable::macos);
         stages.run("packaged", "cargo xtask packaged", packaged::run);

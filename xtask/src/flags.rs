@@ -24,6 +24,8 @@ xflags::xflags! {
         }
         /// Runs clippy on all targets and features. Warnings fail.
         cmd lint {}
+        /// Runs clippy on the separate workspaces under xtask/. Warnings fail.
+        cmd lint-tools {}
         /// Builds the documentation of all crates. Warnings fail.
         cmd docs {}
         /// Checks that dependencies point down and that manifests are complete.

@@ -65,6 +65,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Demo(demo) => demo::run(&demo),
         Cmd::Fmt(fmt) => fmt::run(fmt.check),
         Cmd::Lint(_) => lint::run(),
+        Cmd::LintTools(_) => lint::tools(),
         Cmd::Docs(_) => docs::run(),
         Cmd::Layers(_) => layers::run(),
         Cmd::House(_) => house::run(),
