@@ -171,6 +171,7 @@ impl Response {
         slice.advance(len_u64(staged.bytes().len()));
         if slice.is_empty() {
             self.parts[index] = Part::Staged(staged);
+            self.resident_until = 0;
         } else {
             self.parts.insert(index, Part::Staged(staged));
         }
@@ -214,7 +215,7 @@ impl Response {
             if matches!(front, Part::Staged(_)) {
                 copied += taken;
             }
-            if front.is_empty() && !matches!(self.parts.pop_front(), Some(Part::Bytes(..))) {
+            if front.is_empty() && matches!(self.parts.pop_front(), Some(Part::File(_))) {
                 self.resident_until = 0;
             }
             rest -= taken;
