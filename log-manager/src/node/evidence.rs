@@ -1,7 +1,7 @@
 //! Facts about a node and its topics that are on disk outside the metadata log.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use alluvium_recovery::{
     CheckpointKind, MetaProperties, MetaVersion, OffsetCheckpoint, Properties,
@@ -20,6 +20,8 @@ pub(super) struct Evidence {
     /// The topics that have an entry in a log start checkpoint. Kafka always writes one for a
     /// tiered partition, and otherwise only if the log starts inside a segment.
     pub(super) with_log_start: BTreeSet<String>,
+    /// The log start checkpoint of each log directory.
+    pub(super) log_starts: BTreeMap<PathBuf, OffsetCheckpoint>,
     /// Whether the node has run with tiered storage enabled.
     pub(super) has_remote_storage: bool,
     /// The example broker's topic configs.
@@ -36,6 +38,9 @@ impl Evidence {
         ] {
             let checkpoint = OffsetCheckpoint::read(&io, kind, dir).unwrap_or_default();
             topics.extend(checkpoint.iter().map(|(partition, _)| partition.topic().to_owned()));
+            if kind == CheckpointKind::LogStart {
+                self.log_starts.insert(dir.into(), checkpoint);
+            }
         }
         self.has_remote_storage |= dir.join("remote-log-index-cache").exists();
         let path = dir.join(BROKER_TOPICS_FILE);

@@ -76,7 +76,10 @@ impl Node {
         let Some(log) = &self.metadata else {
             return (self.kind == NodeKind::Kraft).then_some(UnknownConfig::NoMetadataLog);
         };
-        let file = partition.and_then(|it| PartitionMetadata::read(&Io::new(), it.path()).ok()?);
+        let file = partition.map_or(Ok(None), |it| PartitionMetadata::read(&Io::new(), it.path()));
+        // Without its id, the partition could belong to an earlier topic of the same name.
+        let unreadable = file.as_ref().err().map(|error| with_causes(error));
+        let file = file.ok().flatten();
         let found = log.image().topic(topic);
         let is_known = found.is_some_and(|it| file.is_none_or(|file| file.topic_id == it.id()));
         if is_known {
@@ -85,7 +88,10 @@ impl Node {
         if !log.problems().is_empty() {
             return Some(UnknownConfig::UnreadableMetadataLog { path: log.path().into() });
         }
-        (!is_known).then_some(UnknownConfig::NotInMetadataLog)
+        if !is_known {
+            return Some(UnknownConfig::NotInMetadataLog);
+        }
+        unreadable.map(|reason| UnknownConfig::Invalid { reason })
     }
 
     /// Applies the configs that Alluvium stored, and returns whether there were any.
@@ -121,9 +127,14 @@ impl Node {
         if self.kind == NodeKind::Standalone {
             return false;
         }
-        let file =
-            OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, partition.log_dir());
-        let log_start = file.ok().and_then(|checkpoint| checkpoint.offset(&key));
+        let log_start = match self.evidence.log_starts.get(partition.log_dir()) {
+            Some(checkpoint) => checkpoint.offset(&key),
+            None => {
+                OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, partition.log_dir())
+                    .ok()
+                    .and_then(|checkpoint| checkpoint.offset(&key))
+            }
+        };
         let names = names(partition.path()).unwrap_or_default();
         let local_start = names.iter().find_map(|name| segment_base(name));
         log_start.zip(local_start).is_some_and(|(log_start, local)| log_start < local)

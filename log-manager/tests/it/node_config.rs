@@ -124,6 +124,14 @@ fn the_metadata_of_another_cluster_or_topic_id_is_not_used() {
 }
 
 #[test]
+fn an_unreadable_topic_id_makes_the_config_unknown() {
+    let node = Jbod::new(Vec::new());
+    node.write("d2/t-0/partition.metadata", "version: 0\ntopic_id: ???\n");
+    let reason = node.unknown(node.with_server()).to_string();
+    assert!(reason.contains("partition.metadata"), "{reason}");
+}
+
+#[test]
 fn no_flipped_bit_in_the_metadata_log_enables_retention() {
     let node = Jbod::retained_forever();
     let bytes = fs::read(node.path(SEGMENT)).unwrap();
