@@ -7,7 +7,7 @@ use anyhow::Result;
 
 /// Converts a count. A negative count yields NaN.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
-pub(super) fn float(count: impl TryInto<u64>) -> f64 {
+pub(crate) fn float(count: impl TryInto<u64>) -> f64 {
     count.try_into().map_or(f64::NAN, |count| count as f64)
 }
 

@@ -17,7 +17,7 @@ pub(crate) use self::side::{Harness, Running, Side};
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     small: Records,
-    large: Records,
+    corpus: Records,
     /// How long the half load lasts.
     half_load_s: f64,
 }
@@ -30,11 +30,11 @@ struct Plan {
 pub(super) fn run(quick: bool) -> Result<()> {
     // The report uses the median of the rounds.
     let (rounds, part) = if quick { (1, 0.125) } else { (3, 1.0) };
-    let (small, large) = (load::SMALL.part(part), load::LARGE.part(part));
-    let plan = Plan { small, large, half_load_s: 8.0 * part };
+    let (small, corpus) = (load::SMALL.part(part), load::CORPUS.part(part));
+    let plan = Plan { small, corpus, half_load_s: 8.0 * part };
     let harness = Harness::ready("bench")?;
     let half_load = half_load(&harness, plan)?;
-    println!("half load: {half_load:.0} records of 1 KiB per second");
+    println!("half load: {half_load:.0} corpus records per second");
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for round in 0..rounds {
         // Neither side always goes first.
@@ -57,8 +57,8 @@ fn half_load(harness: &Harness, plan: Plan) -> Result<f64> {
     for side in Side::ALL {
         let (running, _) = harness.start(side)?;
         let load = Load::new(&harness.kafka, &running);
-        let rate = load.produce("sustained", &plan.large.part(0.5))?.per_second;
-        println!("{} sustains {rate:.0} records of 1 KiB per second", side.name());
+        let rate = load.produce("sustained", &plan.corpus.part(0.5))?.per_second;
+        println!("{} sustains {rate:.0} corpus records per second", side.name());
         slower = slower.min(rate);
     }
     ensure!(slower.is_finite() && slower > 0.0, "no rate was measured");
@@ -70,31 +70,31 @@ fn measure(harness: &Harness, side: Side, plan: Plan, half_load: f64) -> Result<
     let (running, start_ms) = harness.start(side)?;
     let load = Load::new(&harness.kafka, &running);
     // Warm up the JIT compiler before measuring.
-    load.produce("warm", &plan.large.part(0.25))?;
-    load.consume("warm", &plan.large.part(0.25))?;
+    load.produce("warm", &plan.corpus.part(0.25))?;
+    load.consume("warm", &plan.corpus.part(0.25))?;
 
-    let (pid, Plan { small, large, .. }) = (running.pid(), plan);
+    let (pid, Plan { small, corpus, .. }) = (running.pid(), plan);
     let start = process::cpu_seconds(pid)?;
     let small_result = load.produce("small", &small)?;
     let after_small = process::cpu_seconds(pid)?;
-    let large_result = load.produce("large", &large)?;
-    let after_large = process::cpu_seconds(pid)?;
-    let consumed_mib_s = load.consume("large", &large)?;
+    let corpus_result = load.produce("corpus", &corpus)?;
+    let after_corpus = process::cpu_seconds(pid)?;
+    let consumed_mib_s = load.consume("corpus", &corpus)?;
     let end = process::cpu_seconds(pid)?;
     let resident_mib = resident_kib(pid)? / 1024.0;
 
-    let half = load.produce("half", &large.at(half_load, plan.half_load_s))?;
-    let (small_gib, large_gib) = (small.gib(), large.gib());
-    let consumed_gib = f64::from(load::PASSES) * large_gib;
+    let half = load.produce("half", &corpus.at(half_load, plan.half_load_s))?;
+    let (small_gib, corpus_gib) = (small.gib(), corpus.gib());
+    let consumed_gib = f64::from(load::PASSES) * corpus_gib;
     Ok(Figures {
         start_ms,
         small_mib_s: small_result.mib_s,
-        large_mib_s: large_result.mib_s,
+        corpus_mib_s: corpus_result.mib_s,
         consumed_mib_s,
-        cpu_s_per_gib: (end - start) / (small_gib + large_gib + consumed_gib),
+        cpu_s_per_gib: (end - start) / (small_gib + corpus_gib + consumed_gib),
         small_cpu_s_per_gib: (after_small - start) / small_gib,
-        large_cpu_s_per_gib: (after_large - after_small) / large_gib,
-        consumed_cpu_s_per_gib: (end - after_large) / consumed_gib,
+        corpus_cpu_s_per_gib: (after_corpus - after_small) / corpus_gib,
+        consumed_cpu_s_per_gib: (end - after_corpus) / consumed_gib,
         resident_mib,
         half_load_p99_ms: half.p99_ms,
         idle_kib: idle_kib(&running).context("idle connections")?,

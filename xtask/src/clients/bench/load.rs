@@ -1,19 +1,26 @@
 //! Producer and consumer workloads.
 
+use std::io::Write;
 use std::net::TcpStream;
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
 use super::side::{Running, ask_versions};
+use crate::bench::corpus::{Corpus, Event};
+use crate::bench::units::float;
 use crate::kafka::Kafka;
 use crate::workspace;
 
 /// Records of 100 bytes.
-pub(super) const SMALL: Records = Records { count: 4_000_000, bytes: 100, per_second: None };
-/// Records of 1 KiB.
-pub(super) const LARGE: Records = Records { count: 800_000, bytes: 1024, per_second: None };
+pub(super) const SMALL: Records = Records { count: 4_000_000, bytes: Some(100), per_second: None };
+/// Records of the benchmark corpus.
+pub(super) const CORPUS: Records = Records { count: 1_600_000, bytes: None, per_second: None };
+
+/// The events that the producer sends in a cycle.
+static EVENTS: LazyLock<Vec<Event>> = LazyLock::new(|| Corpus::default().batch(8 << 20));
 
 /// Consumer passes per topic. A single pass takes only about a second.
 pub(super) const PASSES: u32 = 3;
@@ -22,7 +29,8 @@ pub(super) const PASSES: u32 = 3;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Records {
     count: u32,
-    bytes: u32,
+    /// The fixed value size, or `None` for the corpus.
+    bytes: Option<u32>,
     /// The rate limit, if any.
     per_second: Option<f64>,
 }
@@ -54,7 +62,14 @@ impl Records {
     }
 
     fn mib(self) -> f64 {
-        f64::from(self.count) * f64::from(self.bytes) / f64::from(1 << 20)
+        f64::from(self.count) * self.mean_mib()
+    }
+
+    /// Returns the mean value size.
+    fn mean_mib(self) -> f64 {
+        let of_corpus =
+            || float(EVENTS.iter().map(|it| it.value.len()).sum::<usize>()) / float(EVENTS.len());
+        self.bytes.map_or_else(of_corpus, f64::from) / f64::from(1 << 20)
     }
 
     /// Returns the total value size in GiB.
@@ -68,17 +83,34 @@ impl<'a> Load<'a> {
         Self { kafka, bootstrap: running.bootstrap() }
     }
 
-    /// Runs Kafka's `ProducerPerformance` with `acks=1` on a single partition.
+    /// Runs Kafka's Java producer with `acks=1` on a single partition.
     pub(super) fn produce(&self, topic: &str, records: &Records) -> Result<Produced> {
+        let Some(bytes) = records.bytes else { return self.produce_corpus(topic, records) };
         let mut java = self.kafka.java("org.apache.kafka.tools.ProducerPerformance");
         java.args(["--topic", topic, "--num-records", &records.count.to_string()]);
-        java.args(["--record-size", &records.bytes.to_string()]);
+        java.args(["--record-size", &bytes.to_string()]);
         java.args(["--warmup-records", &(records.count / 4).to_string()]);
         let rate = records.per_second.map_or("-1".to_owned(), |rate| format!("{rate:.0}"));
         java.args(["--throughput", &rate]);
         java.args(["--bootstrap-server", &self.bootstrap, "--command-property", "acks=1"]);
         let out = workspace::output(&mut java)?;
         Produced::read(&String::from_utf8_lossy(&out))
+    }
+
+    fn produce_corpus(&self, topic: &str, records: &Records) -> Result<Produced> {
+        let mut text = Vec::new();
+        for Event { key, value, headers: [first, second], .. } in &*EVENTS {
+            writeln!(text, "{key}\t{value}\t{}\t{}\t{}\t{}", first.0, first.1, second.0, second.1)?;
+        }
+        let mut file = tempfile::NamedTempFile::new()?;
+        file.write_all(&text).context("cannot write the corpus")?;
+        let mut java = self.kafka.java("harness.CorpusProducer");
+        java.args([&self.bootstrap, topic]).arg(file.path()).arg(records.count.to_string());
+        let out = workspace::output(java.arg(records.per_second.unwrap_or(0.0).to_string()))?;
+        let out = String::from_utf8_lossy(&out);
+        let (rate, p99) = out.trim().split_once(' ').context("the producer printed no result")?;
+        let per_second = rate.parse()?;
+        Ok(Produced { per_second, mib_s: per_second * records.mean_mib(), p99_ms: p99.parse()? })
     }
 
     /// Consumes the whole topic repeatedly with kcat and returns MiB of values per second.
