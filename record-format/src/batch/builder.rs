@@ -218,9 +218,20 @@ impl BatchBuilder {
     ///   reset.
     /// - [`BuildError::PieceMissing`] or [`BuildError::Broken`] if a streamed record is incomplete.
     pub fn finish(&mut self) -> Result<&[u8], BuildError> {
+        self.finish_mut().map(|batch| &*batch)
+    }
+
+    /// Like [`finish`](Self::finish), but lets a log assign offsets in place, without a copy.
+    ///
+    /// After modifying the batch, call [`reset`](Self::reset) before using the builder again.
+    ///
+    /// # Errors
+    ///
+    /// See [`finish`](Self::finish).
+    pub fn finish_mut(&mut self) -> Result<&mut [u8], BuildError> {
         self.check()?;
         let Some(last_offset) = self.last_offset.filter(|_| self.record_count > 0) else {
-            return Ok(&[]);
+            return Ok(&mut []);
         };
         let mut header = self.header(last_offset);
         let batch = if self.settings.codec == Codec::None {
