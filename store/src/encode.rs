@@ -6,17 +6,14 @@ use alluvium_log_manager::{Clock, CompressionType, LogConfig, SystemClock};
 use alluvium_record_format::{BatchBuilder, BatchSettings, Header, SimpleRecord, Timestamp};
 
 use crate::error::{Error, Result};
-use crate::record::Record;
+use crate::record::{HeaderPair, Headers, Record};
 use crate::units::to_timestamp;
 
 /// Buffers are released after a batch larger than this.
 const MAX_CACHED_BYTES: usize = 2 << 20;
 
-/// A builder, and the mutable copy of its output in which the log assigns offsets.
-type Buffers = Box<(BatchBuilder, Vec<u8>)>;
-
 thread_local! {
-    static BUFFERS: Cell<Option<Buffers>> = const { Cell::new(None) };
+    static BUILDER: Cell<Option<Box<BatchBuilder>>> = const { Cell::new(None) };
 }
 
 /// Encodes `records` and passes the batch and its record count to `write`. The batch is empty if
@@ -30,26 +27,24 @@ pub(crate) fn encode<'a, T>(
     if let CompressionType::Codec(codec) = config.compression_type() {
         settings = settings.codec(codec).level(config.compression_level(codec));
     }
-    // Take the buffers instead of borrowing them: the caller's iterator may itself append.
-    let cached = BUFFERS.try_with(Cell::take).ok().flatten();
-    let mut buffers = cached.unwrap_or_else(|| Box::new((BatchBuilder::new(settings), Vec::new())));
-    let (builder, batch) = &mut *buffers;
+    // Take the builder instead of borrowing it: the caller's iterator may itself append.
+    let cached = BUILDER.try_with(Cell::take).ok().flatten();
+    let mut builder = cached.unwrap_or_else(|| Box::new(BatchBuilder::new(settings)));
     builder.reset(settings);
     let (now, limit) = (SystemClock.now(), config.max_message_bytes() as usize);
     for record in records {
-        push(builder, &record, now)?;
+        push(&mut builder, &record, now)?;
         if builder.size_bytes() > limit {
             return Err(Error::invalid(format!(
                 "the append exceeds {limit} bytes; split it or raise `Config::max_batch_bytes`"
             )));
         }
     }
-    batch.clear();
-    batch.extend_from_slice(builder.finish()?);
-    let written = write(batch, builder.record_count());
+    let count = builder.record_count();
+    let written = write(builder.finish_mut()?, count);
     if builder.size_bytes() <= MAX_CACHED_BYTES {
         // Fails only while the thread is exiting.
-        let _ = BUFFERS.try_with(|cache| cache.set(Some(buffers)));
+        let _ = BUILDER.try_with(|cache| cache.set(Some(builder)));
     }
     written
 }
@@ -65,12 +60,39 @@ fn push(builder: &mut BatchBuilder, record: &Record<'_>, now: Timestamp) -> Resu
     if let Some(value) = &record.value {
         simple = simple.value(value);
     }
-    let headers: Vec<_>;
-    if !record.headers.is_empty() {
-        let pairs = record.headers.iter();
-        headers = pairs.map(|(name, value)| Header::new(name.as_bytes(), Some(value))).collect();
-        simple = simple.headers(&headers);
-    }
-    builder.append(&simple)?;
+    let mut append = |headers: &[Header<'_>]| builder.append(&simple.headers(headers));
+    match &record.headers {
+        Headers { inline: [None, _], .. } => append(&[]),
+        Headers { inline: [Some(one), None], .. } => append(&[borrow(one)]),
+        Headers { inline: [Some(one), Some(two)], rest } if rest.is_empty() => {
+            append(&[borrow(one), borrow(two)])
+        }
+        Headers { inline, rest } => {
+            append(&inline.iter().flatten().chain(rest).map(borrow).collect::<Vec<_>>())
+        }
+    }?;
     Ok(())
+}
+
+#[inline]
+fn borrow<'a>((name, value): &'a HeaderPair<'_>) -> Header<'a> {
+    Header::new(name.as_bytes(), Some(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Record, Store};
+
+    #[test]
+    fn any_number_of_headers_keeps_its_order() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Store::open(&dir).unwrap().log("events").unwrap();
+        let (mut record, mut expected) = (Record::unkeyed("value"), Vec::new());
+        for index in 0..6 {
+            let offset = log.append([record.clone().into_owned()]).unwrap();
+            assert_eq!(log.get(offset).unwrap().unwrap().headers, expected);
+            record = record.header("name", [index]);
+            expected.push((b"name".to_vec(), Some(vec![index])));
+        }
+    }
 }

@@ -4,6 +4,16 @@ use std::borrow::Cow;
 use std::time::SystemTime;
 
 type Bytes<'a> = Cow<'a, [u8]>;
+pub(crate) type HeaderPair<'a> = (Cow<'a, str>, Bytes<'a>);
+
+/// A record's headers, in order. The first two need no allocation.
+///
+/// A `SmallVec` would make [`Record`] invariant in its lifetime.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Headers<'a> {
+    pub(crate) inline: [Option<HeaderPair<'a>>; 2],
+    pub(crate) rest: Vec<HeaderPair<'a>>,
+}
 
 /// A record to append. It borrows or owns its key, value and headers.
 ///
@@ -25,7 +35,7 @@ type Bytes<'a> = Cow<'a, [u8]>;
 pub struct Record<'a> {
     pub(crate) key: Option<Bytes<'a>>,
     pub(crate) value: Option<Bytes<'a>>,
-    pub(crate) headers: Vec<(Cow<'a, str>, Bytes<'a>)>,
+    pub(crate) headers: Headers<'a>,
     pub(crate) timestamp: Option<SystemTime>,
 }
 
@@ -46,8 +56,13 @@ impl<'a> Record<'a> {
     }
 
     /// Adds a header. Headers keep their order, and names may repeat.
+    #[inline]
     pub fn header(mut self, name: impl Into<Cow<'a, str>>, value: impl IntoBytes<'a>) -> Self {
-        self.headers.push((name.into(), value.into_cow()));
+        let header = (name.into(), value.into_cow());
+        match &mut self.headers.inline {
+            [free @ None, _] | [_, free @ None] => *free = Some(header),
+            _ => self.headers.rest.push(header),
+        }
         self
     }
 
@@ -63,18 +78,21 @@ impl<'a> Record<'a> {
     /// Copies any borrowed data, so that the record can move to another thread.
     pub fn into_owned(self) -> Record<'static> {
         let own = |bytes: Bytes<'a>| Cow::Owned(bytes.into_owned());
-        let headers = self.headers.into_iter();
+        let own_header = |(name, value): HeaderPair<'a>| (name.into_owned().into(), own(value));
         Record {
             key: self.key.map(own),
             value: self.value.map(own),
-            headers: headers.map(|(name, value)| (name.into_owned().into(), own(value))).collect(),
+            headers: Headers {
+                inline: self.headers.inline.map(|header| header.map(own_header)),
+                rest: self.headers.rest.into_iter().map(own_header).collect(),
+            },
             timestamp: self.timestamp,
         }
     }
 
     #[inline]
-    const fn from_parts(key: Option<Bytes<'a>>, value: Option<Bytes<'a>>) -> Self {
-        Self { key, value, headers: Vec::new(), timestamp: None }
+    fn from_parts(key: Option<Bytes<'a>>, value: Option<Bytes<'a>>) -> Self {
+        Self { key, value, headers: Headers::default(), timestamp: None }
     }
 }
 
