@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use alluvium_record_format::{BatchHeader, Offset, Position};
+use alluvium_segment::page_cache::start_writeback;
 use alluvium_segment::replace::remove_cleaned;
 use alluvium_segment::{
     ActiveSegment, Birth, PartitionDir, Segment, SegmentConfig, SegmentError, Suffix,
@@ -178,8 +179,14 @@ impl Output {
         if let Some(active) = &mut self.active {
             active.set_uncached(!self.cached);
             let start = u64::from(active.append(&self.pending)?.get());
+            let end = start + self.pending.len() as u64;
             if !self.cached {
-                self.uncached.push(start..start + self.pending.len() as u64);
+                self.uncached.push(start..end);
+            } else if start / WRITEBACK_BYTES < end / WRITEBACK_BYTES
+                && let Ok(log) = active.segment().log_file()
+            {
+                // Only a hint: the fsync in `finish` reports write errors.
+                drop(start_writeback(&log));
             }
         }
         self.written += self.pending.len() as u64;
@@ -215,6 +222,9 @@ fn ends(batch: &[u8]) -> (Offset, Offset) {
 
 /// Size of the write buffer. A larger batch is written in one call.
 const CHUNK_BYTES: usize = 256 << 10;
+
+/// Writeback starts at this interval, so that the disk works concurrently with the cleaner.
+const WRITEBACK_BYTES: u64 = 2 << 20;
 
 /// Maximum size of a `.log` file.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;

@@ -56,6 +56,16 @@ pub fn allocate(file: &File, position: u64, len: u64) -> io::Result<bool> {
     Ok(false)
 }
 
+/// Starts writing the file's dirty pages to disk. The fallback does nothing.
+///
+/// # Errors
+///
+/// Returns the error from `sync_file_range`.
+pub fn start_writeback(file: &File) -> io::Result<()> {
+    return_on_linux!(sys::sync_file_range(file));
+    Ok(())
+}
+
 /// Makes the next sync of `file` include the pages modified through shared mappings.
 ///
 /// Linux includes them anyway. POSIX requires `msync`.

@@ -87,6 +87,16 @@ pub(crate) fn msync(file: &File, len: usize) -> io::Result<()> {
     })
 }
 
+/// Starts writeback of the whole file. Without a wait flag, the call leaves writeback errors for
+/// the next sync to report.
+#[cfg(target_os = "linux")]
+pub(crate) fn sync_file_range(file: &File) -> io::Result<()> {
+    // SAFETY: the descriptor is open while `file` is borrowed, and the call takes no pointers.
+    let status =
+        unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
 /// Passes the address of a temporary shared mapping to `call`.
 fn with_mapping(
     file: &File,
