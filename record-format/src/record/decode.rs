@@ -14,6 +14,7 @@ pub(crate) struct RecordContext {
 }
 
 impl RecordContext {
+    #[inline]
     pub(crate) fn new(header: &BatchHeader) -> Self {
         let append_time = match header.attributes().timestamp_type() {
             TimestampType::LogAppendTime => Some(header.max_timestamp_raw()),

@@ -74,7 +74,7 @@ impl<'a> Part<'a> for Key {
     #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
     #[inline(always)]
     fn make(layout: Layout, payload: &'a [u8]) -> KeyFields<'a> {
-        let value_bytes = (layout.value_length & 1 == 0).then(|| index(size(layout.value_length)));
+        let value_bytes = (layout.value_length & 1 == 0).then(|| size(layout.value_length));
         (layout.start(payload), value_bytes)
     }
 
@@ -92,9 +92,9 @@ type KeyFields<'a> = (Start<'a>, Option<usize>);
 pub(super) struct Layout {
     timestamp_delta: u64,
     offset_delta: u32,
-    key_at: u32,
+    key_at: usize,
     key_length: u32,
-    value_at: u32,
+    value_at: usize,
     value_length: u32,
     end: u32,
 }
@@ -105,6 +105,15 @@ impl Layout {
     #[inline(always)]
     fn read(payload: &[u8]) -> Option<Self> {
         let head: &[u8; 16] = payload.first_chunk()?;
+        let bits = u64::from_le_bytes(*head.first_chunk()?);
+        // One test for a two-byte record length, one-byte deltas and a non-null key below 64 bytes.
+        if bits & 0x8180_8000_8081 == 0x80 {
+            let [low, high, _attributes, time, offset, key, ..] = bits.to_le_bytes();
+            let end = (u32::from(low & 0x7f) >> 1 | u32::from(high) << 6).wrapping_add(2);
+            // The mask lets the compiler drop the null test.
+            let key = (6, u32::from(key & 0x7e));
+            return Self::after_key(payload, (time.into(), offset.into()), key, end);
+        }
         let (body_bytes, body_at) = length(u32::from_le_bytes(*head.first_chunk()?))?;
         let end = body_at.wrapping_add(body_bytes);
         let fields_at = body_at.wrapping_add(1); // after the attributes
@@ -119,12 +128,23 @@ impl Layout {
         };
         let offset_delta = word.take3()?;
         let key_length = word.take2()?;
-        let key_at = word.at;
+        Self::after_key(payload, (timestamp_delta, offset_delta), (index(word.at), key_length), end)
+    }
+
+    /// Completes the layout by reading the value's length, which follows the key.
+    #[expect(clippy::inline_always, reason = "twice as slow when not inlined")]
+    #[inline(always)]
+    fn after_key(
+        payload: &[u8],
+        (timestamp_delta, offset_delta): (u64, u32),
+        (key_at, key_length): (usize, u32),
+        end: u32,
+    ) -> Option<Self> {
         let value_length_at = key_at.wrapping_add(size(key_length));
-        let second = *payload.get(index(value_length_at).wrapping_add(1))?;
-        let first = *payload.get(index(value_length_at))?;
+        let second = *payload.get(value_length_at.wrapping_add(1))?;
+        let first = *payload.get(value_length_at)?;
         let (value_length, length_bytes) = short_varint(first, second)?;
-        let value_at = value_length_at.wrapping_add(length_bytes);
+        let value_at = value_length_at.wrapping_add(index(length_bytes));
         Some(Self {
             timestamp_delta,
             offset_delta,
@@ -137,7 +157,8 @@ impl Layout {
     }
 
     /// Returns the position just after the value.
-    const fn value_end(&self) -> u32 {
+    #[inline]
+    fn value_end(&self) -> usize {
         self.value_at.wrapping_add(size(self.value_length))
     }
 
@@ -157,10 +178,10 @@ impl Layout {
     fn headers<'b>(&self, payload: &'b [u8]) -> Option<(Headers<'b>, &'b [u8])> {
         let (record, next) = payload.split_at_checked(index(self.end))?;
         let at = self.value_end();
-        if at.wrapping_add(1) == self.end && record.last() == Some(&0) {
+        if at.wrapping_add(1) == record.len() && record.last() == Some(&0) {
             return Some((Headers::default(), next));
         }
-        Some((read_headers(record.get(index(at)..)?)?, next))
+        Some((read_headers(record, at)?, next))
     }
 }
 
@@ -248,17 +269,17 @@ fn short_varint(first: u8, second: u8) -> Option<(u32, u32)> {
 
 /// Converts a ZigZag-encoded length to a size, which is 0 for null.
 #[inline]
-const fn size(length: u32) -> u32 {
-    if length & 1 == 0 { length >> 1 } else { 0 }
+fn size(length: u32) -> usize {
+    if length & 1 == 0 { index(length >> 1) } else { 0 }
 }
 
 /// Slices an already validated field. A negative length means null.
 #[inline]
-fn field(record: &[u8], at: u32, length: u32) -> Option<&[u8]> {
+fn field(record: &[u8], at: usize, length: u32) -> Option<&[u8]> {
     if length & 1 != 0 {
         return None;
     }
-    record.get(index(at)..index(at.wrapping_add(length >> 1)))
+    record.get(at..at.wrapping_add(size(length)))
 }
 
 #[inline]
@@ -266,23 +287,29 @@ fn index(at: u32) -> usize {
     usize::try_from(at).unwrap_or(usize::MAX)
 }
 
-/// Validates headers that must fill `bytes` exactly.
+/// Validates headers that start at `count_at` and must end exactly with `record`.
 #[expect(clippy::inline_always, reason = "a call spills the record loop's registers")]
 #[inline(always)]
-fn read_headers(bytes: &[u8]) -> Option<Headers<'_>> {
-    let (count, bytes) = header_length(bytes)?;
-    if count & 1 != 0 {
+fn read_headers(record: &[u8], count_at: usize) -> Option<Headers<'_>> {
+    let count = *record.get(count_at)?;
+    // Each mask tests a continuation bit and a sign bit. This declines 64 or more headers.
+    if count & 0x81 != 0 {
         return None;
     }
-    let count = index(count >> 1);
-    let mut rest = bytes;
+    let (count, first_at) = (usize::from(count >> 1), count_at.wrapping_add(1));
+    let after = |at: usize, length: u8| at.wrapping_add(usize::from(length) >> 1).wrapping_add(1);
+    let mut at = first_at;
     for _ in 0..count {
-        rest = match short_header(rest) {
-            Some((_header, after)) => after,
-            None => skip_header(rest)?,
+        let key_length = *record.get(at)?;
+        let key_end = after(at, key_length);
+        let value_length = *record.get(key_end)?;
+        at = if (key_length | value_length) & 0x81 == 0 {
+            after(key_end, value_length)
+        } else {
+            record.len().wrapping_sub(skip_header(record.get(at..)?)?.len())
         };
     }
-    rest.is_empty().then_some(Headers { count, bytes })
+    (at == record.len()).then_some(Headers { count, bytes: record.get(first_at..)? })
 }
 
 /// Decodes a header whose key and non-null value are each shorter than 64 bytes.
@@ -307,8 +334,8 @@ fn skip_header(bytes: &[u8]) -> Option<&[u8]> {
     if key_length & 1 != 0 {
         return None;
     }
-    let (value_length, after) = header_length(after.get(index(size(key_length))..)?)?;
-    after.get(index(size(value_length))..)
+    let (value_length, after) = header_length(after.get(size(key_length)..)?)?;
+    after.get(size(value_length)..)
 }
 
 #[inline]

@@ -50,6 +50,7 @@ impl<'a> Records<'a> {
     /// # Errors
     ///
     /// Returns [`CorruptKind::RecordCount`] if the record count is negative.
+    #[inline]
     pub fn new(header: &BatchHeader, payload: &'a [u8], at: Position) -> Result<Self, Corruption> {
         let count = header.record_count();
         let Ok(left) = u32::try_from(count) else {
@@ -82,6 +83,9 @@ impl<'a> Records<'a> {
             self.left = left;
             self.rest = rest;
             return Some(Ok(P::make(found, payload)));
+        }
+        if self.left == 0 && payload.is_empty() {
+            return None;
         }
         // Pass the state by value so that it can stay in registers.
         let (item, rest, left) = self.location.next_slow(payload, self.left, P::read);

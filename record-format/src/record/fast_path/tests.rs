@@ -134,3 +134,18 @@ fn fast_path_finds_the_end_of_records_of_any_length() {
         assert!(assert_same(&payload) || key > 63, "key of {key} bytes, value of {value}");
     }
 }
+
+#[test]
+fn decoders_agree_on_every_one_byte_change_to_a_typical_record() {
+    let headers = vec![4, 2, b'a', 4, 0, 2, 2, b'b', 2, 0];
+    let body = [vec![0, 2, 4], sized(vec![0; 9]), sized(vec![0; 70]), headers];
+    let valid = [sized(body.concat()), vec![0; 300]].concat();
+    assert!(assert_same(&valid));
+    for at in 0..100 {
+        let mut payload = valid.clone();
+        for byte in 0..=u8::MAX {
+            payload[at] = byte;
+            assert_same(&payload);
+        }
+    }
+}
