@@ -16,10 +16,15 @@ pub(crate) struct Page<'a> {
     pub(crate) charts: Vec<Chart<'a>>,
 }
 
-/// Fills in the figures. Fails unless the page and the results list the same benchmarks.
+/// The name prefix of the results of `cluster --bench`, which are saved in a separate file.
+const CLUSTER: &str = "cluster-";
+
+/// Fills in the figures of one run. Fails unless the page and the run list the same benchmarks.
 pub(crate) fn fill<'a>(old: &str, machine: &str, rows: &'a [Value]) -> Result<Page<'a>> {
     let (mut page, mut unlisted) = (Page::default(), rows.iter().collect::<Vec<_>>());
     let (mut columns, mut chart) = (Vec::new(), None::<Chart<'_>>);
+    let is_cluster = rows.iter().any(|row| text(&row["bench"]).starts_with(CLUSTER));
+    let heading = if is_cluster { "Cluster machine:" } else { "Machine:" };
     for line in old.lines() {
         let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
         let mut new = line.to_owned();
@@ -28,6 +33,15 @@ pub(crate) fn fill<'a>(old: &str, machine: &str, rows: &'a [Value]) -> Result<Pa
             [""] if !columns.is_empty() => {
                 columns.clear();
                 page.charts.extend(chart.take());
+            }
+            [name, _, ..]
+                if !columns.is_empty()
+                    && name
+                        .strip_prefix('`')
+                        .is_some_and(|it| it.starts_with(CLUSTER) != is_cluster) =>
+            {
+                // The row and its chart belong to the other run.
+                chart = None;
             }
             [name, label, ..] if !columns.is_empty() && name.starts_with('`') => {
                 let at = unlisted.iter().position(|row| row["bench"] == name.trim_matches('`'));
@@ -38,7 +52,7 @@ pub(crate) fn fill<'a>(old: &str, machine: &str, rows: &'a [Value]) -> Result<Pa
                     chart.add(label, row);
                 }
             }
-            _ if line.starts_with("Machine:") => new = format!("Machine: {machine}."),
+            _ if line.starts_with(heading) => new = format!("{heading} {machine}."),
             _ => chart = Chart::parse(line).or(chart),
         }
         page.text += &(new + "\n");
@@ -88,6 +102,16 @@ mod tests {
         let rows = [json!({"bench": "a", "speed": 0.5, "bar": 2.0, "rounds": 1})];
         let text = fill(PAGE, "", &rows).unwrap().text;
         assert!(text.ends_with("| `a` | Append | 0.50 | 2.00 **missed** |\n"), "{text}");
+    }
+
+    #[test]
+    fn each_run_fills_only_its_own_rows() {
+        let old = format!("{PAGE}| `cluster-a` | Produce | 7 | |\n");
+        for (name, kept) in [("a", "Produce | 7 |"), ("cluster-a", "Append | 9 |")] {
+            let rows = [json!({"bench": name, "speed": 3.0, "rounds": 1})];
+            let text = fill(&old, "", &rows).unwrap().text;
+            assert!(text.contains(kept) && text.contains("| 3.00 |"), "{text}");
+        }
     }
 
     #[test]
