@@ -3,6 +3,7 @@
 mod append;
 mod batches;
 mod broker;
+pub(crate) mod cluster;
 #[cfg(target_os = "linux")]
 mod cold;
 mod commit;

@@ -1,7 +1,7 @@
 //! `clients`: tests the example broker with real Kafka clients.
 
 pub(crate) mod bench;
-mod broker;
+pub(crate) mod broker;
 mod cases;
 mod hostile;
 mod install;

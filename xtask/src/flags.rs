@@ -158,6 +158,22 @@ xflags::xflags! {
             /// Runs a soak test for this many seconds instead: 50 clients, kills and deletions.
             optional --soak seconds: u64
         }
+        /// Checks Alluvium brokers in a cluster with a Kafka controller and a Java broker.
+        cmd cluster {
+            /// Runs no checks: prints the bootstrap address and serves until interrupted.
+            optional --serve
+            /// Runs only these parts, separated by commas. CONTRIBUTING.md lists them. With
+            /// `--bench`: runs the benchmarks whose name contains this text.
+            optional --only parts: String
+            /// Uses this `alluvium-broker` executable instead of building one.
+            optional --broker path: PathBuf
+            /// Benchmarks three Alluvium brokers against three Java brokers. Release build.
+            optional --bench
+            /// With `--bench`: uses tiny inputs and a debug build. The figures are meaningless.
+            optional --smoke
+            /// With `--bench`: saves the results here; default `target/xtask/cluster.jsonl`.
+            optional --out file: PathBuf
+        }
         /// Replays operations recorded on Kafka's log, and compares results and files.
         cmd replay {
             /// Directories with `trace.jsonl` and `final/`; default: the committed fixtures.

@@ -14,7 +14,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-pub(crate) use self::broker::{Broker, free_port};
+pub(crate) use self::broker::{Broker, JVM_OPTIONS, SHIPPED_OPTIONS, free_port};
 pub(crate) use self::client::{Client, Seen};
 pub(crate) use self::relay::Relay;
 pub(crate) use self::storage::Storage;
@@ -25,7 +25,7 @@ use crate::workspace;
 pub(crate) const VERSION: &str = "4.4.0";
 
 /// Jars and compiled harness, ready to run.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Kafka {
     class_path: String,
     /// The user and group ID that the JVMs run as, if not the current ones.

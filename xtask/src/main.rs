@@ -8,6 +8,7 @@ mod allocations;
 mod bench;
 mod ci;
 mod clients;
+mod cluster;
 mod compat;
 mod conformance;
 mod crash;
@@ -90,6 +91,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Kill(kill) => kill::run(&kill),
         Cmd::Strace(strace) => strace::run(strace.mib),
         Cmd::Clients(clients) => clients::run(&clients),
+        Cmd::Cluster(cluster) => cluster::run(&cluster),
         Cmd::Replay(replay) => replay::run(&replay.dirs),
         Cmd::ReplayCompaction(replay) => replay_compaction::run(&replay.dirs),
         Cmd::ManyPartitions(many) => many::run(&many),

@@ -1,6 +1,6 @@
 //! The example broker compared with a Kafka broker, using a client that needs almost no CPU.
 
-mod client;
+pub(super) mod client;
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -82,6 +82,12 @@ impl Outcome {
         Self::new(name, unit, Target::NONE, 1).rates(ours, baseline).speed(speed, noise)
     }
 
+    /// Sets the minimum speed ratio.
+    pub(super) const fn target(mut self, ratio: f64) -> Self {
+        self.target = Target(ratio);
+        self
+    }
+
     /// Sets each side's throughput.
     pub(super) const fn rates(mut self, ours: f64, baseline: f64) -> Self {
         (self.ours, self.baseline) = (ours, baseline);

@@ -30,7 +30,7 @@ pub(super) struct Server {
 /// # Errors
 ///
 /// Fails if the build fails.
-pub(super) fn build(profile: &str) -> Result<PathBuf> {
+pub(crate) fn build(profile: &str) -> Result<PathBuf> {
     if profile == "dev" {
         return workspace::build_executable("alluvium-broker");
     }

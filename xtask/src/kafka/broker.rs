@@ -16,7 +16,7 @@ use super::Kafka;
 const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// A short-lived JVM starts faster with only the C1 compiler and the serial collector.
-const JVM_OPTIONS: [&str; 4] = [
+pub(crate) const JVM_OPTIONS: [&str; 4] = [
     "-Xmx512m",
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
@@ -24,7 +24,7 @@ const JVM_OPTIONS: [&str; 4] = [
 ];
 
 /// The options of `kafka-server-start.sh` and `kafka-run-class.sh`.
-const SHIPPED_OPTIONS: [&str; 7] = [
+pub(crate) const SHIPPED_OPTIONS: [&str; 7] = [
     "-Xmx1G",
     "-Xms1G",
     "-XX:+UseG1GC",

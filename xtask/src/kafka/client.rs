@@ -46,13 +46,18 @@ pub(crate) struct Client {
 impl Client {
     /// Starts the JVM.
     pub(crate) fn start(kafka: &Kafka, bootstrap: &str) -> Result<Self> {
+        Self::start_class(kafka, "harness.Client", bootstrap)
+    }
+
+    /// Starts another class that has the same line protocol.
+    pub(crate) fn start_class(kafka: &Kafka, main: &str, bootstrap: &str) -> Result<Self> {
         let options = [
             "-Xmx512m",
             "-XX:+UseSerialGC",
             "-XX:TieredStopAtLevel=1",
             "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
         ];
-        let mut java = kafka.java_with(&options, "harness.Client");
+        let mut java = kafka.java_with(&options, main);
         java.arg(bootstrap).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = java.spawn().context("cannot start the clients")?;
         let commands = child.stdin.take();

@@ -71,13 +71,21 @@ public final class Client {
   }
 
   public static void main(String[] args) throws Exception {
-    Client client = new Client(args[0]);
+    serve(new Client(args[0])::run);
+  }
+
+  interface Handler {
+    List<String> run(String[] words) throws Exception;
+  }
+
+  /** Answers commands until stdin is closed, and then ends the JVM. */
+  static void serve(Handler handler) throws Exception {
     BufferedReader commands =
         new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
     for (String line = commands.readLine(); line != null; line = commands.readLine()) {
       StringBuilder answer = new StringBuilder();
       try {
-        List<String> lines = client.run(line.split("\t"));
+        List<String> lines = handler.run(line.split("\t"));
         answer.append("ok ").append(lines.size()).append('\n');
         lines.forEach(each -> answer.append(each).append('\n'));
       } catch (Exception error) {
@@ -124,7 +132,7 @@ public final class Client {
     return List.of();
   }
 
-  private static Map<String, String> pairs(String[] words, int from) {
+  static Map<String, String> pairs(String[] words, int from) {
     Map<String, String> pairs = new HashMap<>();
     for (String word : Arrays.asList(words).subList(from, words.length)) {
       String[] pair = word.split("=", 2);

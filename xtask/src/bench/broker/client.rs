@@ -37,20 +37,9 @@ pub(super) struct Client {
 impl Client {
     /// Connects, creates the topic and waits until it accepts records.
     pub(super) fn connect(address: &str) -> Result<Self> {
-        let (mut corpus, now) = (Corpus::default(), SystemClock.now().get());
-        let batches = Batches::with(64, Codec::None, |builder| {
-            let mut events = corpus.batch(BATCH_BYTES);
-            // Retention would delete records with the corpus's timestamps.
-            for event in &mut events {
-                event.timestamp = now;
-            }
-            encode(builder, &events)
-        })?;
+        let batches = current_batches(64, BATCH_BYTES)?;
         let requests = batches.iter().map(produce_request).collect::<Result<_>>()?;
-        let socket = TcpStream::connect(address)?;
-        socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(TIMEOUT))?;
-        let (socket, batch_mib) = (BufReader::new(socket), batches.mib() / batches.count());
+        let (socket, batch_mib) = (connect(address)?, batches.mib() / batches.count());
         let mut client = Self { socket, response: Vec::new(), requests, sent: 0, batch_mib };
         let start = Instant::now();
         loop {
@@ -99,18 +88,41 @@ impl Client {
     }
 }
 
+/// Returns `count` uncompressed corpus batches of at most `bytes`, with the current time.
+pub(in crate::bench) fn current_batches(count: usize, bytes: usize) -> Result<Batches> {
+    let (mut corpus, now) = (Corpus::default(), SystemClock.now().get());
+    Batches::with(count, Codec::None, |builder| {
+        let mut events = corpus.batch(bytes);
+        // Retention would delete records with the corpus's timestamps.
+        for event in &mut events {
+            event.timestamp = now;
+        }
+        encode(builder, &events)
+    })
+}
+
+/// Opens a connection with a read timeout.
+pub(crate) fn connect(address: &str) -> Result<BufReader<TcpStream>> {
+    let socket = TcpStream::connect(address)?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    Ok(BufReader::new(socket))
+}
+
 /// Encodes Produce v7 with no transactional ID, `acks=1` and a 30-second timeout.
 fn produce_request(batch: &[u8]) -> Result<Vec<u8>> {
     let (timeout, size) = (30_000_i32.to_be_bytes(), u32::try_from(batch.len())?.to_be_bytes());
     request(0, 7, &[&[0xff, 0xff, 0, 1], &timeout, TOPIC, PARTITION, &size, &[0; 8], &batch[8..]])
 }
 
-fn request(key: u8, version: u8, fields: &[&[u8]]) -> Result<Vec<u8>> {
+/// Frames a request with a version 1 header.
+pub(crate) fn request(key: u8, version: u8, fields: &[&[u8]]) -> Result<Vec<u8>> {
     let (header, body) = ([0, key, 0, version, 0, 0, 0, 1, 0, 1, b'b'], fields.concat());
     Ok([&u32::try_from(header.len() + body.len())?.to_be_bytes()[..], &header, &body].concat())
 }
 
-fn read_frame(socket: &mut impl Read, frame: &mut Vec<u8>) -> Result<()> {
+/// Reads one size-prefixed frame.
+pub(crate) fn read_frame(socket: &mut impl Read, frame: &mut Vec<u8>) -> Result<()> {
     let mut size = [0; 4];
     socket.read_exact(&mut size)?;
     frame.resize(u32::from_be_bytes(size).try_into()?, 0);
