@@ -17,6 +17,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (LOG_MANAGER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY]),
     (CLEANER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY, LOG_MANAGER]),
     (STORE, &[RECORD_FORMAT, SEGMENT, RECOVERY, LOG_MANAGER, CLEANER]),
+    (REPLICATION, &[LOG_MANAGER]),
     (PROGRAM, LIBRARIES),
     ("alluvium-broker", LIBRARIES),
     ("xtask", ALL),
@@ -33,12 +34,22 @@ const LOG_MANAGER: &str = "alluvium-log-manager";
 const CLEANER: &str = "alluvium-cleaner";
 const STORE: &str = "alluvium-store";
 
+const REPLICATION: &str = "alluvium-replication";
 /// The CLI. Its library target exists for tests and tools.
 const PROGRAM: &str = "alluvium";
 
 /// The crates that the executables may use.
-const LIBRARIES: &[&str] =
-    &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, ZEROCOPY_NET, RECOVERY, LOG_MANAGER, CLEANER];
+const LIBRARIES: &[&str] = &[
+    RECORD_FORMAT,
+    METADATA,
+    SPARSE_INDEX,
+    SEGMENT,
+    ZEROCOPY_NET,
+    RECOVERY,
+    LOG_MANAGER,
+    CLEANER,
+    REPLICATION,
+];
 
 /// The crates that xtask may use.
 const ALL: &[&str] = &[

@@ -1,0 +1,226 @@
+//! The operations of a leader: appends, `acks=all` completion and fetch validation.
+
+use std::borrow::Borrow;
+
+use alluvium_log_manager::{Appended, LeaderEpoch, LeaderRequest, Log, Offset};
+use parking_lot::{MappedRwLockReadGuard, Mutex};
+
+use crate::error::Result;
+use crate::isr::IsrTracker;
+use crate::partition::check_epoch;
+use crate::{EpochEnd, FetchPosition, FollowerFetch, PartitionState, ReplicationError, Storage};
+
+/// The acknowledgement that a producer requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "the protocol has no other level")]
+pub enum Acks {
+    /// `acks=0` or `acks=1`.
+    Leader,
+    /// `acks=all`, which is subject to `min.insync.replicas`.
+    All,
+}
+
+/// An append that may not be replicated yet; see [`Leader::is_committed`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PendingCommit {
+    /// The leader epoch of the append.
+    pub leader_epoch: LeaderEpoch,
+    /// The offset that the high watermark must reach.
+    pub end_offset: Offset,
+}
+
+#[derive(Debug)]
+pub(crate) struct Leadership {
+    pub(crate) epoch: LeaderEpoch,
+    /// The epoch since which this replica has not been a follower, and so has not truncated.
+    pub(crate) since: LeaderEpoch,
+    pub(crate) isr: Mutex<IsrTracker>,
+}
+
+/// A guard that keeps the replica the leader, in one epoch, until it is dropped.
+///
+/// Read the log and its offsets while holding the guard. Many threads can hold one concurrently.
+/// Do not wait for replication or call the same [`Partition`](crate::Partition) while holding it:
+/// that deadlocks with a role change.
+#[derive(Debug)]
+pub struct Leader<'a, S = Log> {
+    pub(crate) storage: &'a S,
+    pub(crate) leadership: MappedRwLockReadGuard<'a, Leadership>,
+}
+
+impl<S: Storage + Borrow<Log>> Leader<'_, S> {
+    /// Returns the log, for reads, offset lookups and `delete_records`.
+    #[must_use]
+    pub fn log(&self) -> &Log {
+        self.storage.borrow()
+    }
+
+    /// Appends a batch. `request` receives the leader epoch; pass [`LeaderRequest::new`] for a
+    /// plain client append.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotEnoughReplicas`, or the error of [`Log::append_as_leader`].
+    pub fn append(
+        &self,
+        batches: &mut [u8],
+        acks: Acks,
+        request: impl FnOnce(LeaderEpoch) -> LeaderRequest,
+    ) -> Result<(Appended, PendingCommit)> {
+        let write = |_: &S, epoch| Ok(self.log().append_as_leader(batches, request(epoch))?);
+        let (appended, mut commit) = self.append_with(acks, write)?;
+        // A duplicate waits only for the original, and no append waits for a concurrent one.
+        if let Some(end_offset) = appended.last_offset.and_then(|last| last.checked_add(1)) {
+            commit.end_offset = end_offset;
+        }
+        Ok((appended, commit))
+    }
+}
+
+impl<S: Storage> Leader<'_, S> {
+    /// Returns the leader epoch.
+    #[must_use]
+    pub fn epoch(&self) -> LeaderEpoch {
+        self.leadership.epoch
+    }
+
+    /// Runs `write`, which appends in the given epoch. The pending commit covers the whole log.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotEnoughReplicas` without running `write`, or a storage error.
+    pub fn append_with<T>(
+        &self,
+        acks: Acks,
+        write: impl FnOnce(&S, LeaderEpoch) -> Result<T>,
+    ) -> Result<(T, PendingCommit)> {
+        let mut isr = self.leadership.isr.lock();
+        if acks == Acks::All && isr.is_under_min_isr() {
+            let (in_sync, required) = (isr.state.isr.len(), isr.min_isr());
+            return Err(ReplicationError::NotEnoughReplicas { in_sync, required });
+        }
+        isr.start_lag_timers(self.storage.log_end_offset());
+        drop(isr);
+        let written = write(self.storage, self.epoch())?;
+        let end_offset = self.storage.log_end_offset();
+        self.leadership.isr.lock().advance_high_watermark(self.storage)?;
+        Ok((written, PendingCommit { leader_epoch: self.epoch(), end_offset }))
+    }
+
+    /// Returns whether an `acks=all` append can be acknowledged.
+    ///
+    /// Check again when the log [changes](Log::changed) and after a role change.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotLeader` if the replica was a follower since the append, because other records
+    /// may now have the same offsets. Returns `NotEnoughReplicasAfterAppend` if the ISR shrank.
+    pub fn is_committed(&self, commit: PendingCommit) -> Result<bool> {
+        if commit.leader_epoch < self.leadership.since {
+            return Err(ReplicationError::NotLeader);
+        }
+        if self.storage.high_watermark() < commit.end_offset {
+            return Ok(false);
+        }
+        let isr = self.leadership.isr.lock();
+        if isr.maximal_isr_len() < isr.min_isr() {
+            return Err(ReplicationError::NotEnoughReplicasAfterAppend);
+        }
+        Ok(true)
+    }
+
+    /// Validates a follower's fetch and records its progress, which may advance the high watermark.
+    ///
+    /// Call this when the request arrives, then read up to the log end. A fetch session may skip a
+    /// partition whose position was accepted before and is still the log end. `broker_epoch` is -1
+    /// if the request has none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the leader epoch, replica, broker epoch or offset is invalid, or the storage fails.
+    pub fn follower_fetch(
+        &self,
+        node_id: i32,
+        broker_epoch: i64,
+        position: &FetchPosition,
+    ) -> Result<FollowerFetch> {
+        check_epoch(position.current_leader_epoch, self.epoch())?;
+        let (log, offset) = (self.storage, position.fetch_offset);
+        let mut isr = self.leadership.isr.lock();
+        let index = isr.find_follower(node_id, broker_epoch)?;
+        let diverging_epoch = self.diverging_epoch(offset, position.last_fetched_epoch)?;
+        if diverging_epoch.is_some() {
+            return Ok(FollowerFetch { diverging_epoch, ..FollowerFetch::default() });
+        }
+        // Load this first, so that concurrent retention cannot make a local log look tiered.
+        let local_start = log.local_log_start_offset();
+        if offset < log.log_start_offset() || offset > log.log_end_offset() {
+            return Err(ReplicationError::OffsetOutOfRange(offset));
+        }
+        if offset < local_start {
+            return Err(ReplicationError::OffsetMovedToTieredStorage(offset));
+        }
+        isr.record_fetch(index, broker_epoch, position, log)
+    }
+
+    /// Returns the truncation point if a fetcher has records that are not in the leader's log.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OffsetOutOfRange` if the epoch is unknown or the offset is below the log start.
+    pub fn diverging_epoch(
+        &self,
+        fetch_offset: Offset,
+        last_fetched_epoch: Option<LeaderEpoch>,
+    ) -> Result<Option<EpochEnd>> {
+        let Some(fetched) = last_fetched_epoch else { return Ok(None) };
+        match self.storage.end_offset_for_epoch(fetched) {
+            Some((epoch, end_offset)) if fetch_offset >= self.storage.log_start_offset() => {
+                let diverges = epoch < fetched || end_offset < fetch_offset;
+                Ok(diverges.then_some(EpochEnd { epoch, end_offset }))
+            }
+            _ => Err(ReplicationError::OffsetOutOfRange(fetch_offset)),
+        }
+    }
+
+    /// Checks that a client's `ListOffsets` cannot see the latest offset move backwards (KIP-207).
+    ///
+    /// # Errors
+    ///
+    /// Returns `OffsetNotAvailable` until the high watermark reaches the start of this epoch.
+    pub fn check_latest_offset(&self) -> Result<()> {
+        if self.storage.high_watermark() < self.leadership.isr.lock().epoch_start {
+            return Err(ReplicationError::OffsetNotAvailable);
+        }
+        Ok(())
+    }
+
+    /// Returns the lowest log start offset of the unfenced replicas, or -1 until all have fetched.
+    ///
+    /// `DeleteRecords` completes when this reaches the requested offset.
+    #[must_use]
+    pub fn low_watermark(&self) -> Offset {
+        self.leadership.isr.lock().low_watermark(self.storage.log_start_offset())
+    }
+
+    /// Returns the committed state, which is ahead of the metadata just after an ISR change.
+    #[must_use]
+    pub fn state(&self) -> PartitionState {
+        self.leadership.isr.lock().state.clone()
+    }
+
+    /// Returns whether the ISR is smaller than the replication factor, which excludes replicas
+    /// that a reassignment is adding.
+    #[must_use]
+    pub fn is_under_replicated(&self) -> bool {
+        let state = &self.leadership.isr.lock().state;
+        state.isr.len() + state.adding_replicas.len() < state.replicas.len()
+    }
+
+    /// Returns whether the ISR is smaller than `min.insync.replicas`.
+    #[must_use]
+    pub fn is_under_min_isr(&self) -> bool {
+        self.leadership.isr.lock().is_under_min_isr()
+    }
+}

@@ -1,0 +1,28 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod error;
+mod fetch;
+mod follower;
+mod isr;
+mod leader;
+mod partition;
+mod progress;
+mod proposal;
+mod storage;
+
+// The lower crate, and its types that appear in this API.
+#[doc(no_inline)]
+pub use alluvium_log_manager::{
+    self as log_manager, AppendError, Appended, LeaderEpoch, LeaderRequest, Log, LogError,
+    LogManager, ManagerError, Offset, TopicPartition,
+};
+
+pub use cluster::{Broker, Cluster, PartitionState, ReplicaConfig};
+pub use error::ReplicationError;
+pub use fetch::{EpochEnd, FetchOutcome, FetchPosition, FetchResponse, FollowerFetch};
+pub use leader::{Acks, Leader, PendingCommit};
+pub use partition::{Partition, Role};
+pub use proposal::{IsrOutcome, IsrProposal, IsrResponse};
+pub use storage::{ManagedLog, Storage};

@@ -1,0 +1,268 @@
+//! The local replica of a partition, and its role changes.
+
+use std::cmp;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use alluvium_log_manager::{LeaderEpoch, Log};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+
+use crate::error::Result;
+use crate::isr::IsrTracker;
+use crate::leader::Leadership;
+use crate::{
+    Cluster, FetchOutcome, FetchPosition, FetchResponse, IsrOutcome, IsrProposal, IsrResponse,
+    Leader, PartitionState, ReplicaConfig, ReplicationError, Storage, follower,
+};
+
+/// The role of the local replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "a caller must handle every role")]
+pub enum Role {
+    /// Accepts appends and serves fetches.
+    Leader,
+    /// Fetches from the node with this id.
+    Follower(i32),
+    /// The partition has no known leader, or this replica is unassigned or stopped.
+    #[default]
+    Idle,
+}
+
+/// The local replica of one partition.
+///
+/// All methods take `&self`. A role change waits for running appends and reads, and excludes new
+/// ones. Only the partition may append to its storage, truncate it or move its high watermark.
+#[derive(Debug)]
+pub struct Partition<S = Log> {
+    storage: S,
+    cluster: Arc<dyn Cluster>,
+    assignment: RwLock<Assignment>,
+    /// Serializes a follower's changes to the log. Locked after `assignment`.
+    following: Mutex<()>,
+    lag: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Assignment {
+    role: Role,
+    /// The leader epoch and partition epoch of the latest metadata.
+    epochs: Option<(LeaderEpoch, i32)>,
+    leadership: Option<Leadership>,
+    is_stopped: bool,
+}
+
+impl<S: Storage> Partition<S> {
+    /// Creates an idle replica.
+    pub fn new(storage: S, cluster: Arc<dyn Cluster>) -> Self {
+        let (assignment, following, lag) = Default::default();
+        Self { storage, cluster, assignment, following, lag }
+    }
+
+    /// Returns the storage, regardless of the role.
+    pub const fn storage(&self) -> &S {
+        &self.storage
+    }
+
+    /// Returns the current role.
+    pub fn role(&self) -> Role {
+        self.assignment.read().role
+    }
+
+    /// Applies the controller's state and the config, and returns the resulting role.
+    ///
+    /// An older state is ignored. Repeat the current state to change only the config. Afterwards,
+    /// wake the requests that wait on this partition and send any [proposal](Self::isr_proposal).
+    ///
+    /// After a restart, apply only metadata that includes the broker's new registration. A replica
+    /// that lost its unflushed tail must not lead again in an earlier epoch.
+    ///
+    /// # Errors
+    ///
+    /// Returns a storage error, which leaves the replica idle. It leads again only in a new epoch.
+    #[doc(alias = "makeLeader", alias = "makeFollower")]
+    pub fn apply(&self, state: &PartitionState, config: ReplicaConfig) -> Result<Role> {
+        let mut current = self.assignment.write();
+        let epochs = Some((state.leader_epoch, state.partition_epoch));
+        if current.is_stopped || epochs < current.epochs {
+            return Ok(current.role);
+        }
+        let is_new_epoch = current.epochs.is_none_or(|(epoch, _)| epoch < state.leader_epoch);
+        let previous =
+            std::mem::replace(&mut *current, Assignment { epochs, ..Default::default() });
+        let node_id = self.cluster.node_id();
+        match state.leader.filter(|_| state.replicas.contains(&node_id)) {
+            Some(leader) if leader != node_id => {
+                if is_new_epoch || previous.role == Role::Idle {
+                    follower::start(&self.storage)?;
+                }
+                current.role = Role::Follower(leader);
+            }
+            // An epoch is never resumed, because its pending ISR change would be forgotten.
+            Some(_) if is_new_epoch || previous.leadership.is_some() => {
+                current.leadership = Some(self.lead(previous.leadership, state, config)?);
+                current.role = Role::Leader;
+            }
+            _ => {}
+        }
+        if current.role != previous.role {
+            self.lag.store(0, Ordering::Relaxed);
+        }
+        Ok(current.role)
+    }
+
+    fn lead(
+        &self,
+        previous: Option<Leadership>,
+        state: &PartitionState,
+        config: ReplicaConfig,
+    ) -> Result<Leadership> {
+        let epoch = state.leader_epoch;
+        let mut leadership = match previous {
+            Some(mut same) if same.epoch == epoch => {
+                same.isr.get_mut().update(state, config);
+                same
+            }
+            previous => {
+                let start = self.storage.log_end_offset();
+                self.storage.assign_epoch(epoch, start)?;
+                let isr = IsrTracker::new(Arc::clone(&self.cluster), state, config, start);
+                let since = previous.map_or(epoch, |previous| previous.since);
+                Leadership { epoch, since, isr: Mutex::new(isr) }
+            }
+        };
+        leadership.isr.get_mut().review(&self.storage)?;
+        Ok(leadership)
+    }
+
+    /// Makes the replica idle permanently. Call this before closing or deleting its log.
+    pub fn stop(&self) {
+        *self.assignment.write() = Assignment { is_stopped: true, ..Default::default() };
+        self.lag.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns the leader's operations, after checking the request's leader epoch if it has one.
+    ///
+    /// # Errors
+    ///
+    /// Returns `FencedLeaderEpoch`, `UnknownLeaderEpoch` or `NotLeader`.
+    pub fn leader(&self, current_leader_epoch: Option<LeaderEpoch>) -> Result<Leader<'_, S>> {
+        let assignment = self.assignment.read();
+        if let Some((requested, (current, _))) = current_leader_epoch.zip(assignment.epochs) {
+            check_epoch(requested, current)?;
+        }
+        RwLockReadGuard::try_map(assignment, |assignment| assignment.leadership.as_ref())
+            .map(|leadership| Leader { storage: &self.storage, leadership })
+            .map_err(|_guard| ReplicationError::NotLeader)
+    }
+
+    /// Proposes to remove lagging followers from the ISR, or to add one that has become eligible.
+    /// Returns whether a [proposal](Self::isr_proposal) needs sending.
+    ///
+    /// Call this at least twice per `replica.lag.time.max.ms`, and when a registration changes.
+    ///
+    /// # Errors
+    ///
+    /// Returns a storage error if the high watermark cannot be advanced.
+    #[doc(alias = "maybeShrinkIsr")]
+    pub fn tick(&self) -> Result<bool> {
+        let Some(leadership) = &self.assignment.read().leadership else { return Ok(false) };
+        let mut isr = leadership.isr.lock();
+        isr.review(&self.storage)?;
+        Ok(isr.proposal().is_some())
+    }
+
+    /// Returns the ISR change to send to the controller, until a response or metadata settles it.
+    ///
+    /// Keep at most one request in flight, and resend the proposal if the request fails.
+    pub fn isr_proposal(&self) -> Option<IsrProposal> {
+        self.assignment.read().leadership.as_ref()?.isr.lock().proposal().cloned()
+    }
+
+    /// Applies the controller's response to `sent`. A committed change can create the next
+    /// [proposal](Self::isr_proposal).
+    ///
+    /// # Errors
+    ///
+    /// Returns a storage error if the high watermark cannot be advanced.
+    pub fn handle_isr_response(
+        &self,
+        sent: &IsrProposal,
+        response: IsrResponse,
+    ) -> Result<IsrOutcome> {
+        let assignment = self.assignment.read();
+        let Some(leadership) = &assignment.leadership else { return Ok(IsrOutcome::Stale) };
+        let mut isr = leadership.isr.lock();
+        let outcome = isr.handle_response(sent, response);
+        if outcome == IsrOutcome::Committed {
+            tracing::info!(log = self.storage.name(), isr = ?isr.state.isr, "updated the ISR");
+            isr.review(&self.storage)?;
+        } else {
+            isr.advance_high_watermark(&self.storage)?;
+        }
+        Ok(outcome)
+    }
+
+    /// Returns the leader's node id and the position to fetch from, if the replica is a follower.
+    pub fn next_fetch(&self) -> Option<(i32, FetchPosition)> {
+        let assignment = self.assignment.read();
+        let _following = self.following.lock();
+        self.fetch_target(&assignment)
+    }
+
+    fn fetch_target(&self, assignment: &Assignment) -> Option<(i32, FetchPosition)> {
+        let Role::Follower(leader) = assignment.role else { return None };
+        Some((leader, follower::position(&self.storage, assignment.epochs?.0)))
+    }
+
+    /// Applies the leader's response to the fetch from `sent`.
+    ///
+    /// Responses may be late or repeated. A truncation blocks until it is durable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a batch is invalid or the storage fails. Fetch again after a backoff.
+    pub fn handle_fetch_response(
+        &self,
+        sent: &FetchPosition,
+        response: FetchResponse<'_>,
+    ) -> Result<FetchOutcome> {
+        let outcome = self.with_follower(sent, |log| {
+            let outcome = follower::apply(log, sent.current_leader_epoch, response);
+            if let FetchResponse::Records { high_watermark, .. } = response {
+                let lag = high_watermark.get().saturating_sub(log.log_end_offset().get());
+                self.lag.store(u64::try_from(lag).unwrap_or(0), Ordering::Relaxed);
+            }
+            outcome
+        });
+        outcome.unwrap_or(Ok(FetchOutcome::Stale))
+    }
+
+    /// Runs `change` if the replica is still a follower at `sent`, excluding role changes and
+    /// fetch responses. `change` must not call this partition.
+    pub fn with_follower<T>(
+        &self,
+        sent: &FetchPosition,
+        change: impl FnOnce(&S) -> T,
+    ) -> Option<T> {
+        let assignment = self.assignment.read();
+        let _following = self.following.lock();
+        let (_, position) = self.fetch_target(&assignment)?;
+        // Local retention may move the log start offset at any time.
+        let position = FetchPosition { log_start_offset: sent.log_start_offset, ..position };
+        (position == *sent).then(|| change(&self.storage))
+    }
+
+    /// Returns how many offsets a follower was below the leader's high watermark after its last
+    /// fetch, or 0 in another role.
+    pub fn lag(&self) -> u64 {
+        self.lag.load(Ordering::Relaxed)
+    }
+}
+
+pub(crate) fn check_epoch(requested: LeaderEpoch, current: LeaderEpoch) -> Result<()> {
+    match requested.cmp(&current) {
+        cmp::Ordering::Less => Err(ReplicationError::FencedLeaderEpoch { requested, current }),
+        cmp::Ordering::Equal => Ok(()),
+        cmp::Ordering::Greater => Err(ReplicationError::UnknownLeaderEpoch { requested, current }),
+    }
+}

@@ -1,0 +1,167 @@
+//! The log operations that replication needs, implemented for standalone and managed logs.
+
+use std::borrow::Borrow;
+
+use alluvium_log_manager::{
+    AppendError, Batch, LeaderEpoch, Log, LogManager, Offset, Position, TopicPartition,
+};
+
+use crate::error::Result;
+
+/// A replica's log. Each method has the contract of the corresponding method of [`Log`].
+#[expect(clippy::missing_errors_doc, reason = "the errors depend on the implementation")]
+pub trait Storage {
+    /// Returns the name to use in log messages.
+    fn name(&self) -> &str;
+    /// Returns the first offset that has not been deleted.
+    fn log_start_offset(&self) -> Offset;
+    /// Returns the first offset that can be read without remote storage.
+    fn local_log_start_offset(&self) -> Offset {
+        self.log_start_offset()
+    }
+    /// Returns the offset of the next record.
+    fn log_end_offset(&self) -> Offset;
+    /// Returns the offset below which records are committed.
+    fn high_watermark(&self) -> Offset;
+    /// Returns the latest leader epoch.
+    fn latest_epoch(&self) -> Option<LeaderEpoch>;
+    /// Returns the largest epoch at or below `epoch`, and its end offset.
+    fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)>;
+    /// Records that `epoch` starts at `start_offset`.
+    fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: Offset) -> Result<()>;
+    /// Sets the high watermark to an offset within the log.
+    fn set_high_watermark(&self, offset: Offset) -> Result<()>;
+    /// Advances the log start offset to at most the high watermark.
+    fn increment_log_start_offset(&self, offset: Offset) -> Result<()>;
+    /// Appends the leader's batches unchanged, stopping before one with an epoch above `epoch`.
+    fn append_as_follower(&self, batches: &[u8], epoch: LeaderEpoch) -> Result<()>;
+    /// Deletes all records and leader epochs at or after `offset`.
+    fn truncate_to(&self, offset: Offset) -> Result<()>;
+    /// Deletes all records and leader epochs, and restarts the log at `offset`.
+    fn truncate_fully_and_start_at(&self, offset: Offset) -> Result<()>;
+}
+
+/// A log of a [`LogManager`]. Truncation pauses the cleaner and lowers its checkpoint.
+#[derive(Clone, Debug)]
+pub struct ManagedLog {
+    manager: LogManager,
+    partition: TopicPartition,
+    log: Log,
+}
+
+impl ManagedLog {
+    /// Wraps `log`, which must be the manager's current log of `partition`.
+    #[must_use]
+    pub const fn new(manager: LogManager, partition: TopicPartition, log: Log) -> Self {
+        Self { manager, partition, log }
+    }
+
+    /// Returns the log.
+    #[must_use]
+    pub const fn log(&self) -> &Log {
+        &self.log
+    }
+}
+
+impl Borrow<Log> for ManagedLog {
+    fn borrow(&self) -> &Log {
+        &self.log
+    }
+}
+
+/// Implements every method except the truncations, for a type that borrows as a `Log`.
+macro_rules! delegate_to_log {
+    () => {
+        fn name(&self) -> &str {
+            Log::name(self.borrow())
+        }
+
+        fn log_start_offset(&self) -> Offset {
+            Log::log_start_offset(self.borrow())
+        }
+
+        fn local_log_start_offset(&self) -> Offset {
+            readable_start(self.borrow())
+        }
+
+        fn log_end_offset(&self) -> Offset {
+            Log::log_end_offset(self.borrow())
+        }
+
+        fn high_watermark(&self) -> Offset {
+            Log::high_watermark(self.borrow())
+        }
+
+        fn latest_epoch(&self) -> Option<LeaderEpoch> {
+            Log::latest_epoch(self.borrow())
+        }
+
+        fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+            Log::end_offset_for_epoch(self.borrow(), epoch)
+        }
+
+        fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: Offset) -> Result<()> {
+            Ok(Log::assign_epoch(self.borrow(), epoch, start_offset)?)
+        }
+
+        fn set_high_watermark(&self, offset: Offset) -> Result<()> {
+            Ok(Log::update_high_watermark(self.borrow(), offset).map(drop)?)
+        }
+
+        fn increment_log_start_offset(&self, offset: Offset) -> Result<()> {
+            Ok(Log::increment_log_start_offset(self.borrow(), offset).map(drop)?)
+        }
+
+        fn append_as_follower(&self, batches: &[u8], epoch: LeaderEpoch) -> Result<()> {
+            append_fetched(self.borrow(), batches, epoch)
+        }
+    };
+}
+
+impl Storage for Log {
+    delegate_to_log!();
+
+    fn truncate_to(&self, offset: Offset) -> Result<()> {
+        Ok(Log::truncate_to(self, offset).map(drop)?)
+    }
+
+    fn truncate_fully_and_start_at(&self, offset: Offset) -> Result<()> {
+        Ok(Log::truncate_fully_and_start_at(self, offset, None)?)
+    }
+}
+
+impl Storage for ManagedLog {
+    delegate_to_log!();
+
+    fn truncate_to(&self, offset: Offset) -> Result<()> {
+        self.manager.truncate_to(&self.partition, offset).map_err(Box::new)?;
+        Ok(())
+    }
+
+    fn truncate_fully_and_start_at(&self, offset: Offset) -> Result<()> {
+        self.manager
+            .truncate_fully_and_start_at(&self.partition, offset, None)
+            .map_err(Box::new)?;
+        Ok(())
+    }
+}
+
+/// Returns the local log start offset of a tiered log, and the log start offset of any other.
+fn readable_start(log: &Log) -> Offset {
+    let (local, start) = (log.local_log_start_offset(), log.log_start_offset());
+    if local > start && log.config().remote_storage() { local } else { start }
+}
+
+/// Appends a fetch response, one batch at a time if it is larger than a local segment.
+fn append_fetched(log: &Log, mut batches: &[u8], epoch: LeaderEpoch) -> Result<()> {
+    match log.append_as_follower(batches, epoch) {
+        Err(AppendError::LargerThanSegment { .. }) => {}
+        appended => return Ok(appended.map(drop)?),
+    }
+    while let Ok(batch) = Batch::parse(batches, Position::new(0))
+        && log.append_as_follower(batch.bytes(), epoch)?.last_offset.is_some()
+    {
+        batches = &batches[batch.bytes().len()..];
+    }
+    Ok(())
+}
