@@ -6,6 +6,7 @@ mod replay;
 mod topic;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use alluvium_record_format::Uuid;
 
@@ -19,11 +20,13 @@ pub type Configs = BTreeMap<String, String>;
 static NO_CONFIGS: Configs = Configs::new();
 
 /// A cluster's topics, partitions, configs, brokers and features. See [`ImageBuilder`].
+///
+/// Clones share their topics, partitions and topic configs until a record changes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataImage {
-    topics: BTreeMap<Uuid, TopicImage>,
-    topic_ids: BTreeMap<String, Uuid>,
-    topic_configs: BTreeMap<String, Configs>,
+    topics: Arc<BTreeMap<Uuid, Arc<TopicImage>>>,
+    topic_ids: Arc<BTreeMap<String, Uuid>>,
+    topic_configs: Arc<BTreeMap<String, Configs>>,
     /// Keyed by node id in decimal. The empty key holds the cluster-wide defaults.
     broker_configs: BTreeMap<String, Configs>,
     brokers: BTreeMap<i32, BrokerImage>,
@@ -43,18 +46,40 @@ impl MetadataImage {
     /// Returns the topic with this name.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<&TopicImage> {
-        self.topics.get(self.topic_ids.get(name)?)
+        self.topic_by_id(*self.topic_ids.get(name)?)
     }
 
     /// Returns the topic with this id.
     #[must_use]
     pub fn topic_by_id(&self, id: Uuid) -> Option<&TopicImage> {
-        self.topics.get(&id)
+        self.topics.get(&id).map(Arc::as_ref)
     }
 
     /// Returns all topics, ordered by name.
     pub fn topics(&self) -> impl Iterator<Item = &TopicImage> {
-        self.topic_ids.values().filter_map(|id| self.topics.get(id))
+        self.topic_ids.values().filter_map(|id| self.topic_by_id(*id))
+    }
+
+    /// Returns the ids of the topics that were created, removed, changed or reconfigured since
+    /// `earlier`. Topics that the two images share are compared by address.
+    #[must_use]
+    pub fn changed_topics(&self, earlier: &Self) -> BTreeSet<Uuid> {
+        let same_configs = self.topic_configs == earlier.topic_configs;
+        let mut changed = BTreeSet::new();
+        let mut old = earlier.topics.iter().peekable();
+        for (id, topic) in self.topics.iter() {
+            while let Some((removed, _)) = old.next_if(|(old_id, _)| *old_id < id) {
+                changed.insert(*removed);
+            }
+            let name = topic.name();
+            if old.next_if(|(old_id, _)| *old_id == id).is_none_or(|(_, it)| it != topic)
+                || (!same_configs && self.topic_configs(name) != earlier.topic_configs(name))
+            {
+                changed.insert(*id);
+            }
+        }
+        changed.extend(old.map(|(removed, _)| *removed));
+        changed
     }
 
     /// Returns a topic's overrides. Use [`topic`](Self::topic) to check that the topic exists.

@@ -25,6 +25,8 @@ pub struct BrokerImage {
     pub in_controlled_shutdown: bool,
     /// The `directory.id` of each online log directory.
     pub log_dirs: Vec<Uuid>,
+    /// The names of the features that the broker supports.
+    pub features: Vec<String>,
 }
 
 /// An advertised listener.
@@ -42,9 +44,19 @@ pub struct BrokerEndpoint {
 }
 
 impl BrokerImage {
+    /// The feature that an Alluvium broker declares when it registers. It is never enabled.
+    pub const ALLUVIUM_FEATURE: &'static str = "alluvium.broker";
+
+    /// Returns whether an Alluvium broker made this registration.
+    #[must_use]
+    pub fn is_alluvium(&self) -> bool {
+        self.features.iter().any(|name| name == Self::ALLUVIUM_FEATURE)
+    }
+
     /// Converts a `RegisterBrokerRecord`.
     pub(super) fn new(record: &Message) -> Result<Self, MetadataError> {
         let endpoints: Vec<&Struct> = record.get("EndPoints")?;
+        let features: Vec<&Struct> = record.get("Features")?;
         Ok(Self {
             id: record.get("BrokerId")?,
             epoch: record.get("BrokerEpoch")?,
@@ -54,6 +66,7 @@ impl BrokerImage {
             fenced: record.get("Fenced")?,
             in_controlled_shutdown: record.get("InControlledShutdown")?,
             log_dirs: record.get("LogDirs")?,
+            features: features.into_iter().map(|it| it.get("Name")).collect::<Result<_, _>>()?,
         })
     }
 

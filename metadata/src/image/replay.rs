@@ -1,6 +1,7 @@
 //! The effect of each record type on the image: `docs/format/internal-records.md#replay`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use alluvium_record_format::Uuid;
 
@@ -55,25 +56,27 @@ impl MetadataImage {
 
     fn add_topic(&mut self, name: &str, id: Uuid) {
         // A valid log never reuses a live name or id. Keep the two maps consistent regardless.
-        if let Some(old) = self.topics.remove(&id) {
-            self.topic_ids.remove(&old.name);
+        if let Some(old) = Arc::make_mut(&mut self.topics).remove(&id) {
+            Arc::make_mut(&mut self.topic_ids).remove(&old.name);
         }
-        if let Some(old_id) = self.topic_ids.insert(name.to_owned(), id) {
-            self.topics.remove(&old_id);
+        if let Some(old_id) = Arc::make_mut(&mut self.topic_ids).insert(name.to_owned(), id) {
+            Arc::make_mut(&mut self.topics).remove(&old_id);
         }
         let topic = TopicImage { name: name.to_owned(), id, partitions: BTreeMap::new() };
-        self.topics.insert(id, topic);
+        Arc::make_mut(&mut self.topics).insert(id, Arc::new(topic));
     }
 
     fn remove_topic(&mut self, id: Uuid) {
-        let Some(topic) = self.topics.remove(&id) else { return self.skip() };
-        self.topic_ids.remove(&topic.name);
-        self.topic_configs.remove(&topic.name);
+        let Some(topic) = Arc::make_mut(&mut self.topics).remove(&id) else { return self.skip() };
+        Arc::make_mut(&mut self.topic_ids).remove(&topic.name);
+        Arc::make_mut(&mut self.topic_configs).remove(&topic.name);
     }
 
     fn add_partition(&mut self, record: &Message) -> Result {
-        if let Some(topic) = self.topics.get_mut(&record.get::<Uuid>("TopicId")?) {
-            topic.partitions.insert(record.get("PartitionId")?, PartitionImage::new(record)?);
+        if let Some(topic) = self.topic_mut(record.get("TopicId")?) {
+            topic
+                .partitions
+                .insert(record.get("PartitionId")?, Arc::new(PartitionImage::new(record)?));
         } else {
             self.skip();
         }
@@ -82,16 +85,20 @@ impl MetadataImage {
 
     fn change_partition(&mut self, record: &Message) -> Result {
         let (id, index): (Uuid, i32) = (record.get("TopicId")?, record.get("PartitionId")?);
-        match self.topics.get_mut(&id).and_then(|topic| topic.partitions.get_mut(&index)) {
-            Some(partition) => partition.merge(record)?,
+        match self.topic_mut(id).and_then(|topic| topic.partitions.get_mut(&index)) {
+            Some(partition) => Arc::make_mut(partition).merge(record)?,
             None => self.skip(),
         }
         Ok(())
     }
 
+    fn topic_mut(&mut self, id: Uuid) -> Option<&mut TopicImage> {
+        Arc::make_mut(&mut self.topics).get_mut(&id).map(Arc::make_mut)
+    }
+
     fn set_config(&mut self, record: &Message) -> Result {
         let resources = match record.get("ResourceType")? {
-            TOPIC_RESOURCE => &mut self.topic_configs,
+            TOPIC_RESOURCE => Arc::make_mut(&mut self.topic_configs),
             BROKER_RESOURCE => &mut self.broker_configs,
             _ => return Ok(()),
         };

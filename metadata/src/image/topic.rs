@@ -1,6 +1,7 @@
 //! Topics and partitions in the metadata image.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use alluvium_record_format::{LeaderEpoch, Uuid};
 
@@ -14,7 +15,7 @@ const NO_LEADER_CHANGE: i32 = -2;
 pub struct TopicImage {
     pub(super) name: String,
     pub(super) id: Uuid,
-    pub(super) partitions: BTreeMap<i32, PartitionImage>,
+    pub(super) partitions: BTreeMap<i32, Arc<PartitionImage>>,
 }
 
 impl TopicImage {
@@ -33,12 +34,12 @@ impl TopicImage {
     /// Returns the partition with this index.
     #[must_use]
     pub fn partition(&self, index: i32) -> Option<&PartitionImage> {
-        self.partitions.get(&index)
+        self.partitions.get(&index).map(Arc::as_ref)
     }
 
     /// Returns all partitions with their indexes, in order.
     pub fn partitions(&self) -> impl Iterator<Item = (i32, &PartitionImage)> {
-        self.partitions.iter().map(|(index, partition)| (*index, partition))
+        self.partitions.iter().map(|(index, partition)| (*index, &**partition))
     }
 }
 
@@ -63,6 +64,8 @@ pub struct PartitionImage {
     pub partition_epoch: i32,
     /// The log directory id of each replica. Empty if the records predate directory assignment.
     pub directories: Vec<Uuid>,
+    /// Whether the leader was elected uncleanly and has not yet reported its recovery.
+    pub is_recovering: bool,
 }
 
 impl PartitionImage {
@@ -78,6 +81,7 @@ impl PartitionImage {
             leader_epoch: LeaderEpoch::new(record.get("LeaderEpoch")?),
             partition_epoch: record.get("PartitionEpoch")?,
             directories: record.get("Directories")?,
+            is_recovering: record.get::<i8>("LeaderRecoveryState")? == 1,
         })
     }
 
@@ -95,6 +99,9 @@ impl PartitionImage {
         }
         if let Some(directories) = record.get("Directories")? {
             self.directories = directories;
+        }
+        if let state @ 0.. = record.get::<i8>("LeaderRecoveryState")? {
+            self.is_recovering = state == 1;
         }
         let leader: i32 = record.get("Leader")?;
         if leader != NO_LEADER_CHANGE {
