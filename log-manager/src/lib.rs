@@ -67,9 +67,9 @@ pub use manager::{
     ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber, StartProgress, StartReport, StopReport,
 };
 pub use node::{
-    Checkpoints, ConfigSource, ConfigValue, DirKind, LogDir, MetadataLog, MetadataProblem, Node,
-    NodeError, NodeKind, NodeOptions, PartitionPath, ServerProperties, StoredConfig, TopicConfig,
-    UnknownConfig,
+    Checkpoints, ClusterMarker, ConfigSource, ConfigValue, DirKind, LogDir, MetadataLog,
+    MetadataProblem, Node, NodeError, NodeKind, NodeOptions, PartitionPath, ServerProperties,
+    StoredConfig, TopicConfig, UnknownConfig,
 };
 pub use notify::{Changed, LogVersion};
 pub use reader::{

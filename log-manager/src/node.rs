@@ -1,5 +1,6 @@
 //! The model of a Kafka node that every entry point shares: `docs/node.md`.
 
+mod cluster_marker;
 mod dir_kind;
 mod error;
 mod evidence;
@@ -15,6 +16,7 @@ mod values;
 
 use std::path::Path;
 
+pub use cluster_marker::ClusterMarker;
 pub use dir_kind::DirKind;
 pub use error::NodeError;
 pub use log_dir::{Checkpoints, LogDir};
@@ -56,6 +58,8 @@ pub struct Node {
     id: Option<i32>,
     log_dirs: Vec<LogDir>,
     metadata: Option<MetadataLog>,
+    /// Whether a log directory has a [`ClusterMarker`].
+    has_cluster_marker: bool,
     /// The broker-level layers, merged.
     defaults: values::Values,
     /// Whether the caller supplied the broker's static config, so that defaults are not a guess.
@@ -103,7 +107,7 @@ impl Node {
         &self.log_dirs
     }
 
-    /// Returns the metadata log, if it was found.
+    /// Returns the metadata log, if it was found and no [`ClusterMarker`] outdates it.
     #[must_use]
     pub const fn metadata_log(&self) -> Option<&MetadataLog> {
         self.metadata.as_ref()

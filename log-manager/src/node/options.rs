@@ -8,7 +8,9 @@ use alluvium_recovery::{MetaConflict, MetaProperties};
 use super::evidence::{Evidence, formatted_by, identity};
 use super::partition_path::is_same_dir;
 use super::values::Values;
-use super::{ConfigSource, LogDir, MetadataLog, Node, NodeError, NodeKind, ServerProperties};
+use super::{
+    ClusterMarker, ConfigSource, LogDir, MetadataLog, Node, NodeError, NodeKind, ServerProperties,
+};
 use crate::config::is_log_synonym;
 use crate::{BrokerConfig, LogConfig, UnknownKey};
 
@@ -85,6 +87,11 @@ impl NodeOptions {
         let metadata = self.find_metadata(&server, &log_dirs)?.map(|dir| MetadataLog::read(&dir));
         let node_id = log_dirs.iter().find_map(|dir| identity(dir.path())?.node_id);
         let node_id = node_id.or_else(|| server.get("node.id")?.parse().ok());
+        let marker = log_dirs.iter().filter_map(|dir| ClusterMarker::read(dir.path())).max();
+        let is_chosen = self.metadata_log_dir.is_some();
+        let metadata =
+            metadata.filter(|log| marker.is_none_or(|it| it.accepts(log, node_id, is_chosen)));
+        let is_kraft = metadata.is_some() || marker.is_some();
 
         let (mut defaults, mut errors) = (Values::default(), Vec::new());
         defaults.apply_config(ConfigSource::Default, &self.defaults.clone().unwrap_or_default());
@@ -99,7 +106,8 @@ impl NodeOptions {
         let mut evidence = Evidence { has_remote_storage, ..Evidence::default() };
         errors.extend(log_dirs.iter().filter_map(|dir| evidence.add(dir).err()));
         Ok(Node {
-            kind: if metadata.is_some() { NodeKind::Kraft } else { kind(&server, &log_dirs) },
+            has_cluster_marker: marker.is_some(),
+            kind: if is_kraft { NodeKind::Kraft } else { kind(&server, &log_dirs) },
             has_static_config: self.server.is_some() || self.defaults.is_some(),
             id: node_id,
             log_dirs,

@@ -74,6 +74,9 @@ impl Node {
         errors: &mut Vec<NodeError>,
     ) -> Option<UnknownConfig> {
         let Some(log) = &self.metadata else {
+            if self.has_cluster_marker {
+                return Some(UnknownConfig::InCluster);
+            }
             return (self.kind == NodeKind::Kraft).then_some(UnknownConfig::NoMetadataLog);
         };
         let file = partition.map_or(Ok(None), |it| PartitionMetadata::read(&Io::new(), it.path()));

@@ -137,4 +137,7 @@ pub enum UnknownConfig {
     /// No topic config is available, and the cleaner has compacted this topic before.
     #[error("no topic config is available, and cleaner-offset-checkpoint shows a compacted topic")]
     LooksCompacted,
+    /// A [`ClusterMarker`](crate::ClusterMarker) shows that the disk has no current metadata log.
+    #[error("this disk was used in cluster mode, so only the controllers have its topic configs")]
+    InCluster,
 }

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 
 use alluvium_log_manager::{
-    CleanupPolicy, ConfigSource, LogConfig, Node, NodeError, NodeOptions, ServerProperties,
-    StoredConfig, TopicConfig, UnknownConfig,
+    CleanupPolicy, ClusterMarker, ConfigSource, LogConfig, Node, NodeError, NodeOptions,
+    ServerProperties, StoredConfig, TopicConfig, UnknownConfig,
 };
-use alluvium_metadata::Message;
+use alluvium_metadata::{BrokerImage, Message, Struct, schemas};
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp, Uuid};
 use alluvium_recovery::{CleanShutdown, PartitionMetadata};
 use alluvium_segment::Io;
@@ -234,4 +234,24 @@ fn a_metadata_log_truncated_by_recovery_is_not_trusted_until_it_grows() {
 
     node.write(SEGMENT, intact);
     assert_eq!(node.config(node.with_server()).unknown(), None);
+}
+
+#[test]
+fn a_cluster_marker_outdates_the_metadata_log_until_kafka_registers_again() {
+    let marked = |epoch: i64, feature: &str| {
+        let registration = Message::new(&schemas::REGISTER_BROKER_RECORD)
+            .with("BrokerId", 1)
+            .with("BrokerEpoch", epoch)
+            .with("Features", vec![Struct::new().with("Name", feature)]);
+        let node = Jbod::new(vec![registration]);
+        ClusterMarker::new(Offset::new(10)).write(&Io::new(), &node.path("d2")).unwrap();
+        node
+    };
+    for stale in [marked(9, "kraft.version"), marked(10, BrokerImage::ALLUVIUM_FEATURE)] {
+        assert_eq!(stale.unknown(stale.with_server()), UnknownConfig::InCluster);
+    }
+    let node = marked(11, "kraft.version");
+    assert_eq!(node.config(node.with_server()).unknown(), None);
+    node.write("d2/alluvium-cluster.properties", "");
+    assert_eq!(node.unknown(node.with_server()), UnknownConfig::InCluster);
 }
