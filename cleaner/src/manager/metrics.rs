@@ -12,6 +12,8 @@ use crate::report::CleanReport;
 
 /// Counter of completed compaction runs. No Kafka equivalent.
 pub const CLEANINGS: &str = "log_cleaner_cleanings_total";
+/// Counter of completed rounds, including idle ones. It stops if the cleaner is stuck.
+pub const ROUNDS: &str = "log_cleaner_rounds_total";
 /// Counter of failed compaction runs. No Kafka equivalent.
 pub const FAILURES: &str = "log_cleaner_failures_total";
 /// Counter of bytes read. Kafka: part of `cleaner-io`.
@@ -45,6 +47,7 @@ pub const DEAD_THREADS: &str = "log_cleaner_dead_threads";
 /// Call this after installing the recorder.
 pub fn describe_metrics() {
     describe_counter!(CLEANINGS, "completed compaction runs");
+    describe_counter!(ROUNDS, "completed cleaner rounds, including idle ones");
     describe_counter!(FAILURES, "failed compaction runs");
     describe_counter!(BYTES_READ, "bytes read by compaction");
     describe_counter!(BYTES_WRITTEN, "bytes written by compaction");
@@ -58,7 +61,7 @@ pub fn describe_metrics() {
     describe_gauge!(UNCLEANABLE, "uncleanable partitions");
     describe_gauge!(UNCLEANABLE_BYTES, "dirty bytes of uncleanable partitions");
     describe_gauge!(DEAD_THREADS, "configured cleaner threads that are not running");
-    for name in [CLEANINGS, FAILURES, BYTES_READ, BYTES_WRITTEN, RECORDS_DROPPED] {
+    for name in [CLEANINGS, ROUNDS, FAILURES, BYTES_READ, BYTES_WRITTEN, RECORDS_DROPPED] {
         counter!(name).increment(0);
     }
 }
@@ -83,8 +86,9 @@ pub(super) fn dead(threads: usize) {
     gauge!(DEAD_THREADS).set(rounded(threads));
 }
 
-/// Updates the gauges after a round.
+/// Counts a round and updates the gauges.
 pub(super) fn state(stats: &CleanerStats, now: Timestamp, uncleanable: &[Backlog]) {
+    counter!(ROUNDS).increment(1);
     gauge!(RECOPY_PERCENT).set(100.0 * stats.recopy_ratio);
     gauge!(BUFFER_PERCENT).set(100.0 * stats.max_buffer_utilization);
     gauge!(MAX_DIRTY_PERCENT).set(100.0 * stats.max_dirty_ratio);

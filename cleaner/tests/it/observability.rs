@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, Once};
 
 use alluvium_cleaner::metrics::{
     BYTES_READ, CLEANINGS, DEAD_THREADS, FAILURES, MAX_DIRTY_PERCENT, RECOPY_PERCENT,
-    RECORDS_DROPPED, SINCE_LAST_RUN_MS, UNCLEANABLE,
+    RECORDS_DROPPED, ROUNDS, SINCE_LAST_RUN_MS, UNCLEANABLE,
 };
 use metrics::{
     Counter, CounterFn, Gauge, GaugeFn, Histogram, Key, KeyName, Metadata, Recorder, SharedString,
@@ -92,7 +92,8 @@ fn counters_are_initialized_to_zero() {
     let values = Values::default();
     metrics::with_local_recorder(&values, alluvium_cleaner::metrics::describe_metrics);
     let shown: Vec<(String, f64)> = values.0.lock().unwrap().clone().into_iter().collect();
-    let names = ["cleanings", "dropped_records", "failures", "read_bytes", "written_bytes"];
+    let names =
+        ["cleanings", "dropped_records", "failures", "read_bytes", "rounds", "written_bytes"];
     assert_eq!(shown, names.map(|name| (format!("log_cleaner_{name}_total"), 0.0)));
 }
 
@@ -111,6 +112,7 @@ fn metrics_report_successes_and_failures() {
         while !broker.cleaner.tick().is_idle() {}
         assert_eq!((values.of(CLEANINGS), values.of(FAILURES)), (1.0, 1.0));
         assert_eq!((values.of(RECORDS_DROPPED), values.of(UNCLEANABLE)), (3.0, 1.0));
+        assert_eq!(values.of(ROUNDS), 3.0, "the idle round counts");
         assert_eq!(values.of(RECOPY_PERCENT), 25.0);
         assert!(values.of(BYTES_READ) > 0.0);
         broker.clock.advance_ms(500);
