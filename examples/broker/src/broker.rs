@@ -117,11 +117,12 @@ impl Broker {
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let socket_error = |action| fail(action, Reason::Socket);
         let socket = bind(settings.listen).map_err(socket_error("listen"))?;
-        let metrics =
-            settings.metrics.map(bind).transpose().map_err(socket_error("serve metrics"))?;
+        let metrics = block_in_place(|| settings.metrics.map(observe::Endpoint::start).transpose())
+            .map_err(socket_error("serve metrics"))?;
         let node = Arc::new(block_in_place(|| Node::load(settings))?);
-        let metrics = metrics.map(|socket| observe::Endpoint::start(socket, Arc::clone(&node)));
-        let metrics = metrics.transpose().map_err(socket_error("serve metrics"))?;
+        if let Some(endpoint) = &metrics {
+            endpoint.watch(&node);
+        }
         let server = Server::start(socket, Arc::clone(&node)).map_err(socket_error("listen"))?;
         Ok(Self { node, server, metrics })
     }
@@ -160,9 +161,7 @@ impl Broker {
     /// Fails if the logs are already closed.
     pub async fn stop(self) -> Result<bool, StartError> {
         self.server.stop().await;
-        if let Some(metrics) = self.metrics {
-            metrics.stop();
-        }
+        block_in_place(|| drop(self.metrics));
         let stop = || {
             self.node.cleaner.stop();
             self.node.manager.stop(None)

@@ -14,7 +14,7 @@ pub(crate) use budget::Budget;
 pub(crate) use connection::Peer;
 pub(crate) use frame::Header;
 pub(crate) use reply::{Reply, ReplyBuilder};
-pub(crate) use server::{BACKLOG, Server, bind};
+pub(crate) use server::{Server, bind};
 #[cfg(feature = "tls")]
 pub(crate) use tls::{TlsAcceptor, TlsError, tls_acceptor};
 

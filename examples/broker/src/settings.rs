@@ -45,6 +45,8 @@ pub struct Settings {
     pub cluster_id: Option<String>,
     /// The address of the Prometheus endpoint.
     pub metrics: Option<SocketAddr>,
+    /// Whether the endpoint also reports each partition's size, segment count and offsets.
+    pub partition_metrics: bool,
     /// `auto.create.topics.enable`.
     pub auto_create_topics: bool,
     /// `delete.topic.enable`.
@@ -148,6 +150,7 @@ impl Settings {
             node_id: None,
             cluster_id: None,
             metrics: None,
+            partition_metrics: false,
             auto_create_topics: true,
             delete_topics: true,
             min_in_sync_replicas: 1,
@@ -198,6 +201,7 @@ impl Settings {
         };
         settings.apply_static(&config)?;
         settings.metrics = args.metrics;
+        settings.partition_metrics = args.partition_metrics;
         settings.read_ahead = args.read_ahead;
         settings.allow_unsupported_metadata = args.allow_unsupported_metadata;
         settings.has_config_file = args.config.is_some();

@@ -28,6 +28,9 @@ pub struct Args {
     /// Serve Prometheus metrics on this address.
     #[arg(long, value_name = "ADDRESS")]
     pub metrics: Option<SocketAddr>,
+    /// Also report each partition's size, segment count and offsets.
+    #[arg(long, requires = "metrics")]
+    pub partition_metrics: bool,
     /// Page cache hints for sequential consumers.
     #[arg(long, value_name = "MODE", default_value = "ahead")]
     pub read_ahead: ReadAheadMode,

@@ -11,6 +11,7 @@ mod hostile;
 mod kafka_disk;
 mod list_offsets;
 mod metadata;
+mod metrics;
 mod offline;
 mod produce;
 mod read_ahead;

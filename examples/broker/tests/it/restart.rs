@@ -99,7 +99,7 @@ fn metrics_report_idle_time_and_requests() {
     });
     broker.client().create("t", 1);
     let mut socket = TcpStream::connect(broker.metrics_addr()).unwrap();
-    socket.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+    socket.write_all(b"GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
     socket.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");

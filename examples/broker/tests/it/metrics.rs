@@ -1,0 +1,127 @@
+//! The Prometheus endpoint, and the shipped alert rules against a real scrape.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
+
+use crate::client::{Client, TestBroker};
+
+const RULES: &str = include_str!("../../../../docs/alerts/rules.yml");
+const RELEASED: &str = include_str!("../../../../xtask/golden/alluvium-0.1.0/metrics.txt");
+
+/// A broker in its own process, so that its metrics are not mixed with those of other tests.
+struct Process {
+    child: Child,
+    log: Box<dyn Iterator<Item = String>>,
+}
+
+impl Process {
+    fn start(data: &Path, flags: &[&str]) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_alluvium-broker"));
+        command.args(["--listen=127.0.0.1:0", "--metrics=127.0.0.1:0", "--data"]).arg(data);
+        command.args(flags).env("RUST_LOG", "alluvium_broker=info").stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let log = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+        Self { child, log: Box::new(log) }
+    }
+
+    fn logged_address(&mut self, field: &str) -> SocketAddr {
+        self.log.find_map(|line| line.split_once(field)?.1.split(' ').next()?.parse().ok()).unwrap()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
+}
+
+/// Scrapes until there is a sample that starts with `series`, and returns that scrape.
+fn wait_for(addr: SocketAddr, series: &str) -> String {
+    let began = Instant::now();
+    loop {
+        let (mut socket, mut text) = (TcpStream::connect(addr).unwrap(), String::new());
+        socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+        socket.read_to_string(&mut text).unwrap();
+        let mut rests = text.lines().filter_map(|line| line.strip_prefix(series));
+        if rests.any(|rest| rest.is_empty() || rest.starts_with([' ', '{'])) {
+            return text;
+        }
+        assert!(began.elapsed() < Duration::from_secs(60), "no {series} in {text}");
+        thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn a_scrape_has_every_released_metric_and_every_series_in_the_rules() {
+    let disk = tempfile::tempdir().unwrap();
+    let flags = [
+        "--set=log.cleanup.policy=compact",
+        "--set=log.roll.ms=1",
+        "--set=log.cleaner.backoff.ms=50",
+    ];
+    let mut broker = Process::start(disk.path(), &flags);
+    let addr = broker.logged_address("metrics=");
+    let mut client = Client::connect(broker.logged_address("listening="));
+    client.create("t", 1);
+    for ms in [1_000, 2_000] {
+        let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+        batch
+            .append(&SimpleRecord::new().key(b"k").value(b"v").timestamp(Timestamp::new(ms)))
+            .unwrap();
+        assert_eq!(client.produce("t", batch.finish().unwrap().to_vec().into()).error_code, 0);
+    }
+    let words = RULES.split([' ', '\n', '(', ')', '[']);
+    let ours = |word: &&str| ["log_", "net_", "broker_"].iter().any(|it| word.starts_with(it));
+    let used: Vec<_> = words.filter(ours).collect();
+    assert!(used.contains(&r#"log_flush_seconds{quantile="0.99"}"#), "{used:?}");
+    for series in used.into_iter().chain(RELEASED.lines()) {
+        wait_for(addr, series);
+    }
+}
+
+#[test]
+fn a_stalled_startup_reports_the_logs_left_to_load() {
+    let disk = tempfile::tempdir().unwrap();
+    let partition = disk.path().join("t-0");
+    fs::create_dir(&partition).unwrap();
+    // Opening a FIFO blocks, like a hung disk.
+    let fifo = partition.join("leader-epoch-checkpoint");
+    assert!(Command::new("mkfifo").arg(fifo).status().unwrap().success());
+    let mut broker = Process::start(disk.path(), &[]);
+    wait_for(broker.logged_address("metrics="), "log_remaining_to_load 1");
+}
+
+#[test]
+fn partition_metrics_are_opt_in() {
+    let disk = tempfile::tempdir().unwrap();
+    for round in 0..2 {
+        let broker = TestBroker::start_with(disk.path(), |settings| {
+            settings.metrics = Some(([127, 0, 0, 1], 0).into());
+        });
+        broker.client().create(&format!("t{round}"), 1);
+        broker.client().append("t0", &["a", "b"]);
+        let shown = wait_for(broker.metrics_addr(), r#"broker_requests_total{api="Produce"}"#);
+        assert!(!shown.contains("log_partition_"), "{shown}");
+        assert!(broker.stop());
+    }
+    let size = fs::metadata(disk.path().join("t0-0/00000000000000000000.log")).unwrap().len();
+    let mut broker = Process::start(disk.path(), &["--partition-metrics"]);
+    let addr = broker.logged_address("metrics=");
+    let expected = [
+        ("size_bytes", size),
+        ("segments", 1),
+        ("start_offset", 0),
+        ("end_offset", 4),
+        ("high_watermark", 4),
+    ];
+    for (name, value) in expected {
+        wait_for(addr, &format!(r#"log_partition_{name}{{topic="t0",partition="0"}} {value}"#));
+    }
+}
