@@ -14,23 +14,20 @@ use crate::{flags, kafka, workspace};
 /// The results of one run.
 pub(super) struct Results<'a> {
     flags: &'a flags::Bench,
-    file: File,
+    /// Created on the first result, so that a mistyped `--only` leaves an existing file intact.
+    file: Option<File>,
     missed: usize,
     failed: Vec<&'static str>,
 }
 
 impl<'a> Results<'a> {
-    /// Creates the JSON Lines file. Its first line describes the machine.
+    /// Starts a run and prints the table header.
     pub(super) fn create(flags: &'a flags::Bench) -> Result<Self> {
         fs::create_dir_all(workspace::scratch())?;
-        let path = flags.out.clone().unwrap_or_else(|| workspace::scratch().join("bench.jsonl"));
-        let mut file =
-            File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
-        writeln!(file, "{}", json!({ "machine": machine(), "smoke": flags.smoke }))?;
         if !flags.json {
             println!("{}", Outcome::HEAD);
         }
-        Ok(Self { flags, file, missed: 0, failed: Vec::new() })
+        Ok(Self { flags, file: None, missed: 0, failed: Vec::new() })
     }
 
     /// Runs a benchmark if it is selected. A failure is recorded and does not stop the run.
@@ -57,7 +54,18 @@ impl<'a> Results<'a> {
             }
         };
         row["elapsed_s"] = start.elapsed().as_secs().into();
-        writeln!(self.file, "{row}").context("cannot save a result")
+        let file = self.file.take().map_or_else(|| self.create_file(), Ok)?;
+        writeln!(self.file.insert(file), "{row}").context("cannot save a result")
+    }
+
+    /// Creates the JSON Lines file. Its first line describes the machine.
+    fn create_file(&self) -> Result<File> {
+        let default = || workspace::scratch().join("bench.jsonl");
+        let path = self.flags.out.clone().unwrap_or_else(default);
+        let mut file =
+            File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        writeln!(file, "{}", json!({ "machine": machine(), "smoke": self.flags.smoke }))?;
+        Ok(file)
     }
 
     /// Runs benchmarks that share a harness, which starts on first use and again after a failure.
@@ -80,6 +88,10 @@ impl<'a> Results<'a> {
 
     /// Fails if a benchmark failed or, with `--strict`, missed its target.
     pub(super) fn finish(self) -> Result<()> {
+        ensure!(
+            self.file.is_some(),
+            "`--only` matches no benchmark; add `--all` to include the comparisons"
+        );
         ensure!(self.failed.is_empty(), "failed benchmarks: {}", self.failed.join(", "));
         ensure!(self.missed == 0 || !self.flags.strict, "{} targets missed", self.missed);
         Ok(())
