@@ -2,34 +2,38 @@
 
 use anyhow::Result;
 
+use crate::background::Background;
 use crate::stage::Stages;
 use crate::tools::Tool;
 use crate::{
     clients, compat, conformance, crash, deny, docs, features, flags, fmt, fuzz, house, inject,
     kill, layers, lint, live, oracle, packaged, patch, portable, replay, replay_compaction,
-    schedules, schemas, semver, spec, strace, workspace,
+    schedules, schemas, spec, strace, workspace,
 };
 
 /// Runs all selected stages, even after a failure, and prints a summary.
 pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     let mut stages = Stages::default();
     style_stages(&mut stages, flags.full);
+    let tasks = if flags.full { compile_only_tasks() } else { Vec::new() };
+    let background = Background::start(tasks.clone())?;
     if !flags.quick {
         build_and_test(&mut stages, flags.full);
     }
     if flags.full {
-        stages.run("lint-tools", "cargo xtask lint-tools", lint::tools);
         stages.run("fallbacks", "cargo xtask fallbacks", portable::fallbacks);
-        stages.run("macos", "cargo xtask macos", portable::macos);
         stages.run("packaged", "cargo xtask packaged", packaged::run);
-        let api = flags::Semver { baseline: compat::RELEASE.to_owned(), package: None };
-        stages.run("semver", &format!("cargo xtask semver {}", api.baseline), || semver::run(&api));
         stages.run("schemas", "cargo xtask schemas --check", || schemas::run(true));
         stages.run("oracle", "cargo xtask oracle", oracle::run_whole);
         stages.run("live", "cargo xtask live", || live::run(live::SHORT_RUNS));
         stages.run("strace", "cargo xtask strace", || strace::run(None));
         stages.run("clients", "cargo xtask clients", clients::run_cases);
         stages.run("soak", "cargo xtask clients --soak 20", || clients::soak(20));
+        // The fault stages have time budgets, so they do not share the CPU.
+        for task in &tasks {
+            let name = task.split(' ').next().unwrap_or_default();
+            stages.run(name, &format!("cargo xtask {task}"), || background.finish_next());
+        }
         fault_stages(&mut stages);
     } else {
         stages.skip("semver", "builds two commits: cargo xtask ci --full");
@@ -40,6 +44,14 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     }
     stages.check_rows_in(&workspace::root().join("CONTRIBUTING.md"));
     stages.finish()
+}
+
+/// Returns the stages that run in the background. Their reported time is only the final wait.
+fn compile_only_tasks() -> Vec<String> {
+    let mut tasks = vec!["lint-tools".into(), format!("semver {}", compat::RELEASE)];
+    tasks.extend(fuzz::missing().is_none().then(|| "fuzz --build-only".into()));
+    tasks.push("macos".into());
+    tasks
 }
 
 /// The number of crash states that are also compared with Kafka's loader.
@@ -80,7 +92,14 @@ fn fault_stages(stages: &mut Stages) {
 
 /// Returns the flags for a one-minute run over all fuzz targets.
 fn smoke() -> flags::Fuzz {
-    flags::Fuzz { target: None, smoke: true, minutes: None, seed: None, keep: false }
+    flags::Fuzz {
+        target: None,
+        smoke: true,
+        minutes: None,
+        seed: None,
+        keep: false,
+        build_only: false,
+    }
 }
 
 fn style_stages(stages: &mut Stages, full: bool) {

@@ -223,6 +223,8 @@ xflags::xflags! {
             optional --seed seed: u64
             /// Minimizes the corpus afterwards and updates the committed archive.
             optional --keep
+            /// Builds the targets without running them.
+            optional --build-only
         }
         /// Repeatedly kills a multi-threaded writer, and checks that no acknowledged record is
         /// lost.

@@ -59,6 +59,9 @@ pub(crate) fn run(flags: &flags::Fuzz) -> Result<()> {
         None => every,
     };
     let fuzzer = Fuzzer::ready(&chosen)?;
+    if flags.build_only {
+        return Ok(());
+    }
     let time = match flags.minutes {
         Some(minutes) => Duration::from_secs(60 * minutes),
         None => SMOKE / u32::try_from(chosen.len()).unwrap_or(1),

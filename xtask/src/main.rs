@@ -5,6 +5,7 @@
 use std::process::ExitCode;
 
 mod allocations;
+mod background;
 mod bench;
 mod ci;
 mod clients;
