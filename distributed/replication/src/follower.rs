@@ -33,7 +33,7 @@ pub(crate) fn apply(
 ) -> Result<FetchOutcome> {
     Ok(match response {
         FetchResponse::Records { batches, high_watermark, log_start_offset } => {
-            append(log, batches, epoch, log_start_offset)?;
+            append(log, batches, epoch)?;
             adopt_offsets(log, high_watermark, log_start_offset)?;
             FetchOutcome::Appended
         }
@@ -48,24 +48,25 @@ pub(crate) fn apply(
     })
 }
 
-fn append(
-    log: &impl Storage,
-    batches: &[u8],
-    epoch: LeaderEpoch,
-    leader_start: Offset,
-) -> Result<()> {
+fn append(log: &impl Storage, batches: &[u8], epoch: LeaderEpoch) -> Result<()> {
     if batches.is_empty() {
         return Ok(());
     }
-    // `DeleteRecords` can leave the log start inside a batch. A follower that has nothing past the
-    // log start restarts at the base offset of that batch.
+    // `DeleteRecords` can leave a leader's log start inside a batch. A follower that truncated to
+    // that offset must move back to the base offset of the batch.
     let end = log.log_end_offset();
-    if end <= log.log_start_offset().max(leader_start)
-        && let Ok(first) = Batch::parse(batches, Position::new(0))
-        && first.header().base_offset() < end
-        && first.header().last_offset() >= end
+    if let Ok(first) = Batch::parse(batches, Position::new(0))
+        && let base = first.header().base_offset()
+        && base < end
+        && end <= first.header().last_offset()
+        && first.header().leader_epoch() <= Some(epoch)
+        && first.verify_crc().is_ok()
     {
-        log.truncate_fully_and_start_at(first.header().base_offset())?;
+        if base <= log.log_start_offset() {
+            log.truncate_fully_and_start_at(base)?;
+        } else {
+            log.truncate_to(base)?;
+        }
     }
     log.append_as_follower(batches, epoch)
 }

@@ -55,6 +55,16 @@ fn a_follower_restarts_at_a_log_start_inside_a_batch() {
 }
 
 #[test]
+fn a_batch_removed_by_a_truncation_inside_it_is_fetched_again() {
+    let (replica, second) = (Replica::following(), batch(1, 5, 3, b"b"));
+    replica.receive(records(&[batch(0, 5, 1, b"a"), second.clone()].concat(), 0, 0)).unwrap();
+    let inside = EpochEnd { epoch: LeaderEpoch::new(5), end_offset: Offset::new(2) };
+    assert_eq!(replica.receive(FetchResponse::Diverging(inside)), Ok(FetchOutcome::Truncated));
+    replica.receive(records(&second, 0, 4)).unwrap();
+    assert_eq!(replica.offsets(), [0, 4, 4]);
+}
+
+#[test]
 fn a_log_without_epochs_is_truncated_to_its_high_watermark() {
     let replica = Replica::following();
     replica
