@@ -86,7 +86,7 @@ impl From<&PartitionImage> for PartitionState {
             replicas: image.replicas.clone(),
             adding_replicas: image.adding_replicas.clone(),
             isr: image.isr.clone(),
-            is_recovering: false,
+            is_recovering: image.is_recovering,
         }
     }
 }
