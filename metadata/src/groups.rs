@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use alluvium_record_format::{Offset, ProducerId, Timestamp, TxnOutcome, Uuid};
+use alluvium_record_format::{LeaderEpoch, Offset, ProducerId, Timestamp, TxnOutcome, Uuid};
 
 use crate::{Coordinator, CoordinatorRecord, Message, MetadataError, Struct};
 
@@ -41,12 +41,16 @@ impl GroupType {
 pub struct CommittedOffset {
     /// The next offset to consume.
     pub offset: Offset,
+    /// The leader epoch of the last consumed record, if the client sent it.
+    pub leader_epoch: Option<LeaderEpoch>,
     /// The topic id, if the record has one.
     pub topic_id: Option<Uuid>,
     /// The client's metadata string.
     pub metadata: String,
     /// The time of the commit.
     pub committed: Timestamp,
+    /// The expiry time, if the client chose one.
+    pub expires: Option<Timestamp>,
     /// The offset of the commit record in `__consumer_offsets`.
     pub record_offset: Offset,
 }
@@ -131,6 +135,8 @@ impl GroupsImage {
             topic_id: value.get("topicId").ok().filter(|id| *id != Uuid::default()),
             metadata: value.get("metadata")?,
             committed: Timestamp::new(value.get("commitTimestamp")?),
+            leader_epoch: value.get("leaderEpoch").ok().filter(|it| *it >= 0).map(LeaderEpoch::new),
+            expires: value.get("expireTimestamp").ok().filter(|it| *it >= 0).map(Timestamp::new),
             record_offset: offset,
         };
         match transaction {
@@ -149,6 +155,11 @@ impl GroupsImage {
                 offsets.insert(partition, commit);
             }
         }
+    }
+
+    /// Returns the group of each commit whose transaction is still open.
+    pub fn pending_groups(&self) -> impl Iterator<Item = &str> {
+        self.pending.values().flat_map(BTreeMap::keys).map(|(group, _)| group.as_str())
     }
 
     /// Discards pending commits, which a marker in another partition must not complete.
