@@ -13,6 +13,7 @@ mod describe_log_dirs;
 mod epoch;
 mod fetch;
 mod find_coordinator;
+mod groups;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod list_offsets;
@@ -21,7 +22,7 @@ mod offset_for_leader_epoch;
 mod produce;
 
 use bytes::{Buf, BytesMut};
-use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest};
+use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Encodable, Request};
 
 pub(crate) use self::codes::chain;
@@ -54,7 +55,15 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::Fetch, 4, 18),
     served(ApiKey::ListOffsets, 1, 11),
     served(ApiKey::Metadata, 0, 13),
-    served(ApiKey::FindCoordinator, 0, 2),
+    served(ApiKey::OffsetCommit, 2, 9),
+    served(ApiKey::OffsetFetch, 1, 9),
+    served(ApiKey::FindCoordinator, 0, 6),
+    served(ApiKey::JoinGroup, 0, 9),
+    served(ApiKey::Heartbeat, 0, 4),
+    served(ApiKey::LeaveGroup, 0, 5),
+    served(ApiKey::SyncGroup, 0, 5),
+    served(ApiKey::DescribeGroups, 0, 6),
+    served(ApiKey::ListGroups, 0, 5),
     served(ApiKey::ApiVersions, 0, 4),
     served(ApiKey::CreateTopics, 2, 7),
     served(ApiKey::DeleteTopics, 1, 6),
@@ -64,7 +73,9 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::DescribeConfigs, 1, 4),
     served(ApiKey::DescribeLogDirs, 1, 4),
     served(ApiKey::CreatePartitions, 0, 3),
+    served(ApiKey::DeleteGroups, 0, 2),
     served(ApiKey::IncrementalAlterConfigs, 0, 1),
+    served(ApiKey::OffsetDelete, 0, 0),
     served(ApiKey::DescribeCluster, 0, 2),
 ];
 
@@ -87,6 +98,19 @@ pub(crate) async fn handle(
         ApiKey::Produce => produce::handle(node, header, frame).await,
         ApiKey::ApiVersions => node.usage.busy(|| api_versions::handle(header)).map(Some),
         ApiKey::Metadata => metadata::handle(node, peer, header, frame).await.map(Some),
+        ApiKey::OffsetCommit
+        | ApiKey::OffsetFetch
+        | ApiKey::FindCoordinator
+        | ApiKey::JoinGroup
+        | ApiKey::Heartbeat
+        | ApiKey::LeaveGroup
+        | ApiKey::SyncGroup
+        | ApiKey::DescribeGroups
+        | ApiKey::ListGroups
+        | ApiKey::DeleteGroups
+        | ApiKey::OffsetDelete => {
+            Box::pin(groups::handle(node, peer, header, frame)).await.map(Some)
+        }
         key => {
             let permits = match key {
                 ApiKey::InitProducerId => &node.disk_permits,
@@ -114,9 +138,6 @@ fn handle_blocking(
     let version = header.version;
     match header.key {
         ApiKey::ListOffsets => typed(header, frame, |q| list_offsets::handle(node, version, &q)),
-        ApiKey::FindCoordinator => {
-            typed(header, frame, |_: FindCoordinatorRequest| find_coordinator::handle())
-        }
         ApiKey::CreateTopics => typed(header, frame, |q| create_topics::handle(node, &q)),
         ApiKey::DeleteTopics => typed(header, frame, |q| delete_topics::handle(node, version, &q)),
         ApiKey::DeleteRecords => typed(header, frame, |q| delete_records::handle(node, &q)),

@@ -9,6 +9,7 @@ use alluvium_recovery::FileError;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::block_in_place;
 
+use crate::groups::{Coordinator, Standalone};
 use crate::net::{Budget, Server, bind};
 use crate::observe::{self, Usage};
 use crate::settings::Settings;
@@ -54,6 +55,8 @@ pub(crate) struct Node {
     /// Compacts topics in the background.
     cleaner: LogCleaner,
     pub(crate) topics: Topics,
+    pub(crate) groups: Coordinator,
+    pub(crate) offsets_topic: Standalone,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) budget: Budget,
     pub(crate) usage: Usage,
@@ -113,7 +116,6 @@ impl Broker {
     /// Fails without writing anything if a socket cannot be bound, the TLS files are invalid, or
     /// the disk has Kafka metadata that the broker cannot honour. Also fails if the logs cannot be
     /// loaded.
-    #[expect(clippy::unused_async, reason = "must run inside the runtime")]
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let socket_error = |action| fail(action, Reason::Socket);
         let socket = bind(settings.listen).map_err(socket_error("listen"))?;
@@ -123,6 +125,7 @@ impl Broker {
         if let Some(endpoint) = &metrics {
             endpoint.watch(&node);
         }
+        node.offsets_topic.resume(&node).await;
         let server = Server::start(socket, Arc::clone(&node)).map_err(socket_error("listen"))?;
         Ok(Self { node, server, metrics })
     }
@@ -161,6 +164,7 @@ impl Broker {
     /// Fails if the logs are already closed.
     pub async fn stop(self) -> Result<bool, StartError> {
         self.server.stop().await;
+        self.node.groups.stop().await;
         block_in_place(|| drop(self.metrics));
         let stop = || {
             self.node.cleaner.stop();
@@ -200,6 +204,9 @@ impl Node {
         let disk = inspect(&mut settings).map_err(disk_error())?;
         let metadata_log = disk.metadata_log().map(|log| log.path().to_path_buf());
         let configs = TopicConfigs::resolve(disk, file, &settings).map_err(disk_error())?;
+        if configs.is_kafka_disk() {
+            settings.distrust_default_offset_retention();
+        }
         let by_topic = configs.all().map_err(fail("apply topic configs", Reason::Config))?;
         let first = dirs.first().cloned().unwrap_or_default();
         let producer_ids = ProducerIds::open(&first, &SystemClock)
@@ -238,6 +245,8 @@ impl Node {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let budget = Budget::new(settings.max_in_flight_bytes);
         Ok(Self {
+            groups: Coordinator::new(settings.groups.clone()),
+            offsets_topic: Standalone::new(&report),
             settings,
             identity,
             manager,

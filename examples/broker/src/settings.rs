@@ -1,6 +1,7 @@
 //! Broker settings from command-line flags and a Kafka properties file.
 
 mod args;
+mod groups;
 mod listeners;
 mod unsupported;
 
@@ -12,6 +13,7 @@ use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig, ServerPropertie
 use alluvium_recovery::{Damage, FileError, Properties};
 
 pub use self::args::{Args, ReadAheadMode};
+pub(crate) use self::groups::GroupSettings;
 use self::listeners::{Listeners, host_and_port};
 
 /// The broker's settings.
@@ -77,6 +79,7 @@ pub struct Settings {
     /// The PEM files with the TLS certificate chain and private key.
     #[cfg(feature = "tls")]
     pub tls: Option<(PathBuf, PathBuf)>,
+    pub(crate) groups: GroupSettings,
     /// The config file and `--set` values.
     static_config: ServerProperties,
     has_config_file: bool,
@@ -166,6 +169,7 @@ impl Settings {
             read_ahead: ReadAheadMode::default(),
             #[cfg(feature = "tls")]
             tls: None,
+            groups: GroupSettings::default(),
             static_config: ServerProperties::default(),
             has_config_file: false,
         }
@@ -181,7 +185,8 @@ impl Settings {
         let config = static_config(args)?;
         let (logs, unknown) = BrokerConfig::from_properties(config.iter())
             .map_err(|source| SettingsError::Logs { source })?;
-        for key in unknown {
+        let own = [GroupSettings::MAX_GROUPS, GroupSettings::MAX_MEMORY];
+        for key in unknown.into_iter().filter(|it| !own.contains(&it.key.as_str())) {
             tracing::warn!(key.key, nearest = key.nearest, "ignoring unknown config");
         }
         let mut settings = Self::new(logs);
@@ -230,6 +235,16 @@ impl Settings {
             || self.logs.log_defaults().retention_ms() != LogConfig::default().retention_ms()
     }
 
+    /// Disables offset expiry on a Kafka disk, unless the operator supplied the retention time.
+    pub(crate) fn distrust_default_offset_retention(&mut self) {
+        if !self.has_config_file && self.static_config.get(GroupSettings::RETENTION).is_none() {
+            tracing::warn!(
+                "offsets will not expire without --config or `offsets.retention.minutes`"
+            );
+            self.groups.retention_ms = None;
+        }
+    }
+
     /// Applies or rejects the security and safety settings that can also be dynamic.
     fn apply_protections<'a>(
         &mut self,
@@ -262,6 +277,7 @@ impl Settings {
         if let Some((key, text)) = given("queued.max.request.bytes") {
             self.max_in_flight_bytes = positive(key, text)?;
         }
+        self.groups = GroupSettings::read(config)?;
         self.cluster_id = config.get("cluster.id").map(str::to_owned);
         self.metadata_log_dir =
             config.get("metadata.log.dir").filter(|dir| !dir.is_empty()).map(PathBuf::from);
@@ -425,6 +441,8 @@ mod tests {
             ("listeners=PLAINTEXT://x.example:1", "listeners"),
             ("log.segment.bytes=1", "`log.segment.bytes` is 1"),
             ("connections.max.idle.ms=soon", "connections.max.idle.ms"),
+            ("group.max.session.timeout.ms=1", "group.min.session.timeout.ms"),
+            ("offsets.topic.compression.codec=5", "offsets.topic.compression.codec"),
             ("nonsense", "--set"),
         ] {
             let refused = read(&[pair]).unwrap_err().to_string();

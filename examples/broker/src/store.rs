@@ -14,5 +14,7 @@ pub(crate) use producer_ids::ProducerIds;
 pub(crate) use topic_configs::{Overrides, TopicConfigs, config_with};
 pub(crate) use topics::{NewTopic, Topic, TopicError, Topics, leader_epoch};
 
+/// The topic that stores offsets and group metadata.
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic name of the KRaft metadata log.
 const CLUSTER_METADATA: &str = "__cluster_metadata";

@@ -56,7 +56,9 @@ impl From<&TopicError> for ApiError {
             TopicError::PartitionCount { .. } | TopicError::FewerPartitions { .. } => {
                 ResponseError::InvalidPartitions.code()
             }
-            TopicError::ReadOnlyConfig => ResponseError::PolicyViolation.code(),
+            TopicError::ReadOnlyConfig | TopicError::OffsetsTopic => {
+                ResponseError::PolicyViolation.code()
+            }
             TopicError::Config { .. }
             | TopicError::RemoteStorage
             | TopicError::MinInSync { .. } => ResponseError::InvalidConfig.code(),

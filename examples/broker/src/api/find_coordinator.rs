@@ -1,16 +1,84 @@
-//! `FindCoordinator`: always fails, because groups and transactions are unsupported.
-//!
-//! The API is still advertised, because clients assume that a broker without it predates LZ4.
+//! `FindCoordinator`: names this broker for groups, and rejects the other coordinator types.
+
+use std::time::Instant;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{BrokerId, FindCoordinatorResponse};
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
-pub(super) fn handle() -> FindCoordinatorResponse {
-    FindCoordinatorResponse::default()
-        .with_error_code(ResponseError::CoordinatorNotAvailable.code())
-        .with_error_message(Some(StrBytes::from_static_str("coordinators are not supported")))
-        .with_node_id(BrokerId(-1))
-        .with_host(StrBytes::from_static_str(""))
-        .with_port(-1)
+use super::codes::ApiError;
+use crate::broker::Node;
+use crate::groups::text;
+use crate::net::Peer;
+
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+
+pub(super) async fn handle(
+    node: &Node,
+    peer: &Peer<'_>,
+    version: i16,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let opened = open(node, request.key_type).await;
+    let (host, port) = node.advertised(peer.local);
+    let entry = |key: StrBytes, found: Result<(), ApiError>| {
+        let entry = Coordinator::default().with_key(key);
+        match found {
+            Ok(()) => entry
+                .with_node_id(BrokerId(node.identity.node_id))
+                .with_host(text(&host))
+                .with_port(port),
+            Err(error) => entry
+                .with_node_id(BrokerId(-1))
+                .with_port(-1)
+                .with_error_code(error.code)
+                .with_error_message(error.text()),
+        }
+    };
+    let keys = if version >= 4 { request.coordinator_keys } else { vec![request.key] };
+    let (mut entries, deadline) = (Vec::new(), node.groups.deadline());
+    for key in keys {
+        let found = if opened.is_ok() { check(node, &key, deadline).await } else { opened.clone() };
+        entries.push(entry(key, found));
+    }
+    match entries.pop_if(|_| version < 4) {
+        None => FindCoordinatorResponse::default().with_coordinators(entries),
+        Some(only) => FindCoordinatorResponse::default()
+            .with_error_code(only.error_code)
+            .with_error_message(only.error_message)
+            .with_node_id(only.node_id)
+            .with_host(only.host)
+            .with_port(only.port),
+    }
+}
+
+async fn open(node: &Node, key_type: i8) -> Result<(), ApiError> {
+    match key_type {
+        GROUP => {
+            let opened = node.offsets_topic.open(node).await;
+            opened.map_err(|reason| ApiError::new(ResponseError::CoordinatorNotAvailable, reason))
+        }
+        // librdkafka retries every error here except an authorization failure.
+        TRANSACTION => Err(ApiError::new(
+            ResponseError::ClusterAuthorizationFailed,
+            "this broker does not support transactions; unset `transactional.id`",
+        )),
+        _ => Err(ApiError::new(
+            ResponseError::InvalidRequest,
+            "this broker coordinates only classic consumer groups",
+        )),
+    }
+}
+
+async fn check(node: &Node, group: &str, deadline: Instant) -> Result<(), ApiError> {
+    match node.groups.with(group, deadline, |_, _| Ok(())).await {
+        Ok(()) | Err(ResponseError::CoordinatorLoadInProgress) => Ok(()),
+        Err(error @ ResponseError::InvalidGroupId) => Err(error.into()),
+        Err(_) => Err(ApiError::new(
+            ResponseError::CoordinatorNotAvailable,
+            "the group's partition of __consumer_offsets failed to load; see the broker's log",
+        )),
+    }
 }

@@ -16,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::codes::{self, ApiError};
 use super::{decode, encode};
 use crate::broker::Node;
+use crate::groups::{OFFSETS_TOPIC, offsets_topic};
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::store::{NewTopic, Topic, TopicError, leader_epoch};
 
@@ -144,10 +145,14 @@ fn find_or_create(node: &Node, name: &str, may_create: bool) -> Result<Arc<Topic
     if let Some(topic) = node.topics.by_name(name) {
         return Ok(topic);
     }
-    let new = NewTopic {
-        name: name.to_owned(),
-        partition_count: node.settings.partition_count,
-        ..NewTopic::default()
+    let new = if name == OFFSETS_TOPIC {
+        offsets_topic(&node.settings.groups)
+    } else {
+        NewTopic {
+            name: name.to_owned(),
+            partition_count: node.settings.partition_count,
+            ..NewTopic::default()
+        }
     };
     if !(may_create && node.settings.auto_create_topics) {
         return Err(match node.topics.check_new(&new) {

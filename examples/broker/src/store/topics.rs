@@ -10,7 +10,10 @@ use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition};
 use alluvium_segment::{Io, NameError, validate_topic};
 use parking_lot::{Mutex, RwLock};
 
-use super::{CLUSTER_METADATA, IdentityError, Overrides, TopicConfigs, config_with, random_uuid};
+use super::{
+    CLUSTER_METADATA, IdentityError, OFFSETS_TOPIC, Overrides, TopicConfigs, config_with,
+    random_uuid,
+};
 
 /// An immutable snapshot of a topic.
 #[derive(Clone, Debug)]
@@ -26,7 +29,7 @@ impl Topic {
     ///
     /// Source: `Topic.isInternal` in Kafka.
     pub(crate) fn is_internal(&self) -> bool {
-        matches!(&*self.name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+        matches!(&*self.name, OFFSETS_TOPIC | "__transaction_state" | "__share_group_state")
     }
 
     /// Returns a partition's log.
@@ -79,6 +82,8 @@ pub(crate) enum TopicError {
     MinInSync { value: String },
     #[error("the topic's config is in Kafka's metadata log, which is read-only for this broker")]
     ReadOnlyConfig,
+    #[error("deleting or resizing `__consumer_offsets` would lose committed offsets")]
+    OffsetsTopic,
     #[error("cannot generate a topic ID")]
     Id { source: IdentityError },
 }
@@ -194,6 +199,9 @@ impl Topics {
     /// Validates a [`grow`](Self::grow) call without applying it.
     pub(crate) fn check_grow(&self, name: &str, wanted: i32) -> Result<Arc<Topic>, TopicError> {
         let topic = self.by_name(name).ok_or(TopicError::Unknown)?;
+        if name == OFFSETS_TOPIC {
+            return Err(TopicError::OffsetsTopic);
+        }
         let count = check_count(i64::from(wanted))?;
         let current = topic.logs.len();
         if usize::try_from(count).is_ok_and(|count| count <= current) {
@@ -214,6 +222,9 @@ impl Topics {
     /// Deletes a topic, its logs and its config. Reads in progress complete normally.
     pub(crate) fn delete(&self, name: &str) -> Result<(), TopicError> {
         let _guard = self.change_lock.lock();
+        if name == OFFSETS_TOPIC {
+            return Err(TopicError::OffsetsTopic);
+        }
         let topic = self.known.write().remove(name).ok_or(TopicError::Unknown)?;
         for (partition, log) in topic.partitions() {
             if log.is_some() {

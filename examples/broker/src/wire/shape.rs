@@ -14,6 +14,8 @@ pub(super) enum Kind {
     Fixed(usize),
     /// A nullable string.
     Text,
+    /// A nullable byte string.
+    Bytes,
     /// A nullable array.
     Array(&'static Self),
     /// Fields in order.
@@ -53,6 +55,7 @@ fn walk(reader: &mut Reader<'_>, kind: &Kind, version: i16) -> Result<(), Malfor
     match kind {
         Kind::Fixed(len) => reader.skip(*len).map(drop),
         Kind::Text => reader.string().map(drop),
+        Kind::Bytes => reader.bytes().map(drop),
         Kind::Struct(fields) => walk_fields(reader, fields, version),
         Kind::Array(element) => {
             for _ in 0..reader.count()?.unwrap_or(0) {

@@ -1,5 +1,7 @@
 //! Field layouts of the requests that `kafka-protocol` decodes, following Kafka's schemas.
 
+mod groups;
+
 use kafka_protocol::messages::ApiKey;
 
 use super::shape::{Field, Kind, Shape};
@@ -20,6 +22,16 @@ pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::CreatePartitions => &CREATE_PARTITIONS,
         ApiKey::IncrementalAlterConfigs => &INCREMENTAL_ALTER_CONFIGS,
         ApiKey::DescribeCluster => &DESCRIBE_CLUSTER,
+        ApiKey::OffsetCommit => &groups::OFFSET_COMMIT,
+        ApiKey::OffsetFetch => &groups::OFFSET_FETCH,
+        ApiKey::JoinGroup => &groups::JOIN_GROUP,
+        ApiKey::Heartbeat => &groups::HEARTBEAT,
+        ApiKey::LeaveGroup => &groups::LEAVE_GROUP,
+        ApiKey::SyncGroup => &groups::SYNC_GROUP,
+        ApiKey::DescribeGroups => &groups::DESCRIBE_GROUPS,
+        ApiKey::ListGroups => &groups::LIST_GROUPS,
+        ApiKey::DeleteGroups => &groups::DELETE_GROUPS,
+        ApiKey::OffsetDelete => &groups::OFFSET_DELETE,
         _ => return None,
     })
 }

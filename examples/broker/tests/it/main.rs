@@ -7,6 +7,8 @@ mod client;
 mod disk;
 mod fail_closed;
 mod fetch;
+mod group_storage;
+mod groups;
 mod hostile;
 mod kafka_disk;
 mod list_offsets;

@@ -46,8 +46,8 @@ fn minimum_versions_match_kafka() {
     for (key, min) in expected {
         assert_eq!(min_of(key), Some(min), "{key}");
     }
-    // Neither groups nor transactions.
-    for key in [8, 9, 11, 24, 25, 26, 28] {
+    // No transactions, and no KIP-848, share or streams groups.
+    for key in [24, 25, 26, 28, 68, 76, 88] {
         assert_eq!(min_of(key), None, "{key}");
     }
 }
@@ -127,12 +127,12 @@ fn a_topic_is_found_by_its_id() {
 }
 
 #[test]
-fn every_version_reports_coordinator_not_available() {
+fn transaction_and_share_coordinators_get_a_fatal_error() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
-    for version in 0..=2 {
+    for (key_type, code) in [(1, 31), (2, 42)] {
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str("g"));
-        assert_eq!(broker.client().call(version, &request).error_code, 15);
+        assert_eq!(broker.client().call(3, &request.with_key_type(key_type)).error_code, code);
     }
 }
 

@@ -1,0 +1,58 @@
+//! Dispatch for the group APIs. They take no permit, because none of them blocks a thread.
+
+mod admin;
+mod membership;
+mod offset_commit;
+mod offset_fetch;
+
+use bytes::BytesMut;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ApiKey;
+
+use super::{codes, decode, encode, find_coordinator};
+use crate::broker::Node;
+use crate::groups::Outcome;
+use crate::net::{Disconnect, Header, Peer, Reply};
+
+pub(super) async fn handle(
+    node: &Node,
+    peer: &Peer<'_>,
+    header: &Header,
+    frame: &mut BytesMut,
+) -> Result<Reply, Disconnect> {
+    let (groups, version) = (&node.groups, header.version);
+    macro_rules! serve {
+        ($handler:path, $($argument:expr),*) => {{
+            let request = decode(header, frame)?;
+            encode(header, version, &$handler($($argument,)* request).await)
+        }};
+    }
+    match header.key {
+        ApiKey::FindCoordinator => serve!(find_coordinator::handle, node, peer, version),
+        ApiKey::JoinGroup => {
+            let client_id = membership::client_id(frame)?;
+            serve!(membership::join, groups, peer, version, &client_id)
+        }
+        ApiKey::SyncGroup => serve!(membership::sync, groups, peer),
+        ApiKey::Heartbeat => serve!(membership::heartbeat, groups),
+        ApiKey::LeaveGroup => serve!(membership::leave, groups, version),
+        ApiKey::OffsetCommit => serve!(offset_commit::handle, node),
+        ApiKey::OffsetFetch => serve!(offset_fetch::handle, node, version),
+        ApiKey::ListGroups => serve!(admin::list, groups),
+        ApiKey::DescribeGroups => serve!(admin::describe, groups, version),
+        ApiKey::DeleteGroups => serve!(admin::delete, groups),
+        ApiKey::OffsetDelete => serve!(admin::delete_offsets, node),
+        key => Err(Disconnect::Unsupported { key: key as i16, version }),
+    }
+}
+
+fn code<T>(outcome: &Outcome<T>) -> i16 {
+    outcome.as_ref().map_or_else(ResponseError::code, |_| codes::NONE)
+}
+
+/// Returns the topic's ID if the partition exists.
+fn topic_id(node: &Node, topic: &str, partition: i32) -> Outcome<alluvium_record_format::Uuid> {
+    let topic = node.topics.by_name(topic);
+    let topic = topic.filter(|it| usize::try_from(partition).is_ok_and(|n| n < it.logs.len()));
+    topic.map(|topic| topic.id).ok_or(ResponseError::UnknownTopicOrPartition)
+}

@@ -1,0 +1,118 @@
+//! `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::leave_group_response::MemberResponse;
+use kafka_protocol::messages::{
+    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
+};
+
+use super::code;
+use crate::groups::{Caller, Coordinator, Deferred, Join, Outcome, Shard};
+use crate::net::Peer;
+use crate::store::random_uuid;
+use crate::wire::{Malformed, Reader};
+
+/// Reads the client ID from a request header.
+pub(super) fn client_id(frame: &[u8]) -> Result<String, Malformed> {
+    let mut reader = Reader::new(frame, false);
+    reader.skip(8)?; // API key, version and correlation ID
+    Ok(reader.string()?.unwrap_or_default().to_owned())
+}
+
+pub(super) async fn join(
+    groups: &Coordinator,
+    peer: &Peer<'_>,
+    version: i16,
+    client_id: &str,
+    request: JoinGroupRequest,
+) -> JoinGroupResponse {
+    let joined = async {
+        let member_id = &member_id(&request, client_id)?;
+        let address = peer.stream.socket().peer_addr();
+        let client_host = &address.map(|it| format!("/{}", it.ip())).unwrap_or_default();
+        let join = Join { request: &request, version, client_id, client_host, member_id };
+        groups.with(&request.group_id, groups.deadline(), |shard, now| shard.join(join, now)).await
+    };
+    wait(peer, joined.await).await.unwrap_or_else(|error| {
+        JoinGroupResponse::default().with_error_code(error.code()).with_member_id(request.member_id)
+    })
+}
+
+/// Returns the request's member ID, or generates one in Kafka's format.
+fn member_id(request: &JoinGroupRequest, client_id: &str) -> Outcome<String> {
+    if !request.member_id.is_empty() {
+        return Ok(request.member_id.to_string());
+    }
+    let random = random_uuid().map_err(|error| {
+        tracing::error!(error = &error as &dyn std::error::Error, "cannot generate a member ID");
+        ResponseError::CoordinatorNotAvailable
+    })?;
+    let prefix = request.group_instance_id.as_deref().unwrap_or(client_id);
+    Ok(format!("{prefix:.255}-{}", uuid::Uuid::from_bytes(random.into_bytes())))
+}
+
+pub(super) async fn sync(
+    groups: &Coordinator,
+    peer: &Peer<'_>,
+    request: SyncGroupRequest,
+) -> SyncGroupResponse {
+    let sync = |shard: &mut Shard, now| shard.sync(&request, now);
+    let deferred = groups.with(&request.group_id, groups.deadline(), sync).await;
+    drop(request);
+    let response = wait(peer, deferred).await;
+    response.unwrap_or_else(|error| SyncGroupResponse::default().with_error_code(error.code()))
+}
+
+/// Waits for the other members, unless the client disconnects or the broker shuts down.
+async fn wait<T>(peer: &Peer<'_>, deferred: Outcome<Deferred<T>>) -> Outcome<T> {
+    let deferred = deferred?;
+    tokio::select! {
+        biased;
+        outcome = deferred => outcome.unwrap_or(Err(ResponseError::NotCoordinator)),
+        _ = peer.gone() => Err(ResponseError::NotCoordinator),
+    }
+}
+
+pub(super) async fn heartbeat(
+    groups: &Coordinator,
+    request: HeartbeatRequest,
+) -> HeartbeatResponse {
+    let HeartbeatRequest { group_id, member_id, group_instance_id, .. } = &request;
+    let instance_id = group_instance_id.as_deref();
+    let caller = Caller { member_id, instance_id, generation: request.generation_id };
+    let beat = |shard: &mut Shard, now| shard.heartbeat(group_id, caller, now);
+    match groups.with(group_id, std::time::Instant::now(), beat).await {
+        // As in Kafka: sessions start after loading, and clients do not expect this error.
+        Err(ResponseError::CoordinatorLoadInProgress) => HeartbeatResponse::default(),
+        outcome => HeartbeatResponse::default().with_error_code(code(&outcome)),
+    }
+}
+
+pub(super) async fn leave(
+    groups: &Coordinator,
+    version: i16,
+    request: LeaveGroupRequest,
+) -> LeaveGroupResponse {
+    let LeaveGroupRequest { group_id, member_id, mut members, .. } = request;
+    if version < 3 {
+        members.push(MemberIdentity::default().with_member_id(member_id));
+    }
+    let leave = |shard: &mut Shard, now| Ok(shard.leave(&group_id, &members, now));
+    let response = LeaveGroupResponse::default();
+    let outcomes = match groups.with(&group_id, groups.deadline(), leave).await {
+        Ok(outcomes) if version >= 3 => outcomes,
+        only => {
+            let outcome: Outcome = only.and_then(|it| it.into_iter().collect());
+            return response.with_error_code(code(&outcome));
+        }
+    };
+    let members = members.into_iter().zip(outcomes).map(|(member, outcome)| {
+        MemberResponse::default()
+            .with_member_id(member.member_id)
+            .with_group_instance_id(member.group_instance_id)
+            .with_error_code(code(&outcome))
+    });
+    response.with_members(members.collect())
+}

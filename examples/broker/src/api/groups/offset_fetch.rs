@@ -1,0 +1,129 @@
+//! `OffsetFetch`: returns committed offsets from memory.
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Instant;
+
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+
+use super::{code, topic_id};
+use crate::broker::Node;
+use crate::groups::{Commit, Outcome, PartitionKey, text};
+
+type Offsets = BTreeMap<PartitionKey, Commit>;
+type Topics = Vec<OffsetFetchResponseTopics>;
+
+/// Answers each group and partition once, so that repeats cannot multiply the response size.
+pub(super) async fn handle(
+    node: &Node,
+    version: i16,
+    request: OffsetFetchRequest,
+) -> OffsetFetchResponse {
+    if version < 8 {
+        return single_group(node, version, request).await;
+    }
+    let (mut groups, mut seen, deadline) = (Vec::new(), HashSet::new(), node.groups.deadline());
+    for group in &request.groups {
+        if seen.insert(&group.group_id) {
+            let topics = fetch(node, &group.group_id, group.topics.as_deref(), deadline).await;
+            let group = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
+            groups
+                .push(group.with_error_code(code(&topics)).with_topics(topics.unwrap_or_default()));
+        }
+    }
+    OffsetFetchResponse::default().with_groups(groups)
+}
+
+async fn single_group(
+    node: &Node,
+    version: i16,
+    request: OffsetFetchRequest,
+) -> OffsetFetchResponse {
+    let wanted: Option<Vec<_>> = request.topics.map(|topics| {
+        let topics = topics.into_iter().map(|topic| {
+            OffsetFetchRequestTopics::default()
+                .with_name(topic.name)
+                .with_partition_indexes(topic.partition_indexes)
+        });
+        topics.collect()
+    });
+    let found = fetch(node, &request.group_id, wanted.as_deref(), node.groups.deadline()).await;
+    let error_code = code(&found);
+    // Version 1 reports errors only per partition.
+    let failed = wanted.filter(|_| version < 2).unwrap_or_default();
+    let topics = found.unwrap_or_else(|_| select(node, &Offsets::new(), &failed));
+    let topics = topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|it| {
+            OffsetFetchResponsePartition::default()
+                .with_partition_index(it.partition_index)
+                .with_committed_offset(it.committed_offset)
+                .with_committed_leader_epoch(it.committed_leader_epoch)
+                .with_metadata(it.metadata)
+                .with_error_code(error_code)
+        });
+        OffsetFetchResponseTopic::default()
+            .with_name(topic.name)
+            .with_partitions(partitions.collect())
+    });
+    OffsetFetchResponse::default().with_error_code(error_code).with_topics(topics.collect())
+}
+
+async fn fetch(
+    node: &Node,
+    group: &str,
+    wanted: Option<&[OffsetFetchRequestTopics]>,
+    deadline: Instant,
+) -> Outcome<Topics> {
+    let found = node.groups.with(group, deadline, |shard, _| {
+        let none = Offsets::new();
+        let offsets = shard.offsets(group).unwrap_or(&none);
+        Ok(wanted.map_or_else(|| all(node, offsets), |wanted| select(node, offsets, wanted)))
+    });
+    found.await
+}
+
+fn select(node: &Node, offsets: &Offsets, wanted: &[OffsetFetchRequestTopics]) -> Topics {
+    let mut seen = BTreeMap::<_, HashSet<_>>::new();
+    let topics = wanted.iter().map(|topic| {
+        let (seen, mut key) = (seen.entry(&topic.name).or_default(), (topic.name.to_string(), 0));
+        let indexes = topic.partition_indexes.iter().filter(|index| seen.insert(**index));
+        let partitions = indexes.map(|&index| {
+            key.1 = index;
+            partition(index, offsets.get(&key).filter(|commit| is_current(node, &key, commit)))
+        });
+        OffsetFetchResponseTopics::default()
+            .with_name(topic.name.clone())
+            .with_partitions(partitions.collect())
+    });
+    topics.collect()
+}
+
+fn all(node: &Node, offsets: &Offsets) -> Topics {
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    for (key, commit) in offsets.iter().filter(|(key, commit)| is_current(node, key, commit)) {
+        topics.entry(&key.0).or_default().push(partition(key.1, Some(commit)));
+    }
+    let topics = topics.into_iter().map(|(name, partitions)| {
+        OffsetFetchResponseTopics::default()
+            .with_name(text(name).into())
+            .with_partitions(partitions)
+    });
+    topics.collect()
+}
+
+/// Returns false for an offset in an earlier topic of the same name.
+fn is_current(node: &Node, key: &PartitionKey, commit: &Commit) -> bool {
+    commit.topic_id.zip(topic_id(node, &key.0, key.1).ok()).is_none_or(|(old, new)| old == new)
+}
+
+fn partition(index: i32, commit: Option<&Commit>) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions::default()
+        .with_partition_index(index)
+        .with_committed_offset(commit.map_or(-1, |it| it.offset))
+        .with_committed_leader_epoch(commit.map_or(-1, |it| it.leader_epoch))
+        .with_metadata(Some(text(commit.map_or("", |it| &it.metadata))))
+}
