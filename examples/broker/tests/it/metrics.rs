@@ -24,7 +24,7 @@ impl Process {
     fn start(data: &Path, flags: &[&str]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_alluvium-broker"));
         command.args(["--listen=127.0.0.1:0", "--metrics=127.0.0.1:0", "--data"]).arg(data);
-        command.args(flags).env("RUST_LOG", "alluvium_broker=info").stderr(Stdio::piped());
+        command.args(flags).env("RUST_LOG", "info").stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let log = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
         Self { child, log: Box::new(log) }
@@ -89,13 +89,13 @@ fn a_scrape_has_every_released_metric_and_every_series_in_the_rules() {
 #[test]
 fn a_stalled_startup_reports_the_logs_left_to_load() {
     let disk = tempfile::tempdir().unwrap();
-    let partition = disk.path().join("t-0");
-    fs::create_dir(&partition).unwrap();
-    // Opening a FIFO blocks, like a hung disk.
-    let fifo = partition.join("leader-epoch-checkpoint");
-    assert!(Command::new("mkfifo").arg(fifo).status().unwrap().success());
+    // Loading stalls once its log messages fill the stderr pipe, which this test stops reading.
+    for partition in 0..2_000 {
+        fs::create_dir(disk.path().join(format!("{}-{partition}", "t".repeat(240)))).unwrap();
+    }
     let mut broker = Process::start(disk.path(), &[]);
-    wait_for(broker.logged_address("metrics="), "log_remaining_to_load 1");
+    let shown = wait_for(broker.logged_address("metrics="), "log_remaining_to_load");
+    assert!(!shown.contains("log_remaining_to_load 0"), "{shown}");
 }
 
 #[test]
