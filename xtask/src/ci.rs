@@ -6,8 +6,8 @@ use crate::background::Background;
 use crate::stage::Stages;
 use crate::tools::Tool;
 use crate::{
-    clients, compat, conformance, crash, deny, docs, features, flags, fmt, fuzz, house, inject,
-    kill, layers, lint, live, oracle, packaged, patch, portable, replay, replay_compaction,
+    alerts, clients, compat, conformance, crash, deny, docs, features, flags, fmt, fuzz, house,
+    inject, kill, layers, lint, live, oracle, packaged, patch, portable, replay, replay_compaction,
     schedules, schemas, spec, strace, workspace,
 };
 
@@ -116,6 +116,7 @@ fn style_stages(stages: &mut Stages, full: bool) {
     stages.run("house", "cargo xtask house", house::run);
     stages.run("spec", "cargo xtask spec", spec::run);
     stages.run("patches", "cargo xtask patches", check_patches);
+    with_tool(stages, Tool::Promtool, full, "alerts", "cargo xtask alerts", alerts::run);
 }
 
 /// Checks that the patch of every mutant applies.

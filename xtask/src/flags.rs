@@ -36,6 +36,8 @@ xflags::xflags! {
         cmd spec {}
         /// Checks that the patches of the crash and schedule mutants apply.
         cmd patches {}
+        /// Checks and tests the Prometheus alert rules with promtool.
+        cmd alerts {}
         /// Generates the field tables and test vectors of the metadata crate from Kafka's jars.
         cmd schemas {
             /// Fails if a generated file is out of date, without writing it.

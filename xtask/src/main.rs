@@ -4,6 +4,7 @@
 
 use std::process::ExitCode;
 
+mod alerts;
 mod allocations;
 mod background;
 mod bench;
@@ -72,6 +73,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Layers(_) => layers::run(),
         Cmd::House(_) => house::run(),
         Cmd::Patches(_) => ci::check_patches(),
+        Cmd::Alerts(_) => alerts::run(),
         Cmd::Spec(_) => spec::run(),
         Cmd::Schemas(flags) => schemas::run(flags.check),
         Cmd::Features(_) => features::run(),

@@ -2,7 +2,7 @@
 
 use crate::workspace;
 
-/// An external tool. `.ci/run` installs all but `cargo-mutants` from Python wheels.
+/// An external tool. `.ci/run` installs all but `cargo-mutants`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Tool {
     /// Checks dependency licences, sources and duplicates.
@@ -15,6 +15,8 @@ pub(crate) enum Tool {
     Typos,
     /// Runs mutation tests.
     Mutants,
+    /// Checks and tests Prometheus rules.
+    Promtool,
 }
 
 impl Tool {
@@ -26,6 +28,7 @@ impl Tool {
             Self::Taplo => "taplo",
             Self::Typos => "typos",
             Self::Mutants => "cargo-mutants",
+            Self::Promtool => "promtool",
         }
     }
 
@@ -37,6 +40,7 @@ impl Tool {
             Self::Taplo => "pip install taplo==0.9.3",
             Self::Typos => "pip install typos==1.52.0",
             Self::Mutants => "cargo install cargo-mutants@27.1.0 --locked",
+            Self::Promtool => "apt-get install prometheus",
         }
     }
 
