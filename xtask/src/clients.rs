@@ -3,15 +3,27 @@
 pub(crate) mod bench;
 pub(crate) mod broker;
 mod cases;
+mod coordinator;
+mod groups;
 mod hostile;
 mod install;
 mod matrix;
+mod member;
 mod soak;
+mod suite;
+mod tools;
+mod transactions;
 
-use anyhow::{Result, bail};
+use std::thread;
+
+use alluvium_log_manager::{Clock, SystemClock};
+use anyhow::{Result, bail, ensure};
 
 use self::broker::Server;
 use self::install::Installed;
+use self::suite::{Suite, count};
+pub(crate) use self::suite::{Target, run_suite};
+use crate::kafka::Kafka;
 use crate::tally::Tally;
 use crate::{flags, workspace};
 
@@ -21,6 +33,25 @@ use crate::{flags, workspace};
 ///
 /// Fails if a case fails, a target is missed or a record is lost.
 pub(crate) fn run(flags: &flags::Clients) -> Result<()> {
+    if let Some(bootstrap) = &flags.bootstrap {
+        ensure!(
+            !flags.bench && flags.soak.is_none(),
+            "`--bootstrap` excludes `--bench` and `--soak`"
+        );
+        let target = Target {
+            bootstrap,
+            prefix: &format!("clients-{}-", SystemClock.now().get()),
+            replication_factor: flags.replication_factor.unwrap_or(1),
+            transactions: flags.transactions,
+        };
+        let mut tally = Tally::default();
+        run_suite(&Kafka::ready()?, target, &mut tally)?;
+        return tally.finish();
+    }
+    ensure!(
+        flags.replication_factor.is_none() && !flags.transactions,
+        "`--replication-factor` and `--transactions` require `--bootstrap`"
+    );
     if flags.bench {
         return bench::run(flags.quick);
     }
@@ -45,20 +76,37 @@ pub(crate) fn soak(seconds: u64) -> Result<()> {
 ///
 /// Fails if a case failed, or fewer ran than are listed.
 pub(crate) fn run_cases() -> Result<()> {
-    let scratch = workspace::scratch().join("clients");
-    let (clients, missing) = Installed::all(&scratch)?;
-    for reason in &missing {
-        println!("missing: {reason}");
-    }
+    let (scratch, kafka) = (install::scratch(), Kafka::ready()?);
+    let clients = Installed::all(&kafka)?;
     let data = scratch.join("data");
     workspace::empty_dir(&data)?;
     let binary = broker::build("dev")?;
     let server = Server::start(&binary, &data, &scratch.join("broker.log"))?;
     let mut tally = Tally::default();
-    matrix::run(&clients, &server, &data, &mut tally);
-    cases::run(&clients, &server, &mut tally);
-    hostile::run(&clients, &server, &mut tally);
-    let server = cases::kill_in_the_middle(&clients, server, &mut tally)?;
+    let bootstrap = server.bootstrap();
+    let target =
+        Target { bootstrap: &bootstrap, prefix: "", replication_factor: 1, transactions: false };
+    let suite = Suite { clients: &clients, target };
+    let mut groups = groups::all(suite);
+    thread::scope(|scope| {
+        let threads = [
+            scope.spawn(|| suite.run(&mut groups)),
+            scope.spawn(|| tools::topics(suite, &kafka)),
+            scope.spawn(|| tools::groups(suite, &kafka)),
+        ];
+        count(&mut tally, coordinator::unsupported(suite));
+        let resumed = coordinator::resume_from_kafka(suite, &kafka, &binary);
+        tally.check("a group resumes from offsets that Kafka wrote", resumed);
+        count(&mut tally, threads.into_iter().flat_map(suite::join).collect());
+    });
+    hostile::run(&server, &mut tally);
+    let server = cases::kill_in_the_middle(suite, server, &mut tally)?;
+    count(&mut tally, groups::run(&mut groups, &[groups::RECONNECT, groups::COMMIT]));
+    // The groups are now empty, so no member can repeat a commit that the broker loses.
+    let server = server.kill_and_start()?;
+    let decoded = coordinator::kafka_decodes(&kafka, &data, &groups);
+    tally.check("Kafka's dump tool decodes the committed offsets", decoded);
+    count(&mut tally, groups::run(&mut groups, &[groups::RESUME]));
     tally.check("SIGTERM leaves the clean-shutdown marker", server.stop_cleanly(&data));
     let (ran, listed) = (tally.checks(), listed());
     tally.finish()?;
@@ -70,6 +118,12 @@ pub(crate) fn run_cases() -> Result<()> {
 
 /// Returns the expected case count with every client installed.
 fn listed() -> usize {
-    let kill_and_stop = 2;
-    matrix::listed() + cases::listed() + hostile::listed() + kill_and_stop
+    let (kill_and_stop, offset_formats) = (2, 2);
+    let coordinator = groups::listed() + coordinator::UNSUPPORTED.len() + offset_formats;
+    matrix::listed()
+        + cases::listed()
+        + hostile::listed()
+        + tools::listed()
+        + coordinator
+        + kill_and_stop
 }

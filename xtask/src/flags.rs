@@ -151,7 +151,7 @@ xflags::xflags! {
             optional --mib count: u64
         }
         /// Tests the example broker with real Kafka clients: codecs, seeks, limits, admin calls,
-        /// malformed frames and SIGKILL. Installs the clients under `target/`.
+        /// consumer groups, malformed frames and SIGKILL. Installs the clients under `target/`.
         cmd clients {
             /// Benchmarks the broker against Kafka instead. Release build.
             optional --bench
@@ -159,6 +159,12 @@ xflags::xflags! {
             optional --quick
             /// Runs a soak test for this many seconds instead: 50 clients, kills and deletions.
             optional --soak seconds: u64
+            /// Runs the client suite against this test cluster instead, and leaves its topics.
+            optional --bootstrap address: String
+            /// With `--bootstrap`: the replication factor of the topics; default: 1.
+            optional --replication-factor replicas: u16
+            /// With `--bootstrap`: also commits and aborts transactions.
+            optional --transactions
         }
         /// Checks Alluvium brokers in a cluster with a Kafka controller and a Java broker.
         cmd cluster {

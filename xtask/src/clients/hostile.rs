@@ -9,7 +9,6 @@ use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, 
 use anyhow::{Context, Result, ensure};
 
 use super::broker::Server;
-use super::install::Installed;
 use crate::tally::Tally;
 use crate::workspace;
 
@@ -29,11 +28,7 @@ pub(super) const fn listed() -> usize {
 }
 
 /// Runs every case.
-pub(super) fn run(clients: &[Installed], server: &Server, tally: &mut Tally) {
-    if !clients.iter().any(|client| client.listed.name == "kcat") {
-        println!("missing: kcat, needed for the malformed request cases");
-        return;
-    }
+pub(super) fn run(server: &Server, tally: &mut Tally) {
     for (at, (name, attack)) in ATTACKS.into_iter().enumerate() {
         let attacked = || -> Result<()> {
             let mut socket = TcpStream::connect(server.bootstrap()).context("cannot connect")?;

@@ -30,7 +30,7 @@ pub(super) const LISTED: [Listed; 8] = [
     Listed { name: "kafka-python", lacks: &[] },
     Listed { name: "aiokafka", lacks: &[] },
     Listed { name: "kafka-clients", lacks: &[] },
-    Listed { name: "franz-go", lacks: &[] },
+    FRANZ_GO,
     Listed {
         name: "kafka-go",
         lacks: &[
@@ -43,6 +43,17 @@ pub(super) const LISTED: [Listed; 8] = [
         name: "kcat",
         lacks: &[("delete_records", "it has no admin calls"), ("admin", "it has no admin calls")],
     },
+];
+
+const FRANZ_GO: Listed = Listed { name: "franz-go", lacks: &[] };
+
+/// The command for a small, short-lived JVM.
+pub(super) const JAVA: [&str; 5] = [
+    "java",
+    "-Xmx256m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
 ];
 
 /// A client in the test matrix.
@@ -69,37 +80,43 @@ pub(super) struct Installed {
 }
 
 impl Installed {
-    /// Installs missing clients. Returns the available clients and the errors of the others.
+    /// Installs any missing clients and returns all of them.
     ///
     /// # Errors
     ///
-    /// Fails if the scratch directory cannot be created.
-    pub(super) fn all(scratch: &Path) -> Result<(Vec<Self>, Vec<String>)> {
-        fs::create_dir_all(scratch)
-            .with_context(|| format!("cannot create {}", scratch.display()))?;
-        let (mut here, mut missing) = (Vec::new(), Vec::new());
-        for listed in LISTED {
+    /// Fails if a client cannot be installed.
+    pub(super) fn all(kafka: &Kafka) -> Result<Vec<Self>> {
+        let dir = scratch();
+        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        let install = |listed: Listed| {
             let line = match listed.name {
-                "librdkafka" => python(scratch, "librdkafka.py"),
-                "kafka-python" => python(scratch, "kafka_python.py"),
-                "aiokafka" => python(scratch, "aiokafka_client.py"),
-                "kafka-clients" => java(scratch),
-                "franz-go" | "kafka-go" => go(scratch, listed.name),
-                "kafkajs" => js(scratch),
+                "librdkafka" => python(&dir, "librdkafka.py"),
+                "kafka-python" => python(&dir, "kafka_python.py"),
+                "aiokafka" => python(&dir, "aiokafka_client.py"),
+                "kafka-clients" => java(&dir, kafka.class_path()),
+                "franz-go" | "kafka-go" => go(&dir, listed.name),
+                "kafkajs" => js(&dir),
                 _ => kcat(),
             };
-            match line {
-                Ok(line) => here.push(Self { listed, line, dir: scratch.to_owned() }),
-                Err(error) => missing.push(format!("{}: {error:#}", listed.name)),
-            }
-        }
-        Ok((here, missing))
+            let line = line.with_context(|| format!("cannot install {}", listed.name))?;
+            Ok(Self { listed, line, dir: dir.clone() })
+        };
+        LISTED.into_iter().map(install).collect()
     }
 
-    /// Returns a command that runs the client with a two-minute timeout.
+    /// Installs only franz-go.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the program cannot be built.
+    pub(super) fn franz_go() -> Result<Self> {
+        Ok(Self { listed: FRANZ_GO, line: go(&scratch(), FRANZ_GO.name)?, dir: scratch() })
+    }
+
+    /// Returns a command that runs the client with a five-minute timeout.
     pub(super) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new("timeout");
-        command.arg("120").args(&self.line).args(args).current_dir(&self.dir);
+        command.arg("300").args(&self.line).args(args).current_dir(&self.dir);
         command
     }
 
@@ -110,6 +127,11 @@ impl Installed {
         command.args(first).args(args).current_dir(&self.dir);
         command
     }
+}
+
+/// Returns the directory for the installed clients and their output.
+pub(super) fn scratch() -> PathBuf {
+    workspace::scratch().join("clients")
 }
 
 fn sources() -> PathBuf {
@@ -137,25 +159,15 @@ fn python(scratch: &Path, program: &str) -> Result<Vec<String>> {
     Ok(vec![text(&python), text(&sources.join(program))])
 }
 
-fn java(scratch: &Path) -> Result<Vec<String>> {
-    let class_path = Kafka::ready()?.class_path().to_owned();
+fn java(scratch: &Path, class_path: &str) -> Result<Vec<String>> {
     let classes = scratch.join("java");
     fs::create_dir_all(&classes).context("cannot create the class directory")?;
     let mut javac = Command::new("javac");
-    javac.args(["-nowarn", "-cp", &class_path, "-d"]).arg(&classes);
-    workspace::run(javac.arg(sources().join("java/Client.java")))?;
+    javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "-proc:none"]);
+    javac.args(["-nowarn", "-cp", class_path, "-d"]).arg(&classes);
+    workspace::run(javac.args(workspace::entries(&sources().join("java"))?))?;
     let class_path = format!("{}:{class_path}", classes.display());
-    let options = [
-        "java",
-        "-Xmx256m",
-        "-XX:+UseSerialGC",
-        "-XX:TieredStopAtLevel=1",
-        "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
-        "-cp",
-        &class_path,
-        "Client",
-    ];
-    Ok(options.map(str::to_owned).to_vec())
+    Ok(JAVA.into_iter().chain(["-cp", &class_path, "Client"]).map(str::to_owned).collect())
 }
 
 fn go(scratch: &Path, program: &str) -> Result<Vec<String>> {
@@ -164,8 +176,9 @@ fn go(scratch: &Path, program: &str) -> Result<Vec<String>> {
         copy(&sources().join("go").join(package), &dir.join(package))?;
     }
     let binary = dir.join("bin").join(program);
-    let newer = |source: &str| is_newer(&binary, &dir.join(source));
-    if !newer("go.mod") || !newer("program/program.go") || !newer(&format!("{program}/main.go")) {
+    let mut inputs = workspace::entries(&dir.join(program))?;
+    inputs.extend([dir.join("go.mod"), dir.join("program/program.go")]);
+    if !inputs.iter().all(|input| is_newer(&binary, input)) {
         ensure!(runs("go", "version"), "go is not installed");
         let package = format!("./{program}");
         let mut go = Command::new("go");

@@ -1,16 +1,11 @@
 //! The codec matrix: every client reads every codec from every client.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
 
-use alluvium_record_format::{BatchHeader, Position};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 
-use super::broker::Server;
 use super::install::{CODECS, Installed, LISTED};
-use crate::tally::Tally;
-use crate::workspace;
+use super::suite::{Checks, Suite, concurrently, passed};
 
 /// Records in each topic: enough for a batch to be worth compressing.
 const COUNT: usize = 100;
@@ -22,24 +17,17 @@ pub(super) const fn listed() -> usize {
 }
 
 /// Writes with each client, reads everything with each client, and prints the matrix.
-pub(super) fn run(clients: &[Installed], server: &Server, data: &Path, tally: &mut Tally) {
-    for writer in clients {
-        let wrote = write(writer, server);
-        for codec in CODECS {
-            let name = format!("{} writes {codec}", writer.listed.name);
-            let checked = match &wrote {
-                Ok(()) => check_codec(&data.join(format!("{}-0", topic(writer, codec))), codec),
-                Err(error) => Err(anyhow::anyhow!("{error:#}")),
-            };
-            tally.check(&name, checked);
-        }
-    }
-    let across: Vec<_> = clients.iter().map(|client| client.listed.name.to_owned()).collect();
-    let mut lines = vec![line("", &across)];
-    for reader in clients {
-        lines.push(line(reader.listed.name, &read_all(reader, clients, server, tally)));
-    }
+pub(super) fn run(suite: Suite<'_>) -> Checks {
+    let mut checks = concurrently(suite.clients, |writer| write_all(suite, writer));
+    let reads = concurrently(suite.clients, |reader| read_all(suite, reader));
+    let names: Vec<_> = suite.clients.iter().map(|client| client.listed.name.to_owned()).collect();
+    let cell = |codecs| format!("{}/{}", passed(codecs), CODECS.len());
+    let cells: Vec<_> = reads.chunks(CODECS.len()).map(cell).collect();
+    let mut lines = vec![line("", &names)];
+    lines.extend(names.iter().zip(cells.chunks(names.len())).map(|(name, row)| line(name, row)));
     println!("passing codecs (rows: reader, columns: writer):\n{}", lines.join("\n"));
+    checks.extend(reads);
+    checks
 }
 
 fn line(name: &str, cells: &[String]) -> String {
@@ -47,61 +35,54 @@ fn line(name: &str, cells: &[String]) -> String {
     format!("{name:<14}{}", cells.collect::<String>())
 }
 
-/// Reads every writer's topics and returns the number of passing codecs per writer.
-fn read_all(
-    reader: &Installed,
-    writers: &[Installed],
-    server: &Server,
-    tally: &mut Tally,
-) -> Vec<String> {
-    let of = |writer| CODECS.map(|codec| topic(writer, codec));
-    let found = read(reader, server, &writers.iter().flat_map(of).collect::<Vec<_>>());
-    let mut cells = Vec::new();
-    for writer in writers {
-        let before = tally.passed();
-        for codec in CODECS {
-            let case = format!("{} reads {codec} of {}", reader.listed.name, writer.listed.name);
-            let checked = match &found {
-                Ok(found) => {
-                    let found = found.get(&topic(writer, codec));
-                    check_records(found.map_or(&[][..], Vec::as_slice))
-                }
-                Err(error) => Err(anyhow::anyhow!("{error:#}")),
-            };
-            tally.check(&case, checked);
-        }
-        cells.push(format!("{}/{}", tally.passed() - before, CODECS.len()));
-    }
-    cells
+/// Writes one topic per codec.
+fn write_all(suite: Suite<'_>, writer: &Installed) -> Checks {
+    let (topics, count) = (topics(suite, writer), COUNT.to_string());
+    let mut args = vec!["write", &count];
+    args.extend(topics.iter().zip(CODECS).flat_map(|(topic, codec)| [topic.as_str(), codec]));
+    let wrote = suite.prepare(&topics).and_then(|()| suite.output(writer, &args));
+    let check = |(topic, codec): (&String, &str)| {
+        let checked = match &wrote {
+            Ok(_) => check_codec(suite, topic, codec),
+            Err(error) => Err(anyhow!("{error:#}")),
+        };
+        (format!("{} writes {codec}", writer.listed.name), checked)
+    };
+    topics.iter().zip(CODECS).map(check).collect()
 }
 
-fn topic(writer: &Installed, codec: &str) -> String {
-    format!("by-{}-{codec}", writer.listed.name)
+/// Reads every writer's topics. The checks are ordered by writer, then by codec.
+fn read_all(suite: Suite<'_>, reader: &Installed) -> Checks {
+    let topics: Vec<_> = suite.clients.iter().flat_map(|writer| topics(suite, writer)).collect();
+    let found = read(suite, reader, &topics);
+    let check = |topic: &String| {
+        let checked = match &found {
+            Ok(found) => check_records(found.get(topic).map_or(&[][..], Vec::as_slice)),
+            Err(error) => Err(anyhow!("{error:#}")),
+        };
+        (format!("{} reads {topic}", reader.listed.name), checked)
+    };
+    topics.iter().map(check).collect()
 }
 
-fn write(writer: &Installed, server: &Server) -> Result<()> {
-    let mut args = vec![server.bootstrap(), "write".to_owned(), COUNT.to_string()];
-    for codec in CODECS {
-        args.extend([topic(writer, codec), codec.to_owned()]);
-    }
-    let args: Vec<_> = args.iter().map(String::as_str).collect();
-    workspace::output(&mut writer.command(&args)).map(drop)
+fn topics(suite: Suite<'_>, writer: &Installed) -> [String; CODECS.len()] {
+    CODECS.map(|codec| format!("{}-{codec}", suite.name("by", writer)))
 }
 
 /// Offset, key and value of each record.
 type Records = Vec<(String, String, String)>;
 
 fn read(
+    suite: Suite<'_>,
     reader: &Installed,
-    server: &Server,
     topics: &[String],
 ) -> Result<BTreeMap<String, Records>> {
-    let (bootstrap, count) = (server.bootstrap(), COUNT.to_string());
-    let mut args = vec![bootstrap.as_str(), "read", &count];
+    let count = COUNT.to_string();
+    let mut args = vec!["read", &count];
     args.extend(topics.iter().map(String::as_str));
-    let out = workspace::output(&mut reader.command(&args))?;
+    let out = suite.output(reader, &args)?;
     let mut found: BTreeMap<String, Records> = BTreeMap::new();
-    for line in String::from_utf8_lossy(&out).lines() {
+    for line in out.lines() {
         if let [topic, offset, key, value] = line.split('\t').collect::<Vec<_>>()[..] {
             let record = (offset.to_owned(), key.to_owned(), value.to_owned());
             found.entry(topic.to_owned()).or_default().push(record);
@@ -121,16 +102,8 @@ fn check_records(found: &[(String, String, String)]) -> Result<()> {
 }
 
 /// Checks that the log has a batch in this codec. Some clients silently fall back to none.
-fn check_codec(partition: &Path, codec: &str) -> Result<()> {
-    let log = partition.join("00000000000000000000.log");
-    let bytes = fs::read(&log).with_context(|| format!("cannot read {}", log.display()))?;
-    let mut rest = &bytes[..];
-    while !rest.is_empty() {
-        let header = BatchHeader::parse(rest, Position::new(0))?;
-        if header.attributes().codec().is_some_and(|found| found.name() == codec) {
-            return Ok(());
-        }
-        rest = rest.get(usize::try_from(header.size_bytes())?..).unwrap_or_default();
-    }
-    anyhow::bail!("no batch is in {codec}")
+fn check_codec(suite: Suite<'_>, topic: &str, codec: &str) -> Result<()> {
+    let stored = suite.driver(&["codecs", &COUNT.to_string(), topic])?;
+    ensure!(stored.lines().any(|found| found == codec), "no batch is in {codec}");
+    Ok(())
 }

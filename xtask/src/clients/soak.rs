@@ -34,9 +34,7 @@ const SLACK_KIB: f64 = 512.0;
 pub(super) fn run(seconds: u64) -> Result<()> {
     let scratch = workspace::scratch().join("clients-soak");
     workspace::empty_dir(&scratch)?;
-    let (clients, missing) = Installed::all(&workspace::scratch().join("clients"))?;
-    let go = clients.iter().find(|client| client.listed.name == "franz-go");
-    let go = go.with_context(|| format!("franz-go is missing: {missing:?}"))?;
+    let go = &Installed::franz_go()?;
     let data = scratch.join("data");
     let server = Server::start(&broker::build("dev")?, &data, &scratch.join("broker.log"))?;
     let mut soak = Soak { go, scratch, bootstrap: server.bootstrap(), started: 0, random: 7 };

@@ -4,6 +4,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import org.apache.kafka.clients.admin.Admin;
@@ -30,6 +31,8 @@ class Client {
     interface Check {
         void run(String topic) throws Exception;
     }
+
+    static final short REPLICATION_FACTOR = Short.parseShort(System.getenv().getOrDefault("REPLICATION_FACTOR", "1"));
 
     static String bootstrap;
 
@@ -88,6 +91,22 @@ class Client {
     static void require(boolean condition, Object what) {
         if (!condition) {
             throw new IllegalStateException(String.valueOf(what));
+        }
+    }
+
+    /** Retries while metadata may still be propagating in a cluster. */
+    static <T> void eventually(T expected, Callable<T> query) throws Exception {
+        for (int left = REPLICATION_FACTOR > 1 ? 300 : 0; ; left--) {
+            try {
+                T found = query.call();
+                require(expected.equals(found), "expected " + expected + ", found " + found);
+                return;
+            } catch (ExecutionException | IllegalStateException error) {
+                if (left == 0) {
+                    throw error;
+                }
+            }
+            Thread.sleep(100);
         }
     }
 
@@ -185,19 +204,17 @@ class Client {
 
     static void admin(String topic) throws Exception {
         try (Admin admin = Admin.create(Map.<String, Object>of("bootstrap.servers", bootstrap))) {
-            admin.createTopics(List.of(new NewTopic(topic, 2, (short) 1))).all().get();
+            admin.createTopics(List.of(new NewTopic(topic, 2, REPLICATION_FACTOR))).all().get();
             admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(5))).all().get();
-            int count = admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().size();
-            require(count == 5, count);
+            eventually(5, () -> admin.describeTopics(List.of(topic)).allTopicNames().get().get(topic).partitions().size());
             ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
             var op = new AlterConfigOp(new ConfigEntry("retention.ms", "5000"), AlterConfigOp.OpType.SET);
             admin.incrementalAlterConfigs(Map.of(resource, List.of(op))).all().get();
-            String value = admin.describeConfigs(List.of(resource)).all().get().get(resource).get("retention.ms").value();
-            require(value.equals("5000"), value);
+            eventually("5000", () -> admin.describeConfigs(List.of(resource)).all().get().get(resource).get("retention.ms").value());
             int node = admin.describeCluster().controller().get().id();
             admin.describeLogDirs(List.of(node)).allDescriptions().get();
             admin.deleteTopics(List.of(topic)).all().get();
-            require(!admin.listTopics().names().get().contains(topic), "still there");
+            eventually(false, () -> admin.listTopics().names().get().contains(topic));
         }
     }
 
@@ -219,6 +236,9 @@ class Client {
                     }
                 }
             }
+            case "member" -> Coordinated.member(args[2], args[3]);
+            case "transact" -> Coordinated.transact(args[2]);
+            case "unsupported" -> Coordinated.unsupported(args[2]);
             default -> {
                 Map<String, Check> checks = new java.util.LinkedHashMap<>();
                 checks.put("seek", Client::seek);

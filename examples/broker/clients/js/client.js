@@ -19,6 +19,19 @@ const [bootstrap, command, ...rest] = process.argv.slice(2)
 const kafka = new Kafka({ brokers: [bootstrap], logLevel: logLevel.ERROR, retry: { retries: 3 } })
 const records = count => Array.from({ length: count }, (_, i) =>
   ({ key: `k${i}`, value: `v${i}-` + 'x'.repeat(50), partition: 0 }))
+const replicationFactor = Number(process.env.REPLICATION_FACTOR ?? 1)
+
+// Retries while metadata may still be propagating in a cluster.
+async function eventually(check) {
+  for (let left = replicationFactor > 1 ? 300 : 0; ; left--) {
+    try {
+      return await check()
+    } catch (error) {
+      if (left === 0) throw error
+    }
+    await new Promise(resolve => setTimeout(resolve, 100))
+  }
+}
 
 async function write(topic, codec, messages) {
   const producer = kafka.producer({ idempotent: true, maxInFlightRequests: 1 })
@@ -124,14 +137,39 @@ const CHECKS = {
   },
   async admin(topic) {
     await withAdmin(async admin => {
-      await admin.createTopics({ topics: [{ topic, numPartitions: 2, replicationFactor: 1 }] })
+      await admin.createTopics({ topics: [{ topic, numPartitions: 2, replicationFactor }], waitForLeaders: replicationFactor === 1 })
       await admin.createPartitions({ topicPartitions: [{ topic, count: 3 }] })
-      const offsets = await admin.fetchTopicOffsets(topic)
-      if (offsets.length !== 3) throw new Error(`${offsets.length} partitions`)
+      // A new admin client has no cached metadata.
+      await eventually(() => withAdmin(async fresh => {
+        const offsets = await fresh.fetchTopicOffsets(topic)
+        if (offsets.length !== 3) throw new Error(`${offsets.length} partitions`)
+      }))
       await admin.deleteTopics({ topics: [topic] })
-      if ((await admin.listTopics()).includes(topic)) throw new Error('still there')
+      await eventually(async () => {
+        if ((await admin.listTopics()).includes(topic)) throw new Error('still there')
+      })
     })
   },
+}
+
+async function member(groupId, topic) {
+  const consumer = kafka.consumer({ groupId, heartbeatInterval: 500, maxWaitTimeInMs: 500, retry: { retries: 8 } })
+  await consumer.connect()
+  await consumer.subscribe({ topic, fromBeginning: true })
+  await consumer.run({ eachMessage: async ({ partition, message }) => console.log(`${partition} ${message.value}`) })
+  await new Promise(resolve => process.stdin.on('end', resolve).resume())
+  await consumer.disconnect()
+}
+
+async function transact(topic) {
+  const producer = kafka.producer({ transactionalId: topic, idempotent: true, maxInFlightRequests: 1, retry: { retries: 8 } })
+  await producer.connect()
+  for (const [value, end] of ['commit', 'abort', 'commit'].entries()) {
+    const transaction = await producer.transaction()
+    await transaction.send({ topic, messages: [{ value: String(value), partition: 0 }] })
+    await transaction[end]()
+  }
+  await producer.disconnect()
 }
 
 async function main() {
@@ -146,6 +184,10 @@ async function main() {
         console.log([topic, m.offset, m.key.toString(), m.value.toString()].join('\t'))
       }
     }
+  } else if (command === 'member') {
+    await member(...rest)
+  } else if (command === 'transact') {
+    await transact(...rest)
   } else {
     for (const [name, check] of Object.entries(CHECKS)) {
       try {

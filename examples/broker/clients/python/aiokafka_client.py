@@ -9,7 +9,7 @@ from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic
 from aiokafka.admin.records_to_delete import RecordsToDelete
 from aiokafka.errors import MessageSizeTooLargeError, OffsetOutOfRangeError, TopicAlreadyExistsError
 
-from program import records, run
+from program import REPLICATION_FACTOR, TRANSACTIONS, attempts, records, run, stdin_is_open
 
 
 async def send(bootstrap, topic, items, codec=None, timestamps=None, **more):
@@ -108,18 +108,40 @@ async def check_delete_records(bootstrap, topic):
 async def check_admin(bootstrap, topic):
     async with admin_client(bootstrap) as admin:
         for code in (0, TopicAlreadyExistsError.errno):
-            made = await admin.create_topics([NewTopic(topic, 2, 1)])
+            made = await admin.create_topics([NewTopic(topic, 2, REPLICATION_FACTOR)])
             assert made.topic_errors[0][1] == code, made
         await admin.create_partitions({topic: NewPartitions(3)})
-        [described] = await admin.describe_topics([topic])
-        assert len(described["partitions"]) == 3, described
+        for _ in attempts("3 partitions"):
+            [described] = await admin.describe_topics([topic])
+            if len(described["partitions"]) == 3:
+                break
         await admin.delete_topics([topic])
-        assert topic not in await admin.list_topics()
+        for _ in attempts("no topic"):
+            if topic not in await admin.list_topics():
+                break
+
+
+async def member(bootstrap: str, group: str, topic: str) -> None:
+    async with AIOKafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=group,
+                                auto_offset_reset="earliest", isolation_level="read_committed",
+                                heartbeat_interval_ms=500, auto_commit_interval_ms=500) as consumer:
+        while stdin_is_open():
+            for messages in (await consumer.getmany(timeout_ms=200)).values():
+                for message in messages:
+                    print(message.partition, message.value.decode(), flush=True)
+
+
+async def transact(bootstrap: str, topic: str) -> None:
+    async with AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=topic) as producer:
+        for value, commits in TRANSACTIONS:
+            await producer.begin_transaction()
+            await producer.send_and_wait(topic, value, partition=0)
+            await (producer.commit_transaction() if commits else producer.abort_transaction())
 
 
 def blocking(check):
-    def checked(bootstrap, topic):
-        asyncio.run(check(bootstrap, topic))
+    def checked(*args):
+        asyncio.run(check(*args))
     checked.__name__ = check.__name__
     return checked
 
@@ -136,4 +158,5 @@ def read_all(bootstrap, topic, start, count):
 CHECKS = [check_seek, check_timestamps, check_limits_below_a_batch, check_large_records,
           check_long_poll, check_idempotence, check_delete_records, check_admin]
 
-run(write_all, read_all, [blocking(check) for check in CHECKS])
+run(write_all, read_all, [blocking(check) for check in CHECKS], member=blocking(member),
+    transact=blocking(transact))

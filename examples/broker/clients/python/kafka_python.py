@@ -7,7 +7,7 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import NewPartitions, NewTopic
 from kafka.errors import MessageSizeTooLargeError, OffsetOutOfRangeError, TopicAlreadyExistsError
 
-from program import records, run
+from program import REPLICATION_FACTOR, TRANSACTIONS, attempts, records, run, stdin_is_open
 
 
 def producer(bootstrap, codec=None, **more):
@@ -81,17 +81,21 @@ def check_long_poll(bootstrap, topic):
 
 def check_admin(bootstrap, topic):
     admin = KafkaAdminClient(bootstrap_servers=bootstrap)
-    admin.create_topics([NewTopic(topic, 2, 1)])
+    admin.create_topics([NewTopic(topic, 2, REPLICATION_FACTOR)])
     try:
-        admin.create_topics([NewTopic(topic, 2, 1)])
+        admin.create_topics([NewTopic(topic, 2, REPLICATION_FACTOR)])
         raise AssertionError("a topic was created twice")
     except TopicAlreadyExistsError:
         pass
     admin.create_partitions({topic: NewPartitions(3)})
-    [described] = admin.describe_topics([topic])
-    assert len(described["partitions"]) == 3, described
+    for _ in attempts("3 partitions"):
+        [described] = admin.describe_topics([topic])
+        if len(described["partitions"]) == 3:
+            break
     admin.delete_topics([topic])
-    assert topic not in admin.list_topics()
+    for _ in attempts("no topic"):
+        if topic not in admin.list_topics():
+            break
 
 
 def check_idempotence(bootstrap, topic):
@@ -113,6 +117,31 @@ def check_delete_records(bootstrap, topic):
     raise AssertionError("offset 0 is still there")
 
 
+def member(bootstrap: str, group: str, topic: str) -> None:
+    client = KafkaConsumer(bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest",
+                           isolation_level="read_committed", heartbeat_interval_ms=500,
+                           auto_commit_interval_ms=500)
+    client.subscribe([topic])
+    while stdin_is_open():
+        for messages in client.poll(1000).values():
+            for message in messages:
+                print(message.partition, message.value.decode(), flush=True)
+    client.close()
+
+
+def transact(bootstrap: str, topic: str) -> None:
+    client = producer(bootstrap, transactional_id=topic)
+    client.init_transactions()
+    for value, commits in TRANSACTIONS:
+        client.begin_transaction()
+        send(client, topic, [(None, value)])
+        if commits:
+            client.commit_transaction()
+        else:
+            client.abort_transaction()
+    client.close()
+
+
 def write_all(bootstrap, topic, codec, items):
     return send(producer(bootstrap, None if codec == "none" else codec), topic, items)
 
@@ -124,4 +153,4 @@ def read_all(bootstrap, topic, start, count):
 CHECKS = [check_seek, check_timestamps, check_limits_below_a_batch, check_large_records,
           check_long_poll, check_idempotence, check_delete_records, check_admin]
 
-run(write_all, read_all, CHECKS)
+run(write_all, read_all, CHECKS, member=member, transact=transact)

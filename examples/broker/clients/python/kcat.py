@@ -4,7 +4,7 @@ import subprocess
 import tempfile
 import time
 
-from program import records, run
+from program import records, run, stdin_is_open
 
 
 def kcat(bootstrap, topic, *flags, given=None):
@@ -86,7 +86,18 @@ def check_idempotence(bootstrap, topic):
     assert kcat(bootstrap, topic, "-C", "-o", "beginning", "-e", "-q") == lines
 
 
+def member(bootstrap: str, group: str, topic: str) -> None:
+    # -E keeps kcat running while the broker is down.
+    line = ["kcat", "-b", bootstrap, "-G", group, "-E", "-u", "-f", "%p %s\n",
+            "-X", "auto.offset.reset=earliest", "-X", "heartbeat.interval.ms=500", topic]
+    with subprocess.Popen(line) as consumer:
+        while stdin_is_open() and consumer.poll() is None:
+            time.sleep(0.1)
+        consumer.terminate()
+    assert consumer.returncode == 0, consumer.returncode
+
+
 CHECKS = [check_seek, check_timestamps, check_limits_below_a_batch, check_large_records,
           check_long_poll, check_idempotence]
 
-run(write, read, CHECKS)
+run(write, read, CHECKS, member=member)

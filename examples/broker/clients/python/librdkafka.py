@@ -9,7 +9,7 @@ from confluent_kafka.admin import (
     OffsetSpec, ResourceType,
 )
 
-from program import records, run
+from program import REPLICATION_FACTOR, TRANSACTIONS, attempts, records, run, stdin_is_open
 
 
 def producer(bootstrap, codec="none", **more):
@@ -130,21 +130,25 @@ def check_admin(bootstrap, topic):
     send(producer(bootstrap), topic, records(1))
     admin = AdminClient({"bootstrap.servers": bootstrap})
     name = topic + "-admin"
-    [made] = admin.create_topics([NewTopic(name, 2, 1, config={"retention.ms": "1000"})]).values()
+    [made] = admin.create_topics([NewTopic(name, 2, REPLICATION_FACTOR, config={"retention.ms": "1000"})]).values()
     made.result(30)
     [grown] = admin.create_partitions([NewPartitions(name, 4)]).values()
     grown.result(30)
-    assert len(admin.list_topics(name, 10).topics[name].partitions) == 4
+    for _ in attempts("4 partitions"):
+        if len(admin.list_topics(name, 10).topics[name].partitions) == 4:
+            break
     resource = ConfigResource(ResourceType.TOPIC, name, incremental_configs=[
         ConfigEntry("retention.ms", "2000", incremental_operation=AlterConfigOpType.SET)])
     [altered] = admin.incremental_alter_configs([resource]).values()
     altered.result(30)
-    [described] = admin.describe_configs([ConfigResource(ResourceType.TOPIC, name)]).values()
-    assert described.result(30)["retention.ms"].value == "2000"
+    for _ in attempts("retention.ms=2000"):
+        [described] = admin.describe_configs([ConfigResource(ResourceType.TOPIC, name)]).values()
+        if not described.exception(30) and described.result()["retention.ms"].value == "2000":
+            break
     [offset] = admin.list_offsets({TopicPartition(topic, 0): OffsetSpec.latest()}).values()
     assert offset.result(30).offset > 0
     cluster = admin.describe_cluster().result(30)
-    assert cluster.controller.id == cluster.nodes[0].id
+    assert cluster.controller.id in [node.id for node in cluster.nodes]
     [gone] = admin.delete_topics([name]).values()
     gone.result(30)
 
@@ -173,6 +177,32 @@ def stream(bootstrap, count, topic):
     print("\n".join(acknowledged))
 
 
+def member(bootstrap: str, group: str, topic: str) -> None:
+    client = Consumer({
+        "bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest",
+        "heartbeat.interval.ms": 500, "auto.commit.interval.ms": 500,
+    })
+    client.subscribe([topic])
+    while stdin_is_open():
+        for message in client.consume(1, 0.2):
+            if message.error():
+                raise KafkaException(message.error())
+            print(message.partition(), message.value().decode(), flush=True)
+    client.close()
+
+
+def transact(bootstrap: str, topic: str) -> None:
+    client = producer(bootstrap, **{"transactional.id": topic})
+    client.init_transactions()
+    for value, commits in TRANSACTIONS:
+        client.begin_transaction()
+        send(client, topic, [(None, value)])
+        if commits:
+            client.commit_transaction()
+        else:
+            client.abort_transaction()
+
+
 def write_all(bootstrap, topic, codec, items):
     return send(producer(bootstrap, codec), topic, items)
 
@@ -184,4 +214,4 @@ def read_all(bootstrap, topic, start, count):
 CHECKS = [check_seek, check_timestamps, check_limits_below_a_batch, check_large_records,
           check_long_poll, check_idempotence, check_delete_records, check_admin]
 
-run(write_all, read_all, CHECKS, stream=stream)
+run(write_all, read_all, CHECKS, stream=stream, member=member, transact=transact)

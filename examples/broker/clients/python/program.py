@@ -1,6 +1,28 @@
 """What the programs beside this one have in common: arguments, records, and how cases are told."""
 
+import os
+import select
 import sys
+import time
+from collections.abc import Iterator
+
+REPLICATION_FACTOR = int(os.environ.get("REPLICATION_FACTOR", "1"))
+
+# The value of each transaction's record, and whether the transaction commits.
+TRANSACTIONS = [(b"0", True), (b"1", False), (b"2", True)]
+
+
+def stdin_is_open() -> bool:
+    """Returns false once the driver has closed stdin, to which it never writes."""
+    return not select.select([sys.stdin], [], [], 0)[0]
+
+
+def attempts(expected: str) -> Iterator[None]:
+    """Yields while metadata may still be propagating in a cluster, then fails."""
+    for _ in range(300 if REPLICATION_FACTOR > 1 else 1):
+        yield
+        time.sleep(0.1)
+    raise AssertionError(f"expected {expected}")
 
 
 def records(count):

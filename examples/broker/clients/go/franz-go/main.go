@@ -178,15 +178,21 @@ func checkAdmin(bootstrap, topic string) error {
 	c := client(bootstrap)
 	defer c.Close()
 	admin, ctx := kadm.NewClient(c), context.Background()
-	if _, err := admin.CreateTopic(ctx, 2, 1, nil, topic); err != nil {
+	if _, err := admin.CreateTopic(ctx, 2, int16(program.ReplicationFactor()), nil, topic); err != nil {
 		return err
 	}
 	if _, err := admin.CreatePartitions(ctx, 1, topic); err != nil {
 		return err
 	}
-	details, err := admin.ListTopics(ctx, topic)
-	if err != nil || len(details[topic].Partitions) != 3 {
-		return fmt.Errorf("%d partitions, %v", len(details[topic].Partitions), err)
+	err := program.Eventually(func() error {
+		details, err := admin.ListTopics(ctx, topic)
+		if err != nil || len(details[topic].Partitions) != 3 {
+			return fmt.Errorf("%d partitions, %v", len(details[topic].Partitions), err)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	if _, err = admin.DescribeAllLogDirs(ctx, nil); err != nil {
 		return err
@@ -261,6 +267,28 @@ func dump(bootstrap, topic string) {
 	}
 }
 
+func member(bootstrap string, args []string) {
+	c := client(bootstrap, kgo.ConsumerGroup(args[0]), kgo.ConsumeTopics(args[1]),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(500*time.Millisecond),
+		kgo.HeartbeatInterval(500*time.Millisecond), kgo.AutoCommitInterval(500*time.Millisecond))
+	defer c.Close()
+	for ctx := program.UntilStdinCloses(); ctx.Err() == nil; {
+		fetches := c.PollFetches(ctx)
+		fetches.EachError(func(_ string, _ int32, err error) { fmt.Fprintln(os.Stderr, err) })
+		fetches.EachRecord(func(r *kgo.Record) { fmt.Println(r.Partition, string(r.Value)) })
+	}
+}
+
+func transact(bootstrap string, args []string) {
+	c, ctx := client(bootstrap, kgo.TransactionalID(args[0])), context.Background()
+	defer c.Close()
+	for value, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort, kgo.TryCommit} {
+		program.Must(c.BeginTransaction())
+		program.Must(c.ProduceSync(ctx, &kgo.Record{Topic: args[0], Value: fmt.Append(nil, value)}).FirstErr())
+		program.Must(c.EndTransaction(ctx, end))
+	}
+}
+
 func main() {
 	program.Run(program.Client{
 		Write: func(bootstrap, topic, codec string, count int) error {
@@ -289,6 +317,8 @@ func main() {
 			"follow": func(bootstrap string, rest []string) { follow(bootstrap, rest[0]) },
 			"churn":  func(bootstrap string, rest []string) { churn(bootstrap, rest[0], rest[1]) },
 			"dump":   func(bootstrap string, rest []string) { dump(bootstrap, rest[0]) },
+			"member": member, "transact": transact,
+			"create": create, "round": round, "committed": committed, "codecs": storedCodecs,
 		},
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"strings"
 	"time"
 
@@ -166,7 +167,7 @@ func checkAdmin(bootstrap, topic string) error {
 	ctx, cancel := soon()
 	defer cancel()
 	client := kafka.Client{Addr: kafka.TCP(bootstrap)}
-	config := kafka.TopicConfig{Topic: topic, NumPartitions: 2, ReplicationFactor: 1}
+	config := kafka.TopicConfig{Topic: topic, NumPartitions: 2, ReplicationFactor: program.ReplicationFactor()}
 	made, err := client.CreateTopics(ctx, &kafka.CreateTopicsRequest{Topics: []kafka.TopicConfig{config}})
 	if err = errors.Join(err, made.Errors[topic]); err != nil {
 		return err
@@ -182,11 +183,36 @@ func checkAdmin(bootstrap, topic string) error {
 		return err
 	}
 	defer connection.Close()
-	if partitions, err := connection.ReadPartitions(topic); err != nil || len(partitions) != 3 {
-		return fmt.Errorf("%v %v", partitions, err)
+	err = program.Eventually(func() error {
+		if partitions, err := connection.ReadPartitions(topic); err != nil || len(partitions) != 3 {
+			return fmt.Errorf("%v %v", partitions, err)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	gone, err := client.DeleteTopics(ctx, &kafka.DeleteTopicsRequest{Topics: []string{topic}})
 	return errors.Join(err, gone.Errors[topic])
+}
+
+func member(bootstrap string, args []string) {
+	r := kafka.NewReader(kafka.ReaderConfig{
+		Brokers: []string{bootstrap}, GroupID: args[0], Topic: args[1], ErrorLogger: log.Default(),
+		HeartbeatInterval: 500 * time.Millisecond, MaxWait: 500 * time.Millisecond,
+	})
+	for ctx := program.UntilStdinCloses(); ctx.Err() == nil; {
+		m, err := r.FetchMessage(ctx)
+		if err == nil {
+			fmt.Println(m.Partition, string(m.Value))
+			err = r.CommitMessages(ctx, m)
+		}
+		// Errors are expected during a rebalance or restart. The driver checks the committed offsets.
+		if err != nil {
+			log.Print(err)
+		}
+	}
+	program.Must(r.Close())
 }
 
 func main() {
@@ -202,5 +228,6 @@ func main() {
 			{Name: "limits_below_a_batch", Run: checkLimits}, {Name: "large_records", Run: checkLarge},
 			{Name: "long_poll", Run: checkLongPoll}, {Name: "admin", Run: checkAdmin},
 		},
+		More: map[string]func(string, []string){"member": member},
 	})
 }

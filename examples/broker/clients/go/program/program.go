@@ -3,10 +3,13 @@
 package program
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"os"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Record is what was read.
@@ -41,14 +44,14 @@ func Run(client Client) {
 	switch command {
 	case "write":
 		for i := 1; i+1 < len(rest); i += 2 {
-			if err := client.Write(bootstrap, rest[i], rest[i+1], number(rest[0])); err != nil {
+			if err := client.Write(bootstrap, rest[i], rest[i+1], Number(rest[0])); err != nil {
 				fmt.Fprintln(os.Stderr, rest[i], err)
 				os.Exit(1)
 			}
 		}
 	case "read":
 		for _, topic := range rest[1:] {
-			found, err := client.Read(bootstrap, topic, 0, number(rest[0]))
+			found, err := client.Read(bootstrap, topic, 0, Number(rest[0]))
 			if err != nil {
 				fmt.Fprintln(os.Stderr, topic, err)
 			}
@@ -69,7 +72,51 @@ func Run(client Client) {
 	}
 }
 
-func number(text string) int {
+// UntilStdinCloses returns a context that the driver cancels by closing stdin.
+func UntilStdinCloses() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		io.Copy(io.Discard, os.Stdin)
+		cancel()
+	}()
+	return ctx
+}
+
+// ReplicationFactor returns the replication factor for new topics.
+func ReplicationFactor() int {
+	if text, isSet := os.LookupEnv("REPLICATION_FACTOR"); isSet {
+		return Number(text)
+	}
+	return 1
+}
+
+// Eventually retries check while metadata may still be propagating in a cluster.
+func Eventually(check func() error) error {
+	if ReplicationFactor() == 1 {
+		return check()
+	}
+	return Retry(check)
+}
+
+// Retry repeats check for about 30 seconds, until it succeeds.
+func Retry(check func() error) error {
+	err := check()
+	for left := 300; err != nil && left > 0; left-- {
+		time.Sleep(100 * time.Millisecond)
+		err = check()
+	}
+	return err
+}
+
+// Must panics on an error.
+func Must(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+// Number parses a decimal argument.
+func Number(text string) int {
 	found, err := strconv.Atoi(text)
 	if err != nil {
 		panic(err)

@@ -1,0 +1,85 @@
+//! A consumer group member as a child process.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use super::install::{self, Installed};
+use super::suite::Suite;
+
+/// The time limit for one condition. It exceeds every client's session timeout.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A running `member` command; killed when dropped.
+#[derive(Debug)]
+pub(super) struct Member {
+    child: Child,
+    out: PathBuf,
+    log: PathBuf,
+}
+
+impl Member {
+    /// Subscribes to the topic `name` in the group `name`. `role` distinguishes the output files.
+    pub(super) fn start(
+        suite: Suite<'_>,
+        client: &Installed,
+        name: &str,
+        role: &str,
+    ) -> Result<Self> {
+        let dir = install::scratch().join("members");
+        fs::create_dir_all(&dir)?;
+        let [out, log] = ["out", "log"].map(|kind| dir.join(format!("{name}-{role}.{kind}")));
+        let mut command = suite.command(client, &["member", name, name]);
+        command.stdin(Stdio::piped()).stdout(File::create(&out)?).stderr(File::create(&log)?);
+        Ok(Self { child: command.spawn().context("cannot start a member")?, out, log })
+    }
+
+    /// Returns the values received from `partition` so far. Fails if the member has exited.
+    pub(super) fn received(&mut self, partition: u32) -> Result<Vec<u32>> {
+        if let Some(status) = self.child.try_wait()? {
+            bail!("the member exited ({status}): {}", fs::read_to_string(&self.log)?);
+        }
+        let (out, prefix) = (fs::read_to_string(&self.out)?, format!("{partition} "));
+        let lines = out.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+        let values = lines.filter_map(|line| line.strip_prefix(&prefix));
+        values.map(|it| it.parse().with_context(|| format!("unexpected value {it}"))).collect()
+    }
+
+    /// Makes the member leave its group, and waits for it to exit.
+    pub(super) fn leave(mut self) -> Result<()> {
+        drop(self.child.stdin.take());
+        wait_for("the member to exit", || Ok(self.child.try_wait()?.is_some()))?;
+        let status = self.child.wait()?;
+        ensure!(
+            status.success(),
+            "the member failed ({status}): {}",
+            fs::read_to_string(&self.log)?
+        );
+        Ok(())
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        if matches!(self.child.try_wait(), Ok(None)) {
+            // The child is `timeout`, which runs the client in a process group of its own.
+            let _ended = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+            let _reaped = self.child.wait();
+        }
+    }
+}
+
+/// Polls `is_done` until it returns `true`, fails or times out.
+pub(super) fn wait_for(what: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
+    let began = Instant::now();
+    while !is_done()? {
+        ensure!(began.elapsed() < TIMEOUT, "timed out waiting for {what}");
+        thread::sleep(Duration::from_millis(250));
+    }
+    Ok(())
+}
