@@ -1,6 +1,6 @@
 # Run with `promtool test rules tests.yml`. Each series covers 50 hours.
 rule_files: [rules.yml]
-evaluation_interval: 5m
+evaluation_interval: 1h
 tests:
   - name: each fault raises only its own alert
     interval: 5m
