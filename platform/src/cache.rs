@@ -5,7 +5,7 @@ use std::io;
 use std::num::NonZeroU64;
 
 use crate::return_on_linux;
-pub use crate::sys::{CacheStat, mincore};
+pub use crate::sys::{CacheStat, is_memory_resident, mincore};
 
 /// Returns the page size in bytes.
 #[must_use]
@@ -49,13 +49,22 @@ pub fn check_mincore(file: &File) -> io::Result<()> {
 /// Needs only read access. The fallback returns `true`.
 #[must_use]
 pub fn read_may_block(file: &File, position: u64) -> bool {
+    !matches!(try_read_cached(file, &mut [0], position), Some(Ok(_)))
+}
+
+/// Reads without waiting for the disk (`RWF_NOWAIT`). Returns `None` if that is unsupported.
+///
+/// The read fails with `WouldBlock` if the first page is uncached or still being loaded.
+#[must_use]
+pub fn try_read_cached(file: &File, buffer: &mut [u8], position: u64) -> Option<io::Result<usize>> {
     return_on_linux!({
-        use rustix::io::{ReadWriteFlags, preadv2};
-        let mut byte = [0];
-        let buffers = &mut [io::IoSliceMut::new(&mut byte)];
-        preadv2(file, buffers, position, ReadWriteFlags::NOWAIT).is_err()
+        use rustix::io::{Errno, ReadWriteFlags, preadv2};
+        match preadv2(file, &mut [io::IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => None,
+            result => Some(result.map_err(io::Error::from)),
+        }
     });
-    true
+    None
 }
 
 /// An expected access pattern.

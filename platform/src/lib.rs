@@ -5,12 +5,14 @@
     expect(unused_variables, reason = "a fallback that does nothing ignores its arguments")
 )]
 
+pub mod blocking;
 pub mod cache;
 pub mod file;
 pub mod process;
 pub mod socket;
 #[expect(unsafe_code, reason = "system calls that have no safe wrapper in rustix")]
 mod sys;
+pub mod tls;
 
 use std::sync::LazyLock;
 

@@ -1,5 +1,8 @@
 //! Safe wrappers for the system calls that `rustix` lacks.
 
+#[cfg(target_os = "linux")]
+pub(crate) mod tls;
+
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -76,6 +79,20 @@ pub fn mincore(file: &File, position: u64, resident: &mut [u8]) -> io::Result<()
         let status = unsafe { libc::mincore(map, len, resident.as_mut_ptr().cast()) };
         if status < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
     })
+}
+
+/// Returns whether `memory`, usually part of a file mapping, can be read without a disk wait.
+#[must_use]
+pub fn is_memory_resident<T>(memory: &[T]) -> bool {
+    let page = rustix::param::page_size();
+    let start = memory.as_ptr().cast::<libc::c_void>().cast_mut();
+    let skipped = start.addr() % page;
+    let len = skipped + size_of_val(memory);
+    let mut resident = vec![0_u8; len.div_ceil(page)];
+    let start = start.wrapping_byte_sub(skipped);
+    // SAFETY: the kernel does not access the range, and `resident` has a byte for each page of it.
+    let status = unsafe { libc::mincore(start, len, resident.as_mut_ptr().cast()) };
+    memory.is_empty() || (status == 0 && resident.iter().all(|page| page & 1 == 1))
 }
 
 /// Writes back the modified pages in the first `len` bytes. All shared mappings of a file use the
