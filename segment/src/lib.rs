@@ -21,6 +21,7 @@ mod shared_file;
 mod slice;
 pub mod socket_options;
 mod topic_name;
+mod truncations;
 mod verified_entries;
 mod walk;
 

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Weak};
 
+use alluvium_platform::blocking;
 use arc_swap::ArcSwapOption;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -14,6 +15,7 @@ use crate::descriptors;
 use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
 use crate::shared_file::{FileShare, SharedFile};
+use crate::truncations::Truncations;
 
 /// Limits the number of open log files and indexes. Share one pool across the process.
 ///
@@ -198,6 +200,7 @@ pub(crate) struct PooledFile {
     in_doubt: AtomicBool,
     /// Whether the pool has started a sync and not yet recorded its result.
     pool_syncs: AtomicBool,
+    truncations: Arc<Truncations>,
 }
 
 /// An open file that other threads cannot close, rename or write to.
@@ -223,16 +226,18 @@ impl PooledFile {
         if let Some(file) = self.get_open(|shared| Arc::clone(shared.file())) {
             return Ok(file);
         }
-        let mut gate = self.gate.lock();
-        if let Some(file) = &*gate {
-            self.touch();
-            return Ok(Arc::clone(file));
-        }
-        let file = Arc::new(open()?);
-        self.put(&mut gate, Arc::clone(&file));
-        drop(gate);
-        pool.admit(self);
-        Ok(file)
+        blocking::run(|| {
+            let mut gate = self.gate.lock();
+            if let Some(file) = &*gate {
+                self.touch();
+                return Ok(Arc::clone(file));
+            }
+            let file = Arc::new(open()?);
+            self.put(&mut gate, Arc::clone(&file));
+            drop(gate);
+            pool.admit(self);
+            Ok(file)
+        })
     }
 
     /// Returns the file with a sharded reference count, for concurrent readers.
@@ -244,7 +249,7 @@ impl PooledFile {
         if let Some(share) = self.get_open(SharedFile::share) {
             return Ok(share);
         }
-        self.get(pool, open).map(FileShare::of)
+        self.get(pool, open).map(|file| FileShare::of(file, &self.truncations))
     }
 
     /// Returns the file, which cannot be closed or renamed while the guard lives.
@@ -253,12 +258,12 @@ impl PooledFile {
         pool: &FilePool,
         open: impl FnOnce() -> Result<File, SegmentError>,
     ) -> Result<HeldFile<'_>, SegmentError> {
-        let mut gate = self.gate.lock();
+        let mut gate = self.gate.try_lock().unwrap_or_else(|| blocking::run(|| self.gate.lock()));
         if gate.is_some() {
             self.touch();
         } else {
-            self.put(&mut gate, Arc::new(open()?));
-            pool.admit(self);
+            self.put(&mut gate, Arc::new(blocking::run(open)?));
+            blocking::run(|| pool.admit(self));
         }
         Ok(MutexGuard::map(gate, |file| file.as_mut().expect("it was opened above")))
     }
@@ -266,7 +271,7 @@ impl PooledFile {
     /// Publishes an open file to readers.
     fn put(&self, gate: &mut Option<Arc<File>>, file: Arc<File>) {
         *gate = Some(Arc::clone(&file));
-        self.file.store(Some(Arc::new(SharedFile::new(file))));
+        self.file.store(Some(Arc::new(SharedFile::new(file, Arc::clone(&self.truncations)))));
         self.touch();
     }
 
@@ -293,6 +298,10 @@ impl PooledFile {
     pub(crate) fn close(&self, held: &mut Option<Arc<File>>) {
         *held = None;
         self.file.store(None);
+    }
+
+    pub(crate) fn truncations(&self) -> &Truncations {
+        &self.truncations
     }
 
     /// Records a write. Call this after every write, while holding the file.
@@ -408,87 +417,4 @@ const DEFAULT_MAPS: usize = 65_530;
 const _: () = assert!(sync_state::UNKNOWN == 0, "the default of an `AtomicU8`");
 
 #[cfg(test)]
-mod tests {
-    use std::os::unix::fs::FileExt;
-
-    use super::*;
-
-    struct Fixture {
-        dir: tempfile::TempDir,
-        pool: Arc<FilePool>,
-    }
-
-    impl Fixture {
-        fn new(max: usize) -> Self {
-            Self { dir: tempfile::tempdir().unwrap(), pool: FilePool::new(max) }
-        }
-
-        fn get(&self, file: &Arc<PooledFile>, name: usize) -> Arc<File> {
-            let path = self.dir.path().join(name.to_string());
-            let open = || Ok(self.pool.io().open_or_create(&path).unwrap());
-            file.get(&self.pool, open).unwrap()
-        }
-    }
-
-    #[test]
-    fn no_more_files_are_open_than_the_bound_allows() {
-        let fixture = Fixture::new(3);
-        let files: Vec<_> = (0..20).map(|_| Arc::new(PooledFile::default())).collect();
-        for round in 0..3 {
-            for (name, file) in files.iter().enumerate() {
-                fixture.get(file, name);
-                assert!(fixture.pool.open_files() <= 3, "round {round}, file {name}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_pool_for_this_process_leaves_half_of_the_descriptors_to_others() {
-        let taken = FilePool::for_this_process().max_open_files();
-        let left = descriptors::limit() - taken;
-        assert!(left == taken || left == taken + 1, "{taken} are taken, {left} are left");
-    }
-
-    #[test]
-    fn a_file_that_a_thread_reads_stays_readable_after_it_was_closed() {
-        let fixture = Fixture::new(1);
-        let first = Arc::new(PooledFile::default());
-        let reader = fixture.get(&first, 0);
-        reader.write_at(b"x", 0).unwrap();
-        for name in 1..4 {
-            fixture.get(&Arc::new(PooledFile::default()), name);
-        }
-        assert!(!first.is_open());
-        let mut byte = [0];
-        assert_eq!(reader.read_at(&mut byte, 0).unwrap(), 1);
-    }
-
-    #[test]
-    fn a_file_with_unsynced_bytes_is_synced_before_it_is_closed() {
-        let fixture = Fixture::new(1);
-        let written = Arc::new(PooledFile::default());
-        fixture.get(&written, 0);
-        written.mark_unsynced();
-        // Hold the second file so that only the first can be evicted.
-        let other = Arc::new(PooledFile::default());
-        let path = fixture.dir.path().join("1");
-        let open = || Ok(fixture.pool.io().open_or_create(&path).unwrap());
-        let held = other.get_held(&fixture.pool, open).unwrap();
-        assert!(!written.is_open());
-        assert_eq!(written.sync.load(Ordering::Acquire), sync_state::SYNCED);
-        drop(held);
-    }
-
-    #[test]
-    fn a_file_being_written_to_is_not_closed() {
-        let fixture = Fixture::new(1);
-        let held = Arc::new(PooledFile::default());
-        fixture.get(&held, 0);
-        let gate = held.hold();
-        for name in 1..4 {
-            fixture.get(&Arc::new(PooledFile::default()), name);
-        }
-        assert!(held.is_open());
-        drop(gate);
-    }
-}
+mod tests;

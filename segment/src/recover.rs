@@ -123,6 +123,7 @@ impl Segment {
             let len = u64::from(scan.valid_bytes);
             let truncation = self.begin_truncation();
             self.publish_size(scan.valid_bytes);
+            self.log().truncations().record(scan.valid_bytes);
             // After a power loss, even a sealed segment can have preallocated blocks.
             if scan.file_bytes != len || file.metadata().is_ok_and(|it| has_blocks_ahead(&it)) {
                 let cut = self.dir().io().set_len(&file, &path, len);

@@ -7,9 +7,12 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use crate::truncations::Truncations;
+
 /// An open file and its reference count shards. The file closes when all of them are dropped.
 pub(crate) struct SharedFile {
     file: Arc<File>,
+    truncations: Arc<Truncations>,
     shares: [OnceLock<FileShare>; SHARES],
 }
 
@@ -19,11 +22,11 @@ pub(crate) struct FileShare(Arc<Counted>);
 
 /// Aligned so that the reference count and the read-only pointer are in separate cache lines.
 #[repr(align(64))]
-struct Counted(Arc<File>);
+struct Counted(Arc<File>, Arc<Truncations>);
 
 impl SharedFile {
-    pub(crate) fn new(file: Arc<File>) -> Self {
-        Self { file, shares: [const { OnceLock::new() }; SHARES] }
+    pub(crate) fn new(file: Arc<File>, truncations: Arc<Truncations>) -> Self {
+        Self { file, truncations, shares: [const { OnceLock::new() }; SHARES] }
     }
 
     /// Returns the unsharded handle, for long-lived or infrequent use.
@@ -33,7 +36,9 @@ impl SharedFile {
 
     /// Returns a handle from the calling thread's shard, allocating the shard on first use.
     pub(crate) fn share(&self) -> FileShare {
-        self.shares[share_of_thread()].get_or_init(|| FileShare::of(Arc::clone(&self.file))).clone()
+        self.shares[share_of_thread()]
+            .get_or_init(|| FileShare::of(Arc::clone(&self.file), &self.truncations))
+            .clone()
     }
 }
 
@@ -45,8 +50,12 @@ impl fmt::Debug for SharedFile {
 
 impl FileShare {
     /// Creates a handle with its own reference count.
-    pub(crate) fn of(file: Arc<File>) -> Self {
-        Self(Arc::new(Counted(file)))
+    pub(crate) fn of(file: Arc<File>, truncations: &Arc<Truncations>) -> Self {
+        Self(Arc::new(Counted(file, Arc::clone(truncations))))
+    }
+
+    pub(crate) fn truncations(&self) -> &Truncations {
+        &self.0.1
     }
 }
 
@@ -94,7 +103,7 @@ mod tests {
     /// Other tests' threads also advance the round-robin, so some of these may share a shard.
     #[test]
     fn threads_have_one_descriptor_and_a_count_each() {
-        let shared = SharedFile::new(open());
+        let shared = SharedFile::new(open(), Arc::default());
         let mine = shared.share();
         assert!(Arc::ptr_eq(&mine.0, &shared.share().0));
         let others = thread::scope(|scope| {
@@ -108,7 +117,7 @@ mod tests {
     fn the_file_closes_with_its_last_share_and_not_before() {
         let file = open();
         let watched = Arc::downgrade(&file);
-        let shared = SharedFile::new(file);
+        let shared = SharedFile::new(file, Arc::default());
         let (mine, other) =
             thread::scope(|scope| (shared.share(), scope.spawn(|| shared.share()).join().unwrap()));
         drop(shared);
@@ -120,7 +129,8 @@ mod tests {
 
     #[test]
     fn a_count_has_its_cache_lines_alone() {
-        let (first, second) = (FileShare::of(open()), FileShare::of(open()));
+        let (first, second) =
+            (FileShare::of(open(), &Arc::default()), FileShare::of(open(), &Arc::default()));
         let line = |share: &FileShare| Arc::as_ptr(&share.0).addr() / 64;
         // The pointer has its own cache line, and the count is in the preceding one.
         assert!(line(&first).abs_diff(line(&second)) >= 2);

@@ -43,6 +43,8 @@ use crate::shared_file::FileShare;
 #[doc(alias = "FileRecords")]
 pub struct SegmentSlice {
     pub(crate) file: FileShare,
+    /// The truncation count of the file at the time of the read.
+    pub(crate) truncations: u32,
     pub(crate) position: Position,
     pub(crate) len: u32,
     pub(crate) base_offset: Offset,
@@ -98,6 +100,16 @@ impl SegmentSlice {
     #[must_use]
     pub const fn first_entry_incomplete(&self) -> bool {
         self.first_entry_incomplete
+    }
+
+    /// Returns whether a truncation may have removed part of the slice since it was created.
+    ///
+    /// Later appends reuse the positions, so check this after reading the bytes. One truncation at
+    /// or after the slice's end does not count. After two or more, the result is always `true`.
+    #[must_use]
+    pub fn is_truncated(&self) -> bool {
+        let end = self.position.get().saturating_add(self.len);
+        self.file.truncations().affect(self.truncations, end)
     }
 
     /// Reads the slice and appends it to `out`.

@@ -9,8 +9,8 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// A file ends before the end of its slice.
-    #[error("the file ends at byte {position}, {missing} bytes before the end of its slice")]
+    /// A file ends before the end of its slice, or the slice's segment was truncated.
+    #[error("the file was truncated: cannot send {missing} bytes from position {position}")]
     #[non_exhaustive]
     Truncated {
         /// The first position that could not be read.

@@ -5,21 +5,42 @@ use std::sync::Arc;
 
 use alluvium_segment::SegmentSlice;
 
+use crate::error::SendError;
+
 /// A byte range of a regular file, usually converted from a [`SegmentSlice`].
 ///
 /// The slice keeps the file open, so it remains readable after a rename or deletion.
+///
+/// A slice converted from a [`SegmentSlice`] also detects that its segment was truncated and
+/// rewritten. Bytes that `sendfile` has already queued can still change, because the socket refers
+/// to the page cache. [`Self::copied`] prevents that.
 #[derive(Clone, Debug)]
 pub struct FileSlice {
     file: Arc<File>,
     position: u64,
     len: u64,
+    origin: Option<SegmentSlice>,
+    is_copied: bool,
 }
 
 impl FileSlice {
     /// Creates a slice of the bytes `position..position + len` of `file`.
     #[must_use]
     pub const fn new(file: Arc<File>, position: u64, len: u64) -> Self {
-        Self { file, position, len }
+        Self { file, position, len, origin: None, is_copied: false }
+    }
+
+    /// Makes the sender copy this slice, so that a truncation cannot change bytes already sent.
+    ///
+    /// Use it for records above the high watermark. Other slices still use `sendfile`.
+    #[must_use]
+    pub const fn copied(mut self) -> Self {
+        self.is_copied = true;
+        self
+    }
+
+    pub(crate) const fn is_copied(&self) -> bool {
+        self.is_copied
     }
 
     /// Returns the file.
@@ -46,6 +67,14 @@ impl FileSlice {
         self.len == 0
     }
 
+    /// Fails if the segment has been truncated below the end of the slice.
+    pub(crate) fn check(&self) -> Result<(), SendError> {
+        if self.origin.as_ref().is_some_and(SegmentSlice::is_truncated) {
+            return Err(SendError::Truncated { position: self.position, missing: self.len });
+        }
+        Ok(())
+    }
+
     /// Consumes the first `count` bytes.
     pub(crate) const fn advance(&mut self, count: u64) {
         debug_assert!(count <= self.len, "more was sent than the slice has");
@@ -56,13 +85,19 @@ impl FileSlice {
 
 impl From<&SegmentSlice> for FileSlice {
     fn from(slice: &SegmentSlice) -> Self {
-        let position = u64::from(slice.position().get());
-        Self::new(Arc::clone(slice.file()), position, u64::from(slice.len()))
+        Self::from(slice.clone())
     }
 }
 
 impl From<SegmentSlice> for FileSlice {
     fn from(slice: SegmentSlice) -> Self {
-        Self::from(&slice)
+        let (position, len) = (u64::from(slice.position().get()), u64::from(slice.len()));
+        Self {
+            file: Arc::clone(slice.file()),
+            position,
+            len,
+            origin: Some(slice),
+            is_copied: false,
+        }
     }
 }

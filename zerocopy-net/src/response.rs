@@ -168,6 +168,7 @@ impl Response {
         let Some(staged) = read.map_err(|source| SendError::file(position, source))? else {
             return Err(SendError::Truncated { position, missing: slice.len() });
         };
+        slice.check()?;
         slice.advance(len_u64(staged.bytes().len()));
         if slice.is_empty() {
             self.parts[index] = Part::Staged(staged);

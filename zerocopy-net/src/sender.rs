@@ -196,7 +196,9 @@ impl SocketSender {
     /// Returns whether the next slice must be copied.
     fn copies(&self, response: &Response) -> bool {
         self.path != SendPath::ZeroCopy
-            || response.next_file().is_some_and(|slice| self.refusals.is_last(slice.file()))
+            || response
+                .next_file()
+                .is_some_and(|slice| slice.is_copied() || self.refusals.is_last(slice.file()))
     }
 
     fn count_bytes(&self, taken: u64, copied: u64) {

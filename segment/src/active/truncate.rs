@@ -76,6 +76,7 @@ impl ActiveSegment {
         let file = segment.log_for_write()?;
         let path = || segment.path(FileKind::Log);
         segment.publish_size(position.get());
+        segment.log().truncations().record(position.get());
         let cut = segment.dir().io().set_len(&file, &path, position.get().into());
         segment.log().mark_unsynced();
         cut.map_err(|source| {

@@ -35,6 +35,7 @@ impl Segment {
         min_one_message: bool,
     ) -> Result<Option<SegmentSlice>, SegmentError> {
         let file = self.log_share()?;
+        let truncations = file.truncations().count();
         let Some(batch) = self.place_of(&file, start)? else { return Ok(None) };
         let first_batch_bytes = batch.size_bytes;
         let wanted = if min_one_message { max_bytes.max(first_batch_bytes) } else { max_bytes };
@@ -48,6 +49,7 @@ impl Segment {
         };
         Ok(Some(SegmentSlice {
             file,
+            truncations,
             position: batch.position,
             len,
             base_offset: batch.base_offset,

@@ -54,6 +54,7 @@ impl SocketSender {
             self.cork.enable(socket);
         }
         let Some(slice) = response.front_file() else { return Ok(None) };
+        slice.check()?;
         // Never send past the slice, even if the file is longer.
         let count = slice.len().min(budget).min(MAX_SENDFILE);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
@@ -64,10 +65,11 @@ impl SocketSender {
             }
             Ok(moved) => {
                 let moved = len_u64(moved);
+                let intact = slice.check();
                 response.advance(moved);
                 self.refusals.note_success();
                 self.counters.zero_copy.increment(moved);
-                Ok(Some(Step::Moved))
+                intact.map(|()| Some(Step::Moved))
             }
             Err(Errno::INTR) => Ok(None),
             Err(Errno::AGAIN) => Ok(Some(Step::Full)),

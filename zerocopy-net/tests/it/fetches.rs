@@ -17,14 +17,14 @@ use tempfile::TempDir;
 use crate::support::{narrow, reader};
 
 /// A partition with segments.
-struct Partition {
+pub(crate) struct Partition {
     dir: Arc<PartitionDir>,
     _lock: DirLock,
     _log_dir: TempDir,
 }
 
 impl Partition {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let log_dir = tempfile::tempdir().unwrap();
         let lock = DirLock::acquire(log_dir.path()).unwrap();
         let path = log_dir.path().join("t-0");
@@ -34,6 +34,14 @@ impl Partition {
     }
 
     fn segment(&self, base: i64, batches: &[Vec<u8>]) -> Arc<Segment> {
+        self.active(base, batches).seal().unwrap()
+    }
+
+    pub(crate) fn open(&self, base: i64) -> Arc<Segment> {
+        Segment::open(&self.dir, Offset::new(base), SegmentConfig::new()).unwrap()
+    }
+
+    pub(crate) fn active(&self, base: i64, batches: &[Vec<u8>]) -> ActiveSegment {
         let birth = Birth::at(Timestamp::new(0));
         let config = SegmentConfig::new().index_interval_bytes(1).max_index_bytes(1024);
         let mut active =
@@ -41,20 +49,24 @@ impl Partition {
         for batch in batches {
             active.append(batch).unwrap();
         }
-        active.seal().unwrap()
+        active
     }
 }
 
 /// A batch of `count` records from `base` on.
 fn batch(base: i64, count: i64) -> Vec<u8> {
+    batch_of(base, count, b"0123456789")
+}
+
+pub(crate) fn batch_of(base: i64, count: i64, value: &[u8]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(base)));
     for _ in 0..count {
-        builder.append(&SimpleRecord::new().key(b"k").value(b"0123456789")).unwrap();
+        builder.append(&SimpleRecord::new().key(b"k").value(value)).unwrap();
     }
     builder.finish().unwrap().to_vec()
 }
 
-fn read(segment: &Segment, offset: i64, max_bytes: u32) -> Option<SegmentSlice> {
+pub(crate) fn read(segment: &Segment, offset: i64, max_bytes: u32) -> Option<SegmentSlice> {
     let end = Some(Position::new(segment.size_bytes()));
     segment.read(Offset::new(offset), max_bytes, end, false).unwrap()
 }

@@ -22,3 +22,4 @@ mod strace;
 mod support;
 #[cfg(feature = "tls")]
 mod tls;
+mod truncation;
