@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
+use alluvium_platform::blocking;
 use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -47,20 +48,22 @@ impl<T: Send + Sync + 'static> IndexSlot<T> {
             self.touch();
             return Ok(opened);
         }
-        let mut gate = self.gate.lock();
-        if self.value.load().is_none() {
-            let value = match gate.upgrade() {
-                Some(value) => value,
-                None => Arc::new(open()?),
-            };
-            *gate = Arc::downgrade(&value);
-            self.value.store(Some(value));
-        }
-        self.touch();
-        let opened = self.value.load();
-        drop(gate);
-        pool.admit_index(&(Arc::clone(self) as Arc<dyn Pooled>));
-        Ok(opened)
+        blocking::run(|| {
+            let mut gate = self.gate.lock();
+            if self.value.load().is_none() {
+                let value = match gate.upgrade() {
+                    Some(value) => value,
+                    None => Arc::new(open()?),
+                };
+                *gate = Arc::downgrade(&value);
+                self.value.store(Some(value));
+            }
+            self.touch();
+            let opened = self.value.load();
+            drop(gate);
+            pool.admit_index(&(Arc::clone(self) as Arc<dyn Pooled>));
+            Ok(opened)
+        })
     }
 
     /// Returns the index if it is open.

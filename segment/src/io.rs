@@ -11,6 +11,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_platform::blocking;
+use alluvium_platform::cache::try_read_cached;
 use alluvium_platform::cache::{Advice, advise};
 use rustix::fs::OFlags;
 
@@ -212,6 +214,9 @@ impl Io {
     ) -> io::Result<usize> {
         if self.uncached {
             return self.read_full_uncached(file, path, buffer, position);
+        }
+        if blocking::has_handler() {
+            return self.read_by(read_announcing_wait, file, path, buffer, position);
         }
         self.read_by(read_at, file, path, buffer, position)
     }
@@ -421,6 +426,19 @@ fn read_at(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
 /// Calls `pwrite` directly, for the same reason.
 fn write_at(file: &File, bytes: &[u8], position: u64) -> io::Result<usize> {
     Ok(rustix::io::pwrite(file, bytes, position)?)
+}
+
+/// Reads cached data directly, and other data through [`blocking::run`].
+fn read_announcing_wait(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    let bytes = position..position.saturating_add(len_u64(buffer.len()));
+    match try_read_cached(file, buffer, position) {
+        // Linux 5.9 and 5.10 can return 0 before the end of the file.
+        Some(Ok(count @ 1..)) => Ok(count),
+        None if crate::page_cache::is_resident(file, bytes).unwrap_or(false) => {
+            read_at(file, buffer, position)
+        }
+        _ => blocking::run(|| read_at(file, buffer, position)),
+    }
 }
 
 fn len_u64(len: usize) -> u64 {

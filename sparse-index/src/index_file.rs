@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use alluvium_platform::blocking;
 use alluvium_platform::cache::page_bytes;
 use alluvium_platform::file::{allocate, write_back_mappings};
 use alluvium_record_format::{CorruptKind, Corruption, Position};
@@ -192,7 +193,7 @@ impl IndexFile {
     fn reserve_range(&self, writer: &mut Writer, at: usize, end: usize) -> Result<(), IndexError> {
         let (at, end) = (u64_of(at), u64_of(end));
         if at < end && (writer.reserved.start > at || writer.reserved.end < end) {
-            self.reserve_blocks(writer, at, end)?;
+            blocking::run(|| self.reserve_blocks(writer, at, end))?;
         }
         Ok(())
     }

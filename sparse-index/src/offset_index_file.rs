@@ -5,6 +5,8 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use std::ops::Range;
 use std::path::Path;
 
+use alluvium_platform::blocking;
+use alluvium_platform::cache::is_memory_resident;
 use alluvium_record_format::{CorruptKind, Corruption, Offset, Position};
 
 use crate::block_keys::{BlockKeys, count_in_block};
@@ -191,6 +193,25 @@ impl OffsetIndexFile {
             let entry = |slot| words.get(slot).map(load).map(|word| self.unpack(word));
             OffsetNeighbours::at(self.count_not_above(view, target), entry)
         })
+    }
+
+    /// Loads evicted pages through [`blocking::run`], so that lookups do not wait for the disk.
+    ///
+    /// Costs one `mincore` call if every page is cached.
+    pub fn load_pages(&self) {
+        const ENTRIES_PER_PAGE: usize = 512;
+        let words = self.file.view().words64();
+        if !is_memory_resident(words) {
+            let pages = words.iter().step_by(ENTRIES_PER_PAGE);
+            blocking::run(|| std::hint::black_box(pages.map(load).max()));
+        }
+    }
+
+    /// Returns whether a lookup of `target` searches only the last 8 KiB of entries.
+    #[must_use]
+    pub fn is_near_end(&self, target: Offset) -> bool {
+        let first = self.len().checked_sub(WARM_ENTRIES).and_then(|slot| self.entry(slot));
+        first.is_none_or(|entry| entry.offset < target)
     }
 
     /// Returns an upper bound on the offsets in a read of `size_bytes` from `position`.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use alluvium_segment::page_cache;
-use alluvium_segment::platform::cache::read_may_block;
+use alluvium_segment::platform::cache::{page_bytes, read_may_block, stat, try_read_cached};
 
 use crate::buffers::Staged;
 use crate::file_slice::FileSlice;
@@ -33,14 +33,23 @@ impl Window {
         self.0.position()..self.end()
     }
 
-    /// Returns whether the window is fully cached. Takes about 0.3 microseconds with `cachestat`.
+    /// Returns whether the window is fully cached.
     pub(crate) fn is_resident(&self) -> bool {
+        if let Some(stat) = stat(self.0.file(), self.0.position(), self.0.len()) {
+            let pages = self.end().div_ceil(page_bytes()) - self.0.position() / page_bytes();
+            return stat.cached >= pages && (stat.dirty >= pages || !self.is_loading());
+        }
         page_cache::is_resident(self.0.file(), self.bytes())
             // The query needs ownership or write access. Otherwise, probe the first and last byte.
             .unwrap_or_else(|_denied| {
                 let file = self.0.file();
                 !read_may_block(file, self.0.position()) && !read_may_block(file, self.end() - 1)
             })
+    }
+
+    /// Returns whether read-ahead is still loading the last page. `cachestat` counts it as cached.
+    fn is_loading(&self) -> bool {
+        matches!(try_read_cached(self.0.file(), &mut [0], self.end() - 1), Some(Err(_)))
     }
 
     /// Reads the window into the page cache, blocking on the disk.

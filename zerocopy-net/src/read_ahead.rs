@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use alluvium_segment::page_cache;
+use alluvium_segment::platform::blocking;
 use tracing::debug;
 
 use crate::file_slice::FileSlice;
@@ -66,7 +67,7 @@ impl ReadAhead {
     /// Records that `slice` is about to be sent. Empty slices are ignored.
     ///
     /// Cost: a few system calls per 2 MiB. They do not wait for file data, but may wait for file
-    /// system metadata.
+    /// system metadata, so the hints go through [`blocking::run`].
     pub fn note(&mut self, slice: &FileSlice) {
         if slice.is_empty() {
             return;
@@ -110,8 +111,10 @@ impl ReadAhead {
         {
             return;
         }
-        let asked = page_cache::is_sequential(slice.file())
-            .and_then(|()| page_cache::will_need(slice.file(), &bytes));
+        let asked = blocking::run(|| {
+            page_cache::is_sequential(slice.file())
+                .and_then(|()| page_cache::will_need(slice.file(), &bytes))
+        });
         if let Err(error) = asked {
             debug!(%error, "posix_fadvise failed");
         }
@@ -129,7 +132,7 @@ impl ReadAhead {
             return;
         }
         if let Some(file) = self.file.upgrade()
-            && let Err(error) = page_cache::drop_pages(&file, &behind)
+            && let Err(error) = blocking::run(|| page_cache::drop_pages(&file, &behind))
         {
             debug!(%error, "posix_fadvise failed");
         }

@@ -118,7 +118,7 @@ impl Log {
         };
         let (max_timestamp, log_append_time) = (prepared.max_timestamp(), prepared.append_time());
         let mut effects = Effects::default();
-        let mut writer = shared.writer.lock();
+        let mut writer = shared.lock_writer();
         shared.check_open()?;
         let next_offset = shared.log_end();
         let last_offset = last_of(next_offset, prepared.offset_count().into())?;
@@ -212,7 +212,7 @@ impl Log {
             producers: AppendRequest::new(origin),
         };
         let mut effects = Effects::default();
-        let mut writer = shared.writer.lock();
+        let mut writer = shared.lock_writer();
         shared.check_open()?;
         let log_end_offset = shared.log_end();
         // A corrupt batch's last offset can be below its base offset.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_record_format::{BatchHeader, Offset};
+use alluvium_segment::platform::blocking;
 use alluvium_segment::{
     ActiveSegment, Birth, FileKind, RollInput, Segment, SegmentError, SegmentFileName, Suffix,
 };
@@ -61,6 +62,17 @@ impl Log {
     }
 }
 
+impl Shared {
+    /// Takes the writer lock. A long wait means that the holder is waiting for the disk.
+    pub(super) fn lock_writer(&self) -> crate::sync::MutexGuard<'_, Writer> {
+        if !blocking::has_handler() {
+            return self.writer.lock();
+        }
+        let writer = self.writer.try_lock_for(MAX_LOCK_WAIT);
+        writer.unwrap_or_else(|| blocking::run(|| self.writer.lock()))
+    }
+}
+
 impl Writer {
     /// Rolls if the append needs it.
     ///
@@ -81,7 +93,8 @@ impl Writer {
             now: incoming.now,
         };
         let Some(reason) = self.active_mut().should_roll(&input)? else { return Ok(()) };
-        let base = self.roll(shared, config, Some(incoming.first_offset), effects)?;
+        let base =
+            blocking::run(|| self.roll(shared, config, Some(incoming.first_offset), effects))?;
         tracing::debug!(log = shared.name(), base = base.get(), ?reason, "rolled a new segment");
         Ok(())
     }

@@ -32,7 +32,7 @@ impl Log {
     /// Returns `Closed` or `Offline` if the log is out of service.
     pub fn update_high_watermark(&self, offset: Offset) -> Result<Offset, LogError> {
         let shared = &*self.shared;
-        let mut writer = shared.writer.lock();
+        let mut writer = shared.lock_writer();
         shared.check_open()?;
         let set = writer.set_high_watermark(shared, offset);
         drop(writer);
@@ -72,7 +72,7 @@ impl Log {
         check()?;
         // Align the current value to its batch first, to compare with what readers see.
         shared.high_watermark_position()?;
-        let mut writer = shared.writer.lock();
+        let mut writer = shared.lock_writer();
         shared.check_open()?;
         check()?;
         let old = shared.high_watermark.load().offset;

@@ -7,6 +7,7 @@
 use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt;
 
+use alluvium_platform::blocking;
 use alluvium_platform::file::{allocate, is_on_ext4};
 
 use crate::config::SegmentConfig;
@@ -56,7 +57,7 @@ impl Preallocation {
     /// Errors are ignored, because the write itself reports a full disk.
     pub(super) fn before_write(&mut self, file: &File, size: u32, end: u32) {
         if end > self.enough_until {
-            self.allocate(file, size, end);
+            blocking::run(|| self.allocate(file, size, end));
         }
     }
 

@@ -360,7 +360,7 @@ impl Segment {
             return Err(SegmentError::Gone { path: log });
         }
         drop(held);
-        self.rebuild_indexes().map(drop)
+        alluvium_platform::blocking::run(|| self.rebuild_indexes()).map(drop)
     }
 
     pub(super) fn open_offset_index(&self) -> Result<OffsetHints, SegmentError> {

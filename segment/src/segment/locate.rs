@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::path::PathBuf;
 
+use alluvium_platform::blocking;
 use alluvium_record_format::{BatchHeader, CorruptClass, Offset, Position};
 use alluvium_sparse_index::{OffsetEntry, OffsetNeighbours};
 
@@ -60,6 +61,13 @@ impl Segment {
     ) -> Result<Option<Place>, SegmentError> {
         let generation = self.generation();
         if let Some(hints) = self.offset_hints()?.as_ref() {
+            // Appends keep the end of the active index cached, so tail reads skip the check.
+            if blocking::has_handler()
+                && let Some(index) = hints.owned()
+                && !(self.is_active() && index.is_near_end(target))
+            {
+                index.load_pages();
+            }
             let near = hints.lookup_near(before(target));
             if hints.is_verified(near.slot, generation)
                 && let Some(place) = Place::of_verified(&near, target)
@@ -102,7 +110,10 @@ impl Segment {
                 return Ok(found);
             }
             // A concurrent truncation can make valid entries look wrong.
-            if !self.is_current(generation) || !may_rebuild || !self.drop_bad_index()? {
+            if !self.is_current(generation)
+                || !may_rebuild
+                || !blocking::run(|| self.drop_bad_index())?
+            {
                 return self.batch_from(file, 0, |batch| batch.last_offset >= target);
             }
             may_rebuild = false;

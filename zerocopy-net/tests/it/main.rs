@@ -7,6 +7,7 @@ mod calls;
 mod cancel;
 #[cfg(feature = "tokio")]
 mod cold;
+mod disk_waits;
 mod fallback;
 mod fetches;
 #[cfg(feature = "tls")]

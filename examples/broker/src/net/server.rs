@@ -1,13 +1,16 @@
 //! The accept loop and graceful connection shutdown.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use alluvium_segment::platform::blocking;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::{JoinHandle, JoinSet, block_in_place};
 use tokio::time::timeout;
 
 use super::Disconnect;
@@ -75,7 +78,15 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
         let (node, stopping) = (Arc::clone(&node), stopping.clone());
         connections.spawn(async move {
             let open = Open::count();
-            match run_connection(Arc::clone(&node), socket, stopping).await {
+            let mut connection = pin!(run_connection(node, socket, stopping));
+            // Before a disk wait, move this thread's other tasks to another thread.
+            let served = poll_fn(|context| {
+                blocking::with_handler(
+                    |wait| block_in_place(wait),
+                    || connection.as_mut().poll(context),
+                )
+            });
+            match served.await {
                 Ok(()) | Err(Disconnect::Gone | Disconnect::Stopping) => {}
                 Err(reason) => {
                     let error = &reason as &dyn std::error::Error;
@@ -138,7 +149,7 @@ mod tests {
         let mut connections = JoinSet::new();
         connections.spawn(async move {
             tell.send(()).ok();
-            tokio::task::block_in_place(|| held.recv().ok());
+            block_in_place(|| held.recv().ok());
         });
         while began.try_recv().is_err() {
             tokio::task::yield_now().await;

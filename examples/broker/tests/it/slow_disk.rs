@@ -8,7 +8,7 @@ use std::{fs, thread};
 use alluvium_record_format::Codec;
 use kafka_protocol::messages::ApiVersionsRequest;
 
-use crate::client::{Client, batch, batch_in, produce};
+use crate::client::{Client, batch, batch_in, fetch, produce};
 
 /// A broker under `strace`. Both are killed on drop.
 struct Traced {
@@ -24,10 +24,14 @@ impl Drop for Traced {
     }
 }
 
-/// Holds `calls` on a segment of topic `slow`, in a broker with one runtime thread. `stall` sends
-/// the request that makes the call.
+/// Holds `calls` on a segment file of topic `slow`, in a broker with one runtime thread. `stall`
+/// sends the request that makes the call. Holding `pread64` also makes the file appear uncached.
 #[expect(clippy::print_stdout, reason = "reports a skipped test")]
-fn assert_responsive(calls: &str, segment: u64, stall: impl FnOnce(&mut Client)) {
+fn assert_responsive(
+    calls: &str,
+    (segment, extension): (u64, &str),
+    stall: impl FnOnce(&mut Client),
+) {
     let probe = Command::new("strace").args(["-o", "/dev/null", "true"]).status();
     if !probe.is_ok_and(|status| status.success()) {
         println!("skipped: strace is unavailable");
@@ -36,10 +40,18 @@ fn assert_responsive(calls: &str, segment: u64, stall: impl FnOnce(&mut Client))
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().canonicalize().unwrap();
     let (data, trace) = (root.join("data"), root.join("trace"));
+    let is_read = calls == "pread64";
     let mut strace = Command::new("strace")
-        .args(["-f", &format!("-etrace={calls}"), &format!("-einject={calls}:delay_enter=600s")])
+        .args([
+            "-f",
+            &format!("-etrace={calls},preadv2"),
+            &format!("-einject={calls}:delay_enter=600s"),
+        ])
+        .args(is_read.then_some("-einject=preadv2:error=EAGAIN"))
+        // The portable fallbacks call neither `preadv2` nor `fallocate`.
+        .args((is_read || calls == "fallocate").then_some("-EALLUVIUM_PORTABLE"))
         .arg("-P")
-        .arg(data.join(format!("slow-0/{segment:020}.log")))
+        .arg(data.join(format!("slow-0/{segment:020}.{extension}")))
         .arg("-o")
         .arg(&trace)
         .args(["sh", "-c", r#"echo pid=$$ >&2; exec "$@""#, "sh"])
@@ -65,11 +77,18 @@ fn assert_responsive(calls: &str, segment: u64, stall: impl FnOnce(&mut Client))
     stall(&mut stalled);
     let is_held = (0..6000).any(|_| {
         thread::sleep(Duration::from_millis(10));
-        fs::read_to_string(&trace).unwrap().contains('(')
+        fs::read_to_string(&trace)
+            .unwrap()
+            .lines()
+            .any(|it| it.contains('(') && !it.contains("preadv2"))
     });
     assert!(is_held, "the broker never called {calls}");
     let mut queued = Client::connect(addr);
-    queued.send(9, &produce("slow", 1, batch(&["a"])));
+    if is_read {
+        queued.send(12, &fetch("slow", 0));
+    } else {
+        queued.send(9, &produce("slow", 1, batch(&["a"])));
+    }
 
     let mut client = Client::connect(addr);
     assert_eq!(client.call(0, &ApiVersionsRequest::default()).error_code, 0);
@@ -85,7 +104,7 @@ fn assert_responsive(calls: &str, segment: u64, stall: impl FnOnce(&mut Client))
 
 #[test]
 fn held_fsync_does_not_delay_other_requests() {
-    assert_responsive("fsync,fdatasync", 0, |client| {
+    assert_responsive("fsync,fdatasync", (0, "log"), |client| {
         assert_eq!(client.set_config("slow", "flush.messages", "1"), 0);
         client.send(9, &produce("slow", 1, batch(&["a"])));
     });
@@ -93,10 +112,31 @@ fn held_fsync_does_not_delay_other_requests() {
 
 #[test]
 fn held_segment_roll_does_not_delay_other_requests() {
-    assert_responsive("/^open", 1, |client| {
+    assert_responsive("/^open", (1, "log"), |client| {
         assert_eq!(client.set_config("slow", "segment.bytes", "1048576"), 0);
         let value = "v".repeat(600_000);
         client.append("slow", &[&value]);
         client.send(9, &produce("slow", 1, batch(&[&value])));
     });
+}
+
+#[test]
+fn held_cold_read_does_not_delay_other_requests() {
+    assert_responsive("pread64", (0, "log"), |client| {
+        client.append("slow", &["a"]);
+        client.send(12, &fetch("slow", 0));
+    });
+}
+
+#[test]
+fn held_preallocation_does_not_delay_other_requests() {
+    // Log files are preallocated only on ext4.
+    let is_ext4 = alluvium_segment::platform::file::is_on_ext4(&tempfile::tempfile().unwrap());
+    for extension in ["index"].into_iter().chain(is_ext4.then_some("log")) {
+        assert_responsive("fallocate", (0, extension), |client| {
+            let value = "v".repeat(600_000);
+            client.append("slow", &[&value]);
+            client.send(9, &produce("slow", 1, batch(&[&value])));
+        });
+    }
 }
