@@ -2,14 +2,28 @@
 //!
 //! rustls performs the handshake and the session keys are then installed on the socket. From then
 //! on, the kernel encrypts and decrypts the data.
+//!
+//! Use `KernelTlsAcceptor`, which needs the `tokio` feature. [`KernelTls`] only installs the first
+//! keys and leaves the rest of the protocol to the caller.
 
+#[cfg(feature = "tokio")]
+mod acceptor;
+#[cfg(feature = "tokio")]
+mod control;
 mod keys;
+#[cfg(feature = "tokio")]
+mod session;
+#[cfg(feature = "tokio")]
+mod stream;
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 
-use alluvium_segment::socket_options::{TlsDirection, set_tls_keys, use_tls};
+use alluvium_segment::socket_options::{TlsDirection, use_tls};
 use rustls::{ProtocolVersion, ServerConnection};
+
+#[cfg(feature = "tokio")]
+pub use self::{acceptor::KernelTlsAcceptor, stream::KernelTlsStream};
 
 /// Proof that kernel TLS is attached to a socket. Data is unencrypted until the keys are installed.
 #[derive(Debug)]
@@ -20,7 +34,7 @@ pub struct KernelTls(());
 #[non_exhaustive]
 pub enum KernelTlsError {
     /// The kernel does not support TLS on this socket. The socket is unchanged; use rustls instead.
-    #[error("kernel TLS is not available for this socket")]
+    #[error("kernel TLS is not available")]
     Missing(#[source] io::Error),
     /// The handshake is incomplete, or rustls has buffered data. Close the socket.
     #[error("the TLS handshake is incomplete or the connection has buffered data")]
@@ -56,6 +70,9 @@ impl KernelTls {
     /// [`SocketSender::send`](crate::SocketSender::send). A read that fails with `EIO` has reached
     /// a TLS control record, usually `close_notify`.
     ///
+    /// The keys cannot be updated and no `close_notify` is sent. With AES-GCM, the caller must close
+    /// the connection before sending 2^24 records. `KernelTlsAcceptor` handles all of this.
+    ///
     /// The connection must not have read past the handshake, which [`handshake`] guarantees.
     ///
     /// # Errors
@@ -76,13 +93,8 @@ impl KernelTls {
             _ => return Err(KernelTlsError::Cipher),
         };
         let secrets = connection.dangerous_extract_secrets().map_err(KernelTlsError::Secrets)?;
-        for (direction, (sequence, secrets)) in
-            [(TlsDirection::Send, secrets.tx), (TlsDirection::Receive, secrets.rx)]
-        {
-            let info = keys::crypto_info(version, sequence, &secrets);
-            let info = info.ok_or(KernelTlsError::Cipher)?;
-            set_tls_keys(socket.as_fd(), direction, &info).map_err(KernelTlsError::Keys)?;
-        }
+        keys::install(&socket, TlsDirection::Send, version, &secrets.tx)?;
+        keys::install(&socket, TlsDirection::Receive, version, &secrets.rx)?;
         Ok(())
     }
 }

@@ -57,6 +57,7 @@ fn a_tls_connection_is_sent_to_from_the_page_cache_or_copied_to_as_the_kernel_ca
             assert_eq!(sender.path(), SendPath::ZeroCopy);
         }
         Err(missing) => {
+            assert!(std::env::var_os("ALLUVIUM_KTLS").is_none(), "{missing}");
             println!("copied: {missing}");
             assert!(matches!(missing, KernelTlsError::Missing(_)), "{missing}");
             let mut stream = StreamOwned::new(connection, server);

@@ -12,6 +12,8 @@ mod fallback;
 mod fetches;
 #[cfg(feature = "tls")]
 mod kernel_tls;
+#[cfg(all(feature = "tls", feature = "tokio"))]
+mod kernel_tls_stream;
 mod prop_responses;
 mod read_ahead;
 mod recorder;

@@ -1,0 +1,168 @@
+//! A tokio stream whose TLS records the kernel encrypts and decrypts.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind, IoSlice};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use alluvium_segment::platform::socket::send;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::TcpStream;
+
+use super::session::Session;
+use crate::TokioSocket;
+
+/// The server side of a kernel TLS connection, from [`KernelTlsAcceptor`](super::KernelTlsAcceptor).
+///
+/// Pass it to [`SocketSender::send_async`](crate::SocketSender::send_async) to use `sendfile`.
+/// Reads process key updates and alerts, writes enforce the cipher's record limit, and `shutdown`
+/// sends `close_notify`. I/O on the underlying descriptor bypasses all of that.
+///
+/// As with rustls, a read fails with `UnexpectedEof` if the peer closes without `close_notify`.
+pub struct KernelTlsStream {
+    socket: TcpStream,
+    state: Mutex<State>,
+}
+
+struct State {
+    session: Session,
+    /// The byte that `has_data` received.
+    peeked: Option<u8>,
+}
+
+impl KernelTlsStream {
+    pub(super) const fn new(socket: TcpStream, session: Session) -> Self {
+        Self { socket, state: Mutex::new(State { session, peeked: None }) }
+    }
+
+    /// Returns the socket, for its addresses and options.
+    pub const fn socket(&self) -> &TcpStream {
+        &self.socket
+    }
+
+    /// Waits for application data without consuming it. Returns `false` after `close_notify`.
+    ///
+    /// This method is cancel safe. Only one task at a time may wait.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error that a read would return.
+    pub async fn has_data(&self) -> io::Result<bool> {
+        poll_fn(|context| {
+            let (mut state, mut byte) = (self.state(), [0]);
+            let len = ready!(self.poll_receive(&mut state, context, &mut byte))?;
+            state.peeked = (len > 0).then_some(byte[0]);
+            Poll::Ready(Ok(len > 0))
+        })
+        .await
+    }
+
+    fn poll_receive(
+        &self,
+        state: &mut State,
+        context: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let Some(first) = buffer.first_mut() else { return Poll::Ready(Ok(0)) };
+        if let Some(byte) = state.peeked.take() {
+            *first = byte;
+            return Poll::Ready(Ok(1));
+        }
+        state.session.check()?;
+        loop {
+            // This spends tokio's task budget, so a flood of control records cannot hog the thread.
+            ready!(self.socket.poll_read_ready(context))?;
+            let read = || state.session.read(self.as_fd(), buffer);
+            match self.socket.try_io(Interest::READABLE, read) {
+                Ok(Some(len)) => return Poll::Ready(Ok(len)),
+                Err(error) if error.kind() != ErrorKind::WouldBlock => {
+                    return Poll::Ready(Err(error));
+                }
+                Ok(None) | Err(_) => {}
+            }
+        }
+    }
+
+    fn poll_send<T>(
+        &self,
+        context: &mut Context<'_>,
+        call: impl Fn(&mut Session) -> io::Result<T>,
+    ) -> Poll<io::Result<T>> {
+        loop {
+            ready!(self.socket.poll_write_ready(context))?;
+            match self.socket.try_io(Interest::WRITABLE, || call(&mut self.state().session)) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                result => return Poll::Ready(result),
+            }
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl TokioSocket for KernelTlsStream {
+    fn writable(&self) -> impl Future<Output = io::Result<()>> + Send {
+        self.socket.writable()
+    }
+
+    fn try_write_io<T>(&self, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.socket.try_io(Interest::WRITABLE, || {
+            let mut state = self.state();
+            state.session.before_write(self.as_fd())?;
+            call()
+        })
+    }
+}
+
+impl AsyncRead for KernelTlsStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let buffer = out.initialize_unfilled_to(out.remaining().min(MAX_READ_BYTES));
+        self.poll_receive(&mut self.state(), context, buffer).map_ok(|len| out.advance(len))
+    }
+}
+
+impl AsyncWrite for KernelTlsStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_send(context, |session| {
+            session.before_write(self.as_fd())?;
+            Ok(send(self.as_fd(), &[IoSlice::new(bytes)], false)?)
+        })
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_send(context, |session| session.close(self.as_fd())))?;
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}
+
+impl AsFd for KernelTlsStream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
+
+impl fmt::Debug for KernelTlsStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KernelTlsStream").field("socket", &self.socket).finish_non_exhaustive()
+    }
+}
+
+/// Bounds the part of the caller's buffer that each read must zero.
+const MAX_READ_BYTES: usize = 64 << 10;
