@@ -193,9 +193,10 @@ impl Node {
     fn load(mut settings: Settings) -> Result<Self, StartError> {
         #[cfg(feature = "tls")]
         let tls = match &settings.tls {
-            Some((cert, key)) => {
-                Some(crate::net::tls_acceptor(cert, key).map_err(fail("set up TLS", Reason::Tls))?)
-            }
+            Some((cert, key)) => Some(
+                crate::net::tls_acceptor(cert, key, settings.kernel_tls)
+                    .map_err(fail("set up TLS", Reason::Tls))?,
+            ),
             None => None,
         };
         let dirs = settings.logs.log_dirs();

@@ -11,4 +11,4 @@ mod store;
 mod wire;
 
 pub use broker::{Broker, StartError};
-pub use settings::{Args, ReadAheadMode, Settings, SettingsError};
+pub use settings::{Args, KernelTlsMode, ReadAheadMode, Settings, SettingsError};

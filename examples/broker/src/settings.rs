@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig, ServerProperties};
 use alluvium_recovery::{Damage, FileError, Properties};
 
-pub use self::args::{Args, ReadAheadMode};
+pub use self::args::{Args, KernelTlsMode, ReadAheadMode};
 pub(crate) use self::groups::GroupSettings;
 use self::listeners::{Listeners, host_and_port};
 
@@ -80,6 +80,9 @@ pub struct Settings {
     #[cfg(feature = "tls")]
     pub tls: Option<(PathBuf, PathBuf)>,
     pub(crate) groups: GroupSettings,
+    /// When to use kernel TLS.
+    #[cfg(feature = "tls")]
+    pub kernel_tls: KernelTlsMode,
     /// The config file and `--set` values.
     static_config: ServerProperties,
     has_config_file: bool,
@@ -170,6 +173,8 @@ impl Settings {
             #[cfg(feature = "tls")]
             tls: None,
             groups: GroupSettings::default(),
+            #[cfg(feature = "tls")]
+            kernel_tls: KernelTlsMode::default(),
             static_config: ServerProperties::default(),
             has_config_file: false,
         }
@@ -193,6 +198,7 @@ impl Settings {
         #[cfg(feature = "tls")]
         {
             settings.tls = args.tls_cert.clone().zip(args.tls_key.clone());
+            settings.kernel_tls = args.kernel_tls;
         }
         let listeners = settings.apply_protections(&config)?;
         for closed in &listeners.closed {

@@ -20,6 +20,9 @@ use crate::broker::Node;
 /// socket operations, which lets a pipelining producer append many megabytes in one turn.
 const MAX_TURN_BYTES: usize = 512 << 10;
 
+/// How long closing waits for room in the send buffer.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The connection that a request arrived on.
 #[derive(Debug)]
 pub(crate) struct Peer<'a> {
@@ -47,6 +50,17 @@ pub(super) async fn serve(
     mut stream: Stream,
     stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
+    let result = serve_requests(node, &mut stream, stopping).await;
+    // Sends the TLS `close_notify`. The client may be gone, so a failure is harmless.
+    timeout(CLOSE_TIMEOUT, stream.shutdown()).await.ok();
+    result
+}
+
+async fn serve_requests(
+    node: Arc<Node>,
+    stream: &mut Stream,
+    stopping: watch::Receiver<bool>,
+) -> Result<(), Disconnect> {
     let local = stream.socket().local_addr().map_err(|source| Disconnect::Socket { source })?;
     let (mut reader, mut sender) = (FrameReader::default(), SocketSender::new());
     let readers = Readers::new(node.settings.read_ahead);
@@ -59,17 +73,17 @@ pub(super) async fn serve(
     loop {
         let mut stop = stopping.clone();
         let next = tokio::select! {
-            next = reader.read(&mut stream, &node.budget, max_bytes, &timeouts) => next?,
+            next = reader.read(stream, &node.budget, max_bytes, &timeouts) => next?,
             _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
         };
         let Some(mut frame) = next else { break };
         turn_bytes = turn_bytes.saturating_add(frame.bytes.len());
         let header = Header::parse(&frame.bytes)?;
-        let peer = Peer { stream: &stream, local, stopping: stopping.clone(), readers: &readers };
+        let peer = Peer { stream, local, stopping: stopping.clone(), readers: &readers };
         let reply = api::handle(&node, &peer, &header, &mut frame.bytes).await?;
         node.budget.recycle(frame.bytes);
         if let Some(reply) = reply {
-            send(&mut stream, &mut sender, reply, timeouts.stall).await?;
+            send(stream, &mut sender, reply, timeouts.stall).await?;
         }
         // Release only after sending, to apply backpressure to clients that do not read responses.
         drop(frame.share);
@@ -78,8 +92,6 @@ pub(super) async fn serve(
             tokio::task::yield_now().await;
         }
     }
-    // The client has disconnected, so a shutdown error is harmless.
-    stream.shutdown().await.ok();
     Ok(())
 }
 

@@ -10,12 +10,14 @@ use tokio::net::TcpStream;
 
 use super::Reply;
 
-/// A client connection. Kernel TLS uses the `Plain` variant.
+/// A client connection.
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(TcpStream),
     #[cfg(feature = "tls")]
     Tls(Box<tokio_rustls::server::TlsStream<TcpStream>>),
+    #[cfg(feature = "tls")]
+    KernelTls(Box<alluvium_zerocopy_net::kernel_tls::KernelTlsStream>),
 }
 
 impl Stream {
@@ -25,6 +27,8 @@ impl Stream {
             Self::Plain(socket) => socket,
             #[cfg(feature = "tls")]
             Self::Tls(stream) => stream.get_ref().0,
+            #[cfg(feature = "tls")]
+            Self::KernelTls(stream) => stream.socket(),
         }
     }
 
@@ -40,14 +44,20 @@ impl Stream {
             Self::Plain(socket) => sender.send_async(&*socket, &mut reply.0).await,
             #[cfg(feature = "tls")]
             Self::Tls(stream) => sender.send_wrapped_async(&mut **stream, &mut reply.0).await,
+            #[cfg(feature = "tls")]
+            Self::KernelTls(stream) => sender.send_async(&**stream, &mut reply.0).await,
         }
     }
 
     /// Waits until the client has closed the connection and no unread bytes remain.
     pub(crate) async fn closed(&self) {
-        match self.socket().peek(&mut [0]).await {
-            Ok(0) | Err(_) => {}
-            Ok(_) => std::future::pending().await,
+        let has_data = match self {
+            #[cfg(feature = "tls")]
+            Self::KernelTls(stream) => stream.has_data().await,
+            _ => self.socket().peek(&mut [0]).await.map(|len| len > 0),
+        };
+        if has_data.unwrap_or(false) {
+            std::future::pending::<()>().await;
         }
     }
 }
@@ -62,6 +72,8 @@ impl AsyncRead for Stream {
             Self::Plain(socket) => Pin::new(socket).poll_read(context, out),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_read(context, out),
+            #[cfg(feature = "tls")]
+            Self::KernelTls(stream) => Pin::new(stream).poll_read(context, out),
         }
     }
 }
@@ -76,6 +88,8 @@ impl AsyncWrite for Stream {
             Self::Plain(socket) => Pin::new(socket).poll_write(context, bytes),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+            #[cfg(feature = "tls")]
+            Self::KernelTls(stream) => Pin::new(stream).poll_write(context, bytes),
         }
     }
 
@@ -84,6 +98,8 @@ impl AsyncWrite for Stream {
             Self::Plain(socket) => Pin::new(socket).poll_flush(context),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_flush(context),
+            #[cfg(feature = "tls")]
+            Self::KernelTls(stream) => Pin::new(stream).poll_flush(context),
         }
     }
 
@@ -92,6 +108,8 @@ impl AsyncWrite for Stream {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(context),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+            #[cfg(feature = "tls")]
+            Self::KernelTls(stream) => Pin::new(stream).poll_shutdown(context),
         }
     }
 }

@@ -49,6 +49,10 @@ pub struct Args {
     #[cfg(feature = "tls")]
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
+    /// When to let the kernel encrypt, so that TLS fetches use `sendfile`.
+    #[cfg(feature = "tls")]
+    #[arg(long, value_name = "MODE", default_value = "auto", requires = "tls_cert")]
+    pub kernel_tls: KernelTlsMode,
 }
 
 /// Page cache hints for consumers that fetch a log sequentially.
@@ -62,4 +66,17 @@ pub enum ReadAheadMode {
     Ahead,
     /// Prefetch, and evict the prefetched pages once they are consumed.
     DropBehind,
+}
+
+/// When TLS connections use kernel TLS instead of rustls.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum KernelTlsMode {
+    /// If the kernel supports key updates (Linux 6.14 or later).
+    #[default]
+    Auto,
+    /// Fail to start without it. Before Linux 6.14, a key update closes the connection.
+    Always,
+    /// Encrypt with rustls.
+    Never,
 }

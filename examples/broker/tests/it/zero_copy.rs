@@ -44,13 +44,11 @@ fn a_plaintext_fetch_uses_sendfile() {
 #[cfg(feature = "tls")]
 #[test]
 fn a_tls_fetch_copies_unless_the_kernel_encrypts() {
-    use alluvium_zerocopy_net::kernel_tls::KernelTls;
-
     let folder = tempfile::tempdir().unwrap();
     let certificate = crate::tls::Certificate::new(folder.path());
     let [cert, key] = certificate.files.each_ref().map(|file| file.to_str().unwrap());
     let Some(traced) = Traced::start(&["--tls-cert", cert, "--tls-key", key]) else { return };
-    let kernel_encrypts = KernelTls::attach(TcpStream::connect(traced.addr).unwrap()).is_ok();
+    let kernel_encrypts = crate::tls::kernel_key_updates() == Some(true);
     let received = fetch_all(certificate.connect(traced.addr));
     let moved = traced.stop();
     println!("{received} bytes of records over TLS, moved by call: {moved:?}");
@@ -82,7 +80,7 @@ impl Traced {
         fill(&data);
         let mut strace = Command::new("strace")
             .args(["-f", "-e"])
-            .arg("trace=sendfile,read,pread64,write,writev,sendto,sendmsg,splice,io_uring_enter")
+            .arg("trace=sendfile,read,pread64,preadv2,write,writev,sendto,sendmsg,splice,io_uring_enter")
             .arg("-o")
             .arg(folder.path().join("trace"))
             .arg(env!("CARGO_BIN_EXE_alluvium-broker"))
