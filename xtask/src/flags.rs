@@ -145,6 +145,8 @@ xflags::xflags! {
             /// Rounds per short benchmark, at least 501. Longer ones run a fraction of them.
             optional --slices count: usize
         }
+        /// Runs the kernel TLS tests on two Debian kernels under QEMU.
+        cmd ktls {}
         /// Checks with `strace` that a 1 GiB fetch uses `sendfile`, and copies only over TLS.
         cmd strace {
             /// MiB to fetch; default 1024.

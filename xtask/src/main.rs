@@ -27,6 +27,7 @@ mod house;
 mod inject;
 mod kafka;
 mod kill;
+mod ktls;
 mod layers;
 mod lint;
 mod live;
@@ -92,6 +93,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Fuzz(fuzz) => fuzz::run(&fuzz),
         Cmd::Inject(inject) => inject::run(&inject),
         Cmd::Kill(kill) => kill::run(&kill),
+        Cmd::Ktls(_) => ktls::run(),
         Cmd::Strace(strace) => strace::run(strace.mib),
         Cmd::Clients(clients) => clients::run(&clients),
         Cmd::Cluster(cluster) => cluster::run(&cluster),
