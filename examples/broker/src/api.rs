@@ -1,6 +1,7 @@
 //! Request dispatch, with one handler module per Kafka API.
 
 mod api_versions;
+mod clustered;
 mod codes;
 mod configs;
 mod create_partitions;
@@ -79,10 +80,11 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::DescribeCluster, 0, 2),
 ];
 
-/// Returns whether the broker supports this API version.
+/// Returns whether the broker supports this API version in either mode.
 pub(crate) fn supports(key: ApiKey, version: i16) -> bool {
     let known = SUPPORTED_APIS.iter().find(|served| served.key == key);
     known.is_some_and(|served| (served.min..=served.max).contains(&version))
+        || clustered::supports(key, version)
 }
 
 /// Handles a request. Returns `None` if the client expects no response (`acks=0`).
@@ -93,10 +95,21 @@ pub(crate) async fn handle(
     frame: &mut BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
     observe::requested(header.key);
+    if let Some(cluster) = &node.cluster {
+        if cluster.has_failed() {
+            return Err(Disconnect::Stopping);
+        }
+        if !matches!(header.key, ApiKey::Fetch | ApiKey::Produce)
+            && let Some(reply) =
+                Box::pin(clustered::handle(node, cluster, peer, header, frame)).await?
+        {
+            return Ok(Some(reply));
+        }
+    }
     match header.key {
         ApiKey::Fetch => fetch::handle(node, peer, header, frame).await.map(Some),
         ApiKey::Produce => produce::handle(node, header, frame).await,
-        ApiKey::ApiVersions => node.usage.busy(|| api_versions::handle(header)).map(Some),
+        ApiKey::ApiVersions => node.usage.busy(|| api_versions::handle(node, header)).map(Some),
         ApiKey::Metadata => metadata::handle(node, peer, header, frame).await.map(Some),
         ApiKey::OffsetCommit
         | ApiKey::OffsetFetch
@@ -152,7 +165,7 @@ fn handle_blocking(
             typed(header, frame, |q| incremental_alter_configs::handle(node, &q))
         }
         ApiKey::DescribeCluster => {
-            typed(header, frame, |q| describe_cluster::handle(node, peer, version, &q))
+            typed(header, frame, |q| describe_cluster::handle(node, peer, &q))
         }
         key => Err(Disconnect::Unsupported { key: key as i16, version }),
     }

@@ -4,11 +4,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
-use alluvium_log_manager::{ConfigError, LogManager, ManagerError, StartReport, SystemClock};
+use alluvium_log_manager::{
+    ConfigError, LogManager, ManagerError, ManagerOptions, StartReport, SystemClock,
+};
 use alluvium_recovery::FileError;
+use tokio::net::TcpSocket;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::block_in_place;
 
+use crate::cluster::{Cluster, Membership, Phase};
 use crate::groups::{Coordinator, Standalone};
 use crate::net::{Budget, Server, bind};
 use crate::observe::{self, Usage};
@@ -40,7 +44,10 @@ use crate::store::{
 #[derive(Debug)]
 pub struct Broker {
     node: Arc<Node>,
-    server: Server,
+    addr: SocketAddr,
+    /// One per listener.
+    servers: Vec<Server>,
+    membership: Option<Membership>,
     metrics: Option<observe::Endpoint>,
 }
 
@@ -49,6 +56,8 @@ pub struct Broker {
 pub(crate) struct Node {
     pub(crate) settings: Settings,
     pub(crate) identity: Identity,
+    /// `None` in standalone mode.
+    pub(crate) cluster: Option<Arc<Cluster>>,
     pub(crate) manager: LogManager,
     /// Notified when the last log directory goes offline.
     all_offline: Arc<Notify>,
@@ -57,7 +66,8 @@ pub(crate) struct Node {
     pub(crate) topics: Topics,
     pub(crate) groups: Coordinator,
     pub(crate) offsets_topic: Standalone,
-    pub(crate) producer_ids: ProducerIds,
+    /// `None` in cluster mode, where the controller allocates them.
+    pub(crate) producer_ids: Option<ProducerIds>,
     pub(crate) budget: Budget,
     pub(crate) usage: Usage,
     /// Limits concurrent large or compressed appends to the number of CPUs.
@@ -83,6 +93,8 @@ pub struct StartError {
 
 #[derive(Debug, thiserror::Error)]
 enum Reason {
+    #[error(transparent)]
+    Cluster(anyhow::Error),
     #[error(transparent)]
     Identity(IdentityError),
     #[error(transparent)]
@@ -111,29 +123,65 @@ fn fail<E>(action: &'static str, reason: fn(E) -> Reason) -> impl FnOnce(E) -> S
 impl Broker {
     /// Loads the logs, recovers them after an unclean shutdown, and starts listening.
     ///
+    /// In cluster mode, first fetches the metadata, and then registers in the background; see
+    /// [`ready`](Self::ready).
+    ///
     /// # Errors
     ///
     /// Fails without writing anything if a socket cannot be bound, the TLS files are invalid, or
     /// the disk has Kafka metadata that the broker cannot honour. Also fails if the logs cannot be
     /// loaded.
-    pub async fn start(settings: Settings) -> Result<Self, StartError> {
+    pub async fn start(mut settings: Settings) -> Result<Self, StartError> {
         let socket_error = |action| fail(action, Reason::Socket);
-        let socket = bind(settings.listen).map_err(socket_error("listen"))?;
+        let sockets = bind_listeners(&mut settings).map_err(socket_error("listen"))?;
         let metrics = block_in_place(|| settings.metrics.map(observe::Endpoint::start).transpose())
             .map_err(socket_error("serve metrics"))?;
-        let node = Arc::new(block_in_place(|| Node::load(settings))?);
+        let mut membership = None;
+        if let Some(cluster) = settings.cluster.clone() {
+            let observed = Membership::observe(cluster).await;
+            membership = Some(observed.map_err(fail("join the cluster", Reason::Cluster))?);
+        }
+        let cluster = membership.as_ref().map(|it| Arc::clone(&it.cluster));
+        let node = Arc::new(block_in_place(|| Node::load(settings, cluster))?);
         if let Some(endpoint) = &metrics {
             endpoint.watch(&node);
         }
-        node.offsets_topic.resume(&node).await;
-        let server = Server::start(socket, Arc::clone(&node)).map_err(socket_error("listen"))?;
-        Ok(Self { node, server, metrics })
+        if let Some(membership) = &mut membership {
+            membership.join(&node);
+        } else {
+            node.start_maintenance().map_err(fail("start its cleaner", Reason::Threads))?;
+            node.offsets_topic.resume(&node).await;
+        }
+        let servers = sockets.into_iter().map(|socket| Server::start(socket, Arc::clone(&node)));
+        let servers: Vec<_> = servers.collect::<Result<_, _>>().map_err(socket_error("listen"))?;
+        Ok(Self { node, addr: servers[0].addr, servers, membership, metrics })
     }
 
-    /// Returns the address that the broker listens on.
+    /// Waits until the controller has unfenced the broker. A standalone broker is ready at once.
+    ///
+    /// Never completes if the broker has [`failed`](Self::failed) before that.
+    pub async fn ready(&self) {
+        if let Some(cluster) = &self.node.cluster {
+            cluster.reached(Phase::Running).await;
+        }
+    }
+
+    /// Waits until the broker can no longer serve, and returns the reason.
+    ///
+    /// Either [every log directory is offline](Self::all_offline), or the broker cannot stay in its
+    /// cluster. The caller should then [`stop`](Self::stop) it.
+    pub async fn failed(&self) -> String {
+        let left = async { Some(self.node.cluster.as_ref()?.failed().await) };
+        tokio::select! {
+            () = self.all_offline() => "every log directory is offline".to_owned(),
+            Some(reason) = left => reason,
+        }
+    }
+
+    /// Returns the address of the first listener.
     #[must_use]
     pub const fn addr(&self) -> SocketAddr {
-        self.server.addr
+        self.addr
     }
 
     /// Returns the address of the Prometheus endpoint, if enabled.
@@ -157,18 +205,28 @@ impl Broker {
 
     /// Closes all connections and logs and writes the clean-shutdown markers.
     ///
+    /// A cluster member first asks the controller to move its leaderships.
     /// Returns whether the next startup can skip recovery.
     ///
     /// # Errors
     ///
     /// Fails if the logs are already closed.
-    pub async fn stop(self) -> Result<bool, StartError> {
-        self.server.stop().await;
+    pub async fn stop(mut self) -> Result<bool, StartError> {
+        if let Some(membership) = &mut self.membership {
+            membership.leave().await;
+        }
+        for server in self.servers {
+            server.stop().await;
+        }
+        let broker_epoch = match self.membership {
+            Some(membership) => membership.stop(&self.node).await,
+            None => None,
+        };
         self.node.groups.stop().await;
         block_in_place(|| drop(self.metrics));
         let stop = || {
             self.node.cleaner.stop();
-            self.node.manager.stop(None)
+            self.node.manager.stop(broker_epoch)
         };
         let stopped =
             tokio::task::block_in_place(stop).map_err(fail("close the logs", Reason::Logs))?;
@@ -190,7 +248,7 @@ impl Node {
         self.usage.busy(|| block_in_place(work))
     }
 
-    fn load(mut settings: Settings) -> Result<Self, StartError> {
+    fn load(mut settings: Settings, cluster: Option<Arc<Cluster>>) -> Result<Self, StartError> {
         #[cfg(feature = "tls")]
         let tls = match &settings.tls {
             Some((cert, key)) => Some(
@@ -199,50 +257,20 @@ impl Node {
             ),
             None => None,
         };
-        let dirs = settings.logs.log_dirs();
-        let disk_error = || fail("serve this disk", Reason::Disk);
-        let file = ConfigFile::read(&dirs).map_err(fail("read topic configs", Reason::Disk))?;
-        let disk = inspect(&mut settings).map_err(disk_error())?;
-        let metadata_log = disk.metadata_log().map(|log| log.path().to_path_buf());
-        let configs = TopicConfigs::resolve(disk, file, &settings).map_err(disk_error())?;
-        if configs.is_kafka_disk() {
-            settings.distrust_default_offset_retention();
-        }
-        let by_topic = configs.all().map_err(fail("apply topic configs", Reason::Config))?;
-        let first = dirs.first().cloned().unwrap_or_default();
-        let producer_ids = ProducerIds::open(&first, &SystemClock)
-            .map_err(fail("read the next producer ID", Reason::Store))?;
-        if settings.min_in_sync_replicas > 1 {
-            tracing::warn!("`min.insync.replicas` is above 1, so requests with acks=all will fail");
-        }
-
-        // Everything above is read-only.
-        let identity = Identity::establish(&dirs, settings.node_id, settings.cluster_id.as_deref())
-            .map_err(fail("determine its node ID", Reason::Identity))?;
         let gate = CleanerGate::new();
         let all_offline = Arc::new(Notify::new());
         let notifier = Arc::clone(&all_offline);
-        let mut options = LogManager::options(settings.logs.clone())
+        let options = LogManager::options(settings.logs.clone())
             // A full config per partition would freeze the defaults and shadow the metadata log.
             .store_configs(false)
             .cleaning_gate(Arc::clone(&gate) as _)
             .when_all_offline(move || notifier.notify_one());
-        if let Some(dir) = metadata_log {
-            options = options.metadata_log_dir(dir);
-        }
-        for (topic, config) in by_topic {
-            options = options.topic(topic, config);
-        }
-        let (manager, report) = options.start().map_err(fail("load the logs", Reason::Logs))?;
+        let Storage { identity, manager, report, topics, producer_ids } = match &cluster {
+            Some(cluster) => Storage::clustered(&mut settings, options, cluster)?,
+            None => Storage::standalone(&mut settings, options)?,
+        };
         log_report(&report);
-        configs.sync();
         let cleaner = LogCleaner::new(manager.clone(), gate, LogCleanerConfig::of(&settings.logs));
-        if settings.logs.cleaner_enable() {
-            cleaner.start_threads().map_err(fail("start its cleaner", Reason::Threads))?;
-        }
-        manager.tick_in_background(TICK_MS);
-        let topics = Topics::load(manager.clone(), configs)
-            .map_err(fail("load its topics", Reason::Topics))?;
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let budget = Budget::new(settings.max_in_flight_bytes);
         Ok(Self {
@@ -250,6 +278,7 @@ impl Node {
             offsets_topic: Standalone::new(&report),
             settings,
             identity,
+            cluster,
             manager,
             all_offline,
             cleaner,
@@ -266,6 +295,15 @@ impl Node {
         })
     }
 
+    /// Starts retention, compaction and checkpoints. Every log must have its real config.
+    pub(crate) fn start_maintenance(&self) -> std::io::Result<()> {
+        if self.settings.logs.cleaner_enable() {
+            self.cleaner.start_threads()?;
+        }
+        self.manager.tick_in_background(TICK_MS);
+        Ok(())
+    }
+
     /// Returns the host and port to advertise to a client that connected to `local`.
     pub(crate) fn advertised(&self, local: SocketAddr) -> (String, i32) {
         match &self.settings.advertise {
@@ -273,6 +311,84 @@ impl Node {
             None => (local.ip().to_string(), i32::from(local.port())),
         }
     }
+}
+
+/// The loaded log directories.
+struct Storage {
+    identity: Identity,
+    manager: LogManager,
+    report: StartReport,
+    topics: Topics,
+    producer_ids: Option<ProducerIds>,
+}
+
+impl Storage {
+    fn standalone(
+        settings: &mut Settings,
+        mut options: ManagerOptions,
+    ) -> Result<Self, StartError> {
+        let dirs = settings.logs.log_dirs();
+        let disk_error = || fail("serve this disk", Reason::Disk);
+        let file = ConfigFile::read(&dirs).map_err(fail("read topic configs", Reason::Disk))?;
+        let disk = inspect(settings).map_err(disk_error())?;
+        let metadata_log = disk.metadata_log().map(|log| log.path().to_path_buf());
+        let configs = TopicConfigs::resolve(disk, file, settings).map_err(disk_error())?;
+        if configs.is_kafka_disk() {
+            settings.distrust_default_offset_retention();
+        }
+        let by_topic = configs.all().map_err(fail("apply topic configs", Reason::Config))?;
+        let first = dirs.first().cloned().unwrap_or_default();
+        let producer_ids = ProducerIds::open(&first, &SystemClock)
+            .map_err(fail("read the next producer ID", Reason::Store))?;
+        if settings.min_in_sync_replicas > 1 {
+            tracing::warn!("`min.insync.replicas` is above 1, so requests with acks=all will fail");
+        }
+
+        // Everything above is read-only.
+        let identity = Identity::establish(&dirs, settings.node_id, settings.cluster_id.as_deref())
+            .map_err(fail("determine its node ID", Reason::Identity))?;
+        if let Some(dir) = metadata_log {
+            options = options.metadata_log_dir(dir);
+        }
+        for (topic, config) in by_topic {
+            options = options.topic(topic, config);
+        }
+        let (manager, report) = options.start().map_err(fail("load the logs", Reason::Logs))?;
+        configs.sync();
+        let topics = Topics::load(manager.clone(), configs)
+            .map_err(fail("load its topics", Reason::Topics))?;
+        Ok(Self { identity, manager, report, topics, producer_ids: Some(producer_ids) })
+    }
+
+    fn clustered(
+        settings: &mut Settings,
+        options: ManagerOptions,
+        cluster: &Cluster,
+    ) -> Result<Self, StartError> {
+        settings.distrust_default_offset_retention();
+        let (manager, report) =
+            cluster.load_logs(settings, options).map_err(fail("load the logs", Reason::Cluster))?;
+        let topics = Topics::empty(manager.clone(), settings)
+            .map_err(fail("apply its config", Reason::Disk))?;
+        let identity =
+            Identity { cluster_id: cluster.cluster_id.clone(), node_id: cluster.node_id };
+        Ok(Self { identity, manager, report, topics, producer_ids: None })
+    }
+}
+
+/// Binds at least one socket, and replaces port 0 in a cluster member's listeners.
+fn bind_listeners(settings: &mut Settings) -> std::io::Result<Vec<TcpSocket>> {
+    let Some(cluster) = &mut settings.cluster else { return Ok(vec![bind(settings.listen)?]) };
+    let mut sockets = Vec::new();
+    for listener in &mut cluster.listeners {
+        let socket = bind(listener.bind)?;
+        listener.bind = socket.local_addr()?;
+        if listener.port == 0 {
+            listener.port = listener.bind.port();
+        }
+        sockets.push(socket);
+    }
+    Ok(sockets)
 }
 
 fn log_report(report: &StartReport) {

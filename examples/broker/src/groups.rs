@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 pub(crate) use coordinator::Coordinator;
 pub(crate) use membership::{Caller, Join};
 pub(crate) use partition::OffsetsLog;
-pub(crate) use records::{Commit, PartitionKey};
+pub(crate) use records::{Commit, PartitionKey, partition_for};
 pub(crate) use shard::Shard;
 pub(crate) use standalone::{Standalone, offsets_topic};
 

@@ -3,6 +3,7 @@
 
 mod api;
 mod broker;
+mod cluster;
 mod groups;
 mod net;
 mod observe;

@@ -38,17 +38,34 @@ async fn run(args: &Args) -> anyhow::Result<()> {
     let settings = Settings::read(args)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let broker = Broker::start(settings).await?;
-    tracing::info!(listening = %broker.addr(), cluster = broker.cluster_id(), "ready");
-    let signal = tokio::select! {
-        _ = terminate.recv() => Some("terminated"),
-        _ = interrupt.recv() => Some("interrupted"),
-        () = broker.all_offline() => None,
+    let mut signalled = std::pin::pin!(async {
+        tokio::select! {
+            _ = terminate.recv() => "terminated",
+            _ = interrupt.recv() => "interrupted",
+        }
+    });
+    let broker = tokio::select! {
+        biased;
+        broker = Broker::start(settings) => broker?,
+        // Waiting for a controller can take a minute, and precedes any write.
+        _ = &mut signalled, if args.cluster => return Ok(()),
     };
-    tracing::info!("stopping: {}", signal.unwrap_or("no log directory is online"));
+    let serve = async {
+        broker.ready().await;
+        tracing::info!(listening = %broker.addr(), cluster = broker.cluster_id(), "ready");
+        std::future::pending().await
+    };
+    let ended = tokio::select! {
+        biased;
+        reason = broker.failed() => Err(reason),
+        never = serve => never,
+        signal = signalled => Ok(signal.to_owned()),
+    };
+    let (Ok(reason) | Err(reason)) = &ended;
+    tracing::info!("stopping: {reason}");
     // Close connections before the runtime shuts down, or their timers panic.
     let stopped = broker.stop().await;
-    anyhow::ensure!(signal.is_some(), "every log directory is offline");
+    ended.map_err(anyhow::Error::msg)?;
     tracing::info!(is_clean = stopped?, "stopped");
     Ok(())
 }

@@ -47,6 +47,8 @@ pub(crate) enum Disconnect {
     Encode { key: ApiKey, source: anyhow::Error },
     #[error("a produce request with acks=0 failed with error code {code}")]
     Unacknowledged { code: i16 },
+    #[error("cannot forward the {key:?} request to the controller")]
+    Forward { key: ApiKey, source: crate::cluster::CallError },
     #[error("socket error")]
     Socket { source: io::Error },
     #[error("cannot send a response")]

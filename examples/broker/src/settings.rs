@@ -1,6 +1,7 @@
 //! Broker settings from command-line flags and a Kafka properties file.
 
 mod args;
+mod cluster;
 mod groups;
 mod listeners;
 mod unsupported;
@@ -13,6 +14,7 @@ use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig, ServerPropertie
 use alluvium_recovery::{Damage, FileError, Properties};
 
 pub use self::args::{Args, KernelTlsMode, ReadAheadMode};
+pub(crate) use self::cluster::ClusterSettings;
 pub(crate) use self::groups::GroupSettings;
 use self::listeners::{Listeners, host_and_port};
 
@@ -83,6 +85,8 @@ pub struct Settings {
     /// When to use kernel TLS.
     #[cfg(feature = "tls")]
     pub kernel_tls: KernelTlsMode,
+    /// `None` in standalone mode.
+    pub(crate) cluster: Option<ClusterSettings>,
     /// The config file and `--set` values.
     static_config: ServerProperties,
     has_config_file: bool,
@@ -175,6 +179,7 @@ impl Settings {
             groups: GroupSettings::default(),
             #[cfg(feature = "tls")]
             kernel_tls: KernelTlsMode::default(),
+            cluster: None,
             static_config: ServerProperties::default(),
             has_config_file: false,
         }
@@ -200,17 +205,13 @@ impl Settings {
             settings.tls = args.tls_cert.clone().zip(args.tls_key.clone());
             settings.kernel_tls = args.kernel_tls;
         }
-        let listeners = settings.apply_protections(&config)?;
-        for closed in &listeners.closed {
-            tracing::warn!(closed = closed.name, "only the first client listener is opened");
-        }
-        settings.listen = args.listen.map_or_else(|| listeners.served.socket_addr(), Ok)?;
-        settings.advertise = match (&args.advertise, listeners.advertised) {
-            (Some(text), _) => Some(host_and_port("--advertise", text)?),
-            (None, Some(it)) => Some(host_and_port("advertised.listeners", it.address)?),
-            (None, None) => None,
-        };
+        let listeners = settings.apply_protections(&config, args.cluster)?;
         settings.apply_static(&config)?;
+        if args.cluster {
+            settings.cluster = Some(ClusterSettings::read(&config, args, &settings)?);
+        } else {
+            settings.select_listener(&listeners, args)?;
+        }
         settings.metrics = args.metrics;
         settings.partition_metrics = args.partition_metrics;
         settings.read_ahead = args.read_ahead;
@@ -218,6 +219,34 @@ impl Settings {
         settings.has_config_file = args.config.is_some();
         settings.static_config = config;
         Ok(settings)
+    }
+
+    fn select_listener(
+        &mut self,
+        listeners: &Listeners<'_>,
+        args: &Args,
+    ) -> Result<(), SettingsError> {
+        for closed in &listeners.closed {
+            tracing::warn!(closed = closed.name, "only the first client listener is opened");
+        }
+        self.listen = args.listen.map_or_else(|| listeners.served.socket_addr(), Ok)?;
+        self.advertise = match (&args.advertise, listeners.advertised) {
+            (Some(text), _) => Some(host_and_port("--advertise", text)?),
+            (None, Some(it)) => Some(host_and_port("advertised.listeners", it.address)?),
+            (None, None) => None,
+        };
+        Ok(())
+    }
+
+    /// Returns a static config that is a non-negative integer.
+    pub(crate) fn number(&self, key: &'static str, default: u64) -> Result<u64, SettingsError> {
+        let Some(text) = self.static_config.get(key) else { return Ok(default) };
+        text.parse().map_err(|_other| SettingsError::value(key, text, "a non-negative integer"))
+    }
+
+    /// Returns the config file and the `--set` values.
+    pub(crate) const fn static_config(&self) -> &ServerProperties {
+        &self.static_config
     }
 
     /// Checks and applies dynamic broker configs, which take precedence over static ones.
@@ -230,7 +259,7 @@ impl Settings {
             pairs.push((key, value));
         }
         let merged = pairs.into_iter().collect();
-        self.apply_protections(&merged).map(drop)
+        self.apply_protections(&merged, false).map(drop)
     }
 
     /// Returns whether the operator chose the default retention time, or supplied a config file.
@@ -255,6 +284,7 @@ impl Settings {
     fn apply_protections<'a>(
         &mut self,
         config: &'a ServerProperties,
+        is_cluster: bool,
     ) -> Result<Listeners<'a>, SettingsError> {
         #[cfg(feature = "tls")]
         let has_tls = self.tls.is_some();
@@ -268,7 +298,7 @@ impl Settings {
         if let Some(text) = config.get(&format!("listener.name.{name}.max.connections")) {
             self.max_connections = self.max_connections.min(positive("max.connections", text)?);
         }
-        unsupported::check(config, has_tls)?;
+        unsupported::check(config, has_tls, is_cluster)?;
         Ok(listeners)
     }
 

@@ -5,13 +5,17 @@ use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 
 use super::{SUPPORTED_APIS, codes, encode};
+use crate::broker::Node;
 use crate::net::{Disconnect, Header, Reply};
 
 /// Lists the APIs. An unsupported request version gets a version 0 response, so that the client can
 /// retry with a lower version.
-pub(super) fn handle(header: &Header) -> Result<Reply, Disconnect> {
-    let response = ApiVersionsResponse::default().with_api_keys(all());
+pub(super) fn handle(node: &Node, header: &Header) -> Result<Reply, Disconnect> {
+    let mut response = ApiVersionsResponse::default().with_api_keys(all());
     if super::supports(header.key, header.version) {
+        if let Some(cluster) = &node.cluster {
+            super::clustered::extend_versions(cluster, header.version, &mut response);
+        }
         return encode(header, header.version, &response.with_error_code(codes::NONE));
     }
     let response = response.with_error_code(ResponseError::UnsupportedVersion.code());

@@ -1,6 +1,8 @@
 //! Topic and broker configs in protocol form: key, value, type and source.
 
-use alluvium_log_manager::{CleanupPolicy, CompressionType, LogConfig};
+use std::borrow::Cow;
+
+use alluvium_log_manager::{BrokerConfig, CleanupPolicy, CompressionType, LogConfig};
 use alluvium_record_format::{Codec, TimestampType};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_response::CreatableTopicConfigs;
@@ -14,6 +16,8 @@ use crate::store::Overrides;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     Topic = 1,
+    DynamicBroker = 2,
+    DynamicCluster = 3,
     /// The static broker config.
     Broker = 4,
     Default = 5,
@@ -39,11 +43,25 @@ impl Resource {
 /// A config entry.
 #[derive(Clone, Debug)]
 pub(super) struct ConfigEntry {
-    pub(super) key: &'static str,
+    pub(super) key: Cow<'static, str>,
     pub(super) value: String,
     pub(super) source: Source,
     /// Kafka's `ConfigType` ID.
     pub(super) kind: i8,
+}
+
+impl ConfigEntry {
+    /// Returns whether the value may be a secret. As in Kafka, an unknown broker key may be one.
+    pub(super) fn is_sensitive(&self) -> bool {
+        let key = &*self.key;
+        let is_known = BrokerConfig::OTHER_KEYS.contains(&key)
+            || BrokerConfig::KEYS.contains(&key)
+            || ["log.", "compression.", "message.max."].iter().any(|it| key.starts_with(it))
+            || key.ends_with(".replication.throttled.rate");
+        let is_secret = ["ssl.", "sasl.", "password", "secret"].iter().any(|it| key.contains(it));
+        matches!(self.source, Source::DynamicBroker | Source::DynamicCluster)
+            && (is_secret || !is_known)
+    }
 }
 
 /// Returns a topic's effective config, sorted by key.
@@ -51,7 +69,7 @@ pub(super) fn of_topic(node: &Node, overrides: &Overrides) -> Vec<ConfigEntry> {
     entries(node.topics.defaults(), node.settings.min_in_sync_replicas, overrides)
 }
 
-fn entries(
+pub(super) fn entries(
     defaults: &LogConfig,
     default_min_in_sync: u32,
     overrides: &Overrides,
@@ -60,7 +78,7 @@ fn entries(
     let config = own.as_ref().unwrap_or(defaults);
     let of = |(key, kind, value): (&'static str, i8, String)| {
         let source = if overrides.contains_key(key) { Source::Topic } else { Source::Default };
-        ConfigEntry { key, value, source, kind }
+        ConfigEntry { key: key.into(), value, source, kind }
     };
     let min_in_sync = overrides.get("min.insync.replicas").cloned();
     let min_in_sync = (
@@ -69,7 +87,7 @@ fn entries(
         min_in_sync.unwrap_or_else(|| default_min_in_sync.to_string()),
     );
     let mut all: Vec<_> = values(config).into_iter().chain([min_in_sync]).map(of).collect();
-    all.sort_by_key(|described| described.key);
+    all.sort_by(|one, other| one.key.cmp(&other.key));
     all
 }
 
@@ -77,7 +95,7 @@ fn entries(
 pub(super) fn created(node: &Node, overrides: &Overrides) -> Vec<CreatableTopicConfigs> {
     let of = |described: ConfigEntry| {
         CreatableTopicConfigs::default()
-            .with_name(StrBytes::from_static_str(described.key))
+            .with_name(StrBytes::from_string(described.key.into()))
             .with_value(Some(StrBytes::from_string(described.value)))
             .with_config_source(described.source as i8)
     };
@@ -97,7 +115,12 @@ pub(super) fn of_broker(node: &Node) -> Vec<ConfigEntry> {
     let settings = &node.settings;
     let dirs: Vec<_> =
         settings.logs.log_dirs().iter().map(|dir| dir.to_string_lossy().into_owned()).collect();
-    let described = |key, kind, value| ConfigEntry { key, value, source: Source::Broker, kind };
+    let described = |key: &'static str, kind, value| ConfigEntry {
+        key: key.into(),
+        value,
+        source: Source::Broker,
+        kind,
+    };
     vec![
         described("auto.create.topics.enable", BOOLEAN, settings.auto_create_topics.to_string()),
         described("delete.topic.enable", BOOLEAN, settings.delete_topics.to_string()),
@@ -201,7 +224,7 @@ mod tests {
             ("min.insync.replicas".to_owned(), "2".to_owned()),
         ]);
         let all = entries(&LogConfig::default(), 1, &own);
-        let pairs = all.iter().map(|described| (described.key, described.value.as_str()));
+        let pairs = all.iter().map(|described| (&*described.key, described.value.as_str()));
         let config = LogConfig::from_properties(pairs).unwrap();
         let expected = crate::store::config_with(&LogConfig::default(), &own).unwrap();
         assert_eq!(config, expected);

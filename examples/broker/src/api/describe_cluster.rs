@@ -1,4 +1,4 @@
-//! `DescribeCluster`: describes the single-node cluster.
+//! `DescribeCluster`: lists the brokers.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -13,14 +13,8 @@ use crate::net::Peer;
 pub(super) fn handle(
     node: &Node,
     peer: &Peer<'_>,
-    version: i16,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    if version >= 1 && request.endpoint_type != BROKERS {
-        return DescribeClusterResponse::default()
-            .with_error_code(ResponseError::MismatchedEndpointType.code())
-            .with_error_message(Some(StrBytes::from_static_str("this is a broker endpoint")));
-    }
     let (host, port) = node.advertised(peer.local);
     let id = BrokerId(node.identity.node_id);
     let broker = DescribeClusterBroker::default()
@@ -28,6 +22,20 @@ pub(super) fn handle(
         .with_host(StrBytes::from_string(host))
         .with_port(port)
         .with_rack(None);
+    respond(request, &node.identity.cluster_id, id, vec![broker])
+}
+
+pub(super) fn respond(
+    request: &DescribeClusterRequest,
+    cluster_id: &str,
+    controller: BrokerId,
+    brokers: Vec<DescribeClusterBroker>,
+) -> DescribeClusterResponse {
+    if request.endpoint_type != BROKERS {
+        return DescribeClusterResponse::default()
+            .with_error_code(ResponseError::MismatchedEndpointType.code())
+            .with_error_message(Some(StrBytes::from_static_str("this is a broker endpoint")));
+    }
     let operations = if request.include_cluster_authorized_operations {
         CLUSTER_OPERATIONS
     } else {
@@ -37,9 +45,9 @@ pub(super) fn handle(
         .with_error_code(codes::NONE)
         .with_error_message(None)
         .with_endpoint_type(BROKERS)
-        .with_cluster_id(StrBytes::from_string(node.identity.cluster_id.clone()))
-        .with_controller_id(id)
-        .with_brokers(vec![broker])
+        .with_cluster_id(StrBytes::from_string(cluster_id.to_owned()))
+        .with_controller_id(controller)
+        .with_brokers(brokers)
         .with_cluster_authorized_operations(operations)
 }
 

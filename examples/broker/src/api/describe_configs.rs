@@ -11,7 +11,7 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::codes::{self, ApiError};
-use super::configs::{self, ConfigEntry, Resource};
+use super::configs::{self, ConfigEntry, Resource, Source};
 use crate::broker::Node;
 
 pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
@@ -41,7 +41,11 @@ pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeC
 
 fn describe(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<ConfigEntry>, ApiError> {
     let name = resource.resource_name.as_str();
-    match Resource::from_kafka(resource.resource_type) {
+    let kind = Resource::from_kafka(resource.resource_type);
+    if let (Some(cluster), Some(kind)) = (&node.cluster, kind) {
+        return super::clustered::describe_config(node, cluster, kind, name);
+    }
+    match kind {
         Some(Resource::Topic) => match node.topics.by_name(name) {
             Some(_) => Ok(configs::of_topic(node, &node.topics.overrides(name))),
             None => Err(ResponseError::UnknownTopicOrPartition.into()),
@@ -63,17 +67,19 @@ fn shown(
         Some(keys) => keys.iter().any(|key| key.as_str() == described.key),
         None => true,
     };
-    let is_broker = Resource::from_kafka(resource.resource_type) == Some(Resource::Broker);
     let show = |described: ConfigEntry| {
-        let value = Some(StrBytes::from_string(described.value));
+        let is_sensitive = described.is_sensitive();
+        let name = StrBytes::from_string(described.key.into());
+        let value = (!is_sensitive).then(|| StrBytes::from_string(described.value));
         let synonym = DescribeConfigsSynonym::default()
-            .with_name(StrBytes::from_static_str(described.key))
+            .with_name(name.clone())
             .with_value(value.clone())
             .with_source(described.source as i8);
         DescribeConfigsResourceResult::default()
-            .with_name(StrBytes::from_static_str(described.key))
+            .with_name(name)
             .with_value(value)
-            .with_read_only(is_broker)
+            .with_is_sensitive(is_sensitive)
+            .with_read_only(described.source == Source::Broker)
             .with_config_source(described.source as i8)
             .with_synonyms(if with_synonyms { vec![synonym] } else { Vec::new() })
             .with_config_type(described.kind)

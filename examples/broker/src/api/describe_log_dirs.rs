@@ -34,15 +34,15 @@ pub(super) fn handle(node: &Node, request: &DescribeLogDirsRequest) -> DescribeL
 
 fn describe(node: &Node, dir: &Path, wanted: &Wanted<'_>) -> DescribeLogDirsResult {
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for topic in node.topics.all() {
-        for (partition, log) in topic.partitions() {
-            let Some(log) = log.filter(|log| log.dir().path().parent() == Some(dir)) else {
-                continue;
-            };
-            if wanted.as_ref().is_none_or(|wanted| wanted.contains(&(&*topic.name, partition))) {
-                let described = partition_of(partition, log);
-                topics.entry(topic.name.to_string()).or_default().push(described);
-            }
+    let mut partitions = node.manager.partitions();
+    partitions.sort();
+    for partition in &partitions {
+        let (topic, index) = (partition.topic(), partition.partition());
+        if wanted.as_ref().is_none_or(|wanted| wanted.contains(&(topic, index)))
+            && let Ok(log) = node.manager.log(partition)
+            && log.dir().path().parent() == Some(dir)
+        {
+            topics.entry(topic.to_owned()).or_default().push(partition_of(index, &log));
         }
     }
     let topics = topics.into_iter().map(|(name, partitions)| {

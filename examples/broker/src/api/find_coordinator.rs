@@ -23,26 +23,31 @@ pub(super) async fn handle(
 ) -> FindCoordinatorResponse {
     let opened = open(node, request.key_type).await;
     let (host, port) = node.advertised(peer.local);
-    let entry = |key: StrBytes, found: Result<(), ApiError>| {
-        let entry = Coordinator::default().with_key(key);
-        match found {
-            Ok(()) => entry
-                .with_node_id(BrokerId(node.identity.node_id))
-                .with_host(text(&host))
-                .with_port(port),
-            Err(error) => entry
-                .with_node_id(BrokerId(-1))
-                .with_port(-1)
-                .with_error_code(error.code)
-                .with_error_message(error.text()),
-        }
-    };
+    let own = Coordinator::default()
+        .with_node_id(BrokerId(node.identity.node_id))
+        .with_host(text(&host))
+        .with_port(port);
     let keys = if version >= 4 { request.coordinator_keys } else { vec![request.key] };
     let (mut entries, deadline) = (Vec::new(), node.groups.deadline());
     for key in keys {
         let found = if opened.is_ok() { check(node, &key, deadline).await } else { opened.clone() };
-        entries.push(entry(key, found));
+        entries.push(entry(key, found.map(|()| own.clone())));
     }
+    respond(version, entries)
+}
+
+pub(super) fn entry(key: StrBytes, found: Result<Coordinator, ApiError>) -> Coordinator {
+    let failed = |error: ApiError| {
+        Coordinator::default()
+            .with_node_id(BrokerId(-1))
+            .with_port(-1)
+            .with_error_code(error.code)
+            .with_error_message(error.text())
+    };
+    found.unwrap_or_else(failed).with_key(key)
+}
+
+pub(super) fn respond(version: i16, mut entries: Vec<Coordinator>) -> FindCoordinatorResponse {
     match entries.pop_if(|_| version < 4) {
         None => FindCoordinatorResponse::default().with_coordinators(entries),
         Some(only) => FindCoordinatorResponse::default()

@@ -52,6 +52,11 @@ fn code<T>(outcome: &Outcome<T>) -> i16 {
 
 /// Returns the topic's ID if the partition exists.
 fn topic_id(node: &Node, topic: &str, partition: i32) -> Outcome<alluvium_record_format::Uuid> {
+    if let Some(cluster) = &node.cluster {
+        let id =
+            cluster.image().topic(topic).and_then(|it| it.partition(partition).map(|_| it.id()));
+        return id.ok_or(ResponseError::UnknownTopicOrPartition);
+    }
     let topic = node.topics.by_name(topic);
     let topic = topic.filter(|it| usize::try_from(partition).is_ok_and(|n| n < it.logs.len()));
     topic.map(|topic| topic.id).ok_or(ResponseError::UnknownTopicOrPartition)

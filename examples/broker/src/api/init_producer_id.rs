@@ -13,10 +13,10 @@ pub(super) fn handle(node: &Node, request: &InitProducerIdRequest) -> InitProduc
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1)
     };
-    if request.transactional_id.is_some() {
+    let (Some(ids), None) = (&node.producer_ids, &request.transactional_id) else {
         return refused(ResponseError::UnsupportedVersion);
-    }
-    match node.producer_ids.allocate() {
+    };
+    match ids.allocate() {
         Ok(id) => InitProducerIdResponse::default()
             .with_error_code(codes::NONE)
             .with_producer_id(ProducerId(id))

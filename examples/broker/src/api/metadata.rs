@@ -58,7 +58,7 @@ fn creates_topic(node: &Node, request: &MetadataRequest) -> bool {
 
 /// Returns the topic's name, or `None` if it is requested by ID. The Java client sends an empty
 /// name with an ID.
-fn name_of(topic: &MetadataRequestTopic) -> Option<&TopicName> {
+pub(super) fn name_of(topic: &MetadataRequestTopic) -> Option<&TopicName> {
     topic.name.as_ref().filter(|_| topic.topic_id.is_nil())
 }
 
@@ -74,13 +74,25 @@ fn describe(
         .with_host(StrBytes::from_string(host))
         .with_port(port)
         .with_rack(None);
-    let with_operations = request.include_topic_authorized_operations;
-    let mut topics = match wanted(version, request) {
+    let topics = match wanted(version, request) {
         Wanted::All => node.topics.all().iter().map(|topic| found(node, topic)).collect(),
         Wanted::These(topics) => deduplicate(topics)
             .map(|topic| look_up(node, topic, request.allow_auto_topic_creation))
             .collect::<Vec<_>>(),
     };
+    respond(node, version, request, topics)
+        .with_controller_id(broker.node_id)
+        .with_brokers(vec![broker])
+}
+
+/// Builds a response without its brokers.
+pub(super) fn respond(
+    node: &Node,
+    version: i16,
+    request: &MetadataRequest,
+    mut topics: Vec<MetadataResponseTopic>,
+) -> MetadataResponse {
+    let with_operations = request.include_topic_authorized_operations;
     for topic in &mut topics {
         topic.topic_authorized_operations =
             if with_operations { TOPIC_OPERATIONS } else { NO_OPERATIONS };
@@ -95,20 +107,18 @@ fn describe(
         NO_OPERATIONS
     };
     MetadataResponse::default()
-        .with_brokers(vec![broker])
         .with_cluster_id(Some(StrBytes::from_string(node.identity.cluster_id.clone())))
-        .with_controller_id(BrokerId(node.identity.node_id))
         .with_topics(topics)
         .with_cluster_authorized_operations(cluster_operations)
 }
 
-enum Wanted<'a> {
+pub(super) enum Wanted<'a> {
     All,
     These(&'a [MetadataRequestTopic]),
 }
 
 /// Returns the requested topics. In version 0, an empty list means all topics.
-fn wanted(version: i16, request: &MetadataRequest) -> Wanted<'_> {
+pub(super) fn wanted(version: i16, request: &MetadataRequest) -> Wanted<'_> {
     match request.topics.as_deref() {
         None => Wanted::All,
         Some([]) if version == 0 => Wanted::All,
@@ -117,7 +127,9 @@ fn wanted(version: i16, request: &MetadataRequest) -> Wanted<'_> {
 }
 
 /// Deduplicates the requested topics, as Kafka does.
-fn deduplicate(topics: &[MetadataRequestTopic]) -> impl Iterator<Item = &MetadataRequestTopic> {
+pub(super) fn deduplicate(
+    topics: &[MetadataRequestTopic],
+) -> impl Iterator<Item = &MetadataRequestTopic> {
     let mut seen = HashSet::new();
     topics.iter().filter(move |topic| seen.insert((name_of(topic), topic.topic_id)))
 }

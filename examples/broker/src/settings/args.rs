@@ -5,11 +5,14 @@ use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
 
-/// A single-node Kafka broker built on Alluvium's log storage.
+/// A Kafka broker built on Alluvium's log storage.
 #[derive(Clone, Debug, Default, Parser)]
 #[command(name = "alluvium-broker", version)]
 #[non_exhaustive]
 pub struct Args {
+    /// Join the KRaft cluster that the config names, instead of running standalone.
+    #[arg(long)]
+    pub cluster: bool,
     /// Log directory; overrides `log.dirs`.
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
@@ -43,7 +46,7 @@ pub struct Args {
     pub allow_unsupported_metadata: bool,
     /// PEM file with the TLS certificate chain.
     #[cfg(feature = "tls")]
-    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    #[arg(long, value_name = "FILE", requires = "tls_key", conflicts_with = "cluster")]
     pub tls_cert: Option<PathBuf>,
     /// PEM file with the TLS private key.
     #[cfg(feature = "tls")]

@@ -82,7 +82,7 @@ pub(super) fn is_controller(config: &ServerProperties, name: &str) -> bool {
     list(names).any(|controller| controller.eq_ignore_ascii_case(name))
 }
 
-fn client_listeners<'a>(
+pub(super) fn client_listeners<'a>(
     config: &'a ServerProperties,
     key: &'static str,
     has_tls: bool,
@@ -101,7 +101,7 @@ fn client_listeners<'a>(
 }
 
 /// Checks a listener's mapped protocol. An unmapped name must itself be a protocol.
-fn check_listener(
+pub(super) fn check_listener(
     config: &ServerProperties,
     key: &str,
     name: &str,
@@ -124,7 +124,7 @@ fn check_protocol(key: &str, protocol: &str, has_tls: bool) -> Result<(), Settin
     let reason = match protocol.to_ascii_uppercase().as_str() {
         "PLAINTEXT" => return Ok(()),
         "SSL" if has_tls => return Ok(()),
-        "SSL" => "SSL requires --tls-cert and --tls-key, in a build with the `tls` feature".into(),
+        "SSL" => "SSL requires standalone mode, --tls-cert, --tls-key and the `tls` feature".into(),
         sasl @ ("SASL_PLAINTEXT" | "SASL_SSL") => {
             format!("{sasl} requires SASL, which is not implemented; use PLAINTEXT or SSL")
         }

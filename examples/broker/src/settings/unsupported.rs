@@ -24,6 +24,7 @@ const ACLS: &str = "authorization";
 const PLUGINS: &str = "loading Java plugins";
 const TLS_TUNING: &str = "changing the TLS defaults";
 const QUOTAS: &str = "connection throttling";
+const REPLICATION: &str = "replication without --cluster";
 const UNLIMITED: &str = "2147483647";
 const DEFAULT_PRINCIPAL_BUILDER: &str =
     "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
@@ -71,15 +72,20 @@ const RULES: &[(&str, Rule)] = &[
     ("ssl.", Only("", TLS_TUNING)),
     ("max.connection.creation.rate", Only(UNLIMITED, QUOTAS)),
     ("max.connections.per.ip", Only(UNLIMITED, QUOTAS)),
-    ("default.replication.factor", Only("1", "replication")),
+    ("default.replication.factor", Only("1", REPLICATION)),
     ("remote.log.storage.system.enable", Only("false", "tiered storage")),
     ("cordoned.log.dirs", Only("", "cordoning")),
 ];
 
 /// Fails on the first setting that asks for protection that the broker does not provide.
-pub(super) fn check(config: &ServerProperties, has_tls: bool) -> Result<(), SettingsError> {
+pub(super) fn check(
+    config: &ServerProperties,
+    has_tls: bool,
+    is_cluster: bool,
+) -> Result<(), SettingsError> {
     for (key, value) in config.iter().filter(|(_, value)| !value.is_empty()) {
         let reason = match rule(config, key) {
+            Some(Only(_, REPLICATION)) if is_cluster => continue,
             Some(KeyMaterial) if !has_tls => {
                 "Java key stores are not supported; pass PEM files with --tls-cert and --tls-key, \
                  in a build with the `tls` feature"

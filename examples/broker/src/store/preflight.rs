@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use alluvium_log_manager::{MetadataLog, Node, NodeError, NodeKind};
+use alluvium_log_manager::{MetadataLog, Node, NodeError, NodeKind, UnknownConfig};
 use alluvium_recovery::{FileError, MetaProperties};
 use alluvium_segment::Io;
 
@@ -33,6 +33,8 @@ pub(crate) enum Unsupported {
          are unknown; list every directory in `log.dirs`, or set `metadata.log.dir`"
     )]
     NoMetadataLog,
+    #[error("this disk belongs to a cluster; start the broker with --cluster")]
+    InCluster,
     #[error("this disk's topic configs and ACLs are in ZooKeeper, which the broker cannot read")]
     ZooKeeper,
     #[error("the metadata log {} is corrupt or incomplete: {problem}", path.display())]
@@ -63,6 +65,9 @@ pub(crate) fn inspect(settings: &mut Settings) -> Result<Node, DiskError> {
         (Some(log), _) => check_metadata(&node, log, settings),
         (None, NodeKind::Standalone) => return Ok(node),
         (None, NodeKind::ZooKeeper) => vec![Unsupported::ZooKeeper],
+        (None, _) if node.topic_config("").unknown() == Some(&UnknownConfig::InCluster) => {
+            vec![Unsupported::InCluster]
+        }
         (None, _) => vec![Unsupported::NoMetadataLog],
     };
     for unsupported in found {

@@ -126,6 +126,16 @@ impl Topics {
         Ok(Self { manager, configs, known, change_lock: Mutex::new(()) })
     }
 
+    /// Returns a registry without topics, for cluster mode, where the metadata image has them.
+    pub(crate) fn empty(
+        manager: LogManager,
+        settings: &crate::Settings,
+    ) -> Result<Self, super::DiskError> {
+        let no_disk = alluvium_log_manager::Node::options().open_dirs(&[])?;
+        let configs = TopicConfigs::resolve(no_disk, super::ConfigFile::read(&[])?, settings)?;
+        Ok(Self { manager, configs, known: RwLock::default(), change_lock: Mutex::new(()) })
+    }
+
     pub(crate) fn by_name(&self, name: &str) -> Option<Arc<Topic>> {
         self.known.read().by_name.get(name).cloned()
     }

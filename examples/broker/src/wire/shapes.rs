@@ -18,6 +18,7 @@ pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::InitProducerId => &INIT_PRODUCER_ID,
         ApiKey::OffsetForLeaderEpoch => &OFFSET_FOR_LEADER_EPOCH,
         ApiKey::DescribeConfigs => &DESCRIBE_CONFIGS,
+        ApiKey::AlterConfigs => &ALTER_CONFIGS,
         ApiKey::DescribeLogDirs => &DESCRIBE_LOG_DIRS,
         ApiKey::CreatePartitions => &CREATE_PARTITIONS,
         ApiKey::IncrementalAlterConfigs => &INCREMENTAL_ALTER_CONFIGS,
@@ -144,6 +145,18 @@ const DESCRIBE_CONFIGS: Shape = Shape {
         ]))),
         always(BOOL),
         since(3, BOOL),
+    ],
+};
+
+const ALTER_CONFIGS: Shape = Shape {
+    flexible_from: 2,
+    fields: &[
+        always(Kind::Array(&Kind::Struct(&[
+            always(I8),
+            always(Kind::Text),
+            always(Kind::Array(&Kind::Struct(&[always(Kind::Text), always(Kind::Text)]))),
+        ]))),
+        always(BOOL),
     ],
 };
 

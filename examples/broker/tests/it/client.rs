@@ -29,6 +29,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use tokio::runtime::Runtime;
+use tokio::time::timeout;
+
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A broker in this process.
 pub(crate) struct TestBroker {
@@ -60,12 +63,19 @@ impl TestBroker {
             .unwrap();
         let broker = runtime
             .block_on(async { tokio::spawn(Broker::start(settings)).await.unwrap().unwrap() });
+        runtime.block_on(async { timeout(DEADLINE, broker.ready()).await.unwrap() });
         let addr = broker.addr();
         Self { runtime, broker: Some(broker), addr }
     }
 
     pub(crate) fn client(&self) -> Client {
         Client::connect(self.addr)
+    }
+
+    /// Waits for the reason that the broker must stop.
+    pub(crate) fn failed(&self) -> String {
+        let failed = self.broker.as_ref().unwrap().failed();
+        self.runtime.block_on(async { timeout(DEADLINE, failed).await.unwrap() })
     }
 
     pub(crate) fn metrics_addr(&self) -> SocketAddr {

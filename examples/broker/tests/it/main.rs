@@ -4,6 +4,8 @@ mod admin;
 #[path = "../../../../zerocopy-net/tests/it/calls.rs"]
 mod calls;
 mod client;
+mod cluster;
+mod controller;
 mod disk;
 mod fail_closed;
 mod fetch;

@@ -1,0 +1,62 @@
+//! Dispatch in cluster mode, for the requests that the metadata image or the controller answers.
+
+mod configs;
+mod coordinators;
+mod forward;
+mod metadata;
+mod versions;
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use kafka_protocol::messages::ApiKey;
+
+pub(super) use self::configs::describe as describe_config;
+pub(super) use self::versions::extend as extend_versions;
+use super::{SupportedApi, decode, encode, served, typed};
+use crate::broker::Node;
+use crate::cluster::Cluster;
+use crate::net::{Disconnect, Header, Peer, Reply};
+
+/// The APIs that the broker itself serves only in cluster mode.
+const CLUSTER_APIS: &[SupportedApi] = &[served(ApiKey::ListTransactions, 0, 2)];
+
+/// Returns whether cluster mode adds this API version.
+pub(super) fn supports(key: ApiKey, version: i16) -> bool {
+    let mut all = CLUSTER_APIS.iter().copied().chain(forward::apis());
+    all.any(|api| api.key == key && (api.min..=api.max).contains(&version))
+}
+
+/// Handles a request, or returns `None` if its handler is shared with standalone mode.
+pub(super) async fn handle(
+    node: &Node,
+    cluster: &Arc<Cluster>,
+    peer: &Peer<'_>,
+    header: &Header,
+    frame: &mut BytesMut,
+) -> Result<Option<Reply>, Disconnect> {
+    let (version, local) = (header.version, peer.local);
+    let view = || metadata::View { cluster, image: cluster.image(), local };
+    let reply = match header.key {
+        ApiKey::Metadata => {
+            let work = || typed(header, frame, |q| view().metadata(node, version, &q));
+            node.run_blocking(&node.request_permits, work).await
+        }
+        ApiKey::DescribeCluster => typed(header, frame, |q| view().describe_cluster(&q)),
+        ApiKey::FindCoordinator => {
+            let work = || typed(header, frame, |q| coordinators::find(&view(), version, q));
+            node.run_blocking(&node.request_permits, work).await
+        }
+        ApiKey::InitProducerId => {
+            let request = decode(header, frame)?;
+            encode(header, version, &coordinators::init_producer_id(cluster, &request).await)
+        }
+        // Admin clients ask every broker, and this one coordinates no transactions.
+        ApiKey::ListTransactions => {
+            encode(header, version, &kafka_protocol::messages::ListTransactionsResponse::default())
+        }
+        key if forward::KEYS.contains(&key) => forward::handle(cluster, peer, header, frame).await,
+        _ => return Ok(None),
+    };
+    reply.map(Some)
+}

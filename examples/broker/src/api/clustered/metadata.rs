@@ -1,0 +1,139 @@
+//! Metadata and `DescribeCluster`, from the metadata image.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use alluvium_metadata::{BrokerEndpoint, BrokerImage, MetadataImage, PartitionImage, TopicImage};
+use alluvium_record_format::Uuid;
+use alluvium_segment::validate_topic;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{
+    BrokerId, DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
+    TopicName,
+};
+
+use crate::api::describe_cluster;
+use crate::api::metadata::{Wanted, deduplicate, name_of, respond, wanted};
+use crate::broker::Node;
+use crate::cluster::{Cluster, INTERNAL_TOPICS, has_online_dir};
+
+/// The cluster as the clients of one listener see it.
+pub(super) struct View<'a> {
+    pub(super) cluster: &'a Arc<Cluster>,
+    pub(super) image: Arc<MetadataImage>,
+    pub(super) local: SocketAddr,
+}
+
+impl View<'_> {
+    pub(super) fn metadata(
+        &self,
+        node: &Node,
+        version: i16,
+        request: &MetadataRequest,
+    ) -> MetadataResponse {
+        let may_create = request.allow_auto_topic_creation && node.settings.auto_create_topics;
+        let topics = match wanted(version, request) {
+            Wanted::All => self.image.topics().map(|topic| self.topic(topic)).collect(),
+            Wanted::These(all) => deduplicate(all).map(|it| self.look_up(it, may_create)).collect(),
+        };
+        let brokers = self.brokers(false).map(|(broker, endpoint)| {
+            MetadataResponseBroker::default()
+                .with_node_id(broker.id.into())
+                .with_host(endpoint.host.clone().into())
+                .with_port(endpoint.port.into())
+                .with_rack(broker.rack.clone().map(Into::into))
+        });
+        respond(node, version, request, topics)
+            .with_brokers(brokers.collect())
+            .with_controller_id(self.admin_broker())
+    }
+
+    pub(super) fn describe_cluster(
+        &self,
+        request: &DescribeClusterRequest,
+    ) -> DescribeClusterResponse {
+        let brokers = self.brokers(request.include_fenced_brokers).map(|(broker, endpoint)| {
+            DescribeClusterBroker::default()
+                .with_broker_id(broker.id.into())
+                .with_is_fenced(broker.fenced)
+                .with_host(endpoint.host.clone().into())
+                .with_port(endpoint.port.into())
+                .with_rack(broker.rack.clone().map(Into::into))
+        });
+        describe_cluster::respond(
+            request,
+            &self.cluster.cluster_id,
+            self.admin_broker(),
+            brokers.collect(),
+        )
+    }
+
+    /// Returns the endpoint of an unfenced broker.
+    pub(super) fn alive(&self, id: i32) -> Option<&BrokerEndpoint> {
+        self.image.broker(id).filter(|it| !it.fenced)?;
+        self.cluster.endpoint(&self.image, id, self.local)
+    }
+
+    fn brokers(&self, with_fenced: bool) -> impl Iterator<Item = (&BrokerImage, &BrokerEndpoint)> {
+        let brokers = self.image.brokers().filter(move |it| with_fenced || !it.fenced);
+        brokers.filter_map(|it| Some((it, self.cluster.endpoint(&self.image, it.id, self.local)?)))
+    }
+
+    /// Returns the broker that clients treat as the controller. Any broker can forward for them.
+    fn admin_broker(&self) -> BrokerId {
+        let ids = self.brokers(false).map(|(broker, _)| broker.id);
+        BrokerId(ids.min_by_key(|id| *id != self.cluster.node_id).unwrap_or(-1))
+    }
+
+    fn look_up(&self, wanted: &MetadataRequestTopic, may_create: bool) -> MetadataResponseTopic {
+        let name = name_of(wanted);
+        let by_id = || self.image.topic_by_id(Uuid::from_bytes(wanted.topic_id.into_bytes()));
+        if let Some(topic) = name.map_or_else(by_id, |name| self.image.topic(name)) {
+            return self.topic(topic);
+        }
+        let error = match name {
+            None => ResponseError::UnknownTopicId,
+            Some(name) if validate_topic(name).is_err() => ResponseError::InvalidTopicException,
+            Some(name) => {
+                if may_create {
+                    self.cluster.auto_create(name);
+                }
+                ResponseError::UnknownTopicOrPartition
+            }
+        };
+        MetadataResponseTopic::default()
+            .with_name(name.cloned())
+            .with_topic_id(wanted.topic_id)
+            .with_error_code(error.code())
+    }
+
+    fn topic(&self, topic: &TopicImage) -> MetadataResponseTopic {
+        let partitions = topic.partitions().map(|(index, state)| self.partition(index, state));
+        MetadataResponseTopic::default()
+            .with_name(Some(TopicName(topic.name().to_owned().into())))
+            .with_topic_id(uuid::Uuid::from_bytes(topic.id().into_bytes()))
+            .with_is_internal(INTERNAL_TOPICS.contains(&topic.name()))
+            .with_partitions(partitions.collect())
+    }
+
+    fn partition(&self, index: i32, state: &PartitionImage) -> MetadataResponsePartition {
+        let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
+        let mut offline = ids(&state.replicas);
+        offline
+            .retain(|id| self.alive(id.0).is_none() || !has_online_dir(&self.image, state, id.0));
+        let leader = state.leader.filter(|id| self.alive(*id).is_some());
+        MetadataResponsePartition::default()
+            .with_error_code(leader.map_or(ResponseError::LeaderNotAvailable.code(), |_| 0))
+            .with_partition_index(index)
+            .with_leader_id(BrokerId(leader.unwrap_or(-1)))
+            .with_leader_epoch(state.leader_epoch.get())
+            .with_replica_nodes(ids(&state.replicas))
+            .with_isr_nodes(ids(&state.isr))
+            .with_offline_replicas(offline)
+    }
+}

@@ -1,0 +1,193 @@
+//! The control plane of cluster mode: this broker as a member of a KRaft cluster.
+//!
+//! The observer publishes committed metadata images. The publisher makes the local logs match each
+//! image and hands them to the data plane. The lifecycle task keeps the registration alive.
+
+mod auto_create;
+mod configs;
+mod connection;
+mod controller;
+mod disk;
+mod handover;
+mod internal_topics;
+mod lifecycle;
+mod local_logs;
+mod membership;
+mod observer;
+mod plan;
+mod publisher;
+mod replay;
+mod support;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use alluvium_metadata::{BrokerEndpoint, BrokerImage, MetadataImage};
+use alluvium_record_format::Uuid;
+use kafka_protocol::messages::AllocateProducerIdsRequest;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+pub(crate) use self::configs::{Defaults, check_dynamic};
+pub(crate) use self::connection::{CallError, Connection};
+use self::controller::Controller;
+pub(crate) use self::internal_topics::{INTERNAL_TOPICS, TRANSACTIONS_TOPIC, java_brokers};
+pub(crate) use self::membership::Membership;
+pub(crate) use self::plan::has_online_dir;
+pub(crate) use self::support::FEATURES;
+pub(crate) use crate::groups::OFFSETS_TOPIC;
+use crate::groups::partition_for;
+use crate::settings::ClusterSettings;
+
+const CLIENT_ID: &str = "alluvium-broker";
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The stages of membership, in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    Starting,
+    Registered,
+    /// The local logs match current metadata, so the broker asks to be unfenced.
+    Recovered,
+    Running,
+    Leaving,
+}
+
+/// The broker's view of its cluster.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    pub(crate) node_id: i32,
+    pub(crate) cluster_id: String,
+    pub(crate) controller: Controller,
+    /// Carries admin requests, which must not delay ISR changes.
+    pub(crate) forwarder: Controller,
+    settings: ClusterSettings,
+    incarnation_id: Uuid,
+    broker_epoch: AtomicI64,
+    /// The broker epoch of the last run, if that ended with a clean shutdown.
+    previous_epoch: OnceLock<i64>,
+    metadata: watch::Receiver<observer::Metadata>,
+    /// The end offset of the metadata that the data plane has received.
+    applied_end: AtomicI64,
+    phase: watch::Sender<Phase>,
+    failure: membership::Failure,
+    /// The unused part of the current producer id block.
+    producer_ids: tokio::sync::Mutex<Range<i64>>,
+    /// The topics that are being created automatically.
+    creating: Mutex<HashSet<String>>,
+}
+
+impl Cluster {
+    /// Returns the latest committed image. The local replicas can lag behind it.
+    pub(crate) fn image(&self) -> Arc<MetadataImage> {
+        Arc::clone(&self.metadata.borrow().image)
+    }
+
+    /// Returns the latest committed image and the offset of its last record.
+    pub(crate) fn image_and_offset(&self) -> (Arc<MetadataImage>, i64) {
+        let metadata = self.metadata.borrow();
+        (Arc::clone(&metadata.image), metadata.end - 1)
+    }
+
+    /// Returns the broker epoch, or -1 before registration.
+    pub(crate) fn broker_epoch(&self) -> i64 {
+        self.broker_epoch.load(Ordering::Acquire)
+    }
+
+    /// Returns `host:port` of a broker's inter-broker listener.
+    pub(crate) fn inter_broker_address(&self, broker_id: i32) -> Option<String> {
+        let image = self.image();
+        let endpoint = named(image.broker(broker_id)?, &self.settings.inter_broker_listener)?;
+        Some(connection::address(&endpoint.host, endpoint.port))
+    }
+
+    /// Returns a broker's endpoint for a client that connected to `local` on this broker.
+    pub(crate) fn endpoint<'a>(
+        &self,
+        image: &'a MetadataImage,
+        broker_id: i32,
+        local: SocketAddr,
+    ) -> Option<&'a BrokerEndpoint> {
+        let listener = self.settings.listeners.iter().find(|it| it.bind.port() == local.port())?;
+        named(image.broker(broker_id)?, &listener.name)
+    }
+
+    /// Returns the broker that runs the coordinator for `key`, if there is one now.
+    pub(crate) fn coordinator(&self, topic: &str, key: &str) -> Option<i32> {
+        let image = self.image();
+        let partitions = image.topic(topic)?;
+        let count = i32::try_from(partitions.partitions().count()).ok()?;
+        let index = partition_for(key, count)?;
+        let leader = image.broker(partitions.partition(index)?.leader?)?;
+        let we_coordinate = topic == OFFSETS_TOPIC && java_brokers(&image).next().is_none();
+        (we_coordinate || !leader.is_alluvium()).then_some(leader.id)
+    }
+
+    /// Returns a producer id that is unique in the cluster.
+    pub(crate) async fn next_producer_id(&self) -> Result<i64, CallError> {
+        let mut block = self.producer_ids.lock().await;
+        if block.is_empty() {
+            let request = AllocateProducerIdsRequest::default()
+                .with_broker_id(self.node_id.into())
+                .with_broker_epoch(self.broker_epoch());
+            let response = self.controller.call(0, &request).await?;
+            connection::check(response.error_code)?;
+            let start = response.producer_id_start.0;
+            *block = start..start.saturating_add(response.producer_id_len.into());
+        }
+        block.next().ok_or(CallError::Frame)
+    }
+
+    /// Waits until the broker is in `phase` or a later one.
+    pub(crate) async fn reached(&self, phase: Phase) {
+        self.phase.subscribe().wait_for(|now| *now >= phase).await.ok();
+    }
+
+    /// Returns whether the broker must no longer serve requests.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.borrow().is_some()
+    }
+
+    /// Waits until the broker must stop, and returns the reason.
+    pub(crate) async fn failed(&self) -> String {
+        self.failure.subscribe().wait_for(Option::is_some).await.ok();
+        self.failure.borrow().clone().unwrap_or_default()
+    }
+
+    fn advance(&self, phase: Phase) {
+        self.phase.send_if_modified(|now| std::mem::replace(now, phase.max(*now)) < phase);
+    }
+
+    /// Returns the registration that this process made.
+    fn registration<'a>(&self, image: &'a MetadataImage) -> Option<&'a BrokerImage> {
+        image.broker(self.node_id).filter(|it| it.incarnation_id == self.incarnation_id)
+    }
+
+    /// Checks that this broker can replicate from every running broker.
+    fn check_listeners(&self) -> anyhow::Result<()> {
+        let name = &self.settings.inter_broker_listener;
+        for broker in self.image().brokers().filter(|it| !it.fenced && it.id != self.node_id) {
+            anyhow::ensure!(
+                named(broker, name).is_some_and(|it| it.security_protocol == 0),
+                "broker {} has no plaintext listener named {name}; check \
+                 `inter.broker.listener.name`",
+                broker.id
+            );
+        }
+        Ok(())
+    }
+}
+
+fn named<'a>(broker: &'a BrokerImage, listener: &str) -> Option<&'a BrokerEndpoint> {
+    broker.endpoints.iter().find(|it| it.name.eq_ignore_ascii_case(listener))
+}
+
+const fn wire_id(id: Uuid) -> uuid::Uuid {
+    uuid::Uuid::from_bytes(id.into_bytes())
+}

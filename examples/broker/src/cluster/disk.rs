@@ -1,0 +1,95 @@
+//! Checks that the log directories belong to the cluster, then formats and loads them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use alluvium_log_manager::{
+    BrokerIdentity, ClusterMarker, LogDir, LogManager, ManagerOptions, Node, NodeKind, StartReport,
+};
+use alluvium_record_format::{Offset, Uuid};
+use alluvium_recovery::{CleanShutdown, MetaProperties};
+use alluvium_segment::{Io, PartitionDirState};
+use anyhow::{bail, ensure};
+
+use super::{Cluster, Defaults};
+use crate::settings::Settings;
+
+impl Cluster {
+    /// Loads the logs. The caller must not start retention or compaction.
+    pub(crate) fn load_logs(
+        &self,
+        settings: &Settings,
+        mut options: ManagerOptions,
+    ) -> anyhow::Result<(LogManager, StartReport)> {
+        let dirs = settings.logs.log_dirs();
+        check(&dirs, &self.cluster_id)?;
+        let metadata = self.metadata.borrow().clone();
+        let image = &metadata.image;
+        let registered = image.broker(self.node_id).map(|it| it.log_dirs.as_slice());
+        let epoch = clean_epoch(&dirs, registered.unwrap_or_default());
+        if !settings.has_retention_time() {
+            tracing::warn!(
+                "no default retention time applies without --config or `log.retention.ms`"
+            );
+        }
+        let defaults = Defaults::new(settings, image, self.node_id);
+        for topic in image.topics() {
+            options = options.topic(topic.name(), defaults.topic(image, topic.name()).log);
+        }
+        let identity = BrokerIdentity::new(&self.cluster_id, self.node_id).format_new_dirs();
+        let (manager, report) = options.identity(identity).start()?;
+        for dir in manager.live_dirs() {
+            ClusterMarker::new(Offset::new(metadata.end)).write(&Io::new(), &dir)?;
+        }
+        // A log that lost records during loading is no longer a safe leader.
+        if let Some(epoch) = epoch.filter(|_| report.quarantined().next().is_none()) {
+            self.previous_epoch.get_or_init(|| epoch);
+        }
+        Ok((manager, report))
+    }
+}
+
+/// Refuses directories whose logs the cluster did not write. The manager handles unreadable ones.
+fn check(dirs: &[PathBuf], cluster_id: &str) -> anyhow::Result<()> {
+    for dir in dirs {
+        let shown = dir.display();
+        let Ok(meta) = MetaProperties::read(&Io::new(), dir) else { continue };
+        let partitions = LogDir::new(dir).partitions().unwrap_or_default();
+        let kind = Node::options().open_dirs(std::slice::from_ref(dir))?.kind();
+        ensure!(
+            kind != NodeKind::Standalone || partitions.is_empty(),
+            "{shown} holds a standalone broker's logs, which a cluster cannot adopt; use an empty \
+             directory"
+        );
+        if let Some(found) = meta.and_then(|it| it.cluster_id).filter(|id| id != cluster_id) {
+            let owner = if kind == NodeKind::Standalone {
+                "a standalone broker"
+            } else {
+                "another cluster"
+            };
+            bail!("{shown} belongs to {owner}: its cluster id is {found}, not {cluster_id}");
+        }
+        let mut names = partitions.iter().filter_map(|it| it.name());
+        if let Some(future) = names.find(|it| matches!(it.state, PartitionDirState::Future(_))) {
+            bail!("{shown} has the future replica {future}; let Kafka finish moving it first");
+        }
+    }
+    Ok(())
+}
+
+/// Returns the broker epoch of the last shutdown, if it was clean and no directory is missing.
+fn clean_epoch(dirs: &[PathBuf], registered: &[Uuid]) -> Option<i64> {
+    let io = Io::new();
+    let id = |dir: &PathBuf| MetaProperties::read(&io, dir).ok()??.directory_id;
+    let present: Vec<_> = dirs.iter().filter_map(id).collect();
+    let mut epochs = dirs.iter().map(|dir| CleanShutdown::read(&io, dir).ok()??.broker_epoch);
+    let first = epochs.next()??;
+    (epochs.all(|epoch| epoch == Some(first)) && registered.iter().all(|id| present.contains(id)))
+        .then_some(first)
+}
+
+/// Returns the online log directories by directory id.
+pub(super) fn live_dirs(manager: &LogManager) -> BTreeMap<Uuid, PathBuf> {
+    let dirs = manager.live_dirs().into_iter();
+    dirs.filter_map(|dir| Some((manager.directory_id(&dir)?, dir))).collect()
+}

@@ -1,0 +1,120 @@
+//! Moves the replicas of coordinator topics to the Java brokers, which run the coordinators.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use alluvium_metadata::{BrokerImage, MetadataImage, TopicImage};
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
+use tokio::time::sleep;
+
+use super::connection::check;
+use super::{CallError, Cluster, OFFSETS_TOPIC, Phase};
+
+pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+/// The coordinator topics, indexed by the key type of `FindCoordinator`.
+pub(crate) const INTERNAL_TOPICS: [&str; 3] =
+    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
+
+/// The time for a reassignment to appear in the metadata before it is requested again.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// The reassignment of one partition.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Move {
+    pub(super) partition: i32,
+    pub(super) from: Vec<i32>,
+    pub(super) to: Vec<i32>,
+}
+
+/// Returns the registered Java brokers. A broker that is down counts until it is unregistered.
+pub(crate) fn java_brokers(image: &MetadataImage) -> impl Iterator<Item = &BrokerImage> {
+    image.brokers().filter(|broker| !broker.is_alluvium())
+}
+
+pub(super) const fn is_active(broker: &BrokerImage) -> bool {
+    !broker.fenced && !broker.in_controlled_shutdown
+}
+
+pub(super) async fn run(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.reached(Phase::Running).await;
+    let mut metadata = cluster.metadata.clone();
+    loop {
+        let image = metadata.borrow_and_update().image.clone();
+        // One broker acts for all, so that their requests do not replace each other.
+        let first = image.brokers().find(|it| it.is_alluvium() && is_active(it));
+        let is_first = first.is_some_and(|it| it.id == cluster.node_id);
+        let mut is_settled = true;
+        for topic in INTERNAL_TOPICS.into_iter().filter(|_| is_first) {
+            let moves = image.topic(topic).map(|it| plan(&image, it)).unwrap_or_default();
+            if moves.is_empty() {
+                continue;
+            }
+            is_settled = false;
+            if let Err(error) = reassign(cluster, topic, &moves).await {
+                tracing::warn!(topic, %error, "cannot move an internal topic; retrying");
+            }
+        }
+        if is_settled {
+            metadata.wait_for(|it| !std::sync::Arc::ptr_eq(&it.image, &image)).await?;
+        } else {
+            sleep(SETTLE_TIME).await;
+        }
+    }
+}
+
+/// Replaces each Alluvium replica with a Java broker, for as long as an unused one is registered.
+pub(super) fn plan(image: &MetadataImage, topic: &TopicImage) -> Vec<Move> {
+    let is_ours = |id: &i32| image.broker(*id).is_some_and(BrokerImage::is_alluvium);
+    let rack = |id: &i32| image.broker(*id).and_then(|it| it.rack.as_ref());
+    let mut load: HashMap<i32, usize> = HashMap::new();
+    for id in topic.partitions().flat_map(|(_, state)| &state.replicas) {
+        *load.entry(*id).or_default() += 1;
+    }
+    let mut moves = Vec::new();
+    for (partition, state) in topic.partitions() {
+        let mut from = state.replicas.clone();
+        from.retain(|id| !state.removing_replicas.contains(id));
+        let mut to: Vec<_> = from.iter().copied().filter(|id| !is_ours(id)).collect();
+        while to.len() < from.len() {
+            let unused = java_brokers(image).filter(|it| !to.contains(&it.id));
+            let best = unused.min_by_key(|it| {
+                let shares_rack = to.iter().any(|id| rack(id) == it.rack.as_ref());
+                (!is_active(it), shares_rack, load.get(&it.id).copied())
+            });
+            let Some(best) = best else { break };
+            *load.entry(best.id).or_default() += 1;
+            to.push(best.id);
+        }
+        if to != from && to.iter().any(|id| image.broker(*id).is_some_and(is_active)) {
+            moves.push(Move { partition, from, to });
+        }
+    }
+    moves
+}
+
+async fn reassign(cluster: &Cluster, topic: &'static str, moves: &[Move]) -> Result<(), CallError> {
+    tracing::info!(topic, partitions = moves.len(), "moving internal replicas to the Java brokers");
+    if let Some(Move { from, to, .. }) = moves.iter().find(|it| it.to.len() < it.from.len()) {
+        tracing::warn!(
+            topic,
+            "reducing the replication factor from {} to {}, because there are too few Java \
+             brokers; to restore it, add Java brokers and reassign the topic",
+            from.len(),
+            to.len()
+        );
+    }
+    let partitions = moves.iter().map(|it| {
+        ReassignablePartition::default()
+            .with_partition_index(it.partition)
+            .with_replicas(Some(it.to.iter().copied().map(BrokerId).collect()))
+    });
+    let topic = ReassignableTopic::default().with_name(TopicName(topic.into()));
+    let request = AlterPartitionReassignmentsRequest::default()
+        .with_topics(vec![topic.with_partitions(partitions.collect())]);
+    let response = cluster.forwarder.admin(0, &request).await?;
+    check(response.error_code)?;
+    response.responses.iter().flat_map(|it| &it.partitions).try_for_each(|it| check(it.error_code))
+}

@@ -1,0 +1,218 @@
+//! Creates, configures and deletes local logs to match the metadata image.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use alluvium_log_manager::{Log, ManagerError, NewLog};
+use alluvium_metadata::{MetadataImage, PartitionImage};
+use alluvium_record_format::Uuid;
+use alluvium_recovery::{PartitionMetadata, TopicPartition};
+use alluvium_segment::Io;
+
+use super::configs::{self, Effective};
+use super::handover::{self, Hosted};
+use super::observer::Metadata;
+use super::plan::{self, Fate, Local};
+use super::{Defaults, disk};
+use crate::api::chain;
+use crate::broker::Node;
+
+/// The time after which a pass stops creating and deleting logs, so that the leader changes in
+/// newer metadata do not wait for a large topic.
+const DISK_TIME_PER_PASS: Duration = Duration::from_millis(200);
+
+/// Directory ids to report to the controller, by topic id and partition.
+pub(super) type Placements = BTreeMap<(Uuid, i32), Uuid>;
+
+#[derive(Debug)]
+pub(super) struct LocalLogs {
+    node: Arc<Node>,
+    node_id: i32,
+    image: Arc<MetadataImage>,
+    defaults: Defaults,
+    configs: HashMap<Uuid, Effective>,
+    logs: HashMap<TopicPartition, Local>,
+    /// Logs whose topic id is unreadable. They are neither served nor removed.
+    unidentified: HashMap<TopicPartition, String>,
+    /// The partitions that may not match the image yet.
+    pending: BTreeSet<TopicPartition>,
+    offline_dirs: usize,
+    pub(super) placements: Placements,
+}
+
+impl LocalLogs {
+    /// Reads the topic id of every loaded log.
+    pub(super) fn new(node: Arc<Node>, at_startup: &Metadata) -> Self {
+        let (mut logs, mut unidentified) = (HashMap::new(), HashMap::new());
+        let is_known =
+            |id| at_startup.removed.contains(&id) || at_startup.image.topic_by_id(id).is_some();
+        for name in node.manager.partitions() {
+            let Ok(log) = node.manager.log(&name) else { continue };
+            match PartitionMetadata::read(&Io::new(), &log.dir().path()) {
+                Ok(file) => {
+                    let topic_id = file.map(|it| it.topic_id);
+                    logs.insert(
+                        name,
+                        Local { topic_id, was_known: topic_id.is_some_and(is_known) },
+                    );
+                }
+                Err(error) => drop(unidentified.insert(name, chain(&error))),
+            }
+        }
+        let (node_id, image) = (node.identity.node_id, Arc::default());
+        Self {
+            defaults: Defaults::new(&node.settings, &image, node_id),
+            pending: logs.keys().cloned().collect(),
+            configs: HashMap::new(),
+            offline_dirs: 0,
+            placements: Placements::new(),
+            node,
+            node_id,
+            image,
+            logs,
+            unidentified,
+        }
+    }
+
+    /// Returns whether [`apply`](Self::apply) has nothing to do.
+    pub(super) fn matches(&self, image: &Arc<MetadataImage>) -> bool {
+        self.pending.is_empty()
+            && Arc::ptr_eq(&self.image, image)
+            && self.offline_dirs == self.node.manager.offline_dirs().len()
+    }
+
+    /// Applies all state changes, and as much disk work as fits in one pass.
+    pub(super) fn apply(&mut self, image: &Arc<MetadataImage>) {
+        self.advance(image);
+        let (mut kept, mut obsolete, mut slow) = (Vec::new(), Vec::new(), Vec::new());
+        for name in std::mem::take(&mut self.pending) {
+            match self.logs.get(&name).map(|log| plan::fate(image, self.node_id, &name, *log)) {
+                Some(Fate::Keep) => kept.extend(self.host(image, name)),
+                fate => {
+                    obsolete.extend(fate.map(|_| name.clone()));
+                    slow.push((name, fate));
+                }
+            }
+        }
+        handover::remove(&self.node, &obsolete);
+        handover::apply(&self.node, image, &kept);
+
+        let (started, mut created) = (Instant::now(), Vec::new());
+        for (name, fate) in slow {
+            if started.elapsed() > DISK_TIME_PER_PASS {
+                self.pending.insert(name);
+                continue;
+            }
+            if let Some(fate) = fate {
+                self.remove(&name, fate);
+            }
+            created.extend(self.host(image, name));
+        }
+        if !created.is_empty() {
+            handover::apply(&self.node, image, &created);
+        }
+    }
+
+    /// Adopts `image`, and marks the partitions that it affects as pending.
+    fn advance(&mut self, image: &Arc<MetadataImage>) {
+        let old = std::mem::replace(&mut self.image, Arc::clone(image));
+        self.pending.extend(plan::changed(&old, image, self.node_id));
+        for id in image.changed_topics(&old) {
+            let name = image.topic_by_id(id).map(alluvium_metadata::TopicImage::name);
+            if name.is_none_or(|name| old.topic_configs(name) != image.topic_configs(name)) {
+                self.configs.remove(&id);
+            }
+        }
+        if configs::dynamic(image, self.node_id) != self.defaults.dynamic {
+            self.defaults = Defaults::new(&self.node.settings, image, self.node_id);
+            let keys: Vec<_> = self.defaults.dynamic.keys().collect();
+            tracing::info!(?keys, "dynamic broker configs changed; only topic defaults apply");
+            self.configs.clear();
+            self.pending.extend(self.logs.keys().cloned());
+        }
+        let offline_dirs = self.node.manager.offline_dirs().len();
+        if std::mem::replace(&mut self.offline_dirs, offline_dirs) != offline_dirs {
+            self.pending.extend(self.logs.keys().cloned());
+        }
+        if image.has_client_quotas() && !old.has_client_quotas() {
+            tracing::warn!("the cluster has client quotas, which this broker does not enforce");
+        }
+    }
+
+    fn remove(&mut self, partition: &TopicPartition, fate: Fate) {
+        self.logs.remove(partition);
+        let manager = &self.node.manager;
+        let removed = match fate {
+            Fate::Delete => manager.delete(partition),
+            _ => manager.set_aside(partition).map(drop),
+        };
+        if let Err(error) = removed {
+            tracing::error!(%partition, error = chain(&error), "cannot remove the log");
+        }
+    }
+
+    /// Opens an assigned replica. If that fails, reports it offline so that another replica leads.
+    fn host(&mut self, image: &MetadataImage, partition: TopicPartition) -> Option<Hosted> {
+        let (topic_id, state) = plan::assigned(image, self.node_id, &partition)?;
+        let config = self.configure(topic_id, partition.topic());
+        let refusal = config.refusal.or(self.unidentified.get(&partition).map(String::as_str));
+        let opened = match refusal {
+            Some(reason) => Err(reason.to_owned()),
+            None => self.open(&partition, topic_id, state).map_err(|error| chain(&error)),
+        };
+        let key = (topic_id, partition.partition());
+        self.placements.remove(&key);
+        match opened {
+            Ok((log, dir)) => {
+                let moved = dir.filter(|dir| *dir != plan::directory(state, self.node_id));
+                self.placements.extend(moved.map(|dir| (key, dir)));
+                let (state, min_in_sync) = (state.clone(), config.min_in_sync);
+                Some(Hosted { partition, topic_id, log, state, min_in_sync })
+            }
+            Err(reason) => {
+                tracing::error!(%partition, "refusing to serve the replica: {reason}");
+                if plan::has_online_dir(image, state, self.node_id) {
+                    self.placements.insert(key, plan::LOST);
+                }
+                handover::remove(&self.node, &[partition]);
+                None
+            }
+        }
+    }
+
+    fn configure(&mut self, id: Uuid, topic: &str) -> Effective {
+        let config = self.configs.entry(id).or_insert_with(|| {
+            let config = self.defaults.topic(&self.image, topic);
+            if let Some(reason) = &config.invalid {
+                tracing::error!(topic, "retention and compaction are suspended: {reason}");
+            }
+            self.node.manager.set_topic_config(topic, config.log.clone());
+            config
+        });
+        config.clone()
+    }
+
+    /// Returns the log and its directory id, creating the log if necessary.
+    fn open(
+        &mut self,
+        name: &TopicPartition,
+        topic_id: Uuid,
+        state: &PartitionImage,
+    ) -> Result<(Log, Option<Uuid>), ManagerError> {
+        let manager = &self.node.manager;
+        if !self.logs.contains_key(name) {
+            let (new, dir) =
+                (NewLog::new().topic_id(topic_id), plan::directory(state, self.node_id));
+            let new = match disk::live_dirs(manager).remove(&dir) {
+                Some(path) => new.is_new().dir(path),
+                None if dir == plan::UNASSIGNED => new.is_new(),
+                // Fails while a directory that may hold the log is offline.
+                None => new,
+            };
+            manager.get_or_create(name, &new)?;
+            self.logs.insert(name.clone(), Local { topic_id: Some(topic_id), was_known: true });
+        }
+        Ok((manager.log(name)?, manager.directory_id(&manager.dir_of(name)?)))
+    }
+}

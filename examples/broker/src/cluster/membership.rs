@@ -1,0 +1,146 @@
+//! Joining and leaving the cluster: starts, supervises and stops the control plane's tasks.
+
+use std::sync::atomic::AtomicI64;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::controller::Controller;
+use super::observer::Observer;
+use super::{Cluster, Phase, handover, internal_topics, lifecycle, publisher};
+use crate::broker::Node;
+use crate::settings::ClusterSettings;
+use crate::store::random_uuid;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The first reason for which the broker must stop.
+pub(super) type Failure = watch::Sender<Option<String>>;
+
+/// The running control plane. Dropping it stops its tasks.
+#[derive(Debug)]
+pub(crate) struct Membership {
+    pub(crate) cluster: Arc<Cluster>,
+    /// Runs the observer and the heartbeats on a thread that serves no request and no disk.
+    control: Handle,
+    _control_thread: oneshot::Sender<()>,
+    heartbeats: JoinSet<()>,
+    tasks: JoinSet<()>,
+}
+
+impl Membership {
+    /// Catches up with the cluster's metadata and checks it, without changing the cluster.
+    pub(crate) async fn observe(mut settings: ClusterSettings) -> anyhow::Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let (control, (guard, dropped)) = (runtime.handle().clone(), oneshot::channel());
+        let thread = std::thread::Builder::new().name("cluster-control".into());
+        thread.spawn(move || runtime.block_on(dropped).ok())?;
+
+        let (mut observer, failure) = (Observer::new(settings.clone()), Failure::default());
+        let controller = Controller::new(observer.active.subscribe(), REQUEST_TIMEOUT);
+        let mut metadata = observer.metadata.subscribe();
+        let (refused, reported) = (failure.clone(), failure.clone());
+        control.spawn(supervise(reported, async move {
+            // Record the reason before the other tasks see the observer's channels close.
+            fail(&refused, observer.run().await.to_string());
+            Ok(())
+        }));
+        let caught_up = async { metadata.wait_for(|it| it.end > 0).await.is_ok() };
+        let caught_up = timeout(settings.registration_timeout, caught_up).await;
+        if let Some(reason) = &*failure.borrow() {
+            bail!("{reason}");
+        }
+        let active = controller.active().filter(|_| caught_up == Ok(true)).with_context(|| {
+            let tried: Vec<_> = settings.controllers.iter().map(|it| it.1.as_str()).collect();
+            format!(
+                "no metadata from {} within `initial.broker.registration.timeout.ms`; check that \
+                 the quorum is running, on a listener without TLS or SASL",
+                tried.join(", ")
+            )
+        })?;
+        for listener in settings.listeners.iter_mut().filter(|it| it.host.is_empty()) {
+            listener.host = active.local_ip.to_string();
+        }
+        let cluster = Arc::new(Cluster {
+            node_id: settings.node_id,
+            cluster_id: active.cluster_id.clone(),
+            incarnation_id: random_uuid()?,
+            forwarder: controller.separate(FORWARD_TIMEOUT),
+            broker_epoch: AtomicI64::new(-1),
+            previous_epoch: OnceLock::new(),
+            applied_end: AtomicI64::new(0),
+            phase: watch::Sender::new(Phase::Starting),
+            producer_ids: tokio::sync::Mutex::default(),
+            creating: Mutex::default(),
+            settings,
+            controller,
+            metadata,
+            failure,
+        });
+        cluster.check_listeners()?;
+        let (heartbeats, tasks) = (JoinSet::new(), JoinSet::new());
+        Ok(Self { cluster, control, _control_thread: guard, heartbeats, tasks })
+    }
+
+    /// Starts registering and applying metadata.
+    pub(crate) fn join(&mut self, node: &Arc<Node>) {
+        let failure = || self.cluster.failure.clone();
+        let (cluster, manager) = (Arc::clone(&self.cluster), node.manager.clone());
+        let heartbeats = async move { lifecycle::run(&cluster, &manager).await };
+        self.heartbeats.spawn_on(supervise(failure(), heartbeats), &self.control);
+        let (cluster, node) = (Arc::clone(&self.cluster), Arc::clone(node));
+        self.tasks
+            .spawn(supervise(failure(), async move { publisher::run(&node, &cluster).await }));
+        let cluster = Arc::clone(&self.cluster);
+        self.tasks.spawn(supervise(failure(), async move { internal_topics::run(&cluster).await }));
+    }
+
+    /// Waits for the controller to move this broker's leaderships away.
+    pub(crate) async fn leave(&mut self) {
+        self.cluster.advance(Phase::Leaving);
+        if self.cluster.settings.controlled_shutdown
+            && timeout(SHUTDOWN_TIMEOUT, self.heartbeats.join_next()).await.is_err()
+        {
+            tracing::warn!("controlled shutdown timed out");
+        }
+        self.heartbeats.shutdown().await;
+    }
+
+    /// Stops replicating, and returns the broker epoch for the clean-shutdown markers.
+    pub(crate) async fn stop(mut self, node: &Arc<Node>) -> Option<i64> {
+        self.tasks.shutdown().await;
+        handover::stop(node).await;
+        let registered = Some(self.cluster.broker_epoch()).filter(|epoch| *epoch >= 0);
+        registered.or(self.cluster.previous_epoch.get().copied())
+    }
+}
+
+/// Stops the broker if `task` fails or panics. It must not keep serving on stale metadata.
+async fn supervise(failure: Failure, task: impl Future<Output = anyhow::Result<()>>) {
+    struct OnPanic(Failure);
+    impl Drop for OnPanic {
+        fn drop(&mut self) {
+            if std::thread::panicking() {
+                fail(&self.0, "a control plane task panicked".to_owned());
+            }
+        }
+    }
+    let guard = OnPanic(failure);
+    if let Err(error) = task.await {
+        fail(&guard.0, format!("{error:#}"));
+    }
+}
+
+fn fail(failure: &Failure, reason: String) {
+    failure.send_modify(|first| {
+        first.get_or_insert(reason);
+    });
+}

@@ -1,0 +1,87 @@
+//! The task that applies each image to the local logs and reports their directories.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::Context;
+use kafka_protocol::messages::AssignReplicasToDirsRequest;
+use kafka_protocol::messages::assign_replicas_to_dirs_request::{
+    DirectoryData, PartitionData, TopicData,
+};
+use tokio::task::block_in_place;
+use tokio::time::timeout;
+
+use super::connection::check;
+use super::local_logs::{LocalLogs, Placements};
+use super::{CallError, Cluster, Phase, wire_id};
+use crate::broker::Node;
+
+/// The longest time between checks for failed log directories.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Below the controller's limit for one request.
+const MAX_PLACEMENTS: usize = 1000;
+
+#[doc(alias = "BrokerMetadataPublisher")]
+pub(super) async fn run(node: &Arc<Node>, cluster: &Cluster) -> anyhow::Result<()> {
+    let mut metadata = cluster.metadata.clone();
+    let at_startup = metadata.borrow().clone();
+    let mut logs = block_in_place(|| LocalLogs::new(Arc::clone(node), &at_startup));
+    drop(at_startup);
+    // A deposed controller can serve old metadata. An image with this registration is current.
+    cluster.reached(Phase::Registered).await;
+    metadata.wait_for(|it| cluster.registration(&it.image).is_some()).await?;
+    let mut is_recovered = false;
+    loop {
+        let current = metadata.borrow_and_update().clone();
+        let own = cluster.registration(&current.image);
+        let own = own.context("this node was unregistered, or another broker took its id")?;
+        if !logs.matches(&current.image) {
+            block_in_place(|| logs.apply(&current.image));
+        }
+        cluster.applied_end.store(current.end, Ordering::Release);
+        if let Err(error) = report(cluster, &mut logs.placements).await {
+            tracing::warn!(%error, "cannot report the replicas' log directories; retrying");
+        }
+        if !logs.matches(&current.image) {
+            tokio::task::yield_now().await;
+            continue;
+        }
+        if !is_recovered && logs.placements.is_empty() {
+            is_recovered = true;
+            node.start_maintenance().context("cannot start the cleaner")?;
+            cluster.advance(Phase::Recovered);
+        }
+        if !own.fenced {
+            cluster.advance(Phase::Running);
+        }
+        timeout(POLL_INTERVAL, metadata.changed()).await.unwrap_or(Ok(()))?;
+    }
+}
+
+/// Sends `AssignReplicasToDirs` until `placements` is empty.
+///
+/// An error for one partition means that it was deleted or reassigned, so it is not retried.
+async fn report(cluster: &Cluster, placements: &mut Placements) -> Result<(), CallError> {
+    while !placements.is_empty() {
+        let mut dirs: BTreeMap<_, BTreeMap<_, Vec<_>>> = BTreeMap::new();
+        for (&(topic, index), &dir) in placements.iter().take(MAX_PLACEMENTS) {
+            let partition = PartitionData::default().with_partition_index(index);
+            dirs.entry(dir).or_default().entry(topic).or_default().push(partition);
+        }
+        let dirs = dirs.into_iter().map(|(dir, topics)| {
+            let topics = topics.into_iter().map(|(id, partitions)| {
+                TopicData::default().with_topic_id(wire_id(id)).with_partitions(partitions)
+            });
+            DirectoryData::default().with_id(wire_id(dir)).with_topics(topics.collect())
+        });
+        let request = AssignReplicasToDirsRequest::default()
+            .with_broker_id(cluster.node_id.into())
+            .with_broker_epoch(cluster.broker_epoch())
+            .with_directories(dirs.collect());
+        check(cluster.controller.call(0, &request).await?.error_code)?;
+        *placements = std::mem::take(placements).into_iter().skip(MAX_PLACEMENTS).collect();
+    }
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! The clusters and topics that this broker refuses, because it cannot enforce what they use.
+
+use alluvium_log_manager::LogConfig;
+use alluvium_metadata::MetadataImage;
+
+/// The feature levels that the broker accepts: those of Kafka 4.0 to 4.4.
+///
+/// The controller requires every enabled feature, even one that only Java coordinators implement.
+pub(crate) const FEATURES: [(&str, i16, i16); 7] = [
+    ("eligible.leader.replicas.version", 0, 1),
+    ("group.version", 0, 1),
+    ("kraft.version", 0, 1),
+    ("metadata.version", 25, 33),
+    ("share.version", 0, 2),
+    ("streams.version", 0, 1),
+    ("transaction.version", 0, 2),
+];
+
+/// Kafka's `SecurityProtocol` ID for `SASL_PLAINTEXT`. `SASL_SSL` follows it.
+const FIRST_SASL_PROTOCOL: i16 = 2;
+
+/// The reason for not joining a cluster, or for leaving it.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("the controller has an authorizer, and this broker cannot enforce ACLs")]
+    Authorizer,
+    #[error("the cluster has ACLs, which this broker cannot enforce")]
+    Acls,
+    #[error("listener {listener} of broker {broker} uses SASL, which this broker cannot enforce")]
+    Sasl { broker: i32, listener: String },
+    #[error("the cluster's `{name}` is {level}, but this broker supports {min} to {max}")]
+    Level { name: String, level: i16, min: i16, max: i16 },
+    #[error("the cluster enables the feature `{0}`, which this broker does not know")]
+    UnknownFeature(String),
+    #[error("cannot apply the cluster's metadata, which may need a newer `metadata.version`: {0}")]
+    Unreadable(String),
+    #[error("the controller has lost committed metadata; check the quorum before restarting")]
+    Diverged,
+}
+
+pub(super) fn check_cluster(image: &MetadataImage, node_id: i32) -> Result<(), Refusal> {
+    image.features().try_for_each(|(name, level)| check_feature(name, level))?;
+    if image.has_acls() {
+        return Err(Refusal::Acls);
+    }
+    // This broker is about to replace its own registration.
+    for broker in image.brokers().filter(|it| it.id != node_id) {
+        let mut endpoints = broker.endpoints.iter();
+        if let Some(sasl) = endpoints.find(|it| it.security_protocol >= FIRST_SASL_PROTOCOL) {
+            return Err(Refusal::Sasl { broker: broker.id, listener: sasl.name.clone() });
+        }
+    }
+    match image.skipped_records() {
+        0 => Ok(()),
+        count => Err(Refusal::Unreadable(format!("{count} records are unknown or inconsistent"))),
+    }
+}
+
+pub(super) fn check_feature(name: &str, level: i16) -> Result<(), Refusal> {
+    match FEATURES.iter().find(|known| known.0 == name) {
+        Some(&(_, min, max)) if !(min..=max).contains(&level) => {
+            Err(Refusal::Level { name: name.to_owned(), level, min, max })
+        }
+        None if level > 0 => Err(Refusal::UnknownFeature(name.to_owned())),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the reason for not hosting a topic's replicas. Other topics are unaffected.
+pub(super) fn topic_refusal(config: &LogConfig) -> Option<&'static str> {
+    config.remote_storage().then_some(
+        "the topic has `remote.storage.enable=true`, and tiered storage is not implemented; \
+         reassign the replica to a Java broker",
+    )
+}

@@ -1,0 +1,144 @@
+//! Tests of the control plane's decisions.
+
+use alluvium_log_manager::CleanupPolicy;
+use alluvium_metadata::{BrokerImage, ImageBuilder, Message, MetadataImage, Struct, schemas};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp, Uuid,
+};
+use bytes::Bytes;
+use clap::Parser;
+
+use super::replay::{End, Replay};
+use super::{Defaults, internal_topics, plan};
+use crate::{Args, Settings, SettingsError};
+
+const ID: Uuid = Uuid::from_bytes([7; 16]);
+
+fn apply(builder: &mut ImageBuilder, records: impl IntoIterator<Item = Message>) -> MetadataImage {
+    records.into_iter().for_each(|record| builder.apply(&record.encode().unwrap()).unwrap());
+    builder.image().clone()
+}
+
+fn batch(offset: i64, record: &Message) -> Bytes {
+    let mut batch = BatchBuilder::new(
+        BatchSettings::new(Offset::new(offset)).leader_epoch(LeaderEpoch::new(1)),
+    );
+    let value = record.encode().unwrap();
+    batch.append(&SimpleRecord::new().value(&value).timestamp(Timestamp::new(1))).unwrap();
+    Bytes::copy_from_slice(batch.finish().unwrap())
+}
+
+fn settings(extra: &[&str]) -> Result<Settings, SettingsError> {
+    let base = ["log.dirs=data", "node.id=1", "controller.quorum.voters=9@127.0.0.1:0"];
+    let pairs = base.iter().chain(extra).flat_map(|pair| ["--set", pair]);
+    Settings::read(&Args::parse_from(["broker", "--cluster"].into_iter().chain(pairs)))
+}
+
+#[test]
+fn an_uncommitted_topic_removal_has_no_effect() {
+    let mut replay = Replay::default();
+    replay.append(batch(0, &Message::topic("t", ID))).unwrap();
+    replay.append(batch(1, &Message::remove_topic(ID))).unwrap();
+    replay.commit(1).unwrap();
+    assert!(replay.truncate());
+    replay.commit(2).unwrap();
+    assert!(replay.image().topic("t").is_some() && replay.removed.is_empty());
+    assert_eq!(replay.end(), End { offset: 1, epoch: 1 });
+    assert!(replay.append(batch(2, &Message::remove_topic(ID))).is_err());
+}
+
+#[test]
+fn a_snapshot_loads_from_any_chunks_but_only_when_complete() {
+    let mut replay = Replay::default();
+    for chunk in batch(0, &Message::topic("t", ID)).chunks(7) {
+        replay.snapshot_chunk(chunk).unwrap();
+    }
+    assert!(replay.image().topic("t").is_some());
+    assert!(replay.finish_snapshot(End::default()).is_err());
+}
+
+#[test]
+fn a_change_affects_only_its_partitions() {
+    let builder = &mut ImageBuilder::new();
+    apply(builder, [Message::topic("t", ID)]);
+    let mut old =
+        apply(builder, (0..3000).map(|index| Message::partition(ID, index, &[index % 2])));
+    for (record, count) in [
+        (Message::partition(ID, 0, &[2]), 0),
+        (Message::partition(ID, 1, &[2]), 1),
+        (Message::partition(ID, 2, &[1]), 1),
+        (Message::topic("other", Uuid::from_bytes([1; 16])), 0),
+        (Message::topic_config("t", "retention.ms", Some("1")), 1500),
+        (Message::remove_topic(ID), 1500),
+    ] {
+        let new = apply(builder, [record]);
+        assert_eq!(plan::changed(&old, &new, 1).len(), count);
+        old = new;
+    }
+}
+
+#[test]
+fn internal_replicas_shrink_only_if_no_java_broker_is_left_to_take_them() {
+    let broker = |id: i32, feature: &str, is_fenced: bool| {
+        Message::new(&schemas::REGISTER_BROKER_RECORD)
+            .with("BrokerId", id)
+            .with("Features", vec![Struct::new().with("Name", feature)])
+            .with("Fenced", is_fenced)
+    };
+    let builder = &mut ImageBuilder::new();
+    apply(builder, [1, 2].map(|id| broker(id, BrokerImage::ALLUVIUM_FEATURE, false)));
+    apply(builder, [Message::topic("t", ID)]);
+    let moving = Message::partition(ID, 0, &[4, 5, 1, 2]).with("RemovingReplicas", vec![1, 2]);
+    for (record, expected) in [
+        (Message::partition(ID, 0, &[1, 2]), None),
+        (broker(3, "java", true), None),
+        (broker(3, "java", false), Some(vec![3])),
+        (broker(4, "java", true), Some(vec![3, 4])),
+        (broker(5, "java", false), Some(vec![3, 5])),
+        (Message::partition(ID, 0, &[1, 4]), Some(vec![4, 3])),
+        (moving, None),
+    ] {
+        let image = apply(builder, [record]);
+        let mut moves = internal_topics::plan(&image, image.topic("t").unwrap());
+        assert_eq!(moves.pop().map(|it| it.to), expected);
+    }
+}
+
+#[test]
+fn retention_follows_kafkas_precedence_and_never_a_guess() {
+    let config = |extra: &[&str], image: &MetadataImage| {
+        Defaults::new(&settings(extra).unwrap(), image, 1).topic(image, "t").log
+    };
+    let builder = &mut ImageBuilder::new();
+    assert_eq!(config(&[], builder.image()).retention_ms(), None);
+    for (record, expected) in [
+        (Message::broker_config(None, "log.retention.minutes", Some("1")), 3_600_000),
+        (Message::broker_config(None, "log.retention.ms", Some("3")), 3),
+        (Message::broker_config(Some(1), "log.retention.ms", Some("2")), 2),
+        (Message::topic_config("t", "retention.ms", Some("1")), 1),
+        (Message::topic_config("t", "message.format.version", Some("3.0")), 1),
+    ] {
+        let config = config(&["log.retention.hours=1"], &apply(builder, [record]));
+        assert_eq!(
+            (config.retention_ms(), config.cleanup_policy()),
+            (Some(expected), CleanupPolicy::DELETE)
+        );
+    }
+    let image = apply(builder, [Message::topic_config("t", "retention.ms", Some("long"))]);
+    assert_eq!(config(&[], &image).cleanup_policy(), CleanupPolicy::NONE);
+}
+
+#[test]
+fn unusable_settings_are_named() {
+    assert!(settings(&["default.replication.factor=3", "process.roles=broker"]).is_ok());
+    for (pair, named) in [
+        ("process.roles=broker,controller", "process.roles"),
+        ("node.id=9", "node.id"),
+        ("controller.quorum.voters=", "controller.quorum.bootstrap.servers"),
+        ("inter.broker.listener.name=OTHER", "inter.broker.listener.name"),
+        ("listener.security.protocol.map=CONTROLLER:SASL_SSL", "SASL"),
+        ("listeners=SSL://127.0.0.1:0", "standalone"),
+    ] {
+        assert!(settings(&[pair]).unwrap_err().to_string().contains(named), "{pair}");
+    }
+}

@@ -1,0 +1,182 @@
+//! The settings of cluster mode: the controller quorum, all listeners and topic creation.
+
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::time::Duration;
+
+use alluvium_log_manager::ServerProperties;
+
+use super::listeners::{Listener, Listeners, check_listener, client_listeners, host_and_port};
+use super::{Args, Settings, SettingsError, integer, is_enabled, list, positive};
+use crate::store::Overrides;
+
+const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
+const VOTERS: &str = "controller.quorum.voters";
+const INTER_BROKER: &str = "inter.broker.listener.name";
+
+#[derive(Clone, Debug)]
+pub(crate) struct ClusterSettings {
+    pub(crate) node_id: i32,
+    pub(crate) rack: Option<String>,
+    /// The node id, if known, and `host:port` of at least one controller.
+    pub(crate) controllers: Vec<(Option<i32>, String)>,
+    pub(crate) listeners: Vec<Endpoint>,
+    pub(crate) inter_broker_listener: String,
+    pub(crate) heartbeat_interval: Duration,
+    pub(crate) registration_timeout: Duration,
+    /// The time after which an unresponsive controller is abandoned.
+    pub(crate) quorum_timeout: Duration,
+    pub(crate) controlled_shutdown: bool,
+    pub(crate) new_topic: TopicTemplate,
+    pub(crate) offsets_topic: TopicTemplate,
+}
+
+/// A listener and its advertised address.
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint {
+    pub(crate) name: String,
+    pub(crate) bind: SocketAddr,
+    /// Empty to advertise the address from which the broker reaches the controller.
+    pub(crate) host: String,
+    /// 0 to advertise the bound port.
+    pub(crate) port: u16,
+}
+
+/// The layout of an automatically created topic. -1 selects the controller's default.
+#[derive(Clone, Debug)]
+pub(crate) struct TopicTemplate {
+    pub(crate) partitions: i32,
+    pub(crate) replication_factor: i16,
+    pub(crate) configs: Overrides,
+}
+
+impl ClusterSettings {
+    pub(super) fn read(
+        config: &ServerProperties,
+        args: &Args,
+        settings: &Settings,
+    ) -> Result<Self, SettingsError> {
+        let node_id = settings
+            .node_id
+            .ok_or_else(|| SettingsError::value("node.id", "missing", "an unused node id"))?;
+        let given = |key| config.get(key).filter(|text| !text.is_empty());
+        if let Some(roles) = given("process.roles").filter(|it| !it.eq_ignore_ascii_case("broker"))
+        {
+            let expected = "`broker`, because this broker cannot replace a controller";
+            return Err(SettingsError::value("process.roles", roles, expected));
+        }
+        check_controller_listener(config)?;
+        let listeners = endpoints(config, args)?;
+        let inter_broker = given(INTER_BROKER).unwrap_or("PLAINTEXT").to_ascii_uppercase();
+        if !listeners.iter().any(|it| it.name == inter_broker) {
+            return Err(SettingsError::value(INTER_BROKER, &inter_broker, "a name in `listeners`"));
+        }
+        let ms =
+            |key, default| integer(config, key, default).map(|ms| Duration::from_millis(ms.into()));
+        let offsets = crate::groups::offsets_topic(&settings.groups);
+        Ok(Self {
+            node_id,
+            rack: given("broker.rack").map(str::to_owned),
+            controllers: controllers(config, node_id)?,
+            listeners,
+            inter_broker_listener: inter_broker,
+            heartbeat_interval: ms("broker.heartbeat.interval.ms", 2000)?,
+            registration_timeout: ms("initial.broker.registration.timeout.ms", 60_000)?,
+            quorum_timeout: ms("controller.quorum.request.timeout.ms", 2000)?,
+            controlled_shutdown: is_enabled(config, "controlled.shutdown.enable")?,
+            new_topic: TopicTemplate {
+                partitions: count(config, "num.partitions", -1)?,
+                replication_factor: count(config, "default.replication.factor", -1)?,
+                configs: Overrides::new(),
+            },
+            offsets_topic: TopicTemplate {
+                partitions: offsets.partition_count.cast_signed(),
+                replication_factor: count(config, "offsets.topic.replication.factor", 3)?,
+                configs: offsets.overrides,
+            },
+        })
+    }
+}
+
+fn count<T: TryFrom<u32>>(
+    config: &ServerProperties,
+    key: &'static str,
+    default: T,
+) -> Result<T, SettingsError> {
+    let Some(text) = config.get(key) else { return Ok(default) };
+    T::try_from(positive(key, text)?)
+        .map_err(|_range| SettingsError::value(key, text, "at most 32767"))
+}
+
+fn controllers(
+    config: &ServerProperties,
+    node_id: i32,
+) -> Result<Vec<(Option<i32>, String)>, SettingsError> {
+    let mut all = Vec::new();
+    for entry in list(config.get(VOTERS).unwrap_or_default()) {
+        let voter = entry.split_once('@').and_then(|(id, rest)| Some((id.parse().ok()?, rest)));
+        let (id, address) =
+            voter.ok_or_else(|| SettingsError::value(VOTERS, entry, "ID@HOST:PORT"))?;
+        if id == node_id {
+            return Err(SettingsError::value(VOTERS, entry, "an id other than `node.id`"));
+        }
+        host_and_port(VOTERS, address)?;
+        all.push((Some(id), address.to_owned()));
+    }
+    for entry in list(config.get(BOOTSTRAP).unwrap_or_default()) {
+        let address = entry.split_once("://").map_or(entry, |(_, address)| address);
+        host_and_port(BOOTSTRAP, address)?;
+        all.push((None, address.to_owned()));
+    }
+    if all.is_empty() {
+        return Err(SettingsError::value(BOOTSTRAP, "missing", "HOST:PORT of a controller"));
+    }
+    Ok(all)
+}
+
+/// Checks the listener that brokers use to reach the controllers. If unmapped, it is plaintext.
+fn check_controller_listener(config: &ServerProperties) -> Result<(), SettingsError> {
+    let key = "controller.listener.names";
+    let name = list(config.get(key).unwrap_or_default()).next().unwrap_or("CONTROLLER");
+    let mut map = list(config.get("listener.security.protocol.map").unwrap_or_default());
+    let is_mapped =
+        map.any(|it| it.split_once(':').is_some_and(|it| it.0.trim().eq_ignore_ascii_case(name)));
+    if is_mapped { check_listener(config, key, name, false) } else { Ok(()) }
+}
+
+/// Returns every listener. `--listen` and `--advertise` override the first.
+fn endpoints(config: &ServerProperties, args: &Args) -> Result<Vec<Endpoint>, SettingsError> {
+    let Listeners { served, closed: others, .. } = Listeners::read(config, false)?;
+    let advertised = client_listeners(config, "advertised.listeners", false)?;
+    let (mut listen, mut advertise) = (args.listen, args.advertise.clone());
+    let mut all: Vec<Endpoint> = Vec::new();
+    for listener in [served].into_iter().chain(others) {
+        let name = listener.name.to_ascii_uppercase();
+        let own = listen.map_or_else(|| listener.address.to_owned(), |it| it.to_string());
+        let bind = listen.take().map_or_else(|| resolve(listener), Ok)?;
+        let configured = advertised.iter().find(|it| it.name.eq_ignore_ascii_case(&name));
+        let address = advertise.take().or(configured.map(|it| it.address.to_owned()));
+        let (host, port) = host_and_port("advertised.listeners", &address.unwrap_or(own))?;
+        let host = host.trim_matches(['[', ']']);
+        let host = if host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) { "" } else { host };
+        if all
+            .iter()
+            .any(|it| it.name == name || (it.bind.port() == bind.port() && bind.port() != 0))
+        {
+            return Err(SettingsError::value(
+                "listeners",
+                listener.address,
+                "distinct names and ports",
+            ));
+        }
+        all.push(Endpoint { name, bind, host: host.to_owned(), port });
+    }
+    Ok(all)
+}
+
+fn resolve(listener: Listener<'_>) -> Result<SocketAddr, SettingsError> {
+    let by_name = || listener.address.to_socket_addrs().ok()?.min_by_key(SocketAddr::is_ipv6);
+    let resolved = listener.socket_addr().ok().or_else(by_name);
+    resolved.ok_or_else(|| {
+        SettingsError::value("listeners", listener.address, "a resolvable HOST:PORT")
+    })
+}

@@ -1,0 +1,235 @@
+//! The control plane of cluster mode, against a mock quorum.
+
+use std::fs;
+use std::path::Path;
+
+use alluvium_broker::{Args, Broker, Settings};
+use alluvium_log_manager::{Node, UnknownConfig};
+use alluvium_metadata::{Message, Struct, schemas};
+use alluvium_record_format::Uuid;
+use alluvium_recovery::{CleanShutdown, PartitionMetadata};
+use clap::Parser;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{
+    ApiVersionsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
+    InitProducerIdRequest, MetadataRequest,
+};
+use tempfile::tempdir;
+use tokio::runtime::Runtime;
+
+use crate::client::{Client, TestBroker};
+use crate::controller::{CLUSTER_ID, Quorum, eventually, feature};
+
+pub(crate) fn settings(quorum: &Quorum, node_id: i32, dirs: &Path, extra: &[&str]) -> Settings {
+    let [one, two] = quorum.addrs;
+    let mut args = Args::parse_from(["broker", "--cluster"]);
+    args.set = vec![
+        format!("node.id={node_id}"),
+        format!("log.dirs={}", dirs.display()),
+        format!("controller.quorum.voters=100@{one},101@{two}"),
+        "listeners=CLIENT://127.0.0.1:0,PLAINTEXT://127.0.0.1:0".into(),
+        "listener.security.protocol.map=CLIENT:PLAINTEXT".into(),
+        "broker.heartbeat.interval.ms=50".into(),
+    ];
+    args.set.extend(extra.iter().map(|&pair| pair.to_owned()));
+    Settings::read(&args).unwrap()
+}
+
+fn start(quorum: &Quorum, dirs: &Path) -> TestBroker {
+    TestBroker::with_settings(settings(quorum, 1, dirs, &[]))
+}
+
+fn refusal(settings: Settings) -> String {
+    let started = Runtime::new().unwrap().block_on(Broker::start(settings));
+    format!("{:#}", anyhow::Error::from(started.unwrap_err()))
+}
+
+const fn id(byte: u8) -> Uuid {
+    Uuid::from_bytes([byte; 16])
+}
+
+fn topic(name: &str, byte: u8) -> [Message; 2] {
+    [Message::topic(name, id(byte)), Message::partition(id(byte), 0, &[1])]
+}
+
+fn is_placed(quorum: &Quorum, byte: u8) -> bool {
+    quorum.state().placements.iter().any(|it| it.0 == id(byte))
+}
+
+/// Lists the partition directories, without the unique part of their suffixes.
+fn logs(dir: &Path) -> Vec<String> {
+    let dirs = fs::read_dir(dir).unwrap().flatten().filter(|it| it.path().is_dir());
+    let shorten = |name: String| match name.split_once('.') {
+        Some((log, suffix)) => format!("{log} {}", suffix.rsplit('-').next().unwrap()),
+        None => name,
+    };
+    let mut names: Vec<_> = dirs.map(|it| shorten(it.file_name().into_string().unwrap())).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn the_previous_epoch_is_sent_only_after_a_clean_shutdown_of_every_directory() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    let (one, two) = (disk.path().join("one"), disk.path().join("two"));
+    let both = format!("{},{}", one.display(), two.display());
+    let run = |dirs: &Path| {
+        assert!(start(&quorum, dirs).stop());
+        let mut state = quorum.state();
+        let last = state.heartbeats.pop().unwrap();
+        assert!(last.want_shut_down);
+        (state.registrations.pop().unwrap().previous_broker_epoch, last.broker_epoch)
+    };
+    let (previous, epoch) = run(both.as_ref());
+    assert_eq!((previous, run(both.as_ref()).0), (-1, epoch));
+    fs::remove_file(two.join(CleanShutdown::FILE_NAME)).unwrap();
+    assert_eq!(run(both.as_ref()).0, -1);
+    assert_eq!(run(&one).0, -1);
+}
+
+#[test]
+fn only_logs_that_the_metadata_removed_are_deleted() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    let dir = disk.path();
+    quorum
+        .commit([topic("again", 1), topic("gone", 2), topic("moved", 3), topic("odd", 4)].concat());
+    let broker = start(&quorum, dir);
+    quorum.commit([Message::remove_topic(id(1))].into_iter().chain(topic("again", 5)));
+    eventually(|| is_placed(&quorum, 5));
+    assert_eq!(logs(dir), ["again-0", "again-0 delete", "gone-0", "moved-0", "odd-0"]);
+    broker.stop();
+
+    quorum.commit([Message::remove_topic(id(2)), Message::partition(id(3), 0, &[2])]);
+    fs::write(dir.join("odd-0/partition.metadata"), PartitionMetadata::new(id(9)).to_text())
+        .unwrap();
+    start(&quorum, dir).stop();
+    assert_eq!(logs(dir)[2..], ["gone-0 delete", "moved-0 delete", "odd-0", "odd-0 stray"]);
+}
+
+#[test]
+fn the_broker_abandons_a_frozen_controller() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    let broker = start(&quorum, disk.path());
+    quorum.state().active = 1;
+    broker.client().create("t", 1);
+    let last = quorum.state().end() - 1;
+    eventually(|| quorum.state().heartbeats.last().unwrap().current_metadata_offset == last);
+    assert_eq!(logs(disk.path()), ["t-0"]);
+}
+
+#[test]
+fn an_unsupported_cluster_is_refused_at_startup_and_left_while_running() {
+    let sasl = Struct::new().with("SecurityProtocol", 3_i16);
+    let sasl = Message::new(&schemas::REGISTER_BROKER_RECORD).with("EndPoints", vec![sasl]);
+    for (record, reason) in [
+        (Message::new(&schemas::ACCESS_CONTROL_ENTRY_RECORD), "ACLs"),
+        (sasl, "SASL"),
+        (feature("metadata.version", 34), "`metadata.version` is 34"),
+        (feature("future.version", 1), "future.version"),
+    ] {
+        let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+        let broker = start(&quorum, disk.path());
+        quorum.commit([record]);
+        assert!(broker.failed().contains(reason));
+        assert!(broker.client().is_closed_now());
+        assert!(broker.stop());
+        let unused = disk.path().join("unused");
+        assert!(refusal(settings(&quorum, 1, &unused, &[])).contains(reason));
+        assert!(!unused.exists());
+        assert_eq!(quorum.state().registrations.len(), 1);
+    }
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    quorum.state().has_authorizer = true;
+    assert!(refusal(settings(&quorum, 1, disk.path(), &[])).contains("authorizer"));
+}
+
+#[test]
+fn a_tiered_replica_is_reported_offline_and_kept() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    quorum.commit(topic("t", 1));
+    let broker = start(&quorum, disk.path());
+    quorum.commit([Message::topic_config("t", "remote.storage.enable", Some("true"))]);
+    let lost = Uuid::from_bytes(2_u128.to_be_bytes());
+    eventually(|| quorum.state().placements.contains(&(id(1), 0, lost)));
+    assert_ne!(broker.client().fetch("t", 0).error_code, 0);
+    assert_eq!(logs(disk.path()), ["t-0"]);
+}
+
+#[test]
+fn a_failed_directory_is_reported_and_new_replicas_avoid_it() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    let (one, two) = (disk.path().join("one"), disk.path().join("two"));
+    let _broker = start(&quorum, format!("{},{}", one.display(), two.display()).as_ref());
+    fs::remove_dir_all(&one).unwrap();
+    quorum.commit(topic("t", 1));
+    eventually(|| quorum.state().heartbeats.last().unwrap().offline_log_dirs.len() == 1);
+    eventually(|| is_placed(&quorum, 1));
+    assert_eq!(logs(&two), ["t-0"]);
+}
+
+#[test]
+fn disks_do_not_move_between_clusters_or_modes() {
+    let (quorum, standalone, member) = (Quorum::start(), tempdir().unwrap(), tempdir().unwrap());
+    let broker =
+        TestBroker::start_with(standalone.path(), |it| it.cluster_id = Some(CLUSTER_ID.into()));
+    broker.client().create("t", 1);
+    broker.stop();
+    assert!(refusal(settings(&quorum, 1, standalone.path(), &[])).contains("standalone"));
+    fs::write(standalone.path().join("meta.properties"), "#\nversion=1\nnode.id=1\ncluster.id=c\n")
+        .unwrap();
+    assert!(refusal(settings(&quorum, 1, standalone.path(), &[])).contains("cluster id is c,"));
+
+    start(&quorum, member.path()).stop();
+    let node = Node::options().open(member.path()).unwrap();
+    assert_eq!(node.topic_config("t").unknown(), Some(&UnknownConfig::InCluster));
+    let logs = settings(&quorum, 1, member.path(), &[]).logs;
+    assert!(refusal(Settings::new(logs)).contains("--cluster"));
+}
+
+#[test]
+fn clients_see_the_cluster_through_their_listener() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    let broker = start(&quorum, disk.path());
+    let listeners = quorum.state().registrations[0].listeners.clone();
+    assert_eq!(listeners.len(), 2);
+    for listener in listeners {
+        let mut client = Client::connect((broker.addr.ip(), listener.port).into());
+        let metadata = client.call(12, &MetadataRequest::default());
+        assert_eq!(metadata.brokers[0].port, i32::from(listener.port));
+    }
+    let mut client = broker.client();
+    eventually(|| client.metadata("automatic").error_code == 0);
+    for version in 0..=13 {
+        let all = MetadataRequest::default().with_topics((version == 0).then(Vec::new));
+        assert_eq!(client.call(version, &all).topics[0].partitions[0].leader_id, 1);
+    }
+    let versions = client.call(4, &ApiVersionsRequest::default());
+    assert_eq!(versions.finalized_features[0].max_version_level, 33);
+    let request = InitProducerIdRequest::default().with_transactional_id(None);
+    assert_eq!([(); 3].map(|()| client.call(4, &request).producer_id.0), [1000, 1001, 2000]);
+}
+
+#[test]
+fn dynamic_broker_configs_are_validated_and_secrets_are_hidden() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    let keys = ["log.retention.ms", "plugin.token", "ssl.key.password"];
+    quorum.commit(keys.map(|key| Message::broker_config(None, key, Some("5"))));
+    let broker = start(&quorum, disk.path());
+    let resource =
+        DescribeConfigsResource::default().with_resource_type(4).with_configuration_keys(None);
+    let described =
+        broker.client().call(4, &DescribeConfigsRequest::default().with_resources(vec![resource]));
+    let values: Vec<_> =
+        described.results[0].configs.iter().map(|it| it.value.as_deref()).collect();
+    assert_eq!(values, [Some("5"), None, None]);
+
+    let config = AlterableConfig::default().with_name(keys[0].into()).with_value(Some("1h".into()));
+    let resource = AlterConfigsResource::default().with_resource_type(4).with_configs(vec![config]);
+    let altered = broker
+        .client()
+        .call(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]));
+    assert!(altered.responses[0].error_message.as_ref().unwrap().contains("is 1h"));
+}

@@ -1,0 +1,254 @@
+//! A mock KRaft quorum. Tests write its metadata log and inspect the requests that it received.
+
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use alluvium_metadata::{Message, Struct, schemas};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp, Uuid,
+};
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::{
+    AllocateProducerIdsResponse, ApiKey, ApiVersionsResponse, AssignReplicasToDirsRequest,
+    AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+    BrokerRegistrationRequest, BrokerRegistrationResponse, CreateTopicsRequest,
+    CreateTopicsResponse, DescribeAclsResponse, DescribeClusterResponse, EnvelopeRequest,
+    EnvelopeResponse, FetchRequest, FetchResponse, RequestHeader, ResponseHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, Request};
+use parking_lot::{Mutex, MutexGuard};
+
+pub(crate) const CLUSTER_ID: &str = "bW9jay1jbHVzdGVyLWlkAA";
+
+/// Two controllers that share one state.
+pub(crate) struct Quorum {
+    pub(crate) addrs: [SocketAddr; 2],
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    /// One batch per record.
+    log: Vec<Vec<u8>>,
+    /// The active controller, which is also the leader epoch. The other one never answers.
+    pub(crate) active: i32,
+    pub(crate) has_authorizer: bool,
+    pub(crate) registrations: Vec<BrokerRegistrationRequest>,
+    pub(crate) heartbeats: Vec<BrokerHeartbeatRequest>,
+    /// Topic id, partition and directory id.
+    pub(crate) placements: Vec<(Uuid, i32, Uuid)>,
+    unfenced_epochs: Vec<i64>,
+    next_producer_id: i64,
+}
+
+impl Quorum {
+    pub(crate) fn start() -> Self {
+        let state = Arc::<Mutex<State>>::default();
+        state.lock().append(&feature("metadata.version", 33));
+        let addrs = [0, 1].map(|id| {
+            let (listener, state) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::clone(&state));
+            let addr = listener.local_addr().unwrap();
+            thread::spawn(move || accept(&listener, id, &state));
+            addr
+        });
+        Self { addrs, state }
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Commits records atomically.
+    pub(crate) fn commit(&self, records: impl IntoIterator<Item = Message>) {
+        let mut state = self.state();
+        records.into_iter().for_each(|record| state.append(&record));
+    }
+}
+
+fn accept(listener: &TcpListener, id: i32, state: &Arc<Mutex<State>>) {
+    for socket in listener.incoming().flatten() {
+        let state = Arc::clone(state);
+        thread::spawn(move || serve(socket, id, &state));
+    }
+}
+
+fn serve(mut socket: TcpStream, id: i32, state: &Mutex<State>) -> io::Result<()> {
+    loop {
+        let mut len = [0; 4];
+        socket.read_exact(&mut len)?;
+        let mut frame = vec![0; u32::from_be_bytes(len) as usize];
+        socket.read_exact(&mut frame)?;
+        // Stands in for the long poll of a fetch.
+        thread::sleep(Duration::from_millis(10));
+        if state.lock().active == id {
+            let response = state.lock().respond(frame.into());
+            let len = u32::try_from(response.len()).unwrap().to_be_bytes();
+            socket.write_all(&[&len[..], &response].concat())?;
+        }
+    }
+}
+
+impl State {
+    pub(crate) fn end(&self) -> i64 {
+        self.log.len().try_into().unwrap()
+    }
+
+    fn append(&mut self, record: &Message) {
+        let settings = BatchSettings::new(Offset::new(self.end()));
+        let mut batch = BatchBuilder::new(settings.leader_epoch(LeaderEpoch::new(self.active)));
+        let value = record.encode().unwrap();
+        batch.append(&SimpleRecord::new().value(&value).timestamp(Timestamp::new(1))).unwrap();
+        self.log.push(batch.finish().unwrap().to_vec());
+    }
+
+    fn respond(&mut self, mut frame: Bytes) -> Bytes {
+        let key = ApiKey::try_from(i16::from_be_bytes([frame[0], frame[1]])).unwrap();
+        let version = i16::from_be_bytes([frame[2], frame[3]]);
+        let header = RequestHeader::decode(&mut frame, key.request_header_version(version));
+        let header = ResponseHeader::default().with_correlation_id(header.unwrap().correlation_id);
+        let mut out = BytesMut::new();
+        header.encode(&mut out, key.response_header_version(version)).unwrap();
+        let call = Call { frame, version, out };
+        match key {
+            ApiKey::ApiVersions => {
+                let api = |key| ApiVersion::default().with_api_key(key).with_max_version(18);
+                call.reply(
+                    &ApiVersionsResponse::default().with_api_keys((0..90).map(api).collect()),
+                )
+            }
+            ApiKey::DescribeAcls => {
+                let code =
+                    if self.has_authorizer { 0 } else { ResponseError::SecurityDisabled.code() };
+                call.reply(&DescribeAclsResponse::default().with_error_code(code))
+            }
+            ApiKey::DescribeCluster => {
+                call.reply(&DescribeClusterResponse::default().with_cluster_id(CLUSTER_ID.into()))
+            }
+            ApiKey::AllocateProducerIds => {
+                self.next_producer_id += 1000;
+                let block = AllocateProducerIdsResponse::default().with_producer_id_len(2);
+                call.reply(&block.with_producer_id_start(self.next_producer_id.into()))
+            }
+            ApiKey::Envelope => call.handle(|it: EnvelopeRequest| {
+                EnvelopeResponse::default().with_response_data(Some(self.respond(it.request_data)))
+            }),
+            ApiKey::Fetch => call.handle(|it| self.fetch(&it)),
+            ApiKey::BrokerRegistration => call.handle(|it| self.register(it)),
+            ApiKey::BrokerHeartbeat => call.handle(|it| self.heartbeat(it)),
+            ApiKey::AssignReplicasToDirs => call.handle(|it| self.assign(&it)),
+            ApiKey::CreateTopics => call.handle(|it| self.create(&it)),
+            key => panic!("the mock controller does not serve {key:?}"),
+        }
+    }
+
+    fn fetch(&self, request: &FetchRequest) -> FetchResponse {
+        let wanted = &request.topics[0].partitions[0];
+        let mut data = PartitionData::default().with_high_watermark(self.end());
+        data.current_leader.leader_id = (100 + self.active).into();
+        data.current_leader.leader_epoch = self.active;
+        if wanted.current_leader_epoch == self.active {
+            data.records =
+                Some(self.log[usize::try_from(wanted.fetch_offset).unwrap()..].concat().into());
+        } else {
+            data.error_code = ResponseError::FencedLeaderEpoch.code();
+        }
+        let topic = FetchableTopicResponse::default().with_partitions(vec![data]);
+        FetchResponse::default().with_responses(vec![topic])
+    }
+
+    fn register(&mut self, request: BrokerRegistrationRequest) -> BrokerRegistrationResponse {
+        let epoch = self.end();
+        let endpoints = request.listeners.iter().map(|it| {
+            Struct::new().with("Name", &*it.name).with("Host", &*it.host).with("Port", it.port)
+        });
+        let features = request.features.iter().map(|it| Struct::new().with("Name", &*it.name));
+        let record = Message::new(&schemas::REGISTER_BROKER_RECORD)
+            .with("BrokerId", request.broker_id.0)
+            .with("BrokerEpoch", epoch)
+            .with("IncarnationId", id(request.incarnation_id))
+            .with("EndPoints", endpoints.collect::<Vec<_>>())
+            .with("Features", features.collect::<Vec<_>>())
+            .with("LogDirs", request.log_dirs.iter().copied().map(id).collect::<Vec<_>>());
+        self.append(&record);
+        self.registrations.push(request);
+        BrokerRegistrationResponse::default().with_broker_epoch(epoch)
+    }
+
+    fn heartbeat(&mut self, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
+        let epoch = request.broker_epoch;
+        let is_fenced = request.want_fence || request.current_metadata_offset < epoch;
+        if !is_fenced && !self.unfenced_epochs.contains(&epoch) {
+            self.unfenced_epochs.push(epoch);
+            let record = Message::new(&schemas::UNFENCE_BROKER_RECORD);
+            self.append(&record.with("Id", request.broker_id.0).with("Epoch", epoch));
+        }
+        let response =
+            BrokerHeartbeatResponse::default().with_should_shut_down(request.want_shut_down);
+        self.heartbeats.push(request);
+        response.with_is_fenced(is_fenced)
+    }
+
+    fn assign(&mut self, request: &AssignReplicasToDirsRequest) -> AssignReplicasToDirsResponse {
+        for dir in &request.directories {
+            for topic in &dir.topics {
+                let indexes = topic.partitions.iter().map(|it| it.partition_index);
+                self.placements.extend(indexes.map(|it| (id(topic.topic_id), it, id(dir.id))));
+            }
+        }
+        AssignReplicasToDirsResponse::default()
+    }
+
+    /// Creates each topic with one partition, on the broker that registered first.
+    fn create(&mut self, request: &CreateTopicsRequest) -> CreateTopicsResponse {
+        let mut response = CreateTopicsResponse::default();
+        for topic in &request.topics {
+            let id = Uuid::from_bytes(i128::from(self.end() + 1000).to_be_bytes());
+            self.append(&Message::topic(&topic.name, id));
+            self.append(&Message::partition(id, 0, &[self.registrations[0].broker_id.0]));
+        }
+        response.topics.resize_with(request.topics.len(), Default::default);
+        response
+    }
+}
+
+struct Call {
+    frame: Bytes,
+    version: i16,
+    out: BytesMut,
+}
+
+impl Call {
+    fn handle<Q: Request>(mut self, handler: impl FnOnce(Q) -> Q::Response) -> Bytes {
+        let request = Q::decode(&mut self.frame, self.version).unwrap();
+        self.reply(&handler(request))
+    }
+
+    fn reply(mut self, response: &impl Encodable) -> Bytes {
+        response.encode(&mut self.out, self.version).unwrap();
+        self.out.freeze()
+    }
+}
+
+const fn id(id: uuid::Uuid) -> Uuid {
+    Uuid::from_bytes(id.into_bytes())
+}
+
+pub(crate) fn feature(name: &str, level: i16) -> Message {
+    Message::new(&schemas::FEATURE_LEVEL_RECORD).with("Name", name).with("FeatureLevel", level)
+}
+
+/// Waits until `condition` holds.
+#[track_caller]
+pub(crate) fn eventually(mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out");
+        thread::sleep(Duration::from_millis(10));
+    }
+}
