@@ -123,6 +123,7 @@ fn style_stages(stages: &mut Stages, full: bool) {
 pub(crate) fn check_patches() -> Result<()> {
     let mut patches = crash::faults::patches();
     patches.extend(schedules::mutants::patches());
+    patches.extend(crate::simulate::mutants::patches());
     patch::check(&patches)
 }
 

@@ -2,6 +2,7 @@
 
 mod checks;
 mod driver;
+pub(crate) mod faults;
 mod node;
 mod nodes;
 mod port;
@@ -20,7 +21,7 @@ use crate::{bench, flags};
 /// One Java broker and two of ours.
 const MIXED: [Kind; 3] = [Kind::Java, Kind::Alluvium, Kind::Alluvium];
 
-/// Runs the checks or the benchmark, or serves until interrupted.
+/// Runs the checks, the faults or the benchmark, or serves until interrupted.
 pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
     ensure!(
         flags.bench || !flags.smoke && flags.out.is_none(),
@@ -30,6 +31,10 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
         !flags.serve || !flags.bench && flags.only.is_none(),
         "`--serve` excludes `--bench` and `--only`"
     );
+    if flags.faults.is_some() || flags.mutant {
+        return faults::run(flags);
+    }
+    ensure!(flags.seed.is_none(), "`--seed` requires `--faults` or `--mutant`");
     if flags.bench {
         return bench::cluster::run(flags);
     }

@@ -79,6 +79,15 @@ xflags::xflags! {
             /// Checks instead that the tests catch each concurrency mutant.
             optional --mutants
         }
+        /// Simulates replication with crashes and delayed, lost and repeated messages.
+        cmd simulate {
+            /// Schedules; default 100000.
+            optional --count count: u64
+            /// The seed of the first schedule; default 1.
+            optional --seed seed: u64
+            /// Checks instead that the simulation catches each replication mutant.
+            optional --mutants
+        }
         /// Runs `cargo-mutants` on the parsing and recovery crates. A full run takes hours.
         cmd mutants {
             /// `K/N` takes every Nth mutant starting at K; default `0/1`, which is all.
@@ -177,6 +186,12 @@ xflags::xflags! {
             optional --only parts: String
             /// Uses this `alluvium-broker` executable instead of building one.
             optional --broker path: PathBuf
+            /// Injects this many faults under load, in a cluster with three controllers.
+            optional --faults count: usize
+            /// With `--faults`: the random seed; default 1.
+            optional --seed seed: u64
+            /// Checks that the faults expose a broker that advances the high watermark early.
+            optional --mutant
             /// Benchmarks three Alluvium brokers against three Java brokers. Release build.
             optional --bench
             /// With `--bench`: uses tiny inputs and a debug build. The figures are meaningless.

@@ -44,6 +44,7 @@ mod replay_compaction;
 mod schedules;
 mod schemas;
 mod semver;
+mod simulate;
 mod spec;
 mod stage;
 mod strace;
@@ -85,6 +86,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Compat(compat) => compat::run(&compat),
         Cmd::Semver(semver) => semver::run(&semver),
         Cmd::Schedules(schedules) => schedules::run(&schedules),
+        Cmd::Simulate(simulate) => simulate::run(&simulate),
         Cmd::Mutants(mutants) => mutants::run(&mutants),
         Cmd::Golden(golden) => golden::run(golden.check),
         Cmd::Oracle(oracle) => oracle::run(&oracle),

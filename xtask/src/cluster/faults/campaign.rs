@@ -1,0 +1,179 @@
+//! Applies one fault at a time, observes its effect, heals it and waits for full recovery.
+
+use std::thread;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+
+use super::links::{Links, Outage};
+use super::plan::{Action, Fault};
+use super::tail;
+use crate::cluster::node::Node;
+use crate::cluster::{CONTROLLER, Cluster, Kind, MIXED, Programs, TEST_PROPERTIES, eventually};
+use crate::proof::Rng;
+
+const TOPIC: &str = "faults";
+const CONTROLLERS: [i32; 3] = [CONTROLLER, CONTROLLER + 1, CONTROLLER + 2];
+/// Every order of the brokers, so that each fails over to both others.
+const REPLICAS: [[i32; 3]; 6] = [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]];
+/// Records per second and partition.
+const RATE: u32 = 50;
+
+/// Detects failures within two seconds. A broker must still outwait a controller failover.
+const PROPERTIES: &str = "broker.session.timeout.ms=1500
+replica.lag.time.max.ms=1200
+replica.fetch.wait.max.ms=200
+replica.high.watermark.checkpoint.interval.ms=1000
+controller.quorum.fetch.timeout.ms=1500
+controller.quorum.election.timeout.ms=500
+controller.quorum.election.backoff.max.ms=300
+controller.quorum.request.timeout.ms=1000
+initial.broker.registration.timeout.ms=300000
+";
+
+/// Three controllers, a Java broker and two of ours, connected through proxies and under load.
+pub(super) struct Campaign {
+    cluster: Cluster,
+    links: Links,
+    rng: Rng,
+}
+
+impl Campaign {
+    pub(super) fn start(programs: &Programs, seed: u64) -> Result<Self> {
+        let properties = format!("{TEST_PROPERTIES}{PROPERTIES}");
+        let mut cluster = Cluster::new(programs, "faults", CONTROLLERS.len(), &MIXED, &properties)?;
+        println!("Broker 1 is Kafka's. Output and data are in {}.", cluster.dir.display());
+        let (links, mut voters) = (Links::default(), Vec::new());
+        for node in cluster.nodes.values_mut() {
+            if node.kind == Kind::Controller {
+                let port = links.proxy(node.id, node.port.number())?;
+                node.properties = format!("advertised.listeners=CONTROLLER://127.0.0.1:{port}\n");
+                voters.push(format!("{}@127.0.0.1:{port}", node.id));
+            } else {
+                node.advertised_internal_port =
+                    links.proxy(node.id, node.internal_port.number())?;
+            }
+        }
+        for node in cluster.nodes.values_mut() {
+            node.properties.extend(["controller.quorum.voters=", &voters.join(",")]);
+        }
+        cluster.start_all()?;
+        let replicas = REPLICAS.each_ref().map(|it| &it[..]);
+        cluster.create(TOPIC, &replicas, "min.insync.replicas=2 segment.bytes=1048576")?;
+        cluster.driver.start_load(TOPIC, RATE)?;
+        Ok(Self { cluster, links, rng: Rng::new(seed) })
+    }
+
+    pub(super) fn inject(&mut self, fault: Fault) -> Result<()> {
+        self.place_leaders(fault).context("before the fault")?;
+        self.apply(fault)?;
+        match fault.duration {
+            Some(duration) => thread::sleep(duration),
+            None => self.await_failover(fault).context("during the fault")?,
+        }
+        self.heal().context("after the fault")
+    }
+
+    /// Checks all records and replicas, and returns the record count.
+    pub(super) fn verify(&mut self) -> Result<i64> {
+        let records = self.cluster.driver.verify_load(TOPIC)?;
+        self.cluster.compare_replicas(TOPIC)?;
+        for node in self.cluster.nodes.values() {
+            let output = std::fs::read_to_string(&node.log)?;
+            ensure!(!output.contains("panicked at"), "{} reports a panic", node.log.display());
+        }
+        Ok(records)
+    }
+
+    fn place_leaders(&mut self, fault: Fault) -> Result<()> {
+        let mut replicas = REPLICAS;
+        for order in replicas.iter_mut().filter(|it| !fault.leads && it[0] == fault.broker) {
+            order.rotate_left(1);
+        }
+        let replicas = replicas.each_ref().map(|it| &it[..]);
+        self.cluster.reassign(TOPIC, &replicas)?;
+        self.cluster.driver.await_progress(TOPIC)
+    }
+
+    fn apply(&mut self, fault: Fault) -> Result<()> {
+        match fault.action {
+            Action::Kill => self.cluster.node(fault.broker).kill()?,
+            Action::Pause => self.cluster.node(fault.broker).pause()?,
+            Action::LoseTail => self.lose_tails(fault.broker)?,
+            Action::Isolate => self.break_links(fault, &[&fault.peers[..], &CONTROLLERS].concat()),
+            Action::BreakPeerLink => self.break_links(fault, &fault.peers[..1]),
+            Action::BreakControllerLinks => self.break_links(fault, &CONTROLLERS),
+            Action::KillController => self.active_controller()?.kill()?,
+            Action::PauseController => self.active_controller()?.pause()?,
+            Action::KillDuringFailover => {
+                self.active_controller()?.pause()?;
+                self.cluster.node(fault.broker).kill()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn lose_tails(&mut self, broker: i32) -> Result<()> {
+        let (node, mut lost) = (self.cluster.node(broker), 0);
+        node.kill()?;
+        for partition in (0..).take(REPLICAS.len()) {
+            let dir = node.partition_dir(TOPIC, partition).context("a replica is missing")?;
+            lost += tail::lose(&dir, &mut self.rng)?;
+        }
+        ensure!(lost > 0, "broker {broker} had no unflushed bytes");
+        Ok(())
+    }
+
+    fn break_links(&self, fault: Fault, peers: &[i32]) {
+        let nodes = self.cluster.nodes.values();
+        let pids = nodes.filter_map(|node| Some((node.id, node.pid().ok()?))).collect();
+        let (node, breakage) = (fault.broker, fault.breakage);
+        self.links.set(Some(Outage { node, peers: peers.to_vec(), breakage, pids }));
+    }
+
+    /// Waits until a running controller reports that it leads the quorum.
+    fn active_controller(&mut self) -> Result<&mut Node> {
+        let topic =
+            json!({"topicName": "__cluster_metadata", "partitions": [{"partitionIndex": 0}]});
+        let request = json!({"topics": [topic]});
+        let mut leads = |id: &i32| {
+            self.cluster.node(*id).is_up()
+                && self
+                    .cluster
+                    .call(*id, "DescribeQuorum", 0, &request)
+                    .is_ok_and(|it| it["topics"][0]["partitions"][0]["leaderId"] == *id)
+        };
+        let id = eventually("an active controller", || {
+            CONTROLLERS.into_iter().find(&mut leads).context("the quorum has no leader")
+        })?;
+        Ok(self.cluster.node(id))
+    }
+
+    /// Waits until the cluster has reacted to the fault, and serves every partition despite it.
+    fn await_failover(&mut self, fault: Fault) -> Result<()> {
+        let Fault { action, broker, peers: [peer, witness], .. } = fault;
+        if matches!(action, Action::KillController | Action::PauseController) {
+            self.active_controller()?;
+            return self.cluster.driver.await_progress(TOPIC);
+        }
+        eventually("the ISR to shrink", || {
+            let mut partitions = self.cluster.partitions(witness, TOPIC)?;
+            partitions.retain(|it| action != Action::BreakPeerLink || it.leader == peer);
+            partitions.retain(|it| it.isr.contains(&broker));
+            ensure!(partitions.is_empty(), "broker {witness} reports {partitions:?}");
+            Ok(())
+        })?;
+        self.cluster.driver.await_progress(TOPIC)
+    }
+
+    fn heal(&mut self) -> Result<()> {
+        self.links.set(None);
+        for node in self.cluster.nodes.values_mut().filter(|node| node.pid().is_ok()) {
+            node.check_alive()?;
+            node.resume()?;
+        }
+        self.cluster.start_all()?;
+        self.cluster.driver.await_progress(TOPIC)?;
+        self.cluster.await_in_sync(TOPIC).map(drop)
+    }
+}

@@ -1,0 +1,125 @@
+//! Loopback proxies that can break the link between any two nodes.
+//!
+//! A node advertises one address to all others, so its proxy identifies the sender: it is the node
+//! whose process holds the connecting socket.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use std::{fs, thread};
+
+use anyhow::Result;
+
+/// The behaviour of a broken link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Breakage {
+    /// Holds the bytes, and delivers them late when the link heals.
+    Stall,
+    /// Discards the bytes and closes the connection.
+    Close,
+}
+
+/// A node's broken links.
+#[derive(Clone, Debug)]
+pub(super) struct Outage {
+    pub(super) node: i32,
+    pub(super) peers: Vec<i32>,
+    pub(super) breakage: Breakage,
+    /// The process ID of each running node.
+    pub(super) pids: BTreeMap<i32, u32>,
+}
+
+/// The state shared by all proxies. Their listeners last until the process exits.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Links(Arc<Mutex<Option<Arc<Outage>>>>);
+
+impl Links {
+    /// Starts a proxy for a port of node `to`, and returns the proxy's port.
+    pub(super) fn proxy(&self, to: i32, port: u16) -> Result<u16> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let (proxy_port, links) = (listener.local_addr()?.port(), self.clone());
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let link = Link { links: links.clone(), client, from: OnceLock::new(), to };
+                thread::spawn(move || link.relay(port));
+            }
+        });
+        Ok(proxy_port)
+    }
+
+    /// Starts an outage, or heals all links.
+    pub(super) fn set(&self, outage: Option<Outage>) {
+        *self.outage() = outage.map(Arc::new);
+    }
+
+    fn outage(&self) -> MutexGuard<'_, Option<Arc<Outage>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One proxied connection.
+struct Link {
+    links: Links,
+    client: TcpStream,
+    from: OnceLock<i32>,
+    to: i32,
+}
+
+impl Link {
+    fn relay(&self, port: u16) -> io::Result<()> {
+        let server = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+        let pump = |from: &TcpStream, to: &TcpStream| {
+            // An error is the normal end of a connection to a killed node.
+            let _ended = self.copy(from, to);
+            let _closed = [from, to].map(|stream| stream.shutdown(Shutdown::Both));
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| pump(&server, &self.client));
+            pump(&self.client, &server);
+        });
+        Ok(())
+    }
+
+    fn copy(&self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
+        to.set_nodelay(true)?;
+        let mut buffer = vec![0; 64 << 10];
+        loop {
+            let count = from.read(&mut buffer)?;
+            while self.breakage() == Some(Breakage::Stall) {
+                thread::sleep(Duration::from_millis(20));
+            }
+            if count == 0 || self.breakage() == Some(Breakage::Close) {
+                return Ok(());
+            }
+            to.write_all(&buffer[..count])?;
+        }
+    }
+
+    fn breakage(&self) -> Option<Breakage> {
+        let outage = self.links.outage().clone()?;
+        let from = self.from.get().copied().or_else(|| self.find_sender(&outage.pids))?;
+        self.from.get_or_init(|| from);
+        let is_broken = |a, b| a == outage.node && outage.peers.contains(&b);
+        (is_broken(from, self.to) || is_broken(self.to, from)).then_some(outage.breakage)
+    }
+
+    fn find_sender(&self, pids: &BTreeMap<i32, u32>) -> Option<i32> {
+        let ends = [self.client.peer_addr().ok()?, self.client.local_addr().ok()?];
+        let [local, remote] = ends.map(|end| format!(":{:04X}", end.port()));
+        // A JVM connects through IPv6 sockets.
+        let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(fs::read_to_string);
+        let socket = tables.collect::<String>().lines().find_map(|line| {
+            let fields: Vec<_> = line.split_whitespace().collect();
+            let inode = fields.get(9)?;
+            let is_ours = fields[1].ends_with(&local) && fields[2].ends_with(&remote);
+            is_ours.then(|| format!("socket:[{inode}]"))
+        })?;
+        pids.iter().find_map(|(id, pid)| {
+            let files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+            let mut targets = files.flat_map(|file| fs::read_link(file.path()));
+            targets.any(|target| *target.as_os_str() == *socket).then_some(*id)
+        })
+    }
+}
