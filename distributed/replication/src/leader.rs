@@ -3,11 +3,12 @@
 use std::borrow::Borrow;
 
 use alluvium_log_manager::{Appended, LeaderEpoch, LeaderRequest, Log, Offset};
-use parking_lot::{MappedRwLockReadGuard, Mutex};
+use parking_lot::MappedRwLockReadGuard;
 
 use crate::error::Result;
 use crate::isr::IsrTracker;
 use crate::partition::check_epoch;
+use crate::sync::Mutex;
 use crate::{EpochEnd, FetchPosition, FollowerFetch, PartitionState, ReplicationError, Storage};
 
 /// The acknowledgement that a producer requires.

@@ -11,6 +11,7 @@ mod partition;
 mod progress;
 mod proposal;
 mod storage;
+mod sync;
 
 // The lower crate, and its types that appear in this API.
 #[doc(no_inline)]

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use alluvium_log_manager::{LeaderEpoch, Log};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::RwLockReadGuard;
 
 use crate::error::Result;
 use crate::isr::IsrTracker;
 use crate::leader::Leadership;
+use crate::sync::{Mutex, RwLock};
 use crate::{
     Cluster, FetchOutcome, FetchPosition, FetchResponse, IsrOutcome, IsrProposal, IsrResponse,
     Leader, PartitionState, ReplicaConfig, ReplicationError, Storage, follower,
