@@ -17,8 +17,12 @@ const MAX_COLUMNS: usize = 100;
 const VAGUE_NAMES: [&str; 5] = ["mod.rs", "util.rs", "utils.rs", "common.rs", "helpers.rs"];
 
 /// The non-test files that may contain unsafe code. ARCHITECTURE.md gives the reasons.
-const UNSAFE_FILES: [&str; 3] =
-    ["platform/src/sys.rs", "segment/src/dir_lock.rs", "sparse-index/src/map.rs"];
+const UNSAFE_FILES: [&str; 4] = [
+    "platform/src/sys.rs",
+    "platform/src/sys/tls.rs",
+    "segment/src/dir_lock.rs",
+    "sparse-index/src/map.rs",
+];
 
 /// Machine-specific path prefixes, split so that this file passes its own check.
 const MACHINE_PATHS: [&str; 4] =

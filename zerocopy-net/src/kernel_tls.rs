@@ -70,8 +70,8 @@ impl KernelTls {
     /// [`SocketSender::send`](crate::SocketSender::send). A read that fails with `EIO` has reached
     /// a TLS control record, usually `close_notify`.
     ///
-    /// The keys cannot be updated and no `close_notify` is sent. With AES-GCM, the caller must close
-    /// the connection before sending 2^24 records. `KernelTlsAcceptor` handles all of this.
+    /// The keys cannot be updated and no `close_notify` is sent. With AES-GCM, the caller must
+    /// close the connection before 2^24 records. `KernelTlsAcceptor` handles all of this.
     ///
     /// The connection must not have read past the handshake, which [`handshake`] guarantees.
     ///

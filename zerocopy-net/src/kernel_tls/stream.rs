@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use super::session::Session;
 use crate::TokioSocket;
 
-/// The server side of a kernel TLS connection, from [`KernelTlsAcceptor`](super::KernelTlsAcceptor).
+/// A server connection from [`KernelTlsAcceptor`](super::KernelTlsAcceptor).
 ///
 /// Pass it to [`SocketSender::send_async`](crate::SocketSender::send_async) to use `sendfile`.
 /// Reads process key updates and alerts, writes enforce the cipher's record limit, and `shutdown`

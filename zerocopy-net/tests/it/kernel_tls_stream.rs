@@ -27,6 +27,7 @@ struct Case {
 }
 
 /// Returns a case per version and cipher. `ALLUVIUM_KTLS` names the support that must be present.
+#[expect(clippy::print_stdout, reason = "reports a skipped test")]
 fn cases() -> Vec<Case> {
     let (certificate, key) = made_certificate();
     let acceptor = KernelTlsAcceptor::new((*server_config(certificate.clone(), key)).clone());

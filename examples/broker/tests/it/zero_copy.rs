@@ -80,7 +80,10 @@ impl Traced {
         fill(&data);
         let mut strace = Command::new("strace")
             .args(["-f", "-e"])
-            .arg("trace=sendfile,read,pread64,preadv2,write,writev,sendto,sendmsg,splice,io_uring_enter")
+            .arg(concat!(
+                "trace=sendfile,read,pread64,preadv2,write,writev,",
+                "sendto,sendmsg,splice,io_uring_enter"
+            ))
             .arg("-o")
             .arg(folder.path().join("trace"))
             .arg(env!("CARGO_BIN_EXE_alluvium-broker"))
