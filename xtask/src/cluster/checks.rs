@@ -2,6 +2,7 @@
 
 mod admin;
 mod availability;
+mod clients;
 mod coordinators;
 mod movement;
 mod refusals;
@@ -20,12 +21,16 @@ type Check = (&'static str, fn(&mut Cluster) -> Result<()>);
 /// A name for `--only` and its checks.
 type Part = (&'static str, &'static [Check]);
 
+/// The part that runs the client suite before its checks.
+const CLIENTS: &str = "clients";
+
 /// The parts that run with a Java broker. `disks` is last because it replaces that broker.
 const MIXED_PARTS: &[Part] = &[
     ("replication", movement::REPLICATION),
     ("coordinators", coordinators::ON_JAVA),
     ("admin", admin::CHECKS),
     ("availability", availability::CHECKS),
+    (CLIENTS, &[("the client suite's topics have byte-identical replicas", clients::compare)]),
     ("disks", movement::DISKS),
 ];
 
@@ -58,7 +63,9 @@ pub(crate) fn run(broker: Option<&Path>, only: Option<&str>) -> Result<()> {
             continue;
         }
         let mut cluster = Cluster::new(&programs, name, 1, &brokers, TEST_PROPERTIES)?;
-        cluster.node(CONTROLLER).properties = controller.to_owned();
+        // A controller drops heartbeats that have been queued for longer than its own interval.
+        cluster.node(CONTROLLER).properties =
+            format!("broker.heartbeat.interval.ms=2000\n{controller}");
         println!("starting {brokers:?} in {}", cluster.dir.display());
         let finished = parts.iter().try_for_each(|part| run_part(&mut cluster, part, &mut tally));
         tally.check(&format!("the {name} cluster is available for every check"), finished);
@@ -67,6 +74,10 @@ pub(crate) fn run(broker: Option<&Path>, only: Option<&str>) -> Result<()> {
 }
 
 fn run_part(cluster: &mut Cluster, (part, checks): &Part, tally: &mut Tally) -> Result<()> {
+    if *part == CLIENTS {
+        restore(cluster)?;
+        clients::run(cluster, tally)?;
+    }
     for (claim, check) in *checks {
         restore(cluster)?;
         let start = Instant::now();

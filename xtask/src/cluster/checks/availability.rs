@@ -13,6 +13,7 @@ use crate::workspace;
 
 pub(super) const CHECKS: &[Check] = &[
     ("a stalled follower triggers min.insync.replicas and shows in the metrics", stalled_follower),
+    ("a slow follower reports its lag and skips deleted records", slow_follower),
     ("controlled shutdown moves leaders first, and the broker catches up later", shutdown),
     ("a new broker joins from a metadata snapshot", join_from_snapshot),
     ("a failed log directory takes only its own replicas offline", failed_directory),
@@ -22,15 +23,16 @@ pub(super) const CHECKS: &[Check] = &[
 pub(super) const CONTROLLER_PROPERTIES: &str =
     "metadata.log.max.record.bytes.between.snapshots=8192";
 
-const UNDER_REPLICATED: &str = "under_replicated";
-const SHRINKS: &str = "isr_shrinks";
-const EXPANDS: &str = "isr_expands";
-const LAG: &str = "lag";
+const UNDER_REPLICATED: &str = "replication_under_replicated_partitions";
+const UNDER_MIN_ISR: &str = "replication_under_min_isr_partitions";
+const SHRINKS: &str = "replication_isr_shrinks_total";
+const EXPANDS: &str = "replication_isr_expands_total";
+const LAG: &str = "replication_follower_max_lag";
 
 fn stalled_follower(cluster: &mut Cluster) -> Result<()> {
     let (topic, leader) = ("guarded", 4);
     // The leader must notice the stall before the controller fences the follower.
-    cluster.add(leader, Kind::Alluvium)?.properties = "replica.lag.time.max.ms=1000".to_owned();
+    cluster.add(leader, Kind::Alluvium)?.properties.push_str("replica.lag.time.max.ms=1000");
     cluster.start(&[leader])?;
     cluster.create(topic, &[&[leader, 3]], "min.insync.replicas=2")?;
     let probe = Probe::new(leader, topic);
@@ -42,17 +44,33 @@ fn stalled_follower(cluster: &mut Cluster) -> Result<()> {
     probe.until(cluster, "NOT_ENOUGH_REPLICAS")?;
     let end = high_watermark(cluster, leader, topic)?;
     ensure!(end == committed, "the high watermark moved from {committed} to {end} below min ISR");
-    for name in [UNDER_REPLICATED, SHRINKS, LAG] {
+    for name in [UNDER_REPLICATED, UNDER_MIN_ISR, SHRINKS] {
         await_metric(cluster, leader, name, |it| it > 0.0)?;
     }
     cluster.node(3).resume()?;
     probe.until(cluster, "NONE")?;
     await_metric(cluster, leader, EXPANDS, |it| it > 0.0)?;
-    for name in [UNDER_REPLICATED, LAG] {
+    for name in [UNDER_REPLICATED, UNDER_MIN_ISR] {
         await_metric(cluster, leader, name, |it| it == 0.0)?;
     }
     cluster.compare_replicas(topic)?;
     cluster.node(leader).stop()
+}
+
+fn slow_follower(cluster: &mut Cluster) -> Result<()> {
+    let (topic, id) = ("backlog", 7);
+    // Each fetch waits for half a second and returns one batch.
+    let slow = "replica.fetch.max.bytes=1\nreplica.fetch.min.bytes=100000";
+    cluster.add(id, Kind::Alluvium)?.properties.push_str(slow);
+    cluster.start(&[id])?;
+    cluster.create(topic, &[&[1]], "")?;
+    (0..200).try_for_each(|_| Probe::new(1, topic).until(cluster, "NONE"))?;
+    cluster.driver.run(&format!("reassign {topic} [[1,{id}]]"))?;
+    await_metric(cluster, id, LAG, |it| (1.0..=200.0).contains(&it))?;
+    cluster.driver.run(&format!("delete-records {topic} 199"))?;
+    cluster.await_in_sync(topic)?;
+    await_metric(cluster, id, LAG, |it| it == 0.0)?;
+    cluster.node(id).stop()
 }
 
 fn high_watermark(cluster: &mut Cluster, broker: i32, topic: &str) -> Result<i64> {
