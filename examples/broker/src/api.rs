@@ -11,22 +11,26 @@ mod delete_topics;
 mod describe_cluster;
 mod describe_configs;
 mod describe_log_dirs;
+mod describe_producers;
 mod epoch;
 mod fetch;
 mod find_coordinator;
 mod groups;
 mod incremental_alter_configs;
 mod init_producer_id;
+mod leader_hints;
 mod list_offsets;
 mod metadata;
 mod offset_for_leader_epoch;
 mod produce;
+pub(crate) mod replicated;
+mod write_txn_markers;
 
 use bytes::{Buf, BytesMut};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Encodable, Request};
 
-pub(crate) use self::codes::chain;
+pub(crate) use self::codes::{ApiError, chain};
 use crate::broker::Node;
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
 use crate::observe;
@@ -95,16 +99,10 @@ pub(crate) async fn handle(
     frame: &mut BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
     observe::requested(header.key);
-    if let Some(cluster) = &node.cluster {
-        if cluster.has_failed() {
-            return Err(Disconnect::Stopping);
-        }
-        if !matches!(header.key, ApiKey::Fetch | ApiKey::Produce)
-            && let Some(reply) =
-                Box::pin(clustered::handle(node, cluster, peer, header, frame)).await?
-        {
-            return Ok(Some(reply));
-        }
+    if let Some(cluster) = &node.cluster
+        && let Some(reply) = Box::pin(clustered::handle(node, cluster, peer, header, frame)).await?
+    {
+        return Ok(Some(reply));
     }
     match header.key {
         ApiKey::Fetch => fetch::handle(node, peer, header, frame).await.map(Some),

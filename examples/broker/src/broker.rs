@@ -16,7 +16,8 @@ use crate::cluster::{Cluster, Membership, Phase};
 use crate::groups::{Coordinator, Standalone};
 use crate::net::{Budget, Server, bind};
 use crate::observe::{self, Usage};
-use crate::settings::Settings;
+use crate::replicas::{ReplicaSettings, Replicas};
+use crate::settings::{Settings, SettingsError};
 use crate::store::{
     ConfigFile, DiskError, Identity, IdentityError, ProducerIds, TopicConfigs, TopicError, Topics,
     inspect,
@@ -58,6 +59,7 @@ pub(crate) struct Node {
     pub(crate) identity: Identity,
     /// `None` in standalone mode.
     pub(crate) cluster: Option<Arc<Cluster>>,
+    pub(crate) replicas: Replicas,
     pub(crate) manager: LogManager,
     /// Notified when the last log directory goes offline.
     all_offline: Arc<Notify>,
@@ -95,6 +97,8 @@ pub struct StartError {
 enum Reason {
     #[error(transparent)]
     Cluster(anyhow::Error),
+    #[error(transparent)]
+    Settings(SettingsError),
     #[error(transparent)]
     Identity(IdentityError),
     #[error(transparent)]
@@ -257,6 +261,8 @@ impl Node {
             ),
             None => None,
         };
+        let replication =
+            ReplicaSettings::read(&settings).map_err(fail("apply its config", Reason::Settings))?;
         let gate = CleanerGate::new();
         let all_offline = Arc::new(Notify::new());
         let notifier = Arc::clone(&all_offline);
@@ -276,6 +282,7 @@ impl Node {
         Ok(Self {
             groups: Coordinator::new(settings.groups.clone()),
             offsets_topic: Standalone::new(&report),
+            replicas: Replicas::new(identity.node_id, replication),
             settings,
             identity,
             cluster,

@@ -7,6 +7,7 @@ mod cluster;
 mod groups;
 mod net;
 mod observe;
+mod replicas;
 mod settings;
 mod store;
 mod wire;

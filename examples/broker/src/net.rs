@@ -3,6 +3,7 @@
 mod budget;
 mod connection;
 mod frame;
+mod pipeline;
 mod readers;
 mod reply;
 mod server;
@@ -12,9 +13,9 @@ mod tls;
 
 pub(crate) use budget::Budget;
 pub(crate) use connection::Peer;
-pub(crate) use frame::Header;
+pub(crate) use frame::{Frame, Header};
 pub(crate) use reply::{Reply, ReplyBuilder};
-pub(crate) use server::{Server, bind};
+pub(crate) use server::{Server, bind, with_disk_handoff};
 #[cfg(feature = "tls")]
 pub(crate) use tls::{TlsAcceptor, TlsError, tls_acceptor};
 

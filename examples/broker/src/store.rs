@@ -12,7 +12,7 @@ pub(crate) use identity::{Identity, IdentityError, random_uuid};
 pub(crate) use preflight::{DiskError, inspect};
 pub(crate) use producer_ids::ProducerIds;
 pub(crate) use topic_configs::{Overrides, TopicConfigs, config_with};
-pub(crate) use topics::{NewTopic, Topic, TopicError, Topics, leader_epoch};
+pub(crate) use topics::{NewTopic, Topic, TopicError, Topics, is_internal, leader_epoch};
 
 /// The topic that stores offsets and group metadata.
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";

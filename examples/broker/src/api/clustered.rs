@@ -13,13 +13,17 @@ use kafka_protocol::messages::ApiKey;
 
 pub(super) use self::configs::describe as describe_config;
 pub(super) use self::versions::extend as extend_versions;
-use super::{SupportedApi, decode, encode, served, typed};
+use super::{SupportedApi, decode, describe_producers, encode, served, typed};
 use crate::broker::Node;
 use crate::cluster::Cluster;
 use crate::net::{Disconnect, Header, Peer, Reply};
 
 /// The APIs that the broker itself serves only in cluster mode.
-const CLUSTER_APIS: &[SupportedApi] = &[served(ApiKey::ListTransactions, 0, 2)];
+const CLUSTER_APIS: &[SupportedApi] = &[
+    served(ApiKey::WriteTxnMarkers, 1, 2),
+    served(ApiKey::DescribeProducers, 0, 0),
+    served(ApiKey::ListTransactions, 0, 2),
+];
 
 /// Returns whether cluster mode adds this API version.
 pub(super) fn supports(key: ApiKey, version: i16) -> bool {
@@ -46,6 +50,10 @@ pub(super) async fn handle(
         ApiKey::FindCoordinator => {
             let work = || typed(header, frame, |q| coordinators::find(&view(), version, q));
             node.run_blocking(&node.request_permits, work).await
+        }
+        ApiKey::DescribeProducers => {
+            let work = || typed(header, frame, |q| describe_producers::handle(node, &q));
+            node.run_blocking(&node.admin_permits, work).await
         }
         ApiKey::InitProducerId => {
             let request = decode(header, frame)?;

@@ -1,6 +1,7 @@
 //! Mapping from storage and topic errors to Kafka error codes.
 
 use alluvium_log_manager::{AppendError, LogError};
+use alluvium_replication::ReplicationError;
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
@@ -11,13 +12,13 @@ pub(super) const NONE: i16 = 0;
 
 /// The error code and message returned to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ApiError {
-    pub(super) code: i16,
-    pub(super) message: Option<String>,
+pub(crate) struct ApiError {
+    pub(crate) code: i16,
+    pub(crate) message: Option<String>,
 }
 
 impl ApiError {
-    pub(super) fn new(error: ResponseError, message: impl Into<String>) -> Self {
+    pub(crate) fn new(error: ResponseError, message: impl Into<String>) -> Self {
         Self { code: error.code(), message: Some(message.into()) }
     }
 
@@ -42,6 +43,12 @@ impl From<&AppendError> for ApiError {
 impl From<&LogError> for ApiError {
     fn from(error: &LogError) -> Self {
         Self { code: error.code().code(), message: Some(chain(error)) }
+    }
+}
+
+impl From<ReplicationError> for ApiError {
+    fn from(error: ReplicationError) -> Self {
+        Self { code: error.code(), message: Some(chain(&error)) }
     }
 }
 

@@ -1,5 +1,7 @@
 //! `DeleteRecords`: advances the log start offset.
 
+use std::sync::Arc;
+
 use alluvium_log_manager::Log;
 use alluvium_record_format::Offset;
 use kafka_protocol::ResponseError;
@@ -9,19 +11,73 @@ use kafka_protocol::messages::delete_records_response::{
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 use super::codes::{self, ApiError};
+use super::replicated::deadline_after;
+use super::{decode, encode};
 use crate::broker::Node;
+use crate::net::{Disconnect, Frame, Header, Peer, Reply};
+use crate::replicas::{self, Partition, TopicRef};
+use crate::store::is_internal;
 
 pub(super) fn handle(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecordsResponse {
+    let results = targets(request).map(|(name, index, offset)| {
+        let topic = node.topics.by_name(name);
+        let log = topic.as_ref().and_then(|topic| topic.log(index));
+        delete(name, log.ok_or(ResponseError::UnknownTopicOrPartition)?, offset)
+    });
+    respond(request, results)
+}
+
+/// Deletes on the leader, and responds when every live follower has done the same.
+pub(super) async fn replicated(
+    node: &Node,
+    peer: &Peer<'_>,
+    header: &Header,
+    mut frame: Frame,
+) -> Result<Reply, Disconnect> {
+    // A partition takes at least 12 bytes.
+    let share = node.replicas.limits.admit_wait(frame.bytes.len() / 12);
+    let request: DeleteRecordsRequest = decode(header, &mut frame.bytes)?;
+    let deadline = deadline_after(if share.is_some() { request.timeout_ms } else { 0 });
+    let delete_all = || targets(&request).map(|target| delete_on_leader(node, target)).collect();
+    let started: Vec<_> = node.run_blocking(&node.admin_permits, delete_all).await;
+    drop(frame);
+    let mut results = Vec::new();
+    for deletion in started {
+        results.push(match deletion {
+            Ok((partition, offset)) => tokio::select! {
+                result = partition.deleted(offset, deadline) => result,
+                reason = peer.gone() => return Err(reason),
+            },
+            Err(error) => Err(error),
+        });
+    }
+    encode(header, header.version, &respond(&request, results.into_iter()))
+}
+
+/// Returns the partition and the offset that its low watermark must reach.
+fn delete_on_leader(
+    node: &Node,
+    (topic, index, offset): (&str, i32, i64),
+) -> Result<(Arc<Partition>, Offset), ApiError> {
+    let partition = replicas::find(node, TopicRef::Name(topic), index)?;
+    let start = delete(topic, partition.leader(-1)?.log(), offset)?;
+    partition.publish();
+    Ok((partition, if offset == -1 { start } else { Offset::new(offset) }))
+}
+
+/// Iterates over the topic, index and offset of each requested partition.
+fn targets(request: &DeleteRecordsRequest) -> impl Iterator<Item = (&str, i32, i64)> {
+    request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|it| (topic.name.as_str(), it.partition_index, it.offset))
+    })
+}
+
+fn respond(
+    request: &DeleteRecordsRequest,
+    mut results: impl Iterator<Item = Result<Offset, ApiError>>,
+) -> DeleteRecordsResponse {
     let topics = request.topics.iter().map(|topic| {
-        let known = node.topics.by_name(topic.name.as_str());
-        let is_internal = known.as_ref().is_some_and(|topic| topic.is_internal());
-        let partitions = topic.partitions.iter().map(|partition| {
-            let log = known.as_ref().and_then(|topic| topic.log(partition.partition_index));
-            let deleted = match log {
-                Some(_) if is_internal => Err(ResponseError::InvalidTopicException.into()),
-                Some(log) => delete(log, partition.offset),
-                None => Err(ResponseError::UnknownTopicOrPartition.into()),
-            };
+        let partitions = topic.partitions.iter().zip(&mut results).map(|(partition, deleted)| {
             let (code, low_watermark) = match deleted {
                 Ok(offset) => (codes::NONE, offset.get()),
                 Err(api_error) => (api_error.code, -1),
@@ -39,7 +95,10 @@ pub(super) fn handle(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecor
 }
 
 /// Deletes the records before `offset`, where -1 means the high watermark.
-fn delete(log: &Log, offset: i64) -> Result<Offset, ApiError> {
+fn delete(topic: &str, log: &Log, offset: i64) -> Result<Offset, ApiError> {
+    if is_internal(topic) {
+        return Err(ResponseError::InvalidTopicException.into());
+    }
     let offset = (offset != -1).then(|| Offset::new(offset));
     log.delete_records(offset).map_err(|error| ApiError::from(&error))
 }

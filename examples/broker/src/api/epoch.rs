@@ -1,10 +1,50 @@
 //! Leader epoch fencing.
 
 use alluvium_log_manager::Log;
+use alluvium_replication::ReplicationError;
 use kafka_protocol::ResponseError;
 
 use super::codes::ApiError;
+use crate::broker::Node;
+use crate::replicas::{self, TopicRef};
 use crate::store::leader_epoch;
+
+/// A log that may answer offset queries.
+#[derive(Clone, Copy)]
+pub(super) struct Served<'a> {
+    pub(super) log: &'a Log,
+    /// Whether the high watermark is at least the previous leader's (KIP-207).
+    pub(super) is_settled: bool,
+}
+
+/// Runs `query` on a partition that this broker leads in the client's epoch. As in Kafka, a
+/// debugging client (replica ID -2) may also query a follower.
+pub(super) fn query<T>(
+    node: &Node,
+    (topic, index): (&str, i32),
+    known: i32,
+    replica_id: i32,
+    query: impl FnOnce(Served<'_>) -> Result<T, ApiError>,
+) -> Result<T, ApiError> {
+    if node.cluster.is_none() {
+        let topic = node.topics.by_name(topic);
+        let log = topic
+            .as_ref()
+            .and_then(|topic| topic.log(index))
+            .ok_or(ResponseError::UnknownTopicOrPartition)?;
+        check(log, known)?;
+        return query(Served { log, is_settled: true });
+    }
+    let partition = replicas::find(node, TopicRef::Name(topic), index)?;
+    let log = &partition.log;
+    match partition.leader(known) {
+        Ok(leader) => query(Served { log, is_settled: leader.check_latest_offset().is_ok() }),
+        Err(ReplicationError::NotLeader) if replica_id == -2 => {
+            query(Served { log, is_settled: true })
+        }
+        Err(error) => Err(error.into()),
+    }
+}
 
 /// Checks the client's leader epoch against the log's. A negative epoch skips the check.
 pub(super) fn check(log: &Log, known: i32) -> Result<(), ApiError> {

@@ -1,7 +1,9 @@
 //! Fetch: returns log slices, long-polling until enough data is available.
 
+pub(super) mod replicated;
 mod request;
 mod response;
+pub(super) mod session;
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -10,16 +12,17 @@ use std::task::Poll;
 use std::time::Duration;
 
 use alluvium_log_manager::{Changed, Fetched, Isolation, Log};
-use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_record_format::Offset;
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep_until};
 
-use self::request::{FetchPartition, Request};
+use self::request::{Request, TopicKey};
 use super::codes::ApiError;
 use super::epoch;
 use crate::broker::Node;
 use crate::net::{Disconnect, Header, Peer, Reply};
+use crate::replicas::{FetchPartition, Found, diverging, visible_end};
 use crate::store::Topic;
 
 /// Reads the requested partitions, waiting up to `max_wait_ms` for `min_bytes` of data.
@@ -38,7 +41,7 @@ pub(super) async fn handle(
     }
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
     let deadline = Instant::now() + wait;
-    let job = Job::new(node, header, &request);
+    let job = Job::new(node, &request);
     loop {
         let waits: Vec<_> = job.logs().map(|log| log.changed(log.version())).collect();
         let attempt = || {
@@ -84,16 +87,6 @@ struct PartitionRead {
     outcome: Result<Found, ApiError>,
 }
 
-/// A partition's offsets and fetched data.
-struct Found {
-    high_watermark: Offset,
-    last_stable_offset: Offset,
-    log_start_offset: Offset,
-    /// The epoch and end offset at which the client's log diverges from this one.
-    diverging: Option<(i32, i64)>,
-    fetched: Option<Fetched>,
-}
-
 struct Reads {
     /// One entry per partition, in request order.
     partitions: Vec<PartitionRead>,
@@ -113,14 +106,11 @@ struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    fn new(node: &Node, header: &Header, request: &'a Request) -> Self {
-        let by_id = header.version >= 13;
-        let find = |topic: &request::FetchTopic| {
-            if by_id {
-                node.topics.by_id(topic.id).ok_or(ResponseError::UnknownTopicId)
-            } else {
-                let found = node.topics.by_name(&topic.name);
-                found.ok_or(ResponseError::UnknownTopicOrPartition)
+    fn new(node: &Node, request: &'a Request) -> Self {
+        let find = |topic: &request::FetchTopic| match &topic.key {
+            TopicKey::Id(id) => node.topics.by_id(*id).ok_or(ResponseError::UnknownTopicId),
+            TopicKey::Name(name) => {
+                node.topics.by_name(name).ok_or(ResponseError::UnknownTopicOrPartition)
             }
         };
         let isolation = match (request.replica_id, request.isolation_level) {
@@ -181,9 +171,9 @@ impl<'a> Job<'a> {
                         reads.has_error |= found.diverging.is_some();
                         let log = topic.as_ref().ok().and_then(|it| it.log(partition.partition));
                         reads.has_later_segment |= reads.bytes < self.min_bytes
-                            && log
-                                .zip(fetched)
-                                .is_some_and(|(log, it)| self.is_on_older_segment(log, it));
+                            && log.zip(fetched).is_some_and(|(log, it)| {
+                                is_on_older_segment(log, self.isolation, it)
+                            });
                     }
                     Err(_) => reads.has_error = true,
                 }
@@ -191,21 +181,6 @@ impl<'a> Job<'a> {
             }
         }
         reads
-    }
-
-    /// Returns whether the visible end of the log is in a later segment than the fetched data.
-    ///
-    /// Source: `DelayedFetch.tryComplete` in Kafka.
-    fn is_on_older_segment(&self, log: &Log, fetched: &Fetched) -> bool {
-        let Some(place) = fetched.position.place.filter(|_| !fetched.is_empty()) else {
-            return false;
-        };
-        let end = match self.isolation {
-            Isolation::TxnCommitted => log.last_stable_offset(),
-            Isolation::HighWatermark => log.high_watermark(),
-            _ => log.log_end_offset(),
-        };
-        log.segments().iter().any(|&(base, _)| place.segment_base < base && base <= end)
     }
 
     fn read_one(
@@ -217,38 +192,25 @@ impl<'a> Job<'a> {
     ) -> Result<Found, ApiError> {
         let log = topic.log(requested.partition).ok_or(ResponseError::UnknownTopicOrPartition)?;
         epoch::check(log, requested.current_leader_epoch)?;
-        let bounds = |diverging, fetched| Found {
-            high_watermark: log.high_watermark(),
-            last_stable_offset: log.last_stable_offset(),
-            log_start_offset: log.log_start_offset(),
-            diverging,
-            fetched,
-        };
         if let Some(diverging) = diverging(log, requested)? {
-            return Ok(bounds(Some(diverging), None));
+            return Ok(Found::new(log, Some(diverging), None));
         }
         let max_bytes = at_least_0(requested.max_bytes).min(limit);
         let start = Offset::new(requested.fetch_offset);
         let fetched = log
             .read(start, max_bytes, self.isolation, is_first)
             .map_err(|error| ApiError::from(&error))?;
-        Ok(bounds(None, Some(fetched)))
+        Ok(Found::new(log, None, Some(fetched)))
     }
 }
 
-/// Returns the epoch and end offset at which the client's log diverges, if it does.
+/// Returns whether the visible end of the log is in a later segment than the fetched data.
 ///
-/// Source: `Partition.fetchRecords` in Kafka.
-fn diverging(log: &Log, requested: &FetchPartition) -> Result<Option<(i32, i64)>, ApiError> {
-    if requested.last_fetched_epoch < 0 {
-        return Ok(None);
-    }
-    let last = LeaderEpoch::new(requested.last_fetched_epoch);
-    let (epoch, end) = log
-        .end_offset_for_epoch(last)
-        .ok_or_else(|| ApiError::from(ResponseError::OffsetOutOfRange))?;
-    let diverges = epoch < last || end.get() < requested.fetch_offset;
-    Ok(diverges.then(|| (epoch.get(), end.get())))
+/// Source: `DelayedFetch.tryComplete` in Kafka.
+fn is_on_older_segment(log: &Log, isolation: Isolation, fetched: &Fetched) -> bool {
+    let Some(place) = fetched.position.place.filter(|_| !fetched.is_empty()) else { return false };
+    let end = visible_end(log, isolation);
+    log.segments().iter().any(|&(base, _)| place.segment_base < base && base <= end)
 }
 
 fn at_least_0(number: i32) -> u32 {
@@ -256,4 +218,4 @@ fn at_least_0(number: i32) -> u32 {
 }
 
 /// Upper bound on a request's `max_wait_ms`.
-const MAX_WAIT: Duration = Duration::from_mins(5);
+pub(super) const MAX_WAIT: Duration = Duration::from_mins(5);

@@ -10,7 +10,7 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::codes::{self, ApiError};
-use super::epoch;
+use super::epoch::{self, Served};
 use crate::broker::Node;
 use crate::store::leader_epoch;
 
@@ -21,13 +21,15 @@ pub(super) fn handle(
 ) -> ListOffsetsResponse {
     let bound = Bound::of(request);
     let topics = request.topics.iter().map(|topic| {
-        let known = node.topics.by_name(topic.name.as_str());
         let partitions = topic.partitions.iter().map(|partition| {
-            let log = known.as_ref().and_then(|topic| topic.log(partition.partition_index));
-            let found = match log {
-                Some(log) => look_up(log, version, bound, partition),
-                None => Err(ResponseError::UnknownTopicOrPartition.into()),
-            };
+            let name = (topic.name.as_str(), partition.partition_index);
+            let found = epoch::query(
+                node,
+                name,
+                partition.current_leader_epoch,
+                request.replica_id.0,
+                |served| look_up(served, version, bound, partition),
+            );
             describe(version, partition, found)
         });
         ListOffsetsTopicResponse::default()
@@ -67,25 +69,35 @@ impl Bound {
 type Found = Option<(i64, i64, i32)>;
 
 fn look_up(
-    log: &Log,
+    Served { log, is_settled }: Served<'_>,
     version: i16,
     bound: Bound,
     partition: &ListOffsetsPartition,
 ) -> Result<Found, ApiError> {
-    epoch::check(log, partition.current_leader_epoch)?;
     if !sentinel_timestamps(version).contains(&partition.timestamp) && partition.timestamp < 0 {
         return Err(ResponseError::UnsupportedVersion.into());
     }
     // Tiered storage is unsupported, so no offset is tiered or pending upload.
     let Some(query) = OffsetQuery::from_kafka(partition.timestamp) else { return Ok(None) };
     let end = bound.in_log(log);
+    // Just after an election, the end may be below one that the previous leader reported.
+    let check_end = || match version {
+        _ if is_settled || matches!(bound, Bound::LogEnd) => Ok(()),
+        ..=4 => Err(ResponseError::LeaderNotAvailable),
+        _ => Err(ResponseError::OffsetNotAvailable),
+    };
     if query == OffsetQuery::Latest {
+        check_end()?;
         return Ok(Some((-1, end.get(), leader_epoch(log).get())));
     }
     let found = log.offset_for(query).map_err(|error| ApiError::from(&error))?;
     let is_record = matches!(query, OffsetQuery::MaxTimestamp | OffsetQuery::AtOrAfter(_));
     let is_visible = |found: &FoundOffset| !is_record || found.offset < end;
-    Ok(found.filter(is_visible).map(|found| {
+    let found = found.filter(is_visible);
+    if is_record && found.is_none() {
+        check_end()?;
+    }
+    Ok(found.map(|found| {
         let timestamp = found.timestamp.map_or(-1, Timestamp::get);
         let epoch = found.leader_epoch.unwrap_or_else(|| leader_epoch(log));
         (timestamp, found.offset.get(), epoch.get())

@@ -2,14 +2,13 @@
 
 use alluvium_log_manager::Log;
 use alluvium_record_format::LeaderEpoch;
-use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-use super::codes::{self, ApiError};
+use super::codes;
 use super::epoch;
 use crate::broker::Node;
 
@@ -18,13 +17,11 @@ pub(super) fn handle(
     request: &OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let topics = request.topics.iter().map(|topic| {
-        let known = node.topics.by_name(topic.topic.as_str());
         let partitions = topic.partitions.iter().map(|partition| {
-            let log = known.as_ref().and_then(|topic| topic.log(partition.partition));
-            let found = match log {
-                Some(log) => end_of(log, partition),
-                None => Err(ResponseError::UnknownTopicOrPartition.into()),
-            };
+            let name = (topic.topic.as_str(), partition.partition);
+            let found = epoch::query(node, name, partition.current_leader_epoch, -1, |served| {
+                Ok(end_of(served.log, partition))
+            });
             let (code, (epoch, end)) = match found {
                 Ok(found) => (codes::NONE, found.unwrap_or((-1, -1))),
                 Err(api_error) => (api_error.code, (-1, -1)),
@@ -42,8 +39,7 @@ pub(super) fn handle(
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
-fn end_of(log: &Log, requested: &OffsetForLeaderPartition) -> Result<Option<(i32, i64)>, ApiError> {
-    epoch::check(log, requested.current_leader_epoch)?;
+fn end_of(log: &Log, requested: &OffsetForLeaderPartition) -> Option<(i32, i64)> {
     let end = log.end_offset_for_epoch(LeaderEpoch::new(requested.leader_epoch));
-    Ok(end.map(|(epoch, end)| (epoch.get(), end.get())))
+    end.map(|(epoch, end)| (epoch.get(), end.get()))
 }

@@ -1,5 +1,8 @@
 //! Produce: appends records directly from the request buffer, without copying.
 
+pub(super) mod replicated;
+mod verify;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -17,7 +20,8 @@ use super::codes::{self, ApiError, chain};
 use super::encode;
 use crate::broker::Node;
 use crate::net::{Disconnect, Header, Reply};
-use crate::store::{Topic, leader_epoch};
+use crate::replicas::TopicRef;
+use crate::store::{Topic, is_internal, leader_epoch};
 use crate::wire::{Malformed, Reader};
 
 /// Appends each partition's records in request order.
@@ -76,8 +80,9 @@ fn append_all(
 /// A decoded Produce request. Records are byte ranges of the frame.
 #[derive(Debug)]
 struct Request {
-    is_transactional: bool,
+    transactional_id: Option<String>,
     acks: i16,
+    timeout_ms: i32,
     topics: Vec<TopicData>,
 }
 
@@ -98,15 +103,15 @@ impl Request {
     fn read(header: &Header, frame: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(frame, header.version >= 9);
         reader.skip(header.len)?;
-        let is_transactional = reader.string()?.is_some();
+        let transactional_id = reader.string()?.map(str::to_owned);
         let acks = reader.i16()?;
-        reader.i32()?; // timeout: unused without followers
+        let timeout_ms = reader.i32()?;
         let mut topics = Vec::new();
         for _ in 0..reader.count()?.unwrap_or(0) {
             topics.push(TopicData::read(header, &mut reader)?);
         }
         reader.tagged_fields()?;
-        Ok(Self { is_transactional, acks, topics })
+        Ok(Self { transactional_id, acks, timeout_ms, topics })
     }
 
     /// Returns whether any append may fsync, roll a segment or wait for a stalled writer.
@@ -162,6 +167,10 @@ impl TopicData {
         }
     }
 
+    fn as_ref(&self) -> TopicRef<'_> {
+        if self.id == Uuid::default() { TopicRef::Name(&self.name) } else { TopicRef::Id(self.id) }
+    }
+
     fn response(&self, results: Vec<PartitionProduceResponse>) -> TopicProduceResponse {
         TopicProduceResponse::default()
             .with_name(TopicName(StrBytes::from_string(self.name.clone())))
@@ -181,21 +190,9 @@ struct Job<'a> {
 
 impl Job<'_> {
     fn append(&self, data: &TopicData, index: i32, records: &mut [u8]) -> PartitionProduceResponse {
-        let found = self.check(index, records);
-        let (log, done) = match found {
-            Ok(log) => {
-                let done = append(log, records);
-                (Some(log), done)
-            }
-            Err(api_error) => (None, Err(Failure { api_error, records: Vec::new() })),
-        };
-        let response = PartitionProduceResponse::default().with_index(index);
-        match done {
-            Ok(appended) => response
-                .with_error_code(codes::NONE)
-                .with_base_offset(appended.first_offset.map_or(-1, Offset::get))
-                .with_log_append_time_ms(appended.log_append_time.map_or(-1, Timestamp::get))
-                .with_log_start_offset(log.map_or(-1, |log| log.log_start_offset().get())),
+        let log = self.check(index, records).map_err(Failure::from);
+        match log.and_then(|log| Ok(accepted(index, &append(log, records)?, log))) {
+            Ok(response) => response,
             Err(failure) => {
                 tracing::debug!(
                     topic = data.name,
@@ -204,13 +201,7 @@ impl Job<'_> {
                     error = ?failure.api_error,
                     "append rejected"
                 );
-                response
-                    .with_error_code(failure.api_error.code)
-                    .with_base_offset(-1)
-                    .with_log_append_time_ms(-1)
-                    .with_log_start_offset(-1)
-                    .with_error_message(failure.api_error.text())
-                    .with_record_errors(failure.records)
+                failure.response(index)
             }
         }
     }
@@ -222,35 +213,52 @@ impl Job<'_> {
         }
         let topic = self.topic.map_err(|error| ApiError::from(*error))?;
         let log = topic.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
-        if self.request.is_transactional {
+        if self.request.transactional_id.is_some() {
             let message = "transactions are not supported";
             return Err(ApiError::new(ResponseError::InvalidTxnState, message));
         }
-        if topic.is_internal() {
-            let message = "clients cannot produce to an internal topic";
-            return Err(ApiError::new(ResponseError::InvalidTopicException, message));
-        }
+        check_topic(&topic.name)?;
         let Node { topics, settings, .. } = self.node;
         if self.request.acks == -1
             && topics.min_in_sync(&topic.name).unwrap_or(settings.min_in_sync_replicas) > 1
         {
             return Err(ResponseError::NotEnoughReplicas.into());
         }
-        match first_batch(records) {
-            FirstBatch::None => {
-                let message = "the request must contain a complete record batch";
-                Err(ApiError::new(ResponseError::InvalidRecord, message))
-            }
-            FirstBatch::Old => {
-                let message = "only record batches with magic 2 are accepted";
-                Err(ApiError::new(ResponseError::InvalidRecord, message))
-            }
-            FirstBatch::Current(Some(Codec::Zstd)) if self.header.version < 7 => {
-                Err(ResponseError::UnsupportedCompressionType.into())
-            }
-            FirstBatch::Current(_) => Ok(log),
-        }
+        check_records(self.header.version, records).map(|()| log)
     }
+}
+
+fn check_topic(name: &str) -> Result<(), ApiError> {
+    if is_internal(name) {
+        let message = "clients cannot produce to an internal topic";
+        return Err(ApiError::new(ResponseError::InvalidTopicException, message));
+    }
+    Ok(())
+}
+
+fn check_records(version: i16, records: &[u8]) -> Result<(), ApiError> {
+    match first_batch(records) {
+        FirstBatch::None => {
+            let message = "the request must contain a complete record batch";
+            Err(ApiError::new(ResponseError::InvalidRecord, message))
+        }
+        FirstBatch::Old => {
+            let message = "only record batches with magic 2 are accepted";
+            Err(ApiError::new(ResponseError::InvalidRecord, message))
+        }
+        FirstBatch::Current(Some(Codec::Zstd)) if version < 7 => {
+            Err(ResponseError::UnsupportedCompressionType.into())
+        }
+        FirstBatch::Current(_) => Ok(()),
+    }
+}
+
+fn accepted(index: i32, appended: &Appended, log: &Log) -> PartitionProduceResponse {
+    PartitionProduceResponse::default()
+        .with_index(index)
+        .with_base_offset(appended.first_offset.map_or(-1, Offset::get))
+        .with_log_append_time_ms(appended.log_append_time.map_or(-1, Timestamp::get))
+        .with_log_start_offset(log.log_start_offset().get())
 }
 
 /// The format of a partition's first batch.
@@ -281,6 +289,25 @@ fn first_batch(records: &[u8]) -> FirstBatch {
 struct Failure {
     api_error: ApiError,
     records: Vec<BatchIndexAndErrorMessage>,
+}
+
+impl Failure {
+    fn response(self, index: i32) -> PartitionProduceResponse {
+        PartitionProduceResponse::default()
+            .with_index(index)
+            .with_error_code(self.api_error.code)
+            .with_base_offset(-1)
+            .with_log_append_time_ms(-1)
+            .with_log_start_offset(-1)
+            .with_error_message(self.api_error.text())
+            .with_record_errors(self.records)
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(api_error: ApiError) -> Self {
+        Self { api_error, records: Vec::new() }
+    }
 }
 
 /// Appends the records and advances the high watermark, since this is the only replica.

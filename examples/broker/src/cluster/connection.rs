@@ -99,6 +99,8 @@ impl Connection {
 
     async fn round_trip(&mut self, frame: &[u8]) -> Result<Bytes, CallError> {
         self.socket.write_all(frame).await?;
+        // Start at the front of the allocation, so that responses reuse cached memory.
+        let _is_reclaimed = self.buffer.try_reclaim(self.buffer.capacity() + 1);
         self.fill(8).await?;
         let len = usize::try_from(self.buffer.get_i32()).unwrap_or(usize::MAX);
         if len > MAX_RESPONSE_BYTES || !self.buffer.starts_with(&self.correlation_id.to_be_bytes())

@@ -2,25 +2,22 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::Log;
-use alluvium_metadata::{MetadataImage, PartitionImage};
-use alluvium_record_format::Uuid;
+use alluvium_metadata::MetadataImage;
 use alluvium_recovery::TopicPartition;
 
 use crate::broker::Node;
+pub(crate) use crate::replicas::Hosted;
 
-/// A local replica and its committed state.
-#[derive(Debug)]
-pub(crate) struct Hosted {
-    pub(crate) partition: TopicPartition,
-    pub(crate) topic_id: Uuid,
-    pub(crate) log: Log,
-    pub(crate) state: PartitionImage,
-    pub(crate) min_in_sync: u32,
+pub(super) fn apply(node: &Arc<Node>, image: &MetadataImage, changed: &[Hosted]) {
+    node.replicas.apply(node, image, changed);
 }
 
-pub(super) fn apply(_node: &Arc<Node>, _image: &MetadataImage, _changed: &[Hosted]) {}
+pub(super) fn remove(node: &Node, partitions: &[TopicPartition]) {
+    for partition in partitions {
+        node.replicas.remove(partition);
+    }
+}
 
-pub(super) fn remove(_node: &Node, _partitions: &[TopicPartition]) {}
-
-pub(super) async fn stop(_node: &Node) {}
+pub(super) async fn stop(node: &Node) {
+    node.replicas.stop().await;
+}

@@ -1,20 +1,23 @@
-//! The connection loop, which handles one request at a time, in order.
+//! The connection loop, which handles and answers requests in order.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_zerocopy_net::SocketSender;
+use kafka_protocol::messages::ApiKey;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::frame::{FrameReader, Header, Timeouts};
+use super::pipeline::Pipeline;
 use super::readers::Readers;
 use super::stream::Stream;
 use super::{Disconnect, Reply};
-use crate::api;
+use crate::api::replicated::{self, PendingProduce};
 use crate::broker::Node;
+use crate::{api, observe};
 
 /// Request bytes after which a connection yields its runtime thread. tokio's own budget counts
 /// socket operations, which lets a pipelining producer append many megabytes in one turn.
@@ -70,8 +73,22 @@ async fn serve_requests(
     };
     let max_bytes = node.settings.max_request_bytes;
     let mut turn_bytes = 0_usize;
+    let (mut pipeline, mut session) = (Pipeline::default(), None);
+    let mut stop = stopping.clone();
     loop {
-        let mut stop = stopping.clone();
+        while !pipeline.is_empty() {
+            tokio::select! {
+                biased;
+                () = pipeline.settle_first() => {}
+                _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
+                begun = reader.begins(stream), if pipeline.has_room() => {
+                    begun?;
+                    break;
+                }
+            }
+            send(stream, &mut sender, pipeline.take_settled(&node, local).await?, timeouts.stall)
+                .await?;
+        }
         let next = tokio::select! {
             next = reader.read(stream, &node.budget, max_bytes, &timeouts) => next?,
             _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
@@ -79,14 +96,35 @@ async fn serve_requests(
         let Some(mut frame) = next else { break };
         turn_bytes = turn_bytes.saturating_add(frame.bytes.len());
         let header = Header::parse(&frame.bytes)?;
-        let peer = Peer { stream, local, stopping: stopping.clone(), readers: &readers };
-        let reply = api::handle(&node, &peer, &header, &mut frame.bytes).await?;
-        node.budget.recycle(frame.bytes);
-        if let Some(reply) = reply {
-            send(stream, &mut sender, reply, timeouts.stall).await?;
+        let is_member = match &node.cluster {
+            Some(cluster) if cluster.has_failed() => return Err(Disconnect::Stopping),
+            cluster => cluster.is_some(),
+        };
+        while header.key != ApiKey::Produce && !pipeline.is_empty() {
+            tokio::select! {
+                () = pipeline.settle_first() => {}
+                _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
+            }
+            send(stream, &mut sender, pipeline.take_settled(&node, local).await?, timeouts.stall)
+                .await?;
         }
-        // Release only after sending, to apply backpressure to clients that do not read responses.
-        drop(frame.share);
+        let peer = Peer { stream, local, stopping: stopping.clone(), readers: &readers };
+        if is_member && header.key == ApiKey::Produce {
+            observe::requested(header.key);
+            pipeline.push(PendingProduce::start(&node, &header, &mut frame.bytes).await?);
+            frame.release(&node.budget);
+        } else if is_member && replicated::handles(header.key) {
+            let reply = replicated::handle(&node, &peer, &header, frame, &mut session).await?;
+            send(stream, &mut sender, reply, timeouts.stall).await?;
+        } else {
+            let reply = api::handle(&node, &peer, &header, &mut frame.bytes).await?;
+            node.budget.recycle(frame.bytes);
+            if let Some(reply) = reply {
+                send(stream, &mut sender, reply, timeouts.stall).await?;
+            }
+            // Release only after sending, to apply backpressure to clients that do not read.
+            drop(frame.share);
+        }
         if turn_bytes >= MAX_TURN_BYTES {
             turn_bytes = 0;
             tokio::task::yield_now().await;

@@ -20,6 +20,13 @@ pub(crate) struct Frame {
     pub(crate) share: Reservation,
 }
 
+impl Frame {
+    /// Returns the buffer and the reservation to the budget.
+    pub(crate) fn release(self, budget: &Budget) {
+        budget.recycle(self.bytes);
+    }
+}
+
 /// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timeouts {
@@ -84,6 +91,20 @@ impl FrameReader {
         read_between(stream, &mut bytes, wanted..=with_next, stall).await?;
         self.take_ahead(&mut bytes, wanted);
         Ok(Some(Frame { bytes, share }))
+    }
+
+    /// Waits until the next frame begins. This method is cancel safe.
+    pub(super) async fn begins<S: AsyncRead + Unpin>(
+        &mut self,
+        stream: &mut S,
+    ) -> Result<(), Disconnect> {
+        if self.ahead_len == 0 {
+            self.ahead_len = stream
+                .read(&mut self.ahead)
+                .await
+                .map_err(|source| Disconnect::Socket { source })?;
+        }
+        if self.ahead_len == 0 { Err(Disconnect::Gone) } else { Ok(()) }
     }
 
     /// Reads the rest of the next length prefix.

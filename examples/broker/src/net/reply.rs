@@ -38,14 +38,25 @@ impl ReplyBuilder {
         self.parts.push((before, slice));
     }
 
-    /// Fills in the length prefix and returns the response.
-    pub(crate) fn finish(mut self) -> Reply {
+    /// Returns the bytes of a response that has no slices.
+    pub(crate) fn into_frame(mut self) -> BytesMut {
+        debug_assert!(self.parts.is_empty());
+        self.write_length();
+        self.bytes
+    }
+
+    fn write_length(&mut self) {
         let len = self.len.saturating_add(self.bytes.len()).saturating_sub(LENGTH_LEN);
         let len = i32::try_from(len).unwrap_or(i32::MAX).to_be_bytes();
         let first = self.parts.first_mut().map_or(&mut self.bytes, |(bytes, _)| bytes);
         if let Some(prefix) = first.first_chunk_mut::<LENGTH_LEN>() {
             *prefix = len;
         }
+    }
+
+    /// Fills in the length prefix and returns the response.
+    pub(crate) fn finish(mut self) -> Reply {
+        self.write_length();
         let mut response = Response::new();
         for (bytes, slice) in self.parts {
             response.push_bytes(bytes);

@@ -78,15 +78,7 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
         let (node, stopping) = (Arc::clone(&node), stopping.clone());
         connections.spawn(async move {
             let open = Open::count();
-            let mut connection = pin!(run_connection(node, socket, stopping));
-            // Before a disk wait, move this thread's other tasks to another thread.
-            let served = poll_fn(|context| {
-                blocking::with_handler(
-                    |wait| block_in_place(wait),
-                    || connection.as_mut().poll(context),
-                )
-            });
-            match served.await {
+            match with_disk_handoff(run_connection(node, socket, stopping)).await {
                 Ok(()) | Err(Disconnect::Gone | Disconnect::Stopping) => {}
                 Err(reason) => {
                     let error = &reason as &dyn std::error::Error;
@@ -98,6 +90,15 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
     }
     drop(listener);
     drain_connections(connections, SHUTDOWN_TIMEOUT).await;
+}
+
+/// Runs `task`. Before each of its disk waits, moves the thread's other tasks to another thread.
+pub(crate) async fn with_disk_handoff<T>(task: impl Future<Output = T>) -> T {
+    let mut task = pin!(task);
+    poll_fn(|context| {
+        blocking::with_handler(|wait| block_in_place(wait), || task.as_mut().poll(context))
+    })
+    .await
 }
 
 /// Waits for connections to finish, then aborts the rest.

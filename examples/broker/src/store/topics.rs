@@ -26,10 +26,8 @@ pub(crate) struct Topic {
 
 impl Topic {
     /// Returns whether only Kafka's coordinators may write to the topic.
-    ///
-    /// Source: `Topic.isInternal` in Kafka.
     pub(crate) fn is_internal(&self) -> bool {
-        matches!(&*self.name, OFFSETS_TOPIC | "__transaction_state" | "__share_group_state")
+        is_internal(&self.name)
     }
 
     /// Returns a partition's log.
@@ -41,6 +39,11 @@ impl Topic {
     pub(crate) fn partitions(&self) -> impl Iterator<Item = (i32, Option<&Log>)> {
         (0..).zip(self.logs.iter().map(Option::as_ref))
     }
+}
+
+/// Returns whether a topic belongs to a coordinator. Source: `Topic.isInternal` in Kafka.
+pub(crate) fn is_internal(name: &str) -> bool {
+    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
 }
 
 /// A topic to create.

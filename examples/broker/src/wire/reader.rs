@@ -150,18 +150,26 @@ impl<'a> Reader<'a> {
 
     /// Skips the tagged fields that end a struct in flexible versions.
     pub(crate) fn tagged_fields(&mut self) -> Result<(), Malformed> {
+        self.tagged_field(u32::MAX).map(drop)
+    }
+
+    /// Like [`Self::tagged_fields`], but returns a reader over the field with this tag, if present.
+    pub(crate) fn tagged_field(&mut self, wanted: u32) -> Result<Option<Self>, Malformed> {
         if !self.is_flexible {
-            return Ok(());
+            return Ok(None);
         }
         let at = self.at;
         let count = self.unsigned_varint()?;
         self.spend(usize::try_from(count).unwrap_or(usize::MAX)).ok_or(Malformed { at })?;
+        let mut found = None;
         for _ in 0..count {
-            self.unsigned_varint()?;
-            let length = self.unsigned_varint()?;
-            self.skip(usize::try_from(length).unwrap_or(usize::MAX))?;
+            let (tag, length) = (self.unsigned_varint()?, self.unsigned_varint()?);
+            let range = self.skip(usize::try_from(length).unwrap_or(usize::MAX))?;
+            if tag == wanted {
+                found = self.bytes.get(range).map(|value| Self::new(value, true));
+            }
         }
-        Ok(())
+        Ok(found)
     }
 }
 

@@ -33,6 +33,7 @@ pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::ListGroups => &groups::LIST_GROUPS,
         ApiKey::DeleteGroups => &groups::DELETE_GROUPS,
         ApiKey::OffsetDelete => &groups::OFFSET_DELETE,
+        ApiKey::DescribeProducers => &DESCRIBE_PRODUCERS,
         _ => return None,
     })
 }
@@ -164,6 +165,8 @@ const DESCRIBE_LOG_DIRS: Shape = Shape {
     flexible_from: 2,
     fields: &[always(Kind::Array(&Kind::Struct(&[always(Kind::Text), always(Kind::Array(&I32))])))],
 };
+
+const DESCRIBE_PRODUCERS: Shape = Shape { flexible_from: 0, ..DESCRIBE_LOG_DIRS };
 
 const CREATE_PARTITIONS: Shape = Shape {
     flexible_from: 2,

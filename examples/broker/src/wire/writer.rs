@@ -69,6 +69,15 @@ impl<'a> Writer<'a> {
         self.out.put_u8(0);
     }
 
+    /// Ends a flexible struct with one tagged field, whose value `write` encodes.
+    pub(crate) fn tagged_field(&mut self, tag: u8, write: impl FnOnce(&mut Writer<'_>)) {
+        let mut value = BytesMut::new();
+        write(&mut Writer::new(&mut value, true));
+        self.out.put_slice(&[1, tag]);
+        self.unsigned_varint(u32::try_from(value.len()).unwrap_or(u32::MAX));
+        self.out.put_slice(&value);
+    }
+
     /// Ends a struct that has no tagged fields.
     pub(crate) fn no_tagged_fields(&mut self) {
         if self.is_flexible {

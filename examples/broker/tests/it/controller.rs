@@ -15,11 +15,12 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{
-    AllocateProducerIdsResponse, ApiKey, ApiVersionsResponse, AssignReplicasToDirsRequest,
-    AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
-    BrokerRegistrationRequest, BrokerRegistrationResponse, CreateTopicsRequest,
-    CreateTopicsResponse, DescribeAclsResponse, DescribeClusterResponse, EnvelopeRequest,
-    EnvelopeResponse, FetchRequest, FetchResponse, RequestHeader, ResponseHeader,
+    AllocateProducerIdsResponse, AlterPartitionRequest, AlterPartitionResponse, ApiKey,
+    ApiVersionsResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
+    BrokerRegistrationResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeAclsResponse,
+    DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse, FetchRequest, FetchResponse,
+    RequestHeader, ResponseHeader, alter_partition_response,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request};
 use parking_lot::{Mutex, MutexGuard};
@@ -43,6 +44,9 @@ pub(crate) struct State {
     pub(crate) heartbeats: Vec<BrokerHeartbeatRequest>,
     /// Topic id, partition and directory id.
     pub(crate) placements: Vec<(Uuid, i32, Uuid)>,
+    pub(crate) refuses_isr_changes: bool,
+    /// The number of partitions in each `AlterPartition` request.
+    pub(crate) isr_batch_sizes: Vec<usize>,
     unfenced_epochs: Vec<i64>,
     next_producer_id: i64,
 }
@@ -138,6 +142,7 @@ impl State {
             ApiKey::Envelope => call.handle(|it: EnvelopeRequest| {
                 EnvelopeResponse::default().with_response_data(Some(self.respond(it.request_data)))
             }),
+            ApiKey::AlterPartition => call.handle(|it| self.alter(&it)),
             ApiKey::Fetch => call.handle(|it| self.fetch(&it)),
             ApiKey::BrokerRegistration => call.handle(|it| self.register(it)),
             ApiKey::BrokerHeartbeat => call.handle(|it| self.heartbeat(it)),
@@ -192,6 +197,33 @@ impl State {
             BrokerHeartbeatResponse::default().with_should_shut_down(request.want_shut_down);
         self.heartbeats.push(request);
         response.with_is_fenced(is_fenced)
+    }
+
+    /// Commits ISR changes without validating them.
+    fn alter(&mut self, request: &AlterPartitionRequest) -> AlterPartitionResponse {
+        self.isr_batch_sizes.push(request.topics.iter().map(|it| it.partitions.len()).sum());
+        let mut response = AlterPartitionResponse::default();
+        if self.refuses_isr_changes {
+            return response.with_error_code(ResponseError::UnknownServerError.code());
+        }
+        for topic in &request.topics {
+            let mut results = alter_partition_response::TopicData::default();
+            for wanted in &topic.partitions {
+                let isr = wanted.new_isr_with_epochs.iter().map(|it| it.broker_id);
+                let record = Message::new(&schemas::PARTITION_CHANGE_RECORD)
+                    .with("TopicId", id(topic.topic_id))
+                    .with("PartitionId", wanted.partition_index)
+                    .with("Isr", isr.clone().map(|it| it.0).collect::<Vec<_>>());
+                self.append(&record);
+                let result = alter_partition_response::PartitionData::default()
+                    .with_partition_index(wanted.partition_index)
+                    .with_leader_epoch(wanted.leader_epoch)
+                    .with_partition_epoch(wanted.partition_epoch + 1);
+                results.partitions.push(result.with_isr(isr.collect()));
+            }
+            response.topics.push(results.with_topic_id(topic.topic_id));
+        }
+        response
     }
 
     fn assign(&mut self, request: &AssignReplicasToDirsRequest) -> AssignReplicasToDirsResponse {

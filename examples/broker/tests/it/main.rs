@@ -19,6 +19,7 @@ mod metrics;
 mod offline;
 mod produce;
 mod read_ahead;
+mod replication;
 mod restart;
 mod slow_disk;
 mod state_files;

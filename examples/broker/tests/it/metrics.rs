@@ -78,7 +78,9 @@ fn a_scrape_has_every_released_metric_and_every_series_in_the_rules() {
         assert_eq!(client.produce("t", batch.finish().unwrap().to_vec().into()).error_code, 0);
     }
     let words = RULES.split([' ', '\n', '(', ')', '[']);
-    let ours = |word: &&str| ["log_", "net_", "broker_"].iter().any(|it| word.starts_with(it));
+    let ours = |word: &&str| {
+        ["log_", "net_", "broker_", "replication_"].iter().any(|it| word.starts_with(it))
+    };
     let used: Vec<_> = words.filter(ours).collect();
     assert!(used.contains(&r#"log_flush_seconds{quantile="0.99"}"#), "{used:?}");
     for series in used.into_iter().chain(RELEASED.lines()) {

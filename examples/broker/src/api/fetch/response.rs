@@ -2,16 +2,17 @@
 
 use kafka_protocol::ResponseError;
 
-use super::request::{FetchPartition, Request};
+use super::request::{Request, TopicKey};
 use super::{Found, PartitionRead};
 use crate::api::codes::{self, ApiError};
+use crate::api::leader_hints::LeaderHints;
 use crate::net::{Header, Reply, ReplyBuilder};
 use crate::wire::Writer;
 
 /// Builds a response with a top-level error and no topics.
 pub(super) fn refused(header: &Header, code: i16) -> Reply {
     let mut reply = ReplyBuilder::new(header, header.version);
-    head(&mut reply, header.version, code);
+    head(&mut reply, header.version, code, 0);
     let mut writer = Writer::new(&mut reply.bytes, header.version >= 12);
     writer.count(Some(0));
     writer.no_tagged_fields();
@@ -23,19 +24,13 @@ pub(super) fn build(header: &Header, request: &Request, reads: &[PartitionRead])
     let version = header.version;
     let is_flexible = version >= 12;
     let mut reply = ReplyBuilder::new(header, version);
-    head(&mut reply, version, codes::NONE);
+    head(&mut reply, version, codes::NONE, 0);
     Writer::new(&mut reply.bytes, is_flexible).count(Some(request.topics.len()));
     let mut reads = reads.iter();
     for topic in &request.topics {
-        let mut writer = Writer::new(&mut reply.bytes, is_flexible);
-        if version >= 13 {
-            writer.uuid(topic.id);
-        } else {
-            writer.string(&topic.name);
-        }
-        writer.count(Some(topic.partitions.len()));
+        topic_head(&mut reply, version, &topic.key, topic.partitions.len());
         for (requested, read) in topic.partitions.iter().zip(&mut reads) {
-            partition(&mut reply, version, requested, read);
+            partition(&mut reply, version, requested.partition, &read.outcome, None);
         }
         Writer::new(&mut reply.bytes, is_flexible).no_tagged_fields();
     }
@@ -43,24 +38,80 @@ pub(super) fn build(header: &Header, request: &Request, reads: &[PartitionRead])
     reply.finish()
 }
 
-fn head(reply: &mut ReplyBuilder, version: i16, code: i16) {
+/// Builds a cluster-mode response from each partition's topic, index and result.
+pub(super) fn in_session(
+    header: &Header,
+    session_id: i32,
+    entries: &[(&TopicKey, i32, &Result<Found, ApiError>)],
+    mut hints: LeaderHints<'_>,
+) -> Reply {
+    let version = header.version;
+    let is_flexible = version >= 12;
+    let mut reply = ReplyBuilder::new(header, version);
+    head(&mut reply, version, codes::NONE, session_id);
+    let topics = || entries.chunk_by(|a, b| a.0 == b.0);
+    Writer::new(&mut reply.bytes, is_flexible).count(Some(topics().count()));
+    for partitions in topics() {
+        topic_head(&mut reply, version, partitions[0].0, partitions.len());
+        for &(topic, index, outcome) in partitions {
+            let error = outcome.as_ref().err().filter(|_| version >= 16);
+            let leader = error.and_then(|error| hints.leader(error.code, topic.as_ref(), index));
+            partition(&mut reply, version, index, outcome, leader);
+        }
+        Writer::new(&mut reply.bytes, is_flexible).no_tagged_fields();
+    }
+    endpoints(&mut Writer::new(&mut reply.bytes, is_flexible), &hints);
+    reply.finish()
+}
+
+fn endpoints(writer: &mut Writer<'_>, hints: &LeaderHints<'_>) {
+    if hints.endpoints.is_empty() {
+        return writer.no_tagged_fields();
+    }
+    writer.tagged_field(0, |field| {
+        field.count(Some(hints.endpoints.len()));
+        for (id, endpoint) in &hints.endpoints {
+            field.i32(*id);
+            field.string(&endpoint.host);
+            field.i32(endpoint.port);
+            match &endpoint.rack {
+                Some(rack) => field.string(rack),
+                None => field.count(None),
+            }
+            field.no_tagged_fields();
+        }
+    });
+}
+
+fn topic_head(reply: &mut ReplyBuilder, version: i16, key: &TopicKey, partitions: usize) {
+    let mut writer = Writer::new(&mut reply.bytes, version >= 12);
+    match key {
+        TopicKey::Id(id) => writer.uuid(*id),
+        TopicKey::Name(name) => writer.string(name),
+    }
+    writer.count(Some(partitions));
+}
+
+fn head(reply: &mut ReplyBuilder, version: i16, code: i16, session_id: i32) {
     let mut writer = Writer::new(&mut reply.bytes, version >= 12);
     writer.i32(0); // throttle time
     if version >= 7 {
         writer.i16(code);
-        writer.i32(0); // no session
+        writer.i32(session_id);
     }
 }
 
 fn partition(
     reply: &mut ReplyBuilder,
     version: i16,
-    requested: &FetchPartition,
-    read: &PartitionRead,
+    index: i32,
+    outcome: &Result<Found, ApiError>,
+    leader: Option<(i32, i32)>,
 ) {
+    reply.bytes.reserve(64);
     let mut writer = Writer::new(&mut reply.bytes, version >= 12);
-    writer.i32(requested.partition);
-    let found = match &read.outcome {
+    writer.i32(index);
+    let found = match outcome {
         Ok(found) => {
             writer.i16(codes::NONE);
             Some(found)
@@ -81,14 +132,21 @@ fn partition(
     if version >= 11 {
         writer.i32(-1); // no preferred read replica
     }
-    let slice = fetched.and_then(|fetched| fetched.slice.clone()).filter(|slice| !slice.is_empty());
+    let slice = found.and_then(Found::slice).cloned();
     let len = slice.as_ref().map_or(0, |slice| usize::try_from(slice.len()).unwrap_or(usize::MAX));
     writer.count(Some(len));
     if let Some(slice) = slice {
         reply.slice(slice);
     }
-    let diverging = found.and_then(|found| found.diverging);
-    Writer::new(&mut reply.bytes, version >= 12).diverging_epoch(diverging);
+    let mut writer = Writer::new(&mut reply.bytes, version >= 12);
+    match leader {
+        Some((id, epoch)) => writer.tagged_field(1, |field| {
+            field.i32(id);
+            field.i32(epoch);
+            field.no_tagged_fields();
+        }),
+        None => writer.diverging_epoch(found.and_then(|found| found.diverging)),
+    }
 }
 
 fn aborted(

@@ -1,0 +1,217 @@
+//! Fetch in cluster mode, for consumers and followers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, sleep_until};
+
+use super::request::{Request, TopicKey, WIDE};
+use super::session::{Session, Slot};
+use super::{at_least_0, is_on_older_segment, response};
+use crate::api::codes::ApiError;
+use crate::api::leader_hints::LeaderHints;
+use crate::api::replicated::deadline_after;
+use crate::broker::Node;
+use crate::net::{Disconnect, Frame, Header, Peer, Reply};
+use crate::replicas::{self, Changes, Found, Read};
+
+/// How long a follower's fetch waits for records once it has new offsets to deliver. Responding at
+/// once would double the round trips of a steady producer.
+const OFFSETS_LINGER: Duration = Duration::from_millis(10);
+
+/// Reads the partitions that changed, waiting up to `max_wait_ms` for `min_bytes` of data.
+pub(crate) async fn handle(
+    node: &Node,
+    peer: &Peer<'_>,
+    header: &Header,
+    frame: Frame,
+    cached: &mut Option<Session>,
+) -> Result<Reply, Disconnect> {
+    let mut request = Request::read(header, &frame.bytes)?;
+    frame.release(&node.budget);
+    let mut session = match session_for(node, &request, cached) {
+        Ok(session) => session,
+        Err(error) => return Ok(response::refused(header, error.code())),
+    };
+    (request.topics, request.forgotten) = Default::default();
+    let share =
+        node.replicas.limits.admit_wait(if session.id == 0 { session.slots.len() } else { 0 });
+    let deadline = deadline_after(if share.is_some() { request.max_wait_ms } else { 0 });
+    let mut job = Job { node, peer, header, request: &request, deadline, is_arrival: true };
+    loop {
+        session.collect_changes();
+        let reply = if session.queue.len() > 10 * WIDE {
+            node.run_blocking(&node.request_permits, || job.attempt(&mut session)).await
+        } else {
+            node.usage.busy(|| job.attempt(&mut session))
+        };
+        if let Some(reply) = reply {
+            if session.id != 0 {
+                *cached = Some(session);
+            }
+            return Ok(reply);
+        }
+        job.is_arrival = false;
+        tokio::select! {
+            biased;
+            () = session.changes.any() => {}
+            () = sleep_until(job.deadline) => {}
+            reason = peer.gone() => return Err(reason),
+        }
+    }
+}
+
+fn session_for(
+    node: &Node,
+    request: &Request,
+    cached: &mut Option<Session>,
+) -> Result<Session, ResponseError> {
+    // A session would keep, hash and repeat such a name for each of its partitions.
+    let mut keys = request
+        .topics
+        .iter()
+        .map(|topic| &topic.key)
+        .chain(request.forgotten.iter().map(|(key, _)| key));
+    if keys.any(TopicKey::is_oversized) {
+        return Err(ResponseError::InvalidTopicException);
+    }
+    if request.is_full() {
+        cached.take_if(|old| old.id == request.session_id || request.session_epoch == 0);
+        return Ok(Session::open(&node.replicas, request));
+    }
+    cached.take().ok_or(ResponseError::FetchSessionIdNotFound)?.resume(&node.replicas, request)
+}
+
+struct Job<'a> {
+    node: &'a Node,
+    peer: &'a Peer<'a>,
+    header: &'a Header,
+    request: &'a Request,
+    deadline: Instant,
+    /// Whether this is the request's first read, which reports a follower's progress.
+    is_arrival: bool,
+}
+
+/// The result of reading the queued slots once.
+#[derive(Default)]
+struct Pass {
+    /// The slots to include in the response.
+    outcomes: Vec<(usize, Result<Found, ApiError>)>,
+    bytes: u32,
+    /// Whether waiting cannot improve the response.
+    is_final: bool,
+}
+
+impl Job<'_> {
+    /// Reads the queued slots and returns the response, unless the request should wait.
+    fn attempt(&mut self, session: &mut Session) -> Option<Reply> {
+        let mut pass = Pass::default();
+        session.queue.retain(|&at| {
+            let Some(slot) = &mut session.slots[at] else { return false };
+            let outcome = self.read(slot, (&session.changes, at), &mut pass);
+            let is_news = outcome.as_ref().map_or(true, |found| {
+                found.slice().is_some()
+                    || found.diverging.is_some()
+                    || slot.sent != Some(offsets(found))
+            });
+            let is_behind = outcome.as_ref().is_ok_and(|found| found.is_behind);
+            if is_news {
+                pass.outcomes.push((at, outcome));
+            }
+            // A slot that changed during the wait stays queued, so that the next request reports it.
+            slot.is_queued = is_news || is_behind || !self.is_arrival;
+            slot.is_queued
+        });
+        let now = Instant::now();
+        if session.id != 0 && self.request.client().is_follower() && !pass.outcomes.is_empty() {
+            self.deadline = self.deadline.min(now + OFFSETS_LINGER);
+        }
+        let is_done = pass.is_final
+            || pass.bytes >= at_least_0(self.request.min_bytes)
+            || session.slots.is_empty()
+            || now >= self.deadline;
+        is_done.then(|| self.respond(session, &pass))
+    }
+
+    fn read(
+        &self,
+        slot: &mut Slot,
+        watcher: (&Arc<Changes>, usize),
+        pass: &mut Pass,
+    ) -> Result<Found, ApiError> {
+        let outcome = self.try_read(slot, watcher, pass);
+        if outcome.is_err() {
+            // The replica may have been replaced, so the next read resolves it again.
+            slot.watch = None;
+            pass.is_final = true;
+        }
+        outcome
+    }
+
+    fn try_read(
+        &self,
+        slot: &mut Slot,
+        (changes, at): (&Arc<Changes>, usize),
+        pass: &mut Pass,
+    ) -> Result<Found, ApiError> {
+        let client = self.request.client();
+        let watch = match &mut slot.watch {
+            Some(watch) => watch,
+            unresolved => {
+                let partition =
+                    replicas::find(self.node, slot.topic.as_ref(), slot.position.partition)?;
+                unresolved.insert(partition.watch(changes, at, client))
+            }
+        };
+        let max_bytes = at_least_0(self.request.max_bytes).min(self.node.settings.max_fetch_bytes);
+        let read = Read {
+            client,
+            max_bytes: at_least_0(slot.position.max_bytes)
+                .min(max_bytes.saturating_sub(pass.bytes)),
+            is_first: pass.bytes == 0,
+            is_arrival: self.is_arrival,
+        };
+        let found = watch.partition.fetch(&slot.position, read)?;
+        pass.is_final |= found.diverging.is_some();
+        if let Some(fetched) = &found.fetched {
+            pass.bytes = pass.bytes.saturating_add(fetched.len());
+            pass.is_final |= pass.bytes < at_least_0(self.request.min_bytes)
+                && is_on_older_segment(&watch.partition.log, client.isolation(), fetched);
+        }
+        Ok(found)
+    }
+
+    fn respond(&self, session: &mut Session, pass: &Pass) -> Reply {
+        let mut served = Vec::new();
+        for (at, outcome) in &pass.outcomes {
+            let Some(slot) = &mut session.slots[*at] else { continue };
+            let found = outcome.as_ref().ok().filter(|found| found.diverging.is_none());
+            slot.sent = found.map(offsets);
+            if let Some((watch, slice)) = slot.watch.as_ref().zip(found.and_then(Found::slice)) {
+                self.peer.readers.note(watch.partition.topic_id, slot.position.partition, slice);
+                served.push(*at);
+            }
+        }
+        // Served partitions move to the back, so that the byte limit starves no partition.
+        let mut next_served = served.iter().peekable();
+        session.queue.retain(|at| next_served.next_if_eq(&at).is_none());
+        session.queue.extend(served);
+
+        let entries = pass.outcomes.iter().filter_map(|(at, outcome)| {
+            let slot = session.slots[*at].as_ref()?;
+            Some((&slot.topic, slot.position.partition, outcome))
+        });
+        let entries: Vec<(&TopicKey, _, _)> = entries.collect();
+        response::in_session(
+            self.header,
+            session.id,
+            &entries,
+            LeaderHints::new(self.node, self.peer.local),
+        )
+    }
+}
+
+const fn offsets(found: &Found) -> (i64, i64) {
+    (found.high_watermark.get(), found.log_start_offset.get())
+}

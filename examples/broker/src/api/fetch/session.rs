@@ -1,0 +1,144 @@
+//! Incremental fetch sessions (KIP-227).
+//!
+//! A session belongs to its connection and ends with it, so there is no cache to evict from. A
+//! client that reconnects gets `FETCH_SESSION_ID_NOT_FOUND` and sends a full fetch.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use kafka_protocol::ResponseError;
+
+use super::request::{Request, TopicKey};
+use crate::replicas::{
+    Changes, Client, FetchPartition, Replicas, Share, Watch, next_session_epoch,
+};
+
+/// The partitions that a client fetches.
+#[derive(Debug)]
+pub(crate) struct Session {
+    /// 0 if the session lasts for one request.
+    pub(super) id: i32,
+    next_epoch: i32,
+    client: Client,
+    uses_topic_ids: bool,
+    pub(super) slots: Vec<Option<Slot>>,
+    free: Vec<usize>,
+    by_key: HashMap<(TopicKey, i32), usize>,
+    /// The slots to read next, in order.
+    pub(super) queue: Vec<usize>,
+    pub(super) changes: Arc<Changes>,
+    /// Shares of the session quota and the partition quota.
+    shares: (Share, Share),
+}
+
+/// One partition of a session.
+#[derive(Debug)]
+pub(super) struct Slot {
+    pub(super) topic: TopicKey,
+    pub(super) position: FetchPartition,
+    /// The local replica, once it is resolved.
+    pub(super) watch: Option<Watch>,
+    /// The high watermark and log start offset that the client knows.
+    pub(super) sent: Option<(i64, i64)>,
+    pub(super) is_queued: bool,
+}
+
+impl Session {
+    /// Creates a session for a full fetch. It gets an ID if requested and within the limits.
+    pub(super) fn open(replicas: &Replicas, request: &Request) -> Self {
+        let mut session = Self {
+            id: 0,
+            next_epoch: 1,
+            client: request.client(),
+            uses_topic_ids: request.uses_topic_ids(),
+            slots: Vec::new(),
+            free: Vec::new(),
+            by_key: HashMap::new(),
+            queue: Vec::new(),
+            changes: Arc::default(),
+            shares: Default::default(),
+        };
+        session.update(request);
+        if request.session_epoch == 0 && session.reserve(replicas) {
+            session.id = replicas.next_session_id();
+        }
+        session
+    }
+
+    /// Applies an incremental fetch. An error ends the session.
+    pub(super) fn resume(
+        mut self,
+        replicas: &Replicas,
+        request: &Request,
+    ) -> Result<Self, ResponseError> {
+        if request.session_id != self.id || request.client() != self.client {
+            return Err(ResponseError::FetchSessionIdNotFound);
+        }
+        if request.session_epoch != self.next_epoch {
+            return Err(ResponseError::InvalidFetchSessionEpoch);
+        }
+        if request.uses_topic_ids() != self.uses_topic_ids {
+            return Err(ResponseError::FetchSessionTopicIdError);
+        }
+        self.next_epoch = next_session_epoch(self.next_epoch);
+        self.update(request);
+        self.forget(request);
+        if self.reserve(replicas) { Ok(self) } else { Err(ResponseError::FetchSessionIdNotFound) }
+    }
+
+    /// Queues the slots whose partitions changed.
+    pub(super) fn collect_changes(&mut self) {
+        self.changes.drain(|at| enqueue(&mut self.slots, &mut self.queue, at));
+    }
+
+    fn update(&mut self, request: &Request) {
+        for topic in &request.topics {
+            for &position in &topic.partitions {
+                let key = (topic.key.clone(), position.partition);
+                let vacant = || self.free.pop().unwrap_or(self.slots.len());
+                let at = *self.by_key.entry(key).or_insert_with(vacant);
+                if at == self.slots.len() {
+                    self.slots.push(None);
+                }
+                let new = || Slot {
+                    topic: topic.key.clone(),
+                    position,
+                    watch: None,
+                    sent: None,
+                    is_queued: false,
+                };
+                let slot = self.slots[at].get_or_insert_with(new);
+                // The client may have discarded the previous epoch's last response.
+                if slot.position.current_leader_epoch != position.current_leader_epoch {
+                    slot.sent = None;
+                }
+                slot.position = position;
+                enqueue(&mut self.slots, &mut self.queue, at);
+            }
+        }
+    }
+
+    fn forget(&mut self, request: &Request) {
+        for at in request.forgotten.iter().filter_map(|key| self.by_key.remove(key)) {
+            self.slots[at] = None;
+            self.free.push(at);
+        }
+        self.queue.retain(|&at| self.slots[at].is_some());
+    }
+
+    fn reserve(&mut self, replicas: &Replicas) -> bool {
+        let limits = &replicas.limits;
+        let class = if self.client.is_follower() { &limits.followers } else { &limits.consumers };
+        class.sessions.grow(&mut self.shares.0, 1)
+            && class.partitions.grow(&mut self.shares.1, self.slots.len())
+    }
+}
+
+fn enqueue(slots: &mut [Option<Slot>], queue: &mut Vec<usize>, at: usize) {
+    if let Some(Some(slot)) = slots.get_mut(at)
+        && !slot.is_queued
+    {
+        slot.is_queued = true;
+        queue.push(at);
+    }
+}

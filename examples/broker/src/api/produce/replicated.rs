@@ -1,0 +1,201 @@
+//! Produce in cluster mode: appends at once, and responds when the ISR has the records.
+
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Arc;
+
+use alluvium_log_manager::LeaderRequest;
+use alluvium_record_format::Codec;
+use alluvium_recovery::VerificationGuard;
+use alluvium_replication::{Acks, ReplicationError};
+use bytes::BytesMut;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::produce_response::{
+    LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
+};
+use kafka_protocol::messages::{BrokerId, ProduceResponse};
+use kafka_protocol::protocol::Encodable;
+use tokio::time::Instant;
+
+use super::{
+    Failure, FirstBatch, LARGE, Request, TopicData, accepted, check_records, check_topic,
+    first_batch, record_errors, verify,
+};
+use crate::api::codes::{self, ApiError};
+use crate::api::leader_hints::LeaderHints;
+use crate::api::replicated::deadline_after;
+use crate::broker::Node;
+use crate::net::{Disconnect, Header, ReplyBuilder};
+use crate::replicas::{self, Commit, Partition, Share};
+
+/// A produce request whose records are appended. It no longer holds them.
+#[doc(alias = "DelayedProduce")]
+#[derive(Debug)]
+pub(crate) struct PendingProduce {
+    header: Header,
+    topics: Vec<TopicData>,
+    /// One entry per partition, in request order.
+    results: Vec<PartitionProduceResponse>,
+    /// The unfinished commits, with their positions in `results`.
+    commits: Vec<(usize, Commit)>,
+    deadline: Instant,
+    share: Option<Share>,
+}
+
+/// One partition's append.
+pub(super) struct Write {
+    index: i32,
+    pub(super) records: Range<usize>,
+    pub(super) target: Result<Arc<Partition>, ApiError>,
+    pub(super) guard: Option<VerificationGuard>,
+}
+
+impl PendingProduce {
+    /// Appends the request's records. Returns `None` if the client expects no response.
+    pub(crate) async fn start(
+        node: &Node,
+        header: &Header,
+        frame: &mut [u8],
+    ) -> Result<Option<Self>, Disconnect> {
+        let request = Request::read(header, frame)?;
+        let mut writes = plan(node, header, &request, frame);
+        verify::transaction(node, header, &request, frame, &mut writes).await;
+        // Unknown topic names are kept for the response, so long ones count too.
+        let names: usize = request.topics.iter().map(|topic| topic.name.len() + 64).sum();
+        let share = node.replicas.limits.admit_wait(writes.len() + names / 256);
+        let mut pending = Self {
+            header: *header,
+            topics: request.topics,
+            results: Vec::with_capacity(writes.len()),
+            commits: Vec::new(),
+            deadline: deadline_after(if share.is_some() { request.timeout_ms } else { 0 }),
+            share,
+        };
+        let acks = if request.acks == -1 { Acks::All } else { Acks::Leader };
+        let cost = writes
+            .iter()
+            .map(|write| cost(&frame[write.records.clone()]))
+            .fold(0, usize::saturating_add);
+        let append = || writes.into_iter().for_each(|write| pending.append(write, acks, frame));
+        if cost > 4 * LARGE {
+            node.run_blocking(&node.append_permits, append).await;
+        } else {
+            node.usage.busy(append);
+        }
+        if request.acks != 0 {
+            return Ok(Some(pending));
+        }
+        match pending.results.iter().find(|result| result.error_code != codes::NONE) {
+            Some(failed) => Err(Disconnect::Unacknowledged { code: failed.error_code }),
+            None => Ok(None),
+        }
+    }
+
+    fn append(&mut self, write: Write, acks: Acks, frame: &mut [u8]) {
+        let request = |epoch| {
+            let request = LeaderRequest::new(epoch);
+            write.guard.map_or(request, |guard| request.verification_guard(guard))
+        };
+        let result = write.target.map_err(Failure::from).and_then(|partition| {
+            let (appended, commit) = partition.append(&mut frame[write.records], acks, request)?;
+            if acks == Acks::All {
+                self.commits.push((self.results.len(), commit));
+            }
+            Ok(accepted(write.index, &appended, &partition.log))
+        });
+        self.results.push(result.unwrap_or_else(|failure| failure.response(write.index)));
+    }
+
+    /// Returns whether the request exceeds the waiting quota, so that none may queue after it.
+    pub(crate) fn is_over_quota(&self) -> bool {
+        self.share.is_none()
+    }
+
+    /// Waits until every append is committed, has failed or has timed out.
+    ///
+    /// This method is cancel safe.
+    pub(crate) async fn settle(&mut self) {
+        while let Some((at, commit)) = self.commits.last() {
+            if let Err(error) = commit.wait(self.deadline).await {
+                self.results[*at] = Failure::from(error).response(self.results[*at].index);
+            }
+            self.commits.pop();
+        }
+    }
+
+    /// Encodes the response frame of a settled request.
+    pub(crate) fn respond(self, node: &Node, local: SocketAddr) -> Result<BytesMut, Disconnect> {
+        let Header { key, version, .. } = self.header;
+        let mut hints = LeaderHints::new(node, local);
+        let mut results = self.results.into_iter();
+        let topics = self.topics.iter().map(|topic| {
+            let mut results: Vec<_> = results.by_ref().take(topic.partitions.len()).collect();
+            for result in results.iter_mut().filter(|_| version >= 10) {
+                if let Some((id, epoch)) =
+                    hints.leader(result.error_code, topic.as_ref(), result.index)
+                {
+                    result.current_leader = LeaderIdAndEpoch::default()
+                        .with_leader_id(BrokerId(id))
+                        .with_leader_epoch(epoch);
+                }
+            }
+            topic.response(results)
+        });
+        let response = ProduceResponse::default().with_responses(topics.collect());
+        let endpoints = hints.endpoints.into_iter().map(|(id, endpoint)| {
+            NodeEndpoint::default()
+                .with_node_id(BrokerId(id))
+                .with_host(endpoint.host.into())
+                .with_port(endpoint.port)
+                .with_rack(endpoint.rack.map(Into::into))
+        });
+        let mut reply = ReplyBuilder::new(&self.header, version);
+        response
+            .with_node_endpoints(endpoints.collect())
+            .encode(&mut reply.bytes, version)
+            .map_err(|source| Disconnect::Encode { key, source })?;
+        Ok(reply.into_frame())
+    }
+}
+
+/// Resolves the partitions and runs the checks that precede an append.
+fn plan(node: &Node, header: &Header, request: &Request, frame: &[u8]) -> Vec<Write> {
+    let check = |topic: &TopicData, index, records: &[u8]| {
+        if !matches!(request.acks, -1..=1) {
+            return Err(ApiError::from(ResponseError::InvalidRequiredAcks));
+        }
+        let partition = replicas::find(node, topic.as_ref(), index)?;
+        check_topic(partition.name.topic())?;
+        check_records(header.version, records)?;
+        Ok(partition)
+    };
+    let mut writes = Vec::new();
+    for topic in &request.topics {
+        writes.extend(topic.partitions.iter().map(|data| {
+            let records = data.records.clone().unwrap_or_default();
+            let target = check(topic, data.index, &frame[records.clone()]);
+            Write { index: data.index, records, target, guard: None }
+        }));
+    }
+    writes
+}
+
+/// Estimates the bytes to validate. LZ4 and Snappy are fast and have a bounded ratio; a small gzip
+/// or zstd batch can take arbitrarily long.
+fn cost(records: &[u8]) -> usize {
+    match first_batch(records) {
+        FirstBatch::Current(Some(Codec::Gzip | Codec::Zstd)) => usize::MAX,
+        FirstBatch::Current(Some(Codec::Lz4 | Codec::Snappy)) => records.len().saturating_mul(16),
+        _ => records.len().max(4096),
+    }
+}
+
+impl From<ReplicationError> for Failure {
+    fn from(error: ReplicationError) -> Self {
+        let records = match &error {
+            ReplicationError::Append(error) => record_errors(error),
+            _ => Vec::new(),
+        };
+        Self { api_error: error.into(), records }
+    }
+}

@@ -1,0 +1,89 @@
+//! Confirms a transaction with its coordinator before its first append to a partition.
+//!
+//! A transaction is identified by producer ID and epoch. The next transaction's first batch can
+//! arrive before the previous one's marker, and must not be taken for a part of it.
+
+use std::sync::Arc;
+
+use alluvium_record_format::{BatchHeader, Position, Sequence};
+use alluvium_recovery::{VerificationGuard, VerificationRequest};
+use kafka_protocol::ResponseError;
+
+use super::Request;
+use super::replicated::Write;
+use crate::api::codes::ApiError;
+use crate::broker::Node;
+use crate::net::Header;
+use crate::replicas::{Partition, Transaction};
+
+/// Gives each write that starts a transaction a verification guard or an error.
+pub(super) async fn transaction(
+    node: &Node,
+    header: &Header,
+    request: &Request,
+    frame: &[u8],
+    writes: &mut [Write],
+) {
+    let mut transaction = None;
+    let mut unconfirmed = Vec::new();
+    for (at, write) in writes.iter_mut().enumerate() {
+        let batch = BatchHeader::parse(&frame[write.records.clone()], Position::new(0));
+        let (Ok(partition), Ok(batch)) = (&write.target, batch) else { continue };
+        let Some(producer_id) =
+            batch.producer_id().filter(|_| batch.attributes().is_transactional())
+        else {
+            continue;
+        };
+        let Some(id) = &request.transactional_id else {
+            let message = "transactional records require a transactional ID";
+            write.target =
+                Err(ApiError::new(ResponseError::TransactionalIdAuthorizationFailed, message));
+            continue;
+        };
+        let producer = (producer_id, batch.producer_epoch());
+        let transaction = transaction.get_or_insert(Transaction {
+            id,
+            producer,
+            produce_version: header.version,
+        });
+        match start(node, transaction, partition, batch) {
+            Ok(None) => {}
+            Ok(Some(guard)) => unconfirmed.push((at, Arc::clone(partition), guard)),
+            Err(error) => write.target = Err(error),
+        }
+    }
+    let Some(transaction) = transaction.filter(|_| !unconfirmed.is_empty()) else { return };
+    let names: Vec<_> = unconfirmed.iter().map(|(_, partition, _)| &partition.name).collect();
+    let results = match node.replicas.limits.admit_verification(frame.len()) {
+        Some(_share) => Box::pin(transaction.confirm(node, &names)).await,
+        None => vec![Err(Transaction::retry_later("too many requests are waiting")); names.len()],
+    };
+    for ((at, _, guard), result) in unconfirmed.into_iter().zip(results) {
+        match result {
+            Ok(()) => writes[at].guard = Some(guard),
+            Err(error) => writes[at].target = Err(error),
+        }
+    }
+}
+
+/// Returns a guard if the coordinator must confirm the batch.
+fn start(
+    node: &Node,
+    transaction: &Transaction<'_>,
+    partition: &Partition,
+    batch: &BatchHeader,
+) -> Result<Option<VerificationGuard>, ApiError> {
+    let (id, epoch) = transaction.producer;
+    if (batch.producer_id(), batch.producer_epoch()) != (Some(id), epoch) {
+        let message = "a request must not contain the transactions of several producers";
+        return Err(ApiError::new(ResponseError::InvalidProducerIdMapping, message));
+    }
+    let mut request =
+        VerificationRequest::new(id, epoch, batch.base_sequence().unwrap_or(Sequence::new(0)));
+    if transaction.is_version_2() {
+        request = request.with_epoch_bump();
+    } else if !node.settings.logs.transaction_verification() {
+        return Ok(None);
+    }
+    partition.leader(-1)?.log().start_verification(&request).map_err(|error| ApiError::from(&error))
+}

@@ -1,0 +1,119 @@
+//! `WriteTxnMarkers`: ends transactions on behalf of their coordinator.
+
+use std::collections::BTreeMap;
+
+use alluvium_log_manager::{Clock, LeaderRequest, SystemClock};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, TxnOutcome,
+};
+use alluvium_replication::Acks;
+use kafka_protocol::ResponseError;
+use tokio::time::Instant;
+
+use super::codes::{self, ApiError, chain};
+use crate::broker::Node;
+use crate::net::{Disconnect, Frame, Header, Peer, Reply, ReplyBuilder};
+use crate::replicas::{self, Commit, TopicRef};
+use crate::wire::{Malformed, Reader, Writer};
+
+/// The appends by producer ID and topic. The coordinator expects one result per producer.
+type Appends = BTreeMap<i64, BTreeMap<String, Vec<(i32, Result<Commit, ApiError>)>>>;
+
+/// Appends the markers and responds when they are committed.
+pub(super) async fn handle(
+    node: &Node,
+    peer: &Peer<'_>,
+    header: &Header,
+    frame: Frame,
+) -> Result<Reply, Disconnect> {
+    let (mut appends, mut count) = (Appends::new(), 0);
+    for marker in read(header, &frame.bytes)? {
+        let topics = appends.entry(marker.producer_id).or_default();
+        for (topic, indexes) in &marker.topics {
+            let results = topics.entry((*topic).to_owned()).or_default();
+            for &index in indexes {
+                results.push((index, node.usage.busy(|| marker.append(node, topic, index))));
+                tokio::task::consume_budget().await;
+            }
+            count += indexes.len();
+        }
+    }
+    let share = node.replicas.limits.admit_wait(count.max(frame.bytes.len() / 64));
+    frame.release(&node.budget);
+    let wait = share.as_ref().map(|_| node.replicas.settings.request_timeout).unwrap_or_default();
+    tokio::select! {
+        reply = respond(header, appends, Instant::now() + wait) => Ok(reply),
+        reason = peer.gone() => Err(reason),
+    }
+}
+
+async fn respond(header: &Header, appends: Appends, deadline: Instant) -> Reply {
+    let mut reply = ReplyBuilder::new(header, header.version);
+    let mut writer = Writer::new(&mut reply.bytes, true);
+    writer.count(Some(appends.len()));
+    for (producer_id, topics) in appends {
+        writer.i64(producer_id);
+        writer.count(Some(topics.len()));
+        for (topic, partitions) in topics {
+            writer.string(&topic);
+            writer.count(Some(partitions.len()));
+            for (index, commit) in partitions {
+                let result = async { commit?.wait(deadline).await }.await;
+                writer.i32(index);
+                writer.i16(result.err().map_or(codes::NONE, |error| error.code));
+                writer.no_tagged_fields();
+            }
+            writer.no_tagged_fields();
+        }
+        writer.no_tagged_fields();
+    }
+    writer.no_tagged_fields();
+    reply.finish()
+}
+
+struct Marker<'a> {
+    producer_id: i64,
+    producer_epoch: ProducerEpoch,
+    end: EndTxnMarker,
+    transaction_version: i16,
+    topics: Vec<(&'a str, Vec<i32>)>,
+}
+
+/// Decodes the request. `kafka-protocol` lacks version 2.
+fn read<'a>(header: &Header, frame: &'a [u8]) -> Result<Vec<Marker<'a>>, Malformed> {
+    let mut reader = Reader::new(frame, true);
+    reader.skip(header.len)?;
+    let mut markers = Vec::new();
+    for _ in 0..reader.count()?.unwrap_or(0) {
+        let (producer_id, producer_epoch) = (reader.i64()?, ProducerEpoch::new(reader.i16()?));
+        let outcome = if reader.i8()? == 0 { TxnOutcome::Abort } else { TxnOutcome::Commit };
+        let mut topics = Vec::new();
+        for _ in 0..reader.count()?.unwrap_or(0) {
+            let name = reader.string()?.unwrap_or_default();
+            let indexes = (0..reader.count()?.unwrap_or(0)).map(|_| reader.i32());
+            topics.push((name, indexes.collect::<Result<_, _>>()?));
+            reader.tagged_fields()?;
+        }
+        let end = EndTxnMarker::new(outcome, reader.i32()?);
+        let transaction_version = if header.version >= 2 { reader.i8()?.into() } else { 0 };
+        reader.tagged_fields()?;
+        markers.push(Marker { producer_id, producer_epoch, end, transaction_version, topics });
+    }
+    Ok(markers)
+}
+
+impl Marker<'_> {
+    fn append(&self, node: &Node, topic: &str, index: i32) -> Result<Commit, ApiError> {
+        let partition = replicas::find(node, TopicRef::Name(topic), index)?;
+        let invalid = |error| ApiError::new(ResponseError::InvalidRequest, chain(&error));
+        let producer_id = ProducerId::new(self.producer_id);
+        let mut builder = BatchBuilder::new(BatchSettings::end_txn(
+            Offset::new(0),
+            producer_id,
+            self.producer_epoch,
+        ));
+        builder.append_control(Some(SystemClock.now()), &self.end.into()).map_err(invalid)?;
+        let request = |epoch| LeaderRequest::new(epoch).coordinator(self.transaction_version);
+        Ok(partition.append(builder.finish_mut().map_err(invalid)?, Acks::All, request)?.1)
+    }
+}

@@ -1,0 +1,206 @@
+//! The data plane of cluster mode: the local replicas and the tasks that replicate them.
+
+mod changes;
+mod commit;
+mod fetcher;
+mod isr;
+mod limits;
+pub(crate) mod metrics;
+mod partition;
+mod read;
+mod registry;
+mod settings;
+mod transactions;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Once};
+use std::time::{Duration, Instant};
+
+use alluvium_metadata::MetadataImage;
+use alluvium_recovery::TopicPartition;
+use alluvium_replication::{Broker, Cluster, ManagedLog, PartitionState, ReplicaConfig};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::JoinSet;
+
+pub(crate) use self::changes::Changes;
+pub(crate) use self::commit::Commit;
+use self::isr::Proposals;
+use self::limits::Limits;
+pub(crate) use self::limits::Share;
+pub(crate) use self::partition::{Hosted, Partition, Watch};
+pub(crate) use self::read::{
+    Client, FetchPartition, Found, Read, diverging, next_session_epoch, visible_end,
+};
+use self::registry::Registry;
+pub(crate) use self::registry::{TopicRef, find};
+pub(crate) use self::settings::ReplicaSettings;
+use self::transactions::Coordinators;
+pub(crate) use self::transactions::Transaction;
+use crate::broker::Node;
+use crate::net::with_disk_handoff;
+
+/// The replicas on this broker. A standalone broker has none.
+#[doc(alias = "ReplicaManager")]
+#[derive(Debug)]
+pub(crate) struct Replicas {
+    pub(crate) settings: ReplicaSettings,
+    pub(crate) limits: Limits,
+    registry: RwLock<Registry>,
+    members: Arc<Members>,
+    proposals: Arc<Proposals>,
+    coordinators: Coordinators,
+    /// By leader: the queue of partitions whose role the fetcher must check again.
+    fetchers: Mutex<HashMap<i32, UnboundedSender<Arc<Partition>>>>,
+    tasks: Mutex<JoinSet<()>>,
+    started: Once,
+    session_count: AtomicU32,
+}
+
+impl Replicas {
+    pub(crate) fn new(node_id: i32, settings: ReplicaSettings) -> Self {
+        Self {
+            limits: Limits::new(settings.max_sessions, settings.budget_bytes),
+            settings,
+            registry: RwLock::default(),
+            members: Arc::new(Members {
+                node_id,
+                origin: Instant::now(),
+                brokers: RwLock::default(),
+            }),
+            proposals: Arc::default(),
+            coordinators: Coordinators::default(),
+            fetchers: Mutex::default(),
+            tasks: Mutex::default(),
+            started: Once::new(),
+            session_count: AtomicU32::new(0),
+        }
+    }
+
+    /// Returns a local replica, whatever its role.
+    pub(crate) fn partition(&self, name: &TopicPartition) -> Option<Arc<Partition>> {
+        self.registry.read().get(TopicRef::Name(name.topic()), name.partition())
+    }
+
+    /// Applies broker registrations and the state of the changed partitions. Blocks on the disk.
+    pub(crate) fn apply(&self, node: &Arc<Node>, image: &MetadataImage, changed: &[Hosted]) {
+        self.started.call_once(|| {
+            self.spawn(isr::review_periodically(Arc::clone(node)));
+            self.spawn(isr::send_proposals(Arc::clone(node)));
+        });
+        let brokers_changed = self.members.update(image);
+        let mut moved = Vec::new();
+        for hosted in changed {
+            let partition = self.get_or_create(node, hosted);
+            let min_in_sync = usize::try_from(hosted.min_in_sync).unwrap_or(usize::MAX);
+            let config = ReplicaConfig::default()
+                .min_in_sync_replicas(min_in_sync)
+                .max_lag(self.settings.max_lag);
+            let state = PartitionState::from(&hosted.state);
+            let before = partition.followed();
+            partition.apply(&state, config);
+            let after = partition.followed();
+            if before != after {
+                let leaders = before.into_iter().chain(after);
+                moved.extend(leaders.map(|(leader, _)| (leader, Arc::clone(&partition))));
+            }
+        }
+        let mut fetchers = self.fetchers.lock();
+        for (leader, partition) in moved {
+            let fetcher = fetchers.entry(leader).or_insert_with(|| {
+                let (sender, updates) = unbounded_channel();
+                self.spawn(fetcher::run(Arc::clone(node), leader, updates));
+                sender
+            });
+            fetcher.send(partition).ok();
+        }
+        drop(fetchers);
+        if brokers_changed {
+            self.all().iter().for_each(Partition::review);
+        }
+    }
+
+    /// Stops a replica and fails its waiting requests. Nothing is appended to its log afterwards.
+    pub(crate) fn remove(&self, name: &TopicPartition) {
+        let Some(partition) = self.registry.write().remove(name) else { return };
+        let followed = partition.followed();
+        partition.stop();
+        if let Some((leader, _)) = followed
+            && let Some(fetcher) = self.fetchers.lock().get(&leader)
+        {
+            fetcher.send(partition).ok();
+        }
+    }
+
+    /// Stops all tasks and replicas.
+    pub(crate) async fn stop(&self) {
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.shutdown().await;
+        tokio::task::block_in_place(|| self.all().iter().for_each(|it| self.remove(&it.name)));
+    }
+
+    /// Returns a positive ID for a fetch session.
+    pub(crate) fn next_session_id(&self) -> i32 {
+        let count = self.session_count.fetch_add(1, Ordering::Relaxed);
+        (count % i32::MAX.unsigned_abs()).cast_signed() + 1
+    }
+
+    fn get_or_create(&self, node: &Node, hosted: &Hosted) -> Arc<Partition> {
+        match self.partition(&hosted.partition) {
+            Some(known) if known.topic_id == hosted.topic_id => return known,
+            Some(_) => self.remove(&hosted.partition),
+            None => {}
+        }
+        let log =
+            ManagedLog::new(node.manager.clone(), hosted.partition.clone(), hosted.log.clone());
+        let replica = alluvium_replication::Partition::new(log, Arc::clone(&self.members) as _);
+        let partition = Arc::new(Partition::new(hosted, replica, Arc::clone(&self.proposals)));
+        self.registry.write().insert(Arc::clone(&partition));
+        partition
+    }
+
+    fn all(&self) -> Vec<Arc<Partition>> {
+        self.registry.read().all()
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.lock().spawn(with_disk_handoff(task));
+    }
+}
+
+/// The clock and broker registrations that the state machines consult.
+#[derive(Debug)]
+struct Members {
+    node_id: i32,
+    origin: Instant,
+    brokers: RwLock<BTreeMap<i32, Broker>>,
+}
+
+impl Members {
+    /// Copies the registrations and returns whether any changed.
+    fn update(&self, image: &MetadataImage) -> bool {
+        let brokers = image.brokers().map(|registered| {
+            let mut broker = Broker::new(registered.epoch);
+            broker.is_fenced = registered.fenced;
+            broker.is_shutting_down = registered.in_controlled_shutdown;
+            (registered.id, broker)
+        });
+        let mut known = self.brokers.write();
+        std::mem::replace(&mut *known, brokers.collect()) != *known
+    }
+}
+
+impl Cluster for Members {
+    fn node_id(&self) -> i32 {
+        self.node_id
+    }
+
+    fn now(&self) -> Duration {
+        self.origin.elapsed()
+    }
+
+    fn broker(&self, node_id: i32) -> Option<Broker> {
+        self.brokers.read().get(&node_id).copied()
+    }
+}

@@ -1,0 +1,95 @@
+//! Leader appends, and waiting for followers to replicate them.
+
+use std::sync::Arc;
+
+use alluvium_log_manager::{Appended, LeaderRequest};
+use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_replication::{Acks, PendingCommit, ReplicationError};
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, timeout_at};
+
+use super::Partition;
+use crate::api::ApiError;
+
+/// An append that the ISR may not have replicated yet.
+#[derive(Clone, Debug)]
+pub(crate) struct Commit {
+    partition: Arc<Partition>,
+    pending: PendingCommit,
+}
+
+impl Partition {
+    /// Appends a batch as the leader. The commit of a duplicate covers the original batch.
+    pub(crate) fn append(
+        self: &Arc<Self>,
+        batch: &mut [u8],
+        acks: Acks,
+        request: impl FnOnce(LeaderEpoch) -> LeaderRequest,
+    ) -> Result<(Appended, Commit), ReplicationError> {
+        self.append_in(None, batch, acks, request)
+    }
+
+    /// Appends a group coordinator's batch with `acks=all`, if this replica still leads in `epoch`.
+    pub(crate) fn append_internal(
+        self: &Arc<Self>,
+        batch: &mut [u8],
+        epoch: LeaderEpoch,
+    ) -> Result<Commit, ApiError> {
+        let request = |epoch| LeaderRequest::new(epoch).coordinator(0);
+        Ok(self.append_in(Some(epoch), batch, Acks::All, request)?.1)
+    }
+
+    fn append_in(
+        self: &Arc<Self>,
+        epoch: Option<LeaderEpoch>,
+        batch: &mut [u8],
+        acks: Acks,
+        request: impl FnOnce(LeaderEpoch) -> LeaderRequest,
+    ) -> Result<(Appended, Commit), ReplicationError> {
+        let result = self.replica.leader(epoch)?.append(batch, acks, request);
+        // A failed append may still have written the batch.
+        self.publish();
+        result
+            .map(|(appended, pending)| (appended, Commit { partition: Arc::clone(self), pending }))
+    }
+
+    /// Waits until every live replica has deleted the records before `offset`, and returns the
+    /// low watermark.
+    pub(crate) async fn deleted(
+        &self,
+        offset: Offset,
+        deadline: Instant,
+    ) -> Result<Offset, ApiError> {
+        let check =
+            || Ok(Some(self.replica.leader(None)?.low_watermark()).filter(|low| *low >= offset));
+        self.wait_for(deadline, check).await
+    }
+
+    async fn wait_for<T>(
+        &self,
+        deadline: Instant,
+        check: impl Fn() -> Result<Option<T>, ReplicationError>,
+    ) -> Result<T, ApiError> {
+        loop {
+            // Created first, so that it receives a notification sent during the check.
+            let progress = self.progress.notified();
+            if let Some(done) = check()? {
+                return Ok(done);
+            }
+            timeout_at(deadline, progress)
+                .await
+                .map_err(|_elapsed| ResponseError::RequestTimedOut)?;
+        }
+    }
+}
+
+impl Commit {
+    /// Waits until the append is committed. After an error it may or may not survive.
+    ///
+    /// This method is cancel safe.
+    pub(crate) async fn wait(&self, deadline: Instant) -> Result<(), ApiError> {
+        let check =
+            || Ok(self.partition.replica.leader(None)?.is_committed(self.pending)?.then_some(()));
+        self.partition.wait_for(deadline, check).await
+    }
+}

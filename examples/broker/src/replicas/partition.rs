@@ -1,0 +1,182 @@
+//! A local replica: its state machine, and the requests that wait for it to change.
+
+use std::sync::Arc;
+
+use alluvium_log_manager::Log;
+use alluvium_metadata::PartitionImage;
+use alluvium_record_format::{LeaderEpoch, Offset, Uuid};
+use alluvium_recovery::TopicPartition;
+use alluvium_replication::{Leader, ManagedLog, PartitionState, ReplicaConfig, ReplicationError};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::isr::Proposals;
+use super::{Changes, Client};
+
+type Replica = alluvium_replication::Partition<ManagedLog>;
+
+/// A topic ID and partition index.
+pub(super) type Key = (Uuid, i32);
+
+/// A local log and its committed state, as the control plane supplies them.
+#[derive(Debug)]
+pub(crate) struct Hosted {
+    pub(crate) partition: TopicPartition,
+    pub(crate) topic_id: Uuid,
+    pub(crate) log: Log,
+    pub(crate) state: PartitionImage,
+    pub(crate) min_in_sync: u32,
+}
+
+/// The local replica of one partition.
+#[derive(Debug)]
+pub(crate) struct Partition {
+    pub(crate) name: TopicPartition,
+    pub(crate) topic_id: Uuid,
+    pub(crate) log: Log,
+    pub(super) replica: Replica,
+    /// Notified when the high watermark, the low watermark or the role changes.
+    pub(super) progress: Notify,
+    proposals: Arc<Proposals>,
+    watchers: Mutex<Watchers>,
+}
+
+/// The fetch sessions that contain the partition, and the offsets last published to them.
+#[derive(Debug, Default)]
+struct Watchers {
+    list: Vec<Watcher>,
+    log_end: Offset,
+    /// The log start offset, last stable offset and high watermark.
+    visible: [Offset; 3],
+}
+
+#[derive(Debug)]
+struct Watcher {
+    changes: Arc<Changes>,
+    slot: usize,
+    is_follower: bool,
+}
+
+/// A subscription to a partition's changes, cancelled on drop.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    pub(crate) partition: Arc<Partition>,
+    changes: Arc<Changes>,
+}
+
+impl Partition {
+    pub(super) fn new(hosted: &Hosted, replica: Replica, proposals: Arc<Proposals>) -> Self {
+        Self {
+            name: hosted.partition.clone(),
+            topic_id: hosted.topic_id,
+            log: hosted.log.clone(),
+            replica,
+            progress: Notify::new(),
+            proposals,
+            watchers: Mutex::default(),
+        }
+    }
+
+    pub(super) fn key(&self) -> Key {
+        (self.topic_id, self.name.partition())
+    }
+
+    /// Returns the leader's guard, after checking the client's leader epoch unless it is negative.
+    pub(crate) fn leader(
+        &self,
+        known_epoch: i32,
+    ) -> Result<Leader<'_, ManagedLog>, ReplicationError> {
+        self.replica.leader(epoch_of(known_epoch))
+    }
+
+    /// Returns the leader and its epoch if this replica is a follower.
+    pub(super) fn followed(&self) -> Option<(i32, LeaderEpoch)> {
+        self.replica.next_fetch().map(|(leader, at)| (leader, at.current_leader_epoch))
+    }
+
+    pub(super) fn apply(self: &Arc<Self>, state: &PartitionState, config: ReplicaConfig) {
+        match self.replica.apply(state, config) {
+            Ok(role) => tracing::debug!(partition = %self.name, ?role, ?state, "applied state"),
+            Err(error) => self.report("change the replica's role", &error),
+        }
+        self.wake(true);
+        self.propose();
+    }
+
+    pub(super) fn stop(&self) {
+        self.replica.stop();
+        self.wake(true);
+    }
+
+    /// Proposes any ISR change that is due, and publishes offsets that retention moved.
+    pub(super) fn review(self: &Arc<Self>) {
+        match self.replica.tick() {
+            Ok(true) => self.propose(),
+            Ok(false) => {}
+            Err(error) => self.report("advance the high watermark", &error),
+        }
+        self.publish();
+        // The low watermark moves when a follower is fenced.
+        self.progress.notify_waiters();
+    }
+
+    /// Queues the pending ISR change, if there is one.
+    pub(super) fn propose(self: &Arc<Self>) {
+        if self.replica.isr_proposal().is_some() {
+            self.proposals.push(self);
+        }
+    }
+
+    /// Marks `slot` in `changes` whenever something that `client` can see changes.
+    pub(crate) fn watch(
+        self: Arc<Self>,
+        changes: &Arc<Changes>,
+        slot: usize,
+        client: Client,
+    ) -> Watch {
+        let watcher =
+            Watcher { changes: Arc::clone(changes), slot, is_follower: client.is_follower() };
+        self.watchers.lock().list.push(watcher);
+        Watch { partition: self, changes: Arc::clone(changes) }
+    }
+
+    /// Wakes the requests that the log's new offsets concern. Call this after every change.
+    pub(crate) fn publish(&self) {
+        self.wake(false);
+    }
+
+    fn wake(&self, state_changed: bool) {
+        let (log, mut watchers) = (&self.log, self.watchers.lock());
+        let visible = [log.log_start_offset(), log.last_stable_offset(), log.high_watermark()];
+        let log_end = log.log_end_offset();
+        let wakes_all =
+            std::mem::replace(&mut watchers.visible, visible) != visible || state_changed;
+        let has_grown = std::mem::replace(&mut watchers.log_end, log_end) != log_end;
+        if wakes_all || has_grown {
+            for watcher in watchers.list.iter().filter(|it| wakes_all || it.is_follower) {
+                watcher.changes.mark(watcher.slot);
+            }
+        }
+        drop(watchers);
+        if wakes_all {
+            self.progress.notify_waiters();
+        }
+    }
+
+    pub(super) fn report(&self, action: &str, error: &ReplicationError) {
+        let error = error as &dyn std::error::Error;
+        tracing::error!(partition = %self.name, error, "cannot {action}");
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        let mut watchers = self.partition.watchers.lock();
+        watchers.list.retain(|watcher| !Arc::ptr_eq(&watcher.changes, &self.changes));
+    }
+}
+
+/// Decodes a leader epoch, where a negative number means none.
+pub(super) fn epoch_of(number: i32) -> Option<LeaderEpoch> {
+    (number >= 0).then_some(LeaderEpoch::new(number))
+}

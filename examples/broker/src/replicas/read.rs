@@ -1,0 +1,185 @@
+//! One partition's part of a fetch: fencing, divergence, follower progress and the read.
+
+use std::sync::Arc;
+
+use alluvium_log_manager::{Fetched, Isolation, Log};
+use alluvium_record_format::Offset;
+use alluvium_replication::{FetchPosition, FollowerFetch, ReplicationError, Role};
+use alluvium_segment::SegmentSlice;
+use kafka_protocol::ResponseError;
+
+use super::Partition;
+use super::partition::epoch_of;
+use crate::api::ApiError;
+
+/// The sender of a fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Client {
+    Consumer { isolation: Isolation, needs_leader: bool },
+    Follower { id: i32, broker_epoch: i64 },
+}
+
+/// A partition's entry in a Fetch request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FetchPartition {
+    pub(crate) partition: i32,
+    pub(crate) current_leader_epoch: i32,
+    pub(crate) fetch_offset: i64,
+    pub(crate) last_fetched_epoch: i32,
+    pub(crate) log_start_offset: i64,
+    pub(crate) max_bytes: i32,
+}
+
+/// The context of one read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Read {
+    pub(crate) client: Client,
+    pub(crate) max_bytes: u32,
+    /// Whether the response is still empty, so that one batch may exceed `max_bytes`.
+    pub(crate) is_first: bool,
+    /// Whether the request has just arrived. After a wait, a follower's position may be outdated.
+    pub(crate) is_arrival: bool,
+}
+
+/// A partition's offsets and fetched data.
+#[derive(Debug)]
+pub(crate) struct Found {
+    pub(crate) high_watermark: Offset,
+    pub(crate) last_stable_offset: Offset,
+    pub(crate) log_start_offset: Offset,
+    /// The epoch and end offset at which the client's log diverges from this one.
+    pub(crate) diverging: Option<(i32, i64)>,
+    pub(crate) fetched: Option<Fetched>,
+    /// Whether the client has records left to fetch, even if none fitted.
+    pub(crate) is_behind: bool,
+}
+
+impl Partition {
+    /// Reads for a consumer or follower.
+    pub(crate) fn fetch(
+        self: &Arc<Self>,
+        at: &FetchPartition,
+        read: Read,
+    ) -> Result<Found, ApiError> {
+        let leader = match self.leader(at.current_leader_epoch) {
+            Err(ReplicationError::NotLeader) if self.serves_as_follower(at, read.client) => {
+                return self.read(at, read, None);
+            }
+            leader => leader?,
+        };
+        let (offset, last_fetched_epoch) =
+            (Offset::new(at.fetch_offset), epoch_of(at.last_fetched_epoch));
+        let mut effect = FollowerFetch::default();
+        if let Client::Follower { id, broker_epoch } = read.client
+            && read.is_arrival
+        {
+            let position = FetchPosition {
+                current_leader_epoch: leader.epoch(),
+                fetch_offset: offset,
+                last_fetched_epoch,
+                log_start_offset: Offset::new(at.log_start_offset),
+            };
+            effect = leader.follower_fetch(id, broker_epoch, &position)?;
+            self.publish();
+        } else {
+            effect.diverging_epoch = leader.diverging_epoch(offset, last_fetched_epoch)?;
+        }
+        let diverging = effect.diverging_epoch.map(|end| (end.epoch.get(), end.end_offset.get()));
+        let found = self.read(at, read, diverging);
+        drop(leader);
+        if effect.has_proposal {
+            self.propose();
+        }
+        if effect.log_start_moved {
+            self.progress.notify_waiters();
+        }
+        found
+    }
+
+    /// Returns whether a consumer may read from this follower (KIP-392). Only the leader can
+    /// declare an offset out of range, which makes the consumer reset its position.
+    fn serves_as_follower(&self, at: &FetchPartition, client: Client) -> bool {
+        let held = self.log.log_start_offset()..=self.log.log_end_offset();
+        matches!(client, Client::Consumer { needs_leader: false, .. })
+            && matches!(self.replica.role(), Role::Follower(_))
+            && held.contains(&Offset::new(at.fetch_offset))
+            && diverging(&self.log, at) == Ok(None)
+    }
+
+    fn read(
+        &self,
+        at: &FetchPartition,
+        read: Read,
+        diverging: Option<(i32, i64)>,
+    ) -> Result<Found, ApiError> {
+        let (log, isolation) = (&self.log, read.client.isolation());
+        let start = Offset::new(at.fetch_offset);
+        let is_behind = start < visible_end(log, isolation);
+        let mut fetched = None;
+        if diverging.is_none() && (read.max_bytes > 0 || read.is_first || !is_behind) {
+            let found = log.read(start, read.max_bytes, isolation, read.is_first);
+            let found = found.map_err(|error| ApiError::from(&error))?;
+            fetched = Some(found).filter(|found| !found.first_entry_incomplete);
+        }
+        Ok(Found { is_behind, ..Found::new(log, diverging, fetched) })
+    }
+}
+
+impl Client {
+    pub(crate) const fn is_follower(self) -> bool {
+        matches!(self, Self::Follower { .. })
+    }
+
+    pub(crate) const fn isolation(self) -> Isolation {
+        match self {
+            Self::Consumer { isolation, .. } => isolation,
+            Self::Follower { .. } => Isolation::LogEnd,
+        }
+    }
+}
+
+impl Found {
+    pub(crate) fn new(log: &Log, diverging: Option<(i32, i64)>, fetched: Option<Fetched>) -> Self {
+        // Loaded in ascending order, so that concurrent progress cannot invert them.
+        Self {
+            log_start_offset: log.log_start_offset(),
+            last_stable_offset: log.last_stable_offset(),
+            high_watermark: log.high_watermark(),
+            diverging,
+            fetched,
+            is_behind: false,
+        }
+    }
+
+    /// Returns the records to send, if any.
+    pub(crate) fn slice(&self) -> Option<&SegmentSlice> {
+        self.fetched.as_ref()?.slice.as_ref().filter(|slice| !slice.is_empty())
+    }
+}
+
+/// Returns the epoch and end offset at which the client's log diverges, if it does.
+///
+/// Source: `Partition.fetchRecords` in Kafka.
+pub(crate) fn diverging(
+    log: &Log,
+    requested: &FetchPartition,
+) -> Result<Option<(i32, i64)>, ApiError> {
+    let Some(last) = epoch_of(requested.last_fetched_epoch) else { return Ok(None) };
+    let (epoch, end) = log.end_offset_for_epoch(last).ok_or(ResponseError::OffsetOutOfRange)?;
+    let diverges = epoch < last || end.get() < requested.fetch_offset;
+    Ok(diverges.then(|| (epoch.get(), end.get())))
+}
+
+/// Returns the offset at which reads with this isolation stop.
+pub(crate) fn visible_end(log: &Log, isolation: Isolation) -> Offset {
+    match isolation {
+        Isolation::TxnCommitted => log.last_stable_offset(),
+        Isolation::HighWatermark => log.high_watermark(),
+        _ => log.log_end_offset(),
+    }
+}
+
+/// Returns the epoch of a fetch session's next request. It wraps to 1, because 0 opens a session.
+pub(crate) fn next_session_epoch(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}

@@ -1,0 +1,7 @@
+//! The data plane of cluster mode, against a mock quorum and a scripted peer broker.
+
+mod fixture;
+mod follower;
+mod leader;
+mod sessions;
+mod transactions;
