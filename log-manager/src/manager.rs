@@ -108,6 +108,7 @@ struct Shared {
     stored_configs: DashMap<String, LogConfig>,
     unknown_configs: DashMap<TopicPartition, UnknownConfig>,
     stores_configs: bool,
+    detects_tiering: bool,
     has_unstored_configs: AtomicBool,
     /// Background tasks of offline logs, which hold their directory's lock until they finish.
     offline_tasks: Mutex<Vec<Arc<InFlight>>>,

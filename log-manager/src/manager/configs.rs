@@ -47,6 +47,9 @@ impl Shared {
     /// Returns the config to open the log in `path` with: the caller's, or else the node's.
     pub(super) fn resolve_config(&self, partition: &TopicPartition, path: &Path) -> LogConfig {
         let topic = partition.topic();
+        if let Some(given) = self.topics.read().get(topic).filter(|_| !self.detects_tiering) {
+            return given.clone();
+        }
         let found = PartitionPath::resolve(path)
             .map_or_else(|_| self.node.topic_config(topic), |path| self.node.config(&path));
         if let Some(given) = self.topics.read().get(topic) {

@@ -56,6 +56,7 @@ pub struct ManagerOptions {
     pub(super) config: BrokerConfig,
     pub(super) topics: HashMap<String, LogConfig>,
     pub(super) stores_configs: bool,
+    pub(super) detects_tiering: bool,
     pub(super) metadata_log_dir: Option<PathBuf>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) background: Option<Arc<dyn Background>>,
@@ -79,6 +80,7 @@ impl ManagerOptions {
             config,
             topics: HashMap::new(),
             stores_configs: true,
+            detects_tiering: true,
             metadata_log_dir: None,
             clock: Arc::new(SystemClock),
             background: None,
@@ -103,6 +105,16 @@ impl ManagerOptions {
     /// stored are still kept current.
     pub fn store_configs(mut self, store: bool) -> Self {
         self.stores_configs = store;
+        self
+    }
+
+    /// Sets whether signs of tiered storage on disk override the caller's topic config. Defaults to
+    /// `true`.
+    ///
+    /// After a crash, a stale log start checkpoint can look like tiering, which suspends retention.
+    /// Disable this only if `remote.storage.enable` comes from the cluster's current metadata.
+    pub fn detect_tiering(mut self, detect: bool) -> Self {
+        self.detects_tiering = detect;
         self
     }
 

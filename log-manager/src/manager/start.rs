@@ -156,6 +156,7 @@ impl ManagerOptions {
                 stored_configs: DashMap::new(),
                 unknown_configs: DashMap::new(),
                 stores_configs: self.stores_configs,
+                detects_tiering: self.detects_tiering,
                 has_unstored_configs: AtomicBool::new(false),
                 offline_tasks: Mutex::default(),
                 deletions: Mutex::default(),

@@ -37,7 +37,7 @@ impl Cluster {
             options = options.topic(topic.name(), defaults.topic(image, topic.name()).log);
         }
         let identity = BrokerIdentity::new(&self.cluster_id, self.node_id).format_new_dirs();
-        let (manager, report) = options.identity(identity).start()?;
+        let (manager, report) = options.detect_tiering(false).identity(identity).start()?;
         for dir in manager.live_dirs() {
             ClusterMarker::new(Offset::new(metadata.end)).write(&Io::new(), &dir)?;
         }
