@@ -82,6 +82,7 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::IncrementalAlterConfigs, 0, 1),
     served(ApiKey::OffsetDelete, 0, 0),
     served(ApiKey::DescribeCluster, 0, 2),
+    served(ApiKey::ConsumerGroupHeartbeat, 0, 1),
 ];
 
 /// Returns whether the broker supports this API version in either mode.
@@ -119,6 +120,7 @@ pub(crate) async fn handle(
         | ApiKey::DescribeGroups
         | ApiKey::ListGroups
         | ApiKey::DeleteGroups
+        | ApiKey::ConsumerGroupHeartbeat
         | ApiKey::OffsetDelete => {
             Box::pin(groups::handle(node, peer, header, frame)).await.map(Some)
         }

@@ -7,10 +7,11 @@ mod offset_fetch;
 
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{ApiKey, ConsumerGroupHeartbeatResponse};
 
 use super::{codes, decode, encode, find_coordinator};
 use crate::broker::Node;
+use crate::cluster::java_brokers;
 use crate::groups::Outcome;
 use crate::net::{Disconnect, Header, Peer, Reply};
 
@@ -42,8 +43,21 @@ pub(super) async fn handle(
         ApiKey::DescribeGroups => serve!(admin::describe, groups, version),
         ApiKey::DeleteGroups => serve!(admin::delete, groups),
         ApiKey::OffsetDelete => serve!(admin::delete_offsets, node),
+        ApiKey::ConsumerGroupHeartbeat => encode(header, version, &reject_consumer_protocol(node)),
         key => Err(Disconnect::Unsupported { key: key as i16, version }),
     }
+}
+
+/// Rejects a KIP-848 client. The API is advertised because librdkafka otherwise retries forever.
+fn reject_consumer_protocol(node: &Node) -> ConsumerGroupHeartbeatResponse {
+    // A Java broker takes over the group, so the client only has to look it up again.
+    let error = match &node.cluster {
+        Some(it) if java_brokers(&it.image()).next().is_some() => ResponseError::NotCoordinator,
+        _ => ResponseError::UnsupportedVersion,
+    };
+    ConsumerGroupHeartbeatResponse::default()
+        .with_error_code(error.code())
+        .with_error_message(Some("this broker supports only `group.protocol=classic`".into()))
 }
 
 fn code<T>(outcome: &Outcome<T>) -> i16 {

@@ -15,9 +15,10 @@ use kafka_protocol::messages::offset_fetch_request::{
 };
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest,
-    JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest,
-    OffsetDeleteRequest, OffsetFetchRequest, SyncGroupRequest,
+    ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest,
+    FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+    SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -160,6 +161,15 @@ fn every_version_names_this_broker_as_the_coordinator() {
     for version in 4..=6 {
         let found = client.call(version, &request).coordinators;
         assert_eq!((found[0].port, found[1].error_code), (port, 24));
+    }
+}
+
+#[test]
+fn the_consumer_protocol_gets_a_fatal_error() {
+    let disk = Disk::new();
+    let (_broker, mut client) = start(&disk, &[]);
+    for version in 0..=1 {
+        assert_eq!(client.call(version, &ConsumerGroupHeartbeatRequest::default()).error_code, 35);
     }
 }
 

@@ -46,8 +46,8 @@ fn minimum_versions_match_kafka() {
     for (key, min) in expected {
         assert_eq!(min_of(key), Some(min), "{key}");
     }
-    // No transactions, and no KIP-848, share or streams groups.
-    for key in [24, 25, 26, 28, 68, 76, 88] {
+    // No transactions, and no share or streams groups.
+    for key in [24, 25, 26, 28, 76, 88] {
         assert_eq!(min_of(key), None, "{key}");
     }
 }
