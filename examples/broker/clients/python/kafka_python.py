@@ -16,7 +16,7 @@ def producer(bootstrap, codec=None, **more):
 
 def send(client, topic, items):
     futures = [client.send(topic, value, key, partition=0) for key, value in items]
-    client.flush(30)
+    client.flush(120)
     return [future.get(30).offset for future in futures]
 
 

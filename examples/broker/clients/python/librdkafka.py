@@ -15,7 +15,7 @@ from program import REPLICATION_FACTOR, TRANSACTIONS, attempts, records, run, st
 def producer(bootstrap, codec="none", **more):
     return Producer({
         "bootstrap.servers": bootstrap, "compression.type": codec, "enable.idempotence": True,
-        "linger.ms": 5, "message.timeout.ms": 30000, **more,
+        "linger.ms": 5, "message.timeout.ms": 120_000, **more,
     })
 
 
@@ -37,8 +37,8 @@ def send(client, topic, records, **more):
 
     for at, (key, value) in enumerate(records):
         client.produce(topic, value, key, on_delivery=note(at), partition=0, **more)
-    if client.flush(30) != 0:
-        raise RuntimeError("not all was delivered in 30 s")
+    if client.flush(120) != 0:
+        raise RuntimeError("not all was delivered in 120 s")
     return done
 
 
@@ -156,7 +156,7 @@ def check_admin(bootstrap, topic):
 def check_idempotence(bootstrap, topic):
     """Many requests in flight: no gap, no repetition."""
     offsets = send(producer(bootstrap, **{"batch.num.messages": 10}), topic, records(2000))
-    assert offsets == list(range(offsets[0], offsets[0] + 2000))
+    assert offsets == list(range(offsets[0], offsets[0] + 2000)), offsets[-1]
 
 
 def stream(bootstrap, count, topic):

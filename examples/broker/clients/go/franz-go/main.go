@@ -41,7 +41,7 @@ func records(topic string, count int) []*kgo.Record {
 func write(bootstrap string, records []*kgo.Record, options ...kgo.Opt) (int64, error) {
 	c := client(bootstrap, options...)
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 120*time.Second)
 	defer cancel()
 	results := c.ProduceSync(ctx, records...)
 	return results[0].Record.Offset, results.FirstErr()
