@@ -94,11 +94,12 @@ pub(crate) fn run_cases() -> Result<()> {
             scope.spawn(|| tools::topics(suite, &kafka)),
             scope.spawn(|| tools::groups(suite, &kafka)),
         ];
-        count(&mut tally, coordinator::unsupported(suite));
         let resumed = coordinator::resume_from_kafka(suite, &kafka, &binary);
         tally.check("a group resumes from offsets that Kafka wrote", resumed);
         count(&mut tally, threads.into_iter().flat_map(suite::join).collect());
     });
+    // These checks have a deadline, so they do not compete with the others for CPU time.
+    count(&mut tally, coordinator::unsupported(suite));
     hostile::run(&server, &mut tally);
     let server = cases::kill_in_the_middle(suite, server, &mut tally)?;
     count(&mut tally, groups::run(&mut groups, &[groups::RECONNECT, groups::COMMIT]));

@@ -57,7 +57,10 @@ class Coordinated {
         Map<String, Object> settings = Map.of("bootstrap.servers", Client.bootstrap, "group.id", topic);
         try (var consumer = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
             consumer.subscribe(List.of(topic));
-            consumer.poll(PROMPTLY);
+            // The share consumer throws a background error only when a poll times out.
+            for (int second = 0; second < PROMPTLY.toSeconds(); second++) {
+                consumer.poll(Duration.ofSeconds(1));
+            }
         }
     }
 
