@@ -14,6 +14,7 @@ mod lifecycle;
 mod local_logs;
 mod membership;
 mod observer;
+mod offsets;
 mod plan;
 mod publisher;
 mod replay;

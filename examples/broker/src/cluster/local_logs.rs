@@ -13,6 +13,7 @@ use alluvium_segment::Io;
 use super::configs::{self, Effective};
 use super::handover::{self, Hosted};
 use super::observer::Metadata;
+use super::offsets::Offsets;
 use super::plan::{self, Fate, Local};
 use super::{Defaults, disk};
 use crate::api::chain;
@@ -38,6 +39,7 @@ pub(super) struct LocalLogs {
     /// The partitions that may not match the image yet.
     pending: BTreeSet<TopicPartition>,
     offline_dirs: usize,
+    offsets: Offsets,
     pub(super) placements: Placements,
 }
 
@@ -66,6 +68,7 @@ impl LocalLogs {
             pending: logs.keys().cloned().collect(),
             configs: HashMap::new(),
             offline_dirs: 0,
+            offsets: Offsets::default(),
             placements: Placements::new(),
             node,
             node_id,
@@ -112,6 +115,7 @@ impl LocalLogs {
         if !created.is_empty() {
             handover::apply(&self.node, image, &created);
         }
+        self.offsets.apply(&self.node, image);
     }
 
     /// Adopts `image`, and marks the partitions that it affects as pending.
@@ -122,6 +126,9 @@ impl LocalLogs {
             let name = image.topic_by_id(id).map(alluvium_metadata::TopicImage::name);
             if name.is_none_or(|name| old.topic_configs(name) != image.topic_configs(name)) {
                 self.configs.remove(&id);
+            }
+            if let (Some(deleted), None) = (old.topic_by_id(id), name) {
+                self.node.groups.topic_deleted(deleted.name());
             }
         }
         if configs::dynamic(image, self.node_id) != self.defaults.dynamic {

@@ -9,19 +9,21 @@ use alluvium_metadata::{Message, Struct, schemas};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{CleanShutdown, PartitionMetadata};
 use clap::Parser;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use kafka_protocol::messages::{
-    ApiVersionsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-    InitProducerIdRequest, MetadataRequest,
+    ApiVersionsRequest, DescribeConfigsRequest, FindCoordinatorRequest,
+    IncrementalAlterConfigsRequest, InitProducerIdRequest, MetadataRequest,
 };
 use tempfile::tempdir;
 use tokio::runtime::Runtime;
 
 use crate::client::{Client, TestBroker};
 use crate::controller::{CLUSTER_ID, Quorum, eventually, feature};
+use crate::groups::{commit, commit_request, committed};
 
 pub(crate) fn settings(quorum: &Quorum, node_id: i32, dirs: &Path, extra: &[&str]) -> Settings {
     let [one, two] = quorum.addrs;
@@ -232,4 +234,67 @@ fn dynamic_broker_configs_are_validated_and_secrets_are_hidden() {
         .client()
         .call(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]));
     assert!(altered.responses[0].error_message.as_ref().unwrap().contains("is 1h"));
+}
+
+/// The stale checkpoint, which a crash after retention leaves, must not be mistaken for tiering.
+#[test]
+fn retention_follows_the_live_topic_config_across_restarts() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    let eager =
+        ["log.retention.ms=1", "log.retention.check.interval.ms=1", "log.initial.task.delay.ms=0"];
+    let start = || TestBroker::with_settings(settings(&quorum, 1, disk.path(), &eager));
+    let is_expired =
+        |broker: &TestBroker, name, offset| broker.client().fetch(name, offset).error_code == 1;
+    quorum.commit([topic("kept", 1), topic("short", 2)].concat());
+    quorum.commit([Message::topic_config("kept", "retention.ms", Some("-1"))]);
+    let broker = start();
+    broker.client().append("kept", &["a"]);
+    broker.client().append("short", &["a"]);
+    eventually(|| is_expired(&broker, "short", 0));
+    broker.stop();
+
+    fs::write(disk.path().join("log-start-offset-checkpoint"), "0\n1\nshort 0 0\n").unwrap();
+    let broker = start();
+    broker.client().append("short", &["b"]);
+    eventually(|| is_expired(&broker, "short", 1));
+    assert!(!broker.client().fetch("kept", 0).records.unwrap().is_empty());
+    quorum.commit([Message::topic_config("kept", "retention.ms", None)]);
+    eventually(|| is_expired(&broker, "kept", 0));
+}
+
+#[test]
+fn offsets_are_committed_by_the_isr_and_follow_the_leader() {
+    let (quorum, disks) = (Quorum::start(), [tempdir().unwrap(), tempdir().unwrap()]);
+    quorum.commit(topic("t", 1));
+    quorum.commit([
+        Message::topic("__consumer_offsets", id(2)),
+        Message::partition(id(2), 0, &[1, 2]),
+    ]);
+    let extra = ["offsets.commit.timeout.ms=200", "replica.lag.time.max.ms=600000"];
+    let start = |id, dir| TestBroker::with_settings(settings(&quorum, id, dir, &extra));
+    let store = |broker: &TestBroker, offset| {
+        ResponseError::try_from_code(commit(
+            &mut broker.client(),
+            8,
+            &commit_request("g", offset, ""),
+        ))
+    };
+    let one = start(1, disks[0].path());
+    eventually(|| {
+        store(&one, 5).expect("the follower is down") == ResponseError::CoordinatorNotAvailable
+    });
+    let two = start(2, disks[1].path());
+    eventually(|| store(&one, 7).is_none());
+
+    let change = Message::new(&schemas::PARTITION_CHANGE_RECORD).with("TopicId", id(2));
+    quorum.commit([change.with("PartitionId", 0).with("Leader", 2)]);
+    eventually(|| committed(&mut two.client(), 1, "g") == 7);
+    eventually(|| store(&one, 8) == Some(ResponseError::NotCoordinator));
+    let find = || two.client().call(2, &FindCoordinatorRequest::default()).node_id;
+    assert_eq!(find(), 2);
+
+    // A Java broker takes over the groups, even while it is fenced.
+    quorum.commit([Message::new(&schemas::REGISTER_BROKER_RECORD).with("BrokerId", 3)]);
+    eventually(|| store(&two, 9) == Some(ResponseError::NotCoordinator));
+    assert_eq!(find(), -1);
 }

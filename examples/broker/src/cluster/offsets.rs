@@ -1,0 +1,86 @@
+//! Runs the group coordinator on the offsets partitions that this broker leads, while the cluster
+//! has no Java broker.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use alluvium_log_manager::Log;
+use alluvium_metadata::MetadataImage;
+use alluvium_record_format::{LeaderEpoch, Uuid};
+use alluvium_recovery::TopicPartition;
+use kafka_protocol::ResponseError;
+use tokio::task::block_in_place;
+use tokio::time::Instant;
+
+use super::{OFFSETS_TOPIC, java_brokers};
+use crate::broker::Node;
+use crate::groups::{OffsetsLog, Outcome};
+use crate::replicas::Partition;
+
+/// One wait for the high watermark. It is repeated, because a late commit must still be applied.
+const COMMIT_WAIT: Duration = Duration::from_secs(60);
+
+/// The topic id, partition count and leader epoch with which each partition was loaded.
+#[derive(Debug, Default)]
+pub(super) struct Offsets(BTreeMap<i32, (Uuid, i32, LeaderEpoch)>);
+
+impl Offsets {
+    /// Loads and unloads partitions. The data plane must already have received `image`.
+    pub(super) fn apply(&mut self, node: &Node, image: &MetadataImage) {
+        let mut previous = std::mem::take(&mut self.0);
+        if let (Some(topic), None) = (image.topic(OFFSETS_TOPIC), java_brokers(image).next()) {
+            let count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
+            let led = topic.partitions().filter(|it| it.1.leader == Some(node.identity.node_id));
+            for (index, state) in led {
+                let Some(log) = ReplicatedLog::find(node, index, state.leader_epoch) else {
+                    continue;
+                };
+                let term = (topic.id(), count, state.leader_epoch);
+                if previous.remove(&index) != Some(term) {
+                    node.groups.load(index, count, log);
+                }
+                self.0.insert(index, term);
+            }
+        }
+        previous.into_keys().for_each(|index| node.groups.unload(index));
+    }
+}
+
+struct ReplicatedLog {
+    partition: Arc<Partition>,
+    log: Log,
+    epoch: LeaderEpoch,
+}
+
+impl ReplicatedLog {
+    fn find(node: &Node, index: i32, epoch: LeaderEpoch) -> Option<Self> {
+        let name = TopicPartition::new(OFFSETS_TOPIC, index);
+        let partition = node.replicas.partition(&name)?;
+        Some(Self { partition, log: node.manager.log(&name).ok()?, epoch })
+    }
+}
+
+impl OffsetsLog for ReplicatedLog {
+    fn log(&self) -> &Log {
+        &self.log
+    }
+
+    async fn append(&self, mut batch: Vec<u8>) -> Outcome {
+        let appended = block_in_place(|| self.partition.append_internal(&mut batch, self.epoch));
+        let commit = appended.map_err(|error| match ResponseError::try_from_code(error.code) {
+            Some(ResponseError::NotEnoughReplicas) => ResponseError::CoordinatorNotAvailable,
+            _ => ResponseError::NotCoordinator,
+        })?;
+        loop {
+            let result = commit.wait(Instant::now() + COMMIT_WAIT).await;
+            match result.err().and_then(|error| ResponseError::try_from_code(error.code)) {
+                // The ISR shrank only after the high watermark had passed the batch.
+                None | Some(ResponseError::NotEnoughReplicasAfterAppend) => return Ok(()),
+                Some(ResponseError::RequestTimedOut) => {}
+                // Leadership or the disk is lost, so the partition is about to be unloaded.
+                Some(_) => return Err(ResponseError::NotCoordinator),
+            }
+        }
+    }
+}
