@@ -9,6 +9,7 @@ use alluvium_recovery::{
     AppendRequest, BatchPlace, CompletedTxn, PreparedAppend, ProducerBatch, VerificationGuard,
 };
 use alluvium_segment::SegmentError;
+use alluvium_segment::platform::blocking;
 use alluvium_sparse_index::AbortedTxn;
 
 use super::effects::schedule_flush;
@@ -257,7 +258,7 @@ impl Log {
         crate::metrics::appended(bytes);
         shared.notifier.notify();
         if flush_due {
-            self.flush(false)?;
+            blocking::run(|| self.flush(false))?;
         } else {
             schedule_flush(shared);
         }

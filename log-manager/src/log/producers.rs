@@ -27,7 +27,7 @@ impl Log {
     ) -> Result<Option<VerificationGuard>, AppendError> {
         let shared = &*self.shared;
         let now = shared.clock.now();
-        let mut writer = shared.writer.lock();
+        let mut writer = shared.lock_writer();
         shared.check_open()?;
         let started = writer.producers.start_verification(request, now);
         started.map_err(|source: ProducerError| AppendError::Producer { source })
