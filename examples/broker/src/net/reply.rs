@@ -1,7 +1,6 @@
 //! Response assembly from encoded bytes and log slices.
 
-use alluvium_segment::SegmentSlice;
-use alluvium_zerocopy_net::Response;
+use alluvium_zerocopy_net::{FileSlice, Response};
 use bytes::{BufMut, BytesMut};
 
 use super::Header;
@@ -15,7 +14,7 @@ pub(crate) struct Reply(pub(super) Response);
 pub(crate) struct ReplyBuilder {
     /// Bytes since the last slice.
     pub(crate) bytes: BytesMut,
-    parts: Vec<(BytesMut, SegmentSlice)>,
+    parts: Vec<(BytesMut, FileSlice)>,
     len: usize,
 }
 
@@ -32,7 +31,7 @@ impl ReplyBuilder {
     }
 
     /// Appends a log slice.
-    pub(crate) fn slice(&mut self, slice: SegmentSlice) {
+    pub(crate) fn slice(&mut self, slice: FileSlice) {
         let before = std::mem::take(&mut self.bytes);
         self.len += before.len() + usize::try_from(slice.len()).unwrap_or(usize::MAX);
         self.parts.push((before, slice));

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use alluvium_log_manager::{Fetched, Isolation, Log};
-use alluvium_record_format::Offset;
+use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_replication::{FetchPosition, FollowerFetch, ReplicationError, Role};
 use alluvium_segment::SegmentSlice;
+use alluvium_zerocopy_net::FileSlice;
 use kafka_protocol::ResponseError;
 
 use super::Partition;
@@ -52,6 +53,7 @@ pub(crate) struct Found {
     pub(crate) fetched: Option<Fetched>,
     /// Whether the client has records left to fetch, even if none fitted.
     pub(crate) is_behind: bool,
+    needs_copy: bool,
 }
 
 impl Partition {
@@ -85,7 +87,10 @@ impl Partition {
             effect.diverging_epoch = leader.diverging_epoch(offset, last_fetched_epoch)?;
         }
         let diverging = effect.diverging_epoch.map(|end| (end.epoch.get(), end.end_offset.get()));
-        let found = self.read(at, read, diverging);
+        let found = self.read(at, read, diverging).map(|found| {
+            let is_replicating = read.client.is_follower() && found.slice().is_some();
+            Found { needs_copy: is_replicating && self.may_revert(leader.epoch()), ..found }
+        });
         drop(leader);
         if effect.has_proposal {
             self.propose();
@@ -94,6 +99,16 @@ impl Partition {
             self.progress.notify_waiters();
         }
         found
+    }
+
+    /// Returns whether a clean election could replace the log's tail with batches of an older epoch.
+    ///
+    /// Pages that `sendfile` has queued show such a rewrite, and followers reject only newer epochs.
+    /// Once a record of this epoch is committed, every electable replica continues from it.
+    fn may_revert(&self, epoch: LeaderEpoch) -> bool {
+        let committed = self.log.high_watermark();
+        committed < self.log.log_end_offset()
+            && self.log.epoch_for_offset(Offset::new(committed.get() - 1)) != Some(epoch)
     }
 
     /// Returns whether a consumer may read from this follower (KIP-392). Only the leader can
@@ -148,10 +163,17 @@ impl Found {
             diverging,
             fetched,
             is_behind: false,
+            needs_copy: false,
         }
     }
 
-    /// Returns the records to send, if any.
+    /// Returns the records as a part of a response.
+    pub(crate) fn to_send(&self) -> Option<FileSlice> {
+        let slice = FileSlice::from(self.slice()?);
+        Some(if self.needs_copy { slice.copied() } else { slice })
+    }
+
+    /// Returns the fetched records, if any.
     pub(crate) fn slice(&self) -> Option<&SegmentSlice> {
         self.fetched.as_ref()?.slice.as_ref().filter(|slice| !slice.is_empty())
     }

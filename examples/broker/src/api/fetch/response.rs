@@ -132,7 +132,7 @@ fn partition(
     if version >= 11 {
         writer.i32(-1); // no preferred read replica
     }
-    let slice = found.and_then(Found::slice).cloned();
+    let slice = found.and_then(Found::to_send);
     let len = slice.as_ref().map_or(0, |slice| usize::try_from(slice.len()).unwrap_or(usize::MAX));
     writer.count(Some(len));
     if let Some(slice) = slice {

@@ -12,7 +12,9 @@ use kafka_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 
-use super::fixture::{Fixture, ID, Peer, WIRE_ID, acks_all, outcome, write};
+use super::fixture::{
+    Fixture, ID, Peer, WIRE_ID, acks_all, at, consume, outcome, replicate, write,
+};
 use crate::client::{TIME, TestBroker, batch, batch_with, name};
 use crate::cluster::settings;
 use crate::controller::eventually;
@@ -24,7 +26,11 @@ fn respond(leader: &mut Peer, partitions: Vec<PartitionData>) {
 }
 
 fn record(offset: i64) -> PartitionData {
-    let settings = BatchSettings::new(Offset::new(offset)).leader_epoch(LeaderEpoch::new(0));
+    record_in(0, offset)
+}
+
+fn record_in(epoch: i32, offset: i64) -> PartitionData {
+    let settings = BatchSettings::new(Offset::new(offset)).leader_epoch(LeaderEpoch::new(epoch));
     PartitionData::default().with_records(Some(batch_with(settings, TIME, &["a"])))
 }
 
@@ -116,4 +122,45 @@ fn two_brokers_hold_identical_logs_after_failover_and_failback() {
     let [one, three] = [cluster.disk, disk]
         .map(|it| std::fs::read(it.path().join("t-0/00000000000000000000.log")).unwrap());
     assert_eq!((one.len(), &one), (2 * batch(&["a"]).len(), &three));
+}
+
+/// KAFKA-18723: the leader rewrote its log while the response was in flight.
+#[test]
+fn batches_of_a_newer_epoch_than_the_fetch_are_dropped() {
+    let cluster = Fixture::start(1, &[2, 1], &[]);
+    let leader = &mut cluster.accept();
+    positions(leader);
+    let mixed = [record(0), record_in(1, 1), record(2)].map(|it| it.records.unwrap()).concat();
+    respond(leader, vec![PartitionData::default().with_records(Some(mixed.into()))]);
+    assert_eq!(positions(leader), (1, vec![(0, 1)]));
+}
+
+#[test]
+fn a_rewrite_with_an_older_epoch_does_not_reach_queued_responses() {
+    let cluster = Fixture::start(1, &[1, 2], &["replica.lag.time.max.ms=600000"]);
+    let [mut consumer, mut follower] = [(); 2].map(|()| cluster.broker.client());
+    write(&mut consumer, 0, batch(&["a"]));
+    cluster.follow(1);
+    cluster.elect(1, 1);
+    write(&mut consumer, 0, batch(&["a"]));
+    for (client, request) in
+        [(&mut consumer, consume([at(0, 0)])), (&mut follower, replicate([at(0, 1)]))]
+    {
+        client.send(18, &request);
+        let mut queued = [0; 255];
+        eventually(|| client.socket.peek(&mut queued).unwrap() == usize::from(queued[3]) + 4);
+    }
+
+    cluster.elect(2, 2);
+    let leader = &mut cluster.accept();
+    positions(leader);
+    let end = EpochEndOffset::default().with_epoch(0).with_end_offset(2);
+    respond(leader, vec![PartitionData::default().with_diverging_epoch(end)]);
+    assert_eq!(positions(leader).1, [(0, 1)]);
+    respond(leader, vec![record(1).with_high_watermark(1)]);
+    assert_eq!(positions(leader).1, [(0, 2)]);
+    for (mut client, sent) in [(consumer, record(0)), (follower, record_in(1, 1))] {
+        let response = client.receive::<FetchRequest>(18);
+        assert_eq!(response.responses[0].partitions[0].records, sent.records);
+    }
 }
