@@ -80,9 +80,14 @@ impl Reservation {
         more.map(|more| self.add(more)).is_ok()
     }
 
+    /// Returns the number of reserved bytes.
+    pub(super) fn len(&self) -> usize {
+        self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
+    }
+
     /// Returns how many more bytes must be reserved to cover `bytes`, if any.
     fn missing(&self, bytes: usize) -> Option<u32> {
-        let held = self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        let held = self.len();
         let is_enough = bytes <= SMALL || bytes <= held;
         (!is_enough).then(|| u32::try_from(bytes - held).unwrap_or(u32::MAX))
     }

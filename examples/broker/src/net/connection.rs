@@ -10,12 +10,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::frame::{FrameReader, Header, Timeouts};
+use super::budget::Reservation;
+use super::frame::{Frame, FrameReader, Header, Timeouts};
 use super::pipeline::Pipeline;
 use super::readers::Readers;
 use super::stream::Stream;
 use super::{Disconnect, Reply};
-use crate::api::replicated::{self, PendingProduce};
+use crate::api::replicated::{self, PendingProduce, Session};
 use crate::broker::Node;
 use crate::{api, observe};
 
@@ -93,14 +94,15 @@ async fn serve_requests(
             next = reader.read(stream, &node.budget, max_bytes, &timeouts) => next?,
             _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
         };
-        let Some(mut frame) = next else { break };
+        let Some(frame) = next else { break };
         turn_bytes = turn_bytes.saturating_add(frame.bytes.len());
         let header = Header::parse(&frame.bytes)?;
-        let is_member = match &node.cluster {
-            Some(cluster) if cluster.has_failed() => return Err(Disconnect::Stopping),
-            cluster => cluster.is_some(),
-        };
         while header.key != ApiKey::Produce && !pipeline.is_empty() {
+            let _share = node
+                .replicas
+                .limits
+                .admit_frame(frame.share.len())
+                .ok_or(Disconnect::MemoryTimeout)?;
             tokio::select! {
                 () = pipeline.settle_first() => {}
                 _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
@@ -109,28 +111,47 @@ async fn serve_requests(
                 .await?;
         }
         let peer = Peer { stream, local, stopping: stopping.clone(), readers: &readers };
-        if is_member && header.key == ApiKey::Produce {
-            observe::requested(header.key);
-            pipeline.push(PendingProduce::start(&node, &header, &mut frame.bytes).await?);
-            frame.release(&node.budget);
-        } else if is_member && replicated::handles(header.key) {
-            let reply = replicated::handle(&node, &peer, &header, frame, &mut session).await?;
+        let (reply, share) =
+            dispatch(&node, &peer, &header, frame, &mut pipeline, &mut session).await?;
+        if let Some(reply) = reply {
             send(stream, &mut sender, reply, timeouts.stall).await?;
-        } else {
-            let reply = api::handle(&node, &peer, &header, &mut frame.bytes).await?;
-            node.budget.recycle(frame.bytes);
-            if let Some(reply) = reply {
-                send(stream, &mut sender, reply, timeouts.stall).await?;
-            }
-            // Release only after sending, to apply backpressure to clients that do not read.
-            drop(frame.share);
         }
+        // Release only after sending, to apply backpressure to clients that do not read responses.
+        drop(share);
         if turn_bytes >= MAX_TURN_BYTES {
             turn_bytes = 0;
             tokio::task::yield_now().await;
         }
     }
     Ok(())
+}
+
+/// Handles a request. Returns the response to send now, and any reservation that it still holds.
+async fn dispatch(
+    node: &Node,
+    peer: &Peer<'_>,
+    header: &Header,
+    mut frame: Frame,
+    pipeline: &mut Pipeline,
+    session: &mut Option<Session>,
+) -> Result<(Option<Reply>, Option<Reservation>), Disconnect> {
+    match &node.cluster {
+        Some(cluster) if cluster.has_failed() => Err(Disconnect::Stopping),
+        Some(_) if header.key == ApiKey::Produce => {
+            observe::requested(header.key);
+            pipeline.push(PendingProduce::start(node, header, &mut frame.bytes).await?);
+            frame.release(&node.budget);
+            Ok((None, None))
+        }
+        Some(_) if replicated::handles(header.key) => {
+            Ok((Some(replicated::handle(node, peer, header, frame, session).await?), None))
+        }
+        _ => {
+            let reply = api::handle(node, peer, header, &mut frame.bytes).await?;
+            node.budget.recycle(frame.bytes);
+            Ok((reply, Some(frame.share)))
+        }
+    }
 }
 
 /// Sends a response. Fails if no bytes can be sent for the duration of `stall`.

@@ -180,9 +180,14 @@ impl Fetcher<'_> {
     fn apply(&mut self, key: Key, result: FetchResponse<'_>) -> Option<FetchOutcome> {
         let (partition, sent) = self.session.sent(key)?;
         let handle = || partition.replica.handle_fetch_response(&sent, result);
-        // A truncation waits for the cleaner as well as for the disk.
+        // Truncating or moving the log start offset may wait for the disk or the cleaner.
         let outcome = match result {
-            FetchResponse::Records { .. } | FetchResponse::Error(_) => handle(),
+            FetchResponse::Records { log_start_offset, .. }
+                if log_start_offset <= sent.log_start_offset =>
+            {
+                handle()
+            }
+            FetchResponse::Error(_) => handle(),
             _ => block_in_place(handle),
         };
         partition.publish();

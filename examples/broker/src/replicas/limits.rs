@@ -18,9 +18,9 @@ pub(crate) struct Limits {
     pub(crate) consumers: SessionLimits,
     /// Separate, so that consumers cannot force replication to use full fetches.
     pub(crate) followers: SessionLimits,
-    /// Bytes of the produce requests that wait for a transaction coordinator.
-    verifying: Quota,
-    max_verifying: usize,
+    /// Bytes of the requests that must keep their frame while they wait.
+    frames: Quota,
+    max_frames: usize,
     waiting: Quota,
 }
 
@@ -48,16 +48,16 @@ impl Limits {
         Self {
             consumers: class(),
             followers: class(),
-            verifying: Quota::new(budget_bytes / 2),
-            max_verifying: budget_bytes / 2,
+            frames: Quota::new(budget_bytes / 2),
+            max_frames: budget_bytes / 2,
             waiting: Quota::new(MAX_PARTITIONS),
         }
     }
 
-    /// Allows a produce request to keep its frame while it waits for a transaction coordinator.
+    /// Allows a request to keep its frame while it waits for a coordinator or earlier requests.
     /// A frame larger than the quota waits alone.
-    pub(crate) fn admit_verification(&self, frame_bytes: usize) -> Option<Share> {
-        self.verifying.take(frame_bytes.min(self.max_verifying))
+    pub(crate) fn admit_frame(&self, frame_bytes: usize) -> Option<Share> {
+        self.frames.take(frame_bytes.min(self.max_frames))
     }
 
     /// Allows a request with this many partitions to wait. After `None`, it must respond at once.

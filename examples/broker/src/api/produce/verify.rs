@@ -54,7 +54,7 @@ pub(super) async fn transaction(
     }
     let Some(transaction) = transaction.filter(|_| !unconfirmed.is_empty()) else { return };
     let names: Vec<_> = unconfirmed.iter().map(|(_, partition, _)| &partition.name).collect();
-    let results = match node.replicas.limits.admit_verification(frame.len()) {
+    let results = match node.replicas.limits.admit_frame(frame.len()) {
         Some(_share) => Box::pin(transaction.confirm(node, &names)).await,
         None => vec![Err(Transaction::retry_later("too many requests are waiting")); names.len()],
     };
