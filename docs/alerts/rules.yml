@@ -178,3 +178,35 @@ groups:
         for: 1h
         labels: { severity: warn }
         annotations: { summary: "Responses are mostly headers: consumers fetch too little at a time" }
+  - name: replication
+    rules:
+      - alert: UnderReplicatedPartitions
+        expr: replication_under_replicated_partitions > 0
+        for: 10m
+        labels: { severity: warn }
+        annotations: { summary: "Followers are out of sync: check their brokers" }
+      - alert: UnderMinIsrPartitions
+        expr: replication_under_min_isr_partitions > 0
+        for: 1m
+        labels: { severity: page }
+        annotations: { summary: "Partitions reject acks=all: the ISR is below min.insync.replicas" }
+      - alert: IsrIsFlapping
+        expr: increase(replication_isr_shrinks_total[15m]) > 0 and increase(replication_isr_expands_total[15m]) > 0
+        for: 30m
+        labels: { severity: warn }
+        annotations: { summary: "Followers repeatedly leave and rejoin the ISR" }
+      - alert: IsrUpdatesFail
+        expr: increase(replication_isr_update_failures_total[10m]) > 0
+        for: 15m
+        labels: { severity: page }
+        annotations: { summary: "The controller is unreachable or rejects ISR changes" }
+      - alert: FollowerLagGrows
+        expr: replication_follower_max_lag > 10000 and deriv(replication_follower_max_lag[15m]) > 0
+        for: 20m
+        labels: { severity: warn }
+        annotations: { summary: "A follower on this broker is falling further behind" }
+      - alert: FollowerFetchesFail
+        expr: rate(replication_fetch_failures_total[10m]) > 0.01
+        for: 15m
+        labels: { severity: warn }
+        annotations: { summary: "This broker cannot replicate from a leader: see its log" }

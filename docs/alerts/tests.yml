@@ -56,6 +56,13 @@ tests:
       - { series: 'net_bytes_copied_total{instance="HeadersOutweighRecords"}', values: 0+0x600 }
       - { series: 'log_cleaner_cleanings_total{instance="never-cleaned"}', values: 0+0x600 }
       - { series: 'log_cleaner_max_dirty_percent{instance="never-cleaned"}', values: 70+0x600 }
+      - { series: 'replication_under_replicated_partitions{instance="UnderReplicatedPartitions"}', values: 1+0x600 }
+      - { series: 'replication_under_min_isr_partitions{instance="UnderMinIsrPartitions"}', values: 1+0x600 }
+      - { series: 'replication_isr_shrinks_total{instance="IsrIsFlapping"}', values: 0+1x600 }
+      - { series: 'replication_isr_expands_total{instance="IsrIsFlapping"}', values: 0+1x600 }
+      - { series: 'replication_isr_update_failures_total{instance="IsrUpdatesFail"}', values: 0+9x600 }
+      - { series: 'replication_follower_max_lag{instance="FollowerLagGrows"}', values: 0+1000x600 }
+      - { series: 'replication_fetch_failures_total{instance="FollowerFetchesFail"}', values: 0+300x600 }
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 50h
@@ -93,6 +100,12 @@ tests:
           - { labels: '{alertname="SegmentsCutDuringSends",instance="SegmentsCutDuringSends"}', value: 1 }
           - { labels: '{alertname="HeadersOutweighRecords",instance="HeadersOutweighRecords"}', value: 1 }
           - { labels: '{alertname="NothingIsCleaned",instance="never-cleaned"}', value: 1 }
+          - { labels: '{alertname="UnderReplicatedPartitions",instance="UnderReplicatedPartitions"}', value: 1 }
+          - { labels: '{alertname="UnderMinIsrPartitions",instance="UnderMinIsrPartitions"}', value: 1 }
+          - { labels: '{alertname="IsrIsFlapping",instance="IsrIsFlapping"}', value: 1 }
+          - { labels: '{alertname="IsrUpdatesFail",instance="IsrUpdatesFail"}', value: 1 }
+          - { labels: '{alertname="FollowerLagGrows",instance="FollowerLagGrows"}', value: 1 }
+          - { labels: '{alertname="FollowerFetchesFail",instance="FollowerFetchesFail"}', value: 1 }
 
   - name: growth is compared with the free space of the same host
     interval: 5m
@@ -147,6 +160,13 @@ tests:
       - { series: 'net_fallbacks_total{instance="busy"}', values: 0+0x600 }
       - { series: 'net_cold_reads_total{instance="busy"}', values: 0+10x600 }
       - { series: 'net_truncated_total{instance="busy"}', values: 0+0x600 }
+      - { series: 'replication_under_replicated_partitions{instance="peer-restarted"}', values: 0+0x300 50 0+0x298 }
+      - { series: 'replication_under_min_isr_partitions{instance="peer-restarted"}', values: 0+0x600 }
+      - { series: 'replication_isr_shrinks_total{instance="peer-restarted"}', values: 0+0x300 50+0x299 }
+      - { series: 'replication_isr_expands_total{instance="peer-restarted"}', values: 0+0x300 50+0x299 }
+      - { series: 'replication_isr_update_failures_total{instance="peer-restarted"}', values: 0+0x300 50+0x299 }
+      - { series: 'replication_follower_max_lag{instance="peer-restarted"}', values: 0+0x300 50 0+0x298 }
+      - { series: 'replication_fetch_failures_total{instance="peer-restarted"}', values: 0+0x300 50+0x299 }
       - { series: 'log_remaining_to_load{instance="loading"}', values: 700-1x600 }
       - { series: 'log_cleaner_rounds_total{instance="idle"}', values: 0+20x600 }
       - { series: 'log_cleaner_read_bytes_total{instance="idle"}', values: 0+0x600 }
