@@ -8,6 +8,7 @@ mod macros;
 mod properties;
 mod synonyms;
 mod text;
+mod tiering;
 mod value;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use alluvium_segment::SegmentConfig;
 pub use broker::{BrokerConfig, BrokerConfigBuilder, UnknownKey};
 pub use error::{ConfigError, Expected};
 pub(crate) use properties::{is_log_synonym, topic_values};
+pub use tiering::TieringConfig;
 pub use value::{CleanupPolicy, CompressionType};
 
 use keys::nearest;
@@ -46,6 +48,8 @@ settings! {
     also {
         /// Whether older segments are in tiered storage: Kafka's `remote.storage.enable`.
         remote_storage: bool;
+        /// Local retention and the other settings of a tiered log.
+        tiering: TieringConfig;
     }
 
     /// The maximum size of a segment in bytes, from 1 MiB to 2 GiB - 1. The log rolls before an
@@ -148,8 +152,8 @@ pub struct LogConfigBuilder(Settings);
 impl LogConfigBuilder {
     /// Sets values from Kafka's topic keys. Whitespace around a value is ignored.
     ///
-    /// The keys in [`LogConfig::OTHER_KEYS`] are accepted. Of these, only `remote.storage.enable`
-    /// has an effect.
+    /// The keys in [`LogConfig::OTHER_KEYS`] are accepted. Of these, only those of tiered storage
+    /// have an effect. An invalid value for one is ignored unless the log is tiered.
     ///
     /// # Errors
     ///
@@ -159,13 +163,18 @@ impl LogConfigBuilder {
         mut self,
         properties: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, ConfigError> {
+        let mut tiering = Ok(());
         for (key, text) in properties {
+            tiering = tiering.and(self.0.tiering.set(key, text.trim()));
             if key == REMOTE_STORAGE {
                 self.0.remote_storage = Setting::parse(REMOTE_STORAGE, text.trim(), &Bounds::Any)?;
             } else if !self.set(key, text.trim())? && !LogConfig::OTHER_KEYS.contains(&key) {
                 let nearest = nearest(key, LogConfig::KEYS);
                 return Err(ConfigError::Unknown { key: key.to_owned(), nearest });
             }
+        }
+        if self.0.remote_storage {
+            tiering?;
         }
         Ok(self)
     }
@@ -178,6 +187,7 @@ impl LogConfigBuilder {
     /// the minimum compaction lag exceeds the maximum.
     pub fn build(self) -> Result<LogConfig, ConfigError> {
         self.check()?;
+        self.0.tiering.check()?;
         if self.0.min_compaction_lag_ms > self.0.max_compaction_lag_ms {
             let (key, other) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
             return Err(ConfigError::Conflict { key, other });

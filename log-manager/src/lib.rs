@@ -52,7 +52,7 @@ pub use checkpoint_keeper::CheckpointKeeper;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use config::{
     BrokerConfig, BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigError, Expected,
-    LogConfig, LogConfigBuilder, UnknownKey,
+    LogConfig, LogConfigBuilder, TieringConfig, UnknownKey,
 };
 pub use error_code::ErrorCode;
 pub use gate::{CleaningGate, NoCleaner};

@@ -24,6 +24,7 @@ mod retention;
 mod roll;
 mod segments;
 mod state;
+mod tiering;
 mod truncate;
 mod watermark;
 

@@ -25,7 +25,7 @@ pub enum RetentionRule {
 impl RetentionRule {
     /// Returns the rules that apply to a log, in evaluation order.
     pub(crate) fn of(config: &LogConfig) -> &'static [Self] {
-        // Only Kafka knows which segments of a tiered log have been uploaded.
+        // Only the remote log metadata says which segments of a tiered log have been uploaded.
         if config.cleanup_policy().deletes() && !config.remote_storage() {
             &[Self::LogStart, Self::Size, Self::Time]
         } else {

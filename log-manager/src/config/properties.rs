@@ -7,7 +7,7 @@ use super::{ConfigError, LogConfig, REMOTE_STORAGE};
 
 impl LogConfig {
     /// Returns every topic key with its value, as [`from_properties`](Self::from_properties)
-    /// reads them.
+    /// reads them. Omits the [`tiering`](Self::tiering) settings that have their defaults.
     ///
     /// # Examples
     ///
@@ -18,6 +18,7 @@ impl LogConfig {
     #[must_use]
     pub fn to_properties(&self) -> BTreeMap<&'static str, String> {
         let values = Self::KEYS.iter().filter_map(|key| Some((*key, self.value(key)?)));
+        let values = values.chain(self.tiering().overrides());
         values.chain([(REMOTE_STORAGE, self.remote_storage().to_string())]).collect()
     }
 

@@ -104,7 +104,7 @@ fn refuse(key: &'static str, value: &impl ToString, expected: Expected) -> Confi
 }
 
 /// Parses an integer within `bounds`. An unlimited rate becomes -1.
-fn integer(key: &'static str, text: &str, bounds: Bounds) -> Result<i64, ConfigError> {
+pub(super) fn integer(key: &'static str, text: &str, bounds: Bounds) -> Result<i64, ConfigError> {
     if let Bounds::Rate = bounds {
         let rate = double(text).filter(|rate| *rate > 0.0);
         return rate.map(whole).ok_or_else(|| refuse(key, &text, bounds.expected()));

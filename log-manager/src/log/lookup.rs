@@ -50,6 +50,18 @@ pub struct FoundOffset {
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
+impl FoundOffset {
+    /// Creates the result of a lookup in other storage.
+    #[must_use]
+    pub const fn new(
+        offset: Offset,
+        timestamp: Option<Timestamp>,
+        leader_epoch: Option<LeaderEpoch>,
+    ) -> Self {
+        Self { offset, timestamp, leader_epoch }
+    }
+}
+
 impl Log {
     /// Looks up an offset without taking a log lock. Returns `None` if no record matches.
     ///

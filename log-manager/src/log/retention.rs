@@ -39,9 +39,20 @@ impl Log {
     /// Returns `Closed`, or `Segment` if timestamps cannot be read. A failed rename takes the log
     /// directory `Offline`. Segments already deleted stay deleted.
     pub fn delete_old_segments(&self) -> Result<usize, LogError> {
+        let config = self.config();
+        self.apply_retention(RetentionRule::of(&config), &config, None)
+    }
+
+    /// Applies `rules`. With `uploaded`, deletes only below it and keeps the log start offset.
+    pub(super) fn apply_retention(
+        &self,
+        rules: &[RetentionRule],
+        config: &LogConfig,
+        uploaded: Option<Offset>,
+    ) -> Result<usize, LogError> {
         let shared = &self.shared;
         let mut effects = Effects::default();
-        let deleted = shared.delete_old_segments(&mut effects);
+        let deleted = shared.delete_old_segments(rules, config, uploaded, &mut effects);
         effects.run(shared);
         if !matches!(deleted, Ok(0)) {
             shared.notifier.notify();
@@ -59,7 +70,7 @@ impl Log {
     pub fn retention_plan(&self) -> Result<RetentionPlan, LogError> {
         let shared = &self.shared;
         let segments = shared.segments.load_full();
-        let state = shared.retention_state();
+        let state = shared.retention_state(None);
         Ok(RetentionPlan::new(&segments.to_vec(), &shared.config.load(), state)?)
     }
 
@@ -145,11 +156,12 @@ impl Writer {
         Ok(true)
     }
 
-    /// Advances the log start offset past the first `count` segments, and returns them with their
-    /// snapshots.
+    /// Advances the log start offset past the first `count` segments, unless they are uploaded.
+    /// Returns them with their snapshots.
     fn expire_first(
         &mut self,
         count: usize,
+        is_uploaded: bool,
         shared: &Shared,
         effects: &mut Effects,
     ) -> Result<Expired, LogError> {
@@ -157,7 +169,7 @@ impl Writer {
         let mut all = segments.all();
         let going: Vec<_> = all.by_ref().take(count).cloned().collect();
         let new_start = all.next().map_or(shared.log_end(), |next| next.base_offset());
-        if new_start > shared.log_start() {
+        if !is_uploaded && new_start > shared.log_start() {
             self.increment_log_start(shared, new_start, effects)?;
         }
         let snapshots = self.snapshots.take(going.iter().map(|segment| segment.base_offset()));
@@ -175,16 +187,21 @@ struct Expired {
 impl Shared {
     /// Applies each retention rule in chunks. The writer lock is held only to move the log start
     /// offset, to publish the list, and to re-evaluate a deletion that includes the active segment.
-    fn delete_old_segments(&self, effects: &mut Effects) -> Result<usize, LogError> {
-        let config = self.config.load();
+    fn delete_old_segments(
+        &self,
+        rules: &[RetentionRule],
+        config: &LogConfig,
+        uploaded: Option<Offset>,
+        effects: &mut Effects,
+    ) -> Result<usize, LogError> {
         let (name, segments, bytes) = (self.name(), Empty, Empty);
         let span = tracing::info_span!("retention", log = name, segments, bytes).entered();
         let (mut deleted, mut deleted_bytes) = (0, 0);
-        for &rule in RetentionRule::of(&config) {
+        for &rule in rules {
             loop {
                 // Released after each chunk, so that a waiting truncation can proceed.
                 let layout = self.layout.lock();
-                let gone = self.delete_for(rule, &config, effects)?;
+                let gone = self.delete_for(rule, config, uploaded, effects)?;
                 drop(layout);
                 deleted += gone.len();
                 deleted_bytes += bytes_of(&gone);
@@ -204,10 +221,11 @@ impl Shared {
         &self,
         rule: RetentionRule,
         config: &LogConfig,
+        uploaded: Option<Offset>,
         effects: &mut Effects,
     ) -> Result<Vec<Arc<Segment>>, LogError> {
         self.check_open()?;
-        let (segments, judged_at) = (self.segments.load_full(), self.retention_state());
+        let (segments, judged_at) = (self.segments.load_full(), self.retention_state(uploaded));
         let mut count = self.count_for(rule, config, &segments, judged_at)?;
         if count == 0 {
             return Ok(Vec::new());
@@ -219,7 +237,7 @@ impl Shared {
         if count == segments.len() || watermark < judged_at.high_watermark {
             // Re-evaluate: a concurrent append or a lowered high watermark may retain more.
             let segments = Arc::clone(&writer.segments);
-            count = self.count_for(rule, config, &segments, self.retention_state())?;
+            count = self.count_for(rule, config, &segments, self.retention_state(uploaded))?;
             if count == 0 {
                 return Ok(Vec::new());
             }
@@ -229,14 +247,18 @@ impl Shared {
             }
         }
         tracing::info!(log = self.name(), count, ?rule, "deleting old segments");
-        let mut leaving = writer.expire_first(count, self, effects)?;
+        let mut leaving = writer.expire_first(count, uploaded.is_some(), self, effects)?;
         drop(writer);
         // From here on, only the snapshots record the producers of these segments.
         self.sync_producer_state()?;
         if deletes_all {
             self.sync_new_segment_entry()?;
         }
-        let is_start_kept = self.keep_log_start(count)?;
+        if uploaded.is_some() {
+            // Recovery cannot rebuild the epochs of remote segments.
+            self.write_epochs()?;
+        }
+        let is_start_kept = uploaded.is_none() && self.keep_log_start(count)?;
         let (snapshots, removed) = self.rename_all(&mut leaving, is_start_kept);
         let Expired { segments: gone, .. } = leaving;
         let mut writer = self.writer.lock();
@@ -250,7 +272,7 @@ impl Shared {
     }
 
     /// Counts the oldest segments that have expired under `rule`, up to one chunk.
-    fn count_for(
+    pub(super) fn count_for(
         &self,
         rule: RetentionRule,
         config: &LogConfig,
@@ -320,9 +342,9 @@ impl Shared {
         Ok(())
     }
 
-    fn retention_state(&self) -> RetentionState {
+    pub(super) fn retention_state(&self, uploaded: Option<Offset>) -> RetentionState {
         RetentionState::new(self.log_start(), self.log_end(), self.clock.now())
-            .high_watermark(self.high_watermark.load().offset)
+            .high_watermark(self.high_watermark.load().offset.min(uploaded.unwrap_or(Offset::MAX)))
     }
 }
 

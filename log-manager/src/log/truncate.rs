@@ -1,9 +1,11 @@
 //! Truncating the tail of a log, or the whole log.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_record_format::Offset;
+use alluvium_recovery::{EpochEntry, SnapshotStore};
 use alluvium_segment::Segment;
 
 use super::{Effects, Log, LogError, SegmentList, Shared, Writer};
@@ -78,7 +80,7 @@ impl Log {
 
     /// Like [`change`](Self::change), but excludes flushes, retention and compaction swaps. First
     /// lowers the stored recovery point to `offset` and the stored log start offset to `start`.
-    fn with_truncation_locks<T>(
+    pub(super) fn with_truncation_locks<T>(
         &self,
         offset: Offset,
         start: Offset,
@@ -276,16 +278,8 @@ impl Writer {
         let at = offset.get();
         let _span = tracing::info_span!("truncate", log = shared.name(), to = at).entered();
         tracing::info!(log = shared.name(), at, "Truncating and starting log");
-        self.located_unstable = None;
-        self.active = None;
-        // Delete durably first: an old segment that reappeared would overlap the new one.
-        self.remove_last(shared, config, self.segments.to_vec(), effects)?;
-        let next = self.new_segment(shared, config, offset)?;
-        let list = SegmentList::new(&[Arc::clone(next.segment())]);
-        self.active = Some(next);
-        shared.log_end.store(offset.get(), Ordering::Release);
-        self.publish_segments(shared, list);
-        shared.lower_flushed(offset);
+        self.remove_all(shared, config, effects)?;
+        self.begin_at(shared, config, offset)?;
         self.epochs.clear();
         self.publish_epochs(shared);
         self.write_epochs(shared)?;
@@ -293,6 +287,61 @@ impl Writer {
         shared.log_start.store(start.get(), Ordering::Release);
         self.rebuild_producers(shared, offset)?;
         self.set_high_watermark(shared, offset);
+        Ok(())
+    }
+
+    /// Restarts the log after the offsets in `remote`, with their epochs and producer snapshot.
+    pub(super) fn restart_after(
+        &mut self,
+        shared: &Shared,
+        config: &LogConfig,
+        remote: Range<Offset>,
+        (epochs, snapshot): (&[EpochEntry], &[u8]),
+        effects: &mut Effects,
+    ) -> Result<(), LogError> {
+        self.remove_all(shared, config, effects)?;
+        self.epochs.clear();
+        for entry in epochs.iter().filter(|entry| entry.start_offset < remote.end) {
+            self.epochs.assign(entry.epoch, entry.start_offset);
+        }
+        self.epochs.truncate_from_start(remote.start);
+        self.publish_epochs(shared);
+        self.write_epochs(shared)?;
+        self.forget_producers(remote.start)?;
+        self.snapshots.write(remote.end, snapshot, true)?;
+        shared.dir.sync_names()?;
+        self.begin_at(shared, config, remote.end)?;
+        shared.log_start.store(remote.start.get(), Ordering::Release);
+        self.rebuild_producers(shared, remote.end)?;
+        self.set_high_watermark(shared, remote.end);
+        Ok(())
+    }
+
+    fn remove_all(
+        &mut self,
+        shared: &Shared,
+        config: &LogConfig,
+        effects: &mut Effects,
+    ) -> Result<(), LogError> {
+        self.located_unstable = None;
+        self.active = None;
+        // Delete durably first: an old segment that reappeared would overlap the new one.
+        self.remove_last(shared, config, self.segments.to_vec(), effects)
+    }
+
+    /// Makes an empty segment at `offset` the only one.
+    fn begin_at(
+        &mut self,
+        shared: &Shared,
+        config: &LogConfig,
+        offset: Offset,
+    ) -> Result<(), LogError> {
+        let next = self.new_segment(shared, config, offset)?;
+        let list = SegmentList::new(&[Arc::clone(next.segment())]);
+        self.active = Some(next);
+        shared.log_end.store(offset.get(), Ordering::Release);
+        self.publish_segments(shared, list);
+        shared.lower_flushed(offset);
         Ok(())
     }
 }

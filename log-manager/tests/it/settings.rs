@@ -88,7 +88,10 @@ fn topic_keys_of_other_parts_of_a_broker_are_accepted() {
     for key in LogConfig::OTHER_KEYS {
         let read = LogConfig::from_properties([(*key, "true")]);
         let expected = LogConfig::builder().remote_storage(*key == "remote.storage.enable");
-        assert_eq!(read, Ok(expected.build().unwrap()), "{key}");
+        let mut tiering = alluvium_log_manager::TieringConfig::default();
+        tiering.copy_disable = *key == "remote.log.copy.disable";
+        tiering.delete_on_disable = *key == "remote.log.delete.on.disable";
+        assert_eq!(read, Ok(expected.tiering(tiering).build().unwrap()), "{key}");
     }
     // The number of keys in Kafka 4.4.0's `LogConfig.configDef`.
     assert_eq!(LogConfig::KEYS.len() + LogConfig::OTHER_KEYS.len(), 38);

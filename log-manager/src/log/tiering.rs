@@ -1,0 +1,73 @@
+//! The operations that tiered storage needs from the local log.
+
+use alluvium_record_format::{Offset, Timestamp};
+use alluvium_recovery::EpochEntry;
+
+use super::{Log, LogError};
+use crate::RetentionRule;
+
+impl Log {
+    /// Returns the leader epoch history, oldest first.
+    #[must_use]
+    pub fn leader_epochs(&self) -> Vec<EpochEntry> {
+        self.shared.epochs.load().entries().to_vec()
+    }
+
+    /// Returns the time on the log's clock.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        self.shared.clock.now()
+    }
+
+    /// Applies `local.retention.*` to the segments below `uploaded`, and returns the number
+    /// deleted. The log start offset does not move. Does nothing unless the log is tiered.
+    ///
+    /// All local records below `uploaded` must be durable in remote storage. An expired active
+    /// segment is rolled, so that it can be uploaded.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`delete_old_segments`](Self::delete_old_segments).
+    pub fn delete_uploaded_segments(&self, uploaded: Offset) -> Result<usize, LogError> {
+        const RULES: &[RetentionRule] = &[RetentionRule::Size, RetentionRule::Time];
+        let (shared, config) = (&self.shared, self.config());
+        if !config.remote_storage() || config.tiering().copy_disable {
+            return Ok(0);
+        }
+        let (ms, bytes) = (config.local_retention_ms(), config.local_retention_bytes());
+        let local = config.with_deletion(config.cleanup_policy(), ms, bytes);
+        let deleted = self.apply_retention(RULES, &local, Some(uploaded))?;
+        for &rule in RULES {
+            let (segments, state) = (shared.segments.load_full(), shared.retention_state(None));
+            if segments.len() == 1 && shared.count_for(rule, &local, &segments, state)? == 1 {
+                self.roll()?;
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Deletes all local records and restarts the log at `offset`, with the leader epochs and the
+    /// producer snapshot of the remote segment that ends there.
+    ///
+    /// Both are durable before the new segment exists, so a crash never leaves a log at `offset`
+    /// without them. The caller must have validated the snapshot.
+    ///
+    /// Source: `TierStateMachine.buildRemoteLogAuxState` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`truncate_fully_and_start_at`](Self::truncate_fully_and_start_at).
+    pub fn restart_from_remote(
+        &self,
+        offset: Offset,
+        log_start_offset: Offset,
+        epochs: &[EpochEntry],
+        producer_snapshot: &[u8],
+    ) -> Result<(), LogError> {
+        self.with_truncation_locks(offset, log_start_offset, |writer, shared, config, effects| {
+            let (remote, state) = (log_start_offset..offset, (epochs, producer_snapshot));
+            let restarted = writer.restart_after(shared, config, remote, state, effects);
+            restarted.map_err(|error| shared.disk_failed(error))
+        })
+    }
+}
