@@ -16,8 +16,9 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (RECOVERY, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT]),
     (LOG_MANAGER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY]),
     (CLEANER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY, LOG_MANAGER]),
-    (STORE, &[RECORD_FORMAT, SEGMENT, RECOVERY, LOG_MANAGER, CLEANER]),
     (REPLICATION, &[PLATFORM, LOG_MANAGER]),
+    (TIERED, &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT, RECOVERY, LOG_MANAGER]),
+    (STORE, &[RECORD_FORMAT, SEGMENT, RECOVERY, LOG_MANAGER, CLEANER, TIERED]),
     (PROGRAM, LIBRARIES),
     ("alluvium-broker", LIBRARIES),
     ("xtask", ALL),
@@ -32,6 +33,7 @@ const ZEROCOPY_NET: &str = "alluvium-zerocopy-net";
 const RECOVERY: &str = "alluvium-recovery";
 const LOG_MANAGER: &str = "alluvium-log-manager";
 const CLEANER: &str = "alluvium-cleaner";
+const TIERED: &str = "alluvium-tiered";
 const STORE: &str = "alluvium-store";
 
 const REPLICATION: &str = "alluvium-replication";
@@ -49,6 +51,7 @@ const LIBRARIES: &[&str] = &[
     LOG_MANAGER,
     CLEANER,
     REPLICATION,
+    TIERED,
 ];
 
 /// The crates that xtask may use.
@@ -62,6 +65,7 @@ const ALL: &[&str] = &[
     LOG_MANAGER,
     CLEANER,
     STORE,
+    TIERED,
     PROGRAM,
 ];
 

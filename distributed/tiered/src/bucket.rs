@@ -1,0 +1,174 @@
+//! A blocking handle to the segments in an object store.
+
+mod batches;
+mod blocks;
+mod client;
+mod cloud;
+mod executor;
+mod lru;
+mod metadata;
+mod options;
+mod redact;
+mod write;
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::ObjectStoreExt;
+use parking_lot::Mutex;
+
+use crate::error::Fault;
+use crate::{Manifest, ObjectKind, Result, SegmentIndexes, SegmentKey, TieredError};
+use client::Client;
+use executor::{Executor, Task};
+use lru::Lru;
+
+pub use batches::Batches;
+pub use options::BucketOptions;
+
+/// The number of keys that a listing buffers.
+const LIST_PAGE: usize = 1000;
+
+/// Segments in a directory or a cloud bucket, in the layout of Aiven's plugin.
+///
+/// Clones share one runtime and one set of caches. Every call blocks, and can fail with `Request`,
+/// `Timeout` or `Closed`.
+#[derive(Clone)]
+#[doc(alias = "RemoteStorageManager")]
+pub struct Bucket(Arc<Shared>);
+
+struct Shared {
+    /// The URL, without a trailing slash.
+    name: String,
+    key_prefix: String,
+    /// The root of a directory bucket.
+    directory: Option<PathBuf>,
+    client: Arc<Client>,
+    executor: Executor,
+    manifests: Arc<Mutex<Lru<SegmentKey, Task<Arc<Manifest>>>>>,
+    indexes: Mutex<Lru<SegmentKey, SegmentIndexes>>,
+    cursors: Mutex<batches::Cursors>,
+    blocks: Mutex<blocks::BlockCache>,
+}
+
+impl Bucket {
+    /// Opens a bucket with the default options.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`BucketOptions::open`].
+    pub fn open(url: &str) -> Result<Self> {
+        Self::options().open(url)
+    }
+
+    /// Returns the default options.
+    pub fn options() -> BucketOptions {
+        BucketOptions::default()
+    }
+
+    /// Fails all pending and later requests of every clone with `Closed`. Does not wait.
+    pub fn close(&self) {
+        self.0.executor.close();
+    }
+
+    /// Returns an object's URL, for messages.
+    #[must_use]
+    pub fn object_url(&self, key: &SegmentKey, kind: ObjectKind) -> String {
+        format!("{self}/{}", self.location(key, kind))
+    }
+
+    /// Passes the key and size of every object under `dir` to `visit`, in arbitrary order.
+    ///
+    /// Keys are relative to the URL and the key prefix. An empty `dir` lists everything.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of a request or of `visit`.
+    pub fn list(&self, dir: &str, mut visit: impl FnMut(&str, u64) -> Result<()>) -> Result<()> {
+        let prefix = &self.0.key_prefix;
+        let root = match dir {
+            "" => prefix.rsplit_once('/').map_or("", |(parent, _)| parent).to_owned(),
+            _ => format!("{prefix}{dir}"),
+        };
+        let failed = |fault: Fault| fault.at(format!("{self}/{root}"));
+        let listing = Arc::new(tokio::sync::Mutex::new(None));
+        loop {
+            let (listing, root) = (Arc::clone(&listing), client::path(&root));
+            let page = self.spawn(|client| async move {
+                let mut listing = listing.lock().await;
+                let stream = listing.get_or_insert_with(|| client.store.list(Some(&root)));
+                client.call(stream.take(LIST_PAGE).try_collect::<Vec<_>>()).await
+            });
+            let page = page.wait().map_err(failed)?;
+            for object in &page {
+                if let Some(key) = object.location.as_ref().strip_prefix(prefix) {
+                    visit(key, object.size)?;
+                }
+            }
+            if page.len() < LIST_PAGE {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns whether any object of the segment exists.
+    pub(crate) fn contains(&self, key: &SegmentKey) -> Result<bool> {
+        for kind in ObjectKind::ALL {
+            let path = self.location(key, kind);
+            let head =
+                self.spawn(|client| async move { client.call(client.store.head(&path)).await });
+            match head.wait() {
+                Err(Fault::Missing) => {}
+                found => return found.map(|_| true).map_err(self.blame(key, kind)),
+            }
+        }
+        Ok(false)
+    }
+
+    fn location(&self, key: &SegmentKey, kind: ObjectKind) -> object_store::path::Path {
+        client::path(&format!("{}{}", self.0.key_prefix, key.object(kind)))
+    }
+
+    /// Returns a function that names the object in a fault. Corruption evicts the segment from the
+    /// caches, so that a retry sees a repaired object.
+    pub(crate) fn blame(
+        &self,
+        key: &SegmentKey,
+        kind: ObjectKind,
+    ) -> impl Fn(Fault) -> TieredError {
+        move |fault| {
+            if matches!(fault, Fault::Corrupt(_)) {
+                self.evict(key);
+            }
+            fault.at(self.object_url(key, kind))
+        }
+    }
+
+    fn evict(&self, key: &SegmentKey) {
+        self.0.manifests.lock().remove(key);
+        self.0.indexes.lock().remove(key);
+        self.0.blocks.lock().remove(key);
+    }
+
+    fn spawn<T, F>(&self, request: impl FnOnce(Arc<Client>) -> F) -> Task<T>
+    where
+        T: Clone + Send + Sync + 'static,
+        F: Future<Output = Result<T, Fault>> + Send + 'static,
+    {
+        self.0.executor.spawn(request(Arc::clone(&self.0.client)))
+    }
+}
+
+impl fmt::Display for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.name)
+    }
+}
+
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Bucket").field(&self.0.name).finish()
+    }
+}

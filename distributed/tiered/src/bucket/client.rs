@@ -1,0 +1,98 @@
+//! Single requests, with a timeout, size checks and redacted errors.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::path::Path;
+use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt};
+
+use super::redact::Redactor;
+use crate::error::Fault;
+
+pub(super) struct Client {
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) timeout: Duration,
+    pub(super) redactor: Redactor,
+}
+
+/// Converts a key, escaping it only if it is not a valid path.
+pub(super) fn path(key: &str) -> Path {
+    Path::parse(key).unwrap_or_else(|_| Path::from(key))
+}
+
+impl Client {
+    pub(super) async fn call<T>(
+        &self,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, Fault> {
+        match tokio::time::timeout(self.timeout, request).await {
+            Ok(Ok(value)) => Ok(value),
+            Ok(Err(object_store::Error::NotFound { .. })) => Err(Fault::Missing),
+            Ok(Err(error)) => Err(Fault::Request(self.redactor.describe(&error))),
+            Err(_) => Err(Fault::Timeout(self.timeout)),
+        }
+    }
+
+    /// Reads a whole object of at most `limit` bytes.
+    pub(super) async fn get(&self, path: &Path, limit: u64) -> Result<Bytes, Fault> {
+        let response = self.call(self.store.get(path)).await?;
+        let size = response.meta.size;
+        if size > limit {
+            return Err(Fault::Corrupt(format!("it has {size} bytes, expected at most {limit}")));
+        }
+        self.body(response, 0..size).await
+    }
+
+    /// Reads part of an object that must have `size` bytes.
+    pub(super) async fn get_range(
+        &self,
+        path: &Path,
+        range: Range<u64>,
+        size: u64,
+    ) -> Result<Bytes, Fault> {
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let options = GetOptions::new().with_range(Some(range.clone()));
+        let response = self.call(self.store.get_opts(path, options)).await?;
+        let found = response.meta.size;
+        if found != size {
+            return Err(Fault::Corrupt(format!(
+                "it has {found} bytes, but its manifest says {size}"
+            )));
+        }
+        self.body(response, range).await
+    }
+
+    async fn body(&self, response: GetResult, range: Range<u64>) -> Result<Bytes, Fault> {
+        if response.range != range {
+            return Err(Fault::Request(format!(
+                "received bytes {:?}, not {range:?}",
+                response.range
+            )));
+        }
+        let expected = usize::try_from(range.end - range.start).map_err(Fault::corrupt)?;
+        let bytes = self.call(collect(response, expected)).await?;
+        if bytes.len() != expected {
+            return Err(Fault::Request(format!("received {} of {expected} bytes", bytes.len())));
+        }
+        Ok(bytes)
+    }
+}
+
+/// Collects a body, and stops as soon as it is too long.
+async fn collect(response: GetResult, expected: usize) -> object_store::Result<Bytes> {
+    let GetResultPayload::Stream(mut stream) = response.payload else {
+        return response.bytes().await;
+    };
+    let mut bytes = Vec::with_capacity(expected);
+    while bytes.len() <= expected
+        && let Some(piece) = stream.try_next().await?
+    {
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(bytes.into())
+}

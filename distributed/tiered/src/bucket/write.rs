@@ -1,0 +1,207 @@
+//! Uploads and deletes the objects of a segment.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use alluvium_log_manager::{Clock, SystemClock};
+use bytes::{Bytes, BytesMut};
+use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
+
+use super::{Bucket, Task};
+use crate::error::Fault;
+use crate::{
+    Catalog, Manifest, ObjectKind, RemoteSegment, Result, SegmentIndexes, SegmentKey, SegmentState,
+    TieredError,
+};
+
+/// The smallest part that S3 accepts.
+const PART_BYTES: u32 = 5 << 20;
+const CONCURRENT_PARTS: usize = 6;
+
+type Upload = Arc<tokio::sync::Mutex<Box<dyn MultipartUpload>>>;
+
+impl Bucket {
+    /// Uploads the first `segment.size_bytes` of `log` and the indexes, and then the manifest.
+    ///
+    /// Buffers at most 30 MiB of `log`. Calls `progress` with the size of each finished part.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Corrupt` if the indexes do not fit the segment, `Io` if `log` cannot be read, or
+    /// the error of a request. Objects that were already written remain.
+    pub fn upload(
+        &self,
+        segment: &RemoteSegment,
+        log: &File,
+        indexes: &SegmentIndexes,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<()> {
+        let (key, manifest) = (&segment.key, Manifest::encode(segment, indexes));
+        // Never store what a read would refuse.
+        let checked = indexes.check(segment).and(Manifest::parse(key, manifest.as_bytes()));
+        checked.map_err(|fault| fault.at(local_name(key)))?;
+        self.evict(key);
+        let indexes = self.put(key, ObjectKind::Indexes, indexes.parts().cloned().collect());
+        let sent = self.upload_log(segment, log, progress);
+        // Wait even after a failure, so that no object appears after the cleanup.
+        sent.and(indexes.wait().map_err(self.write_failed(key, ObjectKind::Indexes)))?;
+        let manifest = self.put(key, ObjectKind::Manifest, manifest.into());
+        manifest.wait().map_err(self.write_failed(key, ObjectKind::Manifest))
+    }
+
+    fn upload_log(
+        &self,
+        segment: &RemoteSegment,
+        log: &File,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<()> {
+        let (key, failed) = (&segment.key, self.write_failed(&segment.key, ObjectKind::Log));
+        if segment.size_bytes <= PART_BYTES {
+            let bytes = read_part(segment, log, 0, None)?;
+            self.put(key, ObjectKind::Log, bytes.into()).wait().map_err(failed)?;
+            progress(segment.size_bytes.into());
+            return Ok(());
+        }
+        let path = self.location(key, ObjectKind::Log);
+        let begun = self.spawn(|client| async move {
+            Ok(Upload::new(client.call(client.store.put_multipart(&path)).await?.into()))
+        });
+        let upload = begun.wait().map_err(&failed)?;
+        let sent = self.upload_parts(&upload, segment, log, progress);
+        let is_sent = sent.is_ok();
+        let ended = self.spawn(|client| async move {
+            let mut upload = upload.lock().await;
+            let result =
+                if is_sent { client.call(upload.complete()).await.map(drop) } else { Ok(()) };
+            if !is_sent || result.is_err() {
+                // The first error is the one to report.
+                drop(client.call(upload.abort()).await);
+            }
+            result
+        });
+        sent.and(ended.wait().map_err(failed))
+    }
+
+    fn upload_parts(
+        &self,
+        upload: &Upload,
+        segment: &RemoteSegment,
+        log: &File,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<()> {
+        let failed = self.write_failed(&segment.key, ObjectKind::Log);
+        let mut finish = |(task, bytes): (Task<()>, Bytes)| -> Result<Bytes> {
+            task.wait().map_err(&failed)?;
+            progress(bytes.len() as u64);
+            Ok(bytes)
+        };
+        let mut parts = VecDeque::new();
+        for position in (0..segment.size_bytes).step_by(PART_BYTES as usize) {
+            let is_full = parts.len() == CONCURRENT_PARTS;
+            let oldest = parts
+                .pop_front_if(|(task, _): &mut (Task<()>, _)| is_full || task.peek().is_some());
+            let bytes = read_part(segment, log, position, oldest.map(&mut finish).transpose()?)?;
+            // Parts are numbered in call order, so this must not move into the task.
+            let mut upload = upload.try_lock().map_err(|_unshared| TieredError::Closed)?;
+            let part = upload.put_part(bytes.clone().into());
+            parts.push_back((self.spawn(|client| async move { client.call(part).await }), bytes));
+        }
+        parts.into_iter().try_for_each(|part| finish(part).map(drop))
+    }
+
+    fn put(&self, key: &SegmentKey, kind: ObjectKind, payload: PutPayload) -> Task<()> {
+        let path = self.location(key, kind);
+        self.spawn(
+            |client| async move { client.call(client.store.put(&path, payload)).await.map(drop) },
+        )
+    }
+
+    fn write_failed(&self, key: &SegmentKey, kind: ObjectKind) -> impl Fn(Fault) -> TieredError {
+        move |fault| {
+            self.blame(key, kind)(match fault {
+                Fault::Missing => Fault::Request("not found; check that the bucket exists".into()),
+                fault => fault,
+            })
+        }
+    }
+
+    /// Deletes every segment that `catalog` records, after its partition has been deleted.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of a request or of the catalog. Another call resumes.
+    pub fn delete_all(&self, catalog: &dyn Catalog) -> Result<()> {
+        catalog.segments()?.iter().try_for_each(|segment| {
+            let event_timestamp = SystemClock.now();
+            self.delete_recorded(catalog, RemoteSegment { event_timestamp, ..(**segment).clone() })
+        })
+    }
+
+    /// Records the start of a deletion, deletes the objects, and records its end.
+    pub(crate) fn delete_recorded(
+        &self,
+        catalog: &dyn Catalog,
+        mut segment: RemoteSegment,
+    ) -> Result<()> {
+        if segment.state != SegmentState::DeleteStarted {
+            segment.state = SegmentState::DeleteStarted;
+            catalog.record(&segment)?;
+        }
+        self.delete(&segment.key)?;
+        segment.state = SegmentState::DeleteFinished;
+        catalog.record(&segment)
+    }
+
+    /// Deletes whichever objects of a segment exist.
+    pub(crate) fn delete(&self, key: &SegmentKey) -> Result<()> {
+        self.evict(key);
+        for kind in ObjectKind::ALL {
+            let path = self.location(key, kind);
+            // A process killed during an upload to a directory leaves this staging file.
+            let staged = self.0.directory.as_ref().map(|root| root.join(format!("{path}#1")));
+            let deleted = self.spawn(|client| async move {
+                if let Some(staged) = staged {
+                    client.call(remove_staged(staged)).await?;
+                }
+                client.call(client.store.delete(&path)).await
+            });
+            match deleted.wait() {
+                Err(Fault::Missing) => {}
+                result => result.map_err(self.blame(key, kind))?,
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn remove_staged(path: std::path::PathBuf) -> object_store::Result<()> {
+    match tokio::task::spawn_blocking(|| fs::remove_file(path)).await? {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(object_store::Error::Generic { store: "LocalFileSystem", source: error.into() })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reads the part at `position`, into the buffer of a finished part if possible.
+fn read_part(
+    segment: &RemoteSegment,
+    log: &File,
+    position: u32,
+    spare: Option<Bytes>,
+) -> Result<Bytes> {
+    let len = PART_BYTES.min(segment.size_bytes - position) as usize;
+    let spare = spare.and_then(|bytes| bytes.try_into_mut().ok());
+    let mut buffer = spare.unwrap_or_else(|| BytesMut::zeroed(len));
+    buffer.resize(len, 0);
+    let read = log.read_exact_at(&mut buffer, position.into());
+    read.map_err(TieredError::io("read", local_name(&segment.key).as_ref()))?;
+    Ok(buffer.freeze())
+}
+
+fn local_name(SegmentKey { partition, start_offset, .. }: &SegmentKey) -> String {
+    format!("local segment {start_offset} of {}-{}", partition.topic, partition.partition)
+}

@@ -1,0 +1,192 @@
+//! A catalog in a local file: a journal of checksummed JSON lines.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use alluvium_record_format::crc32c;
+use alluvium_recovery::replace_file;
+use alluvium_segment::Io;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::json::{decode_segment, encode_segment, number};
+use crate::manifest::MAX_MANIFEST_BYTES;
+use crate::{Catalog, PartitionId, RemoteSegment, Result, SegmentSet, SegmentState, TieredError};
+
+/// The catalog of an unreplicated log. The caller must hold the lock on the log directory.
+#[derive(Debug)]
+pub struct LocalCatalog {
+    partition: PartitionId,
+    journal: Mutex<Journal>,
+    /// Separate from the journal, so that readers do not wait for an fsync.
+    segments: Mutex<SegmentSet>,
+}
+
+#[derive(Debug)]
+struct Journal {
+    path: PathBuf,
+    /// `None` after a failed write. The next change rewrites the file.
+    file: Option<File>,
+    /// The size of the valid lines.
+    bytes: u64,
+    lines: usize,
+}
+
+impl LocalCatalog {
+    /// The conventional name of the file in a partition directory.
+    pub const FILE_NAME: &'static str = "alluvium-remote-segments";
+
+    /// Loads a catalog, ignoring a torn last line. Returns `None` if the file does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Corrupt` if any other line is invalid, or `Io`.
+    pub fn open(path: impl AsRef<Path>) -> Result<Option<Self>> {
+        let path = path.as_ref();
+        let failed = TieredError::io("read", path);
+        let corrupt =
+            |line: usize| TieredError::corrupt(path.display(), format!("invalid line {line}"));
+        let file = match Io::new().open(path, true) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(&failed)?,
+        };
+        // A killed process may have written a line without syncing it.
+        file.sync_data().map_err(&failed)?;
+        let (mut reader, mut line) = (BufReader::new(&file), Vec::new());
+        let (mut partition, mut segments, mut bytes, mut lines) =
+            (None, SegmentSet::default(), 0, 0);
+        loop {
+            line.clear();
+            (&mut reader).take(MAX_MANIFEST_BYTES).read_until(b'\n', &mut line).map_err(&failed)?;
+            let is_torn = !line.ends_with(b"\n") || line.contains(&0);
+            if is_torn && reader.fill_buf().map_err(&failed)?.is_empty() {
+                break;
+            }
+            (bytes, lines) = (bytes + line.len() as u64, lines + 1);
+            let json = decode_line(&line).ok_or_else(|| corrupt(lines))?;
+            if lines > 1 {
+                segments.apply(decode_entry(&json).ok_or_else(|| corrupt(lines))?);
+            } else if json["version"] == 1 {
+                partition = json["partition"].as_str().and_then(PartitionId::parse);
+            }
+        }
+        let journal = Journal { path: path.into(), file: Some(file), bytes, lines };
+        let partition = partition.ok_or_else(|| corrupt(1))?;
+        Ok(Some(Self { partition, journal: journal.into(), segments: segments.into() }))
+    }
+
+    /// Durably creates an empty catalog.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file exists or cannot be written.
+    pub fn create(path: impl AsRef<Path>, partition: PartitionId) -> Result<Self> {
+        let path = path.as_ref();
+        if path.exists() {
+            return Err(TieredError::io("create", path)(io::ErrorKind::AlreadyExists.into()));
+        }
+        let journal = Journal::write(path, &partition, &SegmentSet::default())?;
+        Ok(Self { partition, journal: journal.into(), segments: Mutex::default() })
+    }
+
+    /// Returns the partition that the catalog belongs to.
+    #[must_use]
+    pub const fn partition(&self) -> &PartitionId {
+        &self.partition
+    }
+
+    /// Continues in a new file, so that the catalog outlives a deleted partition directory. The old
+    /// file is left to be removed with that directory.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the file cannot be written. The next change tries again.
+    pub fn move_to(&self, path: impl AsRef<Path>) -> Result<()> {
+        let mut journal = self.journal.lock();
+        (journal.path, journal.file) = (path.as_ref().into(), None);
+        *journal = Journal::write(&journal.path, &self.partition, &self.segments()?)?;
+        Ok(())
+    }
+}
+
+impl Catalog for LocalCatalog {
+    fn segments(&self) -> Result<SegmentSet> {
+        Ok(self.segments.lock().clone())
+    }
+
+    fn record(&self, segment: &RemoteSegment) -> Result<()> {
+        let mut journal = self.journal.lock();
+        let live = self.segments.lock().iter().len();
+        if journal.file.is_none() || (journal.lines > 64 + 4 * live && journal.is_in_place()) {
+            // A failed rewrite may already have replaced the open file.
+            journal.file = None;
+            *journal = Journal::write(&journal.path, &self.partition, &self.segments()?)?;
+        }
+        journal.append(&encode_entry(segment)).map_err(TieredError::io("write", &journal.path))?;
+        self.segments.lock().apply(segment.clone());
+        Ok(())
+    }
+}
+
+impl Journal {
+    fn write(path: &Path, partition: &PartitionId, segments: &SegmentSet) -> Result<Self> {
+        let mut text = encode_line(&json!({ "version": 1, "partition": partition.dir() }));
+        text.extend(segments.iter().map(|segment| encode_entry(segment)));
+        replace_file(&Io::new(), path, text.as_bytes())?;
+        let file = Some(Io::new().open(path, true).map_err(TieredError::io("open", path))?);
+        Ok(Self {
+            path: path.into(),
+            file,
+            bytes: text.len() as u64,
+            lines: segments.iter().len() + 1,
+        })
+    }
+
+    fn append(&mut self, line: &str) -> io::Result<()> {
+        let file = self.file.take().ok_or(io::ErrorKind::NotFound)?;
+        // Removes a torn line.
+        file.set_len(self.bytes)?;
+        file.write_all_at(line.as_bytes(), self.bytes)?;
+        file.sync_data()?;
+        self.file = Some(file);
+        self.bytes += line.len() as u64;
+        self.lines += 1;
+        Ok(())
+    }
+
+    /// Returns false once the directory is renamed. The path may then belong to a new partition.
+    fn is_in_place(&self) -> bool {
+        let open = self.file.as_ref().and_then(|file| file.metadata().ok());
+        open.zip(fs::metadata(&self.path).ok())
+            .is_some_and(|(open, named)| open.ino() == named.ino())
+    }
+}
+
+fn encode_entry(segment: &RemoteSegment) -> String {
+    let mut json = encode_segment(segment);
+    json["size"] = segment.size_bytes.into();
+    json["state"] = segment.state.id().into();
+    json["indexesCrc"] = segment.indexes_crc.into();
+    encode_line(&json)
+}
+
+fn decode_entry(json: &Value) -> Option<RemoteSegment> {
+    Some(RemoteSegment {
+        state: SegmentState::from_id(number(json, "state").ok()?)?,
+        indexes_crc: number(json, "indexesCrc").ok(),
+        ..decode_segment(json, number(json, "size").ok()?).ok()?
+    })
+}
+
+fn encode_line(json: &Value) -> String {
+    let text = json.to_string();
+    format!("{:08x} {text}\n", crc32c(text.as_bytes()))
+}
+
+fn decode_line(line: &[u8]) -> Option<Value> {
+    let (crc, text) = str::from_utf8(line).ok()?.trim_end().split_once(' ')?;
+    let is_intact = u32::from_str_radix(crc, 16) == Ok(crc32c(text.as_bytes()));
+    serde_json::from_str(text).ok().filter(|_| is_intact)
+}

@@ -1,0 +1,149 @@
+//! Uploads sealed segments.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::{fs, io};
+
+use alluvium_log_manager::{CleaningView, Offset, Segment};
+use alluvium_recovery::{ProducerSnapshot, encode_epochs, encode_snapshot};
+use alluvium_segment::{FileKind, SegmentFileName};
+use bytes::Bytes;
+
+use crate::{
+    RemoteSegment, Result, SegmentIndexes, SegmentKey, SegmentState, TieredError, TieredLog,
+};
+
+impl TieredLog {
+    /// Uploads the oldest sealed segment below the last stable offset that is not in the bucket.
+    /// Returns false if none is due or `is_leader` returns false.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error of the log, the bucket or the catalog. [`expire`](Self::expire) removes the
+    /// objects of a failed attempt.
+    pub fn copy_next(&self, is_leader: &dyn Fn() -> bool) -> Result<bool> {
+        let _writing = self.state.writing.lock();
+        let Some((local, next)) = self.candidate()?.filter(|_| is_leader()) else {
+            return Ok(false);
+        };
+        self.check_bucket()?;
+        // Otherwise a power loss could leave the local log behind the bucket.
+        if self.log.recovery_point() < next {
+            self.log.flush(false)?;
+        }
+        let (file, (mut segment, indexes)) = (local.log_file()?, self.describe(&local, next)?);
+        // Each failed attempt stays in the catalog, so do not add more during an outage.
+        if self.abandoned_attempts(&segment.key)? >= MAX_ABANDONED {
+            self.bucket.contains(&segment.key)?;
+        }
+        self.catalog.record(&segment)?;
+        self.bucket.upload(&segment, &file, &indexes, &mut drop)?;
+
+        // A truncation may have changed the file during the upload.
+        let mut current = segment.clone();
+        current.size_bytes = local.size_bytes();
+        current.set_epochs(&self.log.leader_epochs());
+        let is_sealed =
+            |pair: &[Arc<Segment>]| Arc::ptr_eq(&pair[0], &local) && pair[1].base_offset() == next;
+        if current != segment
+            || !self.log.cleaning_view()?.segments.windows(2).any(is_sealed)
+            || !is_leader()
+        {
+            return Ok(false);
+        }
+        (segment.state, segment.event_timestamp) = (SegmentState::CopyFinished, self.log.now());
+        self.catalog.record(&segment)?;
+        self.state.is_bucket_checked.store(true, Ordering::Relaxed);
+        let (base, bytes) = (local.base_offset().get(), segment.size_bytes);
+        tracing::info!(log = self.log.name(), base, bytes, "uploaded a segment");
+        Ok(true)
+    }
+
+    fn abandoned_attempts(&self, key: &SegmentKey) -> Result<usize> {
+        Ok(self
+            .catalog
+            .segments()?
+            .iter()
+            .filter(|it| it.key.start_offset == key.start_offset)
+            .count())
+    }
+
+    /// Returns the next segment to upload and its successor's base offset.
+    fn candidate(&self) -> Result<Option<(Arc<Segment>, Offset)>> {
+        let view = self.log.cleaning_view()?;
+        let config = &view.config;
+        if !config.remote_storage()
+            || config.tiering().copy_disable
+            || config.cleanup_policy().compacts()
+        {
+            return Ok(None);
+        }
+        let from = self.uploaded_until()?;
+        let index = view.segments.partition_point(|it| it.base_offset() <= from).saturating_sub(1);
+        let [segment, next, ..] = &view.segments[index..] else { return Ok(None) };
+        let is_due =
+            next.base_offset() <= view.last_stable_offset && self.has_lagged(&view, index)?;
+        Ok(is_due.then(|| (Arc::clone(segment), next.base_offset())))
+    }
+
+    /// Returns whether `remote.copy.lag.ms` or `remote.copy.lag.bytes` has been reached.
+    fn has_lagged(&self, view: &CleaningView, index: usize) -> Result<bool> {
+        let (config, tiering) = (&view.config, view.config.tiering());
+        let ms = u64::try_from(tiering.copy_lag_ms).ok().or(config.local_retention_ms());
+        let bytes = u64::try_from(tiering.copy_lag_bytes).ok().or(config.local_retention_bytes());
+        let age = self.age(view.segments[index].largest_timestamp()?);
+        let later = view.segments[index + 1..].iter().map(|it| u64::from(it.size_bytes()));
+        Ok(ms.or(bytes).is_none()
+            || ms.is_some_and(|ms| age.is_none_or(|age| age >= ms))
+            || bytes.is_some_and(|bytes| later.sum::<u64>() >= bytes))
+    }
+
+    fn describe(&self, local: &Segment, next: Offset) -> Result<(RemoteSegment, SegmentIndexes)> {
+        let base = local.base_offset();
+        let key = SegmentKey::random(self.partition.clone(), base);
+        let mut segment =
+            RemoteSegment::new(key, Offset::new(next.get().saturating_sub(1)), local.size_bytes());
+        segment.max_timestamp = local.largest_timestamp()?;
+        let mut epochs = self.log.leader_epochs();
+        segment.set_epochs(&epochs);
+        epochs.retain(|entry| entry.start_offset < next);
+        if epochs.is_empty() {
+            epochs.clone_from(&segment.epochs);
+        }
+        let aborted: Bytes = local.aborted()?.iter().flat_map(|txn| txn.to_bytes()).collect();
+        let indexes = SegmentIndexes {
+            offset: self.read_file(base, FileKind::OffsetIndex)?,
+            time: self.read_file(base, FileKind::TimeIndex)?,
+            producer_snapshot: self.snapshot(next)?,
+            leader_epochs: encode_epochs(&epochs).into(),
+            transaction: Some(aborted).filter(|bytes| !bytes.is_empty()),
+        };
+        (segment.broker_id, segment.event_timestamp) = (self.broker_id, self.log.now());
+        segment.has_txn_index = indexes.transaction.is_some();
+        segment.indexes_crc = Some(indexes.crc());
+        Ok((segment, indexes))
+    }
+
+    /// Returns the producer snapshot at `offset`. Recovery recreates only the newest snapshots, so
+    /// an empty one replaces a lost one; otherwise uploads would stop for good.
+    fn snapshot(&self, offset: Offset) -> Result<Bytes> {
+        let bytes = self.read_file(offset, FileKind::Snapshot)?;
+        if ProducerSnapshot::parse(&bytes).and_then(|it| it.verify_crc()).is_ok() {
+            return Ok(bytes);
+        }
+        tracing::warn!(log = self.log.name(), %offset, "uploading without a producer snapshot");
+        Ok(encode_snapshot([]).into())
+    }
+
+    /// Reads a file of the log. A missing file counts as empty.
+    fn read_file(&self, offset: Offset, kind: FileKind) -> Result<Bytes> {
+        let path = self.log.dir().file_path(SegmentFileName::new(offset, kind));
+        match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),
+            read => read.map(Bytes::from).map_err(TieredError::io("read", &path)),
+        }
+    }
+}
+
+/// After this many failed attempts at one segment, the bucket must answer before the next.
+const MAX_ABANDONED: usize = 2;

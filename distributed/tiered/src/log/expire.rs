@@ -1,0 +1,127 @@
+//! Total and local retention, and the cleanup of abandoned uploads.
+
+use alluvium_log_manager::{Offset, Timestamp};
+
+use crate::{Lineage, RemoteSegment, Result, SegmentState, TieredLog};
+
+impl TieredLog {
+    /// Deletes the uploaded local segments that exceed `local.retention.*`. Returns their number.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error of the log, or fails like [`check_bucket`](Self::check_bucket).
+    pub fn apply_local_retention(&self) -> Result<usize> {
+        let uploaded = self.uploaded_until()?;
+        self.check_bucket()?;
+        Ok(self.log.delete_uploaded_segments(uploaded)?)
+    }
+
+    /// Advances the log start offset according to `retention.*`. Then deletes the remote segments
+    /// below it, abandoned uploads and interrupted deletions, and returns their number.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of the log, the bucket or the catalog. Another call resumes.
+    pub fn expire(&self, is_leader: &dyn Fn() -> bool) -> Result<usize> {
+        let _writing = self.state.writing.lock();
+        // The log start offset of a log that is not tiered says nothing about remote segments.
+        if !is_leader() || !self.log.config().remote_storage() {
+            return Ok(0);
+        }
+        self.check_bucket()?;
+        self.skip_deleted()?;
+        let lineage = self.lineage()?;
+        self.raise_log_start(self.retained_from(&lineage)?)?;
+        let segments = self.catalog.segments()?;
+        let mut garbage: Vec<_> =
+            segments.iter().filter(|it| self.is_garbage(it, &lineage)).collect();
+        // Oldest first, so that an interruption leaves no gap.
+        garbage.sort_by_key(|segment| segment.key.start_offset);
+        let mut deleted = 0;
+        for segment in garbage.into_iter().take_while(|_| is_leader()) {
+            let (broker_id, event_timestamp) = (self.broker_id, self.log.now());
+            let base = segment.key.start_offset.get();
+            let segment = RemoteSegment { broker_id, event_timestamp, ..(**segment).clone() };
+            self.bucket.delete_recorded(&*self.catalog, segment)?;
+            tracing::info!(log = self.log.name(), base, "deleted a remote segment");
+            deleted += 1;
+        }
+        Ok(deleted)
+    }
+
+    /// Moves the log start offset past segments that are already deleted. Its checkpoint can lag
+    /// after a crash or a leader change.
+    pub(super) fn skip_deleted(&self) -> Result<()> {
+        let (local, segments) = (self.log.local_log_start_offset(), self.catalog.segments()?);
+        // An empty shared catalog may have been lost, which must remain an error for readers.
+        if self.is_replicated && segments.is_empty() {
+            return Ok(());
+        }
+        let live = segments.iter().filter(|it| it.state <= SegmentState::CopyFinished);
+        self.raise_log_start(live.map(|it| it.key.start_offset).fold(local, Offset::min))
+    }
+
+    fn raise_log_start(&self, offset: Offset) -> Result<()> {
+        if offset > self.log.log_start_offset() {
+            // Uploaded records were committed, whatever a stale checkpoint says.
+            self.log.increment_high_watermark(offset.min(self.log.local_log_start_offset()))?;
+            self.log.increment_log_start_offset(offset.min(self.log.high_watermark()))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the first offset that `retention.ms` and `retention.bytes` keep.
+    fn retained_from(&self, lineage: &Lineage) -> Result<Offset> {
+        let view = self.log.cleaning_view()?;
+        let (config, mut start) = (&view.config, view.log_start_offset);
+        if !config.cleanup_policy().deletes() {
+            return Ok(start);
+        }
+        // The end, size and newest timestamp of each segment that retention may delete.
+        let mut candidates = Vec::new();
+        let (mut end, mut total) = (start, 0);
+        for span in lineage.spans() {
+            // Do not expire local records that precede this span and are not uploaded yet.
+            if span.segment.key.start_offset > end.max(self.log.local_log_start_offset()) {
+                break;
+            }
+            (end, total) = (span.end, total + u64::from(span.segment.size_bytes));
+            candidates.push((end, span.segment.size_bytes, span.segment.max_timestamp));
+        }
+        let ends = view.segments.iter().skip(1).map(|it| it.base_offset()).chain([Offset::MAX]);
+        for (local, next) in view.segments.iter().zip(ends).filter(|(_, next)| *next > end) {
+            total += u64::from(local.size_bytes());
+            if config.tiering().copy_disable {
+                candidates.push((next, local.size_bytes(), local.largest_timestamp()?));
+            }
+        }
+        for (end, size, newest) in candidates {
+            total -= u64::from(size);
+            let is_excess = config.retention_bytes().is_some_and(|limit| total >= limit);
+            let is_old = config.retention_ms().is_some_and(|limit| self.age(newest) > Some(limit));
+            if end > view.high_watermark || !(is_excess || is_old) {
+                break;
+            }
+            start = end;
+        }
+        Ok(start)
+    }
+
+    fn is_garbage(&self, segment: &RemoteSegment, lineage: &Lineage) -> bool {
+        let start = self.log.log_start_offset();
+        match segment.state {
+            SegmentState::CopyFinished => segment.end_offset < start,
+            // If the record of its completion was lost, this upload may be the only copy.
+            SegmentState::CopyStarted => {
+                lineage.covered_until(segment.key.start_offset.max(start))
+                    >= segment.next_offset().min(self.log.local_log_start_offset())
+            }
+            SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
+        }
+    }
+
+    /// Returns the milliseconds since `time`, or `None` if it is unknown or in the future.
+    pub(super) fn age(&self, time: Timestamp) -> Option<u64> {
+        u64::try_from(self.log.now().get()).ok()?.checked_sub(time.get().try_into().ok()?)
+    }
+}

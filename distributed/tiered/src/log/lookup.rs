@@ -1,0 +1,125 @@
+//! `ListOffsets` across both tiers.
+
+use std::ops::ControlFlow;
+
+use alluvium_log_manager::{BatchMeta, FoundOffset, OffsetQuery, RecordDecoder};
+use alluvium_record_format::{Corruption, Entries, Offset, Timestamp};
+
+use crate::error::Fault;
+use crate::{Batches, ObjectKind, Result, Span, TieredLog};
+
+const SEARCH_BYTES: u32 = 256 << 10;
+const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+
+impl TieredLog {
+    /// Looks up an offset in both tiers. Only a timestamp that matches a remote segment causes
+    /// requests.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error of the local log, or fails like [`fetch`](Self::fetch).
+    pub fn offset_for(&self, query: OffsetQuery) -> Result<Option<FoundOffset>> {
+        // The local tier first, so that a segment that leaves it meanwhile is still searched.
+        let local = self.log.offset_for(query)?;
+        let target = match query {
+            OffsetQuery::AtOrAfter(time) => Some(time),
+            OffsetQuery::MaxTimestamp => {
+                let remote =
+                    self.lineage()?.spans().iter().map(|it| it.segment.max_timestamp).max();
+                remote.max(local.and_then(|found| found.timestamp))
+            }
+            _ => None,
+        };
+        Ok(target.map_or(Ok(None), |time| self.find_remote(time))?.or(local))
+    }
+
+    /// Returns the last uploaded offset: `ListOffsets` timestamp -5.
+    ///
+    /// # Errors
+    ///
+    /// Returns the catalog's error.
+    pub fn last_tiered(&self) -> Result<Option<FoundOffset>> {
+        Ok(self
+            .lineage()?
+            .spans()
+            .last()
+            .map(|span| self.with_epoch(Offset::new(span.end.get().saturating_sub(1)))))
+    }
+
+    /// Returns the first offset that awaits upload: `ListOffsets` timestamp -6. Returns `None` if
+    /// the log has remote records that the catalog does not list yet.
+    ///
+    /// # Errors
+    ///
+    /// Returns the catalog's error.
+    pub fn earliest_pending_upload(&self) -> Result<Option<FoundOffset>> {
+        let local = self.log.local_log_start_offset();
+        let offset = self.lineage()?.covered_until(self.log.log_start_offset());
+        Ok((offset >= local).then(|| self.with_epoch(offset)))
+    }
+
+    fn with_epoch(&self, offset: Offset) -> FoundOffset {
+        FoundOffset::new(offset, None, self.log.epoch_for_offset(offset))
+    }
+
+    /// Finds the first record at or after `time` in the segments that are not local.
+    pub(super) fn find_remote(&self, time: Timestamp) -> Result<Option<FoundOffset>> {
+        let (local, mut from) = (self.log.local_log_start_offset(), self.log.log_start_offset());
+        if from >= local {
+            return Ok(None);
+        }
+        let lineage = self.lineage()?;
+        while from < local {
+            let searched = (self.locate(&lineage, from))
+                .and_then(|(span, _)| Ok((self.search(span, from, time)?, span.end)));
+            from = match searched {
+                Ok((None, end)) => end,
+                Err(_) if from < self.log.log_start_offset() => self.log.log_start_offset(),
+                result => return result.map(|(found, _)| found),
+            };
+        }
+        Ok(None)
+    }
+
+    fn search(&self, span: &Span, from: Offset, time: Timestamp) -> Result<Option<FoundOffset>> {
+        let segment = &*span.segment;
+        if segment.max_timestamp < time {
+            return Ok(None);
+        }
+        let indexed = self.bucket.indexes(segment)?.time_index(segment).lookup(time);
+        let mut offset = indexed.map_or(from, |entry| entry.offset.max(from));
+        while offset < span.end {
+            let batches = self.bucket.read_ahead(segment, &[], offset..span.end, SEARCH_BYTES)?;
+            let found = first_match(&batches, from, time).map_err(Fault::corrupt);
+            if let Some(found) = found.map_err(self.bucket.blame(&segment.key, ObjectKind::Log))? {
+                return Ok(Some(found));
+            }
+            offset = batches.next_offset;
+        }
+        Ok(None)
+    }
+}
+
+fn first_match(
+    batches: &Batches,
+    from: Offset,
+    time: Timestamp,
+) -> Result<Option<FoundOffset>, Corruption> {
+    let mut decoder = RecordDecoder::new(MAX_DECOMPRESSED_BYTES);
+    for entry in Entries::new(&batches.bytes, batches.position) {
+        let entry = entry?;
+        if BatchMeta::of(&entry).max_timestamp.is_some_and(|newest| newest < time) {
+            continue;
+        }
+        let found = decoder.visit(&entry, |it| {
+            if it.offset < from || it.timestamp < Some(time) {
+                return ControlFlow::Continue(());
+            }
+            ControlFlow::Break(FoundOffset::new(it.offset, it.timestamp, it.batch.leader_epoch))
+        })?;
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,62 @@
+//! Reads records from both tiers.
+
+use alluvium_log_manager::{
+    Chunk, FetchRequest, LogSource, ReadError, ReadOptions, RecordReader, RecordSource,
+};
+use alluvium_record_format::{BatchHeader, Offset, Timestamp};
+
+use crate::TieredLog;
+
+impl TieredLog {
+    /// Returns a reader over both tiers. It reads from the local disk wherever it can.
+    ///
+    /// A failure of the bucket is a [`ReadError::Source`] with a [`TieredError`](crate::TieredError).
+    #[must_use]
+    pub fn reader(&self, options: ReadOptions) -> RecordReader {
+        let source = TieredSource { local: LogSource::new(self.log.clone()), tiered: self.clone() };
+        RecordReader::new(source, options)
+    }
+}
+
+#[derive(Debug)]
+struct TieredSource {
+    local: LogSource,
+    tiered: TieredLog,
+}
+
+impl RecordSource for TieredSource {
+    fn start_offset(&mut self) -> Result<Offset, ReadError> {
+        Ok(self.tiered.log.log_start_offset())
+    }
+
+    fn fetch(&mut self, mut request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
+        loop {
+            match self.local.fetch(request, chunk) {
+                Err(ReadError::OutOfRange { offset, start }) if offset < start => {}
+                fetched => return fetched,
+            }
+            let fetched =
+                self.tiered.fetch(request.offset, request.max_bytes, request.isolation)?;
+            if fetched.bytes.is_empty() && fetched.next_offset > request.offset {
+                request.offset = fetched.next_offset;
+                continue;
+            }
+            fetched.bytes[..].clone_into(&mut chunk.bytes);
+            (chunk.path, chunk.position) = (fetched.object.into(), fetched.position);
+            chunk.aborted.extend(fetched.aborted);
+            return Ok(());
+        }
+    }
+
+    fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
+        self.local.header_at(offset)
+    }
+
+    fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError> {
+        if time.get() <= 0 {
+            return self.start_offset();
+        }
+        let local = self.local.offset_before(time)?;
+        Ok(self.tiered.find_remote(time)?.map_or(local, |found| found.offset))
+    }
+}
