@@ -27,6 +27,11 @@ final class VerifiedLoad {
 
   /** A partition's counts, and the leader epoch of each record that the consumer has seen. */
   private record Partition(int index, AtomicInteger sent, AtomicInteger acknowledged, List<Integer> seen) {
+    /** The first record is sent alone: Kafka 4.4 can reorder the first batches (KAFKA-15591). */
+    boolean hasRoom() {
+      return sent.get() - acknowledged.get() < (acknowledged.get() == 0 ? 1 : MAX_UNACKNOWLEDGED);
+    }
+
     @Override
     public String toString() {
       return index + ": " + sent + " sent, " + acknowledged + " acknowledged, " + seen.size() + " consumed";
@@ -112,7 +117,7 @@ final class VerifiedLoad {
 
   private synchronized void tick() {
     for (due += rate * TICK_MS / 1000.0; due >= 1; due--) {
-      partitions.stream().filter(it -> it.sent.get() - it.acknowledged.get() < MAX_UNACKNOWLEDGED).forEach(this::send);
+      partitions.stream().filter(Partition::hasRoom).forEach(this::send);
     }
   }
 
