@@ -99,8 +99,8 @@ pub(super) fn groups(suite: Suite<'_>, kafka: &Kafka) -> Checks {
 fn run(suite: Suite<'_>, kafka: &Kafka, tools: &[(&str, &str, &str)]) -> Checks {
     let check = |&(class, args, expected): &(&str, &str, &str)| {
         let args = args.replace('@', suite.target.bootstrap);
-        let result = output(kafka, class, &Vec::from_iter(args.split(' '))).and_then(|out| {
-            let words = Vec::from_iter(out.split_whitespace()).join(" ");
+        let result = output(kafka, class, &args.split(' ').collect::<Vec<_>>()).and_then(|out| {
+            let words = out.split_whitespace().collect::<Vec<_>>().join(" ");
             ensure!(words.contains(expected), "no `{expected}` in: {out}");
             Ok(())
         });

@@ -150,7 +150,7 @@ mod tests {
         let (mut shown, began) = (scrape(&endpoint), Instant::now());
         assert!(shown.contains("deleted_partition 1"), "{shown}");
         while shown.contains("deleted_partition") || !shown.contains("constant 7") {
-            assert!(began.elapsed() < Duration::from_secs(60), "{shown}");
+            assert!(began.elapsed() < Duration::from_mins(1), "{shown}");
             shown = scrape(&endpoint);
         }
     }

@@ -53,7 +53,7 @@ fn wait_for(addr: SocketAddr, series: &str) -> String {
         if rests.any(|rest| rest.is_empty() || rest.starts_with([' ', '{'])) {
             return text;
         }
-        assert!(began.elapsed() < Duration::from_secs(60), "no {series} in {text}");
+        assert!(began.elapsed() < Duration::from_mins(1), "no {series} in {text}");
         thread::sleep(Duration::from_millis(50));
     }
 }
