@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{CleaningGate, CleaningView, LogManager, StoredConfig};
+use alluvium_log_manager::{CleaningGate, CleaningView, LogManager, StoredConfig, TieringConfig};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
 
@@ -31,6 +31,8 @@ impl Store {
     /// `<destination>.partial`, verified, synced and then renamed. To restore, open it;
     /// transactions that were open at the instant of the backup are aborted.
     ///
+    /// The copy of a tiered store includes the remote segments, and opens without a bucket.
+    ///
     /// An existing `destination` keeps its permissions, and must not be a mount point. A new one
     /// gets the permissions of the store's directory.
     ///
@@ -51,7 +53,7 @@ impl Store {
         fs::create_dir(&partial).map_err(Error::io("create directory", &partial))?;
         let restricted = fs::set_permissions(&partial, template.permissions());
         let result = restricted.map_err(Error::io("set permissions on", &partial)).and_then(|()| {
-            verify(&copy_logs(engine, &partial)?, &partial)?;
+            verify(&copy_tiers(engine, &partial)?, &partial)?;
             // A concurrent close or disk failure hides logs from the manager's list.
             engine.check_open()?;
             let (io, parent) = (Io::new(), destination.parent().unwrap_or(&destination));
@@ -79,6 +81,17 @@ fn resolve_destination(path: &Path, store: &Path) -> Result<PathBuf> {
         Some((parent, name)) if is_free => Ok(create_dir(parent)?.join(name)),
         _ => Err(reject("must be a new or empty directory")),
     }
+}
+
+/// Also downloads the remote segments. Two stores that shared them would delete each other's.
+fn copy_tiers(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
+    let Some(tiering) = &engine.tiering else { return copy_logs(engine, to) };
+    let _paused = tiering.pause();
+    let mut logs = copy_logs(engine, to)?;
+    for log in &mut logs {
+        log.segment_sizes.extend(tiering.download(&log.partition.to_string(), &log.view, to)?);
+    }
+    Ok(logs)
 }
 
 fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
@@ -116,8 +129,10 @@ impl Snapshot {
             copy_prefix(&*segment.log_file()?, *size, &path)
                 .map_err(Error::io("copy a segment to", &path))?;
         }
+        let config =
+            self.view.config.to_builder().remote_storage(false).tiering(TieringConfig::default());
         // This also fsyncs the directory.
-        Ok(StoredConfig::write(&Io::new(), &dir, &self.view.config)?)
+        Ok(StoredConfig::write(&Io::new(), &dir, &config.build()?)?)
     }
 }
 

@@ -67,6 +67,17 @@ impl Config {
         self.set("retention.bytes", signed(bytes))
     }
 
+    /// Removes uploaded segments older than `age` from the disk. Requires tiered storage.
+    pub fn local_retention(self, age: Duration) -> Self {
+        self.set("local.retention.ms", signed(age.as_millis()))
+    }
+
+    /// Removes uploaded segments from the disk while at least `bytes` remain. Requires tiered
+    /// storage. Defaults to 1 GiB unless [`local_retention`](Self::local_retention) is set.
+    pub fn local_retention_bytes(self, bytes: u64) -> Self {
+        self.set("local.retention.bytes", signed(bytes))
+    }
+
     /// Compresses each appended batch. The default is no compression.
     pub fn compression(self, codec: Codec) -> Self {
         let name = if codec == Codec::None { "uncompressed" } else { codec.name() };
@@ -103,14 +114,16 @@ impl Config {
     }
 
     pub(crate) fn build(self) -> Result<LogConfig> {
-        if let Some(key) = LogConfig::OTHER_KEYS.iter().find(|key| self.values.contains_key(**key))
-        {
+        let mut unused = LogConfig::OTHER_KEYS.iter().filter(|key| !key.starts_with("local."));
+        if let Some(key) = unused.find(|key| self.values.contains_key(**key)) {
             return Err(Error::invalid(format!("`{key}` has no effect in an embedded store")));
         }
         let values = || self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let defaults =
             LogConfig::builder().retention_ms(None).max_message_bytes(16 << 20).flush_ms(1_000);
-        let given = defaults.properties(values())?.build()?;
+        // Local retention is validated only for a tiered log.
+        let given =
+            defaults.remote_storage(true).properties(values())?.remote_storage(false).build()?;
         // Explicit values override the derived ones.
         let config = self.derive(&given)?.to_builder().properties(values())?.build()?;
         if has_retention(&config) && !config.cleanup_policy().deletes() {
@@ -132,9 +145,9 @@ impl Config {
             (true, false) => CleanupPolicy::COMPACT,
             (false, _) => CleanupPolicy::DELETE,
         };
-        let bytes = given.retention_bytes().and_then(|bytes| u32::try_from(bytes).ok());
+        let bytes = given.local_retention_bytes().and_then(|bytes| u32::try_from(bytes).ok());
         let bytes = bytes.unwrap_or(u32::MAX).clamp(1 << 20, 64 << 20);
-        let ms = given.retention_ms().unwrap_or(u64::MAX).max(1_000);
+        let ms = given.local_retention_ms().unwrap_or(u64::MAX).max(1_000);
         let derived = given
             .to_builder()
             .cleanup_policy(policy)

@@ -16,6 +16,7 @@ use crate::directory;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{Durability, Options};
 use crate::producers::ProducerPool;
+use crate::tiering::{self, Tiering};
 use crate::units::signed;
 
 /// The state that all handles of one store share. Locks are taken in field order.
@@ -26,6 +27,7 @@ pub(crate) struct Engine {
     pub(crate) report: StartReport,
     pub(crate) gate: Arc<CleanerGate>,
     pub(crate) cleaner: LogCleaner,
+    pub(crate) tiering: Option<Tiering>,
     /// Dropping the sender stops the thread. `None` once the store is closed.
     maintenance: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
     /// Excludes retention, log deletion and shutdown while a backup copies segments.
@@ -42,6 +44,9 @@ impl Engine {
         let (config, gate) = (broker_config(&path, options)?, CleanerGate::new());
         let (manager, report) =
             LogManager::options(config.clone()).cleaning_gate(Arc::clone(&gate) as _).start()?;
+        // Before any append. A clean stop spares the next attempt a recovery.
+        let tiering = tiering::start(&path, &manager, options)
+            .inspect_err(|_| drop(stop_manager(&manager)))?;
         let mut logs = BTreeMap::new();
         for partition in manager.partitions().iter().filter(|it| it.partition() == 0) {
             let producers = ProducerPool::recover(&manager.log(partition)?)?;
@@ -59,6 +64,7 @@ impl Engine {
             report,
             gate,
             cleaner,
+            tiering,
             maintenance: Mutex::new(Some(maintenance)),
             deletion_lock,
             logs: Mutex::new(logs),
@@ -78,6 +84,9 @@ impl Engine {
         let mut maintenance = self.maintenance.lock();
         let Some((sender, thread)) = maintenance.take() else { return Ok(()) };
         drop(sender);
+        if let Some(tiering) = &self.tiering {
+            tiering.stop();
+        }
         // The panic hook has already reported any panic.
         drop(thread.join());
         let _no_backup = self.deletion_lock.lock();

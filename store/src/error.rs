@@ -142,6 +142,12 @@ impl From<ReadError> for Error {
         let kind = match error {
             ReadError::Log(source) => return source.into(),
             ReadError::Segment(source) => return source.into(),
+            #[cfg(feature = "tiered")]
+            ReadError::Source(source) => {
+                let tiered = source.downcast::<alluvium_tiered::TieredError>();
+                return tiered
+                    .map_or_else(|it| Self::new(ErrorKind::Storage, it), |it| (*it).into());
+            }
             ReadError::OutOfRange { .. } | ReadError::Truncated { .. } => ErrorKind::OutOfRange,
             ReadError::Corrupt { .. } => ErrorKind::Corrupt,
             ReadError::NotAPartition { .. } => ErrorKind::InvalidInput,

@@ -17,6 +17,7 @@ mod stored_record;
 #[cfg(feature = "tokio")]
 mod stream;
 mod tail;
+mod tiering;
 mod transaction;
 mod units;
 

@@ -102,7 +102,7 @@ impl Log {
         // Read the bounds first, so that a concurrent append or commit is not skipped.
         let (stable, end) = (self.raw.last_stable_offset(), self.raw.log_end_offset());
         let time = to_timestamp(time).unwrap_or_default();
-        if let Some(record) = self.raw.reader(committed(&..).since(time)).into_iter().next() {
+        if let Some(record) = self.open_reader(committed(&..).since(time)).into_iter().next() {
             return Ok(from_offset(record?.offset));
         }
         // This lookup also matches transaction markers and aborted records.

@@ -32,15 +32,51 @@ pub enum Durability {
 pub struct Options {
     pub(crate) durability: Durability,
     pub(crate) maintenance_interval: Duration,
+    #[cfg(feature = "tiered")]
+    pub(crate) bucket: Option<BucketUrl>,
+}
+
+/// An unvalidated URL. `Debug` hides it, because it may embed credentials.
+#[cfg(feature = "tiered")]
+#[derive(Clone)]
+pub(crate) struct BucketUrl(pub(crate) String);
+
+#[cfg(feature = "tiered")]
+impl std::fmt::Debug for BucketUrl {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("..")
+    }
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { durability: Durability::default(), maintenance_interval: Duration::from_secs(5) }
+        Self {
+            durability: Durability::default(),
+            maintenance_interval: Duration::from_secs(5),
+            #[cfg(feature = "tiered")]
+            bucket: None,
+        }
     }
 }
 
 impl Options {
+    /// Uploads the sealed segments of every log that is not compacted to a bucket. Reads span both
+    /// tiers, and [`Config::local_retention_bytes`](crate::Config::local_retention_bytes) limits
+    /// what stays on disk.
+    ///
+    /// `url` is a directory, or `s3://BUCKET/PREFIX`, `gs://…` or `az://…` with the feature `s3`,
+    /// `gcs` or `azure`. Credentials come from the provider's environment variables.
+    ///
+    /// From then on, opening the store fails without a URL or with a bucket that lacks its
+    /// segments. An unavailable bucket fails only remote reads, backups and
+    /// [`run_maintenance`](crate::Store::run_maintenance); uploads are retried.
+    #[cfg(feature = "tiered")]
+    #[doc(alias = "s3", alias = "remote")]
+    pub fn tiered_storage(mut self, url: impl Into<String>) -> Self {
+        self.bucket = Some(BucketUrl(url.into()));
+        self
+    }
+
     /// Sets the durability of all logs. Defaults to [`Durability::Synced`].
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;

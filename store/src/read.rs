@@ -99,7 +99,15 @@ impl Log {
             Bound::Unbounded => stable,
         };
         let range = (offsets.start_bound().cloned(), Bound::Excluded(end));
-        range.contains(&end.checked_sub(1)?).then(|| self.raw.reader(committed(&range)))
+        range.contains(&end.checked_sub(1)?).then(|| self.open_reader(committed(&range)))
+    }
+
+    /// Returns a reader that includes the remote segments, if there are any.
+    pub(crate) fn open_reader(&self, options: ReadOptions) -> RecordReader {
+        match &self.engine.tiering {
+            Some(tiering) => tiering.reader(&self.raw, options),
+            None => self.raw.reader(options),
+        }
     }
 }
 

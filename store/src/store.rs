@@ -17,6 +17,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::options::Options;
 use crate::producers::ProducerPool;
+use crate::tiering::{self, Tiering};
 
 /// A directory of named logs. Flushing, retention and compaction run in the background.
 ///
@@ -97,7 +98,7 @@ impl Store {
     }
 
     /// Deletes a log with its records and config. Its files are removed after one minute, or when
-    /// the store is next opened.
+    /// the store is next opened. Its remote segments are removed in the background.
     ///
     /// # Errors
     ///
@@ -108,19 +109,20 @@ impl Store {
         let mut logs = self.engine.logs.lock();
         self.engine.manager.delete(&TopicPartition::new(name, 0))?;
         logs.remove(name);
-        Ok(())
+        self.engine.tiering.as_ref().map_or(Ok(()), |it| it.detach(&format!("{name}-0")))
     }
 
-    /// Runs the retention and compaction that are due, on the calling thread.
+    /// Runs the uploads, retention and compaction that are due, on the calling thread.
     ///
     /// This is only needed in a process that exits before the background threads get to the work.
     ///
     /// # Errors
     ///
-    /// Returns the first failure to delete or compact a segment.
+    /// Returns the first failure to upload, delete or compact a segment.
     pub fn run_maintenance(&self) -> Result<()> {
         let engine = &self.engine;
         engine.check_open()?;
+        let uploaded = engine.tiering.as_ref().map_or(Ok(()), Tiering::run);
         let _no_backup = engine.deletion_lock.lock();
         // Cancel background compaction, because `tick` skips a log that is being compacted.
         engine.cleaner.stop();
@@ -134,7 +136,7 @@ impl Store {
             }
         });
         engine.cleaner.start_threads()?;
-        result
+        uploaded.and(result)
     }
 
     /// Returns the canonical path of the store's directory.
@@ -161,11 +163,14 @@ impl Store {
         self.engine.stop()
     }
 
-    fn open_log(&self, name: &str, mut config: Option<LogConfig>) -> Result<Log> {
+    fn open_log(&self, name: &str, config: Option<LogConfig>) -> Result<Log> {
         validate_topic(name)?;
         self.engine.check_open()?;
         let (manager, partition) = (&self.engine.manager, TopicPartition::new(name, 0));
         let mut logs = self.engine.logs.lock();
+        let (tiering, existing) = (self.engine.tiering.as_ref(), manager.log(&partition).ok());
+        let configure = |config| tiering::configure(config, tiering.is_some(), existing.as_ref());
+        let mut config = config.map(configure).transpose()?;
         if !logs.contains_key(name) {
             // On a case-insensitive file system, both logs would share one directory.
             if let Some(other) = logs.keys().find(|other| other.eq_ignore_ascii_case(name)) {
@@ -173,10 +178,14 @@ impl Store {
                 return Err(Error::invalid(message));
             }
             // Set first, so that it applies to the first segment.
-            manager.set_topic_config(name, config.get_or_insert(Config::new().build()?).clone());
+            let default = configure(Config::new().build()?)?;
+            manager.set_topic_config(name, config.get_or_insert(default).clone());
         }
         let raw = manager.get_or_create(&partition, &NewLog::new())?;
         if let Some(config) = config {
+            if let Some(tiering) = tiering.filter(|_| config.remote_storage()) {
+                tiering.attach(&raw)?;
+            }
             manager.try_set_topic_config(name, config)?;
         }
         let producers = match logs.entry(name.to_owned()) {

@@ -44,7 +44,7 @@ impl Log {
     #[doc(alias = "follow", alias = "subscribe")]
     pub fn tail(&self, offset: u64) -> Tail {
         Tail {
-            records: Some(self.raw.reader(committed(&(offset..))).into_iter()),
+            records: Some(self.open_reader(committed(&(offset..))).into_iter()),
             log: self.clone(),
         }
     }

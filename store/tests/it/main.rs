@@ -9,4 +9,6 @@ mod memory;
 mod records;
 mod support;
 mod tailing;
+#[cfg(feature = "tiered")]
+mod tiered;
 mod transactions;

@@ -1,0 +1,155 @@
+//! Tiered storage with a directory as the bucket.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
+use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Result, Store};
+use tempfile::TempDir;
+
+use crate::support::{eventually, small_segments, values};
+
+struct Disk(TempDir);
+
+impl Disk {
+    /// Creates a closed store whose log is mostly in `bucket`, and returns its values.
+    fn tiered() -> (Self, Vec<String>) {
+        let disk = Self(tempfile::tempdir().unwrap());
+        let store = disk.open("bucket").unwrap();
+        let written = fill(&store.log_with("log", config()).unwrap());
+        store.run_maintenance().unwrap();
+        (disk, written)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn open(&self, bucket: &str) -> Result<Store> {
+        (Store::options().tiered_storage(self.path(bucket).to_str().unwrap()))
+            .durability(Durability::Buffered)
+            .maintenance_interval(Duration::from_millis(20))
+            .open(self.path("store"))
+    }
+
+    fn values(&self) -> Vec<String> {
+        let store = self.open("bucket").unwrap();
+        store.run_maintenance().unwrap();
+        values(&store.log("log").unwrap())
+    }
+
+    fn objects(&self) -> Vec<PathBuf> {
+        let list = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+        list(self.path("bucket")).flat_map(list).flat_map(list).collect()
+    }
+}
+
+fn config() -> Config {
+    small_segments(Config::new()).local_retention_bytes(16 << 10)
+}
+
+fn fill(log: &Log) -> Vec<String> {
+    let append = |n: u64| {
+        let value = format!("{n:02000}");
+        log.append(
+            [Record::unkeyed(value.as_str()).timestamp(UNIX_EPOCH + Duration::from_secs(n))],
+        )
+        .unwrap();
+        value
+    };
+    (0..80).map(append).collect()
+}
+
+#[test]
+fn an_existing_log_moves_to_the_bucket_in_the_background_and_stays_readable() {
+    let disk = Disk(tempfile::tempdir().unwrap());
+    let store = Store::open(disk.path("store")).unwrap();
+    let mut written = fill(&store.log_with("log", small_segments(Config::new())).unwrap());
+    assert!(store.log_with("log", config()).unwrap_err().to_string().contains("tiered_storage"));
+    drop(store);
+
+    let log = disk.open("bucket").unwrap().log_with("log", config()).unwrap();
+    let mut aborted = log.transaction();
+    aborted.append([Record::unkeyed("aborted")]).unwrap();
+    written.extend(fill(&log));
+    aborted.abort().unwrap();
+    eventually(|| {
+        assert_eq!(values(&log), written);
+        let files = fs::read_dir(disk.path("store/log-0")).unwrap().flatten();
+        files.filter(|file| file.file_name().to_str().unwrap().contains(".log")).count() <= 3
+    });
+    assert_eq!(values(&log), written);
+    assert_eq!(log.offset_at(UNIX_EPOCH + Duration::from_secs(33)).unwrap(), 33);
+    assert_eq!(log.tail(5).next().unwrap().unwrap().offset, 5);
+}
+
+#[test]
+fn opening_without_the_right_bucket_fails_and_loses_nothing() {
+    let ((disk, written), (other, _)) = (Disk::tiered(), Disk::tiered());
+    fs::create_dir(disk.path("empty")).unwrap();
+    for (result, cause) in [
+        (Store::open(disk.path("store")), "log `log` uses tiered storage"),
+        (disk.open("empty"), "not the bucket"),
+        (disk.open(other.path("bucket").to_str().unwrap()), "not the bucket"),
+        (disk.open("absent"), "cannot open the bucket directory"),
+    ] {
+        let error = result.unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+    assert_eq!(disk.values(), written);
+}
+
+#[test]
+fn a_lost_state_file_never_deletes_remote_segments() {
+    let (disk, written) = Disk::tiered();
+    for name in ["alluvium-remote-segments", "alluvium-config.properties"] {
+        let path = disk.path("store/log-0").join(name);
+        let saved = fs::read(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        assert!(disk.open("bucket").unwrap_err().to_string().contains(name));
+        fs::write(path, saved).unwrap();
+        assert_eq!(disk.values(), written);
+    }
+    for name in
+        ["log-start-offset-checkpoint", ".kafka_cleanshutdown", "log-0/leader-epoch-checkpoint"]
+    {
+        fs::remove_file(disk.path("store").join(name)).unwrap();
+        assert_eq!(disk.values(), written);
+    }
+}
+
+#[test]
+fn a_backup_outlives_the_deleted_log_and_its_objects() {
+    let (disk, written) = Disk::tiered();
+    let foreign = disk.objects()[0].with_file_name("notes.txt");
+    fs::write(&foreign, "keep").unwrap();
+    let store = disk.open("bucket").unwrap();
+    store.backup(disk.path("backup")).unwrap();
+    store.delete_log("log").unwrap();
+    drop(store);
+    assert_eq!(disk.values(), [""; 0]);
+    assert_eq!(disk.objects(), [foreign]);
+    assert_eq!(values(&Store::open(disk.path("backup")).unwrap().log("log").unwrap()), written);
+}
+
+#[test]
+fn a_missing_object_is_reported_as_corruption() {
+    let (disk, _) = Disk::tiered();
+    let first = disk.objects().into_iter().min().unwrap();
+    fs::remove_file(&first).unwrap();
+    let error = disk.open("bucket").unwrap().log("log").unwrap().get(0).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Corrupt);
+    assert!(error.to_string().contains(first.to_str().unwrap()), "{error}");
+}
+
+#[test]
+fn compacted_logs_stay_local() {
+    let (disk, _) = Disk::tiered();
+    let store = disk.open("bucket").unwrap();
+    assert!(!store.log_with("table", Config::compacted()).unwrap().raw().config().remote_storage());
+    for invalid in
+        [Config::compacted(), config().retention_bytes(1), config().set("local.retention.ms", "1h")]
+    {
+        assert_eq!(store.log_with("log", invalid).unwrap_err().kind(), ErrorKind::InvalidInput);
+    }
+}
