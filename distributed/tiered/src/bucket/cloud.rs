@@ -26,8 +26,17 @@ pub(super) fn connect(
             (retry.retry_timeout, retry.backoff.max_backoff) = (timeout / 2, timeout / 16);
             retry.backoff.init_backoff = retry.backoff.init_backoff.min(timeout / 16);
             let mut builder = <$builder>::from_env().$with_name(bucket).with_retry(retry);
+            let endpoints = ["aws_endpoint_url_s3", "endpoint"].map(|key| key.parse().ok());
             for (key, value) in settings {
-                builder = builder.with_config(key.to_ascii_lowercase().parse()?, value);
+                let key = key.to_ascii_lowercase().parse()?;
+                // `AWS_ENDPOINT_URL_S3` would otherwise override an explicit endpoint.
+                let specific = endpoints[0].filter(|_| endpoints[1] == Some(key));
+                builder = builder.with_config(specific.unwrap_or(key), value);
+            }
+            // As in the providers' own tools, an explicit `http://` endpoint is enough.
+            let endpoint = endpoints.iter().flatten().find_map(|key| builder.get_config_value(key));
+            if endpoint.is_some_and(|url| url.starts_with("http://")) {
+                builder = builder.with_config("allow_http".parse()?, "true");
             }
             Ok(Arc::new(builder.build()?))
         }};

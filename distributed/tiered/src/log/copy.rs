@@ -13,6 +13,8 @@ use crate::{
     RemoteSegment, Result, SegmentIndexes, SegmentKey, SegmentState, TieredError, TieredLog,
 };
 
+const MAX_ATTEMPTS: usize = 100;
+
 impl TieredLog {
     /// Uploads the oldest sealed segment below the last stable offset that is not in the bucket.
     /// Returns false if none is due or `is_leader` returns false.
@@ -32,10 +34,7 @@ impl TieredLog {
             self.log.flush(false)?;
         }
         let (file, (mut segment, indexes)) = (local.log_file()?, self.describe(&local, next)?);
-        // Each failed attempt stays in the catalog, so do not add more during an outage.
-        if self.abandoned_attempts(&segment.key)? >= MAX_ABANDONED {
-            self.bucket.contains(&segment.key)?;
-        }
+        self.limit_attempts(&segment.key)?;
         self.catalog.record(&segment)?;
         self.bucket.upload(&segment, &file, &indexes, &mut drop)?;
 
@@ -59,13 +58,18 @@ impl TieredLog {
         Ok(true)
     }
 
-    fn abandoned_attempts(&self, key: &SegmentKey) -> Result<usize> {
-        Ok(self
-            .catalog
-            .segments()?
-            .iter()
-            .filter(|it| it.key.start_offset == key.start_offset)
-            .count())
+    /// Bounds the catalog, in which a failed attempt stays until its objects can be deleted.
+    fn limit_attempts(&self, key: &SegmentKey) -> Result<()> {
+        let segments = self.catalog.segments()?;
+        match segments.iter().filter(|it| it.key.start_offset == key.start_offset).count() {
+            0 => Ok(()),
+            // Add no more during an outage.
+            1..MAX_ATTEMPTS => self.bucket.contains(key).map(drop),
+            _ => Err(TieredError::Request {
+                object: self.bucket.to_string(),
+                reason: "failed uploads cannot be deleted; check the permissions".into(),
+            }),
+        }
     }
 
     /// Returns the next segment to upload and its successor's base offset.
@@ -144,6 +148,3 @@ impl TieredLog {
         }
     }
 }
-
-/// After this many failed attempts at one segment, the bucket must answer before the next.
-const MAX_ABANDONED: usize = 2;
