@@ -1,0 +1,12 @@
+//! Integration tests on a directory bucket with injected faults.
+
+mod catalog;
+#[cfg(feature = "s3")]
+mod cloud;
+mod faults;
+mod faulty_store;
+mod fixture;
+mod layout;
+mod reads;
+mod replicas;
+mod retention;

@@ -1,0 +1,96 @@
+//! Reads and lookups across both tiers.
+
+use std::sync::Arc;
+
+use alluvium_log_manager::{Isolation, Offset, OffsetQuery, ReadOptions, Timestamp};
+use alluvium_record_format::TxnOutcome;
+use alluvium_tiered::{Bucket, Catalog, ObjectKind, SegmentState};
+
+use crate::fixture::Fixture;
+
+#[test]
+fn every_offset_and_timestamp_is_found() {
+    let it = Fixture::remote(3);
+    let find = |query| it.tiered.offset_for(query).unwrap().map(|found| found.offset.get());
+    assert_eq!(find(OffsetQuery::MaxTimestamp), Some(29));
+    it.seal(1);
+    it.log.delete_records(Some(Offset::new(3))).unwrap();
+    for offset in 3..40 {
+        let rest = Vec::from_iter(offset..40);
+        assert_eq!(it.read(ReadOptions::new().offsets(Offset::new(offset)..)).unwrap(), rest);
+        for time in [offset * 10 - 9, offset * 10].map(Timestamp::new) {
+            assert_eq!(it.read(ReadOptions::new().since(time)).unwrap(), rest);
+            assert_eq!(find(OffsetQuery::AtOrAfter(time)), Some(offset));
+        }
+    }
+    let found = [0, 391, -2, -3, -4].map(|time| find(OffsetQuery::from_kafka(time).unwrap()));
+    assert_eq!(found, [Some(3), None, Some(3), Some(39), Some(30)]);
+    assert_eq!(it.tiered.last_tiered().unwrap().unwrap().offset.get(), 29);
+    assert_eq!(it.tiered.earliest_pending_upload().unwrap().unwrap().offset.get(), 30);
+    let deleted = it.read(ReadOptions::new().offsets(Offset::new(2)..)).unwrap_err();
+    assert_eq!(deleted.to_string(), "offset 2 is below the log start offset 3");
+}
+
+#[test]
+fn a_random_read_with_cached_indexes_costs_one_request() {
+    let it = Fixture::new();
+    for value_bytes in [10, 300_000, 700, 50_000, 10] {
+        it.append(5, value_bytes);
+    }
+    it.run();
+    it.bucket.indexes(&it.segment(0)).unwrap();
+    for offset in (0..50).rev() {
+        it.store.reset();
+        let options = ReadOptions::new().offsets(Offset::new(offset)..=Offset::new(offset));
+        assert_eq!(it.read(options.isolation(Isolation::TxnCommitted)).unwrap(), [offset]);
+        assert_eq!(it.store.requests(), 1, "offset {offset}");
+    }
+}
+
+#[test]
+fn a_sequential_read_fetches_each_block_once_and_works_with_any_cache_size() {
+    let it = Fixture::new();
+    it.append(70, 50_000);
+    it.run();
+    let (segment, object) = (it.segment(0), std::fs::read(it.path(0, ObjectKind::Log)).unwrap());
+    for (cache_bytes, max_requests) in [(32 << 20, 7), (8 << 20, 7), (3 << 20, 72), (0, 72)] {
+        let options = Bucket::options().cache_bytes(cache_bytes);
+        let bucket = options.with_store("test", Arc::new(it.store.clone())).unwrap();
+        it.store.reset();
+        let (mut offset, mut bytes) = (Offset::new(0), Vec::new());
+        while offset <= segment.end_offset {
+            let batches = bucket.read(&segment, offset, 150_000).unwrap();
+            bytes.extend_from_slice(&batches.bytes);
+            offset = batches.next_offset;
+        }
+        assert!(bytes == object && it.store.requests() <= max_requests, "{cache_bytes}");
+    }
+}
+
+#[test]
+fn an_abort_in_a_later_segment_of_either_tier_hides_its_records() {
+    let it = Fixture::new();
+    it.begin(1);
+    it.begin(2);
+    it.seal(2);
+    it.run();
+    assert_eq!(it.object_count(), 0, "the transactions are open");
+    it.end(1, TxnOutcome::Abort);
+    it.end(2, TxnOutcome::Commit);
+    for local_start in [24, 26] {
+        it.run();
+        assert_eq!(it.log.local_log_start_offset().get(), local_start);
+        it.assert_committed(2..24);
+        assert_eq!(it.read(ReadOptions::new()).unwrap(), Vec::from_iter(0..24));
+    }
+}
+
+#[test]
+fn a_segment_that_the_catalog_lacks_is_an_error() {
+    let it = Fixture::remote(3);
+    let mut lost = (*it.segment(1)).clone();
+    lost.state = SegmentState::DeleteFinished;
+    it.catalog.record(&lost).unwrap();
+    assert!(it.read_error().starts_with("offset 10 of my-topic-0 is neither"));
+    assert!(it.tiered.offset_for(OffsetQuery::AtOrAfter(Timestamp::new(150))).is_err());
+}

@@ -1,0 +1,62 @@
+//! When segments are uploaded and deleted.
+
+use alluvium_log_manager::Offset;
+
+use crate::fixture::Fixture;
+
+#[test]
+fn total_retention_covers_both_tiers() {
+    let it = Fixture::remote(4);
+    it.seal(1);
+    it.set("retention.bytes", 4 * it.log.size_bytes());
+    assert_eq!(it.tiered.expire(&|| false).unwrap(), 0);
+    it.run();
+    it.assert_committed(10..50);
+    // The second segment's newest record is 810 ms old.
+    for (limit, start, objects) in [(810, 10, 12), (809, 20, 9), (1, 50, 0)] {
+        it.set("retention.ms", limit);
+        it.run();
+        it.assert_committed(start..50);
+        assert_eq!(it.object_count(), objects);
+    }
+}
+
+#[test]
+fn local_retention_waits_for_the_upload_and_the_copy_lag() {
+    let it = Fixture::new();
+    it.seal(4);
+    assert_eq!(it.tiered.apply_local_retention().unwrap(), 0);
+    it.set("local.retention.bytes", -1);
+    it.set("local.retention.ms", 850);
+    it.set("remote.copy.lag.ms", 750);
+    it.run();
+    assert_eq!((it.object_count(), it.log.local_log_start_offset().get()), (6, 10));
+    it.set("remote.copy.lag.bytes", 1);
+    it.run();
+    assert_eq!(it.object_count(), 9);
+}
+
+#[test]
+fn disabled_copying_leaves_local_segments_to_total_retention() {
+    let it = Fixture::remote(1);
+    it.set("remote.log.copy.disable", true);
+    it.set("retention.ms", 750);
+    it.seal(2);
+    it.run();
+    it.assert_committed(20..30);
+    assert_eq!(it.object_count(), 0);
+}
+
+#[test]
+fn records_that_replace_truncated_ones_are_uploaded_again() {
+    let it = Fixture::remote(1);
+    it.seal(1);
+    assert!(it.tiered.copy_next(&|| true).unwrap());
+    it.log.truncate_to(Offset::new(14)).unwrap();
+    let it = it.reopen();
+    it.append(3, 1);
+    let size = it.log.size_bytes();
+    it.run();
+    assert_eq!(u64::from(it.segment(1).size_bytes), size);
+    it.assert_committed(0..20);
+}
