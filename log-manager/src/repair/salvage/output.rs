@@ -16,11 +16,12 @@ pub(super) fn create(source: &Path, out: &Path) -> Result<(), RepairError> {
     created.map_err(RepairError::io("create", out))
 }
 
-/// Copies the stored topic config, and a metadata log's snapshots and quorum state.
+/// Copies the stored topic config and catalog, and a metadata log's snapshots and quorum state.
 pub(super) fn copy_state_files(partition: &Partition, out: &Path) -> Result<(), RepairError> {
     for file in partition.others.iter().filter(|file| file.path.is_file()) {
         let is_snapshot = file.path.extension().is_some_and(|suffix| suffix == "checkpoint");
-        if is_snapshot || file.name == StoredConfig::FILE_NAME || file.name == "quorum-state" {
+        let names = [StoredConfig::FILE_NAME, "alluvium-remote-segments", "quorum-state"];
+        if is_snapshot || names.iter().any(|name| file.name == *name) {
             let to = out.join(&file.name);
             fs::copy(&file.path, &to)
                 .and_then(|_| copy_ownership(&file.path, &to))
