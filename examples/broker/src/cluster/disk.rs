@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use alluvium_log_manager::{
     BrokerIdentity, ClusterMarker, LogDir, LogManager, ManagerOptions, Node, NodeKind, StartReport,
 };
+use alluvium_metadata::MetadataImage;
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{CleanShutdown, MetaProperties};
 use alluvium_segment::{Io, PartitionDirState};
 use anyhow::{bail, ensure};
 
-use super::{Cluster, Defaults};
+use super::{Cluster, Defaults, plan};
 use crate::settings::Settings;
 
 impl Cluster {
@@ -25,6 +26,7 @@ impl Cluster {
         check(&dirs, &self.cluster_id)?;
         let metadata = self.metadata.borrow().clone();
         let image = &metadata.image;
+        check_missing_disk(&dirs, image, self.node_id)?;
         let registered = image.broker(self.node_id).map(|it| it.log_dirs.as_slice());
         let epoch = clean_epoch(&dirs, registered.unwrap_or_default());
         if !settings.has_retention_time() {
@@ -77,11 +79,40 @@ fn check(dirs: &[PathBuf], cluster_id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Refuses to format a directory that may be the mount point of a partition's last in-sync replica.
+///
+/// The controller could elect the empty replacement, and the followers would truncate to match it.
+fn check_missing_disk(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> anyhow::Result<()> {
+    let is_new = |dir: &&PathBuf| matches!(MetaProperties::read(&Io::new(), dir), Ok(None));
+    let (Some(new), Some(_)) = (dirs.iter().find(is_new), image.broker(node_id)) else {
+        return Ok(());
+    };
+    let present = directory_ids(dirs);
+    for topic in image.topics() {
+        for (index, state) in topic.partitions().filter(|it| it.1.replicas.contains(&node_id)) {
+            ensure!(
+                present.contains(&plan::directory(state, node_id))
+                    || state.isr.iter().any(|id| *id != node_id),
+                "{} is unformatted, and the missing replica of {}-{index} has no in-sync copy on \
+                 another broker; mount the disk, or accept the loss with `kafka-storage.sh format`",
+                new.display(),
+                topic.name()
+            );
+        }
+    }
+    Ok(())
+}
+
+fn directory_ids(dirs: &[PathBuf]) -> Vec<Uuid> {
+    dirs.iter()
+        .filter_map(|dir| MetaProperties::read(&Io::new(), dir).ok()??.directory_id)
+        .collect()
+}
+
 /// Returns the broker epoch of the last shutdown, if it was clean and no directory is missing.
 fn clean_epoch(dirs: &[PathBuf], registered: &[Uuid]) -> Option<i64> {
     let io = Io::new();
-    let id = |dir: &PathBuf| MetaProperties::read(&io, dir).ok()??.directory_id;
-    let present: Vec<_> = dirs.iter().filter_map(id).collect();
+    let present = directory_ids(dirs);
     let mut epochs = dirs.iter().map(|dir| CleanShutdown::read(&io, dir).ok()??.broker_epoch);
     let first = epochs.next()??;
     (epochs.all(|epoch| epoch == Some(first)) && registered.iter().all(|id| present.contains(id)))

@@ -298,3 +298,14 @@ fn offsets_are_committed_by_the_isr_and_follow_the_leader() {
     eventually(|| store(&two, 9) == Some(ResponseError::NotCoordinator));
     assert_eq!(find(), -1);
 }
+
+#[test]
+fn an_empty_disk_cannot_replace_the_last_in_sync_replica() {
+    let (quorum, disk, empty) = (Quorum::start(), tempdir().unwrap(), tempdir().unwrap());
+    quorum.commit(topic("t", 1));
+    start(&quorum, disk.path()).stop();
+    assert!(refusal(settings(&quorum, 1, empty.path(), &[])).contains("t-0 has no in-sync copy"));
+    quorum.commit([Message::partition(id(1), 0, &[2, 1])]);
+    start(&quorum, empty.path()).stop();
+    assert_eq!(logs(empty.path()), ["t-0"]);
+}
