@@ -34,23 +34,47 @@ impl LogManager {
     /// See [`log`](Self::log); a log that failed to load cannot be deleted. A failed rename takes
     /// the disk offline.
     pub fn delete(&self, partition: &TopicPartition) -> Result<(), ManagerError> {
+        self.delete_all([partition])
+    }
+
+    /// Deletes several logs like [`delete`](Self::delete), but rewrites each checkpoint only once.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error. The other logs are still deleted.
+    pub fn delete_all<'a>(
+        &self,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+    ) -> Result<(), ManagerError> {
         let shared = &*self.shared;
         let _guard = shared.changing.lock();
         shared.check_running()?;
-        let hosted = shared.hosted(partition)?;
-        let pause = CleanerPause::new(&*shared.gate, partition);
-        // A failure takes the future replica's disk offline and does not block this log.
-        drop(shared.drop_future(partition));
-        shared.retire(partition, &hosted)?;
-        shared.logs.remove(partition);
-        shared.forget_config(partition);
-        shared.forget_cleaned(partition);
-        pause.checkpoint_moved(None);
-        shared.write_checkpoints(&hosted.dir)
+        let (mut result, mut changed) = (Ok(()), Vec::new());
+        for partition in partitions {
+            result = result.and(shared.unregister(partition).map(|dir| changed.push(dir)));
+        }
+        for dir in shared.dirs.iter().filter(|dir| changed.iter().any(|it| Arc::ptr_eq(it, dir))) {
+            result = result.and(shared.write_checkpoints(dir));
+        }
+        result
     }
 }
 
 impl Shared {
+    /// Retires and forgets a log. Returns its directory, whose checkpoints the caller rewrites.
+    fn unregister(&self, partition: &TopicPartition) -> Result<Arc<DataDir>, ManagerError> {
+        let hosted = self.hosted(partition)?;
+        let pause = CleanerPause::new(&*self.gate, partition);
+        // A failure takes the future replica's disk offline and does not block this log.
+        drop(self.drop_future(partition));
+        self.retire(partition, &hosted)?;
+        self.logs.remove(partition);
+        self.forget_config(partition);
+        self.forget_cleaned(partition);
+        pause.checkpoint_moved(None);
+        Ok(hosted.dir)
+    }
+
     /// Abandons a log, renames its directory and schedules its removal. The caller unregisters it
     /// afterwards, so that a failed rename marks it offline with the rest of its disk.
     pub(super) fn retire(

@@ -19,9 +19,11 @@ use super::{Defaults, disk};
 use crate::api::chain;
 use crate::broker::Node;
 
-/// The time after which a pass stops creating and deleting logs, so that the leader changes in
+/// The time after which a pass stops creating logs, so that the leader changes in
 /// newer metadata do not wait for a large topic.
 const DISK_TIME_PER_PASS: Duration = Duration::from_millis(200);
+/// The deletions that share one rewrite of the checkpoints.
+const DELETIONS_PER_PASS: usize = 200;
 
 /// Directory ids to report to the controller, by topic id and partition.
 pub(super) type Placements = BTreeMap<(Uuid, i32), Uuid>;
@@ -101,14 +103,17 @@ impl LocalLogs {
         handover::remove(&self.node, &obsolete);
         handover::apply(&self.node, image, &kept);
 
+        let doomed = slow.iter().filter(|it| it.1 == Some(Fate::Delete)).map(|it| &it.0);
+        self.delete(&doomed.take(DELETIONS_PER_PASS).collect::<Vec<_>>());
         let (started, mut created) = (Instant::now(), Vec::new());
         for (name, fate) in slow {
-            if started.elapsed() > DISK_TIME_PER_PASS {
+            let awaits_deletion = fate == Some(Fate::Delete) && self.logs.contains_key(&name);
+            if awaits_deletion || started.elapsed() > DISK_TIME_PER_PASS {
                 self.pending.insert(name);
                 continue;
             }
-            if let Some(fate) = fate {
-                self.remove(&name, fate);
+            if fate == Some(Fate::SetAside) {
+                self.set_aside(&name);
             }
             created.extend(self.host(image, name));
         }
@@ -147,15 +152,19 @@ impl LocalLogs {
         }
     }
 
-    fn remove(&mut self, partition: &TopicPartition, fate: Fate) {
+    fn delete(&mut self, partitions: &[&TopicPartition]) {
+        for partition in partitions {
+            self.logs.remove(partition);
+        }
+        if let Err(error) = self.node.manager.delete_all(partitions.iter().copied()) {
+            tracing::error!(error = chain(&error), "cannot delete a log");
+        }
+    }
+
+    fn set_aside(&mut self, partition: &TopicPartition) {
         self.logs.remove(partition);
-        let manager = &self.node.manager;
-        let removed = match fate {
-            Fate::Delete => manager.delete(partition),
-            _ => manager.set_aside(partition).map(drop),
-        };
-        if let Err(error) = removed {
-            tracing::error!(%partition, error = chain(&error), "cannot remove the log");
+        if let Err(error) = self.node.manager.set_aside(partition) {
+            tracing::error!(%partition, error = chain(&error), "cannot set the stray log aside");
         }
     }
 
