@@ -11,6 +11,8 @@ use self::mutants::MUTANTS;
 use crate::{flags, patch, workspace};
 
 const SCHEDULES: u64 = 100_000;
+/// At lower levels, the tests reuse unoptimized generic code from their dependencies.
+const OPTIMIZE: &str = "profile.dev.package.alluvium-replication.opt-level=2";
 
 /// Runs the schedules and prints what they covered.
 pub(crate) fn run(flags: &flags::Simulate) -> Result<()> {
@@ -18,7 +20,13 @@ pub(crate) fn run(flags: &flags::Simulate) -> Result<()> {
     if flags.mutants {
         return catch_mutants(flags);
     }
-    workspace::run(test(workspace::cargo(), flags).args(["simulation::", "--", "--nocapture"]))
+    workspace::run(test(workspace::cargo(), flags).args([
+        "--config",
+        OPTIMIZE,
+        "simulation::",
+        "--",
+        "--nocapture",
+    ]))
 }
 
 fn test(mut cargo: Command, flags: &flags::Simulate) -> Command {

@@ -19,7 +19,7 @@ const REPLICAS: [[i32; 3]; 6] = [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3,
 /// Records per second and partition.
 const RATE: u32 = 50;
 
-/// Detects failures within two seconds. A broker must still outwait a controller failover.
+/// Detects failures within two seconds.
 const PROPERTIES: &str = "broker.session.timeout.ms=1500
 replica.lag.time.max.ms=1200
 replica.fetch.wait.max.ms=200
@@ -43,19 +43,16 @@ impl Campaign {
         let properties = format!("{TEST_PROPERTIES}{PROPERTIES}");
         let mut cluster = Cluster::new(programs, "faults", CONTROLLERS.len(), &MIXED, &properties)?;
         println!("Broker 1 is Kafka's. Output and data are in {}.", cluster.dir.display());
-        let (links, mut voters) = (Links::default(), Vec::new());
-        for node in cluster.nodes.values_mut() {
-            if node.kind == Kind::Controller {
-                let port = links.proxy(node.id, node.port.number())?;
-                node.properties = format!("advertised.listeners=CONTROLLER://127.0.0.1:{port}\n");
-                voters.push(format!("{}@127.0.0.1:{port}", node.id));
-            } else {
-                node.advertised_internal_port =
-                    links.proxy(node.id, node.internal_port.number())?;
+        let links = Links::default();
+        let controllers = CONTROLLERS.map(|id| (id, cluster.node(id).port.number()));
+        for node in cluster.nodes.values_mut().filter(|node| node.kind != Kind::Controller) {
+            node.advertised_internal_port =
+                links.proxy(None, node.id, node.internal_port.number())?;
+            let mut voters = Vec::new();
+            for (id, port) in controllers {
+                voters.push(format!("{id}@127.0.0.1:{}", links.proxy(Some(node.id), id, port)?));
             }
-        }
-        for node in cluster.nodes.values_mut() {
-            node.properties.extend(["controller.quorum.voters=", &voters.join(",")]);
+            node.properties = format!("controller.quorum.voters={}", voters.join(","));
         }
         cluster.start_all()?;
         let replicas = REPLICAS.each_ref().map(|it| &it[..]);
@@ -125,10 +122,8 @@ impl Campaign {
     }
 
     fn break_links(&self, fault: Fault, peers: &[i32]) {
-        let nodes = self.cluster.nodes.values();
-        let pids = nodes.filter_map(|node| Some((node.id, node.pid().ok()?))).collect();
         let (node, breakage) = (fault.broker, fault.breakage);
-        self.links.set(Some(Outage { node, peers: peers.to_vec(), breakage, pids }));
+        self.links.set(Some(Outage { node, peers: peers.to_vec(), breakage }));
     }
 
     /// Waits until a running controller reports that it leads the quorum.

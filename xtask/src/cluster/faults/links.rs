@@ -1,14 +1,13 @@
-//! Loopback proxies that can break the link between any two nodes.
+//! Loopback proxies that can break the link between a broker and any other node.
 //!
-//! A node advertises one address to all others, so its proxy identifies the sender: it is the node
-//! whose process holds the connecting socket.
+//! Each broker has its own proxies to the controllers. A broker advertises one address to all
+//! followers, so that proxy identifies the sender by its client ID.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use anyhow::Result;
 
@@ -27,8 +26,6 @@ pub(super) struct Outage {
     pub(super) node: i32,
     pub(super) peers: Vec<i32>,
     pub(super) breakage: Breakage,
-    /// The process ID of each running node.
-    pub(super) pids: BTreeMap<i32, u32>,
 }
 
 /// The state shared by all proxies. Their listeners last until the process exits.
@@ -37,12 +34,17 @@ pub(super) struct Links(Arc<Mutex<Option<Arc<Outage>>>>);
 
 impl Links {
     /// Starts a proxy for a port of node `to`, and returns the proxy's port.
-    pub(super) fn proxy(&self, to: i32, port: u16) -> Result<u16> {
+    pub(super) fn proxy(&self, from: Option<i32>, to: i32, port: u16) -> Result<u16> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let (proxy_port, links) = (listener.local_addr()?.port(), self.clone());
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                let link = Link { links: links.clone(), client, from: OnceLock::new(), to };
+                let link = Link {
+                    links: links.clone(),
+                    client,
+                    from: from.map(OnceLock::from).unwrap_or_default(),
+                    to,
+                };
                 thread::spawn(move || link.relay(port));
             }
         });
@@ -87,6 +89,11 @@ impl Link {
         let mut buffer = vec![0; 64 << 10];
         loop {
             let count = from.read(&mut buffer)?;
+            if self.from.get().is_none()
+                && let Some(node) = fetcher_node(&buffer[..count])
+            {
+                self.from.get_or_init(|| node);
+            }
             while self.breakage() == Some(Breakage::Stall) {
                 thread::sleep(Duration::from_millis(20));
             }
@@ -99,27 +106,19 @@ impl Link {
 
     fn breakage(&self) -> Option<Breakage> {
         let outage = self.links.outage().clone()?;
-        let from = self.from.get().copied().or_else(|| self.find_sender(&outage.pids))?;
-        self.from.get_or_init(|| from);
+        let from = *self.from.get()?;
         let is_broken = |a, b| a == outage.node && outage.peers.contains(&b);
         (is_broken(from, self.to) || is_broken(self.to, from)).then_some(outage.breakage)
     }
+}
 
-    fn find_sender(&self, pids: &BTreeMap<i32, u32>) -> Option<i32> {
-        let ends = [self.client.peer_addr().ok()?, self.client.local_addr().ok()?];
-        let [local, remote] = ends.map(|end| format!(":{:04X}", end.port()));
-        // A JVM connects through IPv6 sockets.
-        let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(fs::read_to_string);
-        let socket = tables.collect::<String>().lines().find_map(|line| {
-            let fields: Vec<_> = line.split_whitespace().collect();
-            let inode = fields.get(9)?;
-            let is_ours = fields[1].ends_with(&local) && fields[2].ends_with(&remote);
-            is_ours.then(|| format!("socket:[{inode}]"))
-        })?;
-        pids.iter().find_map(|(id, pid)| {
-            let files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
-            let mut targets = files.flat_map(|file| fs::read_link(file.path()));
-            targets.any(|target| *target.as_os_str() == *socket).then_some(*id)
-        })
-    }
+/// Returns N if `request` has the client ID `broker-N-fetcher`, with any suffix.
+fn fetcher_node(request: &[u8]) -> Option<i32> {
+    String::from_utf8_lossy(request)
+        .split_once("-fetcher")?
+        .0
+        .rsplit_once("broker-")?
+        .1
+        .parse()
+        .ok()
 }
