@@ -42,6 +42,7 @@ import org.apache.kafka.common.errors.TopicExistsException;
  * delete-records TOPIC OFFSET           returns the low watermark of partition 0
  * offset TOPIC start|local-start|end    returns that offset of partition 0
  * load TOPIC RATE, progress TOPIC, verify TOPIC                    see {@link VerifiedLoad}
+ * expect-stalls TOPIC                                              precedes load if leaders will stall
  * join GROUP PROTOCOL TOPIC, drain GROUP, leave GROUP              see {@link GroupMembers}
  * transactions TOPIC COUNT, late-marker TOPIC PORT, committed TOPIC   see {@link TransactionLoad}
  * reset                                 closes all loads and groups
@@ -90,7 +91,8 @@ public final class ClusterDriver {
           Set.copyOf(ClusterClients.partitions(words[1], number(words[2])))).partitions().get();
       case "configure" -> configure(words[1], Client.pairs(words, 2));
       case "delete" -> admin().deleteTopics(List.of(words[1])).all().get();
-      case "load" -> loads.computeIfAbsent(words[1], it -> new VerifiedLoad(clients, it)).resume(number(words[2]));
+      case "load" -> loads.computeIfAbsent(words[1], it -> new VerifiedLoad(clients, it, false)).resume(number(words[2]));
+      case "expect-stalls" -> loads.put(words[1], new VerifiedLoad(clients, words[1], true));
       case "progress" -> loads.get(words[1]).awaitProgress();
       case "join" -> groups.put(words[1], new GroupMembers(clients, words[1], words[2], words[3]));
       case "leave" -> groups.remove(words[1]).close();

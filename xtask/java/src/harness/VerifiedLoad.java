@@ -5,6 +5,8 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
+import java.util.NavigableSet;
+import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -23,13 +25,19 @@ import org.apache.kafka.common.errors.OutOfOrderSequenceException;
 final class VerifiedLoad {
   /** Keeps an unavailable partition from filling the producer's buffer. */
   private static final int MAX_UNACKNOWLEDGED = 2_000;
+  /**
+   * A leader deduplicates a producer's last five batches. While some are in flight to a stalled
+   * leader, the Java producer sends more to its successor, and then retries the first ones forever.
+   */
+  private static final int DEDUPLICATED_BATCHES = 5;
   private static final int TICK_MS = 10;
 
   /** A partition's counts, and the leader epoch of each record that the consumer has seen. */
-  private record Partition(int index, AtomicInteger sent, AtomicInteger acknowledged, List<Integer> seen) {
+  private record Partition(int index, AtomicInteger sent, AtomicInteger acknowledged,
+      NavigableSet<Integer> pending, List<Integer> seen) {
     /** The first record is sent alone: Kafka 4.4 can reorder the first batches (KAFKA-15591). */
-    boolean hasRoom() {
-      return sent.get() - acknowledged.get() < (acknowledged.get() == 0 ? 1 : MAX_UNACKNOWLEDGED);
+    boolean hasRoom(int window) {
+      return pending.floor(sent.get() - (acknowledged.get() == 0 ? 1 : window)) == null;
     }
 
     @Override
@@ -40,6 +48,7 @@ final class VerifiedLoad {
 
   private final ClusterClients clients;
   private final String topic;
+  private final int window;
   private final KafkaProducer<String, String> producer;
   private final List<Partition> partitions = new ArrayList<>();
   private final AtomicReference<String> failure = new AtomicReference<>();
@@ -47,13 +56,16 @@ final class VerifiedLoad {
   private int rate;
   private double due;
 
-  VerifiedLoad(ClusterClients clients, String topic) {
+  VerifiedLoad(ClusterClients clients, String topic, boolean expectsStalls) {
     this.clients = clients;
     this.topic = topic;
+    window = expectsStalls ? DEDUPLICATED_BATCHES : MAX_UNACKNOWLEDGED;
     producer = clients.producer(
-        Map.of("acks", "all", "enable.idempotence", true, "delivery.timeout.ms", Integer.MAX_VALUE));
+        Map.of("acks", "all", "enable.idempotence", true, "delivery.timeout.ms", Integer.MAX_VALUE,
+            "request.timeout.ms", expectsStalls ? 1_000 : 3_000));
     producer.partitionsFor(topic).forEach(it -> partitions.add(new Partition(partitions.size(),
-        new AtomicInteger(), new AtomicInteger(), Collections.synchronizedList(new ArrayList<>()))));
+        new AtomicInteger(), new AtomicInteger(), new ConcurrentSkipListSet<>(),
+        Collections.synchronizedList(new ArrayList<>()))));
     new Thread(this::produce).start();
     new Thread(this::consume).start();
   }
@@ -117,12 +129,13 @@ final class VerifiedLoad {
 
   private synchronized void tick() {
     for (due += rate * TICK_MS / 1000.0; due >= 1; due--) {
-      partitions.stream().filter(Partition::hasRoom).forEach(this::send);
+      partitions.stream().filter(it -> it.hasRoom(window)).forEach(this::send);
     }
   }
 
   private void send(Partition partition) {
     int number = partition.sent.getAndIncrement();
+    partition.pending.add(number);
     var record = new ProducerRecord<>(topic, partition.index, "" + number, value(partition.index, number));
     producer.send(record, (metadata, error) -> {
       if (error instanceof OutOfOrderSequenceException) {
@@ -132,6 +145,7 @@ final class VerifiedLoad {
       } else if (metadata.hasOffset() && metadata.offset() != number) {
         violation(partition.index, "record " + number + " was acknowledged at offset " + metadata.offset());
       } else {
+        partition.pending.remove(number);
         partition.acknowledged.incrementAndGet();
       }
     });

@@ -17,7 +17,7 @@ const CONTROLLERS: [i32; 3] = [CONTROLLER, CONTROLLER + 1, CONTROLLER + 2];
 /// Every order of the brokers, so that each fails over to both others.
 const REPLICAS: [[i32; 3]; 6] = [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]];
 /// Records per second and partition.
-const RATE: u32 = 50;
+const RATE: u32 = 25;
 
 /// Detects failures within two seconds.
 const PROPERTIES: &str = "broker.session.timeout.ms=1500
@@ -56,7 +56,12 @@ impl Campaign {
         }
         cluster.start_all()?;
         let replicas = REPLICAS.each_ref().map(|it| &it[..]);
-        cluster.create(TOPIC, &replicas, "min.insync.replicas=2 segment.bytes=1048576")?;
+        cluster.create(
+            TOPIC,
+            &replicas,
+            "min.insync.replicas=2 segment.bytes=1048576 segment.ms=60000",
+        )?;
+        cluster.driver.run(&format!("expect-stalls {TOPIC}"))?;
         cluster.driver.start_load(TOPIC, RATE)?;
         Ok(Self { cluster, links, rng: Rng::new(seed) })
     }
@@ -73,6 +78,7 @@ impl Campaign {
 
     /// Checks all records and replicas, and returns the record count.
     pub(super) fn verify(&mut self) -> Result<i64> {
+        self.cluster.driver.await_progress(TOPIC)?;
         let records = self.cluster.driver.verify_load(TOPIC)?;
         self.cluster.compare_replicas(TOPIC)?;
         for node in self.cluster.nodes.values() {
@@ -131,6 +137,9 @@ impl Campaign {
         let topic =
             json!({"topicName": "__cluster_metadata", "partitions": [{"partitionIndex": 0}]});
         let request = json!({"topics": [topic]});
+        for node in self.cluster.nodes.values_mut().filter(|node| node.is_up()) {
+            node.wait_ready()?;
+        }
         let mut leads = |id: &i32| {
             self.cluster.node(*id).is_up()
                 && self
@@ -167,8 +176,13 @@ impl Campaign {
             node.check_alive()?;
             node.resume()?;
         }
+        // A controller starts in the background, so the next faults may meet a quorum of two.
+        for id in CONTROLLERS {
+            if !self.cluster.node(id).is_up() {
+                self.cluster.spawn(id)?;
+            }
+        }
         self.cluster.start_all()?;
-        self.cluster.driver.await_progress(TOPIC)?;
         self.cluster.await_in_sync(TOPIC).map(drop)
     }
 }
