@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use alluvium_log_manager::LeaderRequest;
-use alluvium_record_format::Codec;
+use alluvium_record_format::{BatchHeader, Codec, Position};
 use alluvium_recovery::VerificationGuard;
 use alluvium_replication::{Acks, ReplicationError};
 use bytes::BytesMut;
@@ -97,6 +97,7 @@ impl PendingProduce {
             write.guard.map_or(request, |guard| request.verification_guard(guard))
         };
         let result = write.target.map_err(Failure::from).and_then(|partition| {
+            check_first_sequence(&partition, &frame[write.records.clone()])?;
             let (appended, commit) = partition.append(&mut frame[write.records], acks, request)?;
             if acks == Acks::All {
                 self.commits.push((self.results.len(), commit));
@@ -178,6 +179,24 @@ fn plan(node: &Node, header: &Header, request: &Request, frame: &[u8]) -> Vec<Wr
         }));
     }
     writes
+}
+
+/// Requires a log that never had records to start with sequence 0 (KAFKA-15591).
+///
+/// A producer's first batch can be rejected while the partition is being created. If its second
+/// batch were then accepted, the first could never be appended.
+fn check_first_sequence(partition: &Partition, records: &[u8]) -> Result<(), ApiError> {
+    if partition.log.log_end_offset().get() == 0
+&& let Ok(batch) = BatchHeader::parse(records, Position::new(0))
+&& batch.producer_id().is_some()
+&& batch.base_sequence().is_some_and(|sequence| sequence.get() > 0)
+// A follower's empty log says nothing about the partition.
+&& partition.leader(-1)?.log().log_end_offset().get() == 0
+    {
+        let message = "the first batch of an empty partition must have sequence 0";
+        return Err(ApiError::new(ResponseError::OutOfOrderSequenceNumber, message));
+    }
+    Ok(())
 }
 
 /// Estimates the bytes to validate. LZ4 and Snappy are fast and have a bounded ratio; a small gzip

@@ -193,3 +193,16 @@ fn the_high_watermark_is_checkpointed_and_survives_a_restart() {
     let broker = TestBroker::with_settings(settings);
     assert_eq!(broker.client().fetch("t", 0).high_watermark, 1);
 }
+
+/// KAFKA-15591: the first batch arrived before the leader was ready, and the second one after.
+#[test]
+fn a_second_batch_cannot_overtake_the_first_in_a_new_partition() {
+    let cluster = Fixture::start(1, &[2, 1], &[PATIENT]);
+    let mut client = cluster.broker.client();
+    let mut send = |sequence| {
+        outcome(&mut client, &acks_all(batch_of(5, 0, sequence, &["a"])).with_acks(1)).error_code
+    };
+    assert_eq!([0, 1].map(&mut send), [6, 6]);
+    cluster.elect(1, 1);
+    assert_eq!([1, 0, 1].map(&mut send), [45, 0, 0]);
+}
