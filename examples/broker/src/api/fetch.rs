@@ -170,10 +170,9 @@ impl<'a> Job<'a> {
                         reads.bytes += u64::from(fetched.map_or(0, Fetched::len));
                         reads.has_error |= found.diverging.is_some();
                         let log = topic.as_ref().ok().and_then(|it| it.log(partition.partition));
-                        reads.has_later_segment |= reads.bytes < self.min_bytes
-                            && log.zip(fetched).is_some_and(|(log, it)| {
-                                is_on_older_segment(log, self.isolation, it)
-                            });
+                        let is_older = |(log, it)| is_on_older_segment(log, self.isolation, it);
+                        reads.has_later_segment |=
+                            reads.bytes < self.min_bytes && log.zip(fetched).is_some_and(is_older);
                     }
                     Err(_) => reads.has_error = true,
                 }

@@ -193,7 +193,7 @@ impl Fetcher<'_> {
         partition.publish();
         match &outcome {
             Ok(FetchOutcome::Appended | FetchOutcome::Truncated | FetchOutcome::Stale) => {
-                self.session.proceed(key)
+                self.session.proceed(key);
             }
             Ok(FetchOutcome::OutOfRange) => {}
             failed => {
@@ -201,11 +201,11 @@ impl Fetcher<'_> {
                 let failures = self.session.back_off(key);
                 match failed {
                     Err(error) if failures.is_power_of_two() => {
-                        partition.report("replicate", error)
+                        partition.report("replicate", error);
                     }
                     // A few failures are normal while metadata propagates.
                     Ok(_) if failures >= 8 && failures.is_power_of_two() => {
-                        tracing::warn!(partition = %partition.name, ?result, "fetches keep failing");
+                        tracing::warn!(partition = %partition.name, ?result, "cannot fetch");
                     }
                     _ => {}
                 }

@@ -84,7 +84,9 @@ pub(super) async fn send_proposals(node: Arc<Node>) {
             0
         });
         // A proposal with an unknown outcome is still pending, so it is sent again.
-        batch.values().for_each(|change| change.partition.propose());
+        for change in batch.values() {
+            change.partition.propose();
+        }
         if committed < batch.len() {
             metrics::isr_updates_failed(batch.len() - committed);
             sleep(RETRY_PAUSE).await;
@@ -150,7 +152,7 @@ impl Change {
         };
         match partition.replica.handle_isr_response(&self.proposal, response) {
             Ok(IsrOutcome::Rejected | IsrOutcome::Retry) => {
-                tracing::info!(partition = %partition.name, code, "the controller rejected an ISR change");
+                tracing::info!(partition = %partition.name, code, "ISR change rejected");
             }
             Ok(_) => {}
             Err(error) => partition.report("advance the high watermark", &error),

@@ -101,9 +101,9 @@ impl Partition {
         found
     }
 
-    /// Returns whether a clean election could replace the log's tail with batches of an older epoch.
+    /// Returns whether a clean election could replace the log tail with an older epoch's batches.
     ///
-    /// Pages that `sendfile` has queued show such a rewrite, and followers reject only newer epochs.
+    /// Pages queued by `sendfile` show such a rewrite, and followers reject only newer epochs.
     /// Once a record of this epoch is committed, every electable replica continues from it.
     fn may_revert(&self, epoch: LeaderEpoch) -> bool {
         let committed = self.log.high_watermark();

@@ -119,7 +119,7 @@ impl Job<'_> {
             if is_news {
                 pass.outcomes.push((at, outcome));
             }
-            // A slot that changed during the wait stays queued, so that the next request reports it.
+            // A slot that changed during the wait stays queued for the next request to report.
             slot.is_queued = is_news || is_behind || !self.is_arrival;
             slot.is_queued
         });
