@@ -4,6 +4,7 @@ mod configs;
 mod coordinators;
 mod forward;
 mod metadata;
+mod transactions;
 mod versions;
 
 use std::sync::Arc;
@@ -20,7 +21,11 @@ use crate::net::{Disconnect, Header, Peer, Reply};
 
 /// The APIs that the broker itself serves only in cluster mode.
 const CLUSTER_APIS: &[SupportedApi] = &[
+    served(ApiKey::AddPartitionsToTxn, 0, 5),
+    served(ApiKey::AddOffsetsToTxn, 0, 4),
+    served(ApiKey::EndTxn, 0, 5),
     served(ApiKey::WriteTxnMarkers, 1, 2),
+    served(ApiKey::TxnOffsetCommit, 0, 5),
     served(ApiKey::DescribeProducers, 0, 0),
     served(ApiKey::ListTransactions, 0, 2),
 ];
@@ -59,6 +64,10 @@ pub(super) async fn handle(
             let request = decode(header, frame)?;
             encode(header, version, &coordinators::init_producer_id(cluster, &request).await)
         }
+        ApiKey::AddPartitionsToTxn
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::EndTxn
+        | ApiKey::TxnOffsetCommit => transactions::redirect(header, frame),
         // Admin clients ask every broker, and this one coordinates no transactions.
         ApiKey::ListTransactions => {
             encode(header, version, &kafka_protocol::messages::ListTransactionsResponse::default())

@@ -33,6 +33,8 @@ pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::ListGroups => &groups::LIST_GROUPS,
         ApiKey::DeleteGroups => &groups::DELETE_GROUPS,
         ApiKey::OffsetDelete => &groups::OFFSET_DELETE,
+        ApiKey::AddPartitionsToTxn => &ADD_PARTITIONS_TO_TXN,
+        ApiKey::TxnOffsetCommit => &TXN_OFFSET_COMMIT,
         ApiKey::DescribeProducers => &DESCRIBE_PRODUCERS,
         _ => return None,
     })
@@ -164,6 +166,39 @@ const ALTER_CONFIGS: Shape = Shape {
 const DESCRIBE_LOG_DIRS: Shape = Shape {
     flexible_from: 2,
     fields: &[always(Kind::Array(&Kind::Struct(&[always(Kind::Text), always(Kind::Array(&I32))])))],
+};
+
+/// Up to version 3. Later versions are answered without decoding.
+const ADD_PARTITIONS_TO_TXN: Shape = Shape {
+    flexible_from: 3,
+    fields: &[
+        always(Kind::Text),
+        always(I64),
+        always(I16),
+        always(Kind::Array(&Kind::Struct(&[always(Kind::Text), always(Kind::Array(&I32))]))),
+    ],
+};
+
+const TXN_OFFSET_COMMIT: Shape = Shape {
+    flexible_from: 3,
+    fields: &[
+        always(Kind::Text),
+        always(Kind::Text),
+        always(I64),
+        always(I16),
+        since(3, I32),
+        since(3, Kind::Text),
+        since(3, Kind::Text),
+        always(Kind::Array(&Kind::Struct(&[
+            always(Kind::Text),
+            always(Kind::Array(&Kind::Struct(&[
+                always(I32),
+                always(I64),
+                since(2, I32),
+                always(Kind::Text),
+            ]))),
+        ]))),
+    ],
 };
 
 const DESCRIBE_PRODUCERS: Shape = Shape { flexible_from: 0, ..DESCRIBE_LOG_DIRS };

@@ -3,16 +3,21 @@
 use std::io::Write;
 
 use alluvium_record_format::{BatchSettings, Offset, ProducerEpoch, ProducerId, Sequence};
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, DescribeProducersRequest,
-    ProduceRequest, TransactionalId, WriteTxnMarkersRequest,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    ApiVersionsRequest, DescribeProducersRequest, EndTxnRequest, ProduceRequest, TransactionalId,
+    TxnOffsetCommitRequest, WriteTxnMarkersRequest,
 };
 
 use super::fixture::{Fixture, Peer, acks_all, at, consume, fetch_one, outcome, produced};
@@ -156,4 +161,28 @@ fn an_unreplicated_marker_is_not_acknowledged() {
     assert_eq!(mark(&mut cluster.broker.client(), 1, true, 2), 7);
     cluster.elect(2, 1);
     assert_eq!(mark(&mut cluster.broker.client(), 1, true, 2), 6);
+}
+
+#[test]
+fn coordinator_apis_are_advertised_and_redirect_the_producer() {
+    let cluster = Fixture::start(1, &[1], &[]);
+    let mut client = cluster.broker.client();
+    let apis = client.call(0, &ApiVersionsRequest::default()).api_keys;
+    assert!((24..=28).all(|key| apis.iter().any(|api| api.api_key == key)));
+    let topic = AddPartitionsToTxnTopic::default().with_partitions(vec![0]);
+    let add = AddPartitionsToTxnRequest::default().with_v3_and_below_topics(vec![topic]);
+    let topic = TxnOffsetCommitRequestTopic::default()
+        .with_partitions(vec![TxnOffsetCommitRequestPartition::default()]);
+    let commit = TxnOffsetCommitRequest::default().with_topics(vec![topic]);
+    for version in 0..=5 {
+        let added = client.call(version.min(3), &add).results_by_topic_v3_and_below;
+        let codes = [
+            added[0].results_by_partition[0].partition_error_code,
+            client.call(version.max(4), &AddPartitionsToTxnRequest::default()).error_code,
+            client.call(version.min(4), &AddOffsetsToTxnRequest::default()).error_code,
+            client.call(version, &EndTxnRequest::default()).error_code,
+            client.call(version, &commit).topics[0].partitions[0].error_code,
+        ];
+        assert_eq!(codes, [16; 5]);
+    }
 }
