@@ -38,6 +38,14 @@ impl Tally {
         self.passed
     }
 
+    /// Adds the counts of a concurrent run.
+    pub(crate) const fn merge(mut self, other: &Self) -> Self {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.skipped += other.skipped;
+        self
+    }
+
     /// Prints `N passed, M failed`. Fails if a check failed or none ran.
     pub(crate) fn finish(self) -> Result<()> {
         let Self { passed, failed, skipped } = self;

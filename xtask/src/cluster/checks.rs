@@ -8,6 +8,7 @@ mod movement;
 mod refusals;
 
 use std::path::Path;
+use std::thread;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -53,24 +54,40 @@ pub(crate) fn run(broker: Option<&Path>, only: Option<&str>) -> Result<()> {
     for name in &selected {
         ensure!(known.contains(name), "unknown part `{name}`; the parts are {}", known.join(", "));
     }
-    let (programs, mut tally) = (Programs::ready(broker)?, Tally::default());
-    for (name, brokers, controller, parts) in [
-        ("mixed", MIXED, availability::CONTROLLER_PROPERTIES, MIXED_PARTS),
-        ("native", [Kind::Alluvium; 3], refusals::CONTROLLER_PROPERTIES, NATIVE_PARTS),
-    ] {
+    let programs = Programs::ready(broker)?;
+    let run_cluster = |name, brokers: [Kind; 3], controller: &str, parts: &[Part]| {
+        let mut tally = Tally::default();
         let parts: Vec<_> = parts.iter().filter(|it| selected.contains(&it.0)).collect();
-        if parts.is_empty() {
-            continue;
+        if !parts.is_empty() {
+            let finished = define(&programs, name, &brokers, controller).and_then(|mut cluster| {
+                parts.iter().try_for_each(|part| run_part(&mut cluster, part, &mut tally))
+            });
+            tally.check(&format!("the {name} cluster is available for every check"), finished);
         }
-        let mut cluster = Cluster::new(&programs, name, 1, &brokers, TEST_PROPERTIES)?;
-        // A controller drops heartbeats that have been queued for longer than its own interval.
-        cluster.node(CONTROLLER).properties =
-            format!("broker.heartbeat.interval.ms=2000\n{controller}");
-        println!("starting {brokers:?} in {}", cluster.dir.display());
-        let finished = parts.iter().try_for_each(|part| run_part(&mut cluster, part, &mut tally));
-        tally.check(&format!("the {name} cluster is available for every check"), finished);
-    }
-    tally.finish()
+        tally
+    };
+    // The clusters run concurrently, because much of their time is spent waiting for timeouts.
+    thread::scope(|scope| {
+        let native = scope.spawn(|| {
+            run_cluster(
+                "native",
+                [Kind::Alluvium; 3],
+                refusals::CONTROLLER_PROPERTIES,
+                NATIVE_PARTS,
+            )
+        });
+        let mixed = run_cluster("mixed", MIXED, availability::CONTROLLER_PROPERTIES, MIXED_PARTS);
+        mixed.merge(&native.join().expect("no check panics")).finish()
+    })
+}
+
+fn define(programs: &Programs, name: &str, brokers: &[Kind], controller: &str) -> Result<Cluster> {
+    let mut cluster = Cluster::new(programs, name, 1, brokers, TEST_PROPERTIES)?;
+    // A controller drops heartbeats that have been queued for longer than its own interval.
+    cluster.node(CONTROLLER).properties =
+        format!("broker.heartbeat.interval.ms=2000\n{controller}");
+    println!("starting {brokers:?} in {}", cluster.dir.display());
+    Ok(cluster)
 }
 
 fn run_part(cluster: &mut Cluster, (part, checks): &Part, tally: &mut Tally) -> Result<()> {
@@ -113,7 +130,8 @@ fn check_processes(cluster: &mut Cluster) -> Result<()> {
 /// Adds records to every partition, verifies the topic and returns its record count.
 fn write(cluster: &mut Cluster, topic: &str) -> Result<i64> {
     cluster.driver.start_load(topic, RATE)?;
-    cluster.driver.await_progress(topic)?;
+    // A new load sends its first record alone.
+    (0..2).try_for_each(|_| cluster.driver.await_progress(topic))?;
     cluster.driver.verify_load(topic)
 }
 

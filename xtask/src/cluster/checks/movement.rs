@@ -49,7 +49,8 @@ fn there_and_back(cluster: &mut Cluster) -> Result<()> {
 fn swap_disks(cluster: &mut Cluster) -> Result<()> {
     let topic = "swapped";
     await_internal_topics(cluster, 1)?;
-    cluster.create(topic, &[&[1], &[2], &[1, 2, 3], &[2, 3, 1]], "")?;
+    cluster.create(topic, &[&[1], &[2], &[1], &[2]], "")?;
+    cluster.reassign(topic, &[&[1], &[2], &[1, 2, 3], &[2, 3, 1]])?;
     let before = write(cluster, topic)?;
     consume(cluster, "classic", topic, before)?;
     cluster.driver.start_load(topic, RATE / 10)?;
