@@ -7,6 +7,8 @@ mod cloud;
 mod executor;
 mod lru;
 mod metadata;
+#[cfg(feature = "archive")]
+mod objects;
 mod options;
 mod redact;
 mod write;

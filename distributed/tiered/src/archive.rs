@@ -1,0 +1,28 @@
+//! Backs up partitions, and reads and restores them from the bucket alone (feature `archive`).
+//!
+//! - [`Backup`] copies a partition directory incrementally, also while a broker uses it.
+//! - [`Selection`] finds the partitions in a bucket.
+//! - [`ArchivedLog`] reads one of them, whether it was tiered or backed up.
+//! - [`Restore`] rebuilds partition directories.
+//!
+//! Every fallible function returns an [`ArchiveError`] that names the object or file.
+
+#![expect(clippy::missing_errors_doc, reason = "the functions share the error rule stated above")]
+
+mod backup;
+mod error;
+mod generation;
+mod history;
+mod listing;
+mod log;
+mod part;
+mod restore;
+mod source;
+
+pub use backup::{Backup, BackupSummary};
+pub use error::ArchiveError;
+pub use listing::Selection;
+pub use log::{ArchivedLog, Extent};
+pub use restore::{Restore, RestoreSummary};
+
+type Result<T, E = ArchiveError> = std::result::Result<T, E>;

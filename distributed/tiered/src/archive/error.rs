@@ -1,0 +1,71 @@
+//! Errors of backup and restore.
+
+use std::fmt::Display;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use alluvium_log_manager::repair::RepairError;
+use alluvium_log_manager::{ConfigError, FileError, LockError, LogError, Offset};
+
+use crate::TieredError;
+
+/// An error from backing up, reading or restoring a partition. It never contains credentials.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ArchiveError {
+    /// No segment holds a range of offsets inside the log.
+    #[error("{url} has a gap: no segment holds offsets {}..{}", offsets.start, offsets.end)]
+    Gap {
+        /// The partition's URL.
+        url: String,
+        /// The missing offsets.
+        offsets: Range<Offset>,
+    },
+    /// The broker changed the partition during every attempt to copy it.
+    #[error("{} kept changing; run the backup again to resume", .0.display())]
+    Changed(PathBuf),
+    /// The operation is impossible or unsafe.
+    #[error("{subject}: {reason}")]
+    Refused {
+        /// The URL or path.
+        subject: String,
+        /// The cause.
+        reason: String,
+    },
+    /// A request failed, or an object or segment is missing or corrupt.
+    #[error(transparent)]
+    Tiered(#[from] TieredError),
+    /// The source partition cannot be read.
+    #[error(transparent)]
+    Source(#[from] RepairError),
+    /// A state file cannot be read or written.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The destination is in use.
+    #[error(transparent)]
+    Lock(#[from] LockError),
+    /// The restored log cannot be opened.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// A topic config is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+}
+
+impl ArchiveError {
+    /// Returns the URL or path of the missing or corrupt data, or `None` for any other failure.
+    #[must_use]
+    pub fn damaged(&self) -> Option<&str> {
+        match self {
+            Self::Gap { url: object, .. }
+            | Self::Tiered(TieredError::Missing { object } | TieredError::Corrupt { object, .. }) => {
+                Some(object)
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn refused(subject: impl Display, reason: impl Into<String>) -> Self {
+        Self::Refused { subject: subject.to_string(), reason: reason.into() }
+    }
+}

@@ -1,0 +1,106 @@
+//! The object that commits a backup: `docs/format/backup.md`.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use alluvium_record_format::{Offset, Timestamp, Uuid, crc32c};
+use alluvium_recovery::{EpochEntry, encode_epochs, parse_epochs};
+use serde_json::{Value, json};
+
+use super::part::{Digest, Part};
+use super::{ArchiveError, Result};
+use crate::error::Fault;
+use crate::json::{decode_segment, encode_segment, invalid, number, text};
+use crate::{Bucket, PartitionId};
+
+/// Stands in for the topic ID of a partition that has none.
+pub(super) const NO_TOPIC_ID: Uuid = Uuid::from_bytes([0; 16]);
+
+/// Enough for over 100,000 parts.
+const MAX_BYTES: u64 = 64 << 20;
+
+/// The state of a partition at one backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Generation {
+    pub(super) created: Timestamp,
+    /// The local log start offset and the log end offset.
+    pub(super) offsets: Range<Offset>,
+    /// The checkpointed log start offset, which is lower if the partition is tiered.
+    pub(super) checkpoint: Offset,
+    pub(super) epochs: Vec<EpochEntry>,
+    pub(super) config: BTreeMap<String, String>,
+    pub(super) parts: Vec<Part>,
+}
+
+impl Generation {
+    pub(super) fn key(partition: &PartitionId, number: u32) -> String {
+        format!("{}/{number:010}.backup", partition.dir())
+    }
+
+    pub(super) fn parse_key(key: &str) -> Option<(PartitionId, u32)> {
+        let (dir, name) = key.strip_suffix(".backup")?.rsplit_once('/')?;
+        let (partition, number) = (PartitionId::parse(dir)?, name.parse().ok()?);
+        (Self::key(&partition, number) == key).then_some((partition, number))
+    }
+
+    pub(super) fn read(bucket: &Bucket, partition: &PartitionId, number: u32) -> Result<Self> {
+        let key = Self::key(partition, number);
+        let parsed = Self::parse(&bucket.get_object(&key, MAX_BYTES)?, partition);
+        Ok(parsed.map_err(|fault| fault.at(bucket.url_of(&key)))?)
+    }
+
+    pub(super) fn write(
+        &self,
+        bucket: &Bucket,
+        partition: &PartitionId,
+        number: u32,
+    ) -> Result<()> {
+        let header = json!({
+            "version": 1, "created": self.created.get(), "checkpoint": self.checkpoint.get(),
+            "begin": self.offsets.start.get(), "end": self.offsets.end.get(),
+            "epochs": encode_epochs(&self.epochs), "config": self.config,
+        });
+        let parts = self.parts.iter().map(|Part { segment, base, stamp }| {
+            json!({ "base": base.get(), "stamp": stamp, "segment": encode_segment(segment) })
+        });
+        let body: String =
+            [header].into_iter().chain(parts).map(|it| it.to_string() + "\n").collect();
+        let (key, text) =
+            (Self::key(partition, number), format!("{}\n{body}", crc32c(body.as_bytes())));
+        if text.len() as u64 > MAX_BYTES {
+            let reason =
+                "the list of parts exceeds 64 MiB; start a new backup under another prefix";
+            return Err(ArchiveError::refused(bucket.url_of(&key), reason));
+        }
+        Ok(bucket.create_object(&key, text)?)
+    }
+
+    fn parse(bytes: &[u8], partition: &PartitionId) -> Result<Self, Fault> {
+        let split = str::from_utf8(bytes).ok().and_then(|text| text.split_once('\n'));
+        let (_, body) = split
+            .filter(|(crc, body)| crc.parse() == Ok(crc32c(body.as_bytes())))
+            .ok_or_else(|| Fault::corrupt("it does not match its checksum"))?;
+        let mut lines =
+            body.lines().map(|it| serde_json::from_str::<Value>(it).map_err(Fault::corrupt));
+        let header = lines.next().transpose()?.filter(|header| header["version"] == 1);
+        let header = header.ok_or_else(|| Fault::corrupt("only `version` 1 is supported"))?;
+        let offset = |name| number(&header, name).map(Offset::new);
+        Ok(Self {
+            created: Timestamp::new(number(&header, "created")?),
+            offsets: offset("begin")?..offset("end")?,
+            checkpoint: offset("checkpoint")?,
+            epochs: parse_epochs(text(&header, "epochs")?.as_bytes()).map_err(Fault::corrupt)?,
+            config: serde_json::from_value(header["config"].clone()).map_err(Fault::corrupt)?,
+            parts: lines.map(|line| parse_part(&line?, partition)).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+fn parse_part(json: &Value, partition: &PartitionId) -> Result<Part, Fault> {
+    let mut segment = decode_segment(&json["segment"], 0)?;
+    let digest = Digest::of(&segment.key).filter(|_| segment.key.partition == *partition);
+    let digest = digest.ok_or_else(|| invalid("remoteLogSegmentId"))?;
+    (segment.size_bytes, segment.indexes_crc) = (digest.size_bytes, Some(digest.indexes_crc));
+    let (base, stamp) = (Offset::new(number(json, "base")?), text(json, "stamp")?.to_owned());
+    Ok(Part { segment: segment.into(), base, stamp })
+}

@@ -1,0 +1,116 @@
+//! Finds the partitions in a bucket and the objects of each.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use alluvium_record_format::{Timestamp, Uuid};
+
+use super::Result;
+use super::generation::Generation;
+use super::part::Digest;
+use crate::{Bucket, ObjectKind, PartitionId, SegmentKey};
+
+/// A filter for the partitions in a bucket. The default selects all of them.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Selection {
+    /// The topic names, or empty for all.
+    pub topics: Vec<String>,
+    /// The partition numbers, or empty for all.
+    pub partitions: Vec<i32>,
+    /// One incarnation of a re-created topic.
+    pub topic_id: Option<Uuid>,
+}
+
+impl Selection {
+    /// Splits a URL that ends in `TOPIC-ID` or `TOPIC-ID/PARTITION` into the bucket's URL and the
+    /// selection of that directory.
+    #[must_use]
+    pub fn split_url(url: &str) -> Option<(&str, Self)> {
+        let (parent, name) = url.trim_end_matches('/').rsplit_once('/')?;
+        let (number, (root, topic)) = match name.parse::<i32>() {
+            Ok(number) => (Some(number), parent.rsplit_once('/')?),
+            Err(_) => (None, (parent, name)),
+        };
+        let id = PartitionId::parse(&format!("{topic}/0")).filter(|_| !root.ends_with('/'))?;
+        let partitions = number.into_iter().collect();
+        Some((root, Self { topics: vec![id.topic], partitions, topic_id: Some(id.topic_id) }))
+    }
+
+    /// Returns whether the partition is selected.
+    #[must_use]
+    pub fn contains(&self, id: &PartitionId) -> bool {
+        (self.topics.is_empty() || self.topics.contains(&id.topic))
+            && (self.partitions.is_empty() || self.partitions.contains(&id.partition))
+            && self.topic_id.is_none_or(|wanted| wanted == id.topic_id)
+    }
+
+    /// Lists the selected partitions in order.
+    pub fn list(&self, bucket: &Bucket) -> Result<Vec<PartitionId>> {
+        let mut found = BTreeSet::new();
+        bucket.list("", |key, _| {
+            let id = SegmentKey::parse(key).map(|(key, _)| key.partition);
+            let id = id.or_else(|| Some(Generation::parse_key(key)?.0));
+            found.extend(id.filter(|id| self.contains(id)));
+            Ok(())
+        })?;
+        Ok(found.into_iter().collect())
+    }
+
+    /// Returns the topic ID with the latest upload among `partitions`, or `None` if it is a tie.
+    pub fn newest_topic_id(bucket: &Bucket, partitions: &[PartitionId]) -> Result<Option<Uuid>> {
+        let mut times = BTreeMap::<_, BTreeSet<_>>::new();
+        for id in partitions {
+            let time = Listing::read(bucket, id)?.last_upload(bucket, id)?;
+            times.entry(time).or_default().insert(id.topic_id);
+        }
+        Ok(times.pop_last().and_then(|(_, mut ids)| ids.pop_last().filter(|_| ids.is_empty())))
+    }
+}
+
+/// The objects of one partition.
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub(super) segments: BTreeMap<SegmentKey, Vec<(ObjectKind, u64)>>,
+    pub(super) generations: BTreeSet<u32>,
+}
+
+impl Listing {
+    pub(super) fn read(bucket: &Bucket, partition: &PartitionId) -> Result<Self> {
+        let mut listing = Self::default();
+        bucket.list(&partition.dir(), |key, size| {
+            if let Some((key, kind)) = SegmentKey::parse(key) {
+                listing.segments.entry(key).or_default().push((kind, size));
+            }
+            listing.generations.extend(Generation::parse_key(key).map(|(_, number)| number));
+            Ok(())
+        })?;
+        Ok(listing)
+    }
+
+    fn size(&self, key: &SegmentKey, kind: ObjectKind) -> Option<u64> {
+        self.segments.get(key)?.iter().find(|it| it.0 == kind).map(|it| it.1)
+    }
+
+    /// Returns a missing object of the segment, the manifest first.
+    pub(super) fn missing(&self, key: &SegmentKey) -> Option<ObjectKind> {
+        ObjectKind::ALL.into_iter().find(|kind| self.size(key, *kind).is_none())
+    }
+
+    pub(super) fn has_part(&self, key: &SegmentKey) -> bool {
+        self.missing(key).is_none()
+            && self.size(key, ObjectKind::Log) == Digest::of(key).map(|it| it.size_bytes.into())
+    }
+
+    /// Returns the segments that tiered storage uploaded.
+    pub(super) fn tiered(&self) -> impl Iterator<Item = &SegmentKey> {
+        self.segments.keys().filter(|key| Digest::of(key).is_none())
+    }
+
+    fn last_upload(&self, bucket: &Bucket, id: &PartitionId) -> Result<Option<Timestamp>> {
+        let generation = self.generations.last().map(|it| Generation::read(bucket, id, *it));
+        let last = self.segments.keys().rfind(|key| self.size(key, ObjectKind::Manifest).is_some());
+        let manifest = last.map(|key| bucket.manifest(key)).transpose()?;
+        let uploaded = manifest.and_then(|it| Some(it.segment.as_ref()?.event_timestamp));
+        Ok(generation.transpose()?.map(|it| it.created).max(uploaded))
+    }
+}

@@ -1,0 +1,313 @@
+//! Reads one partition from the bucket alone.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use alluvium_log_manager::{BatchMeta, LogConfig};
+use alluvium_record_format::{Entry, Offset, ProducerId, Timestamp, Uuid};
+use alluvium_recovery::{EpochEntry, ProducerEntry, ProducerSnapshot, SnapshotEntry};
+
+use super::generation::{Generation, NO_TOPIC_ID};
+use super::listing::Listing;
+use super::part::Digest;
+use super::{ArchiveError, Result};
+use crate::{
+    AbortedTxn, Bucket, Bytes, ObjectKind, PartitionId, RemoteSegment, SegmentKey, TieredError,
+};
+
+const READ_BYTES: u32 = 4 << 20;
+
+/// The offsets that one remote segment contributes to a log.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Extent {
+    /// The segment.
+    pub segment: Arc<RemoteSegment>,
+    /// The offsets. A batch belongs to the extent that contains its last offset.
+    pub offsets: Range<Offset>,
+    /// The base offset of the local segment that it is restored to.
+    pub base: Offset,
+}
+
+/// A tiered or backed-up partition, without duplicates, overlaps or abandoned epochs.
+#[derive(Debug)]
+pub struct ArchivedLog {
+    pub(super) bucket: Bucket,
+    pub(super) id: PartitionId,
+    pub(super) offsets: Range<Offset>,
+    pub(super) extents: Vec<Extent>,
+    pub(super) epochs: Vec<EpochEntry>,
+    pub(super) problems: Vec<(Range<Offset>, ArchiveError)>,
+    pub(super) warnings: Vec<String>,
+    generation: Option<(u32, Timestamp)>,
+    config: BTreeMap<String, String>,
+}
+
+impl ArchivedLog {
+    /// Opens a partition at a backup generation, by default the newest.
+    ///
+    /// Gaps and missing segments do not fail this call; see [`take_problems`](Self::take_problems).
+    pub fn open(bucket: &Bucket, id: &PartitionId, generation: Option<u32>) -> Result<Self> {
+        let listing = Listing::read(bucket, id)?;
+        let known = &listing.generations;
+        if let Some(number) = generation.filter(|it| !known.contains(it)) {
+            let range = known.first().zip(known.last());
+            let range = range.map_or("none".into(), |(first, last)| format!("{first} to {last}"));
+            let reason = format!("generation {number} does not exist (available: {range})");
+            return Err(ArchiveError::refused(bucket.url_of(&id.dir()), reason));
+        }
+        let number = generation.or(known.last().copied());
+        let backup = number.map(|number| Generation::read(bucket, id, number)).transpose()?;
+        let mut log = Self {
+            bucket: bucket.clone(),
+            id: id.clone(),
+            offsets: backup.as_ref().map(|it| it.offsets.clone()).unwrap_or_default(),
+            extents: Vec::new(),
+            epochs: backup.as_ref().map(|it| it.epochs.clone()).unwrap_or_default(),
+            problems: Vec::new(),
+            warnings: Vec::new(),
+            generation: number.zip(backup.as_ref().map(|it| it.created)),
+            config: backup.as_ref().map(|it| it.config.clone()).unwrap_or_default(),
+        };
+        if let Some(key) = listing.tiered().next() {
+            log.load_tiered(&listing, backup.as_ref())?;
+            if backup.is_none() && log.extents.is_empty() && log.problems.is_empty() {
+                return Err(log.missing(key, ObjectKind::Manifest));
+            }
+        } else {
+            let unfinished = "it has no `.backup` object; run the backup again to finish it";
+            let backup = backup.ok_or_else(|| TieredError::corrupt(log.url(), unfinished))?;
+            log.extents.extend(backup.parts.into_iter().map(|part| Extent {
+                offsets: part.segment.key.start_offset..part.segment.next_offset(),
+                segment: part.segment,
+                base: part.base,
+            }));
+            let end = log.offsets.end;
+            if generation.is_none() && listing.segments.keys().any(|it| it.start_offset >= end) {
+                log.warnings.push(format!(
+                    "parts past offset {end} are left out: a backup is unfinished, or the log was truncated"
+                ));
+            }
+        }
+        for extent in std::mem::take(&mut log.extents) {
+            match listing.missing(&extent.segment.key) {
+                Some(kind) => {
+                    log.problems.push((extent.offsets, log.missing(&extent.segment.key, kind)))
+                }
+                None => log.extents.push(extent),
+            }
+        }
+        Ok(log)
+    }
+
+    pub(super) fn missing(&self, key: &SegmentKey, kind: ObjectKind) -> ArchiveError {
+        TieredError::Missing { object: self.bucket.object_url(key, kind) }.into()
+    }
+
+    /// Returns the bucket.
+    #[must_use]
+    pub const fn bucket(&self) -> &Bucket {
+        &self.bucket
+    }
+
+    /// Returns the URL of the partition's objects.
+    #[must_use]
+    pub fn url(&self) -> String {
+        self.bucket.url_of(&self.id.dir())
+    }
+
+    /// Returns the name of the partition directory, `TOPIC-PARTITION`.
+    #[must_use]
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.id.topic, self.id.partition)
+    }
+
+    /// Returns the topic ID, unless the partition had none.
+    #[must_use]
+    pub fn topic_id(&self) -> Option<Uuid> {
+        Some(self.id.topic_id).filter(|id| *id != NO_TOPIC_ID)
+    }
+
+    /// Returns the number and time of the backup generation, if there is one.
+    #[must_use]
+    pub const fn generation(&self) -> Option<(u32, Timestamp)> {
+        self.generation
+    }
+
+    /// Returns the log start offset and the log end offset.
+    #[must_use]
+    pub fn offsets(&self) -> Range<Offset> {
+        self.offsets.clone()
+    }
+
+    /// Returns the extents in offset order.
+    #[must_use]
+    pub fn extents(&self) -> &[Extent] {
+        &self.extents
+    }
+
+    /// Returns the size of the segments, including any batches outside their extents.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.extents.iter().map(|it| u64::from(it.segment.size_bytes)).sum()
+    }
+
+    /// Describes objects outside the log that may hold more of it.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Removes and returns the gaps, missing objects and corrupt manifests. A restore fails while
+    /// there are any.
+    pub fn take_problems(&mut self) -> Vec<ArchiveError> {
+        self.problems.drain(..).map(|(_, error)| error).collect()
+    }
+
+    /// Returns the config for a restored log: the backed-up one without retention limits or
+    /// tiering, and then `overrides`.
+    pub fn config(&self, overrides: &[(String, String)]) -> Result<LogConfig> {
+        let is_dropped =
+            |key: &str| ["retention.", "local.", "remote."].iter().any(|it| key.starts_with(it));
+        let known = LogConfig::default().to_properties();
+        let kept = self
+            .config
+            .iter()
+            .filter(|(key, _)| known.contains_key(key.as_str()) && !is_dropped(key));
+        let config = LogConfig::builder()
+            .retention_ms(None)
+            .properties(kept.map(|(key, value)| (key.as_str(), value.as_str())))?
+            .properties(overrides.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;
+        Ok(config.build()?)
+    }
+
+    /// Drops the extents and problems outside `range`, and limits the log's offsets to it.
+    pub fn narrow(&mut self, range: Range<Offset>) {
+        let overlaps = |it: &Range<Offset>| it.start < range.end && range.start < it.end;
+        self.problems.retain(|(offsets, _)| overlaps(offsets));
+        self.extents.retain(|it| overlaps(&it.offsets));
+        let start = self.offsets.start.max(range.start).min(self.offsets.end);
+        self.offsets = start..self.offsets.end.min(range.end).max(start);
+    }
+
+    /// Ends the log before the batch that contains `offset`.
+    pub fn end_before(&mut self, offset: Offset) -> Result<()> {
+        let mut end = offset;
+        if let Some(extent) =
+            self.extents.iter().find(|it| it.offsets.start < offset && offset < it.offsets.end)
+        {
+            let rest = Extent { offsets: offset..extent.offsets.end, ..extent.clone() };
+            end = self.find(&rest, |_| true)?.map_or(offset, |base| base.min(offset));
+        }
+        self.narrow(Offset::default()..end);
+        if let Some(last) = self.extents.last_mut() {
+            last.offsets.end = last.offsets.end.min(end);
+        }
+        Ok(())
+    }
+
+    /// Returns the base offset of the first batch with a timestamp after `time`.
+    pub fn first_after(&self, time: Timestamp) -> Result<Option<Offset>> {
+        let is_late =
+            |it: &BatchMeta| it.last_offset >= self.offsets.start && it.max_timestamp > Some(time);
+        let mut late = self.extents.iter().filter(|it| it.segment.max_timestamp > time);
+        late.find_map(|extent| self.find(extent, is_late).transpose()).transpose()
+    }
+
+    fn find(
+        &self,
+        extent: &Extent,
+        is_match: impl Fn(&BatchMeta) -> bool,
+    ) -> Result<Option<Offset>> {
+        for bytes in self.read(extent) {
+            let bytes = bytes?;
+            let mut rest = &bytes[..];
+            while let Ok(entry) = Entry::parse(rest, alluvium_record_format::Position::default()) {
+                let meta = BatchMeta::of(&entry);
+                if is_match(&meta) {
+                    return Ok(Some(meta.base_offset));
+                }
+                rest = &rest[entry.bytes().len()..];
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns an extent's verified batches, a few megabytes at a time. Ends after an error.
+    pub fn read(&self, extent: &Extent) -> impl Iterator<Item = Result<Bytes>> {
+        let (segment, mut offsets) = (&*extent.segment, extent.offsets.clone());
+        let (mut crc, mut size, digest) = (crc32fast::Hasher::new(), 0, Digest::of(&segment.key));
+        let mut next = move || {
+            // Leaves the range empty if the read fails.
+            let start = std::mem::replace(&mut offsets.start, offsets.end);
+            let batches = self.bucket.read_ahead(segment, &[], start..offsets.end, READ_BYTES)?;
+            if batches.bytes.is_empty() {
+                return Ok(None);
+            }
+            if let Some(digest) = digest {
+                crc.update(&batches.bytes);
+                size += batches.bytes.len();
+                if size == digest.size_bytes as usize && crc.clone().finalize() != digest.log_crc {
+                    let url = self.bucket.object_url(&segment.key, ObjectKind::Log);
+                    return Err(TieredError::corrupt(url, "it does not match its checksum").into());
+                }
+            }
+            offsets.start = batches.next_offset;
+            Ok(Some(batches.bytes))
+        };
+        std::iter::from_fn(move || next().transpose())
+    }
+
+    /// Writes the batches of `extents` to the file `path`, replacing it. Reports each write's size.
+    pub fn download(
+        &self,
+        extents: &[Extent],
+        path: &Path,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<std::fs::File> {
+        let failed = TieredError::io("write", path);
+        let mut file = alluvium_segment::ownership::open_or_create(path).map_err(&failed)?;
+        file.set_len(0).map_err(&failed)?;
+        for bytes in extents.iter().flat_map(|extent| self.read(extent)) {
+            let bytes = bytes?;
+            file.write_all(&bytes).map_err(&failed)?;
+            progress(bytes.len() as u64);
+        }
+        Ok(file)
+    }
+
+    /// Returns the transactions whose abort markers are in the extents.
+    pub fn aborted(&self) -> Result<Vec<AbortedTxn>> {
+        let mut aborted = Vec::new();
+        for Extent { segment, offsets, .. } in
+            self.extents.iter().filter(|it| it.segment.has_txn_index)
+        {
+            let indexes = self.bucket.indexes(segment)?;
+            let index = indexes.txn_index(segment);
+            aborted.extend(index.iter().flatten().filter(|it| offsets.contains(&it.last_offset)));
+        }
+        Ok(aborted)
+    }
+
+    /// Returns the first offset of each transaction that is open after the last segment.
+    pub fn open_transactions(&self) -> Result<BTreeMap<ProducerId, Offset>> {
+        let Some(last) = self.extents.last() else { return Ok(BTreeMap::new()) };
+        let producers = producers_after(&self.bucket, &last.segment)?.into_iter();
+        Ok(producers
+            .filter_map(|it| Some((it.producer_id, it.current_txn_first_offset?)))
+            .collect())
+    }
+}
+
+pub(super) fn producers_after(
+    bucket: &Bucket,
+    segment: &RemoteSegment,
+) -> Result<Vec<ProducerEntry>> {
+    // The bucket has checked that the snapshot is valid or empty.
+    let bytes = bucket.indexes(segment)?.producer_snapshot;
+    let entries = ProducerSnapshot::parse(&bytes).map(|it| it.entries()).unwrap_or_default();
+    Ok(entries.map(SnapshotEntry::to_entry).collect())
+}

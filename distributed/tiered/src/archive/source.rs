@@ -1,0 +1,153 @@
+//! A consistent view of a partition directory that a broker may be changing.
+//!
+//! Segments from before and after a compaction must not be mixed: the copy could hold a value
+//! without its tombstone. Open files survive retention and compaction. Truncation changes a file in
+//! place, so it is detected instead.
+
+use std::fs;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use alluvium_log_manager::repair::{LogFile, Partition, RepairError};
+use alluvium_record_format::{Offset, Position};
+use alluvium_recovery::{CheckpointKind, EpochEntry, read_epochs};
+use alluvium_segment::{Io, Suffix};
+
+use super::{ArchiveError, Result};
+use crate::TieredError;
+
+/// Further segments are opened when they are read, and must be unchanged then.
+const MAX_OPEN_FILES: usize = 200;
+
+/// The bytes at the end of a file that are compared to detect a truncation.
+const TAIL_BYTES: u32 = 64 << 10;
+
+pub(super) struct Source {
+    pub(super) segments: Vec<LocalSegment>,
+    pub(super) checkpoint: Offset,
+    pub(super) epochs: Vec<EpochEntry>,
+}
+
+pub(super) struct LocalSegment {
+    /// From the base offset to the next segment's, or to `Offset::MAX`.
+    pub(super) offsets: Range<Offset>,
+    pub(super) path: PathBuf,
+    /// Changes whenever a sealed segment does. Empty for the active segment.
+    pub(super) stamp: String,
+    opened: Option<OpenSegment>,
+}
+
+impl Source {
+    /// Lists the partition and opens the segments for which `is_copied` returns false.
+    pub(super) fn open(dir: &Path, is_copied: impl Fn(&LocalSegment) -> bool) -> Result<Self> {
+        let partition = list(dir)?;
+        let checkpoint = partition.checkpoint(CheckpointKind::LogStart)?.unwrap_or_default();
+        let ends = partition.logs().skip(1).map(|(files, _)| files.base).chain([Offset::MAX]);
+        let (mut segments, mut open) = (Vec::new(), 0);
+        for ((files, log), end) in partition.logs().zip(ends) {
+            let (offsets, path) = (files.base..end, log.path.clone());
+            let mut segment = LocalSegment { offsets, path, stamp: String::new(), opened: None };
+            segment.stamp = segment.current_stamp()?;
+            if segment.is_active() || (open < MAX_OPEN_FILES && !is_copied(&segment)) {
+                (segment.opened, open) = (Some(segment.open()?), open + 1);
+            }
+            segments.push(segment);
+        }
+        let epochs = match read_epochs(&Io::new(), dir) {
+            // Recovery rebuilds the epochs from the batches.
+            Err(error) if error.is_not_found() || error.damage().is_some() => Vec::new(),
+            read => read?,
+        };
+        let again = list(dir)?;
+        let bases = again.logs().take(segments.len()).map(|(files, _)| files.base);
+        if !bases.eq(segments.iter().map(|it| it.offsets.start)) {
+            return Err(ArchiveError::Changed(dir.into()));
+        }
+        segments.iter().try_for_each(LocalSegment::check_stamp)?;
+        Ok(Self { segments, checkpoint, epochs })
+    }
+}
+
+fn list(dir: &Path) -> Result<Partition> {
+    let partition = Partition::read(dir)?;
+    match partition.suffixed.iter().find(|(name, _)| name.suffix == Suffix::Swap) {
+        Some(_) if partition.is_live => Err(ArchiveError::Changed(dir.into())),
+        Some((_, path)) => Err(ArchiveError::refused(
+            path.display(),
+            "a compaction was interrupted; run `alluvium recover` first",
+        )),
+        None => Ok(partition),
+    }
+}
+
+impl LocalSegment {
+    pub(super) fn is_active(&self) -> bool {
+        self.offsets.end == Offset::MAX
+    }
+
+    pub(super) fn open(&mut self) -> Result<OpenSegment> {
+        if let Some(opened) = self.opened.take() {
+            return Ok(opened);
+        }
+        let file = match LogFile::open(&self.path) {
+            Err(error) if error.is_not_found() => return Err(self.changed()),
+            opened => opened?,
+        };
+        let tail_crc = tail_crc(&file)?;
+        self.check_stamp().map(|()| OpenSegment { file, tail_crc })
+    }
+
+    fn check_stamp(&self) -> Result<()> {
+        if self.current_stamp()? == self.stamp { Ok(()) } else { Err(self.changed()) }
+    }
+
+    fn current_stamp(&self) -> Result<String> {
+        match fs::metadata(&self.path) {
+            Ok(_) if self.is_active() => Ok(String::new()),
+            Ok(it) => {
+                Ok(format!("{} {} {}.{:09}", it.ino(), it.len(), it.ctime(), it.ctime_nsec()))
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(self.changed()),
+            Err(error) => Err(TieredError::io("stat", &self.path)(error).into()),
+        }
+    }
+
+    pub(super) fn changed(&self) -> ArchiveError {
+        ArchiveError::Changed(self.path.clone())
+    }
+}
+
+pub(super) struct OpenSegment {
+    pub(super) file: LogFile,
+    tail_crc: Option<u32>,
+}
+
+impl OpenSegment {
+    /// Returns whether the file was truncated since it was opened, even if it has grown again.
+    pub(super) fn is_truncated(&self) -> Result<bool> {
+        Ok(self.tail_crc.is_none() || tail_crc(&self.file)? != self.tail_crc)
+    }
+}
+
+fn tail_crc(file: &LogFile) -> Result<Option<u32>> {
+    let size = i32::try_from(file.size_bytes()).map(i32::cast_unsigned).map_err(|_overflow| {
+        TieredError::corrupt(file.path().display(), "it exceeds the maximum segment size of 2 GiB")
+    })?;
+    crc_of(file, size.saturating_sub(TAIL_BYTES)..size)
+}
+
+/// Returns the CRC-32 of a byte range, or `None` if the file is shorter.
+pub(super) fn crc_of(file: &LogFile, range: Range<u32>) -> Result<Option<u32>> {
+    let (mut walker, mut crc) = (file.walker(range.end.into()), crc32fast::Hasher::new());
+    let mut at = Position::new(range.start);
+    while at.get() < range.end {
+        let bytes = walker.bytes(at, 256 << 10).map_err(RepairError::from)?;
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        crc.update(bytes);
+        at = at.saturating_add_len(bytes.len());
+    }
+    Ok(Some(crc.finalize()))
+}
