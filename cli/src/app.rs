@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use alluvium_log_manager::repair::set_max_read_rate;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::commands::backup::BackupArgs;
 use crate::commands::checkpoints::CheckpointsArgs;
 use crate::commands::compact::CompactArgs;
 use crate::commands::diff::DiffArgs;
@@ -21,6 +22,7 @@ use crate::commands::producers::ProducersArgs;
 use crate::commands::recover::RecoverArgs;
 use crate::commands::reindex::ReindexArgs;
 use crate::commands::residency::ResidencyArgs;
+use crate::commands::restore::RestoreArgs;
 use crate::commands::retain::RetainArgs;
 use crate::commands::salvage::SalvageArgs;
 use crate::commands::shell::{self, CompletionsArgs, ManArgs};
@@ -76,6 +78,8 @@ enum Command {
     Checkpoints(CheckpointsArgs),
     Epochs(EpochsArgs),
     Producers(ProducersArgs),
+    Backup(BackupArgs),
+    Restore(RestoreArgs),
     Import(ImportArgs),
     Recover(RecoverArgs),
     Reindex(ReindexArgs),
@@ -145,6 +149,8 @@ fn dispatch(command: &Command, console: &mut Console) -> Result<(), CliError> {
         Command::Checkpoints(args) => crate::commands::checkpoints::run(args, console),
         Command::Epochs(args) => crate::commands::epochs::run(args, console),
         Command::Producers(args) => crate::commands::producers::run(args, console),
+        Command::Backup(args) => crate::commands::backup::run(args, console),
+        Command::Restore(args) => crate::commands::restore::run(args, console),
         Command::Import(args) => crate::commands::import::run(args, console),
         Command::Salvage(args) => crate::commands::salvage::run(args, console),
         Command::Truncate(args) => crate::commands::truncate::run(args, console),

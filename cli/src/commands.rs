@@ -1,5 +1,6 @@
 //! One module per subcommand, each with its arguments and a `run` function.
 
+pub(crate) mod backup;
 pub(crate) mod checkpoints;
 pub(crate) mod compact;
 pub(crate) mod diff;
@@ -14,6 +15,7 @@ pub(crate) mod producers;
 pub(crate) mod recover;
 pub(crate) mod reindex;
 pub(crate) mod residency;
+pub(crate) mod restore;
 pub(crate) mod retain;
 pub(crate) mod salvage;
 pub(crate) mod shell;

@@ -1,5 +1,6 @@
 //! Buffered standard output, diagnostics on standard error, and the exit code.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::io::{self, Write};
@@ -32,6 +33,8 @@ pub(crate) struct Console {
     held: Option<Result<(), CliError>>,
     /// Captured lines of standard error, each with the standard output that precedes it.
     captured: Option<Vec<(Vec<u8>, String)>>,
+    /// The URLs that are printed instead of temporary copies.
+    aliases: Vec<(PathBuf, String)>,
 }
 
 impl Console {
@@ -73,6 +76,21 @@ impl Console {
     /// Returns `style`, or the plain style if colour is off.
     pub(crate) fn style(&self, style: Style) -> Style {
         if self.is_coloured { style } else { Style::new() }
+    }
+
+    /// Replaces the URLs that [`shown`](Self::shown) returns.
+    pub(crate) fn set_aliases(&mut self, aliases: Vec<(PathBuf, String)>) {
+        self.aliases = aliases;
+    }
+
+    /// Returns the URL that `path` is a temporary copy of.
+    pub(crate) fn alias(&self, path: &Path) -> Option<String> {
+        self.aliases.iter().find(|it| it.0 == path).map(|it| it.1.clone())
+    }
+
+    /// Returns the name under which `path` is printed.
+    pub(crate) fn shown<'a>(&self, path: &'a Path) -> Cow<'a, str> {
+        self.alias(path).map_or_else(|| path.to_string_lossy(), Cow::Owned)
     }
 
     /// Adds text to standard output.
@@ -255,7 +273,7 @@ impl Console {
         byte: Option<u64>,
         what: &dyn fmt::Display,
     ) -> Result<(), CliError> {
-        let path = path.display();
+        let path = self.shown(path);
         match byte {
             Some(byte) => self.report(format_args!("alluvium: {path}: byte {byte}: {what}")),
             None => self.report(format_args!("alluvium: {path}: {what}")),

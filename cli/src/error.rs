@@ -8,6 +8,7 @@ use alluvium_log_manager::repair::{ImportError, RepairError};
 use alluvium_log_manager::{ConfigError, LogError, NodeError, ReadError};
 use alluvium_recovery::{FileError, LoadError, Step};
 use alluvium_segment::{LockError, SegmentError};
+use alluvium_tiered::archive::ArchiveError;
 
 /// A failure with exit code 2. Commands report corruption separately and continue.
 #[derive(Debug, thiserror::Error)]
@@ -86,6 +87,15 @@ pub(crate) enum CliError {
     /// A line of an export could not be imported.
     #[error("nothing was imported: {}: line {line}", path.display())]
     Line { path: PathBuf, line: u64, source: Box<dyn std::error::Error + Send + Sync> },
+    /// A backup, a restore or a read from a bucket failed.
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    /// The executable was built without a cloud back end.
+    #[error(
+        "this build does not support {scheme} URLs; reinstall it from a checkout with \
+         `cargo install --path cli --features {feature}`"
+    )]
+    MissingFeature { scheme: &'static str, feature: &'static str },
     /// A log failed.
     #[error(transparent)]
     Log(#[from] LogError),

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod app;
+mod bucket;
 mod changes;
 mod cleaning_range;
 mod columns;

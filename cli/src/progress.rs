@@ -30,6 +30,12 @@ impl Progress {
         self.done.fetch_add(bytes, Ordering::Relaxed);
     }
 
+    /// Counts bytes and redraws the bar.
+    pub(crate) fn advance(&self, bytes: u64) {
+        self.add(bytes);
+        self.draw();
+    }
+
     /// Draws the bar once the initial delay has passed.
     pub(crate) fn draw(&self) {
         if self.started.elapsed() < INITIAL_DELAY {

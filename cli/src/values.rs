@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use alluvium_log_manager::{Clock, SystemClock};
+use alluvium_log_manager::{Clock, SystemClock, Uuid};
 use jiff::civil::DateTime;
 use jiff::tz::Offset as UtcOffset;
 
@@ -35,6 +35,11 @@ fn point(text: &str, parse: fn(&str) -> Result<i64, String>) -> Result<Point, St
         "latest" => Ok(Point::Latest),
         _ => parse(text.trim()).map(Point::At),
     }
+}
+
+/// Parses a topic ID.
+pub(crate) fn topic_id(text: &str) -> Result<Uuid, &'static str> {
+    Uuid::parse(text.trim()).ok_or("a topic ID has 22 characters, as kafka-topics.sh prints it")
 }
 
 /// Parses a time into Unix milliseconds. Reports any assumption on standard error.

@@ -6,6 +6,7 @@ mod follow;
 mod internal;
 mod jsonl;
 pub(super) mod kafka;
+mod remote;
 mod search;
 mod table;
 
@@ -14,6 +15,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 pub(crate) use self::jsonl::Encoding;
+use crate::bucket::BucketArgs;
 use crate::console::Console;
 use crate::error::CliError;
 use crate::inputs::Inputs;
@@ -25,7 +27,7 @@ use crate::inputs::Inputs;
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct DumpArgs {
-    /// Files or partitions; with a filter, also log directories; - is a segment on standard input
+    /// Files, partitions or a bucket URL; with a filter, also log directories; - is standard input
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
 
@@ -53,6 +55,9 @@ pub(crate) struct DumpArgs {
 
     #[command(flatten)]
     kafka: kafka::Options,
+
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 impl DumpArgs {
@@ -116,17 +121,21 @@ pub(crate) fn run(args: &DumpArgs, console: &mut Console) -> Result<(), CliError
     }
     args.filter.check()?;
     args.jsonl.check()?;
+    let url = args.bucket.url(&args.paths, &[])?;
+    // In a bucket, `--topic` selects whole partitions for any format.
+    let filter = if url.is_some() { args.filter.narrowing() } else { args.filter.given() };
     let inputs = Inputs::new(&args.paths)?;
     let conflict = |option, requirement| Err(CliError::Misplaced { option, requirement });
-    match (args.format, args.filter.given()) {
-        (Some(Format::Kafka), Some(option)) => {
+    match (args.format, filter, url) {
+        (Some(Format::Kafka), Some(option), _) => {
             conflict(option, "cannot be used with `--format kafka`")
         }
-        (None, Some(option)) if args.table.batches => {
+        (None, Some(option), _) if args.table.batches => {
             conflict(option, "cannot be used with `--batches`")
         }
-        (Some(Format::Kafka), None) => kafka::run(&inputs.paths, &args.kafka, console),
-        (None, None) => table::run(&inputs.paths, &args.table, console),
+        (.., Some(url)) => remote::run(url, args, console),
+        (Some(Format::Kafka), None, _) => kafka::run(&inputs.paths, &args.kafka, console),
+        (None, None, _) => table::run(&inputs.paths, &args.table, console),
         _ => search::run(&inputs.paths, args, console),
     }
 }

@@ -54,7 +54,7 @@ pub(crate) struct ImportArgs {
     values: Option<Encoding>,
 
     /// Topic ID for partition.metadata [default: the exported topic's]
-    #[arg(long, value_name = "ID", value_parser = line::topic_id, allow_hyphen_values = true)]
+    #[arg(long, value_name = "ID", value_parser = values::topic_id, allow_hyphen_values = true)]
     topic_id: Option<Uuid>,
 
     /// Set a topic config, such as segment.bytes=128M (repeatable)

@@ -1,6 +1,7 @@
 //! `alluvium stat`: prints partition statistics.
 
 mod measure;
+mod remote;
 mod show;
 
 use std::num::NonZeroUsize;
@@ -10,6 +11,7 @@ use alluvium_log_manager::repair::{Partition, default_jobs, run_ordered};
 use clap::Args;
 
 use self::measure::{PartitionStat, SegmentJob};
+use crate::bucket::BucketArgs;
 use crate::cleaning_range::CleaningRange;
 use crate::console::Console;
 use crate::data_dir::{log_start_of, readable_in};
@@ -17,14 +19,14 @@ use crate::each::each_listed;
 use crate::error::CliError;
 use crate::progress::Progress;
 
-/// Show statistics for a partition or log directory
+/// Show statistics for a partition, log directory or bucket
 ///
 /// Reports segments, bytes, batches, records, tombstones, offsets, timestamps, compression ratios,
 /// producers, open transactions, index density and the dirty ratio.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct StatArgs {
-    /// Partition or log directories
+    /// Partition or log directories, or a bucket URL
     #[arg(required = true, value_name = "DIR")]
     dirs: Vec<PathBuf>,
 
@@ -32,13 +34,20 @@ pub(crate) struct StatArgs {
     #[arg(long)]
     json: bool,
 
-    /// Read only batch headers, omitting compression ratios and tombstones
+    /// Read only batch headers, omitting compression ratios and tombstones; of a bucket, no batches
     #[arg(long)]
     quick: bool,
 
     /// Segments to read in parallel [default: number of CPUs]
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
+
+    /// Read only this topic of a bucket (repeatable)
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    topic: Vec<String>,
+
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 const EXAMPLES: &str = "\
@@ -53,6 +62,9 @@ Exit codes:
 
 /// Runs the command.
 pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError> {
+    if let Some(url) = args.bucket.url(&args.dirs, &args.topic)? {
+        return remote::run(url, args, console);
+    }
     let partitions = readable_in(&args.dirs, console)?;
     let mut jobs = Vec::new();
     for (partition, files) in partitions.iter().enumerate() {

@@ -1,5 +1,6 @@
 //! `alluvium verify`: checks for corruption.
 
+mod remote;
 mod report;
 
 use std::fmt::Write;
@@ -11,13 +12,14 @@ use alluvium_log_manager::repair::{
 };
 use clap::Args;
 
-use self::report::Report;
+use self::report::{Kind, Report};
+use crate::bucket::BucketArgs;
 use crate::console::Console;
 use crate::error::CliError;
 use crate::inputs::Inputs;
 use crate::progress::Progress;
 
-/// Check files, partitions or log directories for corruption
+/// Check files, partitions, log directories or a bucket for corruption
 ///
 /// Checks file names, batch checksums, records, offsets, every index entry, producer snapshots,
 /// leader epochs, checkpoints and the metadata log. Prints a remedy for each finding. Read-only.
@@ -28,7 +30,7 @@ use crate::progress::Progress;
 #[derive(Args, Debug)]
 #[command(after_long_help = help())]
 pub(crate) struct VerifyArgs {
-    /// Files, partition directories or log directories; - is a segment on standard input
+    /// Files, partitions, log directories or a bucket URL; - is a segment on standard input
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
 
@@ -39,10 +41,20 @@ pub(crate) struct VerifyArgs {
     /// Segments to check in parallel [default: number of CPUs]
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
+
+    /// Read only this topic of a bucket (repeatable)
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    topic: Vec<String>,
+
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 /// Runs the command.
 pub(crate) fn run(args: &VerifyArgs, console: &mut Console) -> Result<(), CliError> {
+    if let Some(url) = args.bucket.url(&args.paths, &args.topic)? {
+        return remote::run(url, args, console);
+    }
     let jobs = args.jobs.unwrap_or_else(default_jobs);
     let inputs = Inputs::new(&args.paths)?;
     let mut report = Report::new(args.json, console);
@@ -98,11 +110,11 @@ fn help() -> String {
          alluvium verify orders-0/00000000000000000000.log\n\n\
          Findings (notes do not affect the exit code):\n",
     );
-    for kind in FindingKind::ALL {
-        let note = if kind.severity() == Severity::Note { " (note)" } else { "" };
+    for kind in FindingKind::ALL.iter().copied().map(Kind::from).chain(remote::KINDS) {
+        let note = if kind.severity == Severity::Note { " (note)" } else { "" };
         // Writing to a `String` cannot fail.
-        let _ = write!(text, "\n  {}{note}\n", kind.code());
-        for paragraph in [kind.meaning(), kind.advice()] {
+        let _ = write!(text, "\n  {}{note}\n", kind.code);
+        for paragraph in [kind.meaning, kind.advice] {
             for line in wrap(paragraph, 88) {
                 let _ = writeln!(text, "      {line}");
             }

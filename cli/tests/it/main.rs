@@ -1,7 +1,9 @@
 //! Runs the binary on valid and corrupt Kafka log directories.
 
 mod arguments;
+mod backup;
 mod broken_partition;
+mod bucket;
 mod changing;
 mod compact;
 mod diff;

@@ -94,6 +94,11 @@ fn the_corrupt_segment_guide_repairs_the_partition() {
 }
 
 #[test]
+fn the_backup_guide_restores_the_partition() {
+    follow_guide("backup", |_| {});
+}
+
+#[test]
 fn the_full_disk_guide_deletes_the_oldest_segment() {
     // The `full_disk` module runs `retain` on a file system without free blocks.
     follow_guide("full-disk", |_| {});

@@ -20,7 +20,7 @@ use crate::values::{self, Point};
 #[group(skip)]
 #[command(next_help_heading = "Selecting records")]
 pub(crate) struct Options {
-    /// Read only this topic's partitions of a log directory (repeatable)
+    /// Read only this topic's partitions of a log directory or bucket (repeatable)
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) topic: Vec<String>,
 

@@ -217,10 +217,11 @@ pub(super) fn batch(meta: &BatchMeta, codec: Codec, console: &mut Console) {
 
 /// Closes an object, after a `partition` field if one is given.
 pub(super) fn end_line(partition: Option<&Path>, console: &mut Console) {
+    let name = partition.map(|path| console.shown(path));
     let out = console.buffer();
-    if let Some(path) = partition {
+    if let Some(name) = name {
         out.extend_from_slice(b",\"partition\":");
-        push_json_string(&path.to_string_lossy(), out);
+        push_json_string(&name, out);
     }
     out.extend_from_slice(b"}\n");
 }

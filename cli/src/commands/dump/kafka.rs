@@ -154,7 +154,7 @@ fn dump_file(
     report: &mut Report,
     console: &mut Console,
 ) -> Result<(), CliError> {
-    let shown = java_path(path);
+    let shown = console.alias(path).unwrap_or_else(|| java_path(path));
     console.print(format_args!("Dumping {shown}\n"));
     let extension = shown.rsplit_once('.').unwrap_or_default().1;
     let is_known =

@@ -46,9 +46,7 @@ pub(super) fn run(
     }
     let is_labelled = logs.iter().any(|log| !paths.contains(log))
         || (logs.len() > 1 && args.filter.given().is_some());
-    let remaining = args.filter.limit.unwrap_or(u64::MAX);
-    let mut printer =
-        Printer { args, console, remaining, is_labelled, file: PathBuf::new(), internal: None };
+    let mut printer = Printer::new(args, is_labelled, console);
     let mut tails = Vec::new();
     for path in &logs {
         match printer.log(path) {
@@ -63,13 +61,13 @@ pub(super) fn run(
     follow::run(tails, &mut printer)
 }
 
-enum Source {
+pub(super) enum Source {
     Segment(LogFile),
     Partition(Box<Partition>),
 }
 
 impl Source {
-    fn search<B>(
+    pub(super) fn search<B>(
         &self,
         search: Search,
         listener: &mut dyn FnMut(&Path, SearchEvent<'_>) -> ControlFlow<B>,
@@ -81,7 +79,7 @@ impl Source {
     }
 
     /// Returns the first offset in the filter's range whose timestamp reaches its upper bound.
-    fn first_too_late(&self, filter: &RecordFilter) -> Result<Option<Offset>, CliError> {
+    pub(super) fn first_too_late(&self, filter: &RecordFilter) -> Result<Option<Offset>, CliError> {
         let mut late = RecordFilter::default();
         (late.offsets, late.since) = (filter.offsets.clone(), filter.until);
         self.search(Search::new(late), &mut |_, event| match event {
@@ -96,16 +94,21 @@ pub(super) struct Printer<'a> {
     args: &'a DumpArgs,
     pub(super) console: &'a mut Console,
     /// The number of records that `--limit` still allows.
-    remaining: u64,
+    pub(super) remaining: u64,
     /// Whether JSON lines name their partition.
-    is_labelled: bool,
+    pub(super) is_labelled: bool,
     /// The segment of the last record.
     file: PathBuf,
     /// The internal topic of that segment.
     internal: Option<InternalLog>,
 }
 
-impl Printer<'_> {
+impl<'a> Printer<'a> {
+    pub(super) fn new(args: &'a DumpArgs, is_labelled: bool, console: &'a mut Console) -> Self {
+        let remaining = args.filter.limit.unwrap_or(u64::MAX);
+        Self { args, console, remaining, is_labelled, file: PathBuf::new(), internal: None }
+    }
+
     /// Prints the records up to the current end of a log. With `--follow`, returns its tail.
     fn log(&mut self, path: &Path) -> Result<Option<Tail>, CliError> {
         let args = self.args;
@@ -122,13 +125,7 @@ impl Printer<'_> {
         if args.filter.assume_ordered && filter.until.is_some() {
             filter.offsets.end = source.first_too_late(&filter)?.unwrap_or(filter.offsets.end);
         }
-        if let Some(Point::At(from)) = args.filter.from_offset
-            && !(offsets.start..=offsets.end).contains(&Offset::new(from))
-        {
-            let Range { start, end } = offsets;
-            let text = format_args!("offset {from} is outside the log ({start}..{end})");
-            self.console.note(path, None, text)?;
-        }
+        self.note_if_outside(path, &offsets)?;
         if args.format.is_some() {
             jsonl::header(path, &filter.offsets, self.is_labelled, &args.jsonl, self.console)?;
         }
@@ -146,6 +143,22 @@ impl Printer<'_> {
         }
         let follows = args.filter.follow && !rest.offsets.is_empty();
         follows.then(|| Tail::open(path, offsets.end, rest, args.jsonl.is_committed())).transpose()
+    }
+
+    /// Points out a `--from-offset` that is not in `offsets`.
+    pub(super) fn note_if_outside(
+        &mut self,
+        path: &Path,
+        offsets: &Range<Offset>,
+    ) -> Result<(), CliError> {
+        if let Some(Point::At(from)) = self.args.filter.from_offset
+            && !(offsets.start..=offsets.end).contains(&Offset::new(from))
+        {
+            let Range { start, end } = offsets;
+            let text = format_args!("offset {from} is outside the log ({start}..{end})");
+            self.console.note(path, None, text)?;
+        }
+        Ok(())
     }
 
     /// Opens a log and returns the offsets that a consumer can read.
@@ -216,7 +229,7 @@ impl Printer<'_> {
             (self.file, self.internal) = (file.to_path_buf(), internal::of_file(file));
             if args.format.is_none() {
                 let bold = console.style(Style::new().bold());
-                console.print(format_args!("{bold}{}{bold:#}\n", file.display()));
+                console.print(format_args!("{bold}{}{bold:#}\n", console.shown(file)));
             }
         }
         if args.format.is_none() {

@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use serde_json::{Map, Value};
 
 use crate::commands::dump::Encoding;
+use crate::values::topic_id;
 
 const HEADER_FIELDS: &str = "begin end keys values topic_id partition";
 const RECORD_FIELDS: &str =
@@ -201,8 +202,4 @@ fn bytes(value: &Value, name: &str, encoding: Option<Encoding>) -> Result<Option
         }
         _ => Err(format!("`{name}` must be a string, null or {{\"base64\": ...}}")),
     }
-}
-
-pub(super) fn topic_id(text: &str) -> Result<Uuid, &'static str> {
-    Uuid::parse(text.trim()).ok_or("a topic ID has 22 characters, as kafka-topics.sh prints it")
 }

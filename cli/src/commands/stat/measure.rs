@@ -71,6 +71,10 @@ pub(super) struct PartitionStat {
     pub(super) tombstones: u64,
     /// The cleanable range, if the partition has a cleaner checkpoint.
     pub(super) cleaning: Option<CleaningRange>,
+    /// The number and time of a backup.
+    pub(super) generation: Option<(u32, Timestamp)>,
+    /// Whether only manifests were read, so that the counts are unknown.
+    pub(super) is_unread: bool,
     /// The number of corruptions.
     pub(super) damage: u64,
 }

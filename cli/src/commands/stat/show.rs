@@ -16,6 +16,10 @@ pub(super) fn partition(name: &str, stat: &PartitionStat, args: &StatArgs, conso
         object.insert("partition".into(), name.into());
         object.insert("log_start_offset".into(), stat.log_start.get().into());
         object.insert("log_end_offset".into(), stat.log_end.get().into());
+        if let Some((number, time)) = stat.generation {
+            object.insert("generation".into(), number.into());
+            object.insert("backup_time".into(), time.get().into());
+        }
         let open = stat.open_txns.iter();
         let open = open.map(|(id, first)| json!({"producer": id.get(), "since": first.get()}));
         object.insert("open_transactions".into(), open.collect());
@@ -27,6 +31,9 @@ pub(super) fn partition(name: &str, stat: &PartitionStat, args: &StatArgs, conso
         return console.print(format_args!("{}\n", Value::Object(object)));
     }
     title(name, console);
+    if let Some((number, time)) = stat.generation {
+        console.print(format_args!("  backup      generation {number} of {}\n", Time(time.get())));
+    }
     console.print(format_args!("  offsets     {} to {}\n", stat.log_start, stat.log_end));
     numbers(stat, args.quick, console);
     if let Some(range) = &stat.cleaning {
@@ -70,6 +77,9 @@ fn numbers(stat: &PartitionStat, is_quick: bool, console: &mut Console) {
         Bytes(stat.log_bytes),
         Bytes(stat.other_bytes)
     ));
+    if stat.is_unread {
+        return;
+    }
     let batches = Count(stat.batches, "batch");
     console.print(format_args!("  records     {} in {batches}\n", stat.records));
     if !is_quick && stat.tombstones > 0 {
@@ -114,7 +124,7 @@ fn object(stat: &PartitionStat, is_quick: bool) -> Map<String, Value> {
             ((*name).to_owned(), value)
         })
         .collect();
-    let object = json!({
+    let mut object = json!({
         "segments": stat.segments, "bytes": stat.log_bytes, "other_bytes": stat.other_bytes,
         "batches": stat.batches, "records": stat.records,
         "tombstones": (!is_quick).then_some(stat.tombstones),
@@ -123,6 +133,11 @@ fn object(stat: &PartitionStat, is_quick: bool) -> Map<String, Value> {
         "bytes_per_index_entry": stat.log_bytes.checked_div(stat.index_entries),
         "damage": stat.damage,
     });
+    if stat.is_unread {
+        for key in ["batches", "records", "producers", "index_entries"] {
+            object[key] = Value::Null;
+        }
+    }
     match object {
         Value::Object(object) => object,
         _ => Map::new(),

@@ -1,6 +1,8 @@
 //! Prints findings and the summary as text or JSON.
 
-use alluvium_log_manager::repair::{Finding, Severity, VerifyEvent, VerifySummary};
+use std::path::Path;
+
+use alluvium_log_manager::repair::{FindingKind, Severity, VerifyEvent, VerifySummary};
 use anstyle::{AnsiColor, Style};
 use serde_json::json;
 
@@ -8,10 +10,30 @@ use crate::console::Console;
 use crate::error::CliError;
 use crate::readable::{Bytes, Count};
 
+/// A kind of finding, in a local file or in a bucket.
+#[derive(Clone, Copy)]
+pub(super) struct Kind {
+    pub(super) code: &'static str,
+    pub(super) severity: Severity,
+    pub(super) meaning: &'static str,
+    pub(super) advice: &'static str,
+}
+
+impl From<FindingKind> for Kind {
+    fn from(it: FindingKind) -> Self {
+        Self {
+            code: it.code(),
+            severity: it.severity(),
+            meaning: it.meaning(),
+            advice: it.advice(),
+        }
+    }
+}
+
 /// The report on standard output.
 pub(super) struct Report<'c> {
     is_json: bool,
-    console: &'c mut Console,
+    pub(super) console: &'c mut Console,
 }
 
 impl<'c> Report<'c> {
@@ -23,49 +45,55 @@ impl<'c> Report<'c> {
     pub(super) fn event(&mut self, event: &VerifyEvent) -> Result<(), CliError> {
         match event {
             VerifyEvent::Failure(error) => self.console.failure(error),
-            VerifyEvent::Finding(finding) => {
-                if finding.kind.severity() == Severity::Damage {
-                    self.console.mark_corrupt();
-                }
-                if self.is_json {
-                    self.json(finding);
-                } else {
-                    self.text(finding);
-                }
-                self.console.flush()
-            }
+            VerifyEvent::Finding(it) => self.finding(it.kind.into(), &it.path, it.byte, &it.detail),
             _ => Ok(()),
         }
     }
 
-    fn json(&mut self, finding: &Finding) {
-        let Finding { kind, path, byte, detail, .. } = finding;
+    pub(super) fn finding(
+        &mut self,
+        kind: Kind,
+        path: &Path,
+        byte: Option<u64>,
+        detail: &str,
+    ) -> Result<(), CliError> {
+        if kind.severity == Severity::Damage {
+            self.console.mark_corrupt();
+        }
+        if self.is_json {
+            self.json(kind, path, byte, detail);
+        } else {
+            self.text(kind, path, byte, detail);
+        }
+        self.console.flush()
+    }
+
+    fn json(&mut self, kind: Kind, path: &Path, byte: Option<u64>, detail: &str) {
         let object = json!({
-            "severity": kind.severity().name(),
-            "kind": kind.code(),
+            "severity": kind.severity.name(),
+            "kind": kind.code,
             "path": path.display().to_string(),
             "byte": byte,
             "detail": detail,
-            "meaning": kind.meaning(),
-            "advice": kind.advice(),
+            "meaning": kind.meaning,
+            "advice": kind.advice,
         });
         self.console.print(format_args!("{object}\n"));
     }
 
-    fn text(&mut self, finding: &Finding) {
-        let Finding { kind, path, byte, detail, .. } = finding;
-        let colour = match kind.severity() {
+    fn text(&mut self, kind: Kind, path: &Path, byte: Option<u64>, detail: &str) {
+        let colour = match kind.severity {
             Severity::Damage => AnsiColor::Red.on_default().bold(),
             _ => AnsiColor::Yellow.on_default(),
         };
         let (style, dim) = (self.console.style(colour), self.console.style(Style::new().dimmed()));
-        let (name, code) = (kind.severity().name(), kind.code());
+        let (name, code) = (kind.severity.name(), kind.code);
         self.console.print(format_args!("{style}{name} {code}{style:#} {}", path.display()));
         if let Some(byte) = byte {
             self.console.print(format_args!(", byte {byte}"));
         }
         self.console.print(format_args!("\n  {detail}\n"));
-        for line in super::wrap(kind.advice(), 96) {
+        for line in super::wrap(kind.advice, 96) {
             self.console.print(format_args!("  {dim}{line}{dim:#}\n"));
         }
     }

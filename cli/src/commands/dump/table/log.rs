@@ -22,7 +22,7 @@ pub(super) fn dump(
     console: &mut Console,
 ) -> Result<(), CliError> {
     let bold = console.style(Style::new().bold());
-    let (path, size) = (file.path().display(), Bytes(file.size_bytes()));
+    let (path, size) = (console.shown(file.path()), Bytes(file.size_bytes()));
     console.print(format_args!("{bold}{path}{bold:#}  {size}\n"));
     console.print(format_args!(
         "{:>10}  {:>21}  {:>7}  {:<6}  {:>10}  {:<24}  {:>5}  producer, flags\n",

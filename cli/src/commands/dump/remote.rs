@@ -1,0 +1,130 @@
+//! Prints the partitions in a bucket by passing their batches through a temporary file.
+
+use alluvium_log_manager::AbortFilter;
+use alluvium_log_manager::repair::{LogFile, RecordFilter, Search, default_jobs};
+use alluvium_record_format::Offset;
+use alluvium_tiered::AbortedTxn;
+use alluvium_tiered::archive::{ArchivedLog, Extent};
+
+use super::search::{Printer, Source};
+use super::{DumpArgs, Format, jsonl, kafka, table};
+use crate::bucket::{self, Incarnations, Spool, report_damage, report_problems};
+use crate::console::Console;
+use crate::error::CliError;
+
+pub(super) fn run(url: &str, args: &DumpArgs, console: &mut Console) -> Result<(), CliError> {
+    if args.filter.follow {
+        let requirement = "requires a partition directory, not a bucket";
+        return Err(CliError::Misplaced { option: "--follow", requirement });
+    }
+    let (bucket, ids) =
+        args.bucket.select(url, &args.filter.topic, Incarnations::Newest, console)?;
+    let is_search = args.format == Some(Format::Jsonl) || args.filter.narrowing().is_some();
+    let mut printer = Printer::new(args, ids.len() > 1, console);
+    for id in &ids {
+        let printed = args.bucket.log(&bucket, id, printer.console).and_then(|log| {
+            if is_search {
+                search(log, args, &mut printer)
+            } else {
+                segments(log, args, printer.console)
+            }
+        });
+        report_damage(printed, printer.console)?;
+        if printer.remaining == 0 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Prints whole segments as a table or in Kafka's format.
+fn segments(mut log: ArchivedLog, args: &DumpArgs, console: &mut Console) -> Result<(), CliError> {
+    report_problems(&mut log, console)?;
+    for extent in log.extents() {
+        let spool = Spool::download(&log, extent, console, &mut drop);
+        let Some(spool) = report_damage(spool, console)? else { continue };
+        let paths = std::slice::from_ref(&spool.file);
+        match args.format {
+            Some(_) => kafka::run(paths, &args.kafka, console)?,
+            None => table::run(paths, &args.table, console)?,
+        }
+    }
+    Ok(())
+}
+
+/// Prints the selected records. Skips the segments outside the offset range or before `--since`.
+fn search(
+    mut log: ArchivedLog,
+    args: &DumpArgs,
+    printer: &mut Printer<'_>,
+) -> Result<(), CliError> {
+    let (mut offsets, is_committed) = (log.offsets(), args.jsonl.is_committed());
+    if is_committed {
+        let stable = log.open_transactions()?.into_values().fold(offsets.end, Ord::min);
+        offsets.end = stable.max(offsets.start);
+    }
+    printer.note_if_outside(log.url().as_ref(), &offsets)?;
+    let mut filter = args.filter.resolve(&offsets);
+    filter.control_records = args.format.is_none() || args.exports_batches();
+    // An abort marker can be in any later segment.
+    let end = if is_committed { Offset::MAX } else { filter.offsets.end };
+    log.narrow(args.filter.from_offset.map_or(Offset::default(), |_| filter.offsets.start)..end);
+    if report_problems(&mut log, printer.console)? > 0 && is_committed {
+        let text = "skipped: without all segments, aborted records cannot be identified";
+        return printer.console.note(log.url().as_ref(), None, text);
+    }
+    let aborted = if is_committed { log.aborted()? } else { Vec::new() };
+    filter.offsets = filter.offsets.start.min(offsets.end)..filter.offsets.end.min(offsets.end);
+    if args.format.is_some() {
+        let spool = Spool::new(&log, None, printer.console)?;
+        jsonl::header(
+            &spool.dir,
+            &filter.offsets,
+            printer.is_labelled,
+            &args.jsonl,
+            printer.console,
+        )?;
+    }
+    for extent in log.extents() {
+        if printer.remaining == 0 || extent.offsets.start >= filter.offsets.end {
+            break;
+        }
+        if filter.since <= Some(extent.segment.max_timestamp) {
+            let searched =
+                search_extent(&log, extent.clone(), &mut filter, &aborted, args, printer);
+            report_damage(searched, printer.console)?;
+        }
+    }
+    Ok(())
+}
+
+fn search_extent(
+    log: &ArchivedLog,
+    mut extent: Extent,
+    filter: &mut RecordFilter,
+    aborted: &[AbortedTxn],
+    args: &DumpArgs,
+    printer: &mut Printer<'_>,
+) -> Result<(), CliError> {
+    extent.offsets.start = extent.offsets.start.max(filter.offsets.start);
+    let spool = Spool::new(log, Some(&extent), printer.console)?;
+    let later = &aborted[aborted.partition_point(|it| it.last_offset < extent.offsets.start)..];
+    let aborted: Vec<_> = later.iter().filter(|it| it.first_offset < extent.offsets.end).collect();
+    for bytes in log.read(&extent) {
+        bucket::write(&spool.file, &bytes?)?;
+        let file = LogFile::open(&spool.file)?;
+        let (end, source) = (file.end_offset()?, Source::Segment(file));
+        if args.filter.assume_ordered && filter.until.is_some() {
+            filter.offsets.end = source.first_too_late(filter)?.unwrap_or(filter.offsets.end);
+        }
+        let mut hidden = AbortFilter::default();
+        hidden.extend(aborted.iter().map(|it| **it));
+        let search = Search::new(filter.clone()).aborted(hidden);
+        let search = search.jobs(args.filter.jobs.unwrap_or_else(default_jobs));
+        source.search(search, &mut |file, it| printer.event(&spool.dir, file, it))?.transpose()?;
+        if printer.remaining == 0 || end >= filter.offsets.end {
+            break;
+        }
+    }
+    Ok(())
+}
