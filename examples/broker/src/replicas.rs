@@ -9,6 +9,7 @@ pub(crate) mod metrics;
 mod partition;
 mod read;
 mod registry;
+mod retries;
 mod settings;
 mod transactions;
 

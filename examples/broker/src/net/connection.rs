@@ -104,6 +104,7 @@ async fn serve_requests(
                 .admit_frame(frame.share.len())
                 .ok_or(Disconnect::MemoryTimeout)?;
             tokio::select! {
+                biased;
                 () = pipeline.settle_first() => {}
                 _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
             }

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use alluvium_log_manager::{Appended, LeaderRequest};
-use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_record_format::{BatchHeader, LeaderEpoch, Offset};
 use alluvium_replication::{Acks, PendingCommit, ReplicationError};
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, timeout_at};
 
 use super::Partition;
+use super::retries::{Original, find_original};
 use crate::api::ApiError;
 
 /// An append that the ISR may not have replicated yet.
@@ -53,6 +54,21 @@ impl Partition {
             .map(|(appended, pending)| (appended, Commit { partition: Arc::clone(self), pending }))
     }
 
+    /// Looks in the log for the original of a batch that was rejected as out of order.
+    pub(crate) fn original_of(
+        self: &Arc<Self>,
+        retry: &BatchHeader,
+    ) -> Result<Option<(Original, Commit)>, ReplicationError> {
+        let leader = self.replica.leader(None)?;
+        let (original, mut pending) =
+            leader.append_with(Acks::Leader, |_, _| Ok(find_original(&self.log, retry)))?;
+        self.publish();
+        Ok(original.map(|original| {
+            pending.end_offset = original.end_offset;
+            (original, Commit { partition: Arc::clone(self), pending })
+        }))
+    }
+
     /// Waits until every live replica has deleted the records before `offset`, and returns the
     /// low watermark.
     pub(crate) async fn deleted(
@@ -90,6 +106,15 @@ impl Commit {
     pub(crate) async fn wait(&self, deadline: Instant) -> Result<(), ApiError> {
         let check =
             || Ok(self.partition.replica.leader(None)?.is_committed(self.pending)?.then_some(()));
-        self.partition.wait_for(deadline, check).await
+        let result = self.partition.wait_for(deadline, check).await;
+        // A pipelined append is checked late, possibly after the leader has resigned.
+        result.or_else(|error| match *self.partition.last_led.lock() {
+            Some((epoch, committed))
+                if epoch == self.pending.leader_epoch && committed >= self.pending.end_offset =>
+            {
+                Ok(())
+            }
+            _ => Err(error),
+        })
     }
 }

@@ -37,6 +37,8 @@ pub(crate) struct Partition {
     pub(super) replica: Replica,
     /// Notified when the high watermark, the low watermark or the role changes.
     pub(super) progress: Notify,
+    /// The leader epoch and high watermark before the last state change as the leader.
+    pub(super) last_led: Mutex<Option<(LeaderEpoch, Offset)>>,
     proposals: Arc<Proposals>,
     watchers: Mutex<Watchers>,
 }
@@ -72,6 +74,7 @@ impl Partition {
             log: hosted.log.clone(),
             replica,
             progress: Notify::new(),
+            last_led: Mutex::default(),
             proposals,
             watchers: Mutex::default(),
         }
@@ -95,6 +98,9 @@ impl Partition {
     }
 
     pub(super) fn apply(self: &Arc<Self>, state: &PartitionState, config: ReplicaConfig) {
+        if let Ok(leader) = self.replica.leader(None) {
+            *self.last_led.lock() = Some((leader.epoch(), self.log.high_watermark()));
+        }
         match self.replica.apply(state, config) {
             Ok(role) => tracing::debug!(partition = %self.name, ?role, ?state, "applied state"),
             Err(error) => self.report("change the replica's role", &error),

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use alluvium_log_manager::LeaderRequest;
-use alluvium_record_format::{BatchHeader, Codec, Position};
+use alluvium_record_format::{BatchHeader, Codec, Position, Timestamp};
 use alluvium_recovery::VerificationGuard;
 use alluvium_replication::{Acks, ReplicationError};
 use bytes::BytesMut;
@@ -98,11 +98,17 @@ impl PendingProduce {
         };
         let result = write.target.map_err(Failure::from).and_then(|partition| {
             check_first_sequence(&partition, &frame[write.records.clone()])?;
-            let (appended, commit) = partition.append(&mut frame[write.records], acks, request)?;
+            let records = &mut frame[write.records];
+            let (response, commit) = match partition.append(records, acks, request) {
+                Ok((appended, commit)) => {
+                    (accepted(write.index, &appended, &partition.log), commit)
+                }
+                Err(error) => accept_retry(&partition, records, error)?,
+            };
             if acks == Acks::All {
                 self.commits.push((self.results.len(), commit));
             }
-            Ok(accepted(write.index, &appended, &partition.log))
+            Ok(response)
         });
         self.results.push(result.unwrap_or_else(|failure| failure.response(write.index)));
     }
@@ -179,6 +185,26 @@ fn plan(node: &Node, header: &Header, request: &Request, frame: &[u8]) -> Vec<Wr
         }));
     }
     writes
+}
+
+/// Acknowledges a rejected batch if the log already has it. Otherwise returns `error`.
+fn accept_retry(
+    partition: &Arc<Partition>,
+    records: &[u8],
+    error: ReplicationError,
+) -> Result<(PartitionProduceResponse, Commit), ReplicationError> {
+    let is_out_of_order = error.code() == ResponseError::OutOfOrderSequenceNumber.code();
+    let (true, Ok(batch)) = (is_out_of_order, BatchHeader::parse(records, Position::new(0))) else {
+        return Err(error);
+    };
+    let (original, commit) =
+        tokio::task::block_in_place(|| partition.original_of(batch))?.ok_or(error)?;
+    let response = PartitionProduceResponse::default()
+        .with_index(partition.name.partition())
+        .with_base_offset(original.base_offset.get())
+        .with_log_append_time_ms(original.timestamp.map_or(-1, Timestamp::get))
+        .with_log_start_offset(partition.log.log_start_offset().get());
+    Ok((response, commit))
 }
 
 /// Requires a log that never had records to start with sequence 0 (KAFKA-15591).

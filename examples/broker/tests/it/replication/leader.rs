@@ -1,6 +1,9 @@
 //! Broker 1 leads, and the test fetches as its follower.
 
+use alluvium_log_manager::{Clock, SystemClock};
 use alluvium_metadata::Message;
+use alluvium_record_format::{BatchSettings, Offset, ProducerEpoch, ProducerId, Sequence};
+use bytes::Bytes;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -17,7 +20,7 @@ use super::fixture::{
     FOREVER_MS, Fixture, ID, acks_all, at, change, consume, fetch_one, outcome, produced,
     replicate, size, write,
 };
-use crate::client::{Client, TestBroker, batch, batch_of, name};
+use crate::client::{Client, TestBroker, batch, batch_of, batch_with, name};
 use crate::controller::eventually;
 
 const PATIENT: &str = "replica.lag.time.max.ms=600000";
@@ -205,4 +208,57 @@ fn a_second_batch_cannot_overtake_the_first_in_a_new_partition() {
     assert_eq!([0, 1].map(&mut send), [6, 6]);
     cluster.elect(1, 1);
     assert_eq!([1, 0, 1].map(&mut send), [45, 0, 0]);
+}
+
+#[test]
+fn a_committed_append_is_acknowledged_after_the_leader_resigns() {
+    let cluster = Fixture::start(2, &[1, 2], &[PATIENT]);
+    let (mut producer, mut other) = (cluster.broker.client(), cluster.broker.client());
+    let mut blocker = acks_all(batch(&["a"]));
+    blocker.topic_data[0].partition_data[0].index = 1;
+    for request in [blocker, acks_all(batch(&["committed"])), acks_all(batch(&["not"]))] {
+        producer.send(12, &request);
+    }
+    eventually(|| latest(&mut other, 7, 2) == (0, 2));
+    cluster.follow(1);
+    cluster.elect(2, 1);
+    fetch_one(&mut other, &replicate([at(1, 1)]));
+    assert_eq!([(); 3].map(|()| produced(&mut producer).error_code), [0, 0, 6]);
+}
+
+/// Builds a batch that is recent enough for its producer not to expire at startup.
+fn recent(producer: i64, sequence: i32, values: &[&str]) -> Bytes {
+    let settings = BatchSettings::new(Offset::new(0)).producer(
+        ProducerId::new(producer),
+        ProducerEpoch::new(0),
+        Some(Sequence::new(sequence)),
+    );
+    batch_with(settings, SystemClock.now().get(), values)
+}
+
+#[test]
+fn five_unacknowledged_batches_are_deduplicated_after_a_restart() {
+    let cluster = Fixture::start(1, &[1, 2], &[PATIENT]);
+    let mut client = cluster.broker.client();
+    for sequence in 0..5 {
+        write(&mut client, 0, recent(5, sequence, &["a"]));
+        write(&mut client, 0, recent(6, sequence, &["b"]));
+    }
+    assert!(cluster.broker.stop());
+    cluster.quorum.commit([change().with("Leader", 1)]);
+    let settings = crate::cluster::settings(&cluster.quorum, 1, cluster.disk.path(), &[PATIENT]);
+    let broker = TestBroker::with_settings(settings);
+    let retry = |sequence, values: &[&str]| {
+        let result = outcome(
+            &mut broker.client(),
+            &acks_all(recent(5, sequence, values)).with_timeout_ms(0),
+        );
+        (result.error_code, result.base_offset)
+    };
+    assert_eq!(retry(0, &["a"]), (7, -1));
+    fetch_one(&mut broker.client(), &replicate([at(0, 10)]));
+    for sequence in 0..5 {
+        assert_eq!(retry(sequence, &["a"]), (0, 2 * i64::from(sequence)));
+    }
+    assert_eq!([retry(1, &["a", "b"]), retry(6, &["a"])], [(45, -1); 2]);
 }
