@@ -59,6 +59,7 @@ const KAFKA_STATES: u64 = 80;
 
 /// Runs the kill, crash, fault injection and fuzz stages, each with a time budget.
 fn fault_stages(stages: &mut Stages) {
+    stages.run("faults", "cargo xtask cluster --faults 5", crate::cluster::faults::run_short);
     let kill = flags::Kill { rounds: None, budget: Some(15), seed: None, append_to: None };
     stages.run("kill", "cargo xtask kill --budget 15", || kill::run(&kill));
     if let Some(reason) = crash::missing() {

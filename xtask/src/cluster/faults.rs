@@ -30,15 +30,20 @@ pub(super) fn run(flags: &flags::Cluster) -> Result<()> {
     if flags.mutant {
         catch_mutant(count, seed)
     } else {
-        inject(flags.broker.as_deref(), count, seed)
+        inject("faults", flags.broker.as_deref(), count, seed)
     }
 }
 
+/// Runs the short campaign of CI.
+pub(crate) fn run_short() -> Result<()> {
+    inject("faults", None, SHORT, 1)
+}
+
 /// Injects `count` faults, then checks every record and compares the replicas.
-fn inject(broker: Option<&Path>, count: usize, seed: u64) -> Result<()> {
+fn inject(name: &str, broker: Option<&Path>, count: usize, seed: u64) -> Result<()> {
     let programs = Programs::ready(broker)?;
     let start = Instant::now();
-    let mut campaign = Campaign::start(&programs, seed)?;
+    let mut campaign = Campaign::start(&programs, name, seed)?;
     let mut totals = BTreeMap::<_, usize>::new();
     for (number, fault) in (1..=count).zip(plan::faults(seed)) {
         println!("{:>5} s  fault {number}: {fault}", start.elapsed().as_secs());
@@ -60,7 +65,7 @@ fn inject(broker: Option<&Path>, count: usize, seed: u64) -> Result<()> {
 
 /// Checks that the campaign catches a broker that advances the high watermark early.
 fn catch_mutant(count: usize, seed: u64) -> Result<()> {
-    match inject(Some(&build_mutant()?), count, seed) {
+    match inject("faults-mutant", Some(&build_mutant()?), count, seed) {
         Ok(()) => bail!("the early high watermark mutant survived {count} faults"),
         // A timeout or a crash says nothing about the checker.
         Err(error) if format!("{error:#}").contains("violation in") => {

@@ -39,9 +39,9 @@ pub(super) struct Campaign {
 }
 
 impl Campaign {
-    pub(super) fn start(programs: &Programs, seed: u64) -> Result<Self> {
+    pub(super) fn start(programs: &Programs, name: &str, seed: u64) -> Result<Self> {
         let properties = format!("{TEST_PROPERTIES}{PROPERTIES}");
-        let mut cluster = Cluster::new(programs, "faults", CONTROLLERS.len(), &MIXED, &properties)?;
+        let mut cluster = Cluster::new(programs, name, CONTROLLERS.len(), &MIXED, &properties)?;
         println!("Broker 1 is Kafka's. Output and data are in {}.", cluster.dir.display());
         let links = Links::default();
         let controllers = CONTROLLERS.map(|id| (id, cluster.node(id).port.number()));
@@ -94,7 +94,8 @@ impl Campaign {
             order.rotate_left(1);
         }
         let replicas = replicas.each_ref().map(|it| &it[..]);
-        self.cluster.reassign(TOPIC, &replicas)?;
+        // A deposed controller may still reject the request.
+        eventually("the placement of leaders", || self.cluster.reassign(TOPIC, &replicas))?;
         self.cluster.driver.await_progress(TOPIC)
     }
 
