@@ -192,7 +192,7 @@ def member(bootstrap: str, group: str, topic: str) -> None:
 
 
 def transact(bootstrap: str, topic: str) -> None:
-    client = producer(bootstrap, **{"transactional.id": topic})
+    client = producer(bootstrap, **{"transactional.id": topic, "transaction.timeout.ms": 120_000})
     client.init_transactions()
     for value, commits in TRANSACTIONS:
         client.begin_transaction()
