@@ -82,7 +82,7 @@ async fn serve_requests(
                 biased;
                 () = pipeline.settle_first() => {}
                 _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
-                begun = reader.begins(stream), if pipeline.has_room() => {
+                begun = reader.begins(stream), if pipeline.has_room(&node) => {
                     begun?;
                     break;
                 }

@@ -12,6 +12,7 @@ use alluvium_zerocopy_net::Response;
 use super::{Disconnect, Reply};
 use crate::api::replicated::PendingProduce;
 use crate::broker::Node;
+use crate::cluster::java_brokers;
 
 /// Waiting requests per connection. An idempotent producer sends at most five per partition.
 const MAX_DEPTH: usize = 64;
@@ -28,8 +29,13 @@ impl Pipeline {
         self.0.is_empty()
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        self.0.len() < MAX_DEPTH && !self.0.back().is_some_and(PendingProduce::is_over_quota)
+    /// Returns whether the connection may append another request before the earlier ones commit.
+    pub(super) fn has_room(&self, node: &Node) -> bool {
+        // A restarted Java broker deduplicates only a producer's last batch, so it must not
+        // replicate several that the producer may still retry.
+        node.cluster.as_ref().is_some_and(|it| java_brokers(&it.image()).next().is_none())
+            && self.0.len() < MAX_DEPTH
+            && !self.0.back().is_some_and(PendingProduce::is_over_quota)
     }
 
     /// Waits until the oldest request can be answered. This method is cancel safe.

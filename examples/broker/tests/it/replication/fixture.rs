@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use alluvium_metadata::{Message, Struct, schemas};
+use alluvium_metadata::{BrokerImage, Message, Struct, schemas};
 use alluvium_record_format::Uuid;
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -35,6 +35,21 @@ pub(super) struct Fixture {
 impl Fixture {
     /// Starts broker 1 with topic `t`, whose first replica leads.
     pub(super) fn start(partitions: i32, replicas: &[i32], extra: &[&str]) -> Self {
+        Self::with_peer_features(Vec::new(), partitions, replicas, extra)
+    }
+
+    /// Like [`Self::start`], but broker 2 registers as an Alluvium broker.
+    pub(super) fn without_java(partitions: i32, replicas: &[i32], extra: &[&str]) -> Self {
+        let features = vec![Struct::new().with("Name", BrokerImage::ALLUVIUM_FEATURE)];
+        Self::with_peer_features(features, partitions, replicas, extra)
+    }
+
+    fn with_peer_features(
+        features: Vec<Struct>,
+        partitions: i32,
+        replicas: &[i32],
+        extra: &[&str],
+    ) -> Self {
         let (quorum, disk) = (Quorum::start(), tempfile::tempdir().unwrap());
         let peer = TcpListener::bind("127.0.0.1:0").unwrap();
         peer.set_nonblocking(true).unwrap();
@@ -45,6 +60,7 @@ impl Fixture {
             .with("BrokerId", 2)
             .with("BrokerEpoch", PEER_EPOCH)
             .with("Fenced", false)
+            .with("Features", features)
             .with("EndPoints", vec![endpoint("CLIENT"), endpoint("PLAINTEXT")]);
         let state = Uuid::from_bytes([8; 16]);
         quorum.commit([

@@ -52,7 +52,7 @@ fn an_append_and_its_duplicate_wait_for_the_follower() {
 #[test]
 fn pipelined_appends_hold_no_request_memory_and_are_answered_in_order() {
     let budget = ["queued.max.request.bytes=300000", "socket.request.max.bytes=150000", PATIENT];
-    let cluster = Fixture::start(1, &[1, 2], &budget);
+    let cluster = Fixture::without_java(1, &[1, 2], &budget);
     let (mut producer, mut other) = (cluster.broker.client(), cluster.broker.client());
     for acks in [-1, -1, 1, -1, -1, -1, 0] {
         producer.send(12, &acks_all(batch(&[&"x".repeat(100_000)])).with_acks(acks));
@@ -65,6 +65,18 @@ fn pipelined_appends_hold_no_request_memory_and_are_answered_in_order() {
         assert_eq!((result.error_code, result.base_offset), (0, offset));
     }
     assert_eq!(producer.receive::<FetchRequest>(18).responses[0].partitions[0].high_watermark, 6);
+}
+
+#[test]
+fn appends_are_not_pipelined_while_a_java_broker_is_registered() {
+    let cluster = Fixture::start(1, &[1, 2], &[PATIENT]);
+    let (mut producer, mut other) = (cluster.broker.client(), cluster.broker.client());
+    producer.send(12, &acks_all(batch(&["first"])));
+    producer.send(12, &acks_all(batch(&["last"])).with_acks(1));
+    eventually(|| latest(&mut other, 7, 2).1 > 0);
+    assert_eq!(outcome(&mut other, &acks_all(batch(&["other"])).with_acks(1)).base_offset, 1);
+    cluster.follow(1);
+    assert_eq!((produced(&mut producer).base_offset, produced(&mut producer).base_offset), (0, 2));
 }
 
 #[test]
@@ -212,7 +224,7 @@ fn a_second_batch_cannot_overtake_the_first_in_a_new_partition() {
 
 #[test]
 fn a_committed_append_is_acknowledged_after_the_leader_resigns() {
-    let cluster = Fixture::start(2, &[1, 2], &[PATIENT]);
+    let cluster = Fixture::without_java(2, &[1, 2], &[PATIENT]);
     let (mut producer, mut other) = (cluster.broker.client(), cluster.broker.client());
     let mut blocker = acks_all(batch(&["a"]));
     blocker.topic_data[0].partition_data[0].index = 1;
