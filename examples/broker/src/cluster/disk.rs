@@ -23,7 +23,7 @@ impl Cluster {
         mut options: ManagerOptions,
     ) -> anyhow::Result<(LogManager, StartReport)> {
         let dirs = settings.logs.log_dirs();
-        check(&dirs, &self.cluster_id)?;
+        check(&dirs, &self.cluster_id, self.node_id)?;
         let metadata = self.metadata.borrow().clone();
         let image = &metadata.image;
         check_missing_disk(&dirs, image, self.node_id)?;
@@ -52,7 +52,7 @@ impl Cluster {
 }
 
 /// Refuses directories whose logs the cluster did not write. The manager handles unreadable ones.
-fn check(dirs: &[PathBuf], cluster_id: &str) -> anyhow::Result<()> {
+fn check(dirs: &[PathBuf], cluster_id: &str, node_id: i32) -> anyhow::Result<()> {
     for dir in dirs {
         let shown = dir.display();
         let Ok(meta) = MetaProperties::read(&Io::new(), dir) else { continue };
@@ -63,13 +63,24 @@ fn check(dirs: &[PathBuf], cluster_id: &str) -> anyhow::Result<()> {
             "{shown} holds a standalone broker's logs, which a cluster cannot adopt; use an empty \
              directory"
         );
+        let stored_node = meta.as_ref().and_then(|it| it.node_id);
+        let next = if partitions.is_empty() {
+            "it holds no partitions, so you can empty it to start over"
+        } else {
+            "check `log.dirs`"
+        };
         if let Some(found) = meta.and_then(|it| it.cluster_id).filter(|id| id != cluster_id) {
             let owner = if kind == NodeKind::Standalone {
                 "a standalone broker"
             } else {
                 "another cluster"
             };
-            bail!("{shown} belongs to {owner}: its cluster id is {found}, not {cluster_id}");
+            bail!(
+                "{shown} belongs to {owner}: its cluster id is {found}, not {cluster_id}; {next}"
+            );
+        }
+        if let Some(found) = stored_node.filter(|id| *id != node_id) {
+            bail!("{shown} belongs to node {found}, but `node.id` is {node_id}; {next}");
         }
         let mut names = partitions.iter().filter_map(|it| it.name());
         if let Some(future) = names.find(|it| matches!(it.state, PartitionDirState::Future(_))) {
@@ -93,8 +104,9 @@ fn check_missing_disk(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> 
             ensure!(
                 present.contains(&plan::directory(state, node_id))
                     || state.isr.iter().any(|id| *id != node_id),
-                "{} is unformatted, and the missing replica of {}-{index} has no in-sync copy on \
-                 another broker; mount the disk, or accept the loss with `kafka-storage.sh format`",
+                "{} is unformatted, but node {node_id} is registered, and its replica of {}-{index} \
+                 has no in-sync copy on another broker; for a new broker, choose an unused \
+                 `node.id`; otherwise mount the disk, or accept the loss with `kafka-storage.sh format`",
                 new.display(),
                 topic.name()
             );

@@ -62,7 +62,7 @@ impl Membership {
             let tried: Vec<_> = settings.controllers.iter().map(|it| it.1.as_str()).collect();
             format!(
                 "no metadata from {} within `initial.broker.registration.timeout.ms`; check that \
-                 the quorum is running, on a listener without TLS or SASL",
+                 the quorum is running, and that these are controller listeners without TLS or SASL",
                 tried.join(", ")
             )
         })?;

@@ -102,6 +102,12 @@ pub(super) fn check(
         Some(roles) if is_same_list(roles, "controller") => {
             Err(SettingsError::value("process.roles", roles, "a list that includes `broker`"))
         }
+        Some(roles) if !is_cluster && is_same_list(roles, "broker") => {
+            tracing::warn!(
+                "running standalone despite `process.roles=broker`; use --cluster to join"
+            );
+            Ok(())
+        }
         _ => Ok(()),
     }
 }

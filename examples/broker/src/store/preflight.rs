@@ -33,7 +33,10 @@ pub(crate) enum Unsupported {
          are unknown; list every directory in `log.dirs`, or set `metadata.log.dir`"
     )]
     NoMetadataLog,
-    #[error("this disk belongs to a cluster; start the broker with --cluster")]
+    #[error(
+        "this disk belongs to a cluster; start the broker with --cluster, because records written \
+         without it would diverge from the other replicas"
+    )]
     InCluster,
     #[error("this disk's topic configs and ACLs are in ZooKeeper, which the broker cannot read")]
     ZooKeeper,
