@@ -29,6 +29,9 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         stages.run("strace", "cargo xtask strace", || strace::run(None));
         stages.run("clients", "cargo xtask clients", clients::run_cases);
         stages.run("soak", "cargo xtask clients --soak 20", || clients::soak(20));
+        stages.run("cluster", "cargo xtask cluster", || {
+            crate::run(flags::Xtask::from_vec(vec!["cluster".into()])?.subcommand)
+        });
         // The fault stages have time budgets, so they do not share the CPU.
         for task in &tasks {
             let name = task.split(' ').next().unwrap_or_default();
@@ -40,6 +43,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         stages.skip("oracle", "needs a real Kafka: cargo xtask ci --full");
         stages.skip("strace", "takes a while: cargo xtask ci --full");
         stages.skip("clients", "needs real clients: cargo xtask clients");
+        stages.skip("cluster", "needs a real Kafka: cargo xtask cluster");
         stages.skip("crash", "takes a minute: cargo xtask crash");
     }
     stages.check_rows_in(&workspace::root().join("CONTRIBUTING.md"));

@@ -17,7 +17,7 @@ impl Driver {
         Client::start_class(kafka, "harness.ClusterDriver", bootstrap).map(Self)
     }
 
-    /// Runs a command of `ClusterDriver.java` whose words contain no spaces, and returns its result.
+    /// Runs a command of `ClusterDriver.java`, split at spaces, and returns its result.
     pub(crate) fn run(&mut self, command: &str) -> Result<String> {
         Ok(self.0.run(&command.split_whitespace().collect::<Vec<_>>())?.concat())
     }
