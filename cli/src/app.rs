@@ -67,7 +67,7 @@ Exit codes:
 enum Command {
     Compact(CompactArgs),
     Doctor(DoctorArgs),
-    Dump(DumpArgs),
+    Dump(Box<DumpArgs>),
     DumpLog(DumpLogArgs),
     Groups(GroupsArgs),
     Topics(TopicsArgs),

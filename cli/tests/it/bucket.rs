@@ -65,7 +65,7 @@ fn duplicates_overlaps_and_abandoned_epochs_are_left_out() {
     Leader { epochs: &[(1, 0), (2, 3)], value: "x", time: 9, ..FIRST }.upload(&host, 3..30);
     Leader { epochs: &[(1, 0), (3, 5)], value: "c", ..FIRST }.upload(&host, 5..8);
     assert_eq!(restored(&host, ""), "aaaaaccc");
-    assert_eq!(host.offsets(&host.url()), Vec::from_iter(0..8));
+    assert_eq!(host.offsets(&host.url()), (0..8).collect::<Vec<_>>());
 }
 
 #[test]

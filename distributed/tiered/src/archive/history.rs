@@ -28,7 +28,7 @@ impl ArchivedLog {
         for key in keys {
             match self.describe(key) {
                 Err(error) if error.damaged().is_some() => {
-                    unreadable.push((key.start_offset, error))
+                    unreadable.push((key.start_offset, error));
                 }
                 read => segments.push(read?),
             }

@@ -95,7 +95,7 @@ impl ArchivedLog {
         for extent in std::mem::take(&mut log.extents) {
             match listing.missing(&extent.segment.key) {
                 Some(kind) => {
-                    log.problems.push((extent.offsets, log.missing(&extent.segment.key, kind)))
+                    log.problems.push((extent.offsets, log.missing(&extent.segment.key, kind)));
                 }
                 None => log.extents.push(extent),
             }

@@ -99,7 +99,7 @@ impl PartWriter {
         match segment.epochs.last() {
             None => segment.epochs.push(EpochEntry::new(epoch, segment.key.start_offset)),
             Some(last) if last.epoch < epoch => {
-                segment.epochs.push(EpochEntry::new(epoch, head.base_offset))
+                segment.epochs.push(EpochEntry::new(epoch, head.base_offset));
             }
             Some(_) => {}
         }
