@@ -46,6 +46,21 @@ impl Log {
         Ok(deleted)
     }
 
+    /// Makes a tiered log local again. The log start offset advances past the remote-only records.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`increment_log_start_offset`](Self::increment_log_start_offset).
+    pub fn disable_tiering(&self) -> Result<(), LogError> {
+        let config = self.config();
+        let local = config.to_builder().remote_storage(false).build().unwrap_or(config);
+        self.shared.config.store(local.into());
+        self.shared.store_config();
+        let start = self.local_log_start_offset();
+        self.increment_high_watermark(start)?;
+        self.increment_log_start_offset(start).map(drop)
+    }
+
     /// Deletes all local records and restarts the log at `offset`, with the leader epochs and the
     /// producer snapshot of the remote segment that ends there.
     ///
