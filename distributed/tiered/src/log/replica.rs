@@ -1,7 +1,8 @@
 //! Builds a new replica's state from the bucket.
 
 use alluvium_log_manager::{LeaderEpoch, Offset};
-use alluvium_recovery::parse_epochs;
+use alluvium_recovery::{EpochEntry, parse_epochs};
+use bytes::Bytes;
 
 use crate::error::Fault;
 use crate::segment::epoch_at;
@@ -24,10 +25,39 @@ impl TieredLog {
         epoch: LeaderEpoch,
         leader_log_start: Offset,
     ) -> Result<Offset> {
-        if leader_local_start <= leader_log_start {
-            self.log.truncate_fully_and_start_at(leader_log_start, None)?;
-            return Ok(leader_log_start);
-        }
+        self.prepare_replica(leader_local_start, epoch, leader_log_start)?()
+    }
+
+    /// Downloads what [`build_replica`](Self::build_replica) needs, and returns the step that
+    /// changes the log. That step sends no request, so it can run under the replica's lock.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `build_replica`.
+    pub fn prepare_replica(
+        &self,
+        leader_local_start: Offset,
+        epoch: LeaderEpoch,
+        leader_log_start: Offset,
+    ) -> Result<impl FnOnce() -> Result<Offset>> {
+        let is_remote = leader_local_start > leader_log_start;
+        let state = is_remote.then(|| self.state_before(leader_local_start, epoch)).transpose()?;
+        Ok(move || {
+            let Some((next, epochs, snapshot)) = state else {
+                self.log.truncate_fully_and_start_at(leader_log_start, None)?;
+                return Ok(leader_log_start);
+            };
+            self.log.restart_from_remote(next, leader_log_start, &epochs, &snapshot)?;
+            Ok(next)
+        })
+    }
+
+    /// Returns the next offset, leader epochs and producer snapshot of the preceding segment.
+    fn state_before(
+        &self,
+        leader_local_start: Offset,
+        epoch: LeaderEpoch,
+    ) -> Result<(Offset, Vec<EpochEntry>, Bytes)> {
         let (previous, segments) =
             (Offset::new(leader_local_start.get().saturating_sub(1)), self.catalog.segments()?);
         let segment = (segments.iter())
@@ -43,12 +73,6 @@ impl TieredLog {
             let fault = Fault::corrupt("it lacks the leader epochs or the producer snapshot");
             return Err(self.bucket.blame(&segment.key, ObjectKind::Indexes)(fault));
         }
-        self.log.restart_from_remote(
-            next,
-            leader_log_start,
-            &epochs,
-            &indexes.producer_snapshot,
-        )?;
-        Ok(next)
+        Ok((next, epochs, indexes.producer_snapshot))
     }
 }
