@@ -108,6 +108,9 @@ pub(crate) async fn handle(
     match header.key {
         ApiKey::Fetch => fetch::handle(node, peer, header, frame).await.map(Some),
         ApiKey::Produce => produce::handle(node, header, frame).await,
+        ApiKey::ListOffsets => {
+            Box::pin(list_offsets::handle(node, peer, header, frame)).await.map(Some)
+        }
         ApiKey::ApiVersions => node.usage.busy(|| api_versions::handle(node, header)).map(Some),
         ApiKey::Metadata => metadata::handle(node, peer, header, frame).await.map(Some),
         ApiKey::OffsetCommit
@@ -150,7 +153,6 @@ fn handle_blocking(
 ) -> Result<Reply, Disconnect> {
     let version = header.version;
     match header.key {
-        ApiKey::ListOffsets => typed(header, frame, |q| list_offsets::handle(node, version, &q)),
         ApiKey::CreateTopics => typed(header, frame, |q| create_topics::handle(node, &q)),
         ApiKey::DeleteTopics => typed(header, frame, |q| delete_topics::handle(node, version, &q)),
         ApiKey::DeleteRecords => typed(header, frame, |q| delete_records::handle(node, &q)),

@@ -22,6 +22,7 @@ use crate::store::{
     ConfigFile, DiskError, Identity, IdentityError, ProducerIds, TopicConfigs, TopicError, Topics,
     inspect,
 };
+use crate::tiered::{TieredSettings, Tiering};
 
 /// A running broker. It requires tokio's multi-threaded runtime.
 ///
@@ -60,6 +61,8 @@ pub(crate) struct Node {
     /// `None` in standalone mode.
     pub(crate) cluster: Option<Arc<Cluster>>,
     pub(crate) replicas: Replicas,
+    /// `None` unless tiered storage is enabled.
+    pub(crate) tiering: Option<Arc<Tiering>>,
     pub(crate) manager: LogManager,
     /// Notified when the last log directory goes offline.
     all_offline: Arc<Notify>,
@@ -97,6 +100,8 @@ pub struct StartError {
 enum Reason {
     #[error(transparent)]
     Cluster(anyhow::Error),
+    #[error(transparent)]
+    Tiering(anyhow::Error),
     #[error(transparent)]
     Settings(SettingsError),
     #[error(transparent)]
@@ -219,6 +224,9 @@ impl Broker {
         if let Some(membership) = &mut self.membership {
             membership.leave().await;
         }
+        if let Some(tiering) = &self.node.tiering {
+            tiering.stop().await;
+        }
         for server in self.servers {
             server.stop().await;
         }
@@ -263,6 +271,9 @@ impl Node {
         };
         let replication =
             ReplicaSettings::read(&settings).map_err(fail("apply its config", Reason::Settings))?;
+        let bucket = settings.tiered.clone().map(TieredSettings::open).transpose();
+        let bucket =
+            bucket.map_err(Into::into).map_err(fail("open its bucket", Reason::Tiering))?;
         let gate = CleanerGate::new();
         let all_offline = Arc::new(Notify::new());
         let notifier = Arc::clone(&all_offline);
@@ -271,11 +282,17 @@ impl Node {
             .store_configs(false)
             .cleaning_gate(Arc::clone(&gate) as _)
             .when_all_offline(move || notifier.notify_one());
-        let Storage { identity, manager, report, topics, producer_ids } = match &cluster {
+        let Storage { identity, manager, report, mut topics, producer_ids } = match &cluster {
             Some(cluster) => Storage::clustered(&mut settings, options, cluster)?,
             None => Storage::standalone(&mut settings, options)?,
         };
         log_report(&report);
+        let tiering = bucket.map(|it| Tiering::new(it, identity.node_id, cluster.as_ref()));
+        if let Some(tiering) = tiering.as_ref().filter(|_| cluster.is_none()) {
+            topics
+                .start_tiering(tiering)
+                .map_err(fail("load its tiered topics", Reason::Tiering))?;
+        }
         let cleaner = LogCleaner::new(manager.clone(), gate, LogCleanerConfig::of(&settings.logs));
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let budget = Budget::new(settings.max_in_flight_bytes);
@@ -287,6 +304,7 @@ impl Node {
             identity,
             cluster,
             manager,
+            tiering,
             all_offline,
             cleaner,
             topics,

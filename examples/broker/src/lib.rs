@@ -10,6 +10,7 @@ mod observe;
 mod replicas;
 mod settings;
 mod store;
+mod tiered;
 mod wire;
 
 pub use broker::{Broker, StartError};

@@ -84,6 +84,7 @@ fn describe() {
     alluvium_zerocopy_net::describe_metrics();
     partitions::describe();
     crate::replicas::metrics::describe();
+    crate::tiered::metrics::describe();
     describe_gauge!(IDLE, "Idle fraction of the request handler threads, from 0 to 1");
     describe_counter!(REQUESTS, "Requests received, by API");
     describe_gauge!(CONNECTIONS, "Open client connections");

@@ -14,9 +14,10 @@ use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig, ServerPropertie
 use alluvium_recovery::{Damage, FileError, Properties};
 
 pub use self::args::{Args, KernelTlsMode, ReadAheadMode};
-pub(crate) use self::cluster::ClusterSettings;
+pub(crate) use self::cluster::{ClusterSettings, TopicTemplate};
 pub(crate) use self::groups::GroupSettings;
 use self::listeners::{Listeners, host_and_port};
+use crate::tiered::TieredSettings;
 
 /// The broker's settings.
 ///
@@ -87,6 +88,7 @@ pub struct Settings {
     pub kernel_tls: KernelTlsMode,
     /// `None` in standalone mode.
     pub(crate) cluster: Option<ClusterSettings>,
+    pub(crate) tiered: Option<TieredSettings>,
     /// The config file and `--set` values.
     static_config: ServerProperties,
     has_config_file: bool,
@@ -180,6 +182,7 @@ impl Settings {
             #[cfg(feature = "tls")]
             kernel_tls: KernelTlsMode::default(),
             cluster: None,
+            tiered: None,
             static_config: ServerProperties::default(),
             has_config_file: false,
         }
@@ -314,6 +317,7 @@ impl Settings {
             self.max_in_flight_bytes = positive(key, text)?;
         }
         self.groups = GroupSettings::read(config)?;
+        self.tiered = TieredSettings::read(config)?;
         self.cluster_id = config.get("cluster.id").map(str::to_owned);
         self.metadata_log_dir =
             config.get("metadata.log.dir").filter(|dir| !dir.is_empty()).map(PathBuf::from);
@@ -373,7 +377,7 @@ fn is_enabled(config: &ServerProperties, key: &'static str) -> Result<bool, Sett
         .map_err(|_other| SettingsError::value(key, text, "true or false"))
 }
 
-fn integer(
+pub(crate) fn integer(
     config: &ServerProperties,
     key: &'static str,
     default: u32,

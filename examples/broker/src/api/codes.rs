@@ -67,11 +67,11 @@ impl From<&TopicError> for ApiError {
                 ResponseError::PolicyViolation.code()
             }
             TopicError::Config { .. }
-            | TopicError::RemoteStorage
+            | TopicError::RemoteStorage(_)
             | TopicError::MinInSync { .. } => ResponseError::InvalidConfig.code(),
             TopicError::Manager { source } => source.code().code(),
             TopicError::Log { source } => source.code().code(),
-            TopicError::File { .. } | TopicError::Id { .. } => {
+            TopicError::File { .. } | TopicError::Catalog(_) | TopicError::Id { .. } => {
                 ResponseError::KafkaStorageError.code()
             }
         };

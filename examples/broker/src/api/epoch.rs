@@ -1,6 +1,7 @@
 //! Leader epoch fencing.
 
 use alluvium_log_manager::Log;
+use alluvium_record_format::Uuid;
 use alluvium_replication::ReplicationError;
 use kafka_protocol::ResponseError;
 
@@ -13,6 +14,7 @@ use crate::store::leader_epoch;
 #[derive(Clone, Copy)]
 pub(super) struct Served<'a> {
     pub(super) log: &'a Log,
+    pub(super) topic_id: Uuid,
     /// Whether the high watermark is at least the previous leader's (KIP-207).
     pub(super) is_settled: bool,
 }
@@ -27,20 +29,19 @@ pub(super) fn query<T>(
     query: impl FnOnce(Served<'_>) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
     if node.cluster.is_none() {
-        let topic = node.topics.by_name(topic);
-        let log = topic
-            .as_ref()
-            .and_then(|topic| topic.log(index))
-            .ok_or(ResponseError::UnknownTopicOrPartition)?;
+        let topic = node.topics.by_name(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+        let log = topic.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
         check(log, known)?;
-        return query(Served { log, is_settled: true });
+        return query(Served { log, topic_id: topic.id, is_settled: true });
     }
     let partition = replicas::find(node, TopicRef::Name(topic), index)?;
-    let log = &partition.log;
+    let (log, topic_id) = (&partition.log, partition.topic_id);
     match partition.leader(known) {
-        Ok(leader) => query(Served { log, is_settled: leader.check_latest_offset().is_ok() }),
+        Ok(leader) => {
+            query(Served { log, topic_id, is_settled: leader.check_latest_offset().is_ok() })
+        }
         Err(ReplicationError::NotLeader) if replica_id == -2 => {
-            query(Served { log, is_settled: true })
+            query(Served { log, topic_id, is_settled: true })
         }
         Err(error) => Err(error.into()),
     }

@@ -24,6 +24,7 @@ use crate::broker::Node;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::replicas::{FetchPartition, Found, diverging, visible_end};
 use crate::store::Topic;
+use crate::tiered::Wanted;
 
 /// Reads the requested partitions, waiting up to `max_wait_ms` for `min_bytes` of data.
 ///
@@ -41,7 +42,7 @@ pub(super) async fn handle(
     }
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
     let deadline = Instant::now() + wait;
-    let job = Job::new(node, &request);
+    let job = Job::new(node, peer, &request);
     loop {
         let waits: Vec<_> = job.logs().map(|log| log.changed(log.version())).collect();
         let attempt = || {
@@ -67,6 +68,7 @@ pub(super) async fn handle(
         }
         tokio::select! {
             () = any_of(waits) => {}
+            () = peer.remote.finished.notified(), if node.tiering.is_some() => {}
             () = sleep_until(deadline) => {}
             reason = peer.gone() => return Err(reason),
         }
@@ -97,6 +99,8 @@ struct Reads {
 }
 
 struct Job<'a> {
+    node: &'a Node,
+    peer: &'a Peer<'a>,
     request: &'a Request,
     /// One entry per topic, in request order.
     topics: Vec<Result<Arc<Topic>, ResponseError>>,
@@ -106,7 +110,7 @@ struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    fn new(node: &Node, request: &'a Request) -> Self {
+    fn new(node: &'a Node, peer: &'a Peer<'a>, request: &'a Request) -> Self {
         let find = |topic: &request::FetchTopic| match &topic.key {
             TopicKey::Id(id) => node.topics.by_id(*id).ok_or(ResponseError::UnknownTopicId),
             TopicKey::Name(name) => {
@@ -119,6 +123,8 @@ impl<'a> Job<'a> {
             _ => Isolation::LogEnd,
         };
         Self {
+            node,
+            peer,
             request,
             topics: request.topics.iter().map(find).collect(),
             isolation,
@@ -167,7 +173,8 @@ impl<'a> Job<'a> {
                 match &outcome {
                     Ok(found) => {
                         let fetched = found.fetched.as_ref();
-                        reads.bytes += u64::from(fetched.map_or(0, Fetched::len));
+                        reads.bytes += u64::from(found.size());
+                        reads.has_later_segment |= found.remote.is_some();
                         reads.has_error |= found.diverging.is_some();
                         let log = topic.as_ref().ok().and_then(|it| it.log(partition.partition));
                         let is_older = |(log, it)| is_on_older_segment(log, self.isolation, it);
@@ -196,10 +203,13 @@ impl<'a> Job<'a> {
         }
         let max_bytes = at_least_0(requested.max_bytes).min(limit);
         let start = Offset::new(requested.fetch_offset);
-        let fetched = log
-            .read(start, max_bytes, self.isolation, is_first)
-            .map_err(|error| ApiError::from(&error))?;
-        Ok(Found::new(log, None, Some(fetched)))
+        let fetched = log.read(start, max_bytes, self.isolation, is_first);
+        fetched.map(|fetched| Found::new(log, None, Some(fetched))).or_else(|error| {
+            let used = (self.max_bytes - limit).max(u32::from(!is_first));
+            let (client, response) = (self.request.client(), (used, self.max_bytes));
+            let wanted = Wanted { topic_id: topic.id, log, at: requested, client, response };
+            self.peer.remote.fetch(self.node, wanted, ApiError::from(&error))
+        })
     }
 }
 

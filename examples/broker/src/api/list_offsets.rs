@@ -1,34 +1,103 @@
 //! `ListOffsets`: looks up offsets by timestamp or by a negative sentinel.
 
+use std::collections::{HashMap, HashSet};
+use std::iter::repeat;
+use std::sync::Arc;
+use std::time::Duration;
+
 use alluvium_log_manager::{FoundOffset, Log, OffsetQuery};
 use alluvium_record_format::{Offset, Timestamp};
+use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::codes::{self, ApiError};
 use super::epoch::{self, Served};
+use super::fetch::MAX_WAIT;
+use super::{decode, encode, schema_version};
 use crate::broker::Node;
+use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::store::leader_epoch;
+use crate::tiered::Tiering;
 
-pub(super) fn handle(
+/// The result of a search in both tiers.
+type Searched = Result<Option<FoundOffset>, ApiError>;
+
+pub(super) async fn handle(
+    node: &Node,
+    peer: &Peer<'_>,
+    header: &Header,
+    frame: &mut BytesMut,
+) -> Result<Reply, Disconnect> {
+    let request: ListOffsetsRequest = decode(header, frame)?;
+    let mut searched = HashMap::new();
+    if let Some(tiering) = &node.tiering {
+        let limit = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
+        let limit = limit.map_or(tiering.settings.lookup_timeout, Duration::from_millis);
+        let search = search_tiered(node, tiering, &request, &mut searched);
+        tokio::select! {
+            _ = timeout(limit.min(MAX_WAIT), search) => {}
+            reason = peer.gone() => return Err(reason),
+        }
+    }
+    let respond = || {
+        encode(header, schema_version(header), &respond(node, header.version, &request, searched))
+    };
+    node.run_blocking(&node.request_permits, respond).await
+}
+
+/// Searches the tiered partitions concurrently, without holding a permit or a leader's lock. Stores
+/// each result under the partition's position in the request.
+async fn search_tiered(
+    node: &Node,
+    tiering: &Arc<Tiering>,
+    request: &ListOffsetsRequest,
+    searched: &mut HashMap<usize, Searched>,
+) {
+    let (mut searches, mut keys) = (JoinSet::new(), HashSet::new());
+    let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().zip(repeat(topic)));
+    for (position, (partition, topic)) in all.enumerate() {
+        let (index, timestamp) = (partition.partition_index, partition.timestamp);
+        let tiered = |it: Served<'_>| {
+            Ok(Tiering::affects(it.log, timestamp).then_some((it.topic_id, index)))
+        };
+        let found = epoch::query(node, (&topic.name, index), -1, request.replica_id.0, tiered);
+        let Ok(Some(key)) = found else { continue };
+        if keys.insert(key) {
+            let tiering = Arc::clone(tiering);
+            searches.spawn(async move { (position, tiering.offset_for(key, timestamp).await) });
+        } else {
+            searched.insert(position, Err(ResponseError::InvalidRequest.into()));
+        }
+    }
+    while let Some(result) = searches.join_next().await {
+        searched.extend(result);
+    }
+}
+
+fn respond(
     node: &Node,
     version: i16,
     request: &ListOffsetsRequest,
+    mut searched: HashMap<usize, Searched>,
 ) -> ListOffsetsResponse {
+    let mut searched = (0..).map(|position| searched.remove(&position));
     let bound = Bound::of(request);
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|partition| {
+        let partitions = topic.partitions.iter().zip(&mut searched).map(|(partition, searched)| {
             let name = (topic.name.as_str(), partition.partition_index);
             let found = epoch::query(
                 node,
                 name,
                 partition.current_leader_epoch,
                 request.replica_id.0,
-                |served| look_up(served, version, bound, partition),
+                |served| look_up(served, version, bound, partition, searched),
             );
             describe(version, partition, found)
         });
@@ -69,16 +138,16 @@ impl Bound {
 type Found = Option<(i64, i64, i32)>;
 
 fn look_up(
-    Served { log, is_settled }: Served<'_>,
+    Served { log, is_settled, .. }: Served<'_>,
     version: i16,
     bound: Bound,
     partition: &ListOffsetsPartition,
+    searched: Option<Searched>,
 ) -> Result<Found, ApiError> {
     if !sentinel_timestamps(version).contains(&partition.timestamp) && partition.timestamp < 0 {
         return Err(ResponseError::UnsupportedVersion.into());
     }
-    // Tiered storage is unsupported, so no offset is tiered or pending upload.
-    let Some(query) = OffsetQuery::from_kafka(partition.timestamp) else { return Ok(None) };
+    let query = OffsetQuery::from_kafka(partition.timestamp);
     let end = bound.in_log(log);
     // Just after an election, the end may be below one that the previous leader reported.
     let check_end = || match version {
@@ -86,12 +155,18 @@ fn look_up(
         ..=4 => Err(ResponseError::LeaderNotAvailable),
         _ => Err(ResponseError::OffsetNotAvailable),
     };
-    if query == OffsetQuery::Latest {
+    if query == Some(OffsetQuery::Latest) {
         check_end()?;
         return Ok(Some((-1, end.get(), leader_epoch(log).get())));
     }
-    let found = log.offset_for(query).map_err(|error| ApiError::from(&error))?;
-    let is_record = matches!(query, OffsetQuery::MaxTimestamp | OffsetQuery::AtOrAfter(_));
+    let found = match query {
+        _ if Tiering::affects(log, partition.timestamp) => {
+            searched.ok_or(ResponseError::RequestTimedOut)??
+        }
+        Some(query) => log.offset_for(query).map_err(|error| ApiError::from(&error))?,
+        None => None,
+    };
+    let is_record = matches!(query, Some(OffsetQuery::MaxTimestamp | OffsetQuery::AtOrAfter(_)));
     let is_visible = |found: &FoundOffset| !is_record || found.offset < end;
     let found = found.filter(is_visible);
     if is_record && found.is_none() {

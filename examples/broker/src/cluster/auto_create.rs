@@ -39,6 +39,9 @@ impl Cluster {
     async fn create(&self, name: &str) -> anyhow::Result<()> {
         let has_java = java_brokers(&self.image()).next().is_some();
         let new = match (0..).zip(INTERNAL_TOPICS).find(|(_, internal)| *internal == name) {
+            None if name == crate::tiered::METADATA_TOPIC => {
+                self.settings.remote_log_topic.as_ref().context("tiered storage is not enabled")?
+            }
             None => &self.settings.new_topic,
             Some(_) if name == OFFSETS_TOPIC && !has_java => &self.settings.offsets_topic,
             Some((key_type, _)) => return self.create_on_java_broker(key_type).await,

@@ -1,10 +1,11 @@
 //! Effective topic configs: the topic's, then the broker's and the cluster's, then the static ones.
 
-use alluvium_log_manager::{BrokerConfig, CleanupPolicy, LogConfig};
+use alluvium_log_manager::{BrokerConfig, CleanupPolicy, ConfigError, LogConfig};
 use alluvium_metadata::{Configs, MetadataImage};
 
 use super::support::topic_refusal;
 use crate::settings::Settings;
+use crate::tiered::with_broker_defaults;
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 /// Log settings that Kafka reads only from `server.properties`.
@@ -25,6 +26,7 @@ pub(crate) struct Defaults {
     /// The dynamic configs that apply to this broker.
     pub(super) dynamic: Configs,
     invalid: Option<String>,
+    has_tiering: bool,
 }
 
 /// The config that a topic's replicas run with.
@@ -44,12 +46,12 @@ impl Defaults {
         let unlimited = (!settings.has_retention_time()).then_some(("log.retention.ms", "-1"));
         let overrides = pairs(&dynamic).filter(|(key, _)| !STATIC_ONLY.contains(key));
         let merged = settings.static_config().iter().chain(unlimited).chain(overrides);
-        let (log, invalid) = match BrokerConfig::from_properties(merged) {
-            Ok((config, _)) => (config.log_defaults(), None),
+        let (log, invalid) = match log_defaults(&merged.collect::<Vec<_>>()) {
+            Ok(log) => (log, None),
             Err(error) => (settings.logs.log_defaults(), Some(error.to_string())),
         };
         let min_in_sync = min_in_sync(&dynamic).unwrap_or(settings.min_in_sync_replicas);
-        Self { log, min_in_sync, dynamic, invalid }
+        Self { log, min_in_sync, dynamic, invalid, has_tiering: settings.tiered.is_some() }
     }
 
     pub(super) fn topic(&self, image: &MetadataImage, name: &str) -> Effective {
@@ -68,7 +70,7 @@ impl Defaults {
         // Only the two compaction lags can conflict.
         let kept = builder.cleanup_policy(CleanupPolicy::NONE).min_compaction_lag_ms(0).build();
         let kept = kept.expect("every value was validated");
-        let refusal = topic_refusal(&kept);
+        let refusal = topic_refusal(&kept).filter(|_| !self.has_tiering);
         let log = built.ok().filter(|_| invalid.is_none() && refusal.is_none()).unwrap_or(kept);
         let min_in_sync = min_in_sync(overrides).unwrap_or(self.min_in_sync);
         Effective { log, min_in_sync, invalid, refusal }
@@ -87,7 +89,12 @@ pub(crate) fn check_dynamic(key: &str, value: &str) -> Result<(), String> {
     if STATIC_ONLY.contains(&key) {
         return Err(format!("`{key}` cannot be updated dynamically"));
     }
-    BrokerConfig::from_properties([(key, value)]).map(drop).map_err(|error| error.to_string())
+    log_defaults(&[(key, value)]).map(drop).map_err(|error| error.to_string())
+}
+
+fn log_defaults(broker: &[(&str, &str)]) -> Result<LogConfig, ConfigError> {
+    let (config, _) = BrokerConfig::from_properties(broker.iter().copied())?;
+    with_broker_defaults(&config.log_defaults(), broker.iter().copied())
 }
 
 fn min_in_sync(configs: &Configs) -> Option<u32> {

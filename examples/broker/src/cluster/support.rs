@@ -66,10 +66,10 @@ pub(super) fn check_feature(name: &str, level: i16) -> Result<(), Refusal> {
     }
 }
 
-/// Returns the reason for not hosting a topic's replicas. Other topics are unaffected.
+/// Returns why a broker without tiered storage does not host a topic. Others are unaffected.
 pub(super) fn topic_refusal(config: &LogConfig) -> Option<&'static str> {
     config.remote_storage().then_some(
-        "the topic has `remote.storage.enable=true`, and tiered storage is not implemented; \
-         reassign the replica to a Java broker",
+        "the topic has `remote.storage.enable=true`, but this broker has no tiered storage; set \
+         `remote.log.storage.system.enable`, or reassign the replica",
     )
 }

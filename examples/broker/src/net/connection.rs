@@ -18,6 +18,7 @@ use super::stream::Stream;
 use super::{Disconnect, Reply};
 use crate::api::replicated::{self, PendingProduce, Session};
 use crate::broker::Node;
+use crate::tiered::RemoteReads;
 use crate::{api, observe};
 
 /// Request bytes after which a connection yields its runtime thread. tokio's own budget counts
@@ -35,6 +36,7 @@ pub(crate) struct Peer<'a> {
     pub(crate) local: SocketAddr,
     pub(crate) stopping: watch::Receiver<bool>,
     pub(crate) readers: &'a Readers,
+    pub(crate) remote: &'a RemoteReads,
 }
 
 impl Peer<'_> {
@@ -67,7 +69,7 @@ async fn serve_requests(
 ) -> Result<(), Disconnect> {
     let local = stream.socket().local_addr().map_err(|source| Disconnect::Socket { source })?;
     let (mut reader, mut sender) = (FrameReader::default(), SocketSender::new());
-    let readers = Readers::new(node.settings.read_ahead);
+    let (readers, remote) = (&Readers::new(node.settings.read_ahead), &RemoteReads::default());
     let timeouts = Timeouts {
         idle: Duration::from_millis(node.settings.max_idle_ms),
         stall: Duration::from_millis(node.settings.stall_ms),
@@ -111,7 +113,7 @@ async fn serve_requests(
             send(stream, &mut sender, pipeline.take_settled(&node, local).await?, timeouts.stall)
                 .await?;
         }
-        let peer = Peer { stream, local, stopping: stopping.clone(), readers: &readers };
+        let peer = Peer { stream, local, stopping: stopping.clone(), readers, remote };
         let (reply, share) =
             dispatch(&node, &peer, &header, frame, &mut pipeline, &mut session).await?;
         if let Some(reply) = reply {

@@ -236,7 +236,7 @@ mod tests {
                 let frame = read.unwrap().unwrap();
                 assert_eq!(frame.bytes.len(), size);
                 assert!(
-                    frame.bytes.iter().enumerate().all(|(at, byte)| at % 251 == (*byte).into())
+                    frame.bytes.iter().enumerate().all(|(at, byte)| at % 251 == usize::from(*byte))
                 );
             }
             assert!(reader.read(&mut stream, &budget, 9, &timeouts).await.unwrap().is_none());

@@ -24,6 +24,7 @@ use super::partition::Key;
 use super::{Partition, ReplicaSettings, metrics};
 use crate::broker::Node;
 use crate::cluster::{Cluster, Connection};
+use crate::tiered::Tiering;
 
 /// The first Fetch version that carries the follower's broker epoch.
 const VERSION: i16 = 15;
@@ -39,6 +40,7 @@ pub(super) async fn run(node: Arc<Node>, leader: i32, updates: UnboundedReceiver
     let session = Session::new(leader, settings);
     let mut fetcher = Fetcher {
         cluster,
+        tiering: node.tiering.as_deref(),
         leader,
         settings,
         updates,
@@ -72,6 +74,7 @@ pub(super) async fn run(node: Arc<Node>, leader: i32, updates: UnboundedReceiver
 
 struct Fetcher<'a> {
     cluster: &'a Cluster,
+    tiering: Option<&'a Tiering>,
     leader: i32,
     settings: ReplicaSettings,
     updates: UnboundedReceiver<Arc<Partition>>,
@@ -191,6 +194,9 @@ impl Fetcher<'_> {
             _ => block_in_place(handle),
         };
         partition.publish();
+        if let (Ok(FetchOutcome::MovedToTieredStorage), Some(tiering)) = (&outcome, self.tiering) {
+            tiering.offset_moved(&partition, sent);
+        }
         match &outcome {
             Ok(FetchOutcome::Appended | FetchOutcome::Truncated | FetchOutcome::Stale) => {
                 self.session.proceed(key);

@@ -6,7 +6,9 @@ use alluvium_log_manager::Log;
 use alluvium_metadata::PartitionImage;
 use alluvium_record_format::{LeaderEpoch, Offset, Uuid};
 use alluvium_recovery::TopicPartition;
-use alluvium_replication::{Leader, ManagedLog, PartitionState, ReplicaConfig, ReplicationError};
+use alluvium_replication::{
+    FetchPosition, Leader, ManagedLog, PartitionState, ReplicaConfig, ReplicationError,
+};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -80,7 +82,7 @@ impl Partition {
         }
     }
 
-    pub(super) fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> Key {
         (self.topic_id, self.name.partition())
     }
 
@@ -95,6 +97,15 @@ impl Partition {
     /// Returns the leader and its epoch if this replica is a follower.
     pub(super) fn followed(&self) -> Option<(i32, LeaderEpoch)> {
         self.replica.next_fetch().map(|(leader, at)| (leader, at.current_leader_epoch))
+    }
+
+    /// Runs `change` if the replica still follows at position `sent`, and blocks role changes.
+    pub(crate) fn while_following<T>(
+        &self,
+        sent: &FetchPosition,
+        change: impl FnOnce() -> T,
+    ) -> Option<T> {
+        self.replica.with_follower(sent, |_| change())
     }
 
     pub(super) fn apply(self: &Arc<Self>, state: &PartitionState, config: ReplicaConfig) {

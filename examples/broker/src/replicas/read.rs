@@ -12,6 +12,7 @@ use kafka_protocol::ResponseError;
 use super::Partition;
 use super::partition::epoch_of;
 use crate::api::ApiError;
+use crate::tiered::Remote;
 
 /// The sender of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +52,8 @@ pub(crate) struct Found {
     /// The epoch and end offset at which the client's log diverges from this one.
     pub(crate) diverging: Option<(i32, i64)>,
     pub(crate) fetched: Option<Fetched>,
+    /// Set only once per remote read, so the response must be sent without further waiting.
+    pub(crate) remote: Option<Remote>,
     /// Whether the client has records left to fetch, even if none fitted.
     pub(crate) is_behind: bool,
     needs_copy: bool,
@@ -162,6 +165,7 @@ impl Found {
             high_watermark: log.high_watermark(),
             diverging,
             fetched,
+            remote: None,
             is_behind: false,
             needs_copy: false,
         }
@@ -171,6 +175,20 @@ impl Found {
     pub(crate) fn to_send(&self) -> Option<FileSlice> {
         let slice = FileSlice::from(self.slice()?);
         Some(if self.needs_copy { slice.copied() } else { slice })
+    }
+
+    /// Returns the records that came from the bucket.
+    pub(crate) fn remote_bytes(&self) -> &[u8] {
+        match &self.remote {
+            Some(Remote::Records(read, _)) => &read.bytes,
+            _ => &[],
+        }
+    }
+
+    /// Returns the size of the records, from either tier.
+    pub(crate) fn size(&self) -> u32 {
+        let remote = || u32::try_from(self.remote_bytes().len()).unwrap_or(u32::MAX);
+        self.fetched.as_ref().map_or_else(remote, Fetched::len)
     }
 
     /// Returns the fetched records, if any.

@@ -28,6 +28,7 @@ pub(crate) struct ClusterSettings {
     pub(crate) controlled_shutdown: bool,
     pub(crate) new_topic: TopicTemplate,
     pub(crate) offsets_topic: TopicTemplate,
+    pub(crate) remote_log_topic: Option<TopicTemplate>,
 }
 
 /// A listener and its advertised address.
@@ -88,6 +89,7 @@ impl ClusterSettings {
                 replication_factor: count(config, "default.replication.factor", -1)?,
                 configs: Overrides::new(),
             },
+            remote_log_topic: settings.tiered.as_ref().map(|it| it.metadata_topic.clone()),
             offsets_topic: TopicTemplate {
                 partitions: offsets.partition_count.cast_signed(),
                 replication_factor: count(config, "offsets.topic.replication.factor", 3)?,

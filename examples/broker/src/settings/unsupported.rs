@@ -73,7 +73,6 @@ const RULES: &[(&str, Rule)] = &[
     ("max.connection.creation.rate", Only(UNLIMITED, QUOTAS)),
     ("max.connections.per.ip", Only(UNLIMITED, QUOTAS)),
     ("default.replication.factor", Only("1", REPLICATION)),
-    ("remote.log.storage.system.enable", Only("false", "tiered storage")),
     ("cordoned.log.dirs", Only("", "cordoning")),
 ];
 

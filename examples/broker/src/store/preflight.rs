@@ -19,8 +19,12 @@ pub(crate) enum DiskError {
     MalformedFile(PathBuf),
     #[error("{0}")]
     InvalidConfig(String),
-    #[error("topic `{0}` uses tiered storage, which is not implemented; serve it with Kafka")]
+    #[error("topic `{0}` uses tiered storage in a Kafka cluster; start the broker with --cluster")]
     Tiered(String),
+    #[error(
+        "topic `{0}` uses tiered storage; set `remote.log.storage.system.enable` and its bucket"
+    )]
+    TieringDisabled(String),
     #[error("{0} (--allow-unsupported-metadata serves the disk anyway)")]
     Unsupported(Unsupported),
 }

@@ -6,11 +6,13 @@ use alluvium_log_manager::{
     ConfigError, ConfigSource, LogConfig, Node, NodeKind, TopicConfig, UnknownConfig,
 };
 use alluvium_recovery::FileError;
+use alluvium_tiered::LocalCatalog;
 use parking_lot::{Mutex, RwLock};
 
 use super::config_file::{ByTopic, ConfigFile};
 use super::{CLUSTER_METADATA, DiskError};
 use crate::settings::Settings;
+use crate::tiered::{REMOTE_STORAGE, with_broker_defaults};
 
 /// One topic's config overrides, by Kafka's keys.
 pub(crate) type Overrides = BTreeMap<String, String>;
@@ -43,20 +45,37 @@ impl TopicConfigs {
         let mut stored: ByTopic = file.copies().flat_map(Clone::clone).collect();
         let mut effective = ByTopic::new();
         let mut uncertain = BTreeSet::new();
-        for (topic, config) in partition_configs(&node)? {
+        for (topic, config, has_catalog) in partition_configs(&node)? {
             let mut overrides = overrides_of(&config);
-            // In the broker's own file this key never had an effect: nothing was uploaded.
-            let is_inert = stored.get(&topic).is_some_and(|it| it.contains_key(REMOTE_STORAGE));
-            if config.is_tiered() && !(is_inert && node.kind() == NodeKind::Standalone) {
+            let is_stored = stored.get(&topic).is_some_and(|it| it.contains_key(REMOTE_STORAGE));
+            let is_own = node.kind() == NodeKind::Standalone && (is_stored || has_catalog);
+            if config.is_tiered() && !is_own {
                 return Err(DiskError::Tiered(topic));
             }
-            overrides.remove(REMOTE_STORAGE);
+            match (has_catalog, settings.tiered.is_some()) {
+                (true, false) => return Err(DiskError::TieringDisabled(topic)),
+                (true, true) => {
+                    overrides.insert(REMOTE_STORAGE.into(), "true".into());
+                    if !config.is_tiered() {
+                        // The config was lost. Store one that deletes nothing.
+                        let keep = KEEP_EVERYTHING.into_iter().chain([(REMOTE_STORAGE, "true")]);
+                        stored
+                            .entry(topic.clone())
+                            .or_default()
+                            .extend(keep.map(|(key, value)| (key.into(), value.into())));
+                    }
+                }
+                // Without a catalog, nothing was uploaded.
+                (false, false) => drop(overrides.remove(REMOTE_STORAGE)),
+                (false, true) => {}
+            }
             let first = effective.entry(topic.clone()).or_insert_with(|| overrides.clone());
             let copies = file.copies().map(|copy| copy.get(&topic));
             let reason = match config.unknown() {
                 _ if !agree(copies) || !agree([Some(&*first), Some(&overrides)]) => {
                     "the copies of its config disagree".to_owned()
                 }
+                _ if has_catalog && !config.is_tiered() => "its config was lost".to_owned(),
                 // The file is authoritative: a client has changed the topic's cleanup policy.
                 Some(UnknownConfig::LooksCompacted)
                     if node.kind() == NodeKind::Standalone && file.copies().next().is_some() =>
@@ -82,7 +101,9 @@ impl TopicConfigs {
             }
             effective.entry(topic).or_default().extend(keep);
         }
-        let defaults = defaults(&node, settings)?;
+        let tiered = settings.static_config().iter().filter(|_| settings.tiered.is_some());
+        let defaults = with_broker_defaults(&defaults(&node, settings)?, tiered)
+            .map_err(|error| DiskError::InvalidConfig(error.to_string()))?;
         let (effective, stored) = (RwLock::new(effective), Mutex::new((file, stored)));
         Ok(Self { node, defaults, effective, stored })
     }
@@ -167,17 +188,19 @@ pub(crate) fn config_with(
     defaults.to_builder().properties(pairs)?.build()
 }
 
-/// Returns the topic name and config of each partition on disk, except the metadata log.
+/// Returns the topic name and config of each partition on disk, except the metadata log, and
+/// whether it has a catalog of remote segments.
 fn partition_configs(
     node: &Node,
-) -> Result<impl Iterator<Item = (String, TopicConfig)>, DiskError> {
+) -> Result<impl Iterator<Item = (String, TopicConfig, bool)>, DiskError> {
     let mut partitions = Vec::new();
     for dir in node.log_dirs().iter().filter(|dir| dir.path().exists()) {
         partitions.extend(dir.partitions()?);
     }
     Ok(partitions.into_iter().filter_map(|partition| {
         let topic = partition.topic_partition()?.topic().to_owned();
-        (topic != CLUSTER_METADATA).then(|| (topic, node.config(&partition)))
+        let has_catalog = partition.path().join(LocalCatalog::FILE_NAME).exists();
+        (topic != CLUSTER_METADATA).then(|| (topic, node.config(&partition), has_catalog))
     }))
 }
 
@@ -209,5 +232,3 @@ fn defaults(node: &Node, settings: &Settings) -> Result<LogConfig, DiskError> {
     let unlimited = defaults.config().to_builder().retention_ms(None).build();
     unlimited.map_err(|error| DiskError::InvalidConfig(error.to_string()))
 }
-
-const REMOTE_STORAGE: &str = "remote.storage.enable";

@@ -14,6 +14,7 @@ use super::{
     CLUSTER_METADATA, IdentityError, OFFSETS_TOPIC, Overrides, TopicConfigs, config_with,
     random_uuid,
 };
+use crate::tiered::Tiering;
 
 /// An immutable snapshot of a topic.
 #[derive(Clone, Debug)]
@@ -79,8 +80,10 @@ pub(crate) enum TopicError {
     Log { source: LogError },
     #[error(transparent)]
     File { source: FileError },
-    #[error("`remote.storage.enable` must be false: tiered storage is not implemented")]
-    RemoteStorage,
+    #[error("`remote.storage.enable` {0}")]
+    RemoteStorage(&'static str),
+    #[error(transparent)]
+    Catalog(#[from] alluvium_tiered::TieredError),
     #[error("`min.insync.replicas` is {value}, expected an integer of at least 1")]
     MinInSync { value: String },
     #[error("the topic's config is in Kafka's metadata log, which is read-only for this broker")]
@@ -97,6 +100,7 @@ pub(crate) struct Topics {
     manager: LogManager,
     configs: TopicConfigs,
     known: RwLock<Registry>,
+    tiering: Option<Arc<Tiering>>,
     /// Serializes topic changes.
     change_lock: Mutex<()>,
 }
@@ -126,7 +130,7 @@ impl Topics {
             known.insert(Arc::new(topic));
         }
         let known = RwLock::new(known);
-        Ok(Self { manager, configs, known, change_lock: Mutex::new(()) })
+        Ok(Self { manager, configs, known, tiering: None, change_lock: Mutex::new(()) })
     }
 
     /// Returns a registry without topics, for cluster mode, where the metadata image has them.
@@ -136,7 +140,24 @@ impl Topics {
     ) -> Result<Self, super::DiskError> {
         let no_disk = alluvium_log_manager::Node::options().open_dirs(&[])?;
         let configs = TopicConfigs::resolve(no_disk, super::ConfigFile::read(&[])?, settings)?;
-        Ok(Self { manager, configs, known: RwLock::default(), change_lock: Mutex::new(()) })
+        Ok(Self {
+            manager,
+            configs,
+            known: RwLock::default(),
+            tiering: None,
+            change_lock: Mutex::new(()),
+        })
+    }
+
+    /// Opens the catalogs of the tiered topics, and allows clients to enable tiering.
+    pub(crate) fn start_tiering(&mut self, tiering: &Arc<Tiering>) -> anyhow::Result<()> {
+        self.tiering = Some(Arc::clone(tiering));
+        self.manager.live_dirs().iter().try_for_each(|dir| tiering.resume_deletions(dir))?;
+        Ok(self.all().iter().try_for_each(|topic| self.attach(topic))?)
+    }
+
+    fn attach(&self, topic: &Topic) -> Result<(), TopicError> {
+        Ok(self.tiering.iter().try_for_each(|tiering| tiering.attach(topic))?)
     }
 
     pub(crate) fn by_name(&self, name: &str) -> Option<Arc<Topic>> {
@@ -179,15 +200,28 @@ impl Topics {
             return Err(TopicError::Collides { name: new.name.clone(), other: other.to_owned() });
         }
         check_count(i64::from(new.partition_count))?;
-        self.check_overrides(&new.overrides)
+        self.check_overrides(&new.name, &new.overrides)
     }
 
-    fn check_overrides(&self, overrides: &Overrides) -> Result<LogConfig, TopicError> {
+    fn check_tiering(&self, name: &str, config: &LogConfig) -> Result<(), TopicError> {
+        let is_tiered = |topic: Arc<Topic>| {
+            topic.logs.iter().flatten().any(|log| log.config().remote_storage())
+        };
+        Err(TopicError::RemoteStorage(match config.remote_storage() {
+            true if self.tiering.is_none() => "requires `remote.log.storage.system.enable`",
+            true if self.configs.is_kafka_disk() => "requires --cluster on a Kafka disk",
+            true if is_internal(name) => "must be false for an internal topic",
+            false if self.by_name(name).is_some_and(is_tiered) => {
+                "cannot be turned off in standalone mode; set `remote.log.copy.disable` instead"
+            }
+            _ => return config.check_tiering().map_err(|source| TopicError::Config { source }),
+        }))
+    }
+
+    fn check_overrides(&self, name: &str, overrides: &Overrides) -> Result<LogConfig, TopicError> {
         let config = config_with(self.defaults(), overrides)
             .map_err(|source| TopicError::Config { source })?;
-        if config.remote_storage() {
-            return Err(TopicError::RemoteStorage);
-        }
+        self.check_tiering(name, &config)?;
         match overrides.get("min.insync.replicas") {
             Some(value) if !matches!(value.trim().parse::<i32>(), Ok(1..)) => {
                 Err(TopicError::MinInSync { value: value.clone() })
@@ -241,9 +275,14 @@ impl Topics {
         let topic = self.known.write().remove(name).ok_or(TopicError::Unknown)?;
         for (partition, log) in topic.partitions() {
             if log.is_some() {
+                let (key, tiering) = ((topic.id, partition), self.tiering.as_ref());
+                let remote = tiering.map_or(Ok(None), |it| it.prepare_deletion(key))?;
                 self.manager
                     .delete(&TopicPartition::new(&*topic.name, partition))
                     .map_err(|source| TopicError::Manager { source })?;
+                if let Some((tiering, remote)) = tiering.zip(remote) {
+                    tiering.commit_deletion(key, remote);
+                }
             }
         }
         self.configs.set(name, &Overrides::new()).map_err(|source| TopicError::File { source })
@@ -256,19 +295,20 @@ impl Topics {
         if self.configs.is_in_metadata_log(topic.id) {
             return Err(TopicError::ReadOnlyConfig);
         }
-        self.check_overrides(overrides).map(drop)
+        self.check_overrides(name, overrides).map(drop)
     }
 
     /// Replaces a topic's overrides and applies them to its logs.
     pub(crate) fn alter(&self, name: &str, overrides: Overrides) -> Result<(), TopicError> {
         let _guard = self.change_lock.lock();
         self.check_alter(name, &overrides)?;
-        self.configure(name, overrides)
+        self.configure(name, overrides)?;
+        self.by_name(name).map_or(Ok(()), |topic| self.attach(&topic))
     }
 
     fn configure(&self, name: &str, overrides: Overrides) -> Result<(), TopicError> {
         let overrides = self.configs.with_implied(name, overrides);
-        let config = self.check_overrides(&overrides)?;
+        let config = self.check_overrides(name, &overrides)?;
         self.configs.set(name, &overrides).map_err(|source| TopicError::File { source })?;
         self.manager.set_topic_config(name, config);
         Ok(())
@@ -292,7 +332,7 @@ impl Topics {
             become_leader(&log).map_err(|source| TopicError::Log { source })?;
             topic.logs.push(Some(log));
         }
-        Ok(())
+        self.attach(topic)
     }
 }
 

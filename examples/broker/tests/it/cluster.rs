@@ -44,7 +44,7 @@ fn start(quorum: &Quorum, dirs: &Path) -> TestBroker {
     TestBroker::with_settings(settings(quorum, 1, dirs, &[]))
 }
 
-fn refusal(settings: Settings) -> String {
+pub(crate) fn refusal(settings: Settings) -> String {
     let started = Runtime::new().unwrap().block_on(Broker::start(settings));
     format!("{:#}", anyhow::Error::from(started.unwrap_err()))
 }

@@ -1,12 +1,18 @@
 //! `ListOffsets`: timestamps and the sentinels of each version.
 
+use std::io::Write;
+
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
 
 use crate::client::{Client, TIME, TestBroker, name};
 
-fn ask(client: &mut Client, version: i16, timestamp: i64) -> ListOffsetsPartitionResponse {
+pub(crate) fn ask(
+    client: &mut Client,
+    version: i16,
+    timestamp: i64,
+) -> ListOffsetsPartitionResponse {
     let partition = ListOffsetsPartition::default()
         .with_partition_index(0)
         .with_current_leader_epoch(-1)
@@ -14,7 +20,11 @@ fn ask(client: &mut Client, version: i16, timestamp: i64) -> ListOffsetsPartitio
     let topic = ListOffsetsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
     let request =
         ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-    client.call(version, &request).topics.remove(0).partitions.remove(0)
+    // Version 11 has the same fields as 10, the last that the codec knows.
+    let mut frame = client.frame(version.min(10), &request);
+    frame[6..8].copy_from_slice(&version.to_be_bytes());
+    client.socket.write_all(&frame).unwrap();
+    client.receive::<ListOffsetsRequest>(version.min(10)).topics.remove(0).partitions.remove(0)
 }
 
 #[test]

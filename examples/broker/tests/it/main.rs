@@ -23,6 +23,7 @@ mod replication;
 mod restart;
 mod slow_disk;
 mod state_files;
+mod tiered;
 #[cfg(feature = "tls")]
 mod tls;
 mod zero_copy;

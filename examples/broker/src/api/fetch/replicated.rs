@@ -15,6 +15,7 @@ use crate::api::replicated::deadline_after;
 use crate::broker::Node;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::replicas::{self, Changes, Found, Read};
+use crate::tiered::Wanted;
 
 /// How long a follower's fetch waits for records once it has new offsets to deliver. Responding at
 /// once would double the round trips of a steady producer.
@@ -56,6 +57,7 @@ pub(crate) async fn handle(
         tokio::select! {
             biased;
             () = session.changes.any() => {}
+            () = peer.remote.finished.notified(), if node.tiering.is_some() => {}
             () = sleep_until(job.deadline) => {}
             reason = peer.gone() => return Err(reason),
         }
@@ -112,6 +114,7 @@ impl Job<'_> {
             let outcome = self.read(slot, (&session.changes, at), &mut pass);
             let is_news = outcome.as_ref().map_or(true, |found| {
                 found.slice().is_some()
+                    || found.remote.is_some()
                     || found.diverging.is_some()
                     || slot.sent != Some(offsets(found))
             });
@@ -172,10 +175,14 @@ impl Job<'_> {
             is_first: pass.bytes == 0,
             is_arrival: self.is_arrival,
         };
-        let found = watch.partition.fetch(&slot.position, read)?;
-        pass.is_final |= found.diverging.is_some();
+        let found = watch.partition.fetch(&slot.position, read).or_else(|error| {
+            let (topic_id, log) = (watch.partition.topic_id, &watch.partition.log);
+            let (at, response) = (&slot.position, (pass.bytes, max_bytes));
+            self.peer.remote.fetch(self.node, Wanted { topic_id, log, at, client, response }, error)
+        })?;
+        pass.is_final |= found.diverging.is_some() || found.remote.is_some();
+        pass.bytes = pass.bytes.saturating_add(found.size());
         if let Some(fetched) = &found.fetched {
-            pass.bytes = pass.bytes.saturating_add(fetched.len());
             pass.is_final |= pass.bytes < at_least_0(self.request.min_bytes)
                 && is_on_older_segment(&watch.partition.log, client.isolation(), fetched);
         }
@@ -190,6 +197,8 @@ impl Job<'_> {
             slot.sent = found.map(offsets);
             if let Some((watch, slice)) = slot.watch.as_ref().zip(found.and_then(Found::slice)) {
                 self.peer.readers.note(watch.partition.topic_id, slot.position.partition, slice);
+            }
+            if found.is_some_and(|found| found.size() > 0) {
                 served.push(*at);
             }
         }

@@ -1,5 +1,6 @@
 //! Fetch response encoding. Records are attached as file slices, without copying.
 
+use alluvium_log_manager::{Fetched, Isolation};
 use kafka_protocol::ResponseError;
 
 use super::request::{Request, TopicKey};
@@ -7,6 +8,7 @@ use super::{Found, PartitionRead};
 use crate::api::codes::{self, ApiError};
 use crate::api::leader_hints::LeaderHints;
 use crate::net::{Header, Reply, ReplyBuilder};
+use crate::tiered::Remote;
 use crate::wire::Writer;
 
 /// Builds a response with a top-level error and no topics.
@@ -113,7 +115,10 @@ fn partition(
     writer.i32(index);
     let found = match outcome {
         Ok(found) => {
-            writer.i16(codes::NONE);
+            writer.i16(match found.remote {
+                Some(Remote::Moved) => ResponseError::OffsetMovedToTieredStorage.code(),
+                _ => codes::NONE,
+            });
             Some(found)
         }
         Err(api_error) => {
@@ -127,14 +132,15 @@ fn partition(
     if version >= 5 {
         writer.i64(offset_of(|found| found.log_start_offset.get()));
     }
-    let fetched = found.and_then(|found| found.fetched.as_ref());
-    aborted(&mut writer, version, fetched.and_then(|fetched| fetched.aborted.as_deref()));
+    aborted(&mut writer, found);
     if version >= 11 {
         writer.i32(-1); // no preferred read replica
     }
     let slice = found.and_then(Found::to_send);
     let len = slice.as_ref().map_or(0, |slice| usize::try_from(slice.len()).unwrap_or(usize::MAX));
-    writer.count(Some(len));
+    let remote = found.map(Found::remote_bytes).unwrap_or_default();
+    writer.count(Some(len + remote.len()));
+    reply.bytes.extend_from_slice(remote);
     if let Some(slice) = slice {
         reply.slice(slice);
     }
@@ -149,18 +155,21 @@ fn partition(
     }
 }
 
-fn aborted(
-    writer: &mut Writer<'_>,
-    version: i16,
-    aborted: Option<&[alluvium_log_manager::AbortedTransaction]>,
-) {
-    writer.count(aborted.map(<[_]>::len));
-    for transaction in aborted.unwrap_or_default() {
-        writer.i64(transaction.producer_id.get());
-        writer.i64(transaction.first_offset.get());
-        if version >= 12 {
-            writer.no_tagged_fields();
+fn aborted(writer: &mut Writer<'_>, found: Option<&Found>) {
+    let aborted: Vec<_> = match found.map(|found| (&found.fetched, &found.remote)) {
+        Some((Some(Fetched { aborted: Some(local), .. }), _)) => {
+            local.iter().map(|it| (it.producer_id, it.first_offset)).collect()
         }
+        Some((_, Some(Remote::Records(read, Isolation::TxnCommitted)))) => {
+            read.aborted.iter().map(|it| (it.producer_id, it.first_offset)).collect()
+        }
+        _ => return writer.count(None),
+    };
+    writer.count(Some(aborted.len()));
+    for (producer_id, first_offset) in aborted {
+        writer.i64(producer_id.get());
+        writer.i64(first_offset.get());
+        writer.no_tagged_fields();
     }
 }
 

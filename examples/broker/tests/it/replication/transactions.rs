@@ -186,3 +186,23 @@ fn coordinator_apis_are_advertised_and_redirect_the_producer() {
         assert_eq!(codes, [16; 5]);
     }
 }
+
+#[test]
+fn a_remote_fetch_lists_a_transaction_that_a_later_segment_aborted() {
+    let bucket = crate::tiered::Bucket::new();
+    let cluster = Fixture::start(1, &[1], &bucket.settings());
+    let enable =
+        alluvium_metadata::Message::topic_config("t", "remote.storage.enable", Some("true"));
+    cluster.quorum.commit([enable]);
+    let client = &mut cluster.broker.client();
+    client.send(12, &transactional(0, 0));
+    let coordinator = &mut cluster.accept();
+    asked(coordinator);
+    answer(coordinator, 0);
+    assert_eq!((produced(client).base_offset, mark(client, 1, false, 2)), (0, 0));
+    crate::controller::eventually(|| crate::list_offsets::ask(client, 10, -4).offset == 2);
+    let request = consume([at(0, 0)]).with_max_wait_ms(super::fixture::FOREVER_MS);
+    assert_eq!(fetch_one(client, &request).aborted_transactions, None);
+    let aborted = fetch_one(client, &request.with_isolation_level(1)).aborted_transactions.unwrap();
+    assert_eq!((aborted[0].producer_id.0, aborted[0].first_offset), (PRODUCER, 0));
+}
