@@ -15,9 +15,9 @@ fn main() -> Result<()> {
     let read = |path: &PathBuf| {
         fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
     };
-    let text = read(results)?;
+    let saved = read(results)?;
     let lines: Result<Vec<Value>, _> =
-        serde_json::Deserializer::from_str(&text).into_iter().collect();
+        serde_json::Deserializer::from_str(&saved).into_iter().collect();
     let lines = lines.with_context(|| format!("{} is not JSON Lines", results.display()))?;
     let (run, rows) = lines.split_first().context("the results file is empty")?;
     ensure!(run["smoke"] == false, "expected the results of `bench --all` without `--smoke`");
