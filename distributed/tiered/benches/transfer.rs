@@ -91,7 +91,8 @@ fn round(batches: &[Vec<u8>], delay_ms: u64, is_ours_first: bool) -> Result<Roun
     };
     let read = compare([&read, &|| runtime.block_on(bare_read(&store, &tiered))], is_ours_first)?;
 
-    // Stay in the first segment, whose indexes are cached and whose blocks are not.
+    // Stay in the first segment, whose blocks are no longer cached.
+    bucket.indexes(&tiered.lineage()?.spans()[0].segment)?;
     store.reset();
     for n in 0..100 {
         tiered.fetch(
@@ -140,7 +141,7 @@ async fn bare_read(store: &FaultyStore, tiered: &TieredLog) -> Result {
             requests.push(async move { store.get_range(&path, range).await });
         }
     }
-    // A prefetch window of 16 MiB overlaps nine blocks.
+    // The default prefetch window is nine blocks.
     let mut blocks = stream::iter(requests).buffered(9);
     while let Some(block) = blocks.next().await {
         std::hint::black_box(block?);

@@ -14,6 +14,9 @@ use crate::{Manifest, ObjectKind, RemoteSegment, Result, SegmentKey, Span};
 /// The most that one read returns, unless its first batch is larger.
 const MAX_READ_BYTES: u32 = 16 << 20;
 
+/// A read of this size from the start of a segment does not load the indexes.
+const BULK_READ_BYTES: u32 = 1 << 20;
+
 /// Bounds the allocation for a corrupt length field.
 const MAX_BATCH_BYTES: u32 = 256 << 20;
 
@@ -67,7 +70,10 @@ impl Bucket {
         if let Some((position, streak)) = cursor {
             (scan.position, scan.expected) = (position, offsets.start);
             self.prefetch(segment, later, position, streak.saturating_mul(PREFETCH_GROWTH));
-        } else {
+        } else if offsets.start > key.start_offset
+            || max_bytes < BULK_READ_BYTES
+            || self.0.indexes.lock().get(key).is_some()
+        {
             scan.seek(offsets.start)?;
         }
         let batches = scan.collect(&offsets).map_err(self.blame(key, ObjectKind::Log))?;

@@ -156,7 +156,9 @@ impl Bucket {
         mut position: u32,
         bytes: usize,
     ) {
-        let window = bytes.min(self.0.blocks.lock().limit / 2);
+        // A reader waits at the end of a block, which then no longer counts as read-ahead.
+        let limit = self.0.blocks.lock().limit;
+        let window = bytes.min(limit / 2 + BLOCK_BYTES as usize).min(limit);
         let later = later.iter().take(MAX_SEGMENTS_AHEAD).map(|span| &*span.segment);
         let mut distance = 0;
         for RemoteSegment { key, size_bytes, .. } in [segment].into_iter().chain(later) {

@@ -1,5 +1,6 @@
 //! Single requests, with a timeout, size checks and redacted errors.
 
+use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,12 +84,29 @@ impl Client {
     }
 }
 
+/// Runs an operation on a directory bucket's files outside the runtime's workers.
+pub(super) async fn unblock<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> object_store::Result<T> {
+    let result = tokio::task::spawn_blocking(work).await?;
+    result.map_err(|it| object_store::Error::Generic { store: "directory", source: it.into() })
+}
+
 /// Collects a body, and stops as soon as it is too long.
 async fn collect(response: GetResult, expected: usize) -> object_store::Result<Bytes> {
-    let GetResultPayload::Stream(mut stream) = response.payload else {
-        return response.bytes().await;
+    let (range, mut bytes) = (response.range, Vec::with_capacity(expected));
+    let mut stream = match response.payload {
+        GetResultPayload::Stream(stream) => stream,
+        // Unlike `GetResult::bytes`, this does not zero the buffer first.
+        GetResultPayload::File(mut file, _) => {
+            let read = move || {
+                file.seek(SeekFrom::Start(range.start))?;
+                file.take(range.end - range.start).read_to_end(&mut bytes)?;
+                Ok(bytes.into())
+            };
+            return unblock(read).await;
+        }
     };
-    let mut bytes = Vec::with_capacity(expected);
     while bytes.len() <= expected
         && let Some(piece) = stream.try_next().await?
     {

@@ -68,7 +68,7 @@ impl BucketOptions {
         Self { timeout: timeout.max(Duration::from_millis(1)), ..self }
     }
 
-    /// Sets the memory for prefetched data, by default 32 MiB. One reader prefetches up to half.
+    /// Sets the memory for prefetched data, by default 32 MiB. One reader prefetches about half.
     pub fn cache_bytes(self, cache_bytes: usize) -> Self {
         Self { cache_bytes, ..self }
     }

@@ -10,6 +10,7 @@ use alluvium_log_manager::{Clock, SystemClock};
 use bytes::{Bytes, BytesMut};
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
 
+use super::client::unblock;
 use super::{Bucket, Task};
 use crate::error::Fault;
 use crate::{
@@ -164,7 +165,7 @@ impl Bucket {
             let staged = self.0.directory.as_ref().map(|root| root.join(format!("{path}#1")));
             let deleted = self.spawn(|client| async move {
                 if let Some(staged) = staged {
-                    client.call(remove_staged(staged)).await?;
+                    client.call(unblock(move || remove_staged(&staged))).await?;
                 }
                 client.call(client.store.delete(&path)).await
             });
@@ -177,12 +178,10 @@ impl Bucket {
     }
 }
 
-async fn remove_staged(path: std::path::PathBuf) -> object_store::Result<()> {
-    match tokio::task::spawn_blocking(|| fs::remove_file(path)).await? {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(object_store::Error::Generic { store: "LocalFileSystem", source: error.into() })
-        }
-        _ => Ok(()),
+fn remove_staged(path: &std::path::Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
     }
 }
 

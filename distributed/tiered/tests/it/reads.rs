@@ -16,7 +16,7 @@ fn every_offset_and_timestamp_is_found() {
     it.seal(1);
     it.log.delete_records(Some(Offset::new(3))).unwrap();
     for offset in 3..40 {
-        let rest = Vec::from_iter(offset..40);
+        let rest = (offset..40).collect::<Vec<_>>();
         assert_eq!(it.read(ReadOptions::new().offsets(Offset::new(offset)..)).unwrap(), rest);
         for time in [offset * 10 - 9, offset * 10].map(Timestamp::new) {
             assert_eq!(it.read(ReadOptions::new().since(time)).unwrap(), rest);
@@ -81,7 +81,7 @@ fn an_abort_in_a_later_segment_of_either_tier_hides_its_records() {
         it.run();
         assert_eq!(it.log.local_log_start_offset().get(), local_start);
         it.assert_committed(2..24);
-        assert_eq!(it.read(ReadOptions::new()).unwrap(), Vec::from_iter(0..24));
+        assert_eq!(it.read(ReadOptions::new()).unwrap(), (0..24).collect::<Vec<_>>());
     }
 }
 
