@@ -256,6 +256,7 @@ impl<D: Disk> World<D> {
                 .is_ok_and(|it| it.low_watermark() == node.log().log_start_offset())
     }
 
+    #[expect(clippy::print_stdout, reason = "the trace of a failing seed")]
     fn trace(&self, event: &dyn Debug) {
         if self.is_traced {
             let offsets = |log: &D| {
