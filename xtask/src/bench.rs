@@ -2,7 +2,7 @@
 
 mod append;
 mod batches;
-mod broker;
+pub(crate) mod broker;
 pub(crate) mod cluster;
 #[cfg(target_os = "linux")]
 mod cold;

@@ -13,9 +13,10 @@ use std::thread;
 
 use anyhow::{Result, ensure};
 
-pub(crate) use self::node::Kind;
+pub(crate) use self::node::{Kind, Node};
 pub(crate) use self::nodes::{CONTROLLER, Cluster, Programs, TEST_PROPERTIES};
-pub(crate) use self::wait::eventually;
+pub(crate) use self::port::Port;
+pub(crate) use self::wait::{eventually, within};
 use crate::{bench, flags};
 
 /// One Java broker and two of ours.

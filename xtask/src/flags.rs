@@ -177,6 +177,13 @@ xflags::xflags! {
             /// With `--bootstrap`: also commits and aborts transactions.
             optional --transactions
         }
+        /// Checks tiered storage against Kafka with Aiven's plugin, and on a loopback S3 server.
+        cmd tiered {
+            /// Runs only these parts, separated by commas: kafka, faults, backup, kills, scale.
+            optional --only parts: String
+            /// Uses `alluvium` and `alluvium-broker` from this directory. They need the `s3` feature.
+            optional --bin-dir dir: PathBuf
+        }
         /// Checks Alluvium brokers in a cluster with a Kafka controller and a Java broker.
         cmd cluster {
             /// Runs no checks: prints the bootstrap address and serves until interrupted.

@@ -41,7 +41,7 @@ impl Kafka {
         }
         let jars = match env::var_os("KAFKA_LIBS") {
             Some(folder) => PathBuf::from(folder),
-            None => fetch()?,
+            None => fetch("xtask/java/pom.xml", &format!("kafka-{VERSION}"))?,
         };
         let classes = workspace::scratch().join("classes");
         fs::create_dir_all(&classes)
@@ -83,18 +83,19 @@ impl Kafka {
     }
 }
 
-fn fetch() -> Result<PathBuf> {
-    let jars = workspace::scratch().join(format!("kafka-{VERSION}"));
+/// Downloads the dependencies of a Maven project once, and returns their directory.
+pub(crate) fn fetch(pom: &str, name: &str) -> Result<PathBuf> {
+    let jars = workspace::scratch().join(name);
     // The marker is written last, so an interrupted download is repeated.
     let complete = jars.join(".complete");
     if complete.is_file() {
         return Ok(jars);
     }
     if !workspace::has("mvn") {
-        bail!("mvn not found; install Maven, or set KAFKA_LIBS to a directory of Kafka's jars");
+        bail!("mvn not found; install Maven to fetch {name} (KAFKA_LIBS can supply Kafka's jars)");
     }
     let mut mvn = workspace::command("mvn");
-    mvn.args(["-q", "-B", "-f", "xtask/java/pom.xml", "dependency:copy-dependencies"]);
+    mvn.args(["-q", "-B", "-f", pom, "dependency:copy-dependencies"]);
     workspace::run(mvn.arg(format!("-DoutputDirectory={}", jars.display())))?;
     fs::write(&complete, "").with_context(|| format!("cannot write {}", complete.display()))?;
     Ok(jars)

@@ -49,6 +49,7 @@ mod spec;
 mod stage;
 mod strace;
 mod tally;
+mod tiered;
 mod tools;
 mod workspace;
 
@@ -99,6 +100,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Strace(strace) => strace::run(strace.mib),
         Cmd::Clients(clients) => clients::run(&clients),
         Cmd::Cluster(cluster) => cluster::run(&cluster),
+        Cmd::Tiered(tiered) => tiered::run(&tiered),
         Cmd::Replay(replay) => replay::run(&replay.dirs),
         Cmd::ReplayCompaction(replay) => replay_compaction::run(&replay.dirs),
         Cmd::ManyPartitions(many) => many::run(&many),

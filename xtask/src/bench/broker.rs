@@ -1,6 +1,6 @@
 //! The example broker compared with a Kafka broker, using a client that needs almost no CPU.
 
-pub(super) mod client;
+pub(crate) mod client;
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -50,7 +50,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(id: i32, kind: Kind, dir: &Path) -> Result<Self> {
+    pub(crate) fn new(id: i32, kind: Kind, dir: &Path) -> Result<Self> {
         let (port, internal_port) = (Port::reserve()?, Port::reserve()?);
         Ok(Self {
             id,
@@ -103,7 +103,7 @@ log.dirs={}
     }
 
     /// Runs `program`. The kernel kills it when the calling thread exits, for whatever reason.
-    pub(super) fn spawn(&mut self, program: &Command) -> Result<()> {
+    pub(crate) fn spawn(&mut self, program: &Command) -> Result<()> {
         ensure!(self.child.is_none(), "node {} is already running", self.id);
         let log = File::options().create(true).append(true).open(&self.log)?;
         self.log_start = log.metadata()?.len().try_into()?;

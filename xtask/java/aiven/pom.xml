@@ -1,0 +1,18 @@
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>alluvium</groupId>
+  <artifactId>aiven-plugin</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency>
+      <groupId>io.aiven</groupId>
+      <artifactId>tiered-storage-for-apache-kafka-core</artifactId>
+      <version>1.0.0</version>
+    </dependency>
+    <dependency>
+      <groupId>io.aiven</groupId>
+      <artifactId>tiered-storage-for-apache-kafka-storage-filesystem</artifactId>
+      <version>1.0.0</version>
+    </dependency>
+  </dependencies>
+</project>
