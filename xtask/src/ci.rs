@@ -21,6 +21,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         build_and_test(&mut stages, flags.full);
     }
     if flags.full {
+        stages.run("features", "cargo xtask features", features::run);
         stages.run("fallbacks", "cargo xtask fallbacks", portable::fallbacks);
         stages.run("packaged", "cargo xtask packaged", packaged::run);
         stages.run("schemas", "cargo xtask schemas --check", || schemas::run(true));
@@ -156,7 +157,6 @@ fn build_and_test(stages: &mut Stages, full: bool) {
     stages.run("test", &repeat, || workspace::run(&mut test));
     let few = flags::Schedules { count: None, seed: None, mutants: false };
     stages.run("schedules", "cargo xtask schedules", || schedules::run(&few));
-    with_tool(stages, Tool::Hack, full, "features", "cargo xtask features", features::run);
     stages.run("conformance", "cargo xtask conformance", || conformance::run(&[]));
     let released = flags::Compat { no_broker: !full, write: None };
     let repeat = if full { "cargo xtask compat" } else { "cargo xtask compat --no-broker" };

@@ -13,7 +13,13 @@ pub(crate) fn run() -> Result<()> {
     }
     let mut hack = workspace::cargo();
     hack.args(["hack", "check", "--workspace", "--exclude", "xtask", "--each-feature"]);
+    // The other crates only forward the cloud features, and each would recompile the HTTP client.
+    hack.args(["--exclude-features", "cloud,s3,gcs,azure"]);
     workspace::run(hack.args(["--exclude-all-features", "--quiet"]))?;
+    for feature in ["s3", "gcs", "azure"] {
+        let check = ["check", "--quiet", "--package", "alluvium-tiered", "--features", feature];
+        workspace::run(workspace::cargo().args(check))?;
+    }
     without_std()
 }
 
