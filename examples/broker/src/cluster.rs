@@ -64,6 +64,7 @@ pub(crate) enum Phase {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) node_id: i32,
+    #[expect(clippy::struct_field_names, reason = "`id` could mean the node id")]
     pub(crate) cluster_id: String,
     pub(crate) controller: Controller,
     /// Carries admin requests, which must not delay ISR changes.

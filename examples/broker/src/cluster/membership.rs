@@ -19,7 +19,7 @@ use crate::settings::ClusterSettings;
 use crate::store::random_uuid;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
+const FORWARD_TIMEOUT: Duration = Duration::from_mins(1);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The first reason for which the broker must stop.

@@ -19,7 +19,7 @@ use crate::groups::{OffsetsLog, Outcome};
 use crate::replicas::Partition;
 
 /// One wait for the high watermark. It is repeated, because a late commit must still be applied.
-const COMMIT_WAIT: Duration = Duration::from_secs(60);
+const COMMIT_WAIT: Duration = Duration::from_mins(1);
 
 /// The topic id, partition count and leader epoch with which each partition was loaded.
 #[derive(Debug, Default)]
@@ -43,7 +43,9 @@ impl Offsets {
                 self.0.insert(index, term);
             }
         }
-        previous.into_keys().for_each(|index| node.groups.unload(index));
+        for index in previous.into_keys() {
+            node.groups.unload(index);
+        }
     }
 }
 

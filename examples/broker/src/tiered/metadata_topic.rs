@@ -164,13 +164,14 @@ impl View {
         for entry in Entries::new(batches, Position::new(0)).map_while(Result::ok) {
             entry.verify_crc()?;
             let failure = decoder.visit(&entry, |record| {
-                if record.offset.get() >= self.next_offset {
-                    let value = record.value.unwrap_or_default();
-                    if let Err(error) = records::apply(&mut self.segments, value) {
-                        return ControlFlow::Break(error);
-                    }
-                    self.next_offset = record.offset.get().saturating_add(1);
+                if record.offset.get() < self.next_offset {
+                    return ControlFlow::Continue(());
                 }
+                let value = record.value.unwrap_or_default();
+                if let Err(error) = records::apply(&mut self.segments, value) {
+                    return ControlFlow::Break(error);
+                }
+                self.next_offset = record.offset.get().saturating_add(1);
                 ControlFlow::Continue(())
             })?;
             failure.map_or(Ok(()), Err)?;

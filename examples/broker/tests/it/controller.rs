@@ -278,7 +278,7 @@ pub(crate) fn feature(name: &str, level: i16) -> Message {
 /// Waits until `condition` holds.
 #[track_caller]
 pub(crate) fn eventually(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + Duration::from_mins(1);
     while !condition() {
         assert!(Instant::now() < deadline, "timed out");
         thread::sleep(Duration::from_millis(10));
