@@ -104,7 +104,7 @@ impl TieredLog {
     }
 
     /// Checks that the bucket has the newest remote segment. Nothing is uploaded or deleted until
-    /// this has succeeded once, after which it sends no more requests.
+    /// this has succeeded. The result is reused until the next upload.
     ///
     /// # Errors
     ///

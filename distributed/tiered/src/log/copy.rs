@@ -28,6 +28,8 @@ impl TieredLog {
         let Some((local, next)) = self.candidate()?.filter(|_| is_leader()) else {
             return Ok(false);
         };
+        // The bucket may have been replaced since the last check, as when a volume is unmounted.
+        self.state.is_bucket_checked.store(false, Ordering::Relaxed);
         self.check_bucket()?;
         // Otherwise a power loss could leave the local log behind the bucket.
         if self.log.recovery_point() < next {

@@ -92,6 +92,22 @@ fn an_outage_keeps_local_segments_and_does_not_grow_the_catalog() {
 }
 
 #[test]
+fn an_unmounted_bucket_receives_no_uploads() {
+    let it = Fixture::remote(1);
+    it.seal(1);
+    let topic = it.path(0, ObjectKind::Log).ancestors().nth(2).unwrap().to_owned();
+    let moved = it.remote.path().join("unmounted");
+    #[expect(clippy::disallowed_methods, reason = "simulates unmounting")]
+    let rename = |from, to| fs::rename(from, to).unwrap();
+    rename(&topic, &moved);
+    assert!(matches!(it.tiered.run_leader(&|| true), Err(TieredError::WrongBucket { .. })));
+    assert!(it.log.size_bytes() > 0 && !topic.exists());
+    rename(&moved, &topic);
+    it.run();
+    it.assert_committed(0..20);
+}
+
+#[test]
 fn a_hung_bucket_blocks_neither_appends_nor_local_reads_nor_close() {
     let it = Fixture::remote(1);
     it.seal(1);
