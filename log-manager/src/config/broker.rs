@@ -222,9 +222,13 @@ fn intended(key: &str) -> Option<&'static str> {
             let same_unit = names.iter().find(|(name, _)| name.ends_with(unit));
             same_unit.or(names.first()).map(|(name, _)| *name)
         }
-        None => nearest(key, &all_keys()),
+        None => nearest(key, &[&all_keys()[..], &TIERING_KEYS].concat()),
     }
 }
+
+/// Suggested too, because the nearest other key would also delete remote segments.
+const TIERING_KEYS: [&str; 3] =
+    ["log.local.retention.bytes", "log.local.retention.ms", "remote.log.storage.system.enable"];
 
 fn all_keys() -> Vec<&'static str> {
     let synonyms = SYNONYMS.iter().flat_map(|(names, _)| names.iter().map(|(name, _)| *name));
@@ -353,6 +357,7 @@ mod tests {
         for (given, meant) in [
             ("log.segment.ms", "log.roll.ms"),
             ("log.segment.hours", "log.roll.hours"),
+            ("log.local.retention.byte", "log.local.retention.bytes"),
             ("log.segment.index.bytes", "log.index.size.max.bytes"),
             ("log.delete.retention.ms", "log.cleaner.delete.retention.ms"),
         ] {

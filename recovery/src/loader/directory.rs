@@ -467,6 +467,7 @@ fn is_known(name: &str) -> bool {
         crate::PartitionMetadata::FILE_NAME,
         "alluvium-log-state",
         "alluvium-config.properties",
+        "alluvium-remote-segments",
     ];
     // The metadata log also has a quorum state and snapshots.
     known.contains(&name) || name == "quorum-state" || name.contains(".checkpoint")
