@@ -85,7 +85,9 @@ pub(crate) fn run(args: &BackupArgs, console: &mut Console) -> Result<(), CliErr
                 return console.note(path, None, "skipped: the broker deleted it during the run");
             }
             if config.is_tiered() {
-                console.note(path, None, "tiered partition: only the local segments are copied")?;
+                let text = "tiered partition: only the local segments are copied; a restore has \
+                    both tiers only if the URL is the tiering bucket";
+                console.note(path, None, text)?;
             }
             if let Some(summary) = bucket::report_damage(result, console)? {
                 print(partition, &summary, args, console);

@@ -131,7 +131,11 @@ fn partition(
     console: &mut Console,
 ) -> Result<(), CliError> {
     let (config, out) = (log.config(&args.settings)?, args.dir.join(log.name()));
-    let end = log.offsets().end;
+    let (start, end) = (log.offsets().start, log.offsets().end);
+    if log.was_tiered() && start.get() > 0 {
+        let text = format_args!("its tiering bucket may hold records below offset {start}");
+        console.note(&out, None, text)?;
+    }
     limit(&mut log, args, console)?;
     if log.offsets().end < end && config.cleanup_policy().compacts() {
         let text = "values that were compacted before this backup are absent; see --generation";
@@ -198,6 +202,9 @@ fn limit(log: &mut ArchivedLog, args: &RestoreArgs, console: &mut Console) -> Re
     if log.offsets().is_empty() && !whole.is_empty() && !was_empty {
         let reason = format!("no whole batch is within the limits: {held}; see --generation");
         return Err(CliError::Unsupported { path, reason });
+    }
+    if was_empty && !whole.is_empty() {
+        console.note(&path, None, "the result is empty: every record is later than --to-time")?;
     }
     if end > Some(whole.end) {
         console.note(&path, None, format_args!("--to-offset is past the end: {held}"))?;

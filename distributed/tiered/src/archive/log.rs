@@ -184,6 +184,12 @@ impl ArchivedLog {
         Ok(config.build()?)
     }
 
+    /// Returns whether this is the backup of a tiered log, which holds only its local segments.
+    #[must_use]
+    pub fn was_tiered(&self) -> bool {
+        self.config.iter().any(|(key, value)| key == "remote.storage.enable" && value == "true")
+    }
+
     /// Drops the extents and problems outside `range`, and limits the log's offsets to it.
     pub fn narrow(&mut self, range: Range<Offset>) {
         let overlaps = |it: &Range<Offset>| it.start < range.end && range.start < it.end;
