@@ -56,11 +56,12 @@ impl Client {
         // Wait for one byte, and read uncommitted records.
         let options = [&CONSUMER[..], &TIMEOUT_MS, &[0, 0, 0, 1], &max, &[0]].concat();
         while next < offsets.end {
-            let fetch = request(1, 4, &[&options, TOPIC, PARTITION, &next.to_be_bytes(), &max])?;
+            let (offset, log_start) = (next.to_be_bytes(), [0xff; 8]);
+            let fetch = request(1, 6, &[&options, TOPIC, PARTITION, &offset, &log_start, &max])?;
             next = eventually(&format!("offset {next}"), || {
-                // The records follow two offsets, an empty array and their size.
+                // The records follow three offsets, an empty array and their size.
                 let response = self.call(&fetch, 4 + PARTITION.len());
-                let reached = response.and_then(|it| self.compare(&it[24..], next));
+                let reached = response.and_then(|it| self.compare(&it[32..], next));
                 ensure!(reached.as_ref().ok() != Some(&next), "the response is empty");
                 Ok(reached)
             })??;

@@ -1,14 +1,14 @@
 //! A loopback HTTP proxy that injects faults between a client and the S3 server.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use anyhow::{Result, ensure};
 
-use super::s3::{SECRET, exchange};
+use super::s3::{SECRET, exchange, read_message};
 use crate::cluster::eventually;
 
 /// What happens to one request.
@@ -95,7 +95,9 @@ impl Proxy {
     }
 
     fn relay(&self, mut client: &TcpStream, server: u16) -> Result<()> {
-        let (head, body) = read_request(client)?;
+        let (mut head, body) = read_message(&mut BufReader::new(client), true)?;
+        // `exchange` appends a header and the empty line.
+        head.truncate(head.len() - 2);
         let step = step_of(&head, &body);
         let fault = self.state().rule.as_mut().and_then(|rule| rule(&step));
         self.state().steps.insert(step);
@@ -120,19 +122,6 @@ impl Proxy {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Returns a request's head, without the final empty line, and its body.
-fn read_request(client: &TcpStream) -> Result<(String, Vec<u8>)> {
-    let (mut reader, mut head) = (BufReader::new(client), String::new());
-    while !head.ends_with("\r\n\r\n") {
-        ensure!(reader.read_line(&mut head)? > 0, "the request is incomplete");
-    }
-    head.truncate(head.len() - 2);
-    let size = head.lines().find_map(|it| it.strip_prefix("content-length: "));
-    let mut body = vec![0; size.map_or(Ok(0), str::parse)?];
-    reader.read_exact(&mut body)?;
-    Ok((head, body))
 }
 
 /// Names a request without its segment, for example `PUT log partNumber=2` or `DELETE indexes`.

@@ -1,15 +1,14 @@
 //! Runs `SeaweedFS` on loopback, and inspects its bucket independently of the code under test.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::json;
 
+use crate::bench::broker::client::connect;
 use crate::cluster::{Kind, Node, Port, eventually};
 use crate::workspace;
 
@@ -90,13 +89,24 @@ impl S3 {
 
 /// Sends one HTTP request on a new connection, and returns the response's head and body.
 pub(super) fn exchange(port: u16, head: &str, body: &[u8]) -> Result<(String, Vec<u8>)> {
-    let (mut socket, mut response) = (TcpStream::connect((Ipv4Addr::LOCALHOST, port))?, Vec::new());
-    socket.set_read_timeout(Some(Duration::from_mins(2)))?;
-    socket.write_all(&[head.as_bytes(), b"Connection: close\r\n\r\n", body].concat())?;
-    socket.read_to_end(&mut response)?;
-    let end = response.windows(4).position(|it| it == b"\r\n\r\n").context("no HTTP response")?;
-    let body = response.split_off(end + 4);
-    Ok((String::from_utf8(response)?, body))
+    let mut socket = connect(&format!("127.0.0.1:{port}"))?;
+    socket.get_mut().write_all(&[head.as_bytes(), b"Connection: close\r\n\r\n", body].concat())?;
+    // SeaweedFS sometimes keeps the connection open, so reading to its end would hang.
+    read_message(&mut socket, !head.starts_with("HEAD"))
+}
+
+/// Reads the head of a request or response, and the body that `Content-Length` announces.
+pub(super) fn read_message(from: &mut impl BufRead, has_body: bool) -> Result<(String, Vec<u8>)> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        ensure!(from.read_line(&mut head)? > 0, "the HTTP message is incomplete");
+    }
+    let lowercase = head.to_ascii_lowercase();
+    ensure!(!lowercase.contains("\ntransfer-encoding:"), "chunked bodies are not implemented");
+    let size = lowercase.lines().find_map(|it| it.strip_prefix("content-length: "));
+    let mut body = vec![0; size.filter(|_| has_body).map_or(Ok(0), str::parse)?];
+    from.read_exact(&mut body)?;
+    Ok((head, body))
 }
 
 /// Returns `weed` from `PATH`, or installs it from conda-forge.
