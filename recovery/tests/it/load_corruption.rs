@@ -193,12 +193,15 @@ fn names_that_only_look_like_segments_are_left_alone() {
     for config in [clean(3), unclean()] {
         let disk = Disk::new();
         disk.segment_with_indexes(0, &l3(0));
+        disk.write("alluvium-remote-segments", b"any");
         for name in foreign {
             disk.write(name, b"any");
         }
         std::fs::create_dir(disk.path().join("00000000000000000003.log")).unwrap();
         let log = disk.load(&config);
         assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 118)], 3));
+        let catalog = Warning::ForeignName("alluvium-remote-segments".to_owned());
+        assert!(!log.report.warnings.contains(&catalog));
         for name in foreign {
             assert!(disk.has(name), "{name}");
             let warned = Warning::ForeignName(name.to_owned());
