@@ -6,6 +6,7 @@ mod cloud;
 mod faults;
 mod faulty_store;
 mod fixture;
+mod golden;
 mod layout;
 mod reads;
 mod replicas;
