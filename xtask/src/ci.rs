@@ -33,6 +33,8 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         stages.run("cluster", "cargo xtask cluster", || {
             crate::run(flags::Xtask::from_vec(vec!["cluster".into()])?.subcommand)
         });
+        let all = flags::Tiered { only: None, bin_dir: None };
+        stages.run("tiered", "cargo xtask tiered", || crate::tiered::run(&all));
         // The fault stages have time budgets, so they do not share the CPU.
         for task in &tasks {
             let name = task.split(' ').next().unwrap_or_default();
@@ -45,6 +47,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         stages.skip("strace", "takes a while: cargo xtask ci --full");
         stages.skip("clients", "needs real clients: cargo xtask clients");
         stages.skip("cluster", "needs a real Kafka: cargo xtask cluster");
+        stages.skip("tiered", "needs Kafka and an S3 server: cargo xtask tiered");
         stages.skip("crash", "takes a minute: cargo xtask crash");
     }
     stages.check_rows_in(&workspace::root().join("CONTRIBUTING.md"));

@@ -181,7 +181,7 @@ xflags::xflags! {
         cmd tiered {
             /// Runs only these parts, separated by commas: kafka, faults, backup, kills, scale.
             optional --only parts: String
-            /// Uses `alluvium` and `alluvium-broker` from this directory. They need the `s3` feature.
+            /// Uses `alluvium` and `alluvium-broker` from this directory, built with `s3`.
             optional --bin-dir dir: PathBuf
         }
         /// Checks Alluvium brokers in a cluster with a Kafka controller and a Java broker.

@@ -1,4 +1,4 @@
-//! A Kafka broker with Aiven's plugin and an Alluvium broker share a cluster and a directory bucket.
+//! Kafka with Aiven's plugin and our broker share a cluster and a directory bucket.
 
 use std::collections::BTreeMap;
 use std::fs;
