@@ -64,7 +64,7 @@ impl Tiering {
         }
     }
 
-    /// Opens or creates a log's catalog. This precedes enabling tiering in an existing log's config.
+    /// Opens or creates a log's catalog. This precedes enabling tiering in its config.
     pub(crate) fn attach(&self, log: &RawLog) -> Result<()> {
         if self.find(log.name(), log.dir()).is_none() {
             let (bucket, path) =

@@ -13,7 +13,7 @@ use crate::error::Fault;
 use crate::json::{decode_segment, encode_segment, invalid, number, text};
 use crate::{Bucket, PartitionId};
 
-/// Stands in for the topic ID of a partition that has none.
+/// Replaces the topic ID of a partition that has none.
 pub(super) const NO_TOPIC_ID: Uuid = Uuid::from_bytes([0; 16]);
 
 /// Enough for over 100,000 parts.

@@ -10,7 +10,7 @@ use crate::TieredLog;
 impl TieredLog {
     /// Returns a reader over both tiers. It reads from the local disk wherever it can.
     ///
-    /// A failure of the bucket is a [`ReadError::Source`] with a [`TieredError`](crate::TieredError).
+    /// A bucket failure is a [`ReadError::Source`] with a [`TieredError`](crate::TieredError).
     #[must_use]
     pub fn reader(&self, options: ReadOptions) -> RecordReader {
         let source = TieredSource { local: LogSource::new(self.log.clone()), tiered: self.clone() };
