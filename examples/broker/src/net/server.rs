@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,12 +92,12 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
 }
 
 /// Runs `task`. Before each of its disk waits, moves the thread's other tasks to another thread.
-pub(crate) async fn with_disk_handoff<T>(task: impl Future<Output = T>) -> T {
-    let mut task = pin!(task);
-    poll_fn(|context| {
+pub(crate) fn with_disk_handoff<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
+    // An `async fn` would store the task twice: as its argument, and pinned.
+    let mut task = Box::pin(task);
+    poll_fn(move |context| {
         blocking::with_handler(|wait| block_in_place(wait), || task.as_mut().poll(context))
     })
-    .await
 }
 
 /// Waits for connections to finish, then aborts the rest.
