@@ -155,7 +155,7 @@ fn with_tool(
 fn build_and_test(stages: &mut Stages, full: bool) {
     stages.run("lint", "cargo xtask lint", lint::run);
     let mut test = workspace::cargo();
-    test.args(["test", "--workspace", "--all-features", "--quiet"]);
+    test.args(["test", "--workspace", "--all-features", "--no-fail-fast", "--quiet"]);
     let repeat = workspace::shown(&test);
     stages.run("test", &repeat, || workspace::run(&mut test));
     let few = flags::Schedules { count: None, seed: None, mutants: false };
