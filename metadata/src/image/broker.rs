@@ -1,5 +1,7 @@
 //! Broker registrations in the metadata image.
 
+use std::collections::BTreeSet;
+
 use alluvium_record_format::Uuid;
 
 use crate::{Message, MetadataError, Struct};
@@ -26,7 +28,7 @@ pub struct BrokerImage {
     /// The `directory.id` of each online log directory.
     pub log_dirs: Vec<Uuid>,
     /// The names of the features that the broker supports.
-    pub features: Vec<String>,
+    pub features: BTreeSet<String>,
 }
 
 /// An advertised listener.
@@ -50,7 +52,7 @@ impl BrokerImage {
     /// Returns whether an Alluvium broker made this registration.
     #[must_use]
     pub fn is_alluvium(&self) -> bool {
-        self.features.iter().any(|name| name == Self::ALLUVIUM_FEATURE)
+        self.features.contains(Self::ALLUVIUM_FEATURE)
     }
 
     /// Converts a `RegisterBrokerRecord`.
