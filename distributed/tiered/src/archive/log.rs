@@ -249,6 +249,10 @@ impl ArchivedLog {
         let mut next = move || {
             // Leaves the range empty if the read fails.
             let start = std::mem::replace(&mut offsets.start, offsets.end);
+            if start == segment.key.start_offset {
+                // A bulk read would skip the indexes, and so not report their corruption.
+                self.bucket.indexes(segment)?;
+            }
             let batches = self.bucket.read_ahead(segment, &[], start..offsets.end, READ_BYTES)?;
             if batches.bytes.is_empty() {
                 return Ok(None);
