@@ -171,7 +171,8 @@ fn a_corrupt_or_missing_object_is_named_and_the_next_backup_replaces_it() {
         [("log", 15), ("log", 70), ("indexes", 7), ("rsm-manifest", 0), ("backup", 30)]
     {
         let object = host.objects(extension).pop().unwrap().display().to_string();
-        let assert_named = || {
+        let assert_named = |kind: &str| {
+            assert_eq!(host.json(&format!("verify --json {}", host.url()))[0]["kind"], kind);
             for line in ["verify URL", "stat URL", "dump --json URL", "restore URL broken"] {
                 let run = host.exits(1, &line.replace("URL", &host.url()));
                 assert!(run.stderr.contains(&object) || run.text().contains(&object), "{line}");
@@ -179,10 +180,10 @@ fn a_corrupt_or_missing_object_is_named_and_the_next_backup_replaces_it() {
             assert!(!host.path("broken/t-0").exists());
         };
         host.edit(&object, |bytes| bytes[at] ^= 2);
-        assert_named();
+        assert_named("object-corrupt");
         if extension != "backup" {
             host.remove(&object);
-            assert_named();
+            assert_named("object-missing");
         }
         host.exits(0, "backup d b");
         host.exits(0, &format!("verify {}", host.url()));

@@ -55,6 +55,9 @@ fn the_list_holds_every_command_with_a_dry_run_and_salvage() {
         app.get_subcommands().filter(has_dry_run).map(clap::Command::get_name).collect();
     expected.sort_unstable();
     let mut listed: Vec<_> = CHANGING.iter().map(|args| args[0]).collect();
+    // These change no existing partition. `backup.rs` tests their locking and dry runs.
+    listed.extend(["backup", "restore"]);
+    listed.sort_unstable();
     listed.dedup();
     assert_eq!(listed, expected);
 }

@@ -149,5 +149,7 @@ fn every_finding_with_a_remedy_has_a_case() {
     let known: Vec<_> = rows.filter_map(|row| row.split_whitespace().next()).collect();
     let mut tested: Vec<_> = CASES.iter().map(|(kind, ..)| *kind).collect();
     tested.dedup();
+    // `backup.rs` and `bucket.rs` cause and remedy the findings of a bucket.
+    tested.extend(["object-missing", "object-corrupt", "remote-gap"]);
     assert_eq!(tested, known);
 }

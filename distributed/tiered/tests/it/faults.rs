@@ -111,13 +111,18 @@ fn an_unmounted_bucket_receives_no_uploads() {
 fn a_hung_bucket_blocks_neither_appends_nor_local_reads_nor_close() {
     let it = Fixture::remote(1);
     it.seal(1);
-    it.store.inject(HANG, 0..usize::MAX);
+    // The bucket check succeeds, and the upload's two requests hang.
+    it.store.inject(HANG, 1..usize::MAX);
     thread::scope(|scope| {
-        let (upload, read) =
-            (scope.spawn(|| it.tiered.run_leader(&|| true)), scope.spawn(|| it.read_error()));
-        while it.store.requests() < 3 && !upload.is_finished() {
-            thread::yield_now();
-        }
+        let upload = scope.spawn(|| it.tiered.run_leader(&|| true));
+        let wait_for = |requests| {
+            while it.store.requests() < requests && !upload.is_finished() {
+                thread::yield_now();
+            }
+        };
+        wait_for(3);
+        let read = scope.spawn(|| it.read_error());
+        wait_for(4);
         it.seal(1);
         assert_eq!(it.read(ReadOptions::new().offsets(Offset::new(10)..)).unwrap().len(), 20);
         it.log.close().unwrap();
