@@ -61,12 +61,16 @@ impl BlockCache {
         }
         // The minimum bounds the number of blocks of tiny segments.
         let weight = range.len().max(64 << 10);
-        while self.used + weight > self.limit {
+        // Only reserved blocks may use the second half, so one reader does not fill the cache.
+        while self.used + weight > self.limit / 2 {
             let idle = (self.blocks.iter())
                 .filter(|(_, block)| block.reserved_until <= now && block.task.peek().is_some())
                 .min_by_key(|(_, block)| block.reserved_until);
-            let Some(idle) = idle.map(|(id, _)| id.clone()) else { return false };
+            let Some(idle) = idle.map(|(id, _)| id.clone()) else { break };
             self.used -= self.blocks.remove(&idle).map_or(0, |block| block.weight);
+        }
+        if self.used + weight > self.limit {
+            return false;
         }
         self.used += weight;
         self.blocks.insert(id, Block { task: load(), weight, reserved_until });

@@ -21,6 +21,9 @@ use crate::{
 /// The smallest part that S3 accepts.
 const PART_BYTES: u32 = 5 << 20;
 const CONCURRENT_PARTS: usize = 6;
+/// The address space of a part's buffer; only the used pages are resident. From this size on, glibc
+/// unmaps a freed buffer. A smaller one would stay in the arena of every thread that has uploaded.
+const PART_CAPACITY: usize = 32 << 20;
 
 type Upload = Arc<tokio::sync::Mutex<Box<dyn MultipartUpload>>>;
 
@@ -194,7 +197,7 @@ fn read_part(
 ) -> Result<Bytes> {
     let len = PART_BYTES.min(segment.size_bytes - position) as usize;
     let spare = spare.and_then(|bytes| bytes.try_into_mut().ok());
-    let mut buffer = spare.unwrap_or_else(|| BytesMut::zeroed(len));
+    let mut buffer = spare.unwrap_or_else(|| BytesMut::with_capacity(PART_CAPACITY));
     buffer.resize(len, 0);
     let read = log.read_exact_at(&mut buffer, position.into());
     read.map_err(TieredError::io("read", local_name(&segment.key).as_ref()))?;
