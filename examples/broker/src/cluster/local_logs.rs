@@ -132,9 +132,6 @@ impl LocalLogs {
             if name.is_none_or(|name| old.topic_configs(name) != image.topic_configs(name)) {
                 self.configs.remove(&id);
             }
-            if let (Some(deleted), None) = (old.topic_by_id(id), name) {
-                self.node.groups.topic_deleted(deleted.name());
-            }
         }
         if configs::dynamic(image, self.node_id) != self.defaults.dynamic {
             self.defaults = Defaults::new(&self.node.settings, image, self.node_id);
