@@ -49,6 +49,10 @@ impl TopicConfigs {
             let mut overrides = overrides_of(&config);
             let is_stored = stored.get(&topic).is_some_and(|it| it.contains_key(REMOTE_STORAGE));
             let is_own = node.kind() == NodeKind::Standalone && (is_stored || has_catalog);
+            let is_stated = config.is_tiered()
+                && config
+                    .value(REMOTE_STORAGE)
+                    .is_some_and(|it| it.source != ConfigSource::Default);
             if config.is_tiered() && !is_own {
                 return Err(DiskError::Tiered(topic));
             }
@@ -56,7 +60,7 @@ impl TopicConfigs {
                 (true, false) => return Err(DiskError::TieringDisabled(topic)),
                 (true, true) => {
                     overrides.insert(REMOTE_STORAGE.into(), "true".into());
-                    if !config.is_tiered() {
+                    if !is_stated {
                         // The config was lost. Store one that deletes nothing.
                         let keep = KEEP_EVERYTHING.into_iter().chain([(REMOTE_STORAGE, "true")]);
                         stored
@@ -75,7 +79,7 @@ impl TopicConfigs {
                 _ if !agree(copies) || !agree([Some(&*first), Some(&overrides)]) => {
                     "the copies of its config disagree".to_owned()
                 }
-                _ if has_catalog && !config.is_tiered() => "its config was lost".to_owned(),
+                _ if has_catalog && !is_stated => "its config was lost".to_owned(),
                 // The file is authoritative: a client has changed the topic's cleanup policy.
                 Some(UnknownConfig::LooksCompacted)
                     if node.kind() == NodeKind::Standalone && file.copies().next().is_some() =>
