@@ -33,6 +33,7 @@ use crate::{flags, workspace};
 ///
 /// Fails if a case fails, a target is missed or a record is lost.
 pub(crate) fn run(flags: &flags::Clients) -> Result<()> {
+    ensure!(flags.bench || flags.baseline.is_none(), "`--baseline` requires `--bench`");
     if let Some(bootstrap) = &flags.bootstrap {
         ensure!(
             !flags.bench && flags.soak.is_none(),
@@ -53,7 +54,7 @@ pub(crate) fn run(flags: &flags::Clients) -> Result<()> {
         "`--replication-factor` and `--transactions` require `--bootstrap`"
     );
     if flags.bench {
-        return bench::run(flags.quick);
+        return bench::run(flags.quick, flags.baseline.as_deref());
     }
     match flags.soak {
         Some(seconds) => soak(seconds),

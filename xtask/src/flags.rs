@@ -168,6 +168,8 @@ xflags::xflags! {
             optional --bench
             /// With `--bench`: runs one round at an eighth of the load, as a smoke test.
             optional --quick
+            /// With `--bench`: compares with this build of the broker instead of Kafka.
+            optional --baseline binary: PathBuf
             /// Runs a soak test for this many seconds instead: 50 clients, kills and deletions.
             optional --soak seconds: u64
             /// Runs the client suite against this test cluster instead, and leaves its topics.

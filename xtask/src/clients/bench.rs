@@ -1,9 +1,11 @@
-//! `clients --bench`: compares the example broker with Kafka, using the same clients.
+//! `clients --bench`: compares the example broker with Kafka or with another build.
 
 mod load;
 mod process;
 mod report;
 mod side;
+
+use std::path::{self, Path};
 
 use anyhow::{Context, Result, ensure};
 
@@ -27,34 +29,36 @@ struct Plan {
 /// # Errors
 ///
 /// Fails if a target is missed, or a client or broker fails.
-pub(super) fn run(quick: bool) -> Result<()> {
+pub(super) fn run(quick: bool, baseline: Option<&Path>) -> Result<()> {
+    let baseline = baseline.map(path::absolute).transpose()?;
+    let other = baseline.as_deref().map_or(Side::Kafka, Side::Baseline);
     // The report uses the median of the rounds.
     let (rounds, part) = if quick { (1, 0.125) } else { (3, 1.0) };
     let (small, corpus) = (load::SMALL.part(part), load::CORPUS.part(part));
     let plan = Plan { small, corpus, half_load_s: 8.0 * part };
     let harness = Harness::ready("bench")?;
-    let half_load = half_load(&harness, plan)?;
+    let half_load = half_load(&harness, other, plan)?;
     println!("half load: {half_load:.0} corpus records per second");
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for round in 0..rounds {
         // Neither side always goes first.
-        let turns = if round % 2 == 0 { Side::ALL } else { Side::SWAPPED };
+        let turns = if round % 2 == 0 { [Side::Ours, other] } else { [other, Side::Ours] };
         for side in turns {
             let figures = measure(&harness, side, plan, half_load)?;
             println!("round {} of {rounds}, {}: {figures:?}", round + 1, side.name());
             match side {
                 Side::Ours => ours.push(figures),
-                Side::Kafka => theirs.push(figures),
+                Side::Kafka | Side::Baseline(_) => theirs.push(figures),
             }
         }
     }
-    report::print(&ours, &theirs)
+    report::print(&ours, &theirs, other)
 }
 
 /// Returns half of the slower broker's sustained rate, which is the latency test's load.
-fn half_load(harness: &Harness, plan: Plan) -> Result<f64> {
+fn half_load(harness: &Harness, other: Side<'_>, plan: Plan) -> Result<f64> {
     let mut slower = f64::INFINITY;
-    for side in Side::ALL {
+    for side in [Side::Ours, other] {
         let (running, _) = harness.start(side)?;
         let load = Load::new(&harness.kafka, &running);
         let rate = load.produce("sustained", &plan.corpus.part(0.5))?.per_second;
@@ -66,7 +70,7 @@ fn half_load(harness: &Harness, plan: Plan) -> Result<f64> {
 }
 
 /// Measures one round on a fresh broker with an empty directory.
-fn measure(harness: &Harness, side: Side, plan: Plan, half_load: f64) -> Result<Figures> {
+fn measure(harness: &Harness, side: Side<'_>, plan: Plan, half_load: f64) -> Result<Figures> {
     let (running, start_ms) = harness.start(side)?;
     let load = Load::new(&harness.kafka, &running);
     // Warm up the JIT compiler before measuring.

@@ -2,6 +2,8 @@
 
 use anyhow::{Result, bail};
 
+use super::Side;
+
 /// One round's measurements.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Figures {
@@ -46,17 +48,18 @@ const ROWS: [Row; 11] = [
     ("an idle connection, KiB", |f| f.idle_kib, Target::OursAtMost(64.0)),
 ];
 
-/// Prints the medians of the rounds.
+/// Prints the medians of the rounds. The targets apply only to a comparison with Kafka.
 ///
 /// # Errors
 ///
 /// Fails if a target is missed.
-pub(super) fn print(ours: &[Figures], theirs: &[Figures]) -> Result<()> {
-    println!("{:<36} {:>10} {:>10} {:>8}  target", "median", "ours", "Kafka", "ratio");
+pub(super) fn print(ours: &[Figures], theirs: &[Figures], other: Side<'_>) -> Result<()> {
+    println!("{:<36} {:>10} {:>10} {:>8}  target", "median", "ours", other.name(), "ratio");
     let mut missed = 0;
     for (name, figure, target) in ROWS {
         let (our, their) = (median(ours, figure), median(theirs, figure));
         let ratio = our / their;
+        let target = if matches!(other, Side::Kafka) { target } else { Target::None };
         let (is_reached, target) = target.evaluate(our, ratio);
         let mark = if is_reached { "" } else { "  MISSED" };
         missed += usize::from(!is_reached);

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,19 +15,19 @@ use crate::workspace;
 
 /// The broker under test.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Side {
+pub(crate) enum Side<'a> {
     Ours,
     Kafka,
+    /// Another build of the example broker.
+    Baseline(&'a Path),
 }
 
-impl Side {
-    pub(super) const ALL: [Self; 2] = [Self::Ours, Self::Kafka];
-    pub(super) const SWAPPED: [Self; 2] = [Self::Kafka, Self::Ours];
-
+impl Side<'_> {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Ours => "ours",
             Self::Kafka => "Kafka",
+            Self::Baseline(_) => "baseline",
         }
     }
 }
@@ -67,15 +67,14 @@ impl Harness {
     }
 
     /// Starts a broker and also returns the milliseconds until its first response.
-    pub(crate) fn start(&self, side: Side) -> Result<(Running, f64)> {
+    pub(crate) fn start(&self, side: Side<'_>) -> Result<(Running, f64)> {
         let dir = self.scratch.join(side.name());
         workspace::empty_dir(&dir)?;
         let (data, log) = (dir.join("data"), dir.join("log"));
+        let (ours, now) = (|binary| Server::start(binary, &data, &log), Instant::now());
         let (process, began) = match side {
-            Side::Ours => {
-                let began = Instant::now();
-                (Process::Ours(Server::start(&self.binary, &data, &log)?), began)
-            }
+            Side::Baseline(binary) => (Process::Ours(ours(binary)?), now),
+            Side::Ours => (Process::Ours(ours(&self.binary)?), now),
             Side::Kafka => {
                 let (broker, began) = Broker::spawn_as_shipped(&self.kafka, &data, &log)?;
                 (Process::Kafka(broker), began)
