@@ -60,6 +60,13 @@ impl SegmentSet {
         true
     }
 
+    /// Sets the [key prefix](crate::SegmentKey::prefix) of a segment, if it is known.
+    pub fn set_prefix(&mut self, id: Uuid, prefix: &str) {
+        if let Some(segment) = Arc::make_mut(&mut self.0).get_mut(&id) {
+            Arc::make_mut(segment).key.prefix = Some(prefix.into());
+        }
+    }
+
     /// Returns the segment with an ID.
     #[must_use]
     pub fn get(&self, id: Uuid) -> Option<&Arc<RemoteSegment>> {

@@ -8,7 +8,7 @@ use crate::error::Fault;
 use crate::{PartitionId, RemoteSegment, SegmentKey, SegmentState};
 
 pub(crate) fn encode_segment(segment: &RemoteSegment) -> Value {
-    let SegmentKey { partition, start_offset, id } = &segment.key;
+    let SegmentKey { partition, start_offset, id, .. } = &segment.key;
     let epoch = |it: &EpochEntry| (it.epoch.get().to_string(), it.start_offset.get().into());
     json!({
         "remoteLogSegmentId": {

@@ -92,7 +92,8 @@ impl Manifest {
         };
         let metadata = Some(&json["remoteLogSegmentMetadata"]).filter(|it| !it.is_null());
         let segment = metadata.map(|json| decode_segment(json, size_bytes)).transpose()?;
-        if segment.as_ref().is_some_and(|segment| segment.key != *key) {
+        let key = SegmentKey { prefix: None, ..key.clone() };
+        if segment.as_ref().is_some_and(|segment| segment.key != key) {
             return Err(Fault::corrupt("it describes another segment"));
         }
         Ok(Self { segment, size_bytes, chunks, parts: parse_parts(&json["segmentIndexes"])? })

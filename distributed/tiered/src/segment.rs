@@ -1,5 +1,7 @@
 //! The identity, object keys and metadata of a remote segment.
 
+use std::sync::Arc;
+
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, Uuid};
 use alluvium_recovery::EpochEntry;
 
@@ -71,13 +73,16 @@ pub struct SegmentKey {
     pub start_offset: Offset,
     /// The ID of the attempt.
     pub id: Uuid,
+    /// The key prefix that the plugin recorded in Kafka's custom metadata. It replaces the
+    /// bucket's. Manifests and local catalogs do not store it.
+    pub prefix: Option<Arc<str>>,
 }
 
 impl SegmentKey {
     /// Creates a key.
     #[must_use]
     pub const fn new(partition: PartitionId, start_offset: Offset, id: Uuid) -> Self {
-        Self { partition, start_offset, id }
+        Self { partition, start_offset, id, prefix: None }
     }
 
     /// Creates the key of a new attempt.

@@ -68,13 +68,31 @@ impl LocalCatalog {
             let json = decode_line(&line).ok_or_else(|| corrupt(lines))?;
             if lines > 1 {
                 segments.apply(decode_entry(&json).ok_or_else(|| corrupt(lines))?);
-            } else if json["version"] == 1 {
-                partition = json["partition"].as_str().and_then(PartitionId::parse);
+            } else {
+                partition = decode_header(&json);
             }
         }
         let journal = Journal { path: path.into(), file: Some(file), bytes, lines };
         let partition = partition.ok_or_else(|| corrupt(1))?;
         Ok(Some(Self { partition, journal: journal.into(), segments: segments.into() }))
+    }
+
+    /// Returns the partition of a catalog, or `None` if the file does not exist. Needs neither the
+    /// lock nor write access.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Corrupt` if the first line is invalid, or `Io`.
+    pub fn read_partition(path: &Path) -> Result<Option<PartitionId>> {
+        let (failed, mut line) = (TieredError::io("read", path), Vec::new());
+        let file = match Io::new().open(path, false) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(&failed)?,
+        };
+        let mut reader = BufReader::new(file).take(MAX_MANIFEST_BYTES);
+        reader.read_until(b'\n', &mut line).map_err(&failed)?;
+        let partition = decode_line(&line).as_ref().and_then(decode_header);
+        partition.map(Some).ok_or_else(|| TieredError::corrupt(path.display(), "invalid line 1"))
     }
 
     /// Durably creates an empty catalog.
@@ -162,6 +180,10 @@ impl Journal {
         open.zip(fs::metadata(&self.path).ok())
             .is_some_and(|(open, named)| open.ino() == named.ino())
     }
+}
+
+fn decode_header(json: &Value) -> Option<PartitionId> {
+    PartitionId::parse(json["partition"].as_str().filter(|_| json["version"] == 1)?)
 }
 
 fn encode_entry(segment: &RemoteSegment) -> String {
