@@ -130,7 +130,8 @@ impl Bucket {
     }
 
     fn location(&self, key: &SegmentKey, kind: ObjectKind) -> object_store::path::Path {
-        client::path(&format!("{}{}", self.0.key_prefix, key.object(kind)))
+        let prefix = key.prefix.as_deref().unwrap_or(&self.0.key_prefix);
+        client::path(&format!("{prefix}{}", key.object(kind)))
     }
 
     /// Returns a function that names the object in a fault. Corruption evicts the segment from the
