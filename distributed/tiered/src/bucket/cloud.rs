@@ -6,6 +6,19 @@ use std::time::Duration;
 
 use object_store::ObjectStore;
 
+/// The settings that become part of a request. `object_store` panics if they make it invalid.
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
+const REQUEST_KEYS: [&str; 8] = [
+    "access_key_id",
+    "secret_access_key",
+    "session_token",
+    "region",
+    "account_name",
+    "account_key",
+    "sas_token",
+    "bearer_token",
+];
+
 #[cfg_attr(
     not(any(feature = "s3", feature = "gcs", feature = "azure")),
     expect(unused_variables, unused_macros, reason = "no cloud is enabled")
@@ -26,17 +39,39 @@ pub(super) fn connect(
             (retry.retry_timeout, retry.backoff.max_backoff) = (timeout / 2, timeout / 16);
             retry.backoff.init_backoff = retry.backoff.init_backoff.min(timeout / 16);
             let mut builder = <$builder>::from_env().$with_name(bucket).with_retry(retry);
-            let endpoints = ["aws_endpoint_url_s3", "endpoint"].map(|key| key.parse().ok());
+            let endpoints =
+                ["aws_endpoint_url_s3", "endpoint", "base_url"].map(|key| key.parse().ok());
             for (key, value) in settings {
                 let key = key.to_ascii_lowercase().parse()?;
                 // `AWS_ENDPOINT_URL_S3` would otherwise override an explicit endpoint.
                 let specific = endpoints[0].filter(|_| endpoints[1] == Some(key));
                 builder = builder.with_config(specific.unwrap_or(key), value);
             }
-            // As in the providers' own tools, an explicit `http://` endpoint is enough.
-            let endpoint = endpoints.iter().flatten().find_map(|key| builder.get_config_value(key));
-            if endpoint.is_some_and(|url| url.starts_with("http://")) {
-                builder = builder.with_config("allow_http".parse()?, "true");
+            for name in REQUEST_KEYS {
+                if let Ok(key) = name.parse()
+                    && let Some(value) = builder.get_config_value(&key)
+                {
+                    builder = builder.with_config(key, checked_value(name, &value)?);
+                }
+            }
+            // The GCS client ignores this setting for writes, and would fetch and send a token.
+            let unsigned = "google_skip_signature".parse().ok();
+            let unsigned = unsigned.and_then(|key| builder.get_config_value(&key));
+            if matches!(
+                &*unsigned.unwrap_or_default().to_lowercase(),
+                "true" | "1" | "on" | "yes" | "y"
+            ) {
+                builder = builder.with_config("bearer_token".parse()?, "");
+            }
+            let mut keys = endpoints.into_iter().flatten();
+            if let Some((key, url)) = keys.find_map(|it| Some((it, builder.get_config_value(&it)?)))
+            {
+                let url = checked_endpoint(&url)?;
+                // As in the providers' own tools, an explicit `http://` endpoint is enough.
+                if url.starts_with("http://") {
+                    builder = builder.with_config("allow_http".parse()?, "true");
+                }
+                builder = builder.with_config(key, url);
             }
             Ok(Arc::new(builder.build()?))
         }};
@@ -60,4 +95,26 @@ pub(super) fn connect(
         "azure" => build!(object_store::azure::MicrosoftAzureBuilder, with_container_name),
         _ => Err(format!("`{scheme}:` URLs require a build with `--features {feature}`").into()),
     }
+}
+
+/// Trims a setting, because a secret that comes from a file often ends with a line break.
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
+fn checked_value<'a>(name: &str, value: &'a str) -> Result<&'a str, String> {
+    let is_valid = |it: char| match name {
+        "region" => it.is_ascii_alphanumeric() || "-_.".contains(it),
+        _ => !it.is_control(),
+    };
+    let valid = Some(value.trim()).filter(|value| value.chars().all(is_valid));
+    valid.ok_or_else(|| format!("the `{name}` setting contains an invalid character"))
+}
+
+/// Normalizes an endpoint. The error omits it, because it may hold credentials.
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
+fn checked_endpoint(text: &str) -> Result<String, &'static str> {
+    let is_http = |url: &reqwest::Url| {
+        matches!(url.scheme(), "http" | "https") && !url.as_str().contains(['"', '`', '{', '}'])
+    };
+    let url = reqwest::Url::parse(text).ok().filter(is_http);
+    let url = url.ok_or("the endpoint must be a valid URL that starts with https:// or http://")?;
+    Ok(url.as_str().trim_end_matches('/').into())
 }
