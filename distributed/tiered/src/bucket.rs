@@ -33,6 +33,9 @@ pub use options::BucketOptions;
 /// The number of keys that a listing buffers.
 const LIST_PAGE: usize = 1000;
 
+/// How often a listing restarts after a truncated response.
+const LIST_RETRIES: usize = 4;
+
 /// Segments in a directory or a cloud bucket, in the layout of Aiven's plugin.
 ///
 /// Clones share one runtime and one set of caches. Every call blocks, and can fail with `Request`,
@@ -95,22 +98,38 @@ impl Bucket {
             _ => format!("{prefix}{dir}"),
         };
         let failed = |fault: Fault| fault.at(format!("{self}/{root}"));
-        let listing = Arc::new(tokio::sync::Mutex::new(None));
+        let (mut listing, mut retries) = (Arc::new(tokio::sync::Mutex::new(None)), 0);
+        // After a restart, keys are skipped up to the last visited one. `list_with_offset` would
+        // lose keys on a server that does not sort them.
+        let (mut last, mut interruption) = (None, None);
         loop {
-            let (listing, root) = (Arc::clone(&listing), client::path(&root));
+            let (stream, root) = (Arc::clone(&listing), client::path(&root));
             let page = self.spawn(|client| async move {
-                let mut listing = listing.lock().await;
-                let stream = listing.get_or_insert_with(|| client.store.list(Some(&root)));
+                let mut stream = stream.lock().await;
+                let stream = stream.get_or_insert_with(|| client.store.list(Some(&root)));
                 client.call(stream.take(LIST_PAGE).try_collect::<Vec<_>>()).await
             });
-            let page = page.wait().map_err(failed)?;
-            for object in &page {
+            let page = match page.wait() {
+                Err(fault) if retries < LIST_RETRIES && is_truncated_listing(&fault) => {
+                    (listing, retries) = (Arc::default(), retries + 1);
+                    interruption = last.is_some().then_some(fault);
+                    continue;
+                }
+                page => page.map_err(failed)?,
+            };
+            let is_last_page = page.len() < LIST_PAGE;
+            for object in page {
+                if interruption.is_some() {
+                    interruption.take_if(|_| last.as_ref() == Some(&object.location));
+                    continue;
+                }
                 if let Some(key) = object.location.as_ref().strip_prefix(prefix) {
                     visit(key, object.size)?;
                 }
+                last = Some(object.location);
             }
-            if page.len() < LIST_PAGE {
-                return Ok(());
+            if is_last_page {
+                return interruption.map(failed).map_or(Ok(()), Err);
             }
         }
     }
@@ -162,6 +181,11 @@ impl Bucket {
     {
         self.0.executor.spawn(request(Arc::clone(&self.0.client)))
     }
+}
+
+/// Recognizes the failures of a listing that `object_store` does not retry. Their types are private.
+fn is_truncated_listing(fault: &Fault) -> bool {
+    matches!(fault, Fault::Request(message) if message.contains("list response"))
 }
 
 impl fmt::Display for Bucket {

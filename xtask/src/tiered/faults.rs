@@ -39,11 +39,6 @@ fn transient(it: &mut Fixture<'_>, fault: Fault) -> Result<()> {
     read_with_retries(it, 1)?;
     it.proxy.await_fault()?;
     it.proxy.set(first_of_each());
-    if fault == Fault::ShortRead {
-        // `object_store` does not retry a truncated listing, which must not pass for a whole one.
-        let output = it.cli.exits(2, &format!("restore {} restored", it.url))?;
-        ensure!(output.contains("list response"), "another request failed: {output}");
-    }
     it.restore(1..4)?;
     it.proxy.await_fault()
 }
