@@ -17,7 +17,7 @@ use super::log::producers_after;
 use super::part::{Digest, Part, PartWriter};
 use super::source::{LocalSegment, Source, crc_of};
 use super::{ArchiveError, Result};
-use crate::{Bucket, PartitionId, SegmentKey, TieredError};
+use crate::{Bucket, LocalCatalog, PartitionId, SegmentKey, TieredError};
 
 /// The options of a backup.
 #[derive(Clone, Copy, Debug, Default)]
@@ -113,7 +113,11 @@ fn identify(dir: &Path) -> Result<PartitionId> {
     }
     let name = partition.location.name().filter(|name| validate_topic(&name.topic).is_ok());
     let name = name.ok_or_else(|| refuse("the directory must be named TOPIC-PARTITION"))?;
-    let topic_id = PartitionMetadata::read(&Io::new(), dir)?.map_or(NO_TOPIC_ID, |it| it.topic_id);
+    // A standalone log is tiered under the ID in its catalog, which may be stored nowhere else.
+    let topic_id = match LocalCatalog::read_partition(&dir.join(LocalCatalog::FILE_NAME))? {
+        Some(tiered) => tiered.topic_id,
+        None => PartitionMetadata::read(&Io::new(), dir)?.map_or(NO_TOPIC_ID, |it| it.topic_id),
+    };
     Ok(PartitionId::new(&*name.topic, topic_id, name.partition))
 }
 
