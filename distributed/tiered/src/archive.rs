@@ -17,6 +17,7 @@ mod listing;
 mod log;
 mod part;
 mod restore;
+mod rewrites;
 mod source;
 
 pub use backup::{Backup, BackupSummary};

@@ -43,6 +43,11 @@ impl Generation {
         (Self::key(&partition, number) == key).then_some((partition, number))
     }
 
+    /// Returns the first offset of the parts, which can be below the log start offset.
+    pub(super) fn base(&self) -> Offset {
+        self.parts.first().map_or(self.offsets.start, |it| it.base.min(self.offsets.start))
+    }
+
     pub(super) fn read(bucket: &Bucket, partition: &PartitionId, number: u32) -> Result<Self> {
         let key = Self::key(partition, number);
         let parsed = Self::parse(&bucket.get_object(&key, MAX_BYTES)?, partition);

@@ -1,6 +1,7 @@
 //! Reconstructs a tiered log from its manifests, without the cluster's metadata.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use alluvium_record_format::Offset;
@@ -9,42 +10,52 @@ use alluvium_recovery::{EpochEntry, parse_epochs};
 use super::generation::Generation;
 use super::listing::Listing;
 use super::part::Digest;
+use super::rewrites::Upload;
 use super::{ArchiveError, ArchivedLog, Extent, Result};
 use crate::{Lineage, ObjectKind, RemoteSegment, SegmentKey, TieredError};
 
-/// The bytes that are compared to tell a duplicate from a rewritten segment.
-const SAMPLE_BYTES: u32 = 64 << 10;
+/// The metadata of the whole segments, which reads need.
+type Originals = BTreeMap<SegmentKey, Arc<RemoteSegment>>;
 
 impl ArchivedLog {
     /// Selects the segments of the newest epoch history. A backup of the local tier extends them.
+    ///
+    /// If the caller chose the generation, it sets the history and the log end, and tiered segments
+    /// only supply the offsets before it.
     pub(super) fn load_tiered(
         &mut self,
         listing: &Listing,
         backup: Option<&Generation>,
     ) -> Result<()> {
-        let (mut segments, mut unreadable) = (Vec::new(), Vec::new());
+        let chosen = backup.filter(|_| self.chosen_generation.is_some());
+        let limit = chosen.map_or(Offset::MAX, Generation::base);
+        let (mut uploads, mut unreadable) = (Vec::new(), Vec::new());
+        let keys = listing.tiered().filter(|key| key.start_offset < limit);
         let (mut orphans, keys): (Vec<_>, Vec<_>) =
-            listing.tiered().partition(|key| listing.missing(key) == Some(ObjectKind::Manifest));
+            keys.partition(|key| listing.missing(key) == Some(ObjectKind::Manifest));
         for key in keys {
-            match self.describe(key) {
+            match self.describe(key, limit) {
                 Err(error) if error.damaged().is_some() => {
                     unreadable.push((key.start_offset, error));
                 }
-                read => segments.push(read?),
+                read => uploads.push(read?),
             }
         }
-        self.drop_rewritten(&mut segments, listing)?;
-        segments.extend(backup.iter().flat_map(|it| &it.parts).map(|it| Arc::clone(&it.segment)));
+        if let Some(Generation { parts, created, .. }) = backup {
+            for segment in parts.iter().map(|it| Arc::clone(&it.segment)) {
+                uploads.push(Upload { time: *created, end: segment.next_offset(), segment });
+            }
+        }
+        let is_outdated = self.drop_rewritten(&mut uploads, listing, backup)?;
+        let mut segments: Vec<_> = uploads.iter().filter_map(Upload::prefix).collect();
+        let originals =
+            uploads.into_iter().map(|it| (it.segment.key.clone(), it.segment)).collect();
         let is_whole = |it: &RemoteSegment| listing.missing(&it.key).is_none();
         segments.sort_by_key(|it| {
-            Reverse((
-                it.epochs.last().map(|last| last.epoch),
-                it.end_offset,
-                is_whole(it),
-                it.event_timestamp,
-            ))
+            let (is_chosen, epoch) = (it.end_offset >= limit, it.epochs.last().map(|it| it.epoch));
+            Reverse((is_chosen, epoch, it.end_offset, is_whole(it), it.event_timestamp))
         });
-        let trimmed = self.load_epochs(&segments)?;
+        let trimmed = self.load_epochs(&segments, &originals, backup)?;
         let floor = backup.map(|it| it.checkpoint).unwrap_or_default();
         // An incomplete segment matters only if no complete ones replace it.
         let whole = segments.iter().filter(|it| is_whole(it)).cloned();
@@ -53,16 +64,29 @@ impl ArchivedLog {
             .retain(|it| is_whole(it) || whole.covered_until(it.key.start_offset) <= it.end_offset);
         let lineage = Lineage::new(segments, Some(&self.epochs), floor);
         orphans.retain(|key| lineage.spans_from(key.start_offset).is_empty());
-        self.join(&lineage, trimmed, &mut orphans);
+        self.join(&lineage, &originals, trimmed, &mut orphans);
         if let Some((first, last)) = self.extents.first().zip(self.extents.last()) {
             let start =
                 if first.offsets.contains(&trimmed) { trimmed } else { first.offsets.start };
             self.offsets = start.max(floor)..last.offsets.end;
         }
-        if let Some(end) = backup.map(|it| it.offsets.start).filter(|it| *it > self.offsets.end) {
+        let local_start = backup.filter(|_| !is_outdated).map(|it| it.offsets.start);
+        let required =
+            chosen.map(|it| it.parts.last().map_or(limit, |it| it.segment.next_offset()));
+        if let Some(end) = required.or(local_start).filter(|it| *it > self.offsets.end) {
             self.add_gap(self.offsets.end..end, &mut orphans);
             self.offsets.end = end;
         }
+        self.report_unusable(unreadable, &orphans);
+        Ok(())
+    }
+
+    /// Reports the segments whose manifests are corrupt or missing.
+    fn report_unusable(
+        &mut self,
+        unreadable: Vec<(Offset, ArchiveError)>,
+        orphans: &[&SegmentKey],
+    ) {
         for (start, error) in unreadable {
             let next = self.extents.iter().map(|it| it.offsets.start).find(|it| *it > start);
             self.problems.retain(|(gap, _)| gap.start != start);
@@ -76,63 +100,33 @@ impl ArchivedLog {
                 self.bucket.object_url(key, ObjectKind::Manifest)
             ));
         }
-        Ok(())
     }
 
-    fn describe(&self, key: &SegmentKey) -> Result<Arc<RemoteSegment>> {
-        self.bucket.manifest(key)?.segment.clone().map(Arc::new).ok_or_else(|| {
+    fn describe(&self, key: &SegmentKey, limit: Offset) -> Result<Upload> {
+        let Some(segment) = self.bucket.manifest(key)?.segment.clone().map(Arc::new) else {
             let url = self.bucket.object_url(key, ObjectKind::Manifest);
-            TieredError::corrupt(url, "it has no `remoteLogSegmentMetadata`").into()
-        })
-    }
-
-    /// Drops what an unreplicated log uploaded before a truncation. Its epoch does not change, but
-    /// it uploads different batches under the same base offset. `segments` is in offset order.
-    fn drop_rewritten(
-        &mut self,
-        segments: &mut Vec<Arc<RemoteSegment>>,
-        listing: &Listing,
-    ) -> Result<()> {
-        let mut whole = segments.clone();
-        whole.retain(|it| listing.missing(&it.key).is_none());
-        whole.sort_by_key(|it| (it.key.start_offset, it.event_timestamp));
-        for (old, new) in whole.iter().zip(whole.iter().skip(1)) {
-            let start = new.key.start_offset;
-            if (old.key.start_offset, old.broker_id, &old.epochs)
-                != (start, new.broker_id, &new.epochs)
-            {
-                continue;
-            }
-            let end = old.size_bytes.min(new.size_bytes);
-            let sample = |it: &RemoteSegment| {
-                self.bucket.read_range(&it.key, end.saturating_sub(SAMPLE_BYTES)..end)
-            };
-            if sample(old)? != sample(new)? {
-                // Corruption of a duplicate must not pass for a truncation.
-                for segment in [old, new].map(Arc::clone) {
-                    let extent =
-                        Extent { offsets: start..segment.next_offset(), segment, base: start };
-                    self.read(&extent).try_for_each(|bytes| bytes.map(drop))?;
-                }
-                self.warnings.push(format!("the segment at offset {start} was rewritten; earlier uploads from there on are left out"));
-                segments.retain(|it| {
-                    it.key.start_offset < start || it.event_timestamp >= new.event_timestamp
-                });
-            }
-        }
-        Ok(())
+            return Err(TieredError::corrupt(url, "it has no `remoteLogSegmentMetadata`").into());
+        };
+        Ok(Upload { time: segment.event_timestamp, end: segment.next_offset().min(limit), segment })
     }
 
     /// Sets the epoch history from `segments`, newest first. Returns the start of the newest epoch
-    /// checkpoint, which the leader trims to its log start offset.
-    fn load_epochs(&mut self, segments: &[Arc<RemoteSegment>]) -> Result<Offset> {
-        let mut checkpoint = std::mem::take(&mut self.epochs);
+    /// checkpoint, which the leader trims to its log start offset, or 0 if that is unknown.
+    fn load_epochs(
+        &mut self,
+        segments: &[Arc<RemoteSegment>],
+        originals: &Originals,
+        backup: Option<&Generation>,
+    ) -> Result<Offset> {
+        let (mut checkpoint, mut base) =
+            (std::mem::take(&mut self.epochs), backup.map(Generation::base));
         for segment in segments.iter().take_while(|it| Digest::of(&it.key).is_none()) {
-            match self.bucket.indexes(segment) {
+            match self.bucket.indexes(&originals[&segment.key]) {
                 // Reading the segment reports this.
                 Err(TieredError::Missing { .. } | TieredError::Corrupt { .. }) => {}
                 read => {
                     checkpoint = parse_epochs(&read?.leader_epochs).unwrap_or_default();
+                    base = Some(segment.key.start_offset);
                     break;
                 }
             }
@@ -156,25 +150,40 @@ impl ArchivedLog {
         }
         history.reverse();
         self.epochs = history;
-        Ok(checkpoint.first().map(|it| it.start_offset).unwrap_or_default())
+        // A lost checkpoint is rebuilt from the local segments, whatever the log start offset is.
+        let start = checkpoint.first().map(|it| it.start_offset);
+        Ok(start.filter(|_| start != base).unwrap_or_default())
     }
 
     /// Turns overlapping spans into consecutive extents.
-    fn join(&mut self, lineage: &Lineage, trimmed: Offset, orphans: &mut Vec<&SegmentKey>) {
+    fn join(
+        &mut self,
+        lineage: &Lineage,
+        originals: &Originals,
+        trimmed: Offset,
+        orphans: &mut Vec<&SegmentKey>,
+    ) {
         for span in lineage.spans() {
             let start = span.segment.key.start_offset;
-            let next = self.extents.last().map_or(start, |it| it.offsets.end);
+            // Offsets between two parts of a backup were removed by compaction.
+            let is_part = |it: &RemoteSegment| Digest::of(&it.key).is_some();
+            let last =
+                self.extents.last().filter(|it| !(is_part(&it.segment) && is_part(&span.segment)));
+            let next = last.map_or(start, |it| it.offsets.end);
+            // The log starts in the first segment after stale ones, never in a later one.
+            let is_first = (start..span.end).contains(&trimmed);
             let is_newest = lineage.spans().last().is_some_and(|last| last.end == span.end);
-            if next < start && start <= trimmed && !is_newest {
+            if next < start && is_first && !is_newest {
                 self.warnings
                     .push(format!("segments below the log start offset {trimmed} are left out"));
                 self.extents.clear();
+                self.problems.retain(|(offsets, _)| offsets.end > start);
             } else if next < start {
                 self.add_gap(next..start, orphans);
             }
             let base = start.max(next);
             self.extents.push(Extent {
-                segment: Arc::clone(&span.segment),
+                segment: Arc::clone(&originals[&span.segment.key]),
                 offsets: base..span.end,
                 base,
             });

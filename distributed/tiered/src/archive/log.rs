@@ -42,6 +42,10 @@ pub struct ArchivedLog {
     pub(super) epochs: Vec<EpochEntry>,
     pub(super) problems: Vec<(Range<Offset>, ArchiveError)>,
     pub(super) warnings: Vec<String>,
+    /// The generation that the caller asked for.
+    pub(super) chosen_generation: Option<u32>,
+    /// The offsets that the caller asked for.
+    pub(super) limits: Range<Offset>,
     generation: Option<(u32, Timestamp)>,
     config: BTreeMap<String, String>,
 }
@@ -69,10 +73,13 @@ impl ArchivedLog {
             epochs: backup.as_ref().map(|it| it.epochs.clone()).unwrap_or_default(),
             problems: Vec::new(),
             warnings: Vec::new(),
+            chosen_generation: generation,
+            limits: Offset::default()..Offset::MAX,
             generation: number.zip(backup.as_ref().map(|it| it.created)),
             config: backup.as_ref().map(|it| it.config.clone()).unwrap_or_default(),
         };
-        if let Some(key) = listing.tiered().next() {
+        let limit = generation.and(backup.as_ref()).map_or(Offset::MAX, Generation::base);
+        if let Some(key) = listing.tiered().find(|key| key.start_offset < limit) {
             log.load_tiered(&listing, backup.as_ref())?;
             if backup.is_none() && log.extents.is_empty() && log.problems.is_empty() {
                 return Err(log.missing(key, ObjectKind::Manifest));
@@ -85,12 +92,13 @@ impl ArchivedLog {
                 segment: part.segment,
                 base: part.base,
             }));
-            let end = log.offsets.end;
-            if generation.is_none() && listing.segments.keys().any(|it| it.start_offset >= end) {
-                log.warnings.push(format!(
-                    "parts past offset {end} are left out: a backup is unfinished, or the log was truncated"
-                ));
-            }
+        }
+        let end = log.offsets.end;
+        let mut parts = listing.segments.keys().filter(|key| Digest::of(key).is_some());
+        if generation.is_none() && parts.any(|key| key.start_offset >= end) {
+            log.warnings.push(format!(
+                "parts past offset {end} are left out: a backup is unfinished, or the log was truncated"
+            ));
         }
         for extent in std::mem::take(&mut log.extents) {
             match listing.missing(&extent.segment.key) {
@@ -192,6 +200,7 @@ impl ArchivedLog {
 
     /// Drops the extents and problems outside `range`, and limits the log's offsets to it.
     pub fn narrow(&mut self, range: Range<Offset>) {
+        self.limits = self.limits.start.max(range.start)..self.limits.end.min(range.end);
         let overlaps = |it: &Range<Offset>| it.start < range.end && range.start < it.end;
         self.problems.retain(|(offsets, _)| overlaps(offsets));
         self.extents.retain(|it| overlaps(&it.offsets));

@@ -72,13 +72,20 @@ impl Restore {
     ) -> Result<RestoreSummary> {
         let (io, name) = (Io::new(), log.name());
         let (out, work) = (self.dir.join(&name), self.dir.join(STAGING).join(&name));
-        let url = log.url();
+        let (url, options) = (log.url(), describe_options(log, topic_id));
         let receipt =
-            |dir: &Path| fs::symlink_metadata(dir).map(|it| format!("{} {url}", it.ino()));
+            |dir: &Path| fs::symlink_metadata(dir).map(|it| format!("{} {url}\n", it.ino()));
         if let Ok(found) = receipt(&out) {
-            if fs::read_to_string(work.join(RECEIPT)).ok() != Some(found) {
-                let reason = "already exists; restore only creates new partitions";
-                return Err(ArchiveError::refused(out.display(), reason));
+            let stored = fs::read_to_string(work.join(RECEIPT)).unwrap_or_default();
+            let refuse = |reason| Err(ArchiveError::refused(out.display(), reason));
+            let Some(earlier) = stored.strip_prefix(&found) else {
+                return refuse("already exists; restore only creates new partitions");
+            };
+            if earlier != options {
+                return refuse(
+                    "an earlier run restored it with another generation, limit or topic ID; \
+                     repeat those options, or move the partition away",
+                );
             }
             self.restored.push(work);
             return Ok(RestoreSummary { downloaded_bytes: 0, was_complete: true });
@@ -103,7 +110,7 @@ impl Restore {
         }
         StoredConfig::write(&io, &staged, config)?;
         self.update_checkpoints(log)?;
-        let receipt = receipt(&staged).map_err(TieredError::io("stat", &staged))?;
+        let receipt = receipt(&staged).map_err(TieredError::io("stat", &staged))? + &options;
         replace_file(&io, &work.join(RECEIPT), receipt.as_bytes())?;
         io.rename(&staged, &out).map_err(TieredError::io("create", &out))?;
         sync_directory(&io, &self.dir)?;
@@ -144,6 +151,12 @@ impl Restore {
         }
         Ok(())
     }
+}
+
+/// Returns the options that a resumed restore must share with the interrupted one.
+fn describe_options(log: &ArchivedLog, topic_id: Option<Uuid>) -> String {
+    let (generation, limits) = (log.chosen_generation.unwrap_or(0), &log.limits);
+    format!("{generation} {} {} {}", limits.start, limits.end, topic_id.unwrap_or_default())
 }
 
 /// Fills `staged` with `.log` files. Returns their size, and the bytes that were downloaded.
