@@ -1,5 +1,6 @@
 //! `alluvium backup`: copies partitions to a bucket.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -119,6 +120,17 @@ fn select(args: &BackupArgs, console: &mut Console) -> Result<Vec<Partition>, Cl
     for skipped in partitions.extract_if(.., is_skipped) {
         let what = if skipped.is_metadata_log() { "the metadata log" } else { "a future replica" };
         console.note(&skipped.path, None, format_args!("skipped: {what} is not backed up"))?;
+    }
+    // Two logs of one name would replace each other's generations.
+    let mut seen = BTreeMap::new();
+    for partition in &partitions {
+        if let Some(other) = seen.insert(partition.key(), &partition.path) {
+            let reason = format!(
+                "{} has the same name; back up each log directory to its own URL",
+                other.display()
+            );
+            return Err(CliError::Unsupported { path: partition.path.clone(), reason });
+        }
     }
     // Kafka refuses to start if its log directory holds another directory.
     let target = std::path::absolute(args.url.trim_start_matches("file://")).unwrap_or_default();

@@ -250,3 +250,57 @@ fn dry_runs_write_nothing() {
     assert_eq!(host.summary("restore b r --dry-run")["end"], 9);
     assert!(host.state(OBJECTS) == before && !host.path("r").exists());
 }
+
+#[test]
+fn a_resumed_restore_does_not_mix_two_points_in_time() {
+    let host = Host::new();
+    host.partition("d/a-0");
+    host.exits(0, "backup d b");
+    host.remove(host.objects("log")[2].to_str().unwrap());
+    host.exits(1, "restore b r");
+    for flags in ["--to-time 1004", "--generation 1", "--set-topic-id AQEBAQEBAQEBAQEBAQEBAQ"] {
+        host.refuses(&format!("restore b r --topic a {flags}"), "an earlier run restored it with");
+    }
+    assert_eq!(host.summary("restore b r --topic a")["already_restored"], true);
+}
+
+#[test]
+fn two_logs_of_one_name_are_not_backed_up_over_each_other() {
+    let host = Host::new();
+    for dir in ["v/1", "v/2"] {
+        host.write(&format!("{dir}/meta.properties"), crate::fixture::KRAFT);
+        host.partition(&format!("{dir}/t-0"));
+    }
+    host.refuses("backup v b --keep 1", "has the same name");
+    assert!(!host.path("b").exists());
+}
+
+#[test]
+fn a_partial_or_empty_restore_prints_a_warning() {
+    let host = Host::new();
+    let warns = |flags: &str, warning: &str, records: usize| {
+        let run = host.exits(0, &format!("restore b r --set retention.ms=-1 {flags}"));
+        assert!(run.stderr.contains(warning), "{flags}: {}", run.stderr);
+        assert_eq!(run.stderr.is_empty(), warning.is_empty(), "{flags}: {}", run.stderr);
+        assert_eq!(host.offsets("r/t-0").len(), records, "{flags}");
+        host.remove("r");
+    };
+    host.exits(0, "backup d b");
+    warns("--to-offset 8", "", 9);
+    warns("--to-offset 9", "--to-offset is past the end", 9);
+    warns("--to-time 999", "the result is empty", 0);
+    warns("--to-offset 4 --set cleanup.policy=compact", "compacted before this backup", 5);
+    host.refuses("restore b r --from-offset 9", "no whole batch is within the limits");
+
+    host.edit(&file(6, "log"), |log| log.extend([transactional(9), abort(10)].concat()));
+    host.exits(0, "backup d b");
+    warns("", "", 9);
+    warns("--to-offset 9", "producer 77 blocks read_committed at offset 9", 9);
+    host.remove(host.objects("backup")[1].to_str().unwrap());
+    warns("", "parts past offset 9 are left out", 9);
+
+    host.metadata("d", &[("remote.storage.enable", "true")]);
+    host.remove(&file(0, "log"));
+    assert!(host.exits(0, "backup d b").stderr.contains("only the local segments are copied"));
+    warns("", "may hold records below offset 3", 6);
+}
