@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::DirKind;
 use alluvium_record_format::Uuid;
 use alluvium_recovery::PartitionMetadata;
 use alluvium_tiered::archive::{ArchiveError, ArchivedLog, Extent, Selection};
-use alluvium_tiered::{Bucket, BucketOptions, ObjectKind, PartitionId};
+use alluvium_tiered::{Bucket, BucketOptions, ObjectKind, PartitionId, SegmentKey};
 use clap::Args;
 use tempfile::TempDir;
 
@@ -43,7 +44,8 @@ pub(crate) enum Incarnations {
 }
 
 impl BucketArgs {
-    /// Returns the URL if `paths` is one. Otherwise rejects these flags and `topics`.
+    /// Returns the URL if `paths` is one. Otherwise rejects these flags, `topics`, and a bucket
+    /// directory as the only path.
     pub(crate) fn url<'a>(
         &self,
         paths: &'a [PathBuf],
@@ -52,6 +54,12 @@ impl BucketArgs {
         if let Some(url) = paths.iter().find_map(|path| as_url(path)) {
             let alone = CliError::Misplaced { option: "URL", requirement: "must be the only path" };
             return if paths.len() == 1 { Ok(Some(url)) } else { Err(alone) };
+        }
+        if let [path] = paths
+            && let Some(url) = directory_url(path)
+        {
+            let reason = format!("this directory is a bucket; pass it as {url}");
+            return Err(CliError::Unsupported { path: path.clone(), reason });
         }
         let flags = [
             topics.first().map(|_| "--topic"),
@@ -140,6 +148,23 @@ impl BucketArgs {
 pub(crate) fn as_url(path: &Path) -> Option<&str> {
     let text = path.to_str()?.trim();
     text.split_once("://")?.0.bytes().all(|it| it.is_ascii_alphanumeric()).then_some(text)
+}
+
+/// Returns the URL of `path` if it is a bucket's root, topic or partition directory.
+fn directory_url(path: &Path) -> Option<String> {
+    let dir = path.canonicalize().ok()?;
+    let depth = if DirKind::of(&dir).ok()? == DirKind::Other { 2 } else { 0 };
+    let escaped = dir.to_str()?.replace('%', "%25").replace('?', "%3F").replace('#', "%23");
+    has_objects(&dir, depth).then(|| format!("file://{escaped}"))
+}
+
+/// Samples `dir` and `depth` levels of subdirectories for the objects of a remote segment.
+fn has_objects(dir: &Path, depth: u8) -> bool {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.take(32).map(|entry| entry.path()).any(|path| {
+        let key = path.ancestors().nth(3).and_then(|root| path.strip_prefix(root).ok()?.to_str());
+        key.and_then(SegmentKey::parse).is_some() || (depth > 0 && has_objects(&path, depth - 1))
+    })
 }
 
 /// Opens a bucket. Errors omit `url`, which may hold credentials.

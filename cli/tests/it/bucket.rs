@@ -5,9 +5,11 @@ use std::ops::Range;
 
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, Uuid};
 use alluvium_recovery::{EpochEntry, encode_epochs};
-use alluvium_tiered::{Bucket, ObjectKind, PartitionId, RemoteSegment, SegmentIndexes, SegmentKey};
+use alluvium_tiered::{
+    Bucket, LocalCatalog, ObjectKind, PartitionId, RemoteSegment, SegmentIndexes, SegmentKey,
+};
 
-use crate::fixture::{Host, batch_of, patched};
+use crate::fixture::{Host, batch_of, file, patched};
 
 /// A broker that uploads records with its own value.
 struct Leader {
@@ -117,6 +119,119 @@ fn a_backup_of_the_local_tier_extends_the_remote_tier() {
     host.write(crate::fixture::STARTS, "0\n1\nt 0 2\n");
     host.exits(0, "backup d b --keep 1");
     assert_eq!(restored(&host, ""), "aaaavaluevaluevalue");
+}
+
+#[test]
+fn a_rewrite_is_detected_wherever_the_segments_roll() {
+    let host = Host::new();
+    for offsets in [0..2, 2..5, 5..12] {
+        FIRST.upload(&host, offsets);
+    }
+    let rewritten = Leader { value: "b", time: 2, ..FIRST }.upload(&host, 4..7) + ".log";
+    assert_eq!(restored(&host, ""), "aaaabbb");
+    host.edit(&rewritten, |log| log[65] ^= 1);
+    assert!(host.exits(1, "restore b r").stderr.contains(&rewritten));
+    assert_eq!(restored(&host, "--to-offset 3"), "aaaa");
+}
+
+#[test]
+fn the_later_of_a_backup_and_a_conflicting_segment_wins() {
+    let (local, longer) = ("value".repeat(9), "value".repeat(11));
+    let later = "value".repeat(3) + "aaaaaaaa";
+    // Equal batches mean that the backup is of a lagging replica.
+    for (value, time, expected) in
+        [("a", 1, &local), ("a", i64::MAX, &later), ("value", 1, &longer)]
+    {
+        let host = Host::new();
+        for offsets in [3..5, 5..11] {
+            Leader { value, time, ..FIRST }.upload(&host, offsets);
+        }
+        host.exits(0, "backup d b");
+        assert_eq!(&restored(&host, ""), expected);
+    }
+}
+
+#[test]
+fn a_chosen_generation_ignores_later_tiered_segments() {
+    let host = Host::new();
+    FIRST.upload(&host, 0..6);
+    host.exits(0, "retain --set retention.bytes=1 d/t-0");
+    host.write(crate::fixture::STARTS, "0\n1\nt 0 2\n");
+    host.exits(0, "backup d b");
+    Leader { epochs: &[(1, 0), (2, 5)], value: "b", time: i64::MAX - 1, ..FIRST }
+        .upload(&host, 5..11);
+    assert_eq!(restored(&host, ""), "aaabbbbbb");
+    assert_eq!(restored(&host, "--generation 1"), "aaaavaluevaluevalue");
+    // A later truncation replaces segments that the generation builds on.
+    Leader { value: "c", time: i64::MAX, ..FIRST }.upload(&host, 3..4);
+    assert_eq!(restored(&host, ""), "ac");
+    assert!(host.exits(1, "restore b r --generation 1").stderr.contains("offsets 4..9"));
+}
+
+#[test]
+fn a_log_is_backed_up_under_the_topic_id_of_its_catalog() {
+    let host = Host::new();
+    Leader { topic_id: 7, ..FIRST }.upload(&host, 0..3);
+    let id = PartitionId::new("t", Uuid::from_bytes([7; 16]), 0);
+    LocalCatalog::create(host.path("d/t-0").join(LocalCatalog::FILE_NAME), id).unwrap();
+    host.remove(&file(0, "log"));
+    host.exits(0, "backup d b");
+    assert_eq!(restored(&host, ""), format!("aaa{}", "value".repeat(6)));
+}
+
+#[test]
+fn a_rebuilt_epoch_checkpoint_does_not_hide_a_gap() {
+    let host = Host::new();
+    for offsets in [0..2, 4..6] {
+        FIRST.upload(&host, offsets);
+    }
+    for offsets in [6..8, 8..10] {
+        Leader { epochs: &[(1, 6)], ..FIRST }.upload(&host, offsets);
+        assert!(host.exits(1, "restore b r").stderr.contains("offsets 2..4"));
+    }
+    // Retention has passed the gap, and left stale objects behind.
+    for offsets in [12..14, 14..16] {
+        Leader { epochs: &[(1, 12)], value: "b", ..FIRST }.upload(&host, offsets);
+    }
+    assert_eq!(restored(&host, ""), "bbbb");
+
+    let host = Host::new();
+    FIRST.upload(&host, 0..2);
+    host.remove(&file(0, "log"));
+    host.write(crate::fixture::EPOCHS, "0\n1\n1 3\n");
+    host.exits(0, "backup d b");
+    assert!(host.exits(1, "restore b r").stderr.contains("offsets 2..3"));
+}
+
+#[test]
+fn offsets_that_compaction_removed_from_a_backup_are_not_a_gap() {
+    let host = Host::new();
+    Leader { value: "value", ..FIRST }.upload(&host, 0..3);
+    host.edit(&file(3, "log"), |log| log.truncate(log.len() / 3));
+    host.exits(0, "backup d b");
+    assert_eq!(restored(&host, ""), "value".repeat(7));
+}
+
+#[test]
+fn an_unfinished_backup_of_the_local_tier_is_reported() {
+    let host = Host::new();
+    Leader { value: "value", ..FIRST }.upload(&host, 0..3);
+    host.edit(&file(6, "log"), |log| log[70] ^= 1);
+    host.exits(1, "backup d b");
+    assert!(host.exits(0, "restore b r").stderr.contains("parts past offset 3 are left out"));
+}
+
+#[test]
+fn a_bucket_directory_is_answered_with_its_url() {
+    let host = Host::new();
+    let object = FIRST.upload(&host, 0..3).replacen('b', "b#1", 1);
+    host.rename("b", "b#1");
+    for dir in std::path::Path::new(&object).ancestors().skip(1).take(3) {
+        for command in ["stat", "verify", "dump"] {
+            let hint = host.exits(2, &format!("{command} {}", dir.display())).stderr;
+            host.exits(0, &format!("{command} {}", hint.split_once("pass it as ").unwrap().1));
+        }
+    }
 }
 
 #[test]
