@@ -13,7 +13,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout_at;
 
 use super::limits::Limits;
-use super::load::Replay;
+use super::load::{Replay, replicated};
 use super::partition::{Partition, now};
 use super::records::partition_for;
 use super::{Deferred, MAX_STRING_BYTES, Now, OffsetsLog, Outcome, Shard};
@@ -70,6 +70,7 @@ impl Coordinator {
         let (driven, permits) = (Arc::clone(&partition), Arc::clone(&self.load_permits));
         let codec = self.limits.settings.codec;
         let task = tokio::spawn(async move {
+            replicated(log.log(), index).await;
             let permit = permits.acquire().await;
             let shard = spawn_blocking(replay).await.unwrap_or_else(|panic| Err(panic.into()));
             drop(permit);

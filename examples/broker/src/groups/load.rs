@@ -14,6 +14,24 @@ use super::records::Change;
 use super::shard::Group;
 use super::{Now, Shard};
 
+/// Waits until the whole log is replicated.
+///
+/// A new leader cannot tell which records past its high watermark were acknowledged. Skipping them
+/// could rewind a consumer, and serving them could expose a commit that is later truncated.
+pub(super) async fn replicated(log: &Log, partition: i32) {
+    let is_replicated = || log.high_watermark() >= log.log_end_offset();
+    let mut seen = log.version();
+    if !is_replicated() {
+        tracing::info!(
+            partition,
+            "waiting for the ISR of __consumer_offsets before loading groups"
+        );
+    }
+    while !is_replicated() {
+        seen = log.changed(seen).await;
+    }
+}
+
 /// The replayed contents of an offsets partition.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
@@ -24,10 +42,10 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Reads up to the log end offset: a new leader's high watermark can lag acknowledged commits.
+    /// Reads up to the high watermark. Wait until the log is [`replicated`] first.
     pub(super) fn read(log: &Log) -> anyhow::Result<Self> {
         let mut replay = Self::default();
-        let options = ReadOptions::new().isolation(Isolation::LogEnd).control_records(true);
+        let options = ReadOptions::new().isolation(Isolation::HighWatermark).control_records(true);
         let mut reader = log.reader(options);
         while let Some(batch) = reader.next_batch()? {
             for record in batch.records()? {
