@@ -57,7 +57,7 @@ impl From<CommittedOffset> for Commit {
 }
 
 /// One record. `None` is a tombstone.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Change {
     Offset(PartitionKey, Option<Commit>),
     /// An encoded `GroupMetadataValue`.
@@ -75,8 +75,8 @@ impl Change {
     }
 }
 
-/// Changes to one group that are appended atomically.
-#[derive(Debug)]
+/// Changes to one group. Unless all are tombstones, they are appended atomically.
+#[derive(Clone, Debug)]
 pub(super) struct Write {
     pub(super) group: String,
     pub(super) changes: Vec<Change>,
@@ -87,6 +87,23 @@ impl Write {
     pub(super) fn size(&self) -> usize {
         let records = self.changes.iter().map(|change| change.size(&self.group));
         256 + self.group.len() + records.sum::<usize>()
+    }
+
+    /// Removes the first changes that fit in `max_bytes`, if there are any and this is a deletion.
+    pub(super) fn take_tombstones(&mut self, max_bytes: usize) -> Option<Self> {
+        let mut first = Self { group: self.group.clone(), changes: Vec::new() };
+        let mut bytes = first.size();
+        let count = self.changes.iter().position(|change| {
+            bytes += change.size(&self.group);
+            bytes > max_bytes
+        })?;
+        let is_tombstone =
+            |it: &Change| matches!(it, Change::Offset(_, None) | Change::Group(None));
+        if count == 0 || !self.changes.iter().all(is_tombstone) {
+            return None;
+        }
+        first.changes = self.changes.drain(..count).collect();
+        Some(first)
     }
 }
 

@@ -60,7 +60,8 @@ impl Fixture {
     }
 
     fn flush(&mut self, outcome: Outcome) {
-        self.shard.written(self.shard.next_batch(usize::MAX).len(), outcome, self.now);
+        let count = self.shard.next_batch(usize::MAX).len();
+        self.shard.written(count, outcome, self.now);
     }
 
     fn join(

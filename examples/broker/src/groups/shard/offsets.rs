@@ -50,7 +50,7 @@ impl Shard {
         }
         let mut changes = self.tombstones(id, |_| true);
         changes.push(Change::Group(None));
-        Ok(self.write_in_chunks(id, changes))
+        Ok(self.write(id, changes))
     }
 
     /// Deletes offsets. Leaves in `keys` those that are kept because a member consumes the topic.
@@ -68,7 +68,7 @@ impl Shard {
         let in_use = |key: &PartitionKey| subscribed.as_ref().is_none_or(|it| it.contains(&key.0));
         let changes = self.tombstones(id, |key| keys.contains(key) && !in_use(key));
         keys.retain(in_use);
-        Ok(self.write_in_chunks(id, changes))
+        Ok(self.write(id, changes))
     }
 
     /// Deletes every group's offsets for a deleted topic.
@@ -86,7 +86,7 @@ impl Shard {
         let all = self.groups.keys().map(|id| (id.clone(), tombstones(self, id)));
         for (id, changes) in all.filter(|it| !it.1.is_empty()).collect::<Vec<_>>() {
             tracing::info!(group = id, records = changes.len(), "deleting obsolete group state");
-            drop(self.write_in_chunks(&id, changes));
+            drop(self.write(&id, changes));
         }
     }
 

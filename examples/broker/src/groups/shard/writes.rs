@@ -13,8 +13,6 @@ use crate::groups::{Deferred, Now, Outcome};
 
 /// Queued bytes above which requests that write get a retriable error.
 const MAX_BACKLOG_BYTES: usize = 16 << 20;
-/// The size at which a deletion is split, so that it fits in `max.message.bytes`.
-const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(super) struct Queued {
@@ -29,7 +27,8 @@ impl Shard {
     }
 
     /// Returns the oldest writes that fit in `max_bytes`. The first may exceed it.
-    pub(in crate::groups) fn next_batch(&self, max_bytes: usize) -> Vec<Arc<Write>> {
+    pub(in crate::groups) fn next_batch(&mut self, max_bytes: usize) -> Vec<Arc<Write>> {
+        self.split_deletion(max_bytes);
         let mut bytes = 0;
         let fitting = self.queue.iter().enumerate().take_while(|(index, queued)| {
             bytes += queued.bytes;
@@ -76,17 +75,16 @@ impl Shard {
         Ok(())
     }
 
-    pub(super) fn write_in_chunks(&mut self, id: &str, changes: Vec<Change>) -> Deferred {
-        let (mut chunk, mut bytes) = (Vec::new(), 0);
-        for change in changes {
-            if bytes >= CHUNK_BYTES {
-                self.enqueue(id, std::mem::take(&mut chunk), Completion::Nothing);
-                bytes = 0;
-            }
-            bytes += change.size(id);
-            chunk.push(change);
-        }
-        self.write(id, chunk)
+    /// Splits the oldest write if it is a deletion that exceeds `max_bytes`.
+    fn split_deletion(&mut self, max_bytes: usize) {
+        let Some(rest) = self.queue.front_mut().filter(|it| it.bytes > max_bytes) else { return };
+        let Some(group) = self.groups.get_mut(&rest.write.group) else { return };
+        let Some(first) = Arc::make_mut(&mut rest.write).take_tombstones(max_bytes) else { return };
+        let (bytes, before) = (first.size(), std::mem::replace(&mut rest.bytes, rest.write.size()));
+        self.queued_bytes.set(self.queued_bytes.get() + bytes + rest.bytes - before);
+        group.queued_writes += 1;
+        let write = Arc::new(first);
+        self.queue.push_front(Queued { write, bytes, completion: Completion::Nothing });
     }
 
     pub(super) fn write(&mut self, id: &str, changes: Vec<Change>) -> Deferred {
