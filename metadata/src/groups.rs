@@ -157,9 +157,11 @@ impl GroupsImage {
         }
     }
 
-    /// Returns the group of each commit whose transaction is still open.
-    pub fn pending_groups(&self) -> impl Iterator<Item = &str> {
-        self.pending.values().flat_map(BTreeMap::keys).map(|(group, _)| group.as_str())
+    /// Returns the commits whose transaction is still open, with their group, topic and partition.
+    pub fn pending_offsets(
+        &self,
+    ) -> impl Iterator<Item = (&str, &(String, i32), &CommittedOffset)> {
+        self.pending.values().flatten().map(|((group, key), commit)| (group.as_str(), key, commit))
     }
 
     /// Discards pending commits, which a marker in another partition must not complete.

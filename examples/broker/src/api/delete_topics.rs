@@ -25,7 +25,8 @@ pub(super) fn handle(
     let results = wanted.map(|wanted| {
         let (name, deleted) = match resolve(node, version, &wanted) {
             Ok(name) => {
-                let deleted = node.topics.delete(&name).map(|()| node.groups.topic_deleted(&name));
+                let deleted =
+                    node.topics.delete(&name).map(|id| node.groups.topic_deleted(&name, id));
                 (Some(name), deleted.map_err(|error| ApiError::from(&error)))
             }
             Err(api_error) => {

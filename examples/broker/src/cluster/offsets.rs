@@ -21,14 +21,18 @@ use crate::replicas::Partition;
 /// One wait for the high watermark. It is repeated, because a late commit must still be applied.
 const COMMIT_WAIT: Duration = Duration::from_mins(1);
 
-/// The topic id, partition count and leader epoch with which each partition was loaded.
+/// The metadata that the coordinator has received.
 #[derive(Debug, Default)]
-pub(super) struct Offsets(BTreeMap<i32, (Uuid, i32, LeaderEpoch)>);
+pub(super) struct Offsets {
+    /// The topic id, partition count and leader epoch with which each partition was loaded.
+    loaded: BTreeMap<i32, (Uuid, i32, LeaderEpoch)>,
+    image: Option<Arc<MetadataImage>>,
+}
 
 impl Offsets {
     /// Loads and unloads partitions. The data plane must already have received `image`.
-    pub(super) fn apply(&mut self, node: &Node, image: &MetadataImage) {
-        let mut previous = std::mem::take(&mut self.0);
+    pub(super) fn apply(&mut self, node: &Node, image: &Arc<MetadataImage>) {
+        let mut previous = std::mem::take(&mut self.loaded);
         if let (Some(topic), None) = (image.topic(OFFSETS_TOPIC), java_brokers(image).next()) {
             let count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
             let led = topic.partitions().filter(|it| it.1.leader == Some(node.identity.node_id));
@@ -40,11 +44,18 @@ impl Offsets {
                 if previous.remove(&index) != Some(term) {
                     node.groups.load(index, count, log);
                 }
-                self.0.insert(index, term);
+                self.loaded.insert(index, term);
             }
         }
         for index in previous.into_keys() {
             node.groups.unload(index);
+        }
+        // After loading, because a reload discards queued deletions.
+        let Some(old) = self.image.replace(Arc::clone(image)) else { return };
+        for id in image.changed_topics(&old) {
+            if let (Some(deleted), None) = (old.topic_by_id(id), image.topic_by_id(id)) {
+                node.groups.topic_deleted(deleted.name(), id);
+            }
         }
     }
 }

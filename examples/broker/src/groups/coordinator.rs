@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Instant;
 
+use alluvium_record_format::Uuid;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use parking_lot::RwLock;
@@ -140,10 +141,10 @@ impl Coordinator {
         Ok(groups)
     }
 
-    /// Queues the deletion of a deleted topic's offsets in the loaded partitions.
-    pub(crate) fn topic_deleted(&self, topic: &str) {
+    /// Queues the deletion of a deleted topic's offsets.
+    pub(crate) fn topic_deleted(&self, name: &str, id: Uuid) {
         for partition in self.all() {
-            partition.with(|shard, _| shard.delete_topic(topic)).ok();
+            partition.delete_topic(name, id);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Rebuilds a shard from its partition, which Kafka may have written.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use alluvium_log_manager::{Isolation, Log, ReadOptions, RecordRef};
@@ -93,12 +93,20 @@ impl Replay {
             let count = self.unknown_records;
             tracing::warn!(count, "skipped records of unknown types; offsets will not expire");
         }
-        let in_transaction: BTreeSet<_> = self.image.pending_groups().map(str::to_owned).collect();
-        for group in &in_transaction {
+        let mut in_transaction = HashMap::<_, BTreeMap<_, _>>::new();
+        for (group, key, commit) in self.image.pending_offsets() {
+            in_transaction
+                .entry(group.to_owned())
+                .or_default()
+                .insert(key.clone(), commit.topic_id);
+        }
+        let mut groups = self.image.finish();
+        for group in in_transaction.keys() {
             tracing::warn!(group, "ignoring offsets in an open transaction");
+            groups.entry(group.clone()).or_default();
         }
         let mut shard = Shard::new(Arc::clone(limits), now);
-        for (id, stored) in self.image.finish() {
+        for (id, stored) in groups {
             if !belongs(&id) {
                 tracing::warn!(group = id, "ignoring a group stored under another partition count");
                 continue;
@@ -107,7 +115,8 @@ impl Replay {
             // Only the newer protocols store members in records of their own.
             let implied = (!stored.members.is_empty()).then_some(GroupType::Consumer);
             group.stored_type = stored.group_type.or(implied);
-            group.is_uncertain = self.unknown_records > 0 || in_transaction.contains(&id);
+            group.is_uncertain = self.unknown_records > 0;
+            group.in_transaction = in_transaction.remove(&id).unwrap_or_default();
             if let (Some(GroupType::Classic), Some(value)) =
                 (group.stored_type, self.classic.get(&id))
             {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use alluvium_log_manager::{Clock, Log, SystemClock};
-use alluvium_record_format::Codec;
+use alluvium_record_format::{Codec, Uuid};
 use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -37,6 +37,8 @@ pub(super) struct Partition {
     /// The shard, or the error for requests while there is none.
     shard: Mutex<Outcome<Shard>>,
     is_loading: watch::Sender<bool>,
+    /// Topics deleted during loading. Locked before `shard`.
+    deleted_topics: Mutex<Vec<(String, Uuid)>>,
     has_writes: Notify,
     deadline_moved: Notify,
 }
@@ -46,16 +48,30 @@ impl Partition {
         Self {
             shard: Mutex::new(Err(ResponseError::CoordinatorLoadInProgress)),
             is_loading: watch::Sender::new(true),
+            deleted_topics: Mutex::default(),
             has_writes: Notify::new(),
             deadline_moved: Notify::new(),
         }
     }
 
     /// Ends loading, or closes the partition with an error. A closed partition stays closed.
-    pub(super) fn set(&self, new: Outcome<Shard>) {
+    pub(super) fn set(&self, mut new: Outcome<Shard>) {
+        let mut deleted = self.deleted_topics.lock();
+        if let Ok(shard) = &mut new {
+            deleted.drain(..).for_each(|(name, id)| shard.delete_topic(&name, id));
+        }
         let mut shard = self.shard.lock();
         if self.is_loading.send_replace(false) || new.is_err() {
             *shard = new;
+        }
+    }
+
+    /// Queues the deletion of a topic's offsets, now or when loading ends.
+    pub(super) fn delete_topic(&self, name: &str, id: Uuid) {
+        let mut deleted = self.deleted_topics.lock();
+        let queued = self.with(|shard, _| shard.delete_topic(name, id));
+        if queued == Err(ResponseError::CoordinatorLoadInProgress) {
+            deleted.push((name.to_owned(), id));
         }
     }
 

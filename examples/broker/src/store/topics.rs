@@ -266,8 +266,8 @@ impl Topics {
         Ok(())
     }
 
-    /// Deletes a topic, its logs and its config. Reads in progress complete normally.
-    pub(crate) fn delete(&self, name: &str) -> Result<(), TopicError> {
+    /// Deletes a topic, its logs and its config, and returns its ID. Reads in progress complete.
+    pub(crate) fn delete(&self, name: &str) -> Result<Uuid, TopicError> {
         let _guard = self.change_lock.lock();
         if name == OFFSETS_TOPIC {
             return Err(TopicError::OffsetsTopic);
@@ -285,7 +285,8 @@ impl Topics {
                 }
             }
         }
-        self.configs.set(name, &Overrides::new()).map_err(|source| TopicError::File { source })
+        self.configs.set(name, &Overrides::new()).map_err(|source| TopicError::File { source })?;
+        Ok(topic.id)
     }
 
     /// Validates an [`alter`](Self::alter) call without applying it.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use alluvium_metadata::GroupType;
+use alluvium_record_format::Uuid;
 
 use crate::groups::limits::{Charge, Limits};
 use crate::groups::membership::{Membership, State};
@@ -17,6 +18,8 @@ pub(in crate::groups) struct Group {
     pub(in crate::groups) stored_type: Option<GroupType>,
     /// Whether the log may hold state for this group that the broker cannot resolve.
     pub(in crate::groups) is_uncertain: bool,
+    /// The topic IDs of offsets in an open transaction, which Kafka may still commit.
+    pub(in crate::groups) in_transaction: BTreeMap<PartitionKey, Option<Uuid>>,
     /// Offsets whose records are committed.
     pub(super) offsets: BTreeMap<PartitionKey, Commit>,
     pub(super) queued_writes: usize,
@@ -32,6 +35,7 @@ impl Group {
             membership: Membership::default(),
             stored_type: None,
             is_uncertain: false,
+            in_transaction: BTreeMap::new(),
             offsets: BTreeMap::new(),
             queued_writes: 0,
             timer: None,
@@ -46,9 +50,11 @@ impl Group {
         match change {
             Change::Group(value) => self.stored_type = value.as_ref().map(|_| GroupType::Classic),
             Change::Offset(key, new) => {
-                let old = match new {
-                    Some(new) => self.offsets.insert(key.clone(), new.clone()),
-                    None => self.offsets.remove(key),
+                let old = if let Some(new) = new {
+                    self.offsets.insert(key.clone(), new.clone())
+                } else {
+                    self.in_transaction.remove(key);
+                    self.offsets.remove(key)
                 };
                 let size = |commit: Option<&Commit>| commit.map_or(0, |it| it.size(key));
                 self.bytes.set(self.bytes.get() + size(new.as_ref()) - size(old.as_ref()));
@@ -64,14 +70,16 @@ impl Group {
     pub(super) fn is_unused(&self) -> bool {
         self.membership.is_vacant()
             && self.offsets.is_empty()
+            && self.in_transaction.is_empty()
             && self.stored_type.is_none()
             && self.queued_writes == 0
     }
 
     /// Returns tombstones for the expired offsets, and for the group if nothing of it remains.
     pub(super) fn expired(&self, retention_ms: i64, now_ms: i64) -> Vec<Change> {
+        let is_unresolved = self.is_uncertain || !self.in_transaction.is_empty();
         // A tombstone would follow a queued commit in the log, and delete it.
-        if self.is_foreign() || self.is_uncertain || self.queued_writes > 0 {
+        if self.is_foreign() || is_unresolved || self.queued_writes > 0 {
             return Vec::new();
         }
         let members = &self.membership;

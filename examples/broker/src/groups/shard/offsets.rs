@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use alluvium_record_format::Uuid;
 use kafka_protocol::ResponseError;
 
 use super::Shard;
@@ -48,7 +49,7 @@ impl Shard {
             tracing::warn!(group = id, "only Kafka can delete a KIP-848 or streams group");
             return Err(ResponseError::PolicyViolation);
         }
-        let mut changes = self.tombstones(id, |_| true);
+        let mut changes = self.tombstones(id, |_, _| true);
         changes.push(Change::Group(None));
         Ok(self.write(id, changes))
     }
@@ -66,14 +67,18 @@ impl Shard {
         }
         let subscribed = members.subscribed_topics();
         let in_use = |key: &PartitionKey| subscribed.as_ref().is_none_or(|it| it.contains(&key.0));
-        let changes = self.tombstones(id, |key| keys.contains(key) && !in_use(key));
+        let changes = self.tombstones(id, |key, _| keys.contains(key) && !in_use(key));
         keys.retain(in_use);
         Ok(self.write(id, changes))
     }
 
-    /// Deletes every group's offsets for a deleted topic.
-    pub(in crate::groups) fn delete_topic(&mut self, topic: &str) {
-        self.sweep(|shard, id| shard.tombstones(id, |key| key.0 == topic));
+    /// Deletes every group's offsets for a deleted topic, but not for a new one of the same name.
+    pub(in crate::groups) fn delete_topic(&mut self, name: &str, topic_id: Uuid) {
+        self.sweep(|shard, id| {
+            shard.tombstones(id, |key, stored| {
+                key.0 == name && stored.is_none_or(|it| it == topic_id)
+            })
+        });
     }
 
     pub(super) fn expire(&mut self, now: Now) {
@@ -90,16 +95,23 @@ impl Shard {
         }
     }
 
-    /// Returns tombstones for the selected offsets, including those that are still being written.
-    fn tombstones(&self, id: &str, select: impl Fn(&PartitionKey) -> bool) -> Vec<Change> {
+    /// Returns tombstones for the offsets selected by key and latest topic ID, including those
+    /// that are still being written or in an open transaction.
+    fn tombstones(
+        &self,
+        id: &str,
+        select: impl Fn(&PartitionKey, Option<Uuid>) -> bool,
+    ) -> Vec<Change> {
         let Some(group) = self.groups.get(id) else { return Vec::new() };
         let writes = self.queue.iter().filter(|it| it.write.group == id).take(group.queued_writes);
         let queued = writes.flat_map(|it| &it.write.changes).filter_map(|change| match change {
-            Change::Offset(key, Some(_)) => Some(key),
+            Change::Offset(key, Some(commit)) => Some((key, commit)),
             _ => None,
         });
-        let keys: BTreeSet<_> =
-            group.offsets.keys().chain(queued).filter(|it| select(it)).collect();
-        keys.into_iter().map(|key| Change::Offset(key.clone(), None)).collect()
+        let mut latest: BTreeMap<_, _> =
+            group.in_transaction.iter().map(|(key, id)| (key, *id)).collect();
+        latest.extend(group.offsets.iter().chain(queued).map(|(key, it)| (key, it.topic_id)));
+        let selected = latest.into_iter().filter(|(key, topic_id)| select(key, *topic_id));
+        selected.map(|(key, _)| Change::Offset(key.clone(), None)).collect()
     }
 }

@@ -1,6 +1,7 @@
 //! Visibility, deletion and expiry of offsets.
 
 use alluvium_metadata::GroupType;
+use alluvium_record_format::Uuid;
 use kafka_protocol::ResponseError as Error;
 
 use super::*;
@@ -86,4 +87,20 @@ fn groups_hash_as_in_java() {
     // The hash codes are 99162322, 1772899, -862545276 and `i32::MIN`.
     let groups = ["hello", "😀", "Hello World", "polygenelubricants"];
     assert_eq!(groups.map(|group| partition_for(group, 50).unwrap()), [22, 49, 26, 0]);
+}
+
+#[test]
+fn a_late_topic_deletion_keeps_the_offsets_of_the_recreated_topic() {
+    let mut it = Fixture::new(|_| {});
+    let [old, new] = [1, 2].map(|byte| Uuid::from_bytes([byte; 16]));
+    // The last commit replaces one for the old topic, and is still queued.
+    let commits = [(0, None), (1, Some(old)), (2, Some(new)), (3, Some(old)), (3, Some(new))];
+    for (offset, (partition, topic_id)) in (0..).zip(commits) {
+        it.flush(Ok(()));
+        let commit = Commit { offset, topic_id, ..Commit::default() };
+        it.shard.commit("g", ADMIN, vec![(("t".to_owned(), partition), commit)], it.now).unwrap();
+    }
+    it.shard.delete_topic("t", old);
+    it.flush(Ok(()));
+    assert_eq!(it.offsets(), [2, 4]);
 }
