@@ -1,15 +1,19 @@
 //! The offsets topic of a single node, which leads every partition and is its only replica.
 
-use alluvium_log_manager::{LeaderRequest, Log, StartReport};
+use alluvium_log_manager::{LeaderRequest, Log, ReadOptions, StartReport};
+use alluvium_metadata::Coordinator;
 use kafka_protocol::ResponseError;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 
-use super::{OFFSETS_TOPIC, OffsetsLog, Outcome};
+use super::{OFFSETS_TOPIC, OffsetsLog, Outcome, partition_for};
 use crate::api::chain;
 use crate::broker::Node;
 use crate::settings::GroupSettings;
-use crate::store::{NewTopic, TopicError, leader_epoch};
+use crate::store::{NewTopic, Topic, leader_epoch};
+
+/// The records per partition that are checked against an unconfirmed partition count.
+const SAMPLED_RECORDS: usize = 100;
 
 /// Creates `__consumer_offsets` on first use and loads it into the coordinator.
 #[derive(Debug)]
@@ -41,28 +45,63 @@ impl Standalone {
         if self.is_incomplete {
             return Err(format!("a log directory or a partition of {OFFSETS_TOPIC} is offline"));
         }
-        let opened = self.opened.get_or_try_init(|| load_all(node)).await;
-        opened.copied().map_err(|error| format!("cannot create {OFFSETS_TOPIC}: {}", chain(&error)))
+        self.opened.get_or_try_init(|| load_all(node)).await.copied()
     }
 }
 
-async fn load_all(node: &Node) -> Result<(), TopicError> {
+async fn load_all(node: &Node) -> Result<(), String> {
     let settings = &node.settings.groups;
     if settings.replication_factor.is_some_and(|factor| factor > 1) {
         tracing::warn!("ignoring `offsets.topic.replication.factor`: this is the only broker");
     }
     let create = || node.topics.create(&offsets_topic(settings));
     let created = node.run_blocking(&node.admin_permits, create).await;
-    let topic = created.or_else(|error| node.topics.by_name(OFFSETS_TOPIC).ok_or(error))?;
-    let count = i32::try_from(topic.logs.len()).unwrap_or(i32::MAX);
-    for (index, log) in topic.partitions() {
-        if let Some(log) = log {
+    let topic = created
+        .or_else(|error| node.topics.by_name(OFFSETS_TOPIC).ok_or(error))
+        .map_err(|error| format!("cannot create {OFFSETS_TOPIC}: {}", chain(&error)))?;
+    let count = node.run_blocking(&node.admin_permits, || partition_count(node, &topic)).await?;
+    for index in 0..count {
+        if let Some(log) = topic.log(index) {
             node.groups.load(index, count, LocalLog(log.clone()));
         } else {
             tracing::error!("{OFFSETS_TOPIC}-{index} is missing, so its groups are unavailable");
         }
     }
     Ok(())
+}
+
+/// Returns the count by which the stored groups were partitioned.
+///
+/// The directories give too low a count if the last ones are missing. Every group would then hash
+/// to another partition and appear to have no offsets.
+fn partition_count(node: &Node, topic: &Topic) -> Result<i32, String> {
+    let recorded = node.topics.kafka_partition_count(topic.id);
+    let count = i32::try_from(recorded.unwrap_or(topic.logs.len())).unwrap_or(i32::MAX);
+    if recorded.is_some() || u32::try_from(count) == Ok(node.settings.groups.partition_count) {
+        return Ok(count);
+    }
+    for (index, log) in topic.partitions() {
+        let problem = match log {
+            None => "is missing",
+            Some(log) if first_groups(log).any(|it| partition_for(&it, count) != Some(index)) => {
+                "was written with another partition count"
+            }
+            Some(_) => continue,
+        };
+        return Err(format!(
+            "{OFFSETS_TOPIC} is incomplete: partition {index} of {count} {problem}; restore the \
+             missing directories, or set `offsets.topic.num.partitions={count}` if that is correct"
+        ));
+    }
+    Ok(count)
+}
+
+/// Returns the groups of a log's first records. Loading reports unreadable records.
+fn first_groups(log: &Log) -> impl Iterator<Item = String> {
+    let records = log.reader(ReadOptions::new()).into_iter().map_while(Result::ok);
+    records.take(SAMPLED_RECORDS).filter_map(|record| {
+        Coordinator::Group.decode(record.key.as_deref()?, None).ok()?.key.get("group").ok()
+    })
 }
 
 /// Returns the offsets topic as Kafka creates it.

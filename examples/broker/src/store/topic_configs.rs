@@ -147,6 +147,11 @@ impl TopicConfigs {
         self.node.metadata_log().is_some_and(|log| log.image().topic_by_id(id).is_some())
     }
 
+    /// Returns a topic's partition count in Kafka's metadata log.
+    pub(crate) fn kafka_partition_count(&self, id: alluvium_record_format::Uuid) -> Option<usize> {
+        Some(self.node.metadata_log()?.image().topic_by_id(id)?.partitions().count())
+    }
+
     /// Returns whether Kafka formatted the log directories.
     pub(crate) fn is_kafka_disk(&self) -> bool {
         self.node.kind() != NodeKind::Standalone

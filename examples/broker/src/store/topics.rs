@@ -186,6 +186,11 @@ impl Topics {
         self.configs.integer(name, "min.insync.replicas")
     }
 
+    /// Returns a topic's partition count in Kafka's metadata log, including other brokers' logs.
+    pub(crate) fn kafka_partition_count(&self, id: Uuid) -> Option<usize> {
+        self.configs.kafka_partition_count(id)
+    }
+
     pub(crate) const fn defaults(&self) -> &LogConfig {
         self.configs.defaults()
     }
