@@ -8,6 +8,9 @@ use alluvium_record_format::Codec;
 
 use super::{SettingsError, integer};
 
+/// Caps an interval, so that adding it to an `Instant` cannot overflow.
+const CENTURY_MS: u64 = 100 * 365 * 86_400_000;
+
 /// Settings of the group coordinator. `docs/consumer-groups.md` describes each key.
 #[doc(alias = "GroupCoordinatorConfig")]
 #[derive(Clone, Debug)]
@@ -63,6 +66,10 @@ impl GroupSettings {
         let (codec, factor) =
             ("offsets.topic.compression.codec", "offsets.topic.replication.factor");
         let codec_id = u8::try_from(natural(codec, 0)?).ok();
+        let check = "offsets.retention.check.interval.ms";
+        let check_ms = config.get(check).map_or(Some(600_000_u64), |text| text.parse().ok());
+        let check_ms =
+            check_ms.filter(|ms| *ms > 0).ok_or_else(|| invalid(check, "a positive integer"))?;
         Ok(Self {
             initial_delay: millis(natural("group.initial.rebalance.delay.ms", 3000)?),
             session_timeout: millis(min_session)..=millis(max_session),
@@ -71,7 +78,7 @@ impl GroupSettings {
             max_memory_bytes: positive(Self::MAX_MEMORY, 512 << 20)? as usize,
             max_offset_metadata_bytes: natural("offset.metadata.max.bytes", 4096)? as usize,
             retention_ms: Some(i64::from(positive(Self::RETENTION, 10_080)?) * 60_000),
-            retention_check: millis(positive("offsets.retention.check.interval.ms", 600_000)?),
+            retention_check: Duration::from_millis(check_ms.min(CENTURY_MS)),
             commit_timeout: millis(positive("offsets.commit.timeout.ms", 5000)?),
             partition_count: within("offsets.topic.num.partitions", 50, 1..=10_000, "1 to 10000")?,
             replication_factor: config.get(factor).map(|_| positive(factor, 1)).transpose()?,
