@@ -2,6 +2,7 @@
 
 mod driver;
 mod offsets;
+mod random;
 mod rebalance;
 
 use std::time::{Duration, Instant};

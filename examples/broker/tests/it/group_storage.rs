@@ -1,16 +1,22 @@
 //! Group state in `__consumer_offsets`: restarts, and records that Kafka writes.
 
+mod failover;
+
 use std::time::Duration;
 
-use alluvium_metadata::{Message, schemas};
+use alluvium_log_manager::{ReadOptions, RecordReader};
+use alluvium_metadata::{Message, Struct, schemas};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, Sequence,
     SimpleRecord, Timestamp, TxnOutcome,
 };
-use kafka_protocol::messages::{DeleteTopicsRequest, FindCoordinatorRequest, OffsetFetchRequest};
+use kafka_protocol::messages::{
+    DeleteGroupsRequest, DeleteTopicsRequest, FindCoordinatorRequest, OffsetFetchRequest,
+};
 
 use crate::client::{TIME, name};
-use crate::disk::Disk;
+use crate::controller::eventually;
+use crate::disk::{Disk, id};
 use crate::groups::{commit, commit_request, committed, group, join, start};
 
 const SEGMENT: &str = "d/__consumer_offsets-0/00000000000000000000.log";
@@ -140,4 +146,136 @@ fn an_undecodable_partition_reports_an_error_instead_of_no_offsets() {
     let found = client.call(3, &FindCoordinatorRequest::default());
     assert!(found.error_message.unwrap().contains("failed to load"));
     assert_eq!(client.call(7, &all_offsets("g")).error_code, 15);
+}
+
+/// Without a tombstone, the offset returns when Kafka commits the transaction.
+#[test]
+fn deletion_covers_offsets_in_an_open_transaction() {
+    let (disk, mut segment) = (Disk::new(), Segment::default());
+    segment.commit(Some(1), "g", 2);
+    segment.commit(Some(1), "h", 2);
+    disk.write(SEGMENT, segment.0.concat());
+    // The tombstones must be in the same segment as the old commits.
+    let (broker, mut client) = start(&disk, &["log.roll.hours=1000000"]);
+    let delete = DeleteGroupsRequest::default().with_groups_names(vec![group("g")]);
+    let codes = [(); 2].map(|()| client.call(2, &delete).results[0].error_code);
+    client.call(5, &DeleteTopicsRequest::default().with_topic_names(vec![name("t")]));
+    assert!(broker.stop());
+
+    segment.0.resize(10, Vec::new());
+    segment.end(1, TxnOutcome::Commit);
+    let (written, disk) = (std::fs::read(disk.path(SEGMENT)).unwrap(), Disk::new());
+    disk.write(SEGMENT, [written, segment.0.pop().unwrap()].concat());
+    let (_broker, mut client) = start(&disk, &[]);
+    assert_eq!(["g", "h"].map(|id| committed(&mut client, 9, id)), [-1, -1]);
+    assert_eq!(codes, [0, 69]);
+}
+
+#[test]
+fn a_deletion_larger_than_a_batch_is_complete() {
+    let (disk, mut segment) = (Disk::new(), Segment::default());
+    for partition in 0..1020 {
+        let key = Message::new(&schemas::OFFSET_COMMIT_KEY).with("group", "g").with("topic", "t");
+        let value = Message::new(&schemas::OFFSET_COMMIT_VALUE);
+        segment.push(None, &key.with("partition", partition), &value);
+    }
+    disk.write(SEGMENT, segment.0.concat());
+    let (_broker, mut client) = start(&disk, &["message.max.bytes=8000"]);
+    let delete = DeleteGroupsRequest::default().with_groups_names(vec![group("g")]);
+    assert_eq!(client.call(2, &delete).results[0].error_code, 0);
+    assert_eq!(client.call(7, &all_offsets("g")).topics.len(), 0);
+}
+
+/// With a wrong partition count, groups hash to other partitions and appear to have no offsets.
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the renames need not be durable")]
+fn a_missing_last_partition_does_not_reset_the_groups() {
+    // Of four partitions, `d` belongs to 0 and `c` to 3. Of three, they belong to 1 and 0.
+    for (id, missing) in [("d", &[3][..]), ("c", &[1, 3])] {
+        let (disk, four) = (Disk::new(), ["offsets.topic.num.partitions=4"]);
+        let rename = |from, to| {
+            for index in missing {
+                let path = |dir| disk.path(&format!("{dir}/__consumer_offsets-{index}"));
+                std::fs::rename(path(from), path(to)).unwrap();
+            }
+        };
+        let (broker, mut client) = start(&disk, &four);
+        assert_eq!(commit(&mut client, 9, &commit_request(id, 7, "")), 0);
+        assert!(broker.stop());
+
+        rename("d", ".");
+        let (broker, mut client) = start(&disk, &four);
+        assert_ne!(client.call(7, &all_offsets(id)).error_code, 0);
+        let found = client.call(3, &FindCoordinatorRequest::default());
+        assert!(found.error_message.unwrap().contains("is incomplete"));
+        assert!(broker.stop());
+
+        rename(".", "d");
+        let (_broker, mut client) = start(&disk, &four);
+        assert_eq!(committed(&mut client, 9, id), 7);
+    }
+}
+
+#[test]
+fn the_partition_count_of_a_kafka_disk_comes_from_its_metadata() {
+    let (disk, mut segment, topic) = (Disk::new(), Segment::default(), id("offsets"));
+    segment.commit(None, "d", 7);
+    disk.write(SEGMENT, segment.0.concat());
+    let metadata = format!("version: 0\ntopic_id: {topic}");
+    disk.write("d/__consumer_offsets-0/partition.metadata", metadata);
+    disk.format("d", "#\n");
+    let records = [
+        Message::new(&schemas::REGISTER_BROKER_RECORD).with("BrokerId", 1),
+        Message::topic("__consumer_offsets", topic),
+        Message::partition(topic, 0, &[1]),
+        Message::partition(topic, 1, &[2]),
+    ];
+    disk.metadata_log("d", &records);
+    let (_broker, mut client) = start(&disk, &[]);
+    assert_eq!(committed(&mut client, 9, "d"), 7);
+    assert_eq!(client.call(7, &all_offsets("c")).error_code, 16);
+}
+
+#[test]
+fn every_stored_version_loads() {
+    let (disk, mut segment) = (Disk::new(), Segment::default());
+    let ids = ["0", "1", "2", "3", "4"];
+    for (version, id) in (0..).zip(ids) {
+        let value = |schema| Message::new(schema).with_version(version);
+        let key = Message::new(&schemas::OFFSET_COMMIT_KEY).with("group", id).with("topic", "t");
+        segment.push(None, &key, &value(&schemas::OFFSET_COMMIT_VALUE).with("offset", 7));
+        let key = Message::new(&schemas::GROUP_METADATA_KEY).with("group", id);
+        let members = vec![Struct::new().with("memberId", "a")];
+        segment.push(None, &key, &value(&schemas::GROUP_METADATA_VALUE).with("members", members));
+    }
+    disk.write(SEGMENT, segment.0.concat());
+    let (_broker, mut client) = start(&disk, &[]);
+    assert_eq!(ids.map(|id| committed(&mut client, 9, id)), [7; 5]);
+}
+
+#[test]
+fn the_retention_check_interval_is_a_long_as_in_kafka() {
+    let disk = Disk::new();
+    let never = format!("offsets.retention.check.interval.ms={}", i64::MAX);
+    let (_broker, mut client) = start(&disk, &[&never]);
+    assert_eq!(commit(&mut client, 9, &commit_request("g", 7, "")), 0);
+}
+
+#[test]
+fn compaction_keeps_the_latest_commits_and_deletions() {
+    let disk = Disk::new();
+    let eager = ["offsets.topic.num.partitions=1", "log.roll.ms=1", "log.cleaner.backoff.ms=10"];
+    let (broker, mut client) = start(&disk, &eager);
+    for (id, offset) in [("g", 1), ("deleted", 1), ("g", 2)] {
+        assert_eq!(commit(&mut client, 9, &commit_request(id, offset, "")), 0);
+    }
+    client.call(2, &DeleteGroupsRequest::default().with_groups_names(vec![group("deleted")]));
+    eventually(|| {
+        assert_eq!(commit(&mut client, 9, &commit_request("busy", 3, "")), 0);
+        let reader = RecordReader::open(disk.path("d/__consumer_offsets-0"), ReadOptions::new());
+        reader.unwrap().into_iter().next().unwrap().is_ok_and(|first| first.offset.get() == 2)
+    });
+    assert!(broker.stop());
+    let (_broker, mut client) = start(&disk, &[]);
+    assert_eq!(["g", "deleted", "busy"].map(|id| committed(&mut client, 9, id)), [2, -1, 3]);
 }
