@@ -128,7 +128,7 @@ fn finds_corruption(alluvium: &Alluvium, data: &Path) -> Result<()> {
     let verified = alluvium.output(data, &["verify", "."])?;
     let text = String::from_utf8(verified.stdout)?;
     let is_found =
-        text.contains(&format!("batch-crc ./{SEGMENT}")) && text.contains("\n1 error:");
+        text.contains(&format!("batch-crc ./{SEGMENT}")) && text.contains("\n1 damaged:");
     ensure!(verified.status.code() == Some(1) && is_found, "{text}");
     let planned = alluvium.output(data, &["recover", "--dry-run", "--all", "kept-0"])?;
     ensure!(planned.status.code() == Some(1), "recover --dry-run: {}", planned.status);

@@ -43,7 +43,7 @@ fn a_length_that_claims_the_whole_file_takes_no_memory() {
     let dir = lying_length();
     let (code, text) = limited(dir.path(), "verify t-0");
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("error batch-crc"), "{text}");
+    assert!(text.contains("damage batch-crc"), "{text}");
 }
 
 /// 512 MiB of zeros in a few KiB.

@@ -386,10 +386,10 @@ fn the_report_for_people_names_file_byte_and_what_to_do() {
     let run = run(dir.path(), &["verify", "t-0"]);
     assert_eq!(run.code, Some(1));
     let lines: Vec<_> = run.text().lines().collect();
-    assert_eq!(lines[0], format!("error torn-tail {LOG}, byte 236"));
+    assert_eq!(lines[0], format!("damage torn-tail {LOG}, byte 236"));
     assert_eq!(lines[1], "  the last 64 bytes are an incomplete batch");
     assert!(lines[2].contains("`alluvium recover PARTITION`"), "{}", lines[2]);
-    assert!(lines.last().unwrap().starts_with("1 error: 1 partition, 1 segment, 2 batches"));
+    assert!(lines.last().unwrap().starts_with("1 damaged: 1 partition, 1 segment, 2 batches"));
 }
 
 #[test]

@@ -82,12 +82,12 @@ impl<'c> Report<'c> {
     }
 
     fn text(&mut self, kind: Kind, path: &Path, byte: Option<u64>, detail: &str) {
-        let (name, colour) = match kind.severity {
-            Severity::Damage => ("error", AnsiColor::Red.on_default().bold()),
-            other => (other.name(), AnsiColor::Yellow.on_default()),
+        let colour = match kind.severity {
+            Severity::Damage => AnsiColor::Red.on_default().bold(),
+            _ => AnsiColor::Yellow.on_default(),
         };
         let (style, dim) = (self.console.style(colour), self.console.style(Style::new().dimmed()));
-        let code = kind.code;
+        let (name, code) = (kind.severity.name(), kind.code);
         self.console.print(format_args!("{style}{name} {code}{style:#} {}", path.display()));
         if let Some(byte) = byte {
             self.console.print(format_args!(", byte {byte}"));
@@ -114,8 +114,8 @@ impl<'c> Report<'c> {
         let verdict = match (damage, failures) {
             (0, 0) => "valid".to_owned(),
             (0, _) => format!("{failures} unreadable"),
-            (_, 0) => Count(damage, "error").to_string(),
-            (_, _) => format!("{}, {failures} unreadable", Count(damage, "error")),
+            (_, 0) => format!("{damage} damaged"),
+            (_, _) => format!("{damage} damaged, {failures} unreadable"),
         };
         let notes = if notes > 0 { format!(", {}", Count(notes, "note")) } else { String::new() };
         self.console.print(format_args!(
