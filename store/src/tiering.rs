@@ -17,9 +17,6 @@ pub(crate) use disabled::Tiering;
 #[cfg(feature = "tiered")]
 pub(crate) use enabled::Tiering;
 
-/// `LocalCatalog::FILE_NAME`, which a build without the feature must recognize too.
-const CATALOG: &str = "alluvium-remote-segments";
-
 const ADVICE: &str = "pass the bucket's URL to `Options::tiered_storage` (feature `tiered`)";
 
 /// Starts tiering if `options` has a URL. Otherwise fails if a log needs one.
@@ -43,7 +40,7 @@ pub(crate) fn start(
 }
 
 fn is_tiered(log: &RawLog) -> bool {
-    log.config().remote_storage() || log.dir().path().join(CATALOG).exists()
+    log.config().remote_storage()
 }
 
 /// Enables tiering in the config of a log that is not compacted, if the store has a bucket.

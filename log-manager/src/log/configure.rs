@@ -7,8 +7,14 @@ use crate::{
 };
 
 impl LogOptions {
-    /// Returns the caller's config, or else the partition's config according to its node.
+    /// Returns the config to open the partition with.
     pub(super) fn resolve_config(&self, partition: &PartitionPath) -> Result<LogConfig, LogError> {
+        let config = self.choose_config(partition)?;
+        Ok(if partition.has_catalog() { tiered(config) } else { config })
+    }
+
+    /// Returns the caller's config, or else the partition's config according to its node.
+    fn choose_config(&self, partition: &PartitionPath) -> Result<LogConfig, LogError> {
         let path = partition.path();
         DirKind::check_partition(path).map_err(|error| LogError::directory(path, error))?;
         if let Some(given) = &self.config

@@ -48,6 +48,8 @@ impl Log {
 
     /// Makes a tiered log local again. The log start offset advances past the remote-only records.
     ///
+    /// The log reopens as tiered while its directory has an `alluvium-remote-segments` catalog.
+    ///
     /// # Errors
     ///
     /// Fails like [`increment_log_start_offset`](Self::increment_log_start_offset).

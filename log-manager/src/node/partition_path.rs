@@ -32,6 +32,9 @@ pub struct PartitionPath {
 }
 
 impl PartitionPath {
+    /// The file in which `alluvium-tiered` lists the remote segments of an unreplicated log.
+    pub(crate) const CATALOG: &'static str = "alluvium-remote-segments";
+
     /// Resolves `path`, which need not exist yet.
     ///
     /// In a chain of symlinks, the first entry that is in a log directory counts. A shortcut to a
@@ -78,6 +81,12 @@ impl PartitionPath {
         let name = self.name.as_ref()?;
         matches!(name.state, PartitionDirState::Current | PartitionDirState::Future(_))
             .then(|| TopicPartition::new(&*name.topic, name.partition))
+    }
+
+    /// Returns whether the partition has a catalog, which makes it tiered whatever its config says.
+    /// Loading it as local would raise the log start offset, and so delete the remote segments.
+    pub(crate) fn has_catalog(&self) -> bool {
+        self.path().join(Self::CATALOG).exists()
     }
 }
 

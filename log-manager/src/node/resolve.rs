@@ -41,11 +41,15 @@ impl Node {
             // Alluvium created this topic on a Kafka disk.
             unknown = None;
         }
-        if !in_metadata && partition.is_some_and(|partition| self.looks_tiered(partition)) {
+        if !in_metadata && partition.is_some_and(|it| self.looks_tiered(it) && !it.has_catalog()) {
             values.set(ConfigSource::Default, "remote.storage.enable", "true");
         }
         values.0.extend(self.overrides.0.clone());
-        let config = values.build(&mut errors);
+        let mut config = values.build(&mut errors);
+        if !config.remote_storage() && partition.is_some_and(PartitionPath::has_catalog) {
+            values.set(ConfigSource::Default, "remote.storage.enable", "true");
+            config = values.build(&mut errors);
+        }
 
         let is_confirmed = in_metadata || is_stored;
         let is_default_policy = values.source("cleanup.policy") > ConfigSource::InternalTopic;

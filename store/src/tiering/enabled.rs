@@ -37,6 +37,9 @@ impl Tiering {
         for partition in manager.partitions() {
             let log = manager.log(&partition)?;
             check_config(&log)?;
+            if log.config().remote_storage() {
+                tiering.attach(&log)?;
+            }
             if manager.unknown_config(&partition).is_some() {
                 continue;
             }
@@ -68,7 +71,7 @@ impl Tiering {
     pub(crate) fn attach(&self, log: &RawLog) -> Result<()> {
         if self.find(log.name(), log.dir()).is_none() {
             let (bucket, path) =
-                (self.worker.bucket.clone(), log.dir().path().join(super::CATALOG));
+                (self.worker.bucket.clone(), log.dir().path().join(LocalCatalog::FILE_NAME));
             let entry = TieredLog::standalone(log.clone(), bucket, path, None, 0)?;
             self.worker.logs.lock().insert(log.name().into(), entry);
         }
@@ -153,11 +156,11 @@ impl Drop for Tiering {
     }
 }
 
-/// Refuses a log with remote segments that was loaded as local. Its log start offset is too high,
-/// so retention would delete them.
+/// Refuses a log with remote segments whose stored config is lost or corrupt.
 fn check_config(log: &RawLog) -> Result<()> {
     let dir = log.dir().path();
-    if !log.config().remote_storage()
+    let stored = StoredConfig::read(log.dir().io(), &dir).ok().flatten();
+    if stored.is_none_or(|config| !config.remote_storage())
         && let Some(catalog) = LocalCatalog::open(dir.join(LocalCatalog::FILE_NAME))?
         && !catalog.segments()?.is_empty()
     {
