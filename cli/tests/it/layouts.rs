@@ -77,6 +77,31 @@ fn tiered(has_metadata: bool) -> Host {
     host
 }
 
+/// The broker deletes the remote segments below the log start offset.
+#[test]
+fn a_catalog_protects_the_log_start_whatever_the_config_says() {
+    for command in ["recover", "reindex", "truncate --to 5", "retain --set retention.ms=1"] {
+        for flags in ["", " --set remote.storage.enable=false"] {
+            let host = tiered(false);
+            host.remove("d/meta.properties");
+            host.write("d/t-0/alluvium-remote-segments", "");
+            host.exits(0, &format!("{command}{flags} d/t-0"));
+            assert_eq!(host.text(STARTS), "0\n1\nt 0 0\n", "{command}{flags}");
+            assert!(host.path(&file(3, "log")).exists(), "{command}{flags}");
+        }
+    }
+}
+
+#[test]
+fn salvage_into_a_log_directory_keeps_the_log_start_of_remote_data() {
+    let host = tiered(true);
+    host.write(STARTS, "0\n1\nt 0 1\n");
+    host.write("e/meta.properties", host.text("d/meta.properties"));
+    host.write("e/log-start-offset-checkpoint", "0\n0\n");
+    host.exits(0, "salvage d/t-0 e/t-0");
+    assert_eq!(host.text("e/log-start-offset-checkpoint"), host.text(STARTS));
+}
+
 #[test]
 fn no_command_moves_the_log_start_or_drops_the_epochs_of_remote_data() {
     for has_metadata in [true, false] {

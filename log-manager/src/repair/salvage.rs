@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::{
     Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, Offset, Position,
 };
-use alluvium_recovery::{FileError, PartitionMetadata};
+use alluvium_recovery::{CheckpointKind, FileError, PartitionMetadata};
 use alluvium_segment::{DirLock, EntryHead, Io};
 
 use self::neighbours::{Place, SegmentBounds};
@@ -118,6 +118,9 @@ impl<'a> Salvage<'a> {
                 summary.losses += 1;
             }
         }
+        // A higher log start offset would delete remote segments. A lower one is harmless.
+        let checkpoint = || self.partition.checkpoint(CheckpointKind::LogStart).ok().flatten();
+        let start = is_tiered.then(|| checkpoint().unwrap_or_default());
         let log = Log::options().config(config).clean(false).lock(lock).open(out)?;
         let payloads = PayloadReader::default();
         let mut copier = Copier { listener, log, payloads, summary, epoch: None };
@@ -126,7 +129,7 @@ impl<'a> Salvage<'a> {
             let next = self.sources[index..].iter().find(|(next, _)| next > base);
             let near = SegmentBounds::new(*base, next.map(|(next, file)| (*next, file)))?;
             if copier.summary.kept == 0 && base.get() > 0 {
-                copier.log.truncate_fully_and_start_at(*base, None)?;
+                copier.log.truncate_fully_and_start_at(*base, start.min(Some(*base)))?;
             }
             copier.segment(&file, &near)?;
         }
