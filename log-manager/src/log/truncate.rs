@@ -37,10 +37,10 @@ impl Log {
                 return writer.truncate_epochs(shared, end).map(|()| false);
             }
             let truncated = if offset < writer.segments.first().base_offset() {
-                // The records below `offset` are still in remote storage.
+                // The records below `offset` are still in remote storage, and are found by epoch.
                 let start =
                     if config.remote_storage() { shared.log_start().min(offset) } else { offset };
-                writer.restart_at(shared, config, offset, start, effects)
+                writer.restart_at(shared, config, start..offset, start < offset, effects)
             } else {
                 writer.truncate(shared, config, offset, effects)
             };
@@ -65,7 +65,7 @@ impl Log {
     ) -> Result<(), LogError> {
         let start = log_start_offset.unwrap_or(offset);
         self.with_truncation_locks(offset, start, |writer, shared, config, effects| {
-            let restarted = writer.restart_at(shared, config, offset, start, effects);
+            let restarted = writer.restart_at(shared, config, start..offset, false, effects);
             restarted.map_err(|error| shared.disk_failed(error))
         })
     }
@@ -271,8 +271,8 @@ impl Writer {
         &mut self,
         shared: &Shared,
         config: &LogConfig,
-        offset: Offset,
-        start: Offset,
+        Range { start, end: offset }: Range<Offset>,
+        keeps_epochs: bool,
         effects: &mut Effects,
     ) -> Result<(), LogError> {
         let at = offset.get();
@@ -280,7 +280,11 @@ impl Writer {
         tracing::info!(log = shared.name(), at, "Truncating and starting log");
         self.remove_all(shared, config, effects)?;
         self.begin_at(shared, config, offset)?;
-        self.epochs.clear();
+        if keeps_epochs {
+            self.epochs.truncate_from_end(offset);
+        } else {
+            self.epochs.clear();
+        }
         self.publish_epochs(shared);
         self.write_epochs(shared)?;
         self.forget_producers(offset)?;
