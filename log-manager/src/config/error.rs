@@ -35,6 +35,12 @@ pub enum ConfigError {
         /// The key whose value is too small.
         other: &'static str,
     },
+    /// Tiered storage and compaction are both enabled.
+    #[error(
+        "a log cannot be both tiered and compacted: `remote.storage.enable` is true and \
+         `cleanup.policy` includes `compact`"
+    )]
+    TieredCompaction,
 }
 
 /// The values that a setting accepts.

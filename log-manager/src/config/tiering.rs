@@ -1,7 +1,7 @@
 //! The topic keys of tiered storage.
 
 use super::value::{Bounds, Setting};
-use super::{ConfigError, Expected, LogConfig};
+use super::{ConfigError, LogConfig};
 
 /// The settings that apply if [`LogConfig::remote_storage`] is enabled, with Kafka's sentinels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,9 +102,7 @@ impl LogConfig {
             return Ok(());
         }
         if self.cleanup_policy().compacts() {
-            let (value, expected) =
-                ("compact on a tiered log".into(), Expected::OneOf(&["delete"]));
-            return Err(ConfigError::Value { key: "cleanup.policy", value, expected });
+            return Err(ConfigError::TieredCompaction);
         }
         for (key, local, other, total) in [
             (LOCAL_MS, self.local_retention_ms(), "retention.ms", self.retention_ms()),

@@ -133,6 +133,7 @@ impl ConfigError {
             Self::Unknown { key, .. } => key == name,
             Self::Value { key, .. } => *key == name,
             Self::Conflict { key, other } => [*key, *other].contains(&name),
+            Self::TieredCompaction => name == "cleanup.policy",
         }
     }
 }
