@@ -16,7 +16,8 @@ use alluvium_recovery::EpochEntry;
 use parking_lot::Mutex;
 
 use crate::{
-    Bucket, Catalog, Lineage, ObjectKind, PartitionId, Result, SegmentSet, Span, TieredError,
+    Bucket, Catalog, Lineage, ObjectKind, PartitionId, RemoteSegment, Result, SegmentSet, Span,
+    TieredError,
 };
 
 pub use fetch::RemoteFetch;
@@ -139,6 +140,11 @@ impl TieredLog {
             *cached = CachedLineage { segments, history, lineage: Arc::new(lineage) };
         }
         Ok(Arc::clone(&cached.lineage))
+    }
+
+    /// Returns whether this replica started the upload.
+    const fn is_own(&self, segment: &RemoteSegment) -> bool {
+        !self.is_replicated || segment.broker_id == self.broker_id
     }
 
     /// Returns the first local offset that is not in the bucket.

@@ -63,7 +63,8 @@ impl TieredLog {
     /// Bounds the catalog, in which a failed attempt stays until its objects can be deleted.
     fn limit_attempts(&self, key: &SegmentKey) -> Result<()> {
         let segments = self.catalog.segments()?;
-        match segments.iter().filter(|it| it.key.start_offset == key.start_offset).count() {
+        let own = segments.iter().filter(|it| self.is_own(it));
+        match own.filter(|it| it.key.start_offset == key.start_offset).count() {
             0 => Ok(()),
             // Add no more during an outage.
             1..MAX_ATTEMPTS => self.bucket.contains(key).map(drop),

@@ -2,7 +2,10 @@
 
 use alluvium_log_manager::{Offset, Timestamp};
 
-use crate::{Lineage, RemoteSegment, Result, SegmentState, TieredLog};
+use crate::{
+    Lineage, ObjectKind, RemoteSegment, Result, SegmentKey, SegmentSet, SegmentState, TieredError,
+    TieredLog,
+};
 
 impl TieredLog {
     /// Deletes the uploaded local segments that exceed `local.retention.*`. Returns their number.
@@ -29,7 +32,7 @@ impl TieredLog {
             return Ok(0);
         }
         self.check_bucket()?;
-        self.skip_deleted()?;
+        let skipped = self.skip_deleted();
         let lineage = self.lineage()?;
         self.raise_log_start(self.retained_from(&lineage)?)?;
         let segments = self.catalog.segments()?;
@@ -46,19 +49,44 @@ impl TieredLog {
             tracing::info!(log = self.log.name(), base, "deleted a remote segment");
             deleted += 1;
         }
-        Ok(deleted)
+        skipped.map(|()| deleted)
     }
 
     /// Moves the log start offset past segments that are already deleted. Its checkpoint can lag
     /// after a crash or a leader change.
     pub(super) fn skip_deleted(&self) -> Result<()> {
         let (local, segments) = (self.log.local_log_start_offset(), self.catalog.segments()?);
-        // An empty shared catalog may have been lost, which must remain an error for readers.
-        if self.is_replicated && segments.is_empty() {
+        let live = segments.iter().filter(|it| it.state <= SegmentState::CopyFinished);
+        let first = live.map(|it| it.key.start_offset).fold(local, Offset::min);
+        if self.is_replicated && first > self.log.log_start_offset() {
+            self.check_deleted(&segments, first)?;
+        }
+        self.raise_log_start(first)
+    }
+
+    /// Fails if the bucket has unlisted records from the log start offset to `first`. A shared
+    /// catalog that has lost segments looks like one whose segments were deleted.
+    fn check_deleted(&self, segments: &SegmentSet, first: Offset) -> Result<()> {
+        let (start, mut newest) = (self.log.log_start_offset(), None);
+        self.bucket.list(&self.partition.dir(), |object, _| {
+            if let Some((key, ObjectKind::Manifest)) = SegmentKey::parse(object)
+                && key.start_offset < first
+                && segments.get(key.id).is_none()
+            {
+                newest = newest.take().max(Some(key));
+            }
+            Ok(())
+        })?;
+        let Some(key) = newest else { return Ok(()) };
+        if self.bucket.manifest(&key)?.segment.as_ref().is_some_and(|it| it.end_offset < start) {
             return Ok(());
         }
-        let live = segments.iter().filter(|it| it.state <= SegmentState::CopyFinished);
-        self.raise_log_start(live.map(|it| it.key.start_offset).fold(local, Offset::min))
+        let reason = format!(
+            "the remote log metadata lacks offsets {start}..{first}, but {} exists; \
+             recover them with `alluvium restore`, or skip them with DeleteRecords",
+            self.bucket.object_url(&key, ObjectKind::Manifest)
+        );
+        Err(TieredError::inconsistent(self.log.name(), reason))
     }
 
     fn raise_log_start(&self, offset: Offset) -> Result<()> {
@@ -113,8 +141,10 @@ impl TieredLog {
             SegmentState::CopyFinished => segment.end_offset < start,
             // If the record of its completion was lost, this upload may be the only copy.
             SegmentState::CopyStarted => {
-                lineage.covered_until(segment.key.start_offset.max(start))
-                    >= segment.next_offset().min(self.log.local_log_start_offset())
+                let covered = lineage.covered_until(segment.key.start_offset.max(start));
+                // Another broker can still finish its upload, and then delete its local copy.
+                covered >= segment.next_offset()
+                    || (self.is_own(segment) && covered >= self.log.local_log_start_offset())
             }
             SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alluvium_record_format::{LeaderEpoch, Offset, TxnOutcome};
-use alluvium_tiered::{TieredError, TieredLog};
+use alluvium_tiered::{Catalog, RemoteSegment, SegmentState, TieredError, TieredLog};
 
 use crate::fixture::Fixture;
 
@@ -67,4 +67,61 @@ fn an_upload_does_not_count_if_leadership_ends_during_it() {
     it.tiered.run_leader(&|| it.store.requests() == 0).unwrap();
     assert_eq!((it.object_count(), it.tiered.last_tiered().unwrap()), (3, None));
     assert_eq!((it.tiered.expire(&|| true).unwrap(), it.object_count()), (1, 0));
+}
+
+/// The other broker could finish the upload and delete its local segment during the deletion.
+#[test]
+fn an_unfinished_upload_of_another_broker_is_deleted_only_after_it_is_replaced() {
+    let old = Fixture::new();
+    let new = replica_of(&old);
+    old.seal(1);
+    new.seal(1);
+    old.tiered.run_leader(&|| old.store.requests() == 0).unwrap();
+    assert_eq!((new.tiered.expire(&|| true).unwrap(), new.object_count()), (0, 3));
+    new.run();
+    assert_eq!((new.tiered.expire(&|| true).unwrap(), new.object_count()), (1, 3));
+    new.assert_committed(0..10);
+}
+
+#[test]
+fn truncating_into_the_remote_segments_keeps_their_epochs() {
+    let owner = Fixture::new();
+    let it = replica_of(&owner);
+    it.seal(3);
+    it.run();
+    it.log.truncate_to(Offset::new(14)).unwrap();
+    elect(&it, 1);
+    it.append(2, 1);
+    it.assert_committed(0..18);
+}
+
+/// The log start checkpoint predates the deletion of the last remote segment, or tiering itself.
+#[test]
+fn a_stale_log_start_advances_if_nothing_is_remote() {
+    let owner = Fixture::new();
+    let it = replica_of(&owner);
+    it.log.truncate_fully_and_start_at(Offset::new(20), Some(Offset::new(0))).unwrap();
+    it.run();
+    assert_eq!(it.log.log_start_offset().get(), 20);
+}
+
+#[test]
+fn segments_that_the_catalog_has_lost_are_never_skipped() {
+    let owner = Fixture::new();
+    let it = replica_of(&owner);
+    it.seal(1);
+    it.run();
+    let mut lost = RemoteSegment::clone(&it.segment(0));
+    lost.state = SegmentState::DeleteFinished;
+    owner.catalog.record(&lost).unwrap();
+    it.seal(1);
+    let passes = [(); 2].map(|()| it.tiered.run_leader(&|| true));
+    assert!(it.read_error().contains("offset 0"));
+    for pass in passes {
+        assert!(pass.unwrap_err().to_string().contains(&lost.key.id.to_string()));
+    }
+    it.log.delete_records(Some(Offset::new(10))).unwrap();
+    it.run();
+    it.assert_committed(10..20);
+    assert_eq!(it.object_count(), 6);
 }
