@@ -29,7 +29,7 @@ impl Worker {
         for entry in fs::read_dir(path).map_err(Error::io("list", path))? {
             let path = entry?.path();
             if path.extension().is_some_and(|it| it == DELETED)
-                && let Some(catalog) = LocalCatalog::open(&path)?
+                && let Some(catalog) = LocalCatalog::open_deleted(&path)?
             {
                 deleted.insert(path, Arc::new(catalog));
             }
@@ -40,9 +40,10 @@ impl Worker {
 
     pub(super) fn schedule_deletion(&self, catalog: &Arc<LocalCatalog>) -> Result<()> {
         let path = self.path.join(format!("{}.{DELETED}", catalog.partition().topic_id));
-        catalog.move_to(&path)?;
+        // If the disk is full, the next pass writes the file.
+        let moved = catalog.move_to(&path);
         self.deleted.lock().insert(path, Arc::clone(catalog));
-        Ok(())
+        Ok(moved?)
     }
 
     pub(super) fn check_bucket(&self) -> Result<(), TieredError> {
@@ -63,11 +64,12 @@ impl Worker {
             }
         }
         let deleted = self.deleted.lock().clone();
-        result.and(deleted.iter().try_for_each(|(path, catalog)| {
+        let deletions = deleted.iter().map(|(path, catalog)| {
             self.bucket.delete_all(&**catalog)?;
             self.deleted.lock().remove(path);
             fs::remove_file(path).map_err(Error::io("remove", path))
-        }))
+        });
+        deletions.fold(result, Result::and)
     }
 
     fn tiered_logs(&self) -> Vec<TieredLog> {

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
+use alluvium_log_manager::{Log as RawLog, LogConfig};
 use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Result, Store};
 use tempfile::TempDir;
 
@@ -119,6 +120,49 @@ fn a_lost_state_file_never_deletes_remote_segments() {
 }
 
 #[test]
+fn opening_the_partition_with_a_local_config_deletes_no_remote_segment() {
+    let (disk, written) = Disk::tiered();
+    RawLog::open(disk.path("store/log-0"), LogConfig::default()).unwrap().close().unwrap();
+    assert_eq!(disk.values().len(), written.len());
+}
+
+/// Retention or deletion of the copy would delete the original's objects.
+#[test]
+fn a_partition_that_was_copied_under_another_name_is_refused() {
+    let (disk, _) = Disk::tiered();
+    fs::create_dir(disk.path("store/copy-0")).unwrap();
+    for file in fs::read_dir(disk.path("store/log-0")).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), disk.path("store/copy-0").join(file.file_name())).unwrap();
+    }
+    let error = disk.open("bucket").unwrap_err().to_string();
+    assert!(error.contains("copy-0") && error.contains("belongs to log-0"), "{error}");
+}
+
+#[test]
+fn a_pending_deletion_spares_a_log_that_exists() {
+    let (disk, written) = Disk::tiered();
+    let pending = disk.path("store/id.remote-delete");
+    fs::copy(disk.path("store/log-0/alluvium-remote-segments"), &pending).unwrap();
+    assert_eq!(disk.values(), written);
+    assert!(!pending.exists());
+}
+
+/// Deleting a log is the usual response to a full disk.
+#[test]
+fn a_deletion_that_cannot_be_recorded_is_retried() {
+    let (disk, _) = Disk::tiered();
+    let store = disk.open("bucket").unwrap();
+    let topic = fs::read_dir(disk.path("bucket")).unwrap().next().unwrap().unwrap().file_name();
+    let id = topic.to_str().unwrap().strip_prefix("log-").unwrap();
+    let obstacle = disk.path(&format!("store/{id}.remote-delete"));
+    fs::create_dir(&obstacle).unwrap();
+    store.delete_log("log").unwrap_err();
+    fs::remove_dir(obstacle).unwrap();
+    store.run_maintenance().unwrap();
+    assert_eq!(disk.objects().len(), 0);
+}
+
+#[test]
 fn a_backup_outlives_the_deleted_log_and_its_objects() {
     let (disk, written) = Disk::tiered();
     let foreign = disk.objects()[0].with_file_name("notes.txt");
@@ -147,6 +191,8 @@ fn compacted_logs_stay_local() {
     let (disk, _) = Disk::tiered();
     let store = disk.open("bucket").unwrap();
     assert!(!store.log_with("table", Config::compacted()).unwrap().raw().config().remote_storage());
+    let error = store.log_with("log", Config::compacted()).unwrap_err().to_string();
+    assert!(error.contains("cannot be both tiered and compacted"), "{error}");
     for invalid in
         [Config::compacted(), config().retention_bytes(1), config().set("local.retention.ms", "1h")]
     {

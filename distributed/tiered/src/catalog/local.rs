@@ -77,6 +77,24 @@ impl LocalCatalog {
         Ok(Some(Self { partition, journal: journal.into(), segments: segments.into() }))
     }
 
+    /// Loads a catalog that was [moved](Self::move_to) to the log directory for deletion. If its
+    /// partition still exists there, moves it back and returns `None`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`open`](Self::open), or if the file cannot be moved.
+    pub fn open_deleted(path: &Path) -> Result<Option<Self>> {
+        let Some((catalog, dir)) = Self::open(path)?.zip(path.parent()) else { return Ok(None) };
+        let PartitionId { topic, partition, .. } = &catalog.partition;
+        let original = dir.join(format!("{topic}-{partition}")).join(Self::FILE_NAME);
+        if Self::read_partition(&original)?.is_none_or(|it| it != catalog.partition) {
+            return Ok(Some(catalog));
+        }
+        catalog.move_to(original)?;
+        let removed = fs::remove_file(path).and_then(|()| Io::new().sync_dir(dir));
+        removed.map(|()| None).map_err(TieredError::io("remove", path))
+    }
+
     /// Returns the partition of a catalog, or `None` if the file does not exist. Needs neither the
     /// lock nor write access.
     ///

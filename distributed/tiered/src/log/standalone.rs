@@ -23,7 +23,7 @@ impl TieredLog {
     /// # Errors
     ///
     /// Returns `Inconsistent` if the catalog or the local segments have been lost, or if the
-    /// catalog has another topic ID. Also fails like [`LocalCatalog::open`].
+    /// catalog is another partition's. Also fails like [`LocalCatalog::open`].
     pub fn standalone(
         log: Log,
         bucket: Bucket,
@@ -39,6 +39,16 @@ impl TieredLog {
         let partition = catalog.partition().clone();
         if topic_id.is_some_and(|id| id != partition.topic_id) {
             let reason = format!("{} belongs to topic ID {}", path.display(), partition.topic_id);
+            return Err(TieredError::inconsistent(log.name(), reason));
+        }
+        // A copy of a partition directory would delete the original's objects.
+        let PartitionId { topic, partition: index, .. } = &partition;
+        let name = PartitionDirName::parse(log.name());
+        if name.is_none_or(|it| *it.topic != **topic || it.partition != *index) {
+            let reason = format!(
+                "{} belongs to {topic}-{index}; a tiered partition cannot be copied or renamed",
+                path.display()
+            );
             return Err(TieredError::inconsistent(log.name(), reason));
         }
         forget_truncated(&log, &catalog)?;

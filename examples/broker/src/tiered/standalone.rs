@@ -60,19 +60,9 @@ impl Tiering {
             if path.extension().is_none_or(|it| it != DELETED) {
                 continue;
             }
-            let Some(catalog) = LocalCatalog::open(&path)? else { continue };
+            let Some(catalog) = LocalCatalog::open_deleted(&path)? else { continue };
             let PartitionId { topic, partition, .. } = catalog.partition();
             let name = format!("{topic}-{partition}");
-            let original = dir.join(&name).join(LocalCatalog::FILE_NAME);
-            if LocalCatalog::open(&original)?
-                .is_some_and(|it| it.partition() == catalog.partition())
-            {
-                // The partition survived, so it keeps its remote segments.
-                catalog.move_to(original)?;
-                fs::remove_file(path)?;
-                Io::new().sync_dir(dir)?;
-                continue;
-            }
             let disposal = Disposal::DeleteStandalone(Deletion(Arc::new(catalog), path));
             let tiering = Arc::clone(self);
             let task = async move { tiering.dispose(&name, &disposal).await };
