@@ -30,6 +30,12 @@ rlmm.config.remote.log.metadata.topic.min.isr=1
 rsm.config.storage.backend.class=io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage
 rsm.config.chunk.size=500";
 
+/// Added to Kafka's settings alone, so our broker can learn the prefix only from the metadata.
+const COMPRESSED: &str = "
+rsm.config.compression.enabled=true
+rsm.config.key.prefix=moved/
+rsm.config.custom.metadata.fields.include=REMOTE_SIZE,OBJECT_PREFIX,OBJECT_KEY";
+
 /// The base offset, producer and final marker of each segment, which has ten records.
 const SEGMENTS: [(i64, &str, Option<&str>); 5] = [
     (0, "idempotent", None),
@@ -60,7 +66,7 @@ pub(super) fn run(bin: &Path, tally: &mut Tally) -> Result<()> {
     check("we verify, dump and restore what Kafka tiered", |it| {
         it.tier("plain", JAVA)?;
         copy_tree(&it.cli.dir.join("bucket"), &it.cli.dir.join("saved"))?;
-        it.inspect("plain", false)
+        it.inspect("bucket", "plain", false)
     });
     check("we build a replica from Kafka's segments and serve them", |it| {
         it.move_to("plain", OURS)
@@ -68,15 +74,21 @@ pub(super) fn run(bin: &Path, tally: &mut Tally) -> Result<()> {
     check("Kafka builds a replica from our segments and serves them", |it| {
         it.tier("ours", OURS)?;
         it.move_to("ours", JAVA)?;
-        it.inspect("ours", false)
+        it.inspect("bucket", "ours", false)
     });
-    it.cluster.node(JAVA).properties.push_str("\nrsm.config.compression.enabled=true");
+    it.cluster.node(JAVA).properties.push_str(COMPRESSED);
     report(tally, KAFKA, "Kafka serves and extends a restored partition", || it.recreate("plain"));
-    report(tally, KAFKA, "we verify, dump, restore and serve compressed chunks", || {
-        it.tier("compressed", JAVA)?;
-        it.inspect("compressed", true)?;
-        it.move_to("compressed", OURS)
-    });
+    report(
+        tally,
+        KAFKA,
+        "we read, serve and delete compressed chunks under another prefix",
+        || {
+            it.tier("compressed", JAVA)?;
+            it.inspect("bucket/moved", "compressed", true)?;
+            it.move_to("compressed", OURS)?;
+            it.delete("bucket/moved", "compressed")
+        },
+    );
     Ok(())
 }
 
@@ -128,8 +140,8 @@ impl Interop {
     }
 
     /// Runs `verify`, `dump` and `restore` on a topic's objects.
-    fn inspect(&mut self, topic: &str, is_compressed: bool) -> Result<()> {
-        let (bucket, id) = (self.cli.dir.join("bucket"), self.topic_id(topic)?);
+    fn inspect(&mut self, bucket: &str, topic: &str, is_compressed: bool) -> Result<()> {
+        let (bucket, id) = (self.cli.dir.join(bucket), self.topic_id(topic)?);
         let objects = workspace::entries(&bucket.join(format!("{topic}-{id}/0")))?;
         let manifest = fs::read_to_string(objects.last().context("the bucket is empty")?)?;
         ensure!(manifest.contains(&format!("\"compression\":{is_compressed}")), "{manifest}");
@@ -168,15 +180,20 @@ impl Interop {
         Ok(())
     }
 
-    /// Deletes a topic, and restores its saved objects into a new topic without tiered storage.
-    fn recreate(&mut self, topic: &str) -> Result<()> {
+    /// Deletes a topic, and waits until its objects are deleted.
+    fn delete(&mut self, bucket: &str, topic: &str) -> Result<()> {
         let id = self.topic_id(topic)?;
-        let objects = self.cli.dir.join(format!("bucket/{topic}-{id}/0"));
+        let objects = self.cli.dir.join(format!("{bucket}/{topic}-{id}/0"));
         self.cluster.driver.run(&format!("delete {topic}"))?;
         eventually("the deletion of the topic's objects", || {
             ensure!(!objects.exists() || workspace::entries(&objects)?.is_empty(), "some remain");
             Ok(())
-        })?;
+        })
+    }
+
+    /// Deletes a topic, and restores its saved objects into a new topic without tiered storage.
+    fn recreate(&mut self, topic: &str) -> Result<()> {
+        self.delete("bucket", topic)?;
         self.cluster.create(topic, &[&[JAVA]], "")?;
         eventually("the new partition", || self.segments(topic, JAVA))?;
         let id = self.topic_id(topic)?;

@@ -7,12 +7,17 @@ use alluvium_record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp,
 };
 use alluvium_tiered::{
-    EpochEntry, PartitionId, RemoteSegment, SegmentKey, SegmentSet, SegmentState,
+    EpochEntry, ObjectKind, PartitionId, RemoteSegment, SegmentKey, SegmentSet, SegmentState,
 };
-use anyhow::{Context, Result};
-use bytes::Bytes;
+use anyhow::{Context, Result, ensure};
+use bytes::{Bytes, BytesMut};
 
 use super::Key;
+use crate::wire::{Reader, Writer};
+
+/// The tags in the custom metadata of Aiven's plugin.
+const OBJECT_PREFIX: u8 = 1;
+const OBJECT_KEY: u8 = 2;
 
 /// Encodes a new segment or a state change as a batch of one record.
 pub(super) fn batch(segment: &RemoteSegment) -> Result<Bytes> {
@@ -43,7 +48,14 @@ fn encode(segment: &RemoteSegment) -> Result<Vec<u8>> {
     } else {
         Message::new(&schemas::REMOTE_LOG_SEGMENT_METADATA_UPDATE_RECORD)
     };
+    // An update replaces the custom metadata, which Kafka needs to resume a deletion.
+    let custom = segment.key.prefix.as_deref().map(|prefix| {
+        let mut bytes = BytesMut::new();
+        Writer::new(&mut bytes, true).tagged_field(OBJECT_PREFIX, |field| field.string(prefix));
+        bytes
+    });
     let message = message
+        .with("CustomMetadata", custom.as_deref())
         .with("RemoteLogSegmentId", id)
         .with("BrokerId", segment.broker_id)
         .with("EventTimestampMs", segment.event_timestamp.get())
@@ -68,11 +80,36 @@ pub(super) fn apply(all: &mut HashMap<Key, SegmentSet>, value: &[u8]) -> Result<
         let start = Offset::new(message.get("StartOffset")?);
         segments.apply(decode(SegmentKey::new(partition, start, id.get("Id")?), &message)?);
     }
-    segments.set_state(id.get("Id")?, state);
+    let (id, custom) = (id.get("Id")?, message.get::<Option<&[u8]>>("CustomMetadata")?);
+    segments.set_state(id, state);
+    if let Some((segment, custom)) = segments.get(id).zip(custom.filter(|it| !it.is_empty())) {
+        match key_prefix(&segment.key, custom) {
+            Ok(Some(prefix)) => segments.set_prefix(id, prefix),
+            Ok(None) => {}
+            // Failing here would stop every topic that shares the metadata partition.
+            Err(error) => {
+                let object = segment.key.object(ObjectKind::Log);
+                tracing::error!(object, %error, "cannot use a remote segment's custom metadata");
+            }
+        }
+    }
     if segments.is_empty() {
         all.remove(&key);
     }
     Ok(())
+}
+
+/// Returns the key prefix in the plugin's custom metadata, if any.
+fn key_prefix<'a>(key: &SegmentKey, custom: &'a [u8]) -> Result<Option<&'a str>> {
+    let text = |tag: u8| {
+        let field = Reader::new(custom, true).tagged_field(tag.into())?;
+        field.map_or(Ok(None), |mut field| field.string())
+    };
+    if let Some(name) = text(OBJECT_KEY)? {
+        let is_standard = key.object(ObjectKind::Log) == format!("{name}.log");
+        ensure!(is_standard, "the object key `{name}` is not in the layout of Aiven's plugin");
+    }
+    Ok(text(OBJECT_PREFIX)?)
 }
 
 fn decode(key: SegmentKey, message: &Message) -> Result<RemoteSegment> {
@@ -122,6 +159,19 @@ mod tests {
         let id = Uuid::parse("q1Sh-9_ISia_zwGINzRvyQ").unwrap();
         let found = [0, 1, 2, 3, 4, 5].map(|it| partition_for(&PartitionId::new("t", id, it), 50));
         assert_eq!(found, [42, 33, 19, 1, 14, 13].map(Some));
+    }
+
+    #[test]
+    fn an_update_carries_the_key_prefix() {
+        let partition = PartitionId::new("t", Uuid::from_bytes([7; 16]), 0);
+        let (key, mut all) = (SegmentKey::random(partition, Offset::new(0)), HashMap::new());
+        let mut segment = RemoteSegment::new(key, Offset::new(9), 1);
+        apply(&mut all, &encode(&segment).unwrap()).unwrap();
+        (segment.state, segment.key.prefix) = (SegmentState::DeleteStarted, Some("old/".into()));
+        apply(&mut all, &encode(&segment).unwrap()).unwrap();
+        assert_eq!(**all.values().flat_map(SegmentSet::iter).next().unwrap(), segment);
+        let error = key_prefix(&segment.key, b"\x01\x02\x04\x04odd").unwrap_err();
+        assert!(error.to_string().contains("`odd`"), "{error}");
     }
 
     #[test]
