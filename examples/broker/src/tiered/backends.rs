@@ -71,12 +71,14 @@ impl<'a> Plugin<'a> {
     /// Collects the back end's settings and returns its URL.
     fn backend(&mut self) -> Result<String, SettingsError> {
         match self.required(BACKEND)?.strip_prefix(PACKAGE) {
-            Some("filesystem.FileSystemStorage") => match self.required("storage.root")? {
-                root if root.contains("://") => {
-                    Err(self.scope.refuse("storage.root", "expected a path"))
-                }
-                root => Ok(root.to_owned()),
-            },
+            Some("filesystem.FileSystemStorage") => {
+                let root = self.required("storage.root")?;
+                let Some((scheme, _)) = root.split_once("://") else { return Ok(root.to_owned()) };
+                let is_secret = scheme != "file" || root.contains(['@', '?']);
+                let shown = if is_secret { &format!("{scheme}://...") } else { root };
+                let reason = format!("expected a directory path, not the URL `{shown}`");
+                Err(self.scope.refuse("storage.root", &reason))
+            }
             Some("s3.S3Storage") => {
                 let bucket = self.required("storage.s3.bucket.name")?;
                 self.copy(S3);

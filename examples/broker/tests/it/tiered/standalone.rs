@@ -136,6 +136,7 @@ fn unsupported_plugin_settings_are_named_without_their_values() {
         "remote.log.storage.manager.class.name=a.Manager",
         "remote.log.metadata.manager.class.name=a.Manager",
         "rsm.config.storage.backend.class=a.Backend",
+        "rsm.config.storage.root=s3://user:s3cret@bucket",
         "rsm.config.encryption.enabled=True",
         "rsm.config.storage.proxy.password=s3cret",
         "rsm.config.storage.aws.secret.access.key=${file:s3cret}",
@@ -144,6 +145,8 @@ fn unsupported_plugin_settings_are_named_without_their_values() {
         let output = Disk::new().assert_refused("d", &settings, setting.split('=').next().unwrap());
         assert!(!output.contains("s3cret"), "{output}");
     }
+    let url = [bucket.settings(), vec!["rsm.config.storage.root=file:///mnt/a"]].concat();
+    Disk::new().assert_refused("d", &url, "`file:///mnt/a`");
     fs::remove_dir(&bucket.dir).unwrap();
     Disk::new().assert_refused("d", &bucket.settings(), "bucket directory");
 }
