@@ -14,6 +14,7 @@ use crate::workspace;
 pub(super) const CHECKS: &[Check] = &[
     ("a log of ten times its local retention needs bounded disk and memory", large_log),
     ("a partition of over 1,000 objects is read and restored whole", many_objects),
+    ("an embedded store reads both tiers after a restart, in bounded memory", embedded_store),
 ];
 
 /// The local retention and the segment size.
@@ -74,4 +75,22 @@ fn many_objects(it: &mut Fixture<'_>) -> Result<()> {
     it.restore(0..340)?;
     ensure!(it.proxy.steps().contains("LIST more"), "the listing had only one page");
     Ok(())
+}
+
+fn embedded_store(it: &mut Fixture<'_>) -> Result<()> {
+    let wrong = format!("{}/other", it.url);
+    for (url, code, expected) in [
+        (&it.url, 0, "read 80 MiB, of which 20 MiB"),
+        (&wrong, 1, "not the bucket"),
+        (&it.url, 0, "read 160 MiB, of which 10 MiB"),
+    ] {
+        let example = it.cli.command("examples/tiered_log", &format!("store {url}"));
+        it.cli.process.spawn(&example)?;
+        let output = it.cli.finish(code)?;
+        ensure!(output.contains(expected), "expected `{expected}`: {output}");
+    }
+    println!("160 MiB store; peak RSS {} MiB", it.cli.peak_mib);
+    ensure!(it.cli.peak_mib < MEMORY_MIB, "the peak RSS is not under {MEMORY_MIB} MiB");
+    ensure!(it.keys()?.len() == 30, "the bucket does not have ten segments");
+    it.cli.exits(0, &format!("verify {}", it.url)).map(drop)
 }
