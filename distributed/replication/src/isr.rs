@@ -62,6 +62,10 @@ impl IsrTracker {
             self.pending = None;
         }
         if state.partition_epoch >= self.state.partition_epoch {
+            // The controller also removes a replica whose disk failed, and would readmit it.
+            let has_left = |id| self.state.isr.contains(&id) && !state.isr.contains(&id);
+            let removed = self.followers.iter_mut().filter(|it| has_left(it.node_id));
+            removed.for_each(Progress::forget_position);
             self.state.clone_from(state);
             self.track_replicas();
         }

@@ -134,8 +134,8 @@ impl<S: Storage> Leader<'_, S> {
     /// Validates a follower's fetch and records its progress, which may advance the high watermark.
     ///
     /// Call this when the request arrives, then read up to the log end. A fetch session may skip a
-    /// partition whose position was accepted before and is still the log end. `broker_epoch` is -1
-    /// if the request has none.
+    /// partition whose position is still the log end, and was accepted since the last
+    /// [`apply`](crate::Partition::apply). `broker_epoch` is -1 if the request has none.
     ///
     /// # Errors
     ///

@@ -49,6 +49,11 @@ impl Progress {
         self.log_end = at.fetch_offset;
     }
 
+    /// Makes the follower count as lagging until it fetches again.
+    pub(crate) const fn forget_position(&mut self) {
+        (self.log_end, self.caught_up_at, self.last_fetch) = (UNKNOWN_OFFSET, None, None);
+    }
+
     /// Returns whether the follower is at the log end, or was at any time from `since` on.
     pub(crate) fn is_caught_up(&self, leader_end: Offset, since: Duration) -> bool {
         self.log_end == leader_end || self.caught_up_at >= Some(since)

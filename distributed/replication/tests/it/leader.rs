@@ -174,3 +174,18 @@ fn no_append_lands_after_a_concurrent_role_change() {
         assert_eq!(replica.offsets(), at_change);
     }
 }
+
+/// A failed log directory changes neither the leader epoch nor the broker's eligibility.
+#[test]
+fn a_follower_that_the_controller_removed_must_fetch_before_it_rejoins() {
+    let replica = Replica::new(&state(0, 0, &[0, 1, 2]));
+    assert!(replica.serve(2, 0, 0).is_ok());
+    let mut shrunk = state(0, 0, &[0, 1]);
+    shrunk.partition_epoch = 1;
+    replica.apply(&shrunk);
+    assert!(!replica.partition.tick().unwrap());
+    let commit = replica.produce(Acks::All).unwrap();
+    assert!(replica.serve(1, 0, 1).is_ok());
+    assert_eq!(replica.is_committed(commit), Ok(true));
+    assert!(replica.serve(2, 0, 1).unwrap().has_proposal);
+}
