@@ -49,9 +49,14 @@ pub(super) async fn run(node: Arc<Node>, leader: i32, updates: UnboundedReceiver
         request: Vec::new(),
         is_idle: true,
     };
-    let (mut connection, mut failures) = (None, 0_u32);
+    let (mut connection, mut failures, mut offline_dirs) = (None, 0_u32, 0);
     loop {
         fetcher.take_updates();
+        // One more fetch for a replica on a failed disk could return it to the ISR.
+        let offline_now = node.manager.offline_dirs().len();
+        if std::mem::replace(&mut offline_dirs, offline_now) != offline_now {
+            block_in_place(|| fetcher.session.retain(|it| node.manager.log(&it.name).is_ok()));
+        }
         if !fetcher.session.has_work() {
             let retry = fetcher.session.next_retry();
             connection = connection.filter(|_| retry.is_some());

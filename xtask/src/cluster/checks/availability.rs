@@ -159,6 +159,11 @@ fn failed_directory(cluster: &mut Cluster) -> Result<()> {
     write(cluster, topic)?;
     let lost: Vec<_> = (0..4).filter(|it| failing.join(format!("{topic}-{it}")).is_dir()).collect();
     ensure!(matches!(lost.len(), 1..4), "the second directory has the partitions {lost:?}");
+    // These replicas are at their leader's log end when the directory fails.
+    cluster.create("idle", &[&[2, id][..]; 2], "")?;
+    write(cluster, "idle")?;
+    let is_idle_lost = [0, 1].map(|it| failing.join(format!("idle-{it}")).is_dir());
+    ensure!(is_idle_lost.contains(&true), "the second directory has no idle partition");
     // With a file in place of the directory, the next segment roll fails, even for root.
     eventually("the removal of the directory", || Ok(fs::remove_dir_all(&failing)?))?;
     fs::write(&failing, "")?;
@@ -167,10 +172,14 @@ fn failed_directory(cluster: &mut Cluster) -> Result<()> {
         it.leader >= 0 && it.isr.contains(&id) != lost.contains(&it.index)
     })?;
     write(cluster, topic)?;
+    for (partition, is_lost) in cluster.partitions(2, "idle")?.iter().zip(is_idle_lost) {
+        ensure!(!is_lost || partition.isr == [2], "an offline replica is in sync: {partition:?}");
+    }
     // The operator replaces the disk with an empty one.
     cluster.node(id).kill()?;
     fs::remove_file(&failing)?;
     cluster.start(&[id])?;
+    cluster.compare_replicas("idle")?;
     cluster.compare_replicas(topic)?;
     cluster.node(id).stop()
 }

@@ -70,6 +70,14 @@ impl Session {
         }
     }
 
+    /// Removes the partitions for which `keep` returns false.
+    pub(super) fn retain(&mut self, keep: impl Fn(&Partition) -> bool) {
+        let unwanted = self.entries.iter().filter(|(_, entry)| !keep(&entry.partition));
+        for key in unwanted.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.remove(key);
+        }
+    }
+
     fn remove(&mut self, key: Key) {
         let Some(entry) = self.entries.remove(&key) else { return };
         self.forgotten.extend(entry.sent.map(|_| key));

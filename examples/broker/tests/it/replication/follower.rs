@@ -164,3 +164,26 @@ fn a_rewrite_with_an_older_epoch_does_not_reach_queued_responses() {
         assert_eq!(response.responses[0].partitions[0].records, sent.records);
     }
 }
+
+#[test]
+fn an_idle_replica_leaves_the_session_before_its_failed_directory_is_reported() {
+    let disks = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let dirs = format!("log.dirs={},{}", disks[0].path().display(), disks[1].path().display());
+    let extra = [
+        &dirs,
+        "log.initial.task.delay.ms=0",
+        "replica.high.watermark.checkpoint.interval.ms=1",
+        "replica.socket.timeout.ms=600000",
+    ];
+    let cluster = Fixture::start(3, &[2, 1], &extra);
+    let mut leader = cluster.accept();
+    while positions(&mut leader).1.len() < 3 {
+        leader = cluster.accept();
+    }
+    assert!(disks[0].path().join("t-2").is_dir());
+    std::fs::rename(disks[0].path(), cluster.disk.path().join("unmounted")).unwrap();
+    eventually(|| cluster.quorum.state().heartbeats.last().unwrap().offline_log_dirs.len() == 1);
+    respond(&mut leader, Vec::new());
+    let forgotten = leader.receive::<FetchRequest>().forgotten_topics_data;
+    assert_eq!(forgotten.into_iter().flat_map(|it| it.partitions).collect::<Vec<_>>(), [0, 2]);
+}

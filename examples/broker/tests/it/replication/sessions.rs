@@ -3,7 +3,7 @@
 use kafka_protocol::messages::fetch_request::ForgottenTopic;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 
-use super::fixture::{FOREVER_MS, Fixture, WIRE_ID, at, consume, replicate, size, write};
+use super::fixture::{FOREVER_MS, Fixture, WIRE_ID, at, change, consume, replicate, size, write};
 use crate::client::batch;
 use crate::controller::eventually;
 
@@ -75,4 +75,16 @@ fn sessions_are_limited_per_class_and_end_with_their_connection() {
     assert_ne!(follower.call(18, &replicate([at(0, 0)]).with_session_epoch(0)).session_id, 0);
     drop(first);
     eventually(|| second.call(18, &open).session_id != 0);
+}
+
+#[test]
+fn an_idle_session_returns_a_removed_follower_to_the_isr() {
+    let cluster = Fixture::start(1, &[1, 2], &[]);
+    let mut follower = cluster.broker.client();
+    let opened = follower.call(18, &replicate([at(0, 0)]).with_session_epoch(0));
+    let mut epochs = 1..;
+    let mut poll = || follower.call(18, &next(replicate([]), &opened, epochs.next().unwrap()));
+    assert_eq!(listed(&poll()), []);
+    cluster.quorum.commit([change().with("Isr", vec![1])]);
+    eventually(|| listed(&poll()).is_empty() && cluster.quorum.state().isr_batch_sizes == [1]);
 }
