@@ -1,11 +1,13 @@
 //! Leader appends, and waiting for followers to replicate them.
 
+use std::error::Error;
 use std::sync::Arc;
 
-use alluvium_log_manager::{Appended, LeaderRequest};
+use alluvium_log_manager::{AppendError, Appended, LeaderRequest, LogError};
 use alluvium_record_format::{BatchHeader, LeaderEpoch, Offset};
 use alluvium_replication::{Acks, PendingCommit, ReplicationError};
 use kafka_protocol::ResponseError;
+use rustix::io::Errno;
 use tokio::time::{Instant, timeout_at};
 
 use super::Partition;
@@ -50,8 +52,23 @@ impl Partition {
         let result = self.replica.leader(epoch)?.append(batch, acks, request);
         // A failed append may still have written the batch.
         self.publish();
-        result
-            .map(|(appended, pending)| (appended, Commit { partition: Arc::clone(self), pending }))
+        let (appended, pending) = result.map_err(|error| self.fail_over(error))?;
+        Ok((appended, Commit { partition: Arc::clone(self), pending }))
+    }
+
+    /// Takes the log directory offline after a failed write, so that another replica leads.
+    ///
+    /// The last in-sync replica stays online: it still serves reads, and retention may free space.
+    fn fail_over(&self, error: ReplicationError) -> ReplicationError {
+        let has_successor = || self.replica.leader(None).is_ok_and(|it| it.state().isr.len() > 1);
+        match error {
+            ReplicationError::Append(AppendError::Log { source, .. })
+                if is_disk_error(&source) && has_successor() =>
+            {
+                self.log.dir_failed(source).into()
+            }
+            other => other,
+        }
     }
 
     /// Looks in the log for the original of a batch that was rejected as out of order.
@@ -97,6 +114,14 @@ impl Partition {
                 .map_err(|_elapsed| ResponseError::RequestTimedOut)?;
         }
     }
+}
+
+/// Returns whether file I/O failed, other than for a temporary shortage in the process.
+fn is_disk_error(error: &LogError) -> bool {
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.find_map(|cause| cause.downcast_ref()).map(Errno::from_io_error).is_some_and(|errno| {
+        !matches!(errno, Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::INTR))
+    })
 }
 
 impl Commit {

@@ -274,3 +274,19 @@ fn five_unacknowledged_batches_are_deduplicated_after_a_restart() {
     }
     assert_eq!([retry(1, &["a", "b"]), retry(6, &["a"])], [(45, -1); 2]);
 }
+
+/// The checkpoints stay writable, as on a nearly full disk, so only the append notices.
+#[test]
+fn a_leader_that_cannot_write_goes_offline_unless_it_is_the_last_in_sync_replica() {
+    for (replicas, fetch_error) in [(&[1][..], false), (&[1, 2], true)] {
+        let cluster = Fixture::start(1, replicas, &[PATIENT, "log.roll.ms=1"]);
+        let mut client = cluster.broker.client();
+        write(&mut client, 0, batch(&["a"]));
+        std::fs::create_dir(cluster.disk.path().join("t-0/00000000000000000001.log")).unwrap();
+        let rolling = acks_all(recent(5, 0, &["b"])).with_acks(1);
+        assert_eq!(outcome(&mut client, &rolling).error_code, 56);
+        assert_eq!(client.fetch("t", 0).error_code != 0, fetch_error);
+        let offline = || cluster.quorum.state().heartbeats.last().unwrap().offline_log_dirs.len();
+        eventually(|| offline() == replicas.len() - 1);
+    }
+}
