@@ -46,12 +46,21 @@ impl LogManager {
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Result<(), ManagerError> {
+        self.remove_all(partitions, Shared::unregister)
+    }
+
+    /// Runs `remove` on each log, then rewrites the checkpoints of the returned directories.
+    pub(super) fn remove_all<'a>(
+        &self,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+        remove: fn(&Shared, &TopicPartition) -> Result<Arc<DataDir>, ManagerError>,
+    ) -> Result<(), ManagerError> {
         let shared = &*self.shared;
         let _guard = shared.changing.lock();
         shared.check_running()?;
         let (mut result, mut changed) = (Ok(()), Vec::new());
         for partition in partitions {
-            result = result.and(shared.unregister(partition).map(|dir| changed.push(dir)));
+            result = result.and(remove(shared, partition).map(|dir| changed.push(dir)));
         }
         for dir in shared.dirs.iter().filter(|dir| changed.iter().any(|it| Arc::ptr_eq(it, dir))) {
             result = result.and(shared.write_checkpoints(dir));

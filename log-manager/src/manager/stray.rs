@@ -26,24 +26,47 @@ impl LogManager {
         let shared = &*self.shared;
         let _guard = shared.changing.lock();
         shared.check_running()?;
-        let hosted = shared.hosted(partition)?;
-        let pause = CleanerPause::new(&*shared.gate, partition);
-        // A failure takes the future replica's disk offline and does not block this log.
-        drop(shared.drop_future(partition));
-        let name = shared
-            .set_aside(partition, &hosted.log, &hosted.dir)
-            .ok_or_else(|| ManagerError::Offline { path: hosted.dir.path().to_path_buf() })?;
-        hosted.dir.log_count.fetch_sub(1, Ordering::AcqRel);
-        shared.logs.remove(partition);
-        shared.forget_config(partition);
-        shared.forget_cleaned(partition);
-        pause.checkpoint_moved(None);
-        shared.write_checkpoints(&hosted.dir)?;
+        let (name, dir) = shared.unregister_stray(partition)?;
+        shared.write_checkpoints(&dir)?;
         Ok(name)
+    }
+
+    /// Sets several logs aside like [`set_aside`](Self::set_aside), but rewrites each checkpoint
+    /// only once.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error. The other logs are still set aside.
+    pub fn set_aside_all<'a>(
+        &self,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+    ) -> Result<(), ManagerError> {
+        self.remove_all(partitions, |shared, partition| Ok(shared.unregister_stray(partition)?.1))
     }
 }
 
 impl Shared {
+    /// Sets a log aside and forgets it. Returns its new name and its log directory, whose
+    /// checkpoints the caller rewrites.
+    fn unregister_stray(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<(String, Arc<DataDir>), ManagerError> {
+        let hosted = self.hosted(partition)?;
+        let pause = CleanerPause::new(&*self.gate, partition);
+        // A failure takes the future replica's disk offline and does not block this log.
+        drop(self.drop_future(partition));
+        let name = self
+            .set_aside(partition, &hosted.log, &hosted.dir)
+            .ok_or_else(|| ManagerError::Offline { path: hosted.dir.path().to_path_buf() })?;
+        hosted.dir.log_count.fetch_sub(1, Ordering::AcqRel);
+        self.logs.remove(partition);
+        self.forget_config(partition);
+        self.forget_cleaned(partition);
+        pause.checkpoint_moved(None);
+        Ok((name, hosted.dir))
+    }
+
     /// Returns whether a partition is stray. An unreadable topic id is an error rather than a
     /// missing id, because the log may still belong to this broker.
     pub(super) fn is_stray(

@@ -242,6 +242,24 @@ fn a_log_that_is_set_aside_in_use_leaves_the_maps_and_the_checkpoints() {
 }
 
 #[test]
+fn setting_many_logs_aside_rewrites_a_checkpoint_once() {
+    let cluster = Cluster::new(1);
+    let (manager, _) = cluster.start();
+    two_topics(&manager);
+    manager.write_checkpoints();
+    let (sender, rewrites) = std::sync::mpsc::channel();
+    cluster.faults.watch(move |call| {
+        if matches!(call, IoCall::Rename { to, .. } if to.ends_with("recovery-point-offset-checkpoint")) {
+            sender.send(()).ok();
+        }
+    });
+    let result = manager.set_aside_all(&[t(0), t(9), t(1)]);
+    assert!(matches!(result, Err(ManagerError::Unknown { .. })));
+    assert_eq!(rewrites.try_iter().count(), 1);
+    assert_eq!(cluster.list("d1").iter().filter(|it| it.ends_with("-stray")).count(), 2);
+}
+
+#[test]
 fn shutdown_releases_the_lock_despite_pending_deletions() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
