@@ -13,6 +13,7 @@ mod internal_topics;
 mod lifecycle;
 mod local_logs;
 mod membership;
+mod missing_logs;
 mod observer;
 mod offsets;
 mod plan;

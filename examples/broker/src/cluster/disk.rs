@@ -6,13 +6,12 @@ use std::path::PathBuf;
 use alluvium_log_manager::{
     BrokerIdentity, ClusterMarker, LogDir, LogManager, ManagerOptions, Node, NodeKind, StartReport,
 };
-use alluvium_metadata::MetadataImage;
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{CleanShutdown, MetaProperties};
 use alluvium_segment::{Io, PartitionDirState};
 use anyhow::{bail, ensure};
 
-use super::{Cluster, Defaults, plan};
+use super::{Cluster, Defaults, missing_logs};
 use crate::settings::Settings;
 
 impl Cluster {
@@ -26,9 +25,9 @@ impl Cluster {
         check(&dirs, &self.cluster_id, self.node_id)?;
         let metadata = self.metadata.borrow().clone();
         let image = &metadata.image;
-        check_missing_disk(&dirs, image, self.node_id)?;
+        let has_all_logs = missing_logs::check(&dirs, image, self.node_id)?;
         let registered = image.broker(self.node_id).map(|it| it.log_dirs.as_slice());
-        let epoch = clean_epoch(&dirs, registered.unwrap_or_default());
+        let epoch = clean_epoch(&dirs, registered.unwrap_or_default()).filter(|_| has_all_logs);
         if !settings.has_retention_time() {
             tracing::warn!(
                 "no default retention time applies without --config or `log.retention.ms`"
@@ -90,32 +89,7 @@ fn check(dirs: &[PathBuf], cluster_id: &str, node_id: i32) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Refuses to format a directory that may be the mount point of a partition's last in-sync replica.
-///
-/// The controller could elect the empty replacement, and the followers would truncate to match it.
-fn check_missing_disk(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> anyhow::Result<()> {
-    let is_new = |dir: &&PathBuf| matches!(MetaProperties::read(&Io::new(), dir), Ok(None));
-    let (Some(new), Some(_)) = (dirs.iter().find(is_new), image.broker(node_id)) else {
-        return Ok(());
-    };
-    let present = directory_ids(dirs);
-    for topic in image.topics() {
-        for (index, state) in topic.partitions().filter(|it| it.1.replicas.contains(&node_id)) {
-            ensure!(
-                present.contains(&plan::directory(state, node_id))
-                    || state.isr.iter().any(|id| *id != node_id),
-                "{} is unformatted, but node {node_id} is registered, and its replica of {}-{index} \
-                 has no in-sync copy on another broker; for a new broker, choose an unused \
-                 `node.id`; otherwise mount the disk, or accept the loss with `kafka-storage.sh format`",
-                new.display(),
-                topic.name()
-            );
-        }
-    }
-    Ok(())
-}
-
-fn directory_ids(dirs: &[PathBuf]) -> Vec<Uuid> {
+pub(super) fn directory_ids(dirs: &[PathBuf]) -> Vec<Uuid> {
     dirs.iter()
         .filter_map(|dir| MetaProperties::read(&Io::new(), dir).ok()??.directory_id)
         .collect()

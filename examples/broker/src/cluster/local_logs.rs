@@ -49,22 +49,20 @@ impl LocalLogs {
     /// Reads the topic id of every loaded log.
     pub(super) fn new(node: Arc<Node>, at_startup: &Metadata) -> Self {
         let (mut logs, mut unidentified) = (HashMap::new(), HashMap::new());
-        let is_known =
-            |id| at_startup.removed.contains(&id) || at_startup.image.topic_by_id(id).is_some();
+        let (node_id, image) = (node.identity.node_id, Arc::default());
         for name in node.manager.partitions() {
             let Ok(log) = node.manager.log(&name) else { continue };
             match PartitionMetadata::read(&Io::new(), &log.dir().path()) {
                 Ok(file) => {
                     let topic_id = file.map(|it| it.topic_id);
-                    logs.insert(
-                        name,
-                        Local { topic_id, was_known: topic_id.is_some_and(is_known) },
-                    );
+                    let assigned = plan::assigned(&at_startup.image, node_id, &name).map(|it| it.0);
+                    let was_known = topic_id
+                        .is_some_and(|id| at_startup.removed.contains(&id) || assigned == Some(id));
+                    logs.insert(name, Local { topic_id, was_known });
                 }
                 Err(error) => drop(unidentified.insert(name, chain(&error))),
             }
         }
-        let (node_id, image) = (node.identity.node_id, Arc::default());
         Self {
             defaults: Defaults::new(&node.settings, &image, node_id),
             pending: logs.keys().cloned().collect(),
@@ -103,17 +101,16 @@ impl LocalLogs {
         handover::remove(&self.node, &obsolete);
         handover::apply(&self.node, image, &kept);
 
-        let doomed = slow.iter().filter(|it| it.1 == Some(Fate::Delete)).map(|it| &it.0);
-        self.delete(&doomed.take(DELETIONS_PER_PASS).collect::<Vec<_>>());
+        let with = |fate| slow.iter().filter(move |it| it.1 == Some(fate)).map(|it| &it.0);
+        self.delete(&with(Fate::Delete).take(DELETIONS_PER_PASS).collect::<Vec<_>>());
+        // Strays are found at startup, so no leader change waits for them.
+        self.set_aside(&with(Fate::SetAside).collect::<Vec<_>>());
         let (started, mut created) = (Instant::now(), Vec::new());
         for (name, fate) in slow {
             let awaits_deletion = fate == Some(Fate::Delete) && self.logs.contains_key(&name);
             if awaits_deletion || started.elapsed() > DISK_TIME_PER_PASS {
                 self.pending.insert(name);
                 continue;
-            }
-            if fate == Some(Fate::SetAside) {
-                self.set_aside(&name);
             }
             created.extend(self.host(image, name));
         }
@@ -158,10 +155,12 @@ impl LocalLogs {
         }
     }
 
-    fn set_aside(&mut self, partition: &TopicPartition) {
-        self.logs.remove(partition);
-        if let Err(error) = self.node.manager.set_aside(partition) {
-            tracing::error!(%partition, error = chain(&error), "cannot set the stray log aside");
+    fn set_aside(&mut self, partitions: &[&TopicPartition]) {
+        for partition in partitions {
+            self.logs.remove(partition);
+        }
+        if let Err(error) = self.node.manager.set_aside_all(partitions.iter().copied()) {
+            tracing::error!(error = chain(&error), "cannot set a stray log aside");
         }
     }
 

@@ -11,13 +11,14 @@ pub(super) const UNASSIGNED: Uuid = Uuid::from_bytes(1_u128.to_be_bytes());
 /// Kafka's `DirectoryId.LOST`: the controller treats the replica as offline.
 pub(super) const LOST: Uuid = Uuid::from_bytes(2_u128.to_be_bytes());
 /// Kafka's `DirectoryId.MIGRATING`: the replica predates directory assignment.
-const MIGRATING: Uuid = Uuid::from_bytes([0; 16]);
+pub(super) const MIGRATING: Uuid = Uuid::from_bytes([0; 16]);
 
 /// The identity of a log on disk.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Local {
     pub(super) topic_id: Option<Uuid>,
-    /// Whether committed metadata has ever contained the topic id.
+    /// Whether this process has seen the replica assigned to this broker, or its topic deleted.
+    /// Otherwise the metadata may be older than the log, as after restoring the controllers.
     pub(super) was_known: bool,
 }
 
@@ -26,7 +27,7 @@ pub(super) enum Fate {
     Keep,
     /// The topic was deleted, or the replica was reassigned.
     Delete,
-    /// The cluster does not know the log.
+    /// The cluster does not know the replica.
     SetAside,
 }
 
@@ -36,8 +37,8 @@ pub(super) fn fate(image: &MetadataImage, node_id: i32, name: &TopicPartition, l
     };
     match topic.partition(name.partition()).filter(|_| topic.name() == name.topic()) {
         Some(state) if state.replicas.contains(&node_id) => Fate::Keep,
-        Some(_) => Fate::Delete,
-        None => Fate::SetAside,
+        Some(_) if log.was_known => Fate::Delete,
+        _ => Fate::SetAside,
     }
 }
 

@@ -1,5 +1,7 @@
 //! The control plane of cluster mode, against a mock quorum.
 
+mod lost_data;
+
 use std::fs;
 use std::path::Path;
 
@@ -108,7 +110,7 @@ fn only_logs_that_the_metadata_removed_are_deleted() {
     fs::write(dir.join("odd-0/partition.metadata"), PartitionMetadata::new(id(9)).to_text())
         .unwrap();
     start(&quorum, dir).stop();
-    assert_eq!(logs(dir)[2..], ["gone-0 delete", "moved-0 delete", "odd-0", "odd-0 stray"]);
+    assert_eq!(logs(dir)[2..], ["gone-0 delete", "moved-0 stray", "odd-0", "odd-0 stray"]);
 }
 
 #[test]

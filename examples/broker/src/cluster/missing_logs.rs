@@ -1,0 +1,90 @@
+//! Startup checks for replicas that have disappeared from the disks.
+//!
+//! The broker would recreate such a replica empty. Without another in-sync copy the controller
+//! could elect it, and the followers would truncate their logs to match.
+
+use std::path::PathBuf;
+
+use alluvium_metadata::{MetadataImage, PartitionImage};
+use alluvium_recovery::{
+    CheckpointKind, MetaProperties, OffsetCheckpoint, PartitionMetadata, TopicPartition,
+};
+use alluvium_segment::Io;
+use anyhow::{bail, ensure};
+
+use super::disk::directory_ids;
+use super::plan::{self, LOST, MIGRATING, UNASSIGNED};
+
+/// Fails if a partition's last in-sync replica is missing. Returns whether every assigned log that
+/// had committed records is still present.
+pub(super) fn check(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> anyhow::Result<bool> {
+    check_disks(dirs, image, node_id)?;
+    let (io, mut has_all_logs) = (Io::new(), true);
+    for dir in dirs {
+        let Ok(checkpoint) = OffsetCheckpoint::read(&io, CheckpointKind::HighWatermark, dir) else {
+            continue;
+        };
+        for (name, _) in checkpoint.iter().filter(|(_, committed)| committed.get() > 0) {
+            let Some((_, state)) = plan::assigned(image, node_id, name) else { continue };
+            let log = find(dirs, name);
+            ensure!(
+                log.is_some() || state.replicas.len() == 1 || has_other_copy(state, node_id),
+                "{name} is missing from {}, and has no in-sync copy on another broker; restore it, \
+                 elect another replica with `kafka-leader-election.sh --election-type unclean`, or \
+                 create an empty {name} directory to discard its records on every replica",
+                dir.display()
+            );
+            // A log without a topic id is set aside.
+            has_all_logs &=
+                log.is_some_and(|log| !matches!(PartitionMetadata::read(&io, &log), Ok(None)));
+        }
+    }
+    Ok(has_all_logs)
+}
+
+/// Checks for a disk that is not mounted, or not listed in `log.dirs`.
+fn check_disks(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> anyhow::Result<()> {
+    let Some(registered) = image.broker(node_id) else { return Ok(()) };
+    let unformatted =
+        dirs.iter().find(|dir| matches!(MetaProperties::read(&Io::new(), dir), Ok(None)));
+    let present = directory_ids(dirs);
+    // An unreadable directory keeps its replicas offline. A newly formatted one accepts the loss.
+    let is_explained =
+        present.len() < dirs.len() || present.iter().any(|id| !registered.log_dirs.contains(id));
+    for topic in image.topics() {
+        for (index, state) in topic.partitions().filter(|it| it.1.replicas.contains(&node_id)) {
+            let id = plan::directory(state, node_id);
+            if present.contains(&id) || has_other_copy(state, node_id) {
+                continue;
+            }
+            let name = TopicPartition::new(topic.name(), index);
+            if let Some(dir) = unformatted {
+                bail!(
+                    "{} is unformatted, but node {node_id} is registered, and its replica of {name} \
+                     has no in-sync copy on another broker; for a new broker, choose an unused \
+                     `node.id`; otherwise mount the disk, or accept the loss with \
+                     `kafka-storage.sh format`",
+                    dir.display()
+                );
+            }
+            ensure!(
+                is_explained
+                    || matches!(id, UNASSIGNED | MIGRATING | LOST)
+                    || find(dirs, &name).is_some(),
+                "the directory with id {id} is not in `log.dirs`, and its replica of {name} has no \
+                 in-sync copy on another broker; add the directory, or accept the loss by adding an \
+                 empty one and running `kafka-storage.sh format --ignore-formatted`"
+            );
+        }
+    }
+    Ok(())
+}
+
+fn has_other_copy(state: &PartitionImage, node_id: i32) -> bool {
+    state.isr.iter().any(|id| *id != node_id)
+}
+
+/// Returns the path of a log, which an operator may have moved to another directory.
+fn find(dirs: &[PathBuf], name: &TopicPartition) -> Option<PathBuf> {
+    dirs.iter().map(|dir| dir.join(name.to_string())).find(|log| log.symlink_metadata().is_ok())
+}
