@@ -87,8 +87,8 @@ impl Replicas {
     /// Applies broker registrations and the state of the changed partitions. Blocks on the disk.
     pub(crate) fn apply(&self, node: &Arc<Node>, image: &MetadataImage, changed: &[Hosted]) {
         self.started.call_once(|| {
-            self.spawn(isr::review_periodically(Arc::clone(node)));
-            self.spawn(isr::send_proposals(Arc::clone(node)));
+            self.spawn(node, isr::review_periodically(Arc::clone(node)));
+            self.spawn(node, isr::send_proposals(Arc::clone(node)));
         });
         let brokers_changed = self.members.update(image);
         let mut moved = Vec::new();
@@ -111,7 +111,7 @@ impl Replicas {
         for (leader, partition) in moved {
             let fetcher = fetchers.entry(leader).or_insert_with(|| {
                 let (sender, updates) = unbounded_channel();
-                self.spawn(fetcher::run(Arc::clone(node), leader, updates));
+                self.spawn(node, fetcher::run(Arc::clone(node), leader, updates));
                 sender
             });
             fetcher.send(partition).ok();
@@ -165,8 +165,9 @@ impl Replicas {
         self.registry.read().all()
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.lock().spawn(with_disk_handoff(task));
+    fn spawn(&self, node: &Node, task: impl Future<Output = ()> + Send + 'static) {
+        let Some(cluster) = node.cluster.clone() else { return };
+        self.tasks.lock().spawn(cluster.supervise(Box::pin(with_disk_handoff(task))));
     }
 }
 

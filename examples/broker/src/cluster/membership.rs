@@ -123,13 +123,24 @@ impl Membership {
     }
 }
 
+impl Cluster {
+    /// Stops the broker if `task` panics, so that it does not stay registered without replicating.
+    pub(crate) async fn supervise(self: Arc<Self>, task: impl Future<Output = ()>) {
+        let infallible = async {
+            task.await;
+            Ok(())
+        };
+        supervise(self.failure.clone(), infallible).await;
+    }
+}
+
 /// Stops the broker if `task` fails or panics. It must not keep serving on stale metadata.
-async fn supervise(failure: Failure, task: impl Future<Output = anyhow::Result<()>>) {
+pub(super) async fn supervise(failure: Failure, task: impl Future<Output = anyhow::Result<()>>) {
     struct OnPanic(Failure);
     impl Drop for OnPanic {
         fn drop(&mut self) {
             if std::thread::panicking() {
-                fail(&self.0, "a control plane task panicked".to_owned());
+                fail(&self.0, "a cluster task panicked".to_owned());
             }
         }
     }

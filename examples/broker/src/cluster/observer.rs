@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_metadata::MetadataImage;
+use alluvium_metadata::{MetadataError, MetadataImage};
 use alluvium_record_format::Uuid;
 use anyhow::anyhow;
 use kafka_protocol::ResponseError;
@@ -219,11 +219,7 @@ impl Observer {
         Ok(fetched)
     }
 
-    async fn fetch_snapshot(
-        &self,
-        connection: &mut Connection,
-        end: End,
-    ) -> Result<Replay, CallError> {
+    async fn fetch_snapshot(&self, connection: &mut Connection, end: End) -> Result<Replay, Ended> {
         let id = SnapshotId::default().with_end_offset(end.offset).with_epoch(end.epoch);
         let topic = TopicSnapshot::default().with_name(TopicName("__cluster_metadata".into()));
         let (mut replay, mut position) = (Replay::default(), 0);
@@ -242,13 +238,20 @@ impl Observer {
             check(chunk.error_code)?;
             let bytes = chunk.unaligned_records;
             if chunk.position != position || bytes.is_empty() {
-                return Err(CallError::Frame);
+                return Err(CallError::Frame.into());
             }
-            replay.snapshot_chunk(&bytes)?;
-            position += i64::try_from(bytes.len()).map_err(anyhow::Error::from)?;
+            replay.snapshot_chunk(&bytes).map_err(|error| {
+                // The record passed its CRC check, so a retry would fail too.
+                if error.is::<MetadataError>() {
+                    Ended::Refused(Refusal::Unreadable(format!("{error:#}")))
+                } else {
+                    Ended::Retry(error.into())
+                }
+            })?;
+            position += i64::try_from(bytes.len()).map_err(|_range| CallError::Frame)?;
             if position >= chunk.size {
                 tracing::info!(offset = end.offset, bytes = position, "loaded a metadata snapshot");
-                return Ok(replay.finish_snapshot(end)?);
+                return Ok(replay.finish_snapshot(end).map_err(CallError::from)?);
             }
             // Heartbeats share this thread.
             tokio::task::yield_now().await;

@@ -1,5 +1,6 @@
 //! The control plane of cluster mode, against a mock quorum.
 
+mod joining;
 mod lost_data;
 
 use std::fs;

@@ -14,13 +14,16 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::fetch_snapshot_response::{PartitionSnapshot, TopicSnapshot};
 use kafka_protocol::messages::{
-    AllocateProducerIdsResponse, AlterPartitionRequest, AlterPartitionResponse, ApiKey,
+    AllocateProducerIdsResponse, AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse, AlterPartitionRequest, AlterPartitionResponse, ApiKey,
     ApiVersionsResponse, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
     BrokerRegistrationResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeAclsResponse,
-    DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse, FetchRequest, FetchResponse,
-    RequestHeader, ResponseHeader, alter_partition_response,
+    DescribeClusterResponse, ElectLeadersRequest, ElectLeadersResponse, EnvelopeRequest,
+    EnvelopeResponse, FetchRequest, FetchResponse, FetchSnapshotResponse, RequestHeader,
+    ResponseHeader, alter_partition_response,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request};
 use parking_lot::{Mutex, MutexGuard};
@@ -40,6 +43,12 @@ pub(crate) struct State {
     /// The active controller, which is also the leader epoch. The other one never answers.
     pub(crate) active: i32,
     pub(crate) has_authorizer: bool,
+    pub(crate) registration_error: Option<ResponseError>,
+    /// The only record of a snapshot that replaces the log.
+    pub(crate) snapshot: Option<Vec<u8>>,
+    /// The requested replicas of each reassignment. The mock does not start it.
+    pub(crate) reassignments: Vec<Vec<i32>>,
+    pub(crate) elections: Vec<ElectLeadersRequest>,
     pub(crate) registrations: Vec<BrokerRegistrationRequest>,
     pub(crate) heartbeats: Vec<BrokerHeartbeatRequest>,
     /// Topic id, partition and directory id.
@@ -104,11 +113,14 @@ impl State {
     }
 
     fn append(&mut self, record: &Message) {
+        self.log.push(self.batch(&record.encode().unwrap()));
+    }
+
+    fn batch(&self, value: &[u8]) -> Vec<u8> {
         let settings = BatchSettings::new(Offset::new(self.end()));
         let mut batch = BatchBuilder::new(settings.leader_epoch(LeaderEpoch::new(self.active)));
-        let value = record.encode().unwrap();
-        batch.append(&SimpleRecord::new().value(&value).timestamp(Timestamp::new(1))).unwrap();
-        self.log.push(batch.finish().unwrap().to_vec());
+        batch.append(&SimpleRecord::new().value(value).timestamp(Timestamp::new(1))).unwrap();
+        batch.finish().unwrap().to_vec()
     }
 
     fn respond(&mut self, mut frame: Bytes) -> Bytes {
@@ -148,6 +160,23 @@ impl State {
             ApiKey::BrokerHeartbeat => call.handle(|it| self.heartbeat(it)),
             ApiKey::AssignReplicasToDirs => call.handle(|it| self.assign(&it)),
             ApiKey::CreateTopics => call.handle(|it| self.create(&it)),
+            ApiKey::FetchSnapshot => {
+                let batch = self.batch(self.snapshot.as_ref().unwrap());
+                let chunk = PartitionSnapshot::default().with_unaligned_records(batch.into());
+                let topic = TopicSnapshot::default().with_partitions(vec![chunk]);
+                call.reply(&FetchSnapshotResponse::default().with_topics(vec![topic]))
+            }
+            ApiKey::AlterPartitionReassignments => {
+                call.handle(|it: AlterPartitionReassignmentsRequest| {
+                    let replicas = it.topics[0].partitions[0].replicas.iter().flatten();
+                    self.reassignments.push(replicas.map(|id| id.0).collect());
+                    AlterPartitionReassignmentsResponse::default()
+                })
+            }
+            ApiKey::ElectLeaders => call.handle(|it: ElectLeadersRequest| {
+                self.elections.push(it);
+                ElectLeadersResponse::default()
+            }),
             key => panic!("the mock controller does not serve {key:?}"),
         }
     }
@@ -157,7 +186,9 @@ impl State {
         let mut data = PartitionData::default().with_high_watermark(self.end());
         data.current_leader.leader_id = (100 + self.active).into();
         data.current_leader.leader_epoch = self.active;
-        if wanted.current_leader_epoch == self.active {
+        if self.snapshot.is_some() {
+            data.snapshot_id.end_offset = self.end();
+        } else if wanted.current_leader_epoch == self.active {
             data.records =
                 Some(self.log[usize::try_from(wanted.fetch_offset).unwrap()..].concat().into());
         } else {
@@ -168,6 +199,9 @@ impl State {
     }
 
     fn register(&mut self, request: BrokerRegistrationRequest) -> BrokerRegistrationResponse {
+        if let Some(error) = self.registration_error {
+            return BrokerRegistrationResponse::default().with_error_code(error.code());
+        }
         let epoch = self.end();
         let endpoints = request.listeners.iter().map(|it| {
             Struct::new().with("Name", &*it.name).with("Host", &*it.host).with("Port", it.port)
