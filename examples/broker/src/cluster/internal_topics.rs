@@ -7,7 +7,10 @@ use alluvium_metadata::{BrokerImage, MetadataImage, TopicImage};
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, TopicName};
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, TopicName,
+};
 use tokio::time::sleep;
 
 use super::connection::check;
@@ -38,22 +41,31 @@ pub(super) const fn is_active(broker: &BrokerImage) -> bool {
     !broker.fenced && !broker.in_controlled_shutdown
 }
 
+fn is_alluvium(image: &MetadataImage, id: i32) -> bool {
+    image.broker(id).is_some_and(BrokerImage::is_alluvium)
+}
+
 pub(super) async fn run(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.reached(Phase::Running).await;
     let mut metadata = cluster.metadata.clone();
+    let mut warned = Vec::new();
     loop {
         let image = metadata.borrow_and_update().image.clone();
+        let current = warnings(&image, cluster.settings.offsets_topic.replication_factor);
+        for warning in current.iter().filter(|it| !warned.contains(*it)) {
+            tracing::warn!("{warning}");
+        }
+        warned = current;
         // One broker acts for all, so that their requests do not replace each other.
         let first = image.brokers().find(|it| it.is_alluvium() && is_active(it));
         let is_first = first.is_some_and(|it| it.id == cluster.node_id);
         let mut is_settled = true;
         for topic in INTERNAL_TOPICS.into_iter().filter(|_| is_first) {
-            let moves = image.topic(topic).map(|it| plan(&image, it)).unwrap_or_default();
-            if moves.is_empty() {
-                continue;
-            }
-            is_settled = false;
-            if let Err(error) = reassign(cluster, topic, &moves).await {
+            let Some(state) = image.topic(topic) else { continue };
+            let (moves, electable) = (plan(&image, state), electable(&image, state));
+            is_settled &= moves.is_empty() && electable.is_empty();
+            let elected = elect(cluster, topic, electable).await;
+            if let Err(error) = reassign(cluster, topic, &moves).await.and(elected) {
                 tracing::warn!(topic, %error, "cannot move an internal topic; retrying");
             }
         }
@@ -65,9 +77,33 @@ pub(super) async fn run(cluster: &Cluster) -> anyhow::Result<()> {
     }
 }
 
+/// Describes the lasting conditions that only an operator can repair.
+pub(super) fn warnings(image: &MetadataImage, configured_factor: i16) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let offsets = image.topic(OFFSETS_TOPIC).into_iter().flat_map(TopicImage::partitions);
+    if let Some(factor) = offsets.map(|(_, state)| state.replicas.len()).min()
+        && usize::try_from(configured_factor).is_ok_and(|configured| factor < configured)
+    {
+        warnings.push(format!(
+            "the replication factor of {OFFSETS_TOPIC} is {factor}, but \
+             `offsets.topic.replication.factor` is {configured_factor}; run at least that many Java \
+             brokers, or none, then reassign the internal topics"
+        ));
+    }
+    let java: Vec<_> = java_brokers(image).map(|it| it.id).collect();
+    if !java.is_empty() && !java_brokers(image).any(is_active) {
+        warnings.push(format!(
+            "groups and transactions have no coordinator until one of the Java brokers {java:?} is \
+             running"
+        ));
+    }
+    warnings
+}
+
 /// Replaces each Alluvium replica with a Java broker, for as long as an unused one is registered.
 pub(super) fn plan(image: &MetadataImage, topic: &TopicImage) -> Vec<Move> {
-    let is_ours = |id: &i32| image.broker(*id).is_some_and(BrokerImage::is_alluvium);
+    let is_java = |id: &i32| image.broker(*id).is_some_and(|it| !it.is_alluvium());
+    let is_running = |id: &i32| image.broker(*id).is_some_and(is_active);
     let rack = |id: &i32| image.broker(*id).and_then(|it| it.rack.as_ref());
     let mut load: HashMap<i32, usize> = HashMap::new();
     for id in topic.partitions().flat_map(|(_, state)| &state.replicas) {
@@ -75,9 +111,13 @@ pub(super) fn plan(image: &MetadataImage, topic: &TopicImage) -> Vec<Move> {
     }
     let mut moves = Vec::new();
     for (partition, state) in topic.partitions() {
+        if !state.replicas.iter().any(|id| is_alluvium(image, *id)) {
+            continue;
+        }
         let mut from = state.replicas.clone();
         from.retain(|id| !state.removing_replicas.contains(id));
-        let mut to: Vec<_> = from.iter().copied().filter(|id| !is_ours(id)).collect();
+        // The controller rejects an unregistered broker, and a running move would wait for it.
+        let mut to: Vec<_> = from.iter().copied().filter(is_java).collect();
         while to.len() < from.len() {
             let unused = java_brokers(image).filter(|it| !to.contains(&it.id));
             let best = unused.min_by_key(|it| {
@@ -88,14 +128,44 @@ pub(super) fn plan(image: &MetadataImage, topic: &TopicImage) -> Vec<Move> {
             *load.entry(best.id).or_default() += 1;
             to.push(best.id);
         }
-        if to != from && to.iter().any(|id| image.broker(*id).is_some_and(is_active)) {
+        if state.leader.is_some_and(|id| is_alluvium(image, id)) {
+            to.sort_by_key(|id| !is_running(id));
+        }
+        if to != from && to.iter().any(is_running) {
             moves.push(Move { partition, from, to });
         }
     }
     moves
 }
 
+/// Returns the partitions that Alluvium leads although their preferred Java replica is in sync.
+///
+/// They have no coordinator, and their move waits for every target broker that is down.
+fn electable(image: &MetadataImage, topic: &TopicImage) -> Vec<i32> {
+    let partitions = topic.partitions().filter(|(_, state)| {
+        let is_ready = |id: &i32| state.isr.contains(id) && !is_alluvium(image, *id);
+        state.leader.is_some_and(|id| is_alluvium(image, id))
+            && state.replicas.first().is_some_and(is_ready)
+    });
+    partitions.map(|(index, _)| index).collect()
+}
+
+/// Requests a preferred leader election. The next image shows the result for each partition.
+async fn elect(cluster: &Cluster, topic: &'static str, indexes: Vec<i32>) -> Result<(), CallError> {
+    if indexes.is_empty() {
+        return Ok(());
+    }
+    tracing::info!(topic, partitions = indexes.len(), "electing Java brokers as leaders");
+    let topic = TopicPartitions::default().with_topic(TopicName(topic.into()));
+    let request = ElectLeadersRequest::default()
+        .with_topic_partitions(Some(vec![topic.with_partitions(indexes)]));
+    check(cluster.forwarder.admin(2, &request).await?.error_code)
+}
+
 async fn reassign(cluster: &Cluster, topic: &'static str, moves: &[Move]) -> Result<(), CallError> {
+    if moves.is_empty() {
+        return Ok(());
+    }
     tracing::info!(topic, partitions = moves.len(), "moving internal replicas to the Java brokers");
     if let Some(Move { from, to, .. }) = moves.iter().find(|it| it.to.len() < it.from.len()) {
         tracing::warn!(

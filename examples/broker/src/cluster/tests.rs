@@ -9,7 +9,7 @@ use bytes::Bytes;
 use clap::Parser;
 
 use super::replay::{End, Replay};
-use super::{Defaults, internal_topics, plan};
+use super::{Defaults, OFFSETS_TOPIC, internal_topics, membership, plan};
 use crate::{Args, Settings, SettingsError};
 
 const ID: Uuid = Uuid::from_bytes([7; 16]);
@@ -95,13 +95,35 @@ fn internal_replicas_shrink_only_if_no_java_broker_is_left_to_take_them() {
         (broker(3, "java", false), Some(vec![3])),
         (broker(4, "java", true), Some(vec![3, 4])),
         (broker(5, "java", false), Some(vec![3, 5])),
-        (Message::partition(ID, 0, &[1, 4]), Some(vec![4, 3])),
+        (Message::partition(ID, 0, &[1, 4]), Some(vec![3, 4])),
+        (Message::partition(ID, 0, &[1, 9]), Some(vec![3, 5])),
+        (Message::partition(ID, 0, &[3, 9]), None),
         (moving, None),
     ] {
         let image = apply(builder, [record]);
         let mut moves = internal_topics::plan(&image, image.topic("t").unwrap());
         assert_eq!(moves.pop().map(|it| it.to), expected);
     }
+}
+
+#[test]
+fn a_reduced_replication_factor_and_a_missing_coordinator_are_reported() {
+    let builder = &mut ImageBuilder::new();
+    let image =
+        apply(builder, [Message::topic(OFFSETS_TOPIC, ID), Message::partition(ID, 0, &[3])]);
+    assert!(internal_topics::warnings(&image, 1).is_empty());
+    assert!(internal_topics::warnings(&image, 3)[0].contains("__consumer_offsets is 1, but"));
+    let java = Message::new(&schemas::REGISTER_BROKER_RECORD).with("BrokerId", 3);
+    assert!(internal_topics::warnings(&apply(builder, [java.clone()]), 1)[0].contains("[3]"));
+    assert!(internal_topics::warnings(&apply(builder, [java.with("Fenced", false)]), 1).is_empty());
+}
+
+#[tokio::test]
+async fn a_panic_in_a_supervised_task_fails_the_broker() {
+    let failure = membership::Failure::default();
+    let task = membership::supervise(failure.clone(), async { panic!("deliberate") });
+    assert!(tokio::spawn(task).await.is_err());
+    assert!(failure.borrow().as_ref().unwrap().contains("panicked"));
 }
 
 #[test]

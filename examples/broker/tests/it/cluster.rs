@@ -1,5 +1,6 @@
 //! The control plane of cluster mode, against a mock quorum.
 
+mod internal_topics;
 mod joining;
 mod lost_data;
 

@@ -54,7 +54,11 @@ fn internal_topics(cluster: &mut Cluster) -> Result<()> {
         let found = coordinator(cluster, 2, key_type, "any")?;
         ensure!(found == 1, "broker 2 names broker {found} as the coordinator for {topic}");
     }
-    Ok(())
+    eventually("every broker's warning", || {
+        let warning = format!("the replication factor of {OFFSETS} is 1");
+        ensure!([2, 3].iter().all(|id| cluster.node(*id).output().contains(&warning)), warning);
+        Ok(())
+    })
 }
 
 fn group(cluster: &mut Cluster, protocol: &str) -> Result<()> {
