@@ -15,7 +15,7 @@ pub(super) const CHECKS: &[Check] = &[
     ("another cluster's disk", foreign_disk),
     ("a tiered topic", tiered_topic),
     ("a newer metadata version", newer_metadata),
-    ("ACLs, while serving and when joining", acls),
+    ("an authorizer, and ACLs without one", acls),
 ];
 
 /// Lets the controller accept tiered topics.
@@ -84,7 +84,13 @@ fn acls(cluster: &mut Cluster) -> Result<()> {
     ensure!(response["results"][0]["errorCode"] == 0, "CreateAcls returned {response}");
     (1..=3).try_for_each(|id| exits(cluster, id, "ACL"))?;
     cluster.add(7, Kind::Alluvium)?;
-    refuses_to_join(cluster, 7, "ACL")
+    refuses_to_join(cluster, 7, "has an authorizer")?;
+    // The ACL stays in the metadata log, where the authorizers of Java brokers would read it.
+    let controller = cluster.node(CONTROLLER);
+    controller.kill()?;
+    controller.properties = controller.properties.replace(AUTHORIZER, "");
+    cluster.start(&[CONTROLLER])?;
+    refuses_to_join(cluster, 7, "the cluster has ACLs")
 }
 
 fn refuses_to_join(cluster: &mut Cluster, id: i32, reason: &str) -> Result<()> {
