@@ -35,7 +35,10 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
     if flags.faults.is_some() || flags.mutant {
         return faults::run(flags);
     }
-    ensure!(flags.seed.is_none(), "`--seed` requires `--faults` or `--mutant`");
+    ensure!(
+        flags.seed.is_none() && !flags.native && !flags.transactions,
+        "`--seed`, `--native` and `--transactions` require `--faults` or `--mutant`"
+    );
     if flags.bench {
         return bench::cluster::run(flags);
     }

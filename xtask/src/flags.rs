@@ -199,6 +199,10 @@ xflags::xflags! {
             optional --faults count: usize
             /// With `--faults`: the random seed; default 1.
             optional --seed seed: u64
+            /// With `--faults`: uses three Alluvium brokers, which enables produce pipelining.
+            optional --native
+            /// With `--faults`: also commits and aborts transactions throughout the run.
+            optional --transactions
             /// Checks that the faults expose a broker that advances the high watermark early.
             optional --mutant
             /// Benchmarks three Alluvium brokers against three Java brokers. Release build.

@@ -11,12 +11,14 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use self::campaign::Campaign;
+use self::campaign::{Campaign, Setup};
 use super::Programs;
 use crate::{flags, patch, simulate, workspace};
 
 /// The number of faults in CI.
 const SHORT: usize = 5;
+/// The number without a Java broker, which covers the faults of a leader.
+const SHORT_NATIVE: usize = 3;
 
 /// Runs the campaign on the broker or on its mutant.
 pub(super) fn run(flags: &flags::Cluster) -> Result<()> {
@@ -27,23 +29,30 @@ pub(super) fn run(flags: &flags::Cluster) -> Result<()> {
         "`--faults` and `--mutant` exclude `--serve`, `--bench` and `--only`"
     );
     ensure!(!flags.mutant || flags.broker.is_none(), "`--mutant` excludes `--broker`");
+    let setup = match (flags.native, flags.transactions) {
+        (false, false) => Setup::Mixed,
+        (false, true) => Setup::Transactions,
+        (true, false) => Setup::Native,
+        (true, true) => bail!("`--transactions` needs a Java broker, so it excludes `--native`"),
+    };
     if flags.mutant {
-        catch_mutant(count, seed)
+        catch_mutant(setup, count, seed)
     } else {
-        inject("faults", flags.broker.as_deref(), count, seed)
+        inject("faults", flags.broker.as_deref(), setup, count, seed)
     }
 }
 
-/// Runs the short campaign of CI.
+/// Runs the short campaigns of CI.
 pub(crate) fn run_short() -> Result<()> {
-    inject("faults", None, SHORT, 1)
+    inject("faults", None, Setup::Mixed, SHORT, 1)?;
+    inject("faults-native", None, Setup::Native, SHORT_NATIVE, 1).context("with `--native`")
 }
 
 /// Injects `count` faults, then checks every record and compares the replicas.
-fn inject(name: &str, broker: Option<&Path>, count: usize, seed: u64) -> Result<()> {
+fn inject(name: &str, broker: Option<&Path>, setup: Setup, count: usize, seed: u64) -> Result<()> {
     let programs = Programs::ready(broker)?;
     let start = Instant::now();
-    let mut campaign = Campaign::start(&programs, name, seed)?;
+    let mut campaign = Campaign::start(&programs, name, setup, seed)?;
     let mut totals = BTreeMap::<_, usize>::new();
     for (number, fault) in (1..=count).zip(plan::faults(seed)) {
         println!("{:>5} s  fault {number}: {fault}", start.elapsed().as_secs());
@@ -64,8 +73,8 @@ fn inject(name: &str, broker: Option<&Path>, count: usize, seed: u64) -> Result<
 }
 
 /// Checks that the campaign catches a broker that advances the high watermark early.
-fn catch_mutant(count: usize, seed: u64) -> Result<()> {
-    match inject("faults-mutant", Some(&build_mutant()?), count, seed) {
+fn catch_mutant(setup: Setup, count: usize, seed: u64) -> Result<()> {
+    match inject("faults-mutant", Some(&build_mutant()?), setup, count, seed) {
         Ok(()) => bail!("the early high watermark mutant survived {count} faults"),
         // A timeout or a crash says nothing about the checker.
         Err(error) if format!("{error:#}").contains("violation in") => {

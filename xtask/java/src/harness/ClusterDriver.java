@@ -45,6 +45,7 @@ import org.apache.kafka.common.errors.TopicExistsException;
  * expect-stalls TOPIC                                              precedes load if leaders will stall
  * join GROUP PROTOCOL TOPIC, drain GROUP, leave GROUP              see {@link GroupMembers}
  * transactions TOPIC COUNT, late-marker TOPIC PORT, committed TOPIC   see {@link TransactionLoad}
+ * start-transactions TOPIC, await-transactions, stop-transactions  the same, in the background
  * reset                                 closes all loads and groups
  * </pre>
  */
@@ -74,6 +75,7 @@ public final class ClusterDriver {
       case "offset" -> offset(new TopicPartition(words[1], 0), words[2]);
       case "delete-records" -> deleteRecords(new TopicPartition(words[1], 0), number(words[2]));
       case "verify" -> loads.get(words[1]).verify();
+      case "stop-transactions" -> transactions.stop();
       case "drain" -> groups.get(words[1]).drain();
       default -> {
         run(words);
@@ -97,6 +99,8 @@ public final class ClusterDriver {
       case "join" -> groups.put(words[1], new GroupMembers(clients, words[1], words[2], words[3]));
       case "leave" -> groups.remove(words[1]).close();
       case "transactions" -> transactions.alternate(words[1], number(words[2]));
+      case "start-transactions" -> transactions.start(words[1]);
+      case "await-transactions" -> transactions.awaitProgress();
       case "late-marker" -> transactions.lateMarker(words[1], number(words[2]));
       case "committed" -> transactions.verify(words[1]);
       case "reset" -> reset();

@@ -5,6 +5,8 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.FutureTask;
+import java.util.function.IntPredicate;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.compress.Compression;
@@ -20,7 +22,9 @@ final class TransactionLoad {
 
   private final ClusterClients clients;
   private final Map<String, List<String>> committedByTopic = new HashMap<>();
-  private int serial;
+  private volatile int serial;
+  private volatile boolean stopping;
+  private FutureTask<Integer> background;
 
   TransactionLoad(ClusterClients clients) {
     this.clients = clients;
@@ -28,8 +32,39 @@ final class TransactionLoad {
 
   /** Aborts and commits in turn without a pause, so that batches race with the previous markers. */
   void alternate(String topic, int count) throws Exception {
-    withProducer(topic, (producer, committed) -> {
-      for (int i = 0; i < count; i++) {
+    alternate(topic, Map.of(), i -> i < count);
+  }
+
+  /** Alternates in the background. No timeout ends a transaction, so every outcome is known. */
+  void start(String topic) {
+    Map<String, Object> patient = Map.of("request.timeout.ms", 1_000, "max.block.ms", 900_000,
+        "delivery.timeout.ms", 900_000, "transaction.timeout.ms", 900_000);
+    background = new FutureTask<>(() -> {
+      alternate(topic, patient, i -> !stopping);
+      return serial;
+    });
+    new Thread(background).start();
+  }
+
+  /** Waits for another abort and another commit in the background. */
+  void awaitProgress() throws Exception {
+    int goal = serial + 2;
+    ClusterClients.await(() -> "transaction " + goal, () -> serial >= goal || background.isDone());
+    if (background.isDone()) {
+      background.get();
+    }
+  }
+
+  /** Stops the background transactions and returns their count. */
+  int stop() throws Exception {
+    stopping = true;
+    ClusterClients.await(() -> "the last transaction", background::isDone);
+    return background.get();
+  }
+
+  private void alternate(String topic, Map<String, Object> overrides, IntPredicate continues) throws Exception {
+    withProducer(topic, overrides, (producer, committed) -> {
+      for (int i = 0; continues.test(i); i++) {
         String value = begin(producer, topic);
         if (i % 2 == 0) {
           producer.abortTransaction();
@@ -46,7 +81,7 @@ final class TransactionLoad {
    * transaction's marker. If the leader appended the batch, that marker would commit it.
    */
   void lateMarker(String topic, int port) throws Exception {
-    withProducer(topic, (producer, committed) -> {
+    withProducer(topic, Map.of(), (producer, committed) -> {
       String value = begin(producer, topic);
       var open = clients.admin().describeTransactions(List.of(topic)).description(topic).get();
       var early = MemoryRecords.withTransactionalRecords(Compression.NONE, open.producerId(),
@@ -81,8 +116,10 @@ final class TransactionLoad {
     return value;
   }
 
-  private void withProducer(String topic, Work work) throws Exception {
-    var producer = clients.producer(Map.of("transactional.id", topic, "linger.ms", 0, "request.timeout.ms", 30_000));
+  private void withProducer(String topic, Map<String, Object> overrides, Work work) throws Exception {
+    Map<String, Object> config = new HashMap<>(Map.of("transactional.id", topic, "linger.ms", 0, "request.timeout.ms", 30_000));
+    config.putAll(overrides);
+    var producer = clients.producer(config);
     try {
       producer.initTransactions();
       work.run(producer, committedByTopic.computeIfAbsent(topic, it -> new ArrayList<>()));

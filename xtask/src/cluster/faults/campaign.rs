@@ -13,11 +13,14 @@ use crate::cluster::{CONTROLLER, Cluster, Kind, MIXED, Programs, TEST_PROPERTIES
 use crate::proof::Rng;
 
 const TOPIC: &str = "faults";
+const TRANSACTIONAL_TOPIC: &str = "transactional";
 const CONTROLLERS: [i32; 3] = [CONTROLLER, CONTROLLER + 1, CONTROLLER + 2];
 /// Every order of the brokers, so that each fails over to both others.
 const REPLICAS: [[i32; 3]; 6] = [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]];
 /// Records per second and partition.
 const RATE: u32 = 25;
+/// A rate at which a connection has several requests in flight even between faults.
+const PIPELINED_RATE: u32 = 200;
 
 /// Detects failures within two seconds.
 const PROPERTIES: &str = "broker.session.timeout.ms=1500
@@ -29,20 +32,47 @@ controller.quorum.election.timeout.ms=500
 controller.quorum.election.backoff.max.ms=300
 controller.quorum.request.timeout.ms=1000
 initial.broker.registration.timeout.ms=300000
+transaction.state.log.replication.factor=3
+transaction.state.log.min.isr=2
 ";
 
-/// Three controllers, a Java broker and two of ours, connected through proxies and under load.
+/// The brokers and their load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Setup {
+    /// A Java broker and two of ours.
+    Mixed,
+    /// The same brokers, with a transactional producer on a second topic.
+    Transactions,
+    /// Three of ours, which pipeline produce requests.
+    Native,
+}
+
+impl Setup {
+    const fn topics(self) -> &'static [&'static str] {
+        match self {
+            Self::Transactions => &[TOPIC, TRANSACTIONAL_TOPIC],
+            Self::Mixed | Self::Native => &[TOPIC],
+        }
+    }
+}
+
+/// Three controllers and three brokers, connected through proxies and under load.
 pub(super) struct Campaign {
     cluster: Cluster,
+    setup: Setup,
     links: Links,
     rng: Rng,
 }
 
 impl Campaign {
-    pub(super) fn start(programs: &Programs, name: &str, seed: u64) -> Result<Self> {
+    pub(super) fn start(programs: &Programs, name: &str, setup: Setup, seed: u64) -> Result<Self> {
         let properties = format!("{TEST_PROPERTIES}{PROPERTIES}");
-        let mut cluster = Cluster::new(programs, name, CONTROLLERS.len(), &MIXED, &properties)?;
-        println!("Broker 1 is Kafka's. Output and data are in {}.", cluster.dir.display());
+        let (brokers, rate) = match setup {
+            Setup::Native => ([Kind::Alluvium; 3], PIPELINED_RATE),
+            Setup::Mixed | Setup::Transactions => (MIXED, RATE),
+        };
+        let mut cluster = Cluster::new(programs, name, CONTROLLERS.len(), &brokers, &properties)?;
+        println!("The brokers are {brokers:?}. Output and data are in {}.", cluster.dir.display());
         let links = Links::default();
         let controllers = CONTROLLERS.map(|id| (id, cluster.node(id).port.number()));
         for node in cluster.nodes.values_mut().filter(|node| node.kind != Kind::Controller) {
@@ -56,14 +86,16 @@ impl Campaign {
         }
         cluster.start_all()?;
         let replicas = REPLICAS.each_ref().map(|it| &it[..]);
-        cluster.create(
-            TOPIC,
-            &replicas,
-            "min.insync.replicas=2 segment.bytes=1048576 segment.ms=60000",
-        )?;
+        for topic in setup.topics() {
+            let configs = "min.insync.replicas=2 segment.bytes=1048576 segment.ms=60000";
+            cluster.create(topic, &replicas, configs)?;
+        }
+        if setup == Setup::Transactions {
+            cluster.driver.run(&format!("start-transactions {TRANSACTIONAL_TOPIC}"))?;
+        }
         cluster.driver.run(&format!("expect-stalls {TOPIC}"))?;
-        cluster.driver.start_load(TOPIC, RATE)?;
-        Ok(Self { cluster, links, rng: Rng::new(seed) })
+        cluster.driver.start_load(TOPIC, rate)?;
+        Ok(Self { cluster, setup, links, rng: Rng::new(seed) })
     }
 
     pub(super) fn inject(&mut self, fault: Fault) -> Result<()> {
@@ -80,7 +112,12 @@ impl Campaign {
     pub(super) fn verify(&mut self) -> Result<i64> {
         self.cluster.driver.await_progress(TOPIC)?;
         let records = self.cluster.driver.verify_load(TOPIC)?;
-        self.cluster.compare_replicas(TOPIC)?;
+        if self.setup == Setup::Transactions {
+            let count = self.cluster.driver.number("stop-transactions")?;
+            self.cluster.driver.run(&format!("committed {TRANSACTIONAL_TOPIC}"))?;
+            println!("{count} transactions; a consumer reads exactly the committed ones");
+        }
+        self.setup.topics().iter().try_for_each(|topic| self.cluster.compare_replicas(topic))?;
         for node in self.cluster.nodes.values() {
             let output = std::fs::read_to_string(&node.log)?;
             ensure!(!output.contains("panicked at"), "{} reports a panic", node.log.display());
@@ -94,8 +131,13 @@ impl Campaign {
             order.rotate_left(1);
         }
         let replicas = replicas.each_ref().map(|it| &it[..]);
-        // A deposed controller may still reject the request.
-        eventually("the placement of leaders", || self.cluster.reassign(TOPIC, &replicas))?;
+        for topic in self.setup.topics() {
+            // A deposed controller may still reject the request.
+            eventually("the placement of leaders", || self.cluster.reassign(topic, &replicas))?;
+        }
+        if self.setup == Setup::Transactions {
+            self.cluster.driver.run("await-transactions")?;
+        }
         self.cluster.driver.await_progress(TOPIC)
     }
 
@@ -120,9 +162,11 @@ impl Campaign {
     fn lose_tails(&mut self, broker: i32) -> Result<()> {
         let (node, mut lost) = (self.cluster.node(broker), 0);
         node.kill()?;
-        for partition in (0..).take(REPLICAS.len()) {
-            let dir = node.partition_dir(TOPIC, partition).context("a replica is missing")?;
-            lost += tail::lose(&dir, &mut self.rng)?;
+        for topic in self.setup.topics() {
+            for partition in (0..).take(REPLICAS.len()) {
+                let dir = node.partition_dir(topic, partition).context("a replica is missing")?;
+                lost += tail::lose(&dir, &mut self.rng)?;
+            }
         }
         ensure!(lost > 0, "broker {broker} had no unflushed bytes");
         Ok(())
