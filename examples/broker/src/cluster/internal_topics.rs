@@ -29,7 +29,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 pub(super) struct Move {
     pub(super) partition: i32,
     pub(super) from: Vec<i32>,
-    pub(super) to: Vec<i32>,
+    /// `None` cancels the running reassignment.
+    pub(super) to: Option<Vec<i32>>,
 }
 
 /// Returns the registered Java brokers. A broker that is down counts until it is unregistered.
@@ -131,8 +132,18 @@ pub(super) fn plan(image: &MetadataImage, topic: &TopicImage) -> Vec<Move> {
         if state.leader.is_some_and(|id| is_alluvium(image, id)) {
             to.sort_by_key(|id| !is_running(id));
         }
-        if to != from && to.iter().any(is_running) {
-            moves.push(Move { partition, from, to });
+        // A request that adds no replica leaves the controller waiting for the earlier additions.
+        let adding = &state.adding_replicas;
+        let must_cancel = adding.iter().any(|id| !to.contains(id))
+            && to.iter().all(|id| state.replicas.contains(id));
+        if !to.iter().any(is_running) {
+            continue;
+        }
+        // Without an original replica in sync, cancelling could cause an unclean election.
+        if must_cancel && state.isr.iter().any(|id| !adding.contains(id)) {
+            moves.push(Move { partition, from, to: None });
+        } else if !must_cancel && to != from {
+            moves.push(Move { partition, from, to: Some(to) });
         }
     }
     moves
@@ -167,7 +178,11 @@ async fn reassign(cluster: &Cluster, topic: &'static str, moves: &[Move]) -> Res
         return Ok(());
     }
     tracing::info!(topic, partitions = moves.len(), "moving internal replicas to the Java brokers");
-    if let Some(Move { from, to, .. }) = moves.iter().find(|it| it.to.len() < it.from.len()) {
+    if moves.iter().any(|it| it.to.is_none()) {
+        tracing::warn!(topic, "cancelling a reassignment to an Alluvium or unregistered broker");
+    }
+    let mut changes = moves.iter().filter_map(|it| Some((&it.from, it.to.as_ref()?)));
+    if let Some((from, to)) = changes.find(|(from, to)| to.len() < from.len()) {
         tracing::warn!(
             topic,
             "reducing the replication factor from {} to {}, because there are too few Java \
@@ -179,7 +194,7 @@ async fn reassign(cluster: &Cluster, topic: &'static str, moves: &[Move]) -> Res
     let partitions = moves.iter().map(|it| {
         ReassignablePartition::default()
             .with_partition_index(it.partition)
-            .with_replicas(Some(it.to.iter().copied().map(BrokerId).collect()))
+            .with_replicas(it.to.as_ref().map(|to| to.iter().copied().map(BrokerId).collect()))
     });
     let topic = ReassignableTopic::default().with_name(TopicName(topic.into()));
     let request = AlterPartitionReassignmentsRequest::default()

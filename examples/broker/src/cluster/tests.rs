@@ -99,10 +99,16 @@ fn internal_replicas_shrink_only_if_no_java_broker_is_left_to_take_them() {
         (Message::partition(ID, 0, &[1, 9]), Some(vec![3, 5])),
         (Message::partition(ID, 0, &[3, 9]), None),
         (moving, None),
+        (
+            Message::partition(ID, 0, &[3, 4, 5, 1])
+                .with("AddingReplicas", vec![1])
+                .with("Isr", vec![1]),
+            None,
+        ),
     ] {
         let image = apply(builder, [record]);
         let mut moves = internal_topics::plan(&image, image.topic("t").unwrap());
-        assert_eq!(moves.pop().map(|it| it.to), expected);
+        assert_eq!(moves.pop().map(|it| it.to), expected.map(Some));
     }
 }
 

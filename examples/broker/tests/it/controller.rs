@@ -46,7 +46,7 @@ pub(crate) struct State {
     pub(crate) registration_error: Option<ResponseError>,
     /// The only record of a snapshot that replaces the log.
     pub(crate) snapshot: Option<Vec<u8>>,
-    /// The requested replicas of each reassignment. The mock does not start it.
+    /// The requested replicas of each reassignment; empty to cancel. The mock only records them.
     pub(crate) reassignments: Vec<Vec<i32>>,
     pub(crate) elections: Vec<ElectLeadersRequest>,
     pub(crate) registrations: Vec<BrokerRegistrationRequest>,

@@ -8,6 +8,7 @@ use crate::cluster::{Cluster, eventually};
 
 pub(super) const ON_JAVA: &[Check] = &[
     ("internal topics move to the Java broker", internal_topics),
+    ("a reassignment of an internal topic to Alluvium is cancelled", cancelled_move),
     ("a classic group shares partitions and resumes", |it| group(it, "classic")),
     ("a KIP-848 group shares partitions and resumes", |it| group(it, "consumer")),
     ("rapid commits and aborts expose only committed records", rapid_transactions),
@@ -59,6 +60,20 @@ fn internal_topics(cluster: &mut Cluster) -> Result<()> {
         ensure!([2, 3].iter().all(|id| cluster.node(*id).output().contains(&warning)), warning);
         Ok(())
     })
+}
+
+fn cancelled_move(cluster: &mut Cluster) -> Result<()> {
+    // The pause keeps the reassignment from completing first.
+    cluster.node(3).pause()?;
+    let topic = json!({"name": OFFSETS, "partitions": [{"partitionIndex": 0, "replicas": [1, 3]}]});
+    let request = json!({"timeoutMs": 60_000, "topics": [topic]});
+    let response = cluster.call(1, "AlterPartitionReassignments", 0, &request)?;
+    eventually("the cancellation", || {
+        ensure!(cluster.node(2).output().contains("cancelling"), "broker 1 answered {response}");
+        Ok(())
+    })?;
+    cluster.node(3).resume()?;
+    await_internal_topics(cluster, 1)
 }
 
 fn group(cluster: &mut Cluster, protocol: &str) -> Result<()> {
