@@ -68,6 +68,7 @@ fn the_last_in_sync_replica_is_not_recreated_empty() {
 
 /// A broker that reports a clean shutdown stays an eligible leader replica (KIP-966).
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test takes files away from the broker")]
 fn a_broker_that_lost_a_log_does_not_report_a_clean_shutdown() {
     for lost in [None, Some("t-0"), Some("t-0/partition.metadata")] {
         let (quorum, elsewhere) = (Quorum::start(), tempdir().unwrap());

@@ -166,6 +166,7 @@ fn a_rewrite_with_an_older_epoch_does_not_reach_queued_responses() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test takes files away from the broker")]
 fn an_idle_replica_leaves_the_session_before_its_failed_directory_is_reported() {
     let disks = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let dirs = format!("log.dirs={},{}", disks[0].path().display(), disks[1].path().display());
