@@ -28,7 +28,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const SEGMENTS: u32 = 3;
 const SEGMENT_MIB: u32 = 128;
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 9;
 const PART_BYTES: usize = 5 << 20;
 const BLOCK_BYTES: usize = 2 << 20;
 

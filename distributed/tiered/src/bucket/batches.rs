@@ -234,7 +234,7 @@ impl<'a> Scan<'a> {
             let ahead =
                 self.reach.saturating_sub(self.position).clamp(self.max_bytes, MAX_READ_BYTES);
             let range = self.position..end.max(self.position + ahead);
-            self.bucket.load_range(key, &self.manifest, range).wait()?
+            self.bucket.load_range(key, &self.manifest, range, Vec::new()).wait()?
         };
         Ok(())
     }

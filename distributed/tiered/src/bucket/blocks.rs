@@ -36,6 +36,13 @@ struct Block {
     reserved_until: Instant,
 }
 
+impl Block {
+    /// Returns the block's allocation, unless a reader still uses it.
+    fn into_buffer(self) -> Option<Vec<u8>> {
+        Some(self.task.into_value()?.try_into_mut().ok()?.into())
+    }
+}
+
 impl BlockCache {
     pub(super) const fn new(limit: usize) -> Self {
         Self { blocks: BTreeMap::new(), used: 0, limit }
@@ -47,11 +54,13 @@ impl BlockCache {
     }
 
     /// Reserves a block, and calls `load` if it is absent. Returns false if there is no room.
+    ///
+    /// `load` receives the buffer of an evicted block, which saves the page faults of a new one.
     fn reserve(
         &mut self,
         key: &SegmentKey,
         range: &Range<u32>,
-        load: impl FnOnce() -> Task<Bytes>,
+        load: impl FnOnce(Vec<u8>) -> Task<Bytes>,
     ) -> bool {
         let (id, now) = ((key.clone(), range.start), Instant::now());
         let reserved_until = now + RESERVATION;
@@ -61,19 +70,23 @@ impl BlockCache {
         }
         // The minimum bounds the number of blocks of tiny segments.
         let weight = range.len().max(64 << 10);
+        let mut buffer = None;
         // Only reserved blocks may use the second half, so one reader does not fill the cache.
         while self.used + weight > self.limit / 2 {
             let idle = (self.blocks.iter())
                 .filter(|(_, block)| block.reserved_until <= now && block.task.peek().is_some())
                 .min_by_key(|(_, block)| block.reserved_until);
-            let Some(idle) = idle.map(|(id, _)| id.clone()) else { break };
-            self.used -= self.blocks.remove(&idle).map_or(0, |block| block.weight);
+            let idle = idle.map(|(id, _)| id.clone());
+            let Some(evicted) = idle.and_then(|id| self.blocks.remove(&id)) else { break };
+            self.used -= evicted.weight;
+            buffer = buffer.or_else(|| evicted.into_buffer());
         }
         if self.used + weight > self.limit {
             return false;
         }
         self.used += weight;
-        self.blocks.insert(id, Block { task: load(), weight, reserved_until });
+        let task = load(buffer.unwrap_or_default());
+        self.blocks.insert(id, Block { task, weight, reserved_until });
         true
     }
 
@@ -109,7 +122,7 @@ impl Bucket {
     ///
     /// Fails like [`manifest`](Self::manifest), for either object.
     pub fn read_range(&self, key: &SegmentKey, range: Range<u32>) -> Result<Bytes> {
-        let task = self.load_range(key, &self.manifest(key)?, range);
+        let task = self.load_range(key, &self.manifest(key)?, range, Vec::new());
         task.wait().map_err(self.blame(key, ObjectKind::Log))
     }
 
@@ -118,6 +131,7 @@ impl Bucket {
         key: &SegmentKey,
         manifest: &Arc<Manifest>,
         range: Range<u32>,
+        buffer: Vec<u8>,
     ) -> Task<Bytes> {
         let (path, manifest) = (self.location(key, ObjectKind::Log), Arc::clone(manifest));
         let range = range.start..range.end.min(manifest.size_bytes());
@@ -128,7 +142,10 @@ impl Bucket {
                     let stored = client.get_range(&path, chunks.stored_range(&range), size).await?;
                     chunks.decompress(&range, stored)
                 }
-                _ => client.get_range(&path, range.start.into()..range.end.into(), size).await,
+                _ => {
+                    let range = range.start.into()..range.end.into();
+                    client.get_range_into(&path, range, size, buffer).await
+                }
             }
         })
     }
@@ -176,7 +193,8 @@ impl Bucket {
                 let has_room = blocks(manifest, position)
                     .take_while(|block| (block.start as usize) < end)
                     .all(|it| {
-                        cache.reserve(key, &it, || self.load_range(key, manifest, it.clone()))
+                        let load = |buffer| self.load_range(key, manifest, it.clone(), buffer);
+                        cache.reserve(key, &it, load)
                     });
                 if !has_room {
                     return;

@@ -44,7 +44,7 @@ impl Client {
         if size > limit {
             return Err(Fault::Corrupt(format!("it has {size} bytes, expected at most {limit}")));
         }
-        self.body(response, 0..size).await
+        self.body(response, 0..size, Vec::new()).await
     }
 
     /// Reads part of an object that must have `size` bytes.
@@ -53,6 +53,17 @@ impl Client {
         path: &Path,
         range: Range<u64>,
         size: u64,
+    ) -> Result<Bytes, Fault> {
+        self.get_range_into(path, range, size, Vec::new()).await
+    }
+
+    /// Like [`get_range`](Self::get_range), but reuses `buffer` if it has the right capacity.
+    pub(super) async fn get_range_into(
+        &self,
+        path: &Path,
+        range: Range<u64>,
+        size: u64,
+        buffer: Vec<u8>,
     ) -> Result<Bytes, Fault> {
         if range.is_empty() {
             return Ok(Bytes::new());
@@ -65,10 +76,15 @@ impl Client {
                 "it has {found} bytes, but its manifest says {size}"
             )));
         }
-        self.body(response, range).await
+        self.body(response, range, buffer).await
     }
 
-    async fn body(&self, response: GetResult, range: Range<u64>) -> Result<Bytes, Fault> {
+    async fn body(
+        &self,
+        response: GetResult,
+        range: Range<u64>,
+        mut buffer: Vec<u8>,
+    ) -> Result<Bytes, Fault> {
         if response.range != range {
             return Err(Fault::Request(format!(
                 "received bytes {:?}, not {range:?}",
@@ -76,7 +92,12 @@ impl Client {
             )));
         }
         let expected = usize::try_from(range.end - range.start).map_err(Fault::corrupt)?;
-        let bytes = self.call(collect(response, expected)).await?;
+        buffer.clear();
+        // The cache accounts for a block by its length, so a larger buffer would exceed its limit.
+        if buffer.capacity() != expected {
+            buffer = Vec::with_capacity(expected);
+        }
+        let bytes = self.call(collect(response, expected, buffer)).await?;
         if bytes.len() != expected {
             return Err(Fault::Request(format!("received {} of {expected} bytes", bytes.len())));
         }
@@ -93,8 +114,12 @@ pub(super) async fn unblock<T: Send + 'static>(
 }
 
 /// Collects a body, and stops as soon as it is too long.
-async fn collect(response: GetResult, expected: usize) -> object_store::Result<Bytes> {
-    let (range, mut bytes) = (response.range, Vec::with_capacity(expected));
+async fn collect(
+    response: GetResult,
+    expected: usize,
+    mut bytes: Vec<u8>,
+) -> object_store::Result<Bytes> {
+    let range = response.range;
     let mut stream = match response.payload {
         GetResultPayload::Stream(stream) => stream,
         // Unlike `GetResult::bytes`, this does not zero the buffer first.

@@ -55,6 +55,11 @@ impl<T: Clone> Task<T> {
         self.0.get()
     }
 
+    /// Returns the value if the request succeeded and this is its last handle.
+    pub(super) fn into_value(self) -> Option<T> {
+        Arc::into_inner(self.0)?.into_inner()?.ok()
+    }
+
     pub(super) fn has_failed(&self) -> bool {
         matches!(self.peek(), Some(Err(_)))
     }
