@@ -51,7 +51,8 @@ pub(crate) struct Tiering {
     copiers: Arc<Semaphore>,
     followers: Arc<Semaphore>,
     readers: Arc<Semaphore>,
-    lookups: Arc<Semaphore>,
+    remote_lookups: Arc<Semaphore>,
+    local_lookups: Arc<Semaphore>,
     /// Limits the remote reads that are running or await their consumer.
     read_slots: Semaphore,
     /// Every task and blocking call holds a receiver, so that shutdown can wait for it.
@@ -98,7 +99,8 @@ impl Tiering {
             copiers: pool(settings.copier_threads),
             followers: pool(settings.follower_threads),
             readers: pool(settings.reader_threads),
-            lookups: pool(settings.reader_threads),
+            remote_lookups: pool(settings.reader_threads),
+            local_lookups: pool(settings.reader_threads),
             read_slots: Semaphore::new(settings.max_pending_reads),
             settings,
             bucket,

@@ -21,7 +21,32 @@ impl TieredLog {
     pub fn offset_for(&self, query: OffsetQuery) -> Result<Option<FoundOffset>> {
         // The local tier first, so that a segment that leaves it meanwhile is still searched.
         let local = self.log.offset_for(query)?;
-        let target = match query {
+        let target = self.target_time(query, local)?;
+        Ok(target.map_or(Ok(None), |time| self.find_remote(time))?.or(local))
+    }
+
+    /// Predicts whether [`offset_for`](Self::offset_for) reads from the bucket, so that a server
+    /// can keep local lookups off the threads that wait for it. Local retention can change this.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error of the local log or the catalog.
+    pub fn is_remote_lookup(&self, query: OffsetQuery) -> Result<bool> {
+        let Some(time) = self.target_time(query, self.log.offset_for(query)?)? else {
+            return Ok(false);
+        };
+        let (local, lineage) = (self.log.local_log_start_offset(), self.lineage()?);
+        let mut segments = lineage.spans().iter().map(|span| &span.segment);
+        Ok(segments.any(|it| it.key.start_offset < local && it.max_timestamp >= time))
+    }
+
+    /// Returns the timestamp to search for in the remote tier, given the local result.
+    fn target_time(
+        &self,
+        query: OffsetQuery,
+        local: Option<FoundOffset>,
+    ) -> Result<Option<Timestamp>> {
+        Ok(match query {
             OffsetQuery::AtOrAfter(time) => Some(time),
             OffsetQuery::MaxTimestamp => {
                 let remote =
@@ -29,8 +54,7 @@ impl TieredLog {
                 remote.max(local.and_then(|found| found.timestamp))
             }
             _ => None,
-        };
-        Ok(target.map_or(Ok(None), |time| self.find_remote(time))?.or(local))
+        })
     }
 
     /// Returns the last uploaded offset: `ListOffsets` timestamp -5.

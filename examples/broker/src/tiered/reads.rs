@@ -173,7 +173,10 @@ impl Tiering {
             None if timestamp == LAST_TIERED => log.last_tiered(),
             None => log.earliest_pending_upload(),
         };
-        self.read(key, &self.lookups, query.is_none(), look_up).await
+        let predict = move |log: &TieredLog| query.map_or(Ok(false), |it| log.is_remote_lookup(it));
+        let is_remote = self.read(key, &self.local_lookups, false, predict).await?;
+        let pool = if is_remote { &self.remote_lookups } else { &self.local_lookups };
+        self.read(key, pool, query.is_none(), look_up).await
     }
 
     /// Runs `work` once the catalog is loaded. It then lists every segment that has left the local

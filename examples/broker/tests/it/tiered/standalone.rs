@@ -113,6 +113,24 @@ fn a_missing_or_stalled_object_affects_only_its_readers() {
 }
 
 #[test]
+fn a_stalled_remote_lookup_does_not_delay_local_lookups() {
+    let (disk, bucket, broker) = tiered();
+    assert!(broker.stop());
+    let limits = vec!["remote.log.reader.threads=1", "remote.list.offsets.request.timeout.ms=3000"];
+    let broker = disk.start("d", &[bucket.settings(), limits].concat());
+    let (client, object) = (&mut broker.client(), &bucket.objects("log")[0]);
+    fs::remove_file(object).unwrap();
+    assert!(Command::new("mkfifo").arg(object).status().unwrap().success());
+
+    // The first lookup times out, but its thread keeps waiting for the object.
+    assert_eq!(ask(client, 9, 0).error_code, 7);
+    assert_eq!(ask(client, 9, i64::MAX).error_code, 0);
+    assert_eq!(ask(client, 9, -5).offset, RECORDS - 1);
+    assert!(broker.stop());
+    fs::File::options().read(true).write(true).open(object).unwrap();
+}
+
+#[test]
 fn invalid_topic_configs_are_rejected_and_total_retention_applies() {
     let (_disk, bucket, broker) = tiered();
     let client = &mut broker.client();
