@@ -183,7 +183,7 @@ impl Bucket {
     }
 }
 
-/// Recognizes the failures of a listing that `object_store` does not retry. Their types are private.
+/// Recognizes the listing failures that `object_store` does not retry. Their types are private.
 fn is_truncated_listing(fault: &Fault) -> bool {
     matches!(fault, Fault::Request(message) if message.contains("list response"))
 }
