@@ -21,6 +21,9 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         build_and_test(&mut stages, flags.full);
     }
     if flags.full {
+        stages.run("lint", "cargo xtask lint", lint::run);
+        let few = flags::Schedules { count: None, seed: None, mutants: false };
+        stages.run("schedules", "cargo xtask schedules", || schedules::run(&few));
         stages.run("features", "cargo xtask features", features::run);
         stages.run("fallbacks", "cargo xtask fallbacks", portable::fallbacks);
         stages.run("packaged", "cargo xtask packaged", packaged::run);
@@ -42,6 +45,8 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         }
         fault_stages(&mut stages);
     } else {
+        stages.skip("lint", "needs its own build: cargo xtask lint");
+        stages.skip("schedules", "needs its own build: cargo xtask schedules");
         stages.skip("semver", "builds two commits: cargo xtask ci --full");
         stages.skip("oracle", "needs a real Kafka: cargo xtask ci --full");
         stages.skip("strace", "takes a while: cargo xtask ci --full");
@@ -153,13 +158,10 @@ fn with_tool(
 }
 
 fn build_and_test(stages: &mut Stages, full: bool) {
-    stages.run("lint", "cargo xtask lint", lint::run);
     let mut test = workspace::cargo();
     test.args(["test", "--workspace", "--all-features", "--no-fail-fast", "--quiet"]);
     let repeat = workspace::shown(&test);
     stages.run("test", &repeat, || workspace::run(&mut test));
-    let few = flags::Schedules { count: None, seed: None, mutants: false };
-    stages.run("schedules", "cargo xtask schedules", || schedules::run(&few));
     stages.run("conformance", "cargo xtask conformance", || conformance::run(&[]));
     let released = flags::Compat { no_broker: !full, write: None };
     let repeat = if full { "cargo xtask compat" } else { "cargo xtask compat --no-broker" };
