@@ -80,7 +80,11 @@ async fn register(
         let reason = match response.and_then(|it| check(it.error_code).map(|()| it.broker_epoch)) {
             Ok(epoch) => return Ok(epoch),
             Err(CallError::Rejected(ResponseError::DuplicateBrokerRegistration)) => {
-                format!("another process with `node.id` {} has a live session", cluster.node_id)
+                format!(
+                    "another process with `node.id` {} is running, or the session of the \
+                     previous one has not expired yet",
+                    cluster.node_id
+                )
             }
             Err(CallError::Rejected(error)) if !error.is_retriable() => {
                 bail!("the controller rejected the registration with {error:?}; see its log")

@@ -30,10 +30,16 @@ pub(super) fn check(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> an
             ensure!(
                 log.is_some() || state.replicas.len() == 1 || has_other_copy(state, node_id),
                 "{name} is missing from {}, and has no in-sync copy on another broker; restore it, \
-                 elect another replica with `kafka-leader-election.sh --election-type unclean`, or \
+                 or give up the records that the other replicas lack with \
+                 `kafka-leader-election.sh --election-type unclean --topic {} --partition {}`, or \
                  create an empty {name} directory to discard its records on every replica",
-                dir.display()
+                dir.display(),
+                name.topic(),
+                name.partition()
             );
+            if log.is_none() {
+                tracing::warn!(partition = %name, "an assigned log is missing from the disk");
+            }
             // A log without a topic id is set aside.
             has_all_logs &=
                 log.is_some_and(|log| !matches!(PartitionMetadata::read(&io, &log), Ok(None)));

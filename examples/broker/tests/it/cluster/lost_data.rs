@@ -61,7 +61,9 @@ fn the_last_in_sync_replica_is_not_recreated_empty() {
     let disk = written(&quorum);
     quorum.commit([last_in_sync()]);
     fs::remove_dir_all(disk.path().join("t-0")).unwrap();
-    assert!(refusal(settings(&quorum, 1, disk.path(), &[])).contains("t-0 is missing"));
+    let error = refusal(settings(&quorum, 1, disk.path(), &[]));
+    assert!(error.contains("t-0 is missing"), "{error}");
+    assert!(error.contains("unclean --topic t --partition 0"), "{error}");
     fs::create_dir(disk.path().join("t-0")).unwrap();
     assert_eq!(start(&quorum, disk.path()).client().fetch("t", 0).error_code, 0);
 }
