@@ -16,6 +16,7 @@ use alluvium_recovery::{
     TopicPartition, plan,
 };
 use alluvium_segment::{DirLock, FilePool, Io, LOCK_FILE, LockError, ownership};
+use alluvium_tiered::LocalCatalog;
 
 use crate::changes::CheckpointChange;
 use crate::console::Console;
@@ -325,6 +326,31 @@ pub(crate) fn log_start_of(
         Err(error) if error.damage().is_some() => console.shared_file_error(error).map(|()| first),
         stated => Ok(stated?.map_or(first, |stated| stated.max(first))),
     }
+}
+
+/// Like [`log_start_of`], but notes any earlier offsets that may be in tiered storage.
+pub(crate) fn readable_start_of(
+    partition: &Partition,
+    console: &mut Console,
+) -> Result<Offset, CliError> {
+    let local = log_start_of(partition, console)?;
+    let stated = || partition.checkpoint(CheckpointKind::LogStart).ok().flatten();
+    let start = if local.get() == 0 {
+        None
+    } else if is_there(&partition.path, LocalCatalog::FILE_NAME) {
+        Some(stated().unwrap_or_default())
+    } else {
+        // A standalone log's state file can lag behind retention.
+        stated().filter(|_| !is_there(&partition.path, LogState::FILE_NAME))
+    };
+    if start.is_some_and(|start| start < local) {
+        let text = format_args!(
+            "offsets below {local} are not on this disk; if the topic is tiered, pass the \
+             bucket's URL to `dump` or `stat`"
+        );
+        console.note(&partition.path, None, text)?;
+    }
+    Ok(local)
 }
 
 /// Reads the log directory that `dir` is or belongs to.

@@ -14,7 +14,7 @@ use self::measure::{PartitionStat, SegmentJob};
 use crate::bucket::BucketArgs;
 use crate::cleaning_range::CleaningRange;
 use crate::console::Console;
-use crate::data_dir::{log_start_of, readable_in};
+use crate::data_dir::{readable_in, readable_start_of};
 use crate::each::each_listed;
 use crate::error::CliError;
 use crate::progress::Progress;
@@ -141,7 +141,7 @@ fn add_offsets(
     stat: &mut PartitionStat,
     console: &mut Console,
 ) -> Result<(), CliError> {
-    stat.log_start = log_start_of(partition, console)?;
+    stat.log_start = readable_start_of(partition, console)?;
     let ends = partition.log_end(stat.log_start)?;
     stat.log_end = ends.end;
     stat.open_txns.clone_from(&ends.open);

@@ -77,6 +77,19 @@ fn tiered(has_metadata: bool) -> Host {
     host
 }
 
+#[test]
+fn readers_note_the_offsets_that_are_only_in_the_bucket() {
+    for line in ["dump --format jsonl d/t-0", "lookup d/t-0 --timestamp 1", "stat d"] {
+        let host = tiered(false);
+        let is_noted = || host.exits(0, line).stderr.contains("offsets below 3 are not on this");
+        assert!(is_noted(), "{line}");
+        host.write(STARTS, "0\n0\n");
+        assert!(!is_noted(), "{line}");
+        host.write("d/t-0/alluvium-remote-segments", "");
+        assert!(is_noted(), "{line}");
+    }
+}
+
 /// The broker deletes the remote segments below the log start offset.
 #[test]
 fn a_catalog_protects_the_log_start_whatever_the_config_says() {

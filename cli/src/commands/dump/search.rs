@@ -15,7 +15,7 @@ use anstyle::Style;
 use super::follow::{self, Tail};
 use super::{DumpArgs, internal, jsonl, table};
 use crate::console::Console;
-use crate::data_dir::{log_start_of, must_be_partition};
+use crate::data_dir::{must_be_partition, readable_start_of};
 use crate::error::CliError;
 use crate::inputs;
 use crate::live::recheck;
@@ -179,7 +179,7 @@ impl<'a> Printer<'a> {
             return Ok((Source::Segment(file), offsets));
         }
         let partition = Partition::read(path)?;
-        let start = log_start_of(&partition, console)?;
+        let start = readable_start_of(&partition, console)?;
         let end = if is_committed {
             partition.log_end(start)?.last_stable
         } else {

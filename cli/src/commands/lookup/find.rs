@@ -12,7 +12,7 @@ use alluvium_segment::{EntryHead, WalkStep};
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeEntry, TimeIndex};
 
 use crate::console::Console;
-use crate::data_dir::{log_start_of, must_be_partition};
+use crate::data_dir::{must_be_partition, readable_start_of};
 use crate::error::CliError;
 use crate::inputs;
 
@@ -52,7 +52,7 @@ impl Finder {
             must_be_partition(path)?;
             let partition = Partition::read(path)?;
             let segments = partition.logs().map(|(files, log)| (files.clone(), log.path.clone()));
-            (log_start_of(&partition, console)?, segments.collect())
+            (readable_start_of(&partition, console)?, segments.collect())
         };
         Ok(Self { segments, log_start, decoder: RecordDecoder::default(), stopped_at: None })
     }
