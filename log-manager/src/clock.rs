@@ -1,8 +1,9 @@
-//! Wall clock sources.
+//! Sources of wall clock and monotonic time.
 
 use std::fmt;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use alluvium_record_format::Timestamp;
 
@@ -11,9 +12,16 @@ use alluvium_record_format::Timestamp;
 pub trait Clock: fmt::Debug + Send + Sync {
     /// Returns the current time in milliseconds since the Unix epoch.
     fn now(&self) -> Timestamp;
+
+    /// Returns the milliseconds since an arbitrary instant, for timers.
+    ///
+    /// Defaults to [`now`](Self::now). A clock that can step should override this.
+    fn monotonic_ms(&self) -> i64 {
+        self.now().get()
+    }
 }
 
-/// The operating system's wall clock.
+/// The operating system's clocks.
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(clippy::exhaustive_structs, reason = "callers construct it as `SystemClock`")]
 pub struct SystemClock;
@@ -23,6 +31,11 @@ impl Clock for SystemClock {
         #[expect(clippy::disallowed_methods, reason = "the only reader of the system clock")]
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Timestamp::new(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    }
+
+    fn monotonic_ms(&self) -> i64 {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        i64::try_from(START.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 }
 

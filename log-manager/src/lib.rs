@@ -23,6 +23,7 @@ mod retention;
 #[cfg(all(test, shuttle))]
 mod schedules;
 mod sync;
+mod task_board;
 
 // The lower crates, and their types that appear in this API.
 #[doc(no_inline)]
@@ -41,7 +42,7 @@ pub use alluvium_recovery::{
 #[doc(no_inline)]
 pub use alluvium_segment::{
     self as segment, DirLock, FilePool, FoundRecord, Io, LockError, PartitionDir, PartitionDirName,
-    Segment, SegmentConfig, SegmentError, SegmentSlice, replace::Replacement,
+    Segment, SegmentConfig, SegmentError, SegmentSlice, platform::Shortage, replace::Replacement,
 };
 
 pub use append::{
@@ -60,7 +61,7 @@ pub use keeper::OffsetKeeper;
 pub use log::{
     AbortedTransaction, AppendError, Appended, CleaningView, Closed, DirHealth, Durability,
     Fetched, FoundOffset, Isolation, LeaderRequest, Log, LogError, LogOptions, LogPosition,
-    LogState, OffsetQuery, Place,
+    LogState, OffsetQuery, Place, ShortagePolicy,
 };
 pub use manager::{
     BrokerIdentity, DirReport, DirStop, LogManager, ManagerError, ManagerOptions, NewLog,
@@ -80,3 +81,4 @@ pub use reader::{
 pub use retention::{
     RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RetentionVerdict, SegmentFate,
 };
+pub use task_board::{TaskBoard, TaskFailure, TaskKind, TaskStatus};

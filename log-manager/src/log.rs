@@ -46,7 +46,7 @@ pub use close::Closed;
 pub use commit::Durability;
 pub(crate) use configure::keep_tiering;
 pub use error::{AppendError, LogError};
-pub use health::DirHealth;
+pub use health::{DirHealth, ShortagePolicy};
 pub(crate) use in_flight::InFlight;
 pub use lookup::{FoundOffset, OffsetQuery};
 pub use options::LogOptions;

@@ -32,7 +32,8 @@ use parking_lot::{Mutex, RwLock};
 use crate::gate::{CleanerPause, OwnedCleanerPause};
 use crate::log::{InFlight, check_truncation};
 use crate::{
-    Background, BrokerConfig, CleaningGate, Clock, Log, LogConfig, LogError, Node, UnknownConfig,
+    Background, BrokerConfig, CleaningGate, Clock, Log, LogConfig, LogError, Node, TaskBoard,
+    UnknownConfig,
 };
 
 pub use create::NewLog;
@@ -90,6 +91,7 @@ struct Shared {
     clock: Arc<dyn Clock>,
     background: Arc<dyn Background>,
     pool: Arc<FilePool>,
+    tasks: TaskBoard,
     producers: ProducerStateConfig,
     /// In `log.dirs` order, including offline directories.
     dirs: Vec<Arc<DataDir>>,
@@ -177,6 +179,12 @@ impl LogManager {
     #[must_use]
     pub fn config(&self) -> &BrokerConfig {
         &self.shared.config
+    }
+
+    /// Returns the status of the background work on all logs.
+    #[must_use]
+    pub fn tasks(&self) -> &TaskBoard {
+        &self.shared.tasks
     }
 
     /// Truncates a partition with its cleaning paused, and checkpoints the new recovery point. See

@@ -9,12 +9,15 @@ pub mod blocking;
 pub mod cache;
 pub mod file;
 pub mod process;
+pub mod shortage;
 pub mod socket;
 #[expect(unsafe_code, reason = "system calls that have no safe wrapper in rustix")]
 mod sys;
 pub mod tls;
 
 use std::sync::LazyLock;
+
+pub use shortage::Shortage;
 
 /// Returns whether the fallbacks are in use: on systems other than Linux, or if
 /// `ALLUVIUM_PORTABLE=1` was set at the first call.

@@ -68,9 +68,7 @@ impl FileError {
     /// Returns whether the disk or quota is full.
     #[must_use]
     pub fn is_storage_full(&self) -> bool {
-        use io::ErrorKind::{QuotaExceeded, StorageFull};
-        let Self::Io { source, .. } = self else { return false };
-        matches!(source.kind(), StorageFull | QuotaExceeded)
+        alluvium_segment::platform::shortage::is_storage_full(self)
     }
 }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use alluvium_platform::blocking;
 use alluvium_platform::cache::try_read_cached;
 use alluvium_platform::cache::{Advice, advise};
+use alluvium_platform::shortage::failed_sync;
 use rustix::fs::OFlags;
 
 use crate::page_cache::{read_uncached, write_uncached};
@@ -350,9 +351,9 @@ impl Io {
     /// Returns the error from `fdatasync`. The data may be lost even if a later call succeeds.
     pub fn sync(&self, file: &File, path: &dyn Fn() -> PathBuf) -> io::Result<()> {
         if let Some((hook, path)) = self.named(path) {
-            limit(hook, &IoCall::Sync { path: &path })?;
+            limit(hook, &IoCall::Sync { path: &path }).map_err(failed_sync)?;
         }
-        file.sync_data()
+        file.sync_data().map_err(failed_sync)
     }
 
     /// Fsyncs a directory, making file creations, renames and deletions in it durable.
@@ -361,8 +362,23 @@ impl Io {
     ///
     /// Returns the error from `open` or `fsync`.
     pub fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.ask(|| IoCall::SyncDir { path })?;
-        File::open(path)?.sync_all()
+        self.sync_dir_with(path, None)
+    }
+
+    /// Like [`sync_dir`](Self::sync_dir), but needs no free descriptor if `opened` is given.
+    ///
+    /// Open the directory before a change whose fsync must not fail for lack of a descriptor.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `open` or `fsync`.
+    pub fn sync_dir_with(&self, path: &Path, opened: Option<&File>) -> io::Result<()> {
+        self.ask(|| IoCall::SyncDir { path }).map_err(failed_sync)?;
+        match opened {
+            Some(dir) => dir.sync_all(),
+            None => File::open(path)?.sync_all(),
+        }
+        .map_err(failed_sync)
     }
 
     /// Renames a file or directory, replacing `to`. Call [`Io::sync_dir`] to make it durable.

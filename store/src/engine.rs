@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
-use alluvium_log_manager::{BrokerConfig, LogManager, StartReport};
+use alluvium_log_manager::{BrokerConfig, LogManager, ShortagePolicy, StartReport};
 use parking_lot::{Mutex, RwLock};
 
 use crate::config::Config;
@@ -42,8 +42,10 @@ impl Engine {
     pub(crate) fn start(path: &Path, options: &Options) -> Result<Self> {
         let path = directory::prepare(path)?;
         let (config, gate) = (broker_config(&path, options)?, CleanerGate::new());
-        let (manager, report) =
-            LogManager::options(config.clone()).cleaning_gate(Arc::clone(&gate) as _).start()?;
+        let (manager, report) = LogManager::options(config.clone())
+            .shortage_policy(ShortagePolicy::Retry)
+            .cleaning_gate(Arc::clone(&gate) as _)
+            .start()?;
         // Before any append. A clean stop spares the next attempt a recovery.
         let tiering = tiering::start(&path, &manager, options)
             .inspect_err(|_| drop(stop_manager(&manager)))?;

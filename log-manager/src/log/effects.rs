@@ -89,8 +89,7 @@ impl Effect {
                 let files = Arc::downgrade(&files);
                 let work = move |shared: &Shared| {
                     if let Some(files) = files.upgrade() {
-                        files.delete(shared.name(), &shared.health, shared.dir.io());
-                        shared.pending_deletions.forget(&files);
+                        report(shared, shared.unlink(&files));
                     }
                 };
                 (delay_ms, task_of(shared, "delete old files", work))

@@ -1,9 +1,26 @@
-//! Failure state of a log directory.
+//! Failure state of a log directory, and the policy that decides what takes it offline.
 
+use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use super::LogError;
+use super::{Log, LogError, Shared};
+use crate::{Shortage, TaskBoard};
+
+/// Controls whether a full disk takes a log directory offline.
+///
+/// Under either policy, a failed sync or a device error takes the directory offline. A lack of
+/// descriptors or memory never does, because another disk would not help.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ShortagePolicy {
+    /// Any [`Shortage`] fails only the operation, and background work is retried with backoff.
+    /// Choose this if no other replica can take over.
+    Retry,
+    /// A full disk takes the directory offline, as in Kafka, so that other replicas take over. An
+    /// append that was rolled back still fails alone.
+    FailOver,
+}
 
 /// Tracks whether a log directory is online. Shared by the logs in it.
 ///
@@ -19,13 +36,40 @@ pub struct DirHealth(Arc<Inner>);
 struct Inner {
     dir: PathBuf,
     failure: OnceLock<Arc<LogError>>,
+    policy: ShortagePolicy,
+    tasks: TaskBoard,
 }
 
 impl DirHealth {
-    /// Creates the state of an online log directory.
+    /// Creates the state of an online log directory that retries after a shortage.
     #[must_use]
     pub fn new(dir: impl Into<PathBuf>) -> Self {
-        Self(Arc::new(Inner { dir: dir.into(), failure: OnceLock::new() }))
+        Self::with_policy(dir, ShortagePolicy::Retry)
+    }
+
+    /// Creates the state of an online log directory with the given policy.
+    #[must_use]
+    pub fn with_policy(dir: impl Into<PathBuf>, policy: ShortagePolicy) -> Self {
+        Self::sharing(dir.into(), policy, TaskBoard::default())
+    }
+
+    /// Creates the state of a directory whose background work is recorded on `tasks`.
+    pub(crate) fn sharing(dir: PathBuf, policy: ShortagePolicy, tasks: TaskBoard) -> Self {
+        Self(Arc::new(Inner { dir, failure: OnceLock::new(), policy, tasks }))
+    }
+
+    /// Returns the status of the background work in the directory.
+    #[must_use]
+    pub fn tasks(&self) -> &TaskBoard {
+        &self.0.tasks
+    }
+
+    /// Returns whether the directory stays online after `error`, so that the operation can be
+    /// retried.
+    #[must_use]
+    pub fn tolerates(&self, error: &(dyn Error + 'static)) -> bool {
+        let is_retried = |it: Shortage| self.0.policy == ShortagePolicy::Retry || !it.is_storage();
+        self.failure().is_none() && Shortage::of(error).is_some_and(is_retried)
     }
 
     /// Returns the log directory's path.
@@ -61,5 +105,30 @@ impl DirHealth {
                 Err(LogError::Offline { path: self.0.dir.clone(), source: Arc::clone(reason) })
             }
         }
+    }
+}
+
+impl Log {
+    /// Returns the status of the background work on this log and the others in its directory.
+    #[must_use]
+    pub fn tasks(&self) -> &TaskBoard {
+        self.shared.health.tasks()
+    }
+
+    /// Applies the [`ShortagePolicy`] to an I/O failure outside the log, such as in the cleaner.
+    ///
+    /// Returns the error unchanged if the operation can be retried. Otherwise acts like
+    /// [`dir_failed`](Self::dir_failed).
+    #[must_use]
+    pub fn handle_failure(&self, error: impl Into<LogError>) -> LogError {
+        self.shared.failed(error)
+    }
+}
+
+impl Shared {
+    /// Returns `error` if the operation can be retried. Otherwise takes the log directory offline.
+    pub(super) fn failed(&self, error: impl Into<LogError>) -> LogError {
+        let error = error.into();
+        if self.health.tolerates(&error) { error } else { self.disk_failed(error) }
     }
 }

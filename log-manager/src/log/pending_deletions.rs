@@ -6,11 +6,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{Io, Segment};
 
 use super::segments::bytes_of;
-use super::{DirHealth, LogError};
+use super::{LogError, Shared};
 use crate::sync::Mutex;
+use crate::{Shortage, TaskKind};
 
 /// A log's pending deletions.
 #[derive(Debug, Default)]
@@ -38,9 +40,14 @@ impl PendingDeletions {
         }
     }
 
-    /// Releases `files` after their deletion.
-    pub(super) fn forget(&self, files: &Arc<DeletedFiles>) {
-        self.0.lock().files.retain(|kept| !Arc::ptr_eq(kept, files));
+    /// Returns the files that are waiting.
+    pub(super) fn all(&self) -> Vec<Arc<DeletedFiles>> {
+        self.0.lock().files.clone()
+    }
+
+    /// Releases `files` after their deletion. Returns whether they were still waiting.
+    fn forget(&self, files: &Arc<DeletedFiles>) -> bool {
+        self.0.lock().files.extract_if(.., |kept| Arc::ptr_eq(kept, files)).count() > 0
     }
 
     /// Releases all current and future entries without deleting their files.
@@ -54,22 +61,39 @@ impl DeletedFiles {
         Self { segments, snapshots }
     }
 
-    pub(super) fn delete(&self, log: &str, health: &DirHealth, io: &Io) {
-        if health.failure().is_some() {
-            return;
-        }
-        let (segments, bytes) = (self.segments.len(), bytes_of(&self.segments));
-        let _span = tracing::info_span!("delete_files", log, segments, bytes).entered();
-        for segment in &self.segments {
-            if let Err(source) = segment.delete_files() {
-                health.fail(&Arc::new(LogError::Segment { source }));
-            }
-        }
+    fn unlink(&self, io: &Io) -> Result<(), LogError> {
+        self.segments.iter().try_for_each(|segment| segment.delete_files())?;
         for path in &self.snapshots {
-            if let Err(error) = io.remove(path) {
-                tracing::debug!(path = %path.display(), %error, "cannot delete producer snapshot");
+            match io.remove(path) {
+                Err(error) if Shortage::of(&error).is_some() => {
+                    return Err(FileError::io(path, FileAction::Remove, error).into());
+                }
+                Err(error) => {
+                    let path = path.display();
+                    tracing::debug!(%path, %error, "cannot delete producer snapshot");
+                }
+                Ok(()) => {}
             }
         }
+        Ok(())
+    }
+}
+
+impl Shared {
+    /// Unlinks `files`. They stay pending after a failure.
+    pub(super) fn unlink(&self, files: &Arc<DeletedFiles>) -> Result<(), LogError> {
+        self.health.check()?;
+        let (log, segments, bytes) = (self.name(), files.segments.len(), bytes_of(&files.segments));
+        let _span = tracing::info_span!("delete_files", log, segments, bytes).entered();
+        let unlinked = files.unlink(self.dir.io()).map_err(|error| self.failed(error));
+        match &unlinked {
+            Ok(()) if self.pending_deletions.forget(files) => {
+                self.health.tasks().succeeded(TaskKind::Deletion, log, segments as u64);
+            }
+            Ok(()) => {}
+            Err(error) => self.health.tasks().failed(TaskKind::Deletion, log, error),
+        }
+        unlinked
     }
 }
 

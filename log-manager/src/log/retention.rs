@@ -61,6 +61,20 @@ impl Log {
         deleted
     }
 
+    /// Unlinks the files of deleted segments now, without waiting for `file.delete.delay.ms`.
+    ///
+    /// Reads in progress continue, and keep their file's space until they finish.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline`, or the shortage that kept a file from being unlinked.
+    pub fn delete_pending_files(&self) -> Result<(), LogError> {
+        let shared = &self.shared;
+        let _running = shared.in_flight.begin();
+        shared.check_open()?;
+        shared.pending_deletions.all().iter().try_for_each(|files| shared.unlink(files))
+    }
+
     /// Returns what [`delete_old_segments`](Self::delete_old_segments) would do with each segment
     /// and why, without changing anything.
     ///

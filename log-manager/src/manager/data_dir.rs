@@ -1,6 +1,6 @@
 //! A log directory's lock, failure state and checkpoints.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -11,6 +11,7 @@ use alluvium_recovery::{
 use alluvium_segment::{DirLock, Io};
 use parking_lot::Mutex;
 
+use crate::task_board::with_causes;
 use crate::{DirHealth, LogError, LogState, OffsetKeeper};
 
 /// One log directory.
@@ -58,9 +59,9 @@ struct Written {
 }
 
 impl DataDir {
-    pub(super) fn new(path: PathBuf, lock: Option<DirLock>) -> Self {
+    pub(super) fn new(health: DirHealth, lock: Option<DirLock>) -> Self {
         Self {
-            health: DirHealth::new(path),
+            health,
             lock: Mutex::new(lock),
             was_clean: OnceLock::new(),
             id: OnceLock::new(),
@@ -104,14 +105,7 @@ impl DataDir {
 
     /// Returns the failure message with its chain of causes.
     pub(super) fn failure(&self) -> Option<String> {
-        let reason = self.health.failure()?;
-        let mut text = reason.to_string();
-        let mut cause = std::error::Error::source(&**reason);
-        while let Some(error) = cause {
-            text = format!("{text}: {error}");
-            cause = error.source();
-        }
-        Some(text)
+        self.health.failure().map(|reason| with_causes(&**reason))
     }
 
     /// Takes the directory offline.

@@ -10,7 +10,10 @@ use alluvium_recovery::TopicPartition;
 use alluvium_segment::FilePool;
 
 use super::{BrokerIdentity, StartProgress};
-use crate::{Background, BrokerConfig, CleaningGate, Clock, LogConfig, NoCleaner, SystemClock};
+use crate::{
+    Background, BrokerConfig, CleaningGate, Clock, LogConfig, NoCleaner, ShortagePolicy,
+    SystemClock,
+};
 
 /// Startup progress callback.
 pub(super) type OnProgress = Arc<dyn Fn(StartProgress) + Send + Sync>;
@@ -57,6 +60,7 @@ pub struct ManagerOptions {
     pub(super) topics: HashMap<String, LogConfig>,
     pub(super) stores_configs: bool,
     pub(super) detects_tiering: bool,
+    pub(super) shortage_policy: ShortagePolicy,
     pub(super) metadata_log_dir: Option<PathBuf>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) background: Option<Arc<dyn Background>>,
@@ -81,6 +85,7 @@ impl ManagerOptions {
             topics: HashMap::new(),
             stores_configs: true,
             detects_tiering: true,
+            shortage_policy: ShortagePolicy::FailOver,
             metadata_log_dir: None,
             clock: Arc::new(SystemClock),
             background: None,
@@ -115,6 +120,13 @@ impl ManagerOptions {
     /// Disable this only if `remote.storage.enable` comes from the cluster's current metadata.
     pub fn detect_tiering(mut self, detect: bool) -> Self {
         self.detects_tiering = detect;
+        self
+    }
+
+    /// Sets whether a full disk takes its log directory offline. Defaults to
+    /// [`ShortagePolicy::FailOver`], as in Kafka.
+    pub fn shortage_policy(mut self, policy: ShortagePolicy) -> Self {
+        self.shortage_policy = policy;
         self
     }
 

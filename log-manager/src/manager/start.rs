@@ -17,7 +17,7 @@ use parking_lot::{Mutex, RwLock};
 use super::data_dir::DataDir;
 use super::tasks::Schedule;
 use super::{LogManager, ManagerError, ManagerOptions, Shared, identity};
-use crate::{BrokerConfig, LogError, Node, UnknownConfig, background};
+use crate::{BrokerConfig, DirHealth, LogError, Node, TaskBoard, UnknownConfig, background};
 
 /// The result of startup.
 #[derive(Debug, Default)]
@@ -121,8 +121,10 @@ impl ManagerOptions {
         let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
         let io = pool.io().clone();
         let mut dirs: Vec<Arc<DataDir>> = Vec::new();
+        let tasks = TaskBoard::default();
+        let health = |path| DirHealth::sharing(path, self.shortage_policy, tasks.clone());
         for path in self.config.log_dirs() {
-            let dir = open_dir(&path, &io)?;
+            let dir = open_dir(&path, &io, health)?;
             if dirs.iter().any(|other| other.path() == dir.path()) {
                 return Err(ManagerError::SameDir { path });
             }
@@ -145,6 +147,7 @@ impl ManagerOptions {
                 clock: self.clock,
                 background: self.background.unwrap_or_else(background::process_default),
                 pool,
+                tasks,
                 producers,
                 dirs,
                 logs: DashMap::new(),
@@ -199,21 +202,25 @@ fn producer_config(config: &BrokerConfig) -> ProducerStateConfig {
 }
 
 /// Creates a log directory if necessary, and locks it.
-fn open_dir(path: &Path, io: &Io) -> Result<DataDir, ManagerError> {
+fn open_dir(
+    path: &Path,
+    io: &Io,
+    health: impl Fn(PathBuf) -> DirHealth,
+) -> Result<DataDir, ManagerError> {
     let path = match ready(path, io) {
         Ok(path) => path,
         Err(source) => {
-            let dir = DataDir::new(path.to_path_buf(), None);
+            let dir = DataDir::new(health(path.to_path_buf()), None);
             let path = path.to_path_buf();
             dir.fail(LogError::Directory { path, source });
             return Ok(dir);
         }
     };
     match DirLock::acquire_with(&path, io) {
-        Ok(lock) => Ok(DataDir::new(path, Some(lock))),
+        Ok(lock) => Ok(DataDir::new(health(path), Some(lock))),
         Err(source @ LockError::Held { .. }) => Err(ManagerError::Locked { source }),
         Err(source) => {
-            let dir = DataDir::new(path, None);
+            let dir = DataDir::new(health(path), None);
             dir.fail(LogError::Lock { source });
             Ok(dir)
         }

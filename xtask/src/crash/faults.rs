@@ -30,7 +30,7 @@ pub(super) const WRITE_FAULTS: &[Fault] = &[
         name: "no-directory-sync",
         description: "no directory is synced",
         file: "segment/src/io.rs",
-        old: "self.ask(|| IoCall::SyncDir { path })?;",
+        old: "self.ask(|| IoCall::SyncDir { path }).map_err(failed_sync)?;",
         new: "if $on { return Ok(()); } $old",
     },
     Fault {
