@@ -4,6 +4,7 @@ mod append;
 mod close;
 mod commit;
 mod configure;
+mod durable_offset;
 mod effects;
 mod epochs;
 mod error;
@@ -132,6 +133,8 @@ pub(crate) struct Shared {
     state: Option<Mutex<StateStore>>,
     /// Whether the log stores its own config. In a managed log directory, the broker owns it.
     stores_config: bool,
+    /// Whether recovery keeps corruption, and therefore needs a stored durable offset.
+    keeps_corruption: bool,
     /// Whether the manager, instead of the last clone, waits for background tasks.
     is_detached: AtomicBool,
     load_report: LoadReport,

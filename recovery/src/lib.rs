@@ -13,6 +13,7 @@ mod checkpoint;
 mod clean_shutdown;
 mod damage;
 mod durable;
+mod durable_offset;
 mod epochs;
 mod error;
 mod loader;
@@ -43,6 +44,7 @@ pub use checkpoint::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 pub use clean_shutdown::CleanShutdown;
 pub use damage::{Damage, DamageKind};
 pub use durable::{replace_file, sync_directory};
+pub use durable_offset::DurableOffset;
 pub use epochs::{
     EpochEntry, LeaderEpochCache, PendingEpochs, encode_epochs, parse_epochs, read_epochs,
 };

@@ -44,6 +44,7 @@ impl Engine {
         let (config, gate) = (broker_config(&path, options)?, CleanerGate::new());
         let (manager, report) = LogManager::options(config.clone())
             .shortage_policy(ShortagePolicy::Retry)
+            .keep_corruption(true)
             .cleaning_gate(Arc::clone(&gate) as _)
             .start()?;
         // Before any append. A clean stop spares the next attempt a recovery.

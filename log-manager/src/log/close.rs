@@ -58,6 +58,7 @@ impl Log {
         }
         // Kafka assumes that a cleanly closed log without a snapshot has no producers.
         shared.sync_names()?;
+        shared.retire_durable_offset();
         let clean = !shared.needs_recovery.load(Ordering::Acquire);
         shared.save_closed_state(clean)?;
         Ok(Closed {

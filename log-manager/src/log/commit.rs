@@ -112,6 +112,7 @@ impl Shared {
         }
         self.sync_names()?;
         commits.group.unless_lowered(lower_count, || commits.raise(end));
+        self.store_durable_offset();
         Ok(started.elapsed())
     }
 }

@@ -109,6 +109,7 @@ impl Shared {
         self.raise_recovery_point(&self.writer.lock(), target);
         self.flushed.fetch_max(target.get(), Ordering::AcqRel);
         self.commits.raise(target);
+        self.store_durable_offset();
         self.last_flush_ms.store(self.clock.now().get(), Ordering::Release);
         Ok(())
     }

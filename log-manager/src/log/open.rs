@@ -118,10 +118,13 @@ impl LogOptions {
     }
 
     fn load_config(&self, config: &LogConfig, state: LogState) -> LoadConfig {
+        let disk_full = std::io::Error::from(std::io::ErrorKind::StorageFull);
         LoadConfig::new(self.clock.now())
             .segment(config.segment())
             .tiered(config.remote_storage())
             .rebuild_indexes(self.rebuild_indexes)
+            .keep_corruption(self.keep_corruption)
+            .defer_writes(self.health.as_ref().is_none_or(|health| health.tolerates(&disk_full)))
             .producers(self.producers)
             .scan(self.scan)
             .clean_shutdown(state.clean)
@@ -169,6 +172,7 @@ impl LogOptions {
             keeper: self.keeper,
             state: store.map(Mutex::new),
             stores_config,
+            keeps_corruption: self.keep_corruption,
             is_detached: AtomicBool::new(false),
             load_report: loaded.report,
             last_flush_ms: AtomicI64::new(now.get()),

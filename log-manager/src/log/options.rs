@@ -41,6 +41,7 @@ pub struct LogOptions {
     pub(super) producers: ProducerStateConfig,
     pub(super) scan: ScanConfig,
     pub(super) rebuild_indexes: bool,
+    pub(super) keep_corruption: bool,
     pub(super) durability: Durability,
     pub(super) lock: Option<DirLock>,
     pub(super) health: Option<DirHealth>,
@@ -52,6 +53,7 @@ impl LogOptions {
         Self {
             config: None,
             rebuild_indexes: false,
+            keep_corruption: false,
             recovery_point: None,
             keeper: None,
             log_start_offset: None,
@@ -95,6 +97,15 @@ impl LogOptions {
     /// Scans every segment and rewrites wrong or missing indexes. Never truncates flushed segments.
     pub fn rebuild_indexes(mut self, rebuild: bool) -> Self {
         self.rebuild_indexes = rebuild;
+        self
+    }
+
+    /// Sets whether recovery leaves corruption in synced data in place. Defaults to `false`.
+    ///
+    /// Choose this for a log without replicas. Reading a corrupt batch fails, later records stay
+    /// readable, and no offset is reused. By default the log is truncated, as in Kafka.
+    pub fn keep_corruption(mut self, keep: bool) -> Self {
+        self.keep_corruption = keep;
         self
     }
 

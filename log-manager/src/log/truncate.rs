@@ -92,6 +92,7 @@ impl Log {
         check_truncation(offset, start)?;
         let layout = shared.layout.lock();
         let flushing = shared.flushing.lock();
+        shared.lower_durable_offset(offset)?;
         shared.lower_state(offset, start)?;
         loop {
             let limit = shared.lower_log_start(start)?;

@@ -237,6 +237,7 @@ impl Shared {
             .clock(Arc::clone(&self.clock))
             .background(Arc::clone(&self.background))
             .producers(self.producers)
+            .keep_corruption(self.keeps_corruption)
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));
         Ok(match dir.lock() {

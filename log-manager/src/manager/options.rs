@@ -60,6 +60,7 @@ pub struct ManagerOptions {
     pub(super) topics: HashMap<String, LogConfig>,
     pub(super) stores_configs: bool,
     pub(super) detects_tiering: bool,
+    pub(super) keeps_corruption: bool,
     pub(super) shortage_policy: ShortagePolicy,
     pub(super) metadata_log_dir: Option<PathBuf>,
     pub(super) clock: Arc<dyn Clock>,
@@ -85,6 +86,7 @@ impl ManagerOptions {
             topics: HashMap::new(),
             stores_configs: true,
             detects_tiering: true,
+            keeps_corruption: false,
             shortage_policy: ShortagePolicy::FailOver,
             metadata_log_dir: None,
             clock: Arc::new(SystemClock),
@@ -127,6 +129,12 @@ impl ManagerOptions {
     /// [`ShortagePolicy::FailOver`], as in Kafka.
     pub fn shortage_policy(mut self, policy: ShortagePolicy) -> Self {
         self.shortage_policy = policy;
+        self
+    }
+
+    /// Sets [`LogOptions::keep_corruption`](crate::LogOptions::keep_corruption) for every log.
+    pub fn keep_corruption(mut self, keep: bool) -> Self {
+        self.keeps_corruption = keep;
         self
     }
 

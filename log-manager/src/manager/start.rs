@@ -160,6 +160,7 @@ impl ManagerOptions {
                 unknown_configs: DashMap::new(),
                 stores_configs: self.stores_configs,
                 detects_tiering: self.detects_tiering,
+                keeps_corruption: self.keeps_corruption,
                 has_unstored_configs: AtomicBool::new(false),
                 offline_tasks: Mutex::default(),
                 deletions: Mutex::default(),

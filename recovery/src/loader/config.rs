@@ -21,6 +21,7 @@ use crate::{ProducerStateConfig, ScanConfig};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct LoadConfig {
     /// The segment settings, which also apply to rebuilt indexes.
     pub segment: SegmentConfig,
@@ -44,6 +45,13 @@ pub struct LoadConfig {
     /// Whether to scan every segment and rewrite each wrong or missing index, including the
     /// transaction index. This causes no additional truncation. Defaults to `false`.
     pub rebuild_indexes: bool,
+    /// Whether corruption in synced data stays in place, so that later records remain readable and
+    /// no offset is reused. Torn writes are still truncated. Defaults to `false`, as in Kafka, where
+    /// a replica truncates the log and fetches the rest again. Scans use one thread in this mode.
+    pub keep_corruption: bool,
+    /// Whether a full disk postpones writing indexes and producer snapshots instead of failing the
+    /// load. Defaults to `false`.
+    pub defer_writes: bool,
 }
 
 impl LoadConfig {
@@ -60,6 +68,8 @@ impl LoadConfig {
             now,
             tiered: false,
             rebuild_indexes: false,
+            keep_corruption: false,
+            defer_writes: false,
         }
     }
 
@@ -97,6 +107,18 @@ impl LoadConfig {
     #[must_use]
     pub const fn rebuild_indexes(self, rebuild_indexes: bool) -> Self {
         Self { rebuild_indexes, ..self }
+    }
+
+    /// Sets whether corruption in synced data stays in place instead of truncating the log.
+    #[must_use]
+    pub const fn keep_corruption(self, keep_corruption: bool) -> Self {
+        Self { keep_corruption, ..self }
+    }
+
+    /// Sets whether a full disk postpones writing indexes and producer snapshots.
+    #[must_use]
+    pub const fn defer_writes(self, defer_writes: bool) -> Self {
+        Self { defer_writes, ..self }
     }
 
     /// Sets the recovery point.

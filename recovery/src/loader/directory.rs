@@ -465,6 +465,7 @@ fn is_known(name: &str) -> bool {
     let known = [
         crate::LeaderEpochCache::FILE_NAME,
         crate::PartitionMetadata::FILE_NAME,
+        crate::DurableOffset::FILE_NAME,
         "alluvium-log-state",
         "alluvium-config.properties",
         "alluvium-remote-segments",

@@ -112,5 +112,6 @@ fn is_known_file(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     is_state_file(name)
         || [LogState::FILE_NAME, StoredConfig::FILE_NAME].contains(&name)
+        || name == alluvium_recovery::DurableOffset::FILE_NAME
         || SegmentFileName::parse(name).is_some()
 }
