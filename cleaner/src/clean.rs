@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::Segment;
-use alluvium_segment::replace::Replacement;
 
 use crate::build::{MapSummary, build};
 use crate::error::CleanError;
 use crate::group::{group, overlapping};
 use crate::host::{CleanHost, Offline};
-use crate::offset_map::OffsetMap;
+use crate::offset_map::{MapSize, OffsetMap};
 use crate::options::{CleanOptions, CleanerConfig};
-use crate::output::Output;
-use crate::report::{CleanReport, CleanedGroup, Counts};
+use crate::plan::Plan;
+use crate::report::{CleanReport, Counts};
 use crate::rewrite::{Rewrite, Scratch};
 use crate::rules::Rules;
 use crate::status::StatusBitmaps;
@@ -21,9 +20,9 @@ use crate::transactions::Transactions;
 
 /// A reusable log compactor.
 ///
-/// Owns the offset map and a few buffers that grow to the size of the largest batch. Reuse one
-/// `Cleaner` across logs to avoid reallocating them. To compact the logs of a running broker, use
-/// [`LogCleaner`](crate::LogCleaner).
+/// Owns a few buffers that grow to the size of the largest batch. Reuse one `Cleaner` across logs
+/// to avoid reallocating them. Each run sizes the offset map to its dirty range, and releases it at
+/// the end. To compact the logs of a running broker, use [`LogCleaner`](crate::LogCleaner).
 ///
 /// Source: `Cleaner` in Kafka.
 ///
@@ -51,10 +50,13 @@ use crate::transactions::Transactions;
 #[derive(Debug)]
 pub struct Cleaner {
     map: OffsetMap,
-    status: StatusBitmaps,
+    max_map: MapSize,
+    max_status_bytes: usize,
     scratch: Scratch,
     /// The codec thread's buffers, if it is enabled.
     codec_scratch: Option<Scratch>,
+    /// The base offsets of `.cleaned` files that were not passed to the host.
+    unfinished: Vec<Offset>,
 }
 
 /// Compacts a log that no broker has open.
@@ -77,9 +79,11 @@ impl Cleaner {
     #[must_use]
     pub fn new(config: CleanerConfig) -> Self {
         let status_bytes = config.map_bytes / 16;
-        let map = OffsetMap::sharing(config.map_bytes, config.load_factor, status_bytes);
+        let map = OffsetMap::unallocated();
         Self {
-            status: StatusBitmaps::new(status_bytes.max(MIN_STATUS_BYTES)),
+            max_map: MapSize::new(config.map_bytes, config.load_factor, status_bytes),
+            max_status_bytes: status_bytes.max(MIN_STATUS_BYTES),
+            unfinished: Vec::new(),
             scratch: Scratch::of(&map),
             codec_scratch: config.codec_thread.then(|| Scratch::of(&map)),
             map,
@@ -104,7 +108,8 @@ impl Cleaner {
     ///
     /// Regardless of a batch's decompressed size, a run needs at most:
     ///
-    /// - the offset map, 16 MiB of buffers and three times the largest batch;
+    /// - the offset map: 33 bytes per dirty offset, up to [`CleanerConfig::map_bytes`];
+    /// - 16 MiB of buffers and three times the largest batch;
     /// - one bit per record of a batch (up to 256 MiB);
     /// - one zstd window if it exceeds 2 MiB, one snappy chunk, or the messages of one magic 0 or 1
     ///   wrapper;
@@ -116,6 +121,7 @@ impl Cleaner {
     ///   all later segments are left unchanged.
     /// - [`CleanError::Segment`] if a segment cannot be read, written or replaced.
     /// - [`CleanError::MapTooSmall`] or [`CleanError::OutOfMemory`] if the offset map is unusable.
+    /// - [`CleanError::NoRoom`] if the output does not fit in [`CleanHost::disk_space`].
     /// - Any error returned by `host`, such as [`CleanError::Stopped`].
     pub fn clean(
         &mut self,
@@ -123,41 +129,75 @@ impl Cleaner {
         options: &CleanOptions,
         host: &mut dyn CleanHost,
     ) -> Result<CleanReport, CleanError> {
-        if self.map.allocation_failed() {
+        if !self.max_map.is_addressable() {
             return Err(CleanError::OutOfMemory);
         }
-        if self.map.capacity() == 0 {
+        if self.max_map.capacity == 0 {
             return Err(CleanError::MapTooSmall);
         }
-        let codec_reader = self.codec_scratch.as_mut().map(|scratch| &mut scratch.reader);
-        let readers = (&mut self.scratch.reader, codec_reader);
-        let memory = (&mut self.map, &mut self.status);
-        let summary = build(memory, readers, segments, options, host)?;
-        let mut report = self.report(options, summary);
-        let Some(latest) = summary.latest else { return Ok(report) };
-        let legacy_horizon = legacy_horizon(segments, options)?;
-        let mut rewrite = Rewrite {
-            rules: Rules { map: &self.map, status: &self.status, latest, options },
-            scratch: &mut self.scratch,
-            codec_scratch: self.codec_scratch.as_mut(),
-            transactions: Transactions::default(),
-            legacy_horizon,
-            counts: Counts::default(),
-        };
-        let cleanable = overlapping(segments, Offset::new(0), report.next_dirty_offset);
-        for group in group(cleanable, options)? {
-            let cleaned = clean_group(&mut rewrite, segments, group, host)?;
-            for segment in &cleaned.segments {
-                report.counts.add(segment.counts);
-            }
-            report.groups.push(cleaned);
-        }
-        Ok(report)
+        self.unfinished.clear();
+        let report = self.run(segments, options, host);
+        self.map.release();
+        report
     }
 
     /// Returns the maximum number of keys in the offset map.
     pub(crate) const fn map_capacity(&self) -> usize {
-        self.map.capacity()
+        self.max_map.capacity
+    }
+
+    /// Returns the base offsets at which the last run may have left `.cleaned` files.
+    pub(crate) fn unfinished(&self) -> &[Offset] {
+        &self.unfinished
+    }
+
+    fn run(
+        &mut self,
+        segments: &[Arc<Segment>],
+        options: &CleanOptions,
+        host: &mut dyn CleanHost,
+    ) -> Result<CleanReport, CleanError> {
+        let (offsets, bytes) = dirty_size(segments, options);
+        let mut status =
+            StatusBitmaps::new(StatusBitmaps::bytes_for(offsets).min(self.max_status_bytes));
+        let mut size = self.max_map.at_most(offsets.min(bytes));
+        let summary = loop {
+            if !self.map.allocate(size) {
+                return Err(CleanError::OutOfMemory);
+            }
+            let codec_reader = self.codec_scratch.as_mut().map(|scratch| &mut scratch.reader);
+            let readers = (&mut self.scratch.reader, codec_reader);
+            let summary = build((&mut self.map, &mut status), readers, segments, options, host)?;
+            if !summary.is_full() || size.capacity == self.max_map.capacity {
+                break summary;
+            }
+            // Records share offsets, or compress to less than a byte. Only the configured size may
+            // end the range, so that the result does not depend on the estimate.
+            size = self.max_map;
+        };
+        let mut report = self.report(options, summary);
+        let Some(latest) = summary.latest else { return Ok(report) };
+        let rewrite = Rewrite {
+            rules: Rules {
+                map: &self.map,
+                status: &status,
+                latest,
+                options,
+                defers_tombstones: false,
+            },
+            scratch: &mut self.scratch,
+            codec_scratch: self.codec_scratch.as_mut(),
+            transactions: Transactions::default(),
+            legacy_horizon: legacy_horizon(segments, options)?,
+            counts: Counts::default(),
+        };
+        let cleanable = overlapping(segments, Offset::new(0), report.next_dirty_offset);
+        let mut plan = Plan { rewrite, segments, host, unfinished: &mut self.unfinished };
+        report.groups = plan.run(&group(cleanable, options)?)?;
+        for segment in report.groups.iter().flat_map(|group| &group.segments) {
+            report.counts.add(segment.counts);
+        }
+        Ok(report)
     }
 
     fn report(&self, options: &CleanOptions, summary: MapSummary) -> CleanReport {
@@ -173,32 +213,13 @@ impl Cleaner {
     }
 }
 
-/// Writes the retained records of a group to new segments and asks the host to swap them in.
-fn clean_group(
-    rewrite: &mut Rewrite<'_>,
-    segments: &[Arc<Segment>],
-    group: &[Arc<Segment>],
-    host: &mut dyn CleanHost,
-) -> Result<CleanedGroup, CleanError> {
-    let ([first, ..], [.., last]) = (group, group) else {
-        return Ok(CleanedGroup { segments: Vec::new() });
-    };
-    let options = rewrite.rules.options;
-    let base = first.base_offset();
-    let mut output = Output::begin(first.dir(), base, options.segment, options.dry_run)
-        .map_err(CleanError::segment)?;
-    let cleaned = rewrite.group(segments, group, &mut output, host)?;
-    if !options.dry_run {
-        let new = output.finish(last).map_err(CleanError::segment)?;
-        let anchor = new.first().filter(|first| first.size_bytes() == 0 && new.len() > 1).cloned();
-        let replacement = Replacement::new(first.dir(), new, group.to_vec());
-        host.replace(replacement.map_err(CleanError::segment)?)?;
-        if let Some(anchor) = anchor {
-            let removal = Replacement::new(first.dir(), Vec::new(), vec![anchor]);
-            host.replace(removal.map_err(CleanError::segment)?)?;
-        }
-    }
-    Ok(CleanedGroup { segments: cleaned })
+/// Returns the number of offsets and of bytes in the dirty range.
+fn dirty_size(segments: &[Arc<Segment>], options: &CleanOptions) -> (usize, usize) {
+    let (from, to) = (options.first_dirty, options.first_uncleanable);
+    let offsets = to.get().saturating_sub(from.get()).max(0);
+    let bytes: u64 =
+        overlapping(segments, from, to).iter().map(|it| u64::from(it.size_bytes())).sum();
+    (usize::try_from(offsets).unwrap_or(usize::MAX), usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 /// Returns the delete horizon for magic 0 and 1 tombstones, which do not store one.

@@ -1,5 +1,6 @@
 //! The compaction error type.
 
+use std::io;
 use std::path::PathBuf;
 
 use alluvium_log_manager::{LogError, ManagerError};
@@ -47,6 +48,26 @@ pub enum CleanError {
     /// The offset map could not be allocated.
     #[error("not enough memory for the offset map; reduce its size")]
     OutOfMemory,
+    /// The cleaned segments would use the disk space that is left for appends.
+    #[error("not enough disk space to compact {}", path.display())]
+    #[non_exhaustive]
+    NoRoom {
+        /// Path of the partition directory.
+        path: PathBuf,
+        /// A lower bound on the size of the output that did not fit.
+        needed_bytes: u64,
+        /// An error of kind `StorageFull` that states the free space and the headroom.
+        source: io::Error,
+    },
+    /// The process or the system lacks a resource that the run needs, such as memory.
+    #[error("cannot {action}")]
+    #[non_exhaustive]
+    Shortage {
+        /// The operation that failed.
+        action: &'static str,
+        /// The operating system's error.
+        source: io::Error,
+    },
     /// An operation on the open log failed.
     #[error(transparent)]
     #[non_exhaustive]

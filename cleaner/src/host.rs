@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use alluvium_segment::platform::file::DiskSpace;
 use alluvium_segment::replace::{FileStep, Replacement};
 use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
 
@@ -51,6 +52,23 @@ pub trait CleanHost {
     ///
     /// Any error ends the run and is returned to the caller.
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError>;
+
+    /// Returns the capacity of the log's file system, so that the run leaves room for appends.
+    ///
+    /// Called before each group and while it is written. The default is `None`, which lets the run
+    /// use all free space. See `docs/format/compaction.md#disk-space`.
+    ///
+    /// # Errors
+    ///
+    /// Any error ends the run and is returned to the caller.
+    fn disk_space(&mut self) -> Result<Option<DiskSpace>, CleanError> {
+        Ok(None)
+    }
+
+    /// Deletes replaced segments without the usual delay, because the run needs their space.
+    ///
+    /// The default does nothing.
+    fn reclaim_space(&mut self) {}
 }
 
 /// The I/O done since the previous call to [`CleanHost::progress`].

@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn control_type_is_read_from_a_key_of_any_length() {
-        let map = OffsetMap::sharing(1 << 10, 0.9, 0);
+        let map = OffsetMap::new(1 << 10, 0.9);
         for key_bytes in [4, 5 << 20] {
             let settings = BatchSettings::new(Offset::new(0)).codec(Codec::Zstd).control(true);
             let mut builder = BatchBuilder::new(settings);

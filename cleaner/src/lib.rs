@@ -17,8 +17,10 @@ mod offset_map;
 mod options;
 mod output;
 mod pipeline;
+mod plan;
 mod report;
 mod rewrite;
+mod room;
 mod rules;
 mod scan;
 mod status;
@@ -38,7 +40,8 @@ pub use alluvium_record_format::{
 pub use alluvium_recovery::{self as recovery, TopicPartition};
 #[doc(no_inline)]
 pub use alluvium_segment::{
-    self as segment, Segment, SegmentConfig, SegmentError, replace::Replacement,
+    self as segment, Segment, SegmentConfig, SegmentError, platform::file::DiskSpace,
+    replace::Replacement,
 };
 #[doc(no_inline)]
 pub use alluvium_sparse_index::{self as sparse_index, AbortedTxn};
@@ -48,8 +51,8 @@ pub use error::CleanError;
 pub use host::{CleanHost, LeaveOld, Offline, Progress};
 pub use lags::CompactionLags;
 pub use manager::{
-    CleanerGate, CleanerStats, DirtyRange, LogCleaner, LogCleanerConfig, Outcome, RetryPolicy,
-    Round, Uncleanable,
+    CleanerGate, CleanerStats, DirtyRange, LogCleaner, LogCleanerConfig, Outcome, PausedThreads,
+    RetryPolicy, Round, Uncleanable,
 };
 pub use offset_map::OffsetMap;
 pub use options::{ActiveProducers, CleanOptions, CleanerConfig};

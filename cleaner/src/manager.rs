@@ -4,6 +4,7 @@ mod candidate;
 mod config;
 mod gate;
 mod job;
+mod leftovers;
 pub(crate) mod metrics;
 mod select;
 mod stats;
@@ -26,9 +27,10 @@ pub use candidate::DirtyRange;
 pub use config::{LogCleanerConfig, RetryPolicy};
 pub use gate::CleanerGate;
 pub use stats::CleanerStats;
+pub use threads::PausedThreads;
 pub use uncleanable::Uncleanable;
 
-use job::Worker;
+use leftovers::Leftovers;
 use stats::Stats;
 use threads::ThreadPool;
 use throttle::Throttle;
@@ -43,6 +45,10 @@ use uncleanable::Mark;
 /// A log that fails to compact is marked [`Uncleanable`] and retried according to the
 /// [`RetryPolicy`]. Other logs are unaffected. An I/O error takes only the affected log directory
 /// offline.
+///
+/// Compaction leaves disk space for appends. A log that lacks room is marked too, and is retried
+/// after a backoff of at most 30 seconds. So is a log that hits any other shortage, unless its
+/// directory's policy is to fail over.
 ///
 /// Source: `LogCleaner` in Kafka; `docs/format/compaction.md#manager`.
 ///
@@ -131,8 +137,9 @@ struct Shared {
     throttle: Throttle,
     uncleanable: Mutex<BTreeMap<TopicPartition, Mark>>,
     stats: Stats,
-    /// The worker that runs `tick` calls.
-    tick_worker: Mutex<Worker>,
+    leftovers: Leftovers,
+    /// Serializes `tick` calls.
+    ticking: Mutex<()>,
 }
 
 impl fmt::Debug for Shared {
@@ -173,7 +180,8 @@ impl LogCleaner {
             config: RwLock::new(config),
             uncleanable: Mutex::default(),
             stats: Stats::default(),
-            tick_worker: Mutex::default(),
+            leftovers: Leftovers::default(),
+            ticking: Mutex::default(),
         });
         Self { pool: ThreadPool::new(Arc::clone(&shared)), shared }
     }
@@ -187,7 +195,17 @@ impl LogCleaner {
     /// [`start_threads`](Self::start_threads) does. [`stop`](Self::stop) hands it back.
     pub fn tick(&self) -> Round {
         self.shared.gate.set_attached(true);
-        self.shared.round(&mut self.shared.tick_worker.lock())
+        let _ticking = self.shared.ticking.lock();
+        self.shared.round(0)
+    }
+
+    /// Cancels running compactions, and keeps the background threads idle until the guard is
+    /// dropped.
+    ///
+    /// [`tick`](Self::tick) skips a log that a thread is compacting. Hold the guard to be sure that
+    /// it considers every log.
+    pub fn pause_threads(&self) -> PausedThreads<'_> {
+        self.pool.pause()
     }
 
     /// Starts the configured number of background threads.
@@ -196,7 +214,8 @@ impl LogCleaner {
     ///
     /// # Errors
     ///
-    /// Returns an error if a thread cannot be spawned. Threads already started keep running.
+    /// Returns an error if a thread cannot be spawned. Threads already started keep running, and
+    /// another call starts the missing ones.
     pub fn start_threads(&self) -> std::io::Result<()> {
         self.pool.resize(self.config().threads)
     }
@@ -222,6 +241,7 @@ impl LogCleaner {
     /// [`tick`](Self::tick) still works afterwards.
     pub fn stop(&self) {
         self.pool.stop();
+        self.shared.delete_leftovers();
         self.shared.gate.set_attached(false);
     }
 
@@ -232,6 +252,8 @@ impl LogCleaner {
     }
 
     /// Returns the logs that are marked uncleanable, with the cause for each.
+    ///
+    /// This includes the logs that wait for a [shortage](Uncleanable::shortage) to end.
     #[must_use]
     pub fn uncleanable(&self) -> Vec<Uncleanable> {
         let marks = self.shared.uncleanable.lock();

@@ -1,4 +1,5 @@
-//! Backing memory for the offset map. Uses huge pages where available to speed up random access.
+//! Backing memory for the offset map and the status bitmaps. Uses huge pages where available to
+//! speed up random access.
 
 use std::fmt;
 
@@ -18,14 +19,27 @@ impl Memory {
     pub(crate) fn zeroed(rows: usize) -> Option<Self> {
         let bytes = rows.checked_mul(ROW_BYTES)?;
         isize::try_from(bytes).ok()?;
-        if bytes < HUGE_BYTES {
+        if bytes < MAPPED_BYTES {
             return Some(Self(Pages::Heap(vec![0; bytes])));
         }
         let map = MmapMut::map_anon(bytes).ok()?;
         // Huge pages are only an optimization, so a failure is ignored.
         #[cfg(target_os = "linux")]
-        drop(map.advise(memmap2::Advice::HugePage));
+        if bytes >= HUGE_BYTES {
+            drop(map.advise(memmap2::Advice::HugePage));
+        }
         Some(Self(Pages::Mapped(map)))
+    }
+
+    /// Returns the memory as 8-byte words.
+    #[inline]
+    pub(crate) fn words(&self) -> &[[u8; 8]] {
+        self.rows().as_flattened().as_chunks().0
+    }
+
+    #[inline]
+    pub(crate) fn words_mut(&mut self) -> &mut [[u8; 8]] {
+        self.rows_mut().as_flattened_mut().as_chunks_mut().0
     }
 
     pub(crate) fn one_row() -> Self {
@@ -59,5 +73,9 @@ impl fmt::Debug for Memory {
 
 pub(crate) const ROW_BYTES: usize = 16;
 
+/// Size from which memory is mapped. Unlike freed heap memory, it returns to the operating system.
+const MAPPED_BYTES: usize = 16 << 10;
+
 /// Size of a huge page.
+#[cfg(target_os = "linux")]
 const HUGE_BYTES: usize = 2 << 20;

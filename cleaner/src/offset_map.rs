@@ -54,8 +54,34 @@ pub struct OffsetMap {
     base: Offset,
     len: usize,
     capacity: usize,
-    /// Whether the table could not be allocated.
-    allocation_failed: bool,
+}
+
+/// The dimensions of a table. It always has more rows than keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MapSize {
+    pub(crate) capacity: usize,
+    rows: usize,
+}
+
+impl MapSize {
+    /// Returns Kafka's capacity for `memory_bytes`, in a table of `others_bytes` less memory.
+    pub(crate) fn new(memory_bytes: usize, load_factor: f64, others_bytes: usize) -> Self {
+        let capacity = kafka_capacity(memory_bytes / KAFKA_SLOT_BYTES, load_factor);
+        let own_bytes = memory_bytes.saturating_sub(others_bytes);
+        Self { capacity, rows: (own_bytes / ROW_BYTES).max(capacity + 1) }
+    }
+
+    /// Returns a size that accepts `keys` keys and is at most half full, unless `self` is smaller.
+    pub(crate) fn at_most(self, keys: usize) -> Self {
+        // A map refuses even known keys once it is full.
+        let capacity = self.capacity.min(keys.saturating_add(1));
+        Self { capacity, rows: self.rows.min(capacity.saturating_mul(2).saturating_add(1)) }
+    }
+
+    /// Returns `true` if the 48 hash bits that select a slot can address every row.
+    pub(crate) const fn is_addressable(self) -> bool {
+        self.rows as u64 <= 1 << 48
+    }
 }
 
 /// A key's hash, split into a tag and a starting slot.
@@ -87,24 +113,34 @@ impl OffsetMap {
     /// Memory is committed on first use. If allocation fails, [`capacity`](Self::capacity) is 0.
     #[must_use]
     pub fn new(memory_bytes: usize, load_factor: f64) -> Self {
-        Self::sharing(memory_bytes, load_factor, 0)
+        let mut map = Self::unallocated();
+        map.allocate(MapSize::new(memory_bytes, load_factor, 0));
+        map
     }
 
-    /// Like [`new`](Self::new), with the same capacity but `others_bytes` less memory.
-    pub(crate) fn sharing(memory_bytes: usize, load_factor: f64, others_bytes: usize) -> Self {
-        let capacity = kafka_capacity(memory_bytes / KAFKA_SLOT_BYTES, load_factor);
-        let own_bytes = memory_bytes.saturating_sub(others_bytes);
-        let memory = Memory::zeroed((own_bytes / ROW_BYTES).max(capacity + 1));
-        let allocation_failed = memory.is_none();
+    /// Creates a map with a capacity of 0.
+    pub(crate) fn unallocated() -> Self {
         let secret = || RandomState::new().build_hasher().finish();
         Self {
             hasher: KeyHasher::new(secret(), secret()),
-            entries: memory.unwrap_or_else(Memory::one_row),
+            entries: Memory::one_row(),
             base: Offset::new(0),
             len: 0,
-            capacity: if allocation_failed { 0 } else { capacity },
-            allocation_failed,
+            capacity: 0,
         }
+    }
+
+    /// Replaces the table with an empty one. Returns `false` if the allocation fails.
+    pub(crate) fn allocate(&mut self, size: MapSize) -> bool {
+        self.release();
+        let Some(entries) = Memory::zeroed(size.rows) else { return false };
+        (self.entries, self.capacity) = (entries, size.capacity);
+        true
+    }
+
+    /// Frees the table, which leaves a capacity of 0.
+    pub(crate) fn release(&mut self) {
+        (self.entries, self.len, self.capacity) = (Memory::one_row(), 0, 0);
     }
 
     /// Removes all keys and sets the lowest offset that the map accepts.
@@ -170,11 +206,6 @@ impl OffsetMap {
     #[must_use]
     pub const fn capacity(&self) -> usize {
         self.capacity
-    }
-
-    /// Returns `true` if the table could not be allocated.
-    pub(crate) const fn allocation_failed(&self) -> bool {
-        self.allocation_failed
     }
 
     /// Encodes `offset` relative to the base. The result is never 0, which marks an empty slot.

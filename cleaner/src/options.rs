@@ -21,7 +21,7 @@ use alluvium_sparse_index::AbortedTxn;
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct CleanerConfig {
-    /// Size of the offset map (`log.cleaner.dedupe.buffer.size`). Defaults to 128 MiB.
+    /// Maximum size of the offset map (`log.cleaner.dedupe.buffer.size`). Defaults to 128 MiB.
     pub map_bytes: usize,
     /// Usable fraction of the map's slots (`log.cleaner.io.buffer.load.factor`). Defaults to 0.9.
     pub load_factor: f64,
@@ -36,7 +36,7 @@ impl CleanerConfig {
         Self { map_bytes: 128 << 20, load_factor: 0.9, codec_thread: false }
     }
 
-    /// Sets the size of the offset map in bytes.
+    /// Sets the maximum size of the offset map in bytes.
     #[must_use]
     pub const fn map_bytes(self, bytes: usize) -> Self {
         Self { map_bytes: bytes, ..self }

@@ -11,6 +11,9 @@ use alluvium_segment::{
 };
 use alluvium_sparse_index::AbortedTxn;
 
+use crate::error::CleanError;
+use crate::host::CleanHost;
+use crate::room::{Room, RoomGuard};
 use crate::scan::evict;
 
 /// A buffered writer for the cleaned segments of one group.
@@ -21,7 +24,7 @@ use crate::scan::evict;
 /// Dropping an unfinished writer deletes its files, also during a panic. Leftover `.cleaned` files
 /// would make recovery treat a later swap as incomplete.
 #[derive(Debug)]
-pub(crate) struct Output {
+pub(crate) struct Output<'a> {
     dir: Arc<PartitionDir>,
     config: SegmentConfig,
     /// Base offset of the current segment.
@@ -41,6 +44,12 @@ pub(crate) struct Output {
     /// Size of the current segment, including pending bytes.
     size: u64,
     written: u64,
+    /// The base offsets of all segments whose creation was attempted. `None` in a dry run.
+    created: Option<&'a mut Vec<Offset>>,
+    guard: Option<RoomGuard>,
+    /// Input and output bytes of the whole group.
+    read_total: u64,
+    pushed_total: u64,
 }
 
 /// An error from [`Output::push`].
@@ -51,15 +60,10 @@ pub(crate) enum PushError {
     Write(SegmentError),
 }
 
-impl Output {
-    /// Creates the first `.cleaned` segment. If `dry` is set, no files are created.
-    pub(crate) fn begin(
-        dir: &Arc<PartitionDir>,
-        base: Offset,
-        config: SegmentConfig,
-        dry: bool,
-    ) -> Result<Self, SegmentError> {
-        let mut output = Self {
+impl<'a> Output<'a> {
+    /// Creates a writer that only counts bytes, until [`begin`](Self::begin) is called.
+    pub(crate) fn dry(dir: &Arc<PartitionDir>, base: Offset, config: SegmentConfig) -> Self {
+        Self {
             dir: Arc::clone(dir),
             config,
             base,
@@ -71,11 +75,41 @@ impl Output {
             uncached: Vec::new(),
             size: 0,
             written: 0,
-        };
-        if !dry {
-            output.create(base)?;
+            created: None,
+            guard: None,
+            read_total: 0,
+            pushed_total: 0,
         }
-        Ok(output)
+    }
+
+    /// Creates the first `.cleaned` segment. Adds the base offset of each segment to `created`
+    /// before its files exist.
+    pub(crate) fn begin(
+        &mut self,
+        created: &'a mut Vec<Offset>,
+        room: Option<Room>,
+    ) -> Result<(), SegmentError> {
+        (self.created, self.guard) = (Some(created), room.map(RoomGuard::new));
+        self.create(self.base)
+    }
+
+    /// Accounts for `read` input bytes, and fails if the buffered batches would use the headroom.
+    ///
+    /// The caller must call this after each push, because the next push may write those batches.
+    pub(crate) fn check_room(
+        &mut self,
+        read: u64,
+        host: &mut dyn CleanHost,
+    ) -> Result<(), CleanError> {
+        self.read_total += read;
+        let io_bytes = self.read_total + self.pushed_total;
+        if let Some(guard) = self.guard.as_mut().filter(|guard| guard.is_due(io_bytes))
+            && let Some(now) = Room::measure(host)?
+        {
+            let checked = guard.check(now, io_bytes, self.pending.len() as u64);
+            checked.map_err(|room| room.refuse(&self.dir.path(), self.pushed_total))?;
+        }
+        Ok(())
     }
 
     /// Sets whether subsequent batches should stay in the page cache.
@@ -105,6 +139,7 @@ impl Output {
         }
         self.pending.extend_from_slice(batch);
         self.size += len;
+        self.pushed_total += len;
         Ok(())
     }
 
@@ -134,6 +169,9 @@ impl Output {
     }
 
     fn create(&mut self, base: Offset) -> Result<(), SegmentError> {
+        if let Some(created) = &mut self.created {
+            created.push(base);
+        }
         remove_cleaned(&self.dir, base)?;
         let active = ActiveSegment::create_suffixed(
             &self.dir,
@@ -195,9 +233,9 @@ impl Output {
     }
 }
 
-impl Drop for Output {
-    /// Deletes unfinished output. Files that cannot be deleted are removed when the group is next
-    /// compacted, or at startup.
+impl Drop for Output<'_> {
+    /// Deletes unfinished output. Files that cannot be deleted are removed by the `LogCleaner`,
+    /// when the group is next compacted, or at startup.
     fn drop(&mut self) {
         let active = self.active.take().map(|active| Arc::clone(active.segment()));
         for segment in self.done.iter().map(|(segment, _)| segment).chain(&active) {
@@ -250,8 +288,8 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let dir = PartitionDir::read_only(home.path(), &FilePool::for_this_process());
         let config = SegmentConfig::new();
-        let mut output = Output::begin(&dir, Offset::new(10), config, true).unwrap();
-        let assert_rejected = |output: &mut Output, base| match output.push(&batch(base)) {
+        let mut output = Output::dry(&dir, Offset::new(10), config);
+        let assert_rejected = |output: &mut Output<'_>, base| match output.push(&batch(base)) {
             Err(PushError::OutOfOrder(offset)) => assert_eq!(offset, Offset::new(base)),
             other => panic!("{other:?}"),
         };

@@ -66,8 +66,9 @@ impl Scratch {
     ) -> Result<&'b [u8], BatchError> {
         let Self { reader, retained, builder } = self;
         let (header, limit) = (batch.header(), rules.options.max_record_bytes);
+        let expires_tombstone = retained.has_tombstone && !rules.defers_tombstones;
         let needs_horizon =
-            (retained.has_tombstone || is_obsolete_marker) && header.delete_horizon().is_none();
+            (expires_tombstone || is_obsolete_marker) && header.delete_horizon().is_none();
         if retained.is_unchanged() && !needs_horizon {
             return Ok(batch.bytes());
         }
@@ -121,7 +122,7 @@ impl Rewrite<'_> {
         &mut self,
         segments: &[Arc<Segment>],
         group: &[Arc<Segment>],
-        output: &mut Output,
+        output: &mut Output<'_>,
         host: &mut dyn CleanHost,
     ) -> Result<Vec<CleanedSegment>, CleanError> {
         let mut cleaned = Vec::new();
@@ -147,7 +148,7 @@ impl Rewrite<'_> {
         &mut self,
         segment: &Segment,
         mut validator: BatchValidator,
-        output: &mut Output,
+        output: &mut Output<'_>,
         host: &mut dyn CleanHost,
     ) -> Result<(), CleanError> {
         let path = || segment.path(FileKind::Log);
@@ -160,8 +161,8 @@ impl Rewrite<'_> {
             BatchError::Build(source) => CleanError::Rebuild { path: path(), position: at, source },
             BatchError::Write(source) => CleanError::segment(source),
         };
-        let keeps_legacy_tombstones =
-            segment.modified().map_err(CleanError::segment)? > self.legacy_horizon;
+        let keeps_legacy_tombstones = self.rules.defers_tombstones
+            || segment.modified().map_err(CleanError::segment)? > self.legacy_horizon;
         output.set_cached(is_cached(segment)).map_err(CleanError::segment)?;
         let mut walker = walk(segment, Position::new(0))?;
         let mut unreported = 0;
@@ -180,6 +181,7 @@ impl Rewrite<'_> {
                 _ => Ok(()),
             }
             .map_err(|error| locate(error, at))?;
+            output.check_room(len, host)?;
             unreported += len;
             if unreported >= REPORT_BYTES {
                 let read = std::mem::take(&mut unreported);
@@ -201,7 +203,7 @@ impl Rewrite<'_> {
         &mut self,
         batch: &Batch<'_>,
         prepared: Option<&[u8]>,
-        output: &mut Output,
+        output: &mut Output<'_>,
     ) -> Result<(), BatchError> {
         let header = batch.header();
         let is_obsolete = self.is_obsolete(batch, output)?;
@@ -234,7 +236,7 @@ impl Rewrite<'_> {
 
     /// Returns `true` for aborted data, and for a marker whose transaction has no batches left.
     /// Updates the transaction state and the output's transaction index.
-    fn is_obsolete(&mut self, batch: &Batch<'_>, output: &Output) -> Result<bool, BatchError> {
+    fn is_obsolete(&mut self, batch: &Batch<'_>, output: &Output<'_>) -> Result<bool, BatchError> {
         let header = batch.header();
         if !header.attributes().is_control() {
             return Ok(self.transactions.data(header));
@@ -257,7 +259,7 @@ impl Rewrite<'_> {
         &mut self,
         entry: &LegacyEntry<'_>,
         retain_tombstones: bool,
-        output: &mut Output,
+        output: &mut Output<'_>,
     ) -> Result<(), BatchError> {
         let Scratch { reader, retained, .. } = &mut *self.scratch;
         self.rules.pick_legacy(reader, entry, retain_tombstones, retained)?;
@@ -281,9 +283,9 @@ impl Rewrite<'_> {
     fn rebuild_legacy(
         &mut self,
         entry: &LegacyEntry<'_>,
-        output: &mut Output,
+        output: &mut Output<'_>,
     ) -> Result<(), BatchError> {
-        let horizon = self.rules.horizon();
+        let (horizon, defers_tombstones) = (self.rules.horizon(), self.rules.defers_tombstones);
         let Scratch { reader, retained, builder } = &mut *self.scratch;
         let Reader { decompressor, buffer, .. } = reader;
         let records = decompressor.inflate_legacy(entry, MAX_LEGACY_BYTES, buffer)?;
@@ -299,7 +301,7 @@ impl Rewrite<'_> {
                 if entry.timestamp_type() == Some(TimestampType::LogAppendTime) {
                     settings = settings.log_append_time(Timestamp::new(entry.timestamp_raw()));
                 }
-                if retained.has_tombstone {
+                if retained.has_tombstone && !defers_tombstones {
                     settings = settings.delete_horizon(horizon);
                 }
                 builder.reset(settings);
@@ -316,14 +318,14 @@ impl Rewrite<'_> {
     fn push_built(
         builder: &mut BatchBuilder,
         counts: &mut Counts,
-        output: &mut Output,
+        output: &mut Output<'_>,
     ) -> Result<(), BatchError> {
         let built = builder.finish()?;
         counts.bytes_written += built.len() as u64;
         Ok(output.push(built)?)
     }
 
-    fn push(&mut self, batch: &[u8], output: &mut Output) -> Result<(), BatchError> {
+    fn push(&mut self, batch: &[u8], output: &mut Output<'_>) -> Result<(), BatchError> {
         self.counts.bytes_written += batch.len() as u64;
         Ok(output.push(batch)?)
     }

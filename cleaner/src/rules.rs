@@ -49,6 +49,9 @@ pub(crate) struct Rules<'a> {
     pub(crate) status: &'a StatusBitmaps,
     pub(crate) latest: Offset,
     pub(crate) options: &'a CleanOptions,
+    /// Whether the run skipped a segment that has records to remove. Later tombstones are then
+    /// retained, and get no delete horizon.
+    pub(crate) defers_tombstones: bool,
 }
 
 impl Rules<'_> {
@@ -95,8 +98,8 @@ impl Rules<'_> {
     ) -> Result<(), Corruption> {
         let header = batch.header();
         let is_control = header.attributes().is_control();
-        let retain_tombstones =
-            header.delete_horizon().is_none_or(|horizon| self.options.now < horizon);
+        let retain_tombstones = self.defers_tombstones
+            || header.delete_horizon().is_none_or(|horizon| self.options.now < horizon);
         retained.begin();
         reader.next_batch();
         if drops_records || is_control {

@@ -2,6 +2,8 @@
 
 use alluvium_record_format::{BatchHeader, Offset};
 
+use crate::memory::{Memory, ROW_BYTES};
+
 /// Three bits per dirty offset, up to a memory limit: whether the first pass saw a record there,
 /// whether it is the latest for its key, and whether it is a tombstone.
 ///
@@ -14,8 +16,11 @@ use alluvium_record_format::{BatchHeader, Offset};
 pub(crate) struct StatusBitmaps {
     /// The "latest for its key" bits, 64 offsets per word. They are stored separately because they
     /// are updated in random order.
-    last: Vec<u64>,
-    scanned: Vec<Scanned>,
+    last: Memory,
+    /// One [`Scanned`] per row.
+    scanned: Memory,
+    /// Number of words in use.
+    words: usize,
     max_words: usize,
     base: Offset,
     /// The next record's offset must be in `next..=end`.
@@ -25,7 +30,7 @@ pub(crate) struct StatusBitmaps {
 }
 
 /// The "seen" and "tombstone" bits of 64 offsets.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Scanned {
     seen: u64,
     tombstones: u64,
@@ -50,14 +55,15 @@ pub(crate) struct BatchSummary {
 impl StatusBitmaps {
     /// Reserves `bytes` of memory, committed on first use. Tracks no offsets if allocation fails.
     pub(crate) fn new(bytes: usize) -> Self {
-        let max_words = bytes / (size_of::<u64>() + size_of::<Scanned>());
-        let (mut last, mut scanned) = (Vec::new(), Vec::new());
-        let has_room = last.try_reserve_exact(max_words).is_ok()
-            && scanned.try_reserve_exact(max_words).is_ok();
+        let max_words = bytes / WORD_BYTES;
+        let memory = Memory::zeroed(max_words.div_ceil(2)).zip(Memory::zeroed(max_words));
+        let has_room = memory.is_some();
+        let (last, scanned) = memory.unwrap_or_else(|| (Memory::one_row(), Memory::one_row()));
         let zero = Offset::new(0);
         Self {
             last,
             scanned,
+            words: 0,
             max_words: if has_room { max_words } else { 0 },
             base: zero,
             next: zero,
@@ -66,10 +72,16 @@ impl StatusBitmaps {
         }
     }
 
+    /// Returns the memory that tracks `offsets` consecutive offsets.
+    pub(crate) const fn bytes_for(offsets: usize) -> usize {
+        offsets.div_ceil(64).saturating_mul(WORD_BYTES)
+    }
+
     /// Clears the bitmaps and starts tracking at `base`.
     pub(crate) fn clear(&mut self, base: Offset) {
-        self.last.clear();
-        self.scanned.clear();
+        self.last.words_mut()[..self.words].fill([0; 8]);
+        self.scanned.rows_mut()[..self.words].fill([0; ROW_BYTES]);
+        self.words = 0;
         (self.base, self.next, self.is_valid) = (base, base, true);
     }
 
@@ -85,29 +97,32 @@ impl StatusBitmaps {
     pub(crate) fn note(&mut self, offset: Offset, is_last: bool, is_tombstone: bool) {
         self.is_valid &= (self.next..=self.end).contains(&offset);
         self.next = Offset::new(offset.get().saturating_add(1));
-        let Some((index, bit)) = self.place(offset) else { return };
-        if index >= self.scanned.len() {
+        let Some((index, bit)) = place(self.base, offset) else { return };
+        if index >= self.words {
             if index >= self.max_words {
                 return;
             }
-            self.last.resize(index + 1, 0);
-            self.scanned.resize(index + 1, Scanned::default());
+            self.words = index + 1;
         }
-        self.last[index] |= if is_last { bit } else { 0 };
-        let scanned = &mut self.scanned[index];
-        scanned.seen |= bit;
-        scanned.tombstones |= if is_tombstone { bit } else { 0 };
+        let set = |word: &mut [u8; 8], yes: bool| {
+            *word = (u64::from_le_bytes(*word) | if yes { bit } else { 0 }).to_le_bytes();
+        };
+        set(&mut self.last.words_mut()[index], is_last);
+        let scanned = &mut self.scanned.words_mut()[2 * index..][..2];
+        set(&mut scanned[0], true);
+        set(&mut scanned[1], is_tombstone);
     }
 
     /// Marks `offsets` as superseded by later records.
     ///
     /// Takes several offsets at once so that their cache misses overlap.
     pub(crate) fn replaced(&mut self, offsets: impl IntoIterator<Item = Offset>) {
+        let (base, words) = (self.base, &mut self.last.words_mut()[..self.words]);
         for offset in offsets {
-            if let Some((index, bit)) = self.place(offset)
-                && let Some(last) = self.last.get_mut(index)
+            if let Some((index, bit)) = place(base, offset)
+                && let Some(last) = words.get_mut(index)
             {
-                *last &= !bit;
+                *last = (u64::from_le_bytes(*last) & !bit).to_le_bytes();
             }
         }
     }
@@ -145,23 +160,27 @@ impl StatusBitmaps {
 
     /// Returns the words that cover a batch, masked to its offsets, or `None` if any is missing.
     fn words_of(&self, header: &BatchHeader) -> Option<impl Iterator<Item = Word> + '_> {
-        let (first, first_bit) = self.place(header.base_offset())?;
-        let (end, end_bit) = self.place(header.last_offset())?;
-        let scanned = self.scanned.get(first..=end).filter(|_| self.is_valid)?;
-        let last = self.last.get(first..=end)?;
+        let (first, first_bit) = place(self.base, header.base_offset())?;
+        let (end, end_bit) = place(self.base, header.last_offset())?;
+        let scanned = &self.scanned.words().as_chunks::<2>().0[..self.words];
+        let scanned = scanned.get(first..=end).filter(|_| self.is_valid)?;
+        let last = self.last.words().get(first..=end)?;
         let len = scanned.len();
         Some(scanned.iter().zip(last).enumerate().map(move |(index, (scanned, last))| {
             let from = if index == 0 { !(first_bit - 1) } else { !0 };
             let to = if index + 1 == len { end_bit | (end_bit - 1) } else { !0 };
-            Word { scanned: *scanned, last: *last }.only(from & to)
+            let [seen, tombstones] = scanned.map(u64::from_le_bytes);
+            let last = u64::from_le_bytes(*last);
+            Word { scanned: Scanned { seen, tombstones }, last }.only(from & to)
         }))
     }
+}
 
-    #[inline]
-    fn place(&self, offset: Offset) -> Option<(usize, u64)> {
-        let relative = u64::try_from(offset.get().checked_sub(self.base.get())?).ok()?;
-        Some((usize::try_from(relative / 64).ok()?, 1 << (relative % 64)))
-    }
+/// Returns the word and the bit of `offset`.
+#[inline]
+fn place(base: Offset, offset: Offset) -> Option<(usize, u64)> {
+    let relative = u64::try_from(offset.get().checked_sub(base.get())?).ok()?;
+    Some((usize::try_from(relative / 64).ok()?, 1 << (relative % 64)))
 }
 
 impl Word {
@@ -175,6 +194,9 @@ impl Word {
         if retain_tombstones { self.last } else { self.last & !self.scanned.tombstones }
     }
 }
+
+/// Size of all three bitmaps for 64 offsets.
+const WORD_BYTES: usize = size_of::<Word>();
 
 #[cfg(test)]
 mod tests;

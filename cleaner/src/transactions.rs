@@ -9,7 +9,7 @@ use alluvium_sparse_index::AbortedTxn;
 /// Transaction state for a scan of batches in offset order.
 ///
 /// Source: `CleanedTransactionMetadata` in Kafka.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Transactions {
     /// Aborted transactions that the scan has not reached.
     pending: BinaryHeap<Reverse<Aborted>>,
@@ -20,7 +20,7 @@ pub(crate) struct Transactions {
 }
 
 /// An aborted transaction, ordered by first offset.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Aborted(AbortedTxn);
 
 /// Whether a control batch is still needed.

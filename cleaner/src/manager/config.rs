@@ -1,7 +1,6 @@
 //! The `log.cleaner.*` broker settings and the retry policy.
 
 use alluvium_log_manager::BrokerConfig;
-use alluvium_record_format::Timestamp;
 
 use crate::options::CleanerConfig;
 
@@ -34,7 +33,7 @@ pub struct LogCleanerConfig {
     /// Limit on the combined read and write rate of all threads
     /// (`log.cleaner.io.max.bytes.per.second`). Unlimited by default.
     pub max_bytes_per_second: Option<u64>,
-    /// When to retry an uncleanable log. Kafka has no equivalent.
+    /// When to retry an uncleanable log, unless the cause is a shortage. Kafka has no equivalent.
     pub retry: RetryPolicy,
     /// Whether each cleaner thread has a codec thread. Defaults to `false`.
     pub codec_thread: bool,
@@ -110,6 +109,11 @@ impl LogCleanerConfig {
         Self { codec_thread: enabled, ..self }
     }
 
+    /// Returns the retry policy for a shortage: from one backoff interval up to 30 seconds.
+    pub(super) fn shortage_retry(&self) -> RetryPolicy {
+        RetryPolicy::doubling(self.backoff_ms.max(100), 30_000)
+    }
+
     /// Returns one thread's share of the memory budget.
     pub(super) fn per_thread(&self) -> CleanerConfig {
         let threads = u64::try_from(self.threads.max(1)).unwrap_or(u64::MAX);
@@ -169,12 +173,11 @@ impl RetryPolicy {
         Self { first_ms: Some(first_ms), max_ms }
     }
 
-    /// Returns the time of the next attempt, given that the last of `failures` happened at `now`.
-    pub(super) fn next(self, failures: u32, now: Timestamp) -> Option<Timestamp> {
+    /// Returns the milliseconds until the next attempt after `failures` consecutive failures.
+    pub(super) fn delay_ms(self, failures: u32) -> Option<i64> {
         let doublings = failures.saturating_sub(1).min(62);
         let delay = self.first_ms?.saturating_mul(1 << doublings).min(self.max_ms);
-        let delay = i64::try_from(delay).unwrap_or(i64::MAX);
-        Some(Timestamp::new(now.get().saturating_add(delay)))
+        Some(i64::try_from(delay).unwrap_or(i64::MAX))
     }
 }
 
@@ -194,10 +197,9 @@ mod tests {
     #[test]
     fn delays_double_up_to_the_longest() {
         let policy = RetryPolicy::doubling(100, 1000);
-        let delays =
-            [1, 2, 3, 4, 5, 1000].map(|tries| policy.next(tries, Timestamp::new(0)).unwrap().get());
+        let delays = [1, 2, 3, 4, 5, 1000].map(|tries| policy.delay_ms(tries).unwrap());
         assert_eq!(delays, [100, 200, 400, 800, 1000, 1000]);
-        assert_eq!(RetryPolicy::never().next(1, Timestamp::new(0)), None);
+        assert_eq!(RetryPolicy::never().delay_ms(1), None);
     }
 
     #[test]

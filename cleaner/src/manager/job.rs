@@ -1,12 +1,14 @@
 //! Compacts one open log and classifies failures.
 
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Instant;
 
-use alluvium_log_manager::{Log, LogError};
+use alluvium_log_manager::{Log, LogError, Shortage, TaskKind};
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
+use alluvium_segment::platform::file::{DiskSpace, disk_space};
 use alluvium_segment::replace::Replacement;
 use alluvium_segment::{FileKind, Segment, SegmentError};
 
@@ -17,40 +19,18 @@ use super::{Outcome, Shared, metrics};
 use crate::clean::Cleaner;
 use crate::error::CleanError;
 use crate::host::{CleanHost, Progress};
-use crate::options::CleanerConfig;
 use crate::report::CleanReport;
 
-/// Per-thread cleaner state.
-#[derive(Debug, Default)]
-pub(super) struct Worker {
-    /// The thread number, or 0 for `tick` calls.
-    pub(super) number: usize,
-    cleaner: Option<(CleanerConfig, Cleaner)>,
-}
-
-impl Worker {
-    pub(super) const fn new(number: usize) -> Self {
-        Self { number, cleaner: None }
-    }
-
-    /// Returns the thread's cleaner, reallocating it if `config` has changed.
-    fn cleaner(&mut self, config: CleanerConfig) -> &mut Cleaner {
-        let kept = self.cleaner.take().filter(|(of, _)| *of == config);
-        let kept = kept.unwrap_or_else(|| (config, Cleaner::new(config)));
-        &mut self.cleaner.insert(kept).1
-    }
-}
-
 impl Shared {
-    /// Compacts a claimed log and records the outcome.
+    /// Compacts a claimed log and records the outcome. `thread` is 0 for `tick` calls.
     pub(super) fn clean(
         &self,
         candidate: &Candidate,
         claim: &Claim<'_>,
-        worker: &mut Worker,
+        thread: usize,
         now: Timestamp,
     ) -> Outcome {
-        let Candidate { partition, range, .. } = candidate;
+        let Candidate { partition, log, range, .. } = candidate;
         let span = tracing::info_span!(
             "clean",
             %partition,
@@ -59,18 +39,18 @@ impl Shared {
             dirty_ratio = range.ratio(),
         );
         let _entered = span.enter();
-        let started = Instant::now();
-        let cleaned = catch_panic(|| self.run(candidate, claim, worker, now));
-        if cleaned.is_err() {
-            // A panic may have left the buffers inconsistent.
-            worker.cleaner = None;
-        }
-        match cleaned {
+        let (started, started_ms) = (Instant::now(), self.clock.monotonic_ms());
+        // Each run has its own cleaner, so that an idle thread holds no buffers.
+        let mut cleaner = Cleaner::new(self.config.read().per_thread());
+        let result = catch_panic(|| self.run(candidate, claim, &mut cleaner, now));
+        self.leftovers.add(partition, log.dir(), cleaner.unfinished());
+        match result {
             Ok(report) => {
-                let run = Run::new(&report, worker.capacity(), started.elapsed(), range, now);
+                let run = Run::new(&report, cleaner.map_capacity(), started.elapsed(), range, now);
                 metrics::cleaned(&report, started.elapsed());
-                self.stats.record_run(worker.number, run);
+                self.stats.record_run(thread, run);
                 self.unmark(partition);
+                log.tasks().succeeded(TaskKind::Compaction, log.name(), report.counts.bytes_read);
                 tracing::info!(
                     next_dirty = report.next_dirty_offset.get(),
                     bytes_read = report.counts.bytes_read,
@@ -79,7 +59,11 @@ impl Shared {
                 );
                 Outcome::Cleaned(Box::new(report))
             }
-            Err(error) => self.failed(partition, error),
+            Err(error) => {
+                let outcome = self.failed(partition, error);
+                self.defer_retry(candidate, self.clock.monotonic_ms().saturating_sub(started_ms));
+                outcome
+            }
         }
     }
 
@@ -87,19 +71,26 @@ impl Shared {
         &self,
         candidate: &Candidate,
         claim: &Claim<'_>,
-        worker: &mut Worker,
+        cleaner: &mut Cleaner,
         now: Timestamp,
     ) -> Result<CleanReport, CleanError> {
+        let Candidate { partition, log, view, .. } = candidate;
+        self.leftovers.delete(partition, log.dir()).map_err(|error| disk_failed(log, error))?;
         let options = candidate.options(now)?;
-        let mut host = OpenLogHost { shared: self, claim, log: &candidate.log };
-        let cleaner = worker.cleaner(self.config.read().per_thread());
-        let report = cleaner.clean(&candidate.view.segments, &options, &mut host);
-        let report = report.map_err(|error| disk_failed(&candidate.log, error))?;
-        self.set_checkpoint(&candidate.partition, report.next_dirty_offset)?;
+        let mut host = OpenLogHost { shared: self, claim, log };
+        let report =
+            cleaner.clean(&view.segments, &options, &mut host).map_err(|error| match error {
+                CleanError::OutOfMemory => CleanError::Shortage {
+                    action: "allocate the offset map (`log.cleaner.dedupe.buffer.size`)",
+                    source: io::ErrorKind::OutOfMemory.into(),
+                },
+                error => disk_failed(log, error),
+            })?;
+        self.set_checkpoint(partition, report.next_dirty_offset)?;
         Ok(report)
     }
 
-    /// Classifies an error, and marks the log uncleanable if the log is the cause.
+    /// Classifies an error, and marks the log if the log or a shortage is the cause.
     ///
     /// Source: `LogCleaner.CleanerThread.cleanLog` in Kafka.
     pub(super) fn failed(&self, partition: &TopicPartition, error: CleanError) -> Outcome {
@@ -109,32 +100,24 @@ impl Shared {
         let is_missing =
             matches!(&error, CleanError::Segment { source: SegmentError::Gone { .. } })
                 && log.as_ref().is_ok_and(is_file_missing);
-        match error {
-            CleanError::Log { source: LogError::Offline { .. } } => {
-                metrics::failed();
-                self.stats.failed();
-                Outcome::DiskFailed(Arc::new(error))
-            }
-            error if log.is_err() => {
-                tracing::info!(%partition, %error, "compaction cancelled: log is unavailable");
-                Outcome::Stopped
-            }
-            error if error.is_stop() && !is_missing => {
-                tracing::info!(%partition, %error, "compaction cancelled");
-                Outcome::Stopped
-            }
-            error => {
-                metrics::failed();
-                self.stats.failed();
-                Outcome::Failed(self.mark(partition, error))
-            }
+        let is_offline = matches!(error, CleanError::Log { source: LogError::Offline { .. } });
+        if !is_offline && log.is_err() {
+            tracing::info!(%partition, %error, "compaction cancelled: log is unavailable");
+            return Outcome::Stopped;
         }
-    }
-}
-
-impl Worker {
-    fn capacity(&self) -> usize {
-        self.cleaner.as_ref().map_or(0, |(_, cleaner)| cleaner.map_capacity())
+        if error.is_stop() && !is_missing && Shortage::of(&error).is_none() {
+            tracing::info!(%partition, %error, "compaction cancelled");
+            return Outcome::Stopped;
+        }
+        metrics::failed();
+        self.stats.failed();
+        let name = log.as_ref().map_or_else(|_| partition.to_string(), |log| log.name().into());
+        self.logs.tasks().failed(TaskKind::Compaction, &name, &error);
+        if is_offline {
+            Outcome::DiskFailed(Arc::new(error))
+        } else {
+            Outcome::Failed(self.mark(partition, error))
+        }
     }
 }
 
@@ -162,15 +145,30 @@ impl CleanHost for OpenLogHost<'_> {
     fn replace(&mut self, replacement: Replacement) -> Result<(), CleanError> {
         self.log.replace_segments(replacement).map_err(|source| CleanError::Log { source })
     }
+
+    fn disk_space(&mut self) -> Result<Option<DiskSpace>, CleanError> {
+        match disk_space(&self.log.dir().path()) {
+            Err(source) if Shortage::of(&source).is_some() => {
+                Err(CleanError::Shortage { action: "query the free disk space", source })
+            }
+            // Some file systems do not support the query. A failing disk also fails the writes.
+            space => Ok(space.ok()),
+        }
+    }
+
+    fn reclaim_space(&mut self) {
+        // The log reports a failure, and the next query shows how much space was freed.
+        drop(self.log.delete_pending_files());
+    }
 }
 
-/// Takes the log's directory offline if `error` is an I/O failure.
+/// Takes the log's directory offline if `error` is an I/O failure that must not be retried.
 ///
 /// Uses the log handle because the partition may have moved to another directory since.
 pub(super) fn disk_failed(log: &Log, error: CleanError) -> CleanError {
     match error {
         CleanError::Segment { source } if CleanError::is_disk(&source) => {
-            CleanError::Log { source: log.dir_failed(source) }
+            CleanError::Log { source: log.handle_failure(source) }
         }
         error => error,
     }
@@ -179,7 +177,8 @@ pub(super) fn disk_failed(log: &Log, error: CleanError) -> CleanError {
 /// Returns `true` if a live segment's `.log` file does not exist.
 fn is_file_missing(log: &Log) -> bool {
     let segments = || log.cleaning_view().map_or_else(|_closed| Vec::new(), |view| view.segments);
-    let missing = |segment: &Arc<Segment>| !segment.path(FileKind::Log).exists();
+    let missing =
+        |segment: &Arc<Segment>| matches!(segment.path(FileKind::Log).try_exists(), Ok(false));
     let missing: Vec<_> = segments().into_iter().filter(missing).collect();
     // List the segments again to exclude any that were deleted concurrently.
     segments().iter().any(|segment| missing.iter().any(|other| Arc::ptr_eq(segment, other)))

@@ -1,32 +1,35 @@
 //! Selects the next log to compact.
 
-use alluvium_log_manager::ManagerError;
+use alluvium_log_manager::{LogError, ManagerError, Shortage, TaskKind};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 
 use super::candidate::{Candidate, DirtyRange};
-use super::job::{Worker, catch_panic, disk_failed};
+use super::gate::Claim;
+use super::job::{catch_panic, disk_failed};
+use super::uncleanable::has_room;
 use super::{Outcome, Round, Shared};
 use crate::error::CleanError;
 
 impl Shared {
-    /// Compacts at most one log, then applies retention.
-    pub(super) fn round(&self, worker: &mut Worker) -> Round {
+    /// Compacts at most one log, then applies retention. `thread` is 0 for `tick` calls.
+    pub(super) fn round(&self, thread: usize) -> Round {
         self.prune_marks();
-        let (partition, outcome) = self.clean_dirtiest(worker);
+        self.delete_leftovers();
+        let (partition, outcome) = self.clean_dirtiest(thread);
         let segments_deleted = self.retention();
         self.gauge();
         Round { partition, outcome, segments_deleted }
     }
 
     /// Source: `LogCleanerManager.grabFilthiestCompactedLog` in Kafka.
-    fn clean_dirtiest(&self, worker: &mut Worker) -> (Option<TopicPartition>, Outcome) {
+    fn clean_dirtiest(&self, thread: usize) -> (Option<TopicPartition>, Outcome) {
         let now = self.clock.now();
         for (_, partition) in self.by_dirty_ratio(now) {
             let Some(claim) = self.gate.begin(&partition) else { continue };
             // Inspect the log again: it may have been truncated before it was claimed.
             let outcome = match self.due(&partition, now) {
-                Ok(Some(candidate)) => self.clean(&candidate, &claim, worker, now),
+                Ok(Some(candidate)) => self.clean_until_full(candidate, &claim, thread, now),
                 Ok(None) => continue,
                 Err(error) => self.failed(&partition, error),
             };
@@ -36,12 +39,39 @@ impl Shared {
         (None, Outcome::Idle)
     }
 
+    /// Compacts a claimed log. Repeats a run that lacked room if it freed enough space itself.
+    fn clean_until_full(
+        &self,
+        mut candidate: Candidate,
+        claim: &Claim<'_>,
+        thread: usize,
+        now: Timestamp,
+    ) -> Outcome {
+        loop {
+            let outcome = self.clean(&candidate, claim, thread, now);
+            let Outcome::Failed(reason) = &outcome else { return outcome };
+            if has_room(&candidate.log, reason) != Some(true) {
+                return outcome;
+            }
+            let Ok(Some(next)) = catch_panic(|| self.inspect(&candidate.partition, now)) else {
+                return outcome;
+            };
+            // Keep the range, so that appends cannot prolong the loop.
+            let next = Candidate { range: candidate.range, ..next };
+            if next.input_bytes() >= candidate.input_bytes() {
+                return outcome;
+            }
+            candidate = next;
+        }
+    }
+
     /// Returns the logs that are due, highest dirty ratio first.
     fn by_dirty_ratio(&self, now: Timestamp) -> Vec<(f64, TopicPartition)> {
         let mut due = Vec::new();
+        let failing = self.logs.tasks().status(TaskKind::Compaction).failing;
         let (mut max_ratio, mut max_overdue) = (0_f64, 0);
         for partition in self.logs.partitions() {
-            if !self.gate.is_free(&partition) || !self.may_try(&partition, now) {
+            if !self.gate.is_free(&partition) || !self.may_try(&partition) {
                 continue;
             }
             match catch_panic(|| self.inspect_unclaimed(&partition, now)) {
@@ -49,11 +79,13 @@ impl Shared {
                     let ratio = candidate.range.ratio();
                     max_ratio = max_ratio.max(ratio);
                     max_overdue = max_overdue.max(candidate.range.overdue_ms);
-                    if candidate.is_due() {
+                    if !candidate.is_due() {
+                        self.not_due(&partition, &failing);
+                    } else if !self.still_lacks_room(&candidate) {
                         due.push((ratio, partition));
                     }
                 }
-                Ok(None) => {}
+                Ok(None) => self.not_due(&partition, &failing),
                 Err(error) => drop(self.failed(&partition, error)),
             }
         }
@@ -95,7 +127,14 @@ impl Shared {
         now: Timestamp,
     ) -> Result<Option<Candidate>, CleanError> {
         let Ok(log) = self.logs.log(partition) else { return Ok(None) };
-        let Ok(view) = log.cleaning_view() else { return Ok(None) };
+        let view = match log.cleaning_view() {
+            Ok(view) => view,
+            Err(LogError::Offline { .. }) => return Ok(None),
+            Err(source) if Shortage::of(&source).is_some() => {
+                return Err(CleanError::Log { source });
+            }
+            Err(_) => return Ok(None),
+        };
         if !view.config.cleanup_policy().compacts() {
             return Ok(None);
         }
@@ -142,13 +181,18 @@ impl Shared {
         let mut deleted = 0;
         for partition in self.logs.partitions() {
             let Ok(log) = self.logs.log(&partition) else { continue };
-            if !log.config().cleanup_policy().compacts() || self.is_uncleanable(&partition) {
+            if !log.config().cleanup_policy().compacts() || self.is_given_up(&partition) {
                 continue;
             }
             let Some(_claim) = self.gate.begin(&partition) else { continue };
             match log.delete_old_segments() {
-                Ok(count) => deleted += count,
+                Ok(count) => {
+                    log.tasks().succeeded(TaskKind::Retention, log.name(), count as u64);
+                    deleted += count;
+                }
+                Err(LogError::Closed { .. }) => {}
                 Err(error) => {
+                    log.tasks().failed(TaskKind::Retention, log.name(), &error);
                     let error: &dyn std::error::Error = &error;
                     tracing::warn!(%partition, error, "retention failed");
                 }
@@ -159,6 +203,13 @@ impl Shared {
 }
 
 impl Candidate {
+    /// Returns the size of the segments that a run rewrites.
+    fn input_bytes(&self) -> u64 {
+        let segments = self.view.segments.iter();
+        let cleanable = segments.take_while(|it| it.base_offset() < self.range.first_uncleanable);
+        cleanable.map(|segment| u64::from(segment.size_bytes())).sum()
+    }
+
     fn is_due(&self) -> bool {
         self.range.is_due(self.view.config.min_cleanable_dirty_ratio())
     }

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::job::Worker;
 use super::{Shared, metrics};
 
 /// A resizable pool of cleaner threads, numbered from 1.
@@ -35,6 +34,22 @@ struct State {
     alive: BTreeSet<usize>,
     /// A generation counter, incremented by each `wake`.
     woken: u64,
+    /// Number of [`PausedThreads`] guards.
+    pauses: usize,
+    /// Number of threads that are in a round.
+    working: usize,
+}
+
+/// Keeps the threads of a [`LogCleaner`](crate::LogCleaner) idle until it is dropped.
+#[derive(Debug)]
+#[must_use = "the threads resume when the guard is dropped"]
+pub struct PausedThreads<'a>(&'a Control);
+
+impl Drop for PausedThreads<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().pauses -= 1;
+        self.0.changed.notify_all();
+    }
 }
 
 impl fmt::Debug for ThreadPool {
@@ -67,9 +82,25 @@ impl ThreadPool {
         self.wake();
         threads.retain(|thread| !thread.is_finished());
         for number in missing {
-            threads.push(self.spawn(number)?);
+            let spawned = self.spawn(number);
+            if spawned.is_err() {
+                self.shared.gate.set_attached(!threads.is_empty());
+            }
+            threads.push(spawned?);
         }
         Ok(())
+    }
+
+    /// Cancels the rounds in progress, and waits until every thread is idle.
+    pub(super) fn pause(&self) -> PausedThreads<'_> {
+        let mut state = self.control.state.lock();
+        state.pauses += 1;
+        while state.working > 0 {
+            // Cancel repeatedly: a thread may claim a log just after a cancellation.
+            self.shared.gate.abort_all();
+            self.control.changed.wait_for(&mut state, Duration::from_millis(1));
+        }
+        PausedThreads(&self.control)
     }
 
     pub(super) fn stop(&self) {
@@ -118,10 +149,10 @@ impl ThreadPool {
 
 impl Control {
     fn work(&self, shared: &Shared, number: usize) {
-        let mut worker = Worker::new(number);
         while let Some(seen) = self.next_round(number) {
             // Keep the thread alive after a panic outside the per-log work.
-            let round = catch_unwind(AssertUnwindSafe(|| shared.round(&mut worker)));
+            let round = catch_unwind(AssertUnwindSafe(|| shared.round(number)));
+            self.state.lock().working -= 1;
             if round.is_ok_and(|round| !round.is_idle()) {
                 continue;
             }
@@ -130,15 +161,18 @@ impl Control {
         self.changed.notify_all();
     }
 
-    /// Returns the wake generation, or deregisters a surplus thread and returns `None`.
+    /// Waits while the pool is paused. Then returns the wake generation, or deregisters a surplus
+    /// thread and returns `None`.
     fn next_round(&self, number: usize) -> Option<u64> {
         let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, |it| it.pauses > 0 && Some(number) <= it.wanted);
         let wanted = state.wanted.unwrap_or(0);
         metrics::dead(wanted.saturating_sub(state.alive.len()));
         if number > wanted {
             state.alive.remove(&number);
             return None;
         }
+        state.working += 1;
         Some(state.woken)
     }
 

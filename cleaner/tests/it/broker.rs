@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, RetryPolicy};
 use alluvium_log_manager::{
     BrokerConfig, CleanupPolicy, Inline, Isolation, LeaderRequest, Log, LogConfig,
-    LogConfigBuilder, LogManager, ManualClock, NewLog,
+    LogConfigBuilder, LogManager, ManualClock, NewLog, ShortagePolicy,
 };
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
@@ -74,6 +74,15 @@ impl Broker {
         Self::with(disks, compacted())
     }
 
+    /// Like [`new`](Self::new), with one directory that stays online when it is full.
+    pub(crate) fn retrying() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let dirs = vec![fs::canonicalize(root.path()).unwrap().join("d1")];
+        let mut broker = Self::start(dirs, compacted(), ShortagePolicy::Retry);
+        broker.root = Some(root);
+        broker
+    }
+
     pub(crate) fn with(disks: usize, defaults: LogConfigBuilder) -> Self {
         let root = tempfile::tempdir().unwrap();
         let base = fs::canonicalize(root.path()).unwrap();
@@ -85,6 +94,10 @@ impl Broker {
 
     /// Starts on directories that may already contain logs.
     pub(crate) fn at(dirs: Vec<PathBuf>, defaults: LogConfigBuilder) -> Self {
+        Self::start(dirs, defaults, ShortagePolicy::FailOver)
+    }
+
+    fn start(dirs: Vec<PathBuf>, defaults: LogConfigBuilder, policy: ShortagePolicy) -> Self {
         let clock = Arc::new(ManualClock::new(Timestamp::new(NOW)));
         let faults: Arc<Faults> = Arc::default();
         let io = Io::with_hook(Arc::<Faults>::clone(&faults));
@@ -93,6 +106,7 @@ impl Broker {
             .clock(Arc::<ManualClock>::clone(&clock))
             .background(Arc::new(Inline::default()))
             .pool(FilePool::with_io(64, io))
+            .shortage_policy(policy)
             .cleaning_gate(Arc::<CleanerGate>::clone(&gate))
             .start()
             .unwrap();

@@ -15,6 +15,8 @@ mod moving;
 mod observability;
 mod page_cache;
 mod prop_model;
+mod room;
+mod shortages;
 mod support;
 mod tombstones;
 mod transactions;
