@@ -47,7 +47,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     } else {
         stages.skip("lint", "needs its own build: cargo xtask lint");
         stages.skip("schedules", "needs its own build: cargo xtask schedules");
-        stages.skip("semver", "builds two commits: cargo xtask ci --full");
+        stages.skip("semver", "builds three commits: cargo xtask ci --full");
         stages.skip("oracle", "needs a real Kafka: cargo xtask ci --full");
         stages.skip("strace", "takes a while: cargo xtask ci --full");
         stages.skip("clients", "needs real clients: cargo xtask clients");
@@ -61,7 +61,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
 
 /// Returns the stages that run in the background. Their reported time is only the final wait.
 fn compile_only_tasks() -> Vec<String> {
-    let mut tasks = vec!["lint-tools".into(), format!("semver {}", compat::RELEASE)];
+    let mut tasks = vec!["lint-tools".into(), "semver".into()];
     tasks.extend(fuzz::missing().is_none().then(|| "fuzz --build-only".into()));
     tasks.push("macos".into());
     tasks
@@ -163,7 +163,7 @@ fn build_and_test(stages: &mut Stages, full: bool) {
     let repeat = workspace::shown(&test);
     stages.run("test", &repeat, || workspace::run(&mut test));
     stages.run("conformance", "cargo xtask conformance", || conformance::run(&[]));
-    let released = flags::Compat { no_broker: !full, write: None };
+    let released = flags::Compat { no_broker: !full, write: None, bin_dir: None };
     let repeat = if full { "cargo xtask compat" } else { "cargo xtask compat --no-broker" };
     stages.run("compat", repeat, || compat::run(&released));
     stages.run("replay", "cargo xtask replay", || replay::run(&[]));

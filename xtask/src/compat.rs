@@ -1,54 +1,98 @@
-//! `compat`: checks that data and names from release 0.1.0 still work.
+//! `compat`: checks that the data and names of each release still work.
 //!
-//! The fixture holds directories that the release wrote, each with a description of its contents
-//! taken before shutdown. The check opens the directories and compares the descriptions.
+//! A fixture holds directories that a release wrote, each with the release's own description of
+//! its contents. The check opens the directories and compares the descriptions.
 
 mod broker;
+mod cli;
 mod logs;
 mod names;
+mod store_workload;
+mod stores;
 mod workload;
 
 use std::fs;
-use std::path::Path;
+use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context, Result};
 
+use crate::conformance::Alluvium;
 use crate::golden::pack;
 use crate::tally::{Tally, same_text};
 use crate::{flags, workspace};
 
-/// The commit of release 0.1.0, which is the baseline for the API and for the data.
-pub(crate) const RELEASE: &str = "5075ebe";
+/// A baseline for the API and for the data.
+#[derive(Debug)]
+pub(crate) struct Release {
+    pub(crate) commit: &'static str,
+    /// The data format that the release writes. See CONTRIBUTING.md.
+    format: u8,
+    /// The directory in `xtask/golden`.
+    fixture: &'static str,
+}
 
-const FIXTURE: &str = "xtask/golden/alluvium-0.1.0";
+/// The releases, oldest first.
+pub(crate) const RELEASES: [Release; 2] = [
+    Release { commit: "5075ebe", format: 1, fixture: "alluvium-0.1.0" },
+    Release { commit: "c1e464c", format: 2, fixture: "alluvium-format-2" },
+];
 
 /// Runs the checks, or writes a new fixture with `--write`.
 pub(crate) fn run(flags: &flags::Compat) -> Result<()> {
-    let work = workspace::scratch().join("compat");
+    let executable = |name| match &flags.bin_dir {
+        Some(dir) => Ok(path::absolute(dir.join(name))?),
+        None => workspace::build_executable(name),
+    };
+    let alluvium = Alluvium::at(executable("alluvium")?);
+    let work = path::absolute(workspace::scratch().join("compat"))?;
     if let Some(fixture) = &flags.write {
-        return write(&work, fixture);
+        return write(&work, fixture, &alluvium, &executable("alluvium-broker")?);
     }
-    let fixture = workspace::root().join(FIXTURE);
-    pack::unpack(&fixture.join("data.tar.zst"), &work)?;
-    let mut tally = Tally::default();
-    names::check(&fixture, &mut tally)?;
-    logs::check(&work, &mut tally);
-    if flags.no_broker {
-        tally.skip("broker", "--no-broker was given");
-    } else {
-        tally.check("broker", broker::check(&work));
-        tally.check("broker flags", names::check_broker_flags(&fixture));
+    let broker: Option<PathBuf> =
+        (!flags.no_broker).then(|| executable("alluvium-broker")).transpose()?;
+    let mut total = Tally::default();
+    for release in &RELEASES {
+        println!("format {}, written by {}", release.format, release.commit);
+        let tally = check(release, &work.join(release.commit), &alluvium, broker.as_deref())?;
+        total = total.merge(&tally);
     }
-    tally.finish()
+    total.finish()
 }
 
-fn write(work: &Path, fixture: &Path) -> Result<()> {
+fn check(
+    release: &Release,
+    work: &Path,
+    alluvium: &Alluvium,
+    broker: Option<&Path>,
+) -> Result<Tally> {
+    let fixture = workspace::root().join("xtask/golden").join(release.fixture);
+    pack::unpack(&fixture.join("data.tar.zst"), work)?;
+    let mut tally = Tally::default();
+    names::check(&fixture, &mut tally)?;
+    logs::check(work, release.format, alluvium, &mut tally);
+    tally.check("broker, verify", cli::verify(alluvium, &work.join("broker")));
+    if release.format >= 2 {
+        stores::check(work, alluvium, &mut tally);
+        tally.check("group offsets", broker::check_stored_offsets(work, alluvium));
+    }
+    if let Some(broker) = broker {
+        tally.check("broker", broker::check(work, broker));
+        tally.check("broker flags", names::check_broker_flags(&fixture, broker));
+    } else {
+        tally.skip("broker", "--no-broker was given");
+    }
+    Ok(tally)
+}
+
+fn write(work: &Path, fixture: &Path, alluvium: &Alluvium, broker: &Path) -> Result<()> {
     // A released fixture must never be replaced by the output of newer code.
     fs::create_dir(fixture).with_context(|| format!("cannot create {}", fixture.display()))?;
     workspace::empty_dir(work)?;
-    logs::write(work)?;
-    broker::write(work)?;
-    names::write(fixture)?;
+    logs::write(work, alluvium)?;
+    store_workload::write(work, alluvium)?;
+    stores::record_all(work, alluvium)?;
+    broker::write(work, broker, alluvium)?;
+    names::write(fixture, broker)?;
     pack::pack(work, &fixture.join("data.tar.zst"))
 }
 

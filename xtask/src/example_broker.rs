@@ -29,9 +29,20 @@ impl ExampleBroker {
 
     /// Starts the broker on a free port and waits until it is ready. Its output goes to `log`.
     pub(crate) fn start(binary: &Path, data: &Path, log: &Path) -> Result<Self> {
+        Self::start_with(binary, data, log, &[])
+    }
+
+    /// Like [`start`](Self::start), with broker settings as `KEY=VALUE`.
+    pub(crate) fn start_with(
+        binary: &Path,
+        data: &Path,
+        log: &Path,
+        settings: &[&str],
+    ) -> Result<Self> {
         let address = format!("127.0.0.1:{}", free_port()?);
         let mut command = workspace::command(binary);
         command.arg("--data").arg(data).args(["--listen", &address]);
+        command.args(settings.iter().flat_map(|setting| ["--set", setting]));
         let file = File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
         let errors = file.try_clone().context("cannot share the broker's log")?;
         let child = command.stdout(Stdio::from(file)).stderr(Stdio::from(errors)).spawn();

@@ -56,17 +56,19 @@ xflags::xflags! {
             /// Also checks for known vulnerabilities. Needs network access.
             optional --advisories
         }
-        /// Checks that the data, flags, metric names and finding codes of release 0.1.0 still work.
+        /// Checks that the data, flags, metric names and finding codes of each release still work.
         cmd compat {
             /// Skips the broker's directory and flags. The other checks need no Java.
             optional --no-broker
             /// Writes a fixture with the current code into this new directory instead.
             optional --write dir: PathBuf
+            /// Uses `alluvium` and `alluvium-broker` from this directory instead of building them.
+            optional --bin-dir dir: PathBuf
         }
-        /// Compares each library's public API with an older commit. Any removal or change fails.
+        /// Compares each library's public API with older commits. Any removal or change fails.
         cmd semver {
-            /// A tag or commit.
-            required baseline: String
+            /// Tags or commits; default: every release.
+            repeated baselines: String
             /// Checks one crate instead of all published libraries.
             optional --package name: String
         }

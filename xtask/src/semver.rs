@@ -1,4 +1,4 @@
-//! `semver`: compares the public API of the libraries with an older commit.
+//! `semver`: compares the public API of the libraries with older commits.
 //!
 //! Both sides come from rustdoc's JSON output. Names, signatures, bounds, trait implementations and
 //! `#[non_exhaustive]` are compared; behaviour is not. Version numbers do not excuse a break.
@@ -13,24 +13,35 @@ use anyhow::{Context, Result, ensure};
 
 use self::rustdoc::Crates;
 use self::surface::Surface;
-use crate::{flags, workspace};
+use crate::{compat, flags, workspace};
 
 /// Prints each breaking change, and fails if there is one.
 pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
     let home = workspace::scratch().join("semver");
-    // Both commits share one target directory, so third-party crates are compiled once.
+    // All commits share one target directory, so third-party crates are compiled once.
     let (tree, target) = (home.join("tree"), home.join("target"));
-    check_out(&flags.baseline, &home, &tree).with_context(|| {
-        format!("cannot read {}; in a shallow clone, run `git fetch --unshallow`", flags.baseline)
-    })?;
-    let old = rustdoc::generate(&tree, &target)?;
+    let mut commits: Vec<&str> = flags.baselines.iter().map(String::as_str).collect();
+    if commits.is_empty() {
+        commits.extend(compat::RELEASES.iter().map(|release| release.commit));
+    }
+    let mut baselines = Vec::new();
+    for commit in &commits {
+        check_out(commit, &home, &tree).with_context(|| {
+            format!("cannot read {commit}; in a shallow clone, run `git fetch --unshallow`")
+        })?;
+        baselines.push((commit, rustdoc::generate(&tree, &target)?));
+    }
     copy_working_tree(&tree)?;
     let new = rustdoc::generate(&tree, &target)?;
     let only = flags.package.as_ref().map(|name| name.replace('-', "_"));
     let is_wanted = |name: &&String| only.as_ref().is_none_or(|only| only == *name);
-    let names: Vec<&String> = old.keys().filter(is_wanted).collect();
-    ensure!(!names.is_empty(), "{} has no such library", flags.baseline);
-    let count: usize = names.into_iter().map(|name| compare(name, &old, &new)).sum();
+    let mut counts = Vec::new();
+    for (commit, old) in &baselines {
+        println!("compared with {commit}:");
+        counts.extend(old.keys().filter(is_wanted).map(|name| compare(name, old, &new)));
+    }
+    ensure!(!counts.is_empty(), "no such library in {}", commits.join(" or "));
+    let count: usize = counts.iter().sum();
     ensure!(count == 0, "{count} breaking changes; keep the old items and deprecate them instead");
     Ok(())
 }
@@ -43,7 +54,7 @@ fn check_out(commit: &str, home: &Path, tree: &Path) -> Result<()> {
     git.args(["archive", "--format", "tar", "--output"]).arg(&archive).arg(commit);
     workspace::run(&mut git)?;
     let mut tar = workspace::command("tar");
-    // Without fresh modification times, cargo would reuse the other commit's output.
+    // Without fresh modification times, cargo would reuse another commit's output.
     tar.args(["--extract", "--touch", "--file"]).arg(&archive).arg("--directory").arg(tree);
     workspace::run(&mut tar)
 }

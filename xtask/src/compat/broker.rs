@@ -6,9 +6,11 @@ use std::path::Path;
 
 use alluvium_record_format::{Entries, Entry, Position};
 use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
 
 use super::workload::NOW;
 use super::{compare, read, record};
+use crate::conformance::Alluvium;
 use crate::example_broker::ExampleBroker;
 use crate::kafka::{Client, Kafka, Seen};
 use crate::workspace;
@@ -22,16 +24,35 @@ const TOPICS: [(&str, &str); 3] = [
 
 const RECORDS: i64 = 20;
 
+/// The group, topic, offset and metadata of each commit. The second replaces the first.
+const COMMITS: [[&str; 4]; 4] = [
+    ["billing", "ledger", "4", "replaced"],
+    ["billing", "ledger", "11", "batch \"7\""],
+    ["billing", "table.v1", "20", "at the end"],
+    ["search", "trimmed", "9", "-"],
+];
+
+/// The broker settings. The default retention would expire the committed offsets after a week.
+const SETTINGS: [&str; 3] = [
+    "offsets.retention.minutes=2147483647",
+    "offsets.topic.num.partitions=3",
+    "group.initial.rebalance.delay.ms=0",
+];
+
 /// Starts the broker twice on the directory and compares what a client sees.
-pub(super) fn check(work: &Path) -> Result<()> {
+pub(super) fn check(work: &Path, binary: &Path) -> Result<()> {
     let (kafka, data) = (Kafka::ready()?, work.join("broker"));
     let first_unused = next_producer_id(&data)?;
-    serve(&kafka, &data, |client| compare(&data, &describe(client)?))?;
-    serve(&kafka, &data, |client| {
+    serve(&kafka, binary, &data, |client| compare(&data, &describe(client)?))?;
+    serve(&kafka, binary, &data, |client| {
         compare(&data, &describe(client)?)?;
         client.run(&["open", "producer"])?;
         let sent = client.send("producer", "ledger", &[Seen::sample(RECORDS, NOW)])?;
         ensure!(sent[0].0 == RECORDS, "appended at offset {}, expected {RECORDS}", sent[0].0);
+        client.run(&["commit", "billing", "ledger", "21", "new"])?;
+        let offsets = client.run(&["groups"])?;
+        let is_committed = offsets.iter().any(|line| line == "group billing ledger-0 21 new");
+        ensure!(is_committed, "the new commit is missing from {offsets:?}");
         Ok(())
     })?;
     let id = last_producer_id(&data.join("ledger-0"))?;
@@ -39,10 +60,15 @@ pub(super) fn check(work: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Compares the committed offsets that `alluvium groups` reads, which needs no broker.
+pub(super) fn check_stored_offsets(work: &Path, alluvium: &Alluvium) -> Result<()> {
+    compare(&work.join("groups"), &stored_offsets(work, alluvium)?)
+}
+
 /// Writes the directory and its description.
-pub(super) fn write(work: &Path) -> Result<()> {
+pub(super) fn write(work: &Path, binary: &Path, alluvium: &Alluvium) -> Result<()> {
     let data = work.join("broker");
-    serve(&Kafka::ready()?, &data, |client| {
+    serve(&Kafka::ready()?, binary, &data, |client| {
         client.run(&["open", "producer", "compression.type=lz4"])?;
         let records: Vec<Seen> = (0..RECORDS).map(|number| Seen::sample(number, NOW)).collect();
         for (topic, config) in TOPICS {
@@ -52,13 +78,22 @@ pub(super) fn write(work: &Path) -> Result<()> {
             }
         }
         client.run(&["delete", "trimmed", "7"])?;
+        for [group, topic, offset, metadata] in COMMITS {
+            client.run(&["commit", group, topic, offset, metadata])?;
+        }
         record(&data, &describe(client)?)
-    })
+    })?;
+    record(&work.join("groups"), &stored_offsets(work, alluvium)?)
 }
 
-fn serve(kafka: &Kafka, data: &Path, body: impl FnOnce(&mut Client) -> Result<()>) -> Result<()> {
+fn serve(
+    kafka: &Kafka,
+    binary: &Path,
+    data: &Path,
+    body: impl FnOnce(&mut Client) -> Result<()>,
+) -> Result<()> {
     let log = workspace::scratch().join("compat-broker.log");
-    let broker = ExampleBroker::start(&ExampleBroker::build()?, data, &log)?;
+    let broker = ExampleBroker::start_with(binary, data, &log, &SETTINGS)?;
     body(&mut Client::start(kafka, &broker.address)?)?;
     broker.stop()
 }
@@ -69,6 +104,23 @@ fn describe(client: &mut Client) -> Result<String> {
         writeln!(text, "topic {topic} {}", client.run(&["describe", topic])?.join(" "))?;
         for line in client.run(&["read", topic, "read_committed", &RECORDS.to_string()])? {
             writeln!(text, "{line}")?;
+        }
+    }
+    for line in client.run(&["groups"])? {
+        writeln!(text, "{line}")?;
+    }
+    Ok(text)
+}
+
+fn stored_offsets(work: &Path, alluvium: &Alluvium) -> Result<String> {
+    let mut text = String::new();
+    let output = alluvium.stdout(work, &["groups", "--json", "broker"])?;
+    for line in String::from_utf8(output)?.lines() {
+        let group: Value = serde_json::from_str(line)?;
+        for commit in group["offsets"].as_array().context("a group has no `offsets` field")? {
+            let fields = ["topic", "partition", "offset", "metadata", "commit_timestamp"];
+            let values = fields.map(|field| commit[field].to_string());
+            writeln!(text, "{} {}", group["group"], values.join(" "))?;
         }
     }
     Ok(text)

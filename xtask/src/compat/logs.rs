@@ -12,10 +12,10 @@ use alluvium_log_manager::{
 };
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{ProducerStateConfig, TopicPartition};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::workload::{NOW, check_append, describe, fill};
-use super::{compare, record};
+use super::{cli, compare, record};
 use crate::conformance::Alluvium;
 use crate::kafka::copy_tree;
 use crate::tally::Tally;
@@ -25,21 +25,29 @@ const TOPICS: [(&str, &str); 4] =
     [("plain", "delete"), ("compacted", "compact"), ("trimmed", "delete"), ("empty", "delete")];
 
 /// Opens each directory twice. The second open reads any state files that the first one added.
-pub(super) fn check(work: &Path, tally: &mut Tally) {
+pub(super) fn check(work: &Path, format: u8, alluvium: &Alluvium, tally: &mut Tally) {
     for shutdown in ["clean", "killed"] {
+        let standalone = work.join(format!("standalone-{shutdown}"));
+        let managed = work.join(format!("managed-{shutdown}"));
+        let log_dirs = [standalone.clone(), managed.join("d1"), managed.join("d2")];
+        let verify = || log_dirs.iter().try_for_each(|dir| cli::verify(alluvium, dir));
+        tally.check(&format!("{shutdown} logs, verify before opening"), verify());
         for (open, append) in [("first", false), ("second", true)] {
-            let result = check_standalone(&work.join(format!("standalone-{shutdown}")), append);
+            let result = check_standalone(&standalone, format, append);
             tally.check(&format!("standalone-{shutdown}, {open} open"), result);
-            let result = check_managed(&work.join(format!("managed-{shutdown}")), append);
+            let result = check_managed(&managed, append);
             tally.check(&format!("managed-{shutdown}, {open} open"), result);
         }
+        tally.check(&format!("{shutdown} logs, verify after appending"), verify());
     }
 }
 
-fn check_standalone(dir: &Path, append: bool) -> Result<()> {
+fn check_standalone(dir: &Path, format: u8, append: bool) -> Result<()> {
     let log = Log::open(dir.join("events-0"), config("delete")?)?;
-    // Release 0.1.0 does not store the high watermark of a standalone log.
-    log.update_high_watermark(log.log_end_offset())?;
+    if format == 1 {
+        // Format 1 does not store the high watermark of a standalone log.
+        log.update_high_watermark(log.log_end_offset())?;
+    }
     compare(dir, &describe(&log)?)?;
     if append {
         check_append(&log)?;
@@ -61,9 +69,9 @@ fn check_managed(dir: &Path, append: bool) -> Result<()> {
 }
 
 /// Writes the four directories and their descriptions.
-pub(super) fn write(work: &Path) -> Result<()> {
+pub(super) fn write(work: &Path, alluvium: &Alluvium) -> Result<()> {
     write_standalone(&work.join("standalone-clean"), &work.join("standalone-killed"))?;
-    write_managed(&work.join("managed-clean"), &work.join("managed-killed"))
+    write_managed(&work.join("managed-clean"), &work.join("managed-killed"), alluvium)
 }
 
 fn write_standalone(clean: &Path, killed: &Path) -> Result<()> {
@@ -74,15 +82,17 @@ fn write_standalone(clean: &Path, killed: &Path) -> Result<()> {
         .background(Arc::new(TaskQueue::new(clock())))
         .open(clean.join("events-0"))?;
     fill(&log)?;
-    // A segment boundary, because release 0.1.0 does not store this log's start offset.
-    log.delete_records(Some(log.segments().get(1).context("the log did not roll")?.0))?;
+    // Neither offset is a segment boundary, so only the state file preserves them.
+    log.delete_records(Some(Offset::new(31)))?;
     log.delete_old_segments()?;
+    log.update_high_watermark(Offset::new(75))?;
+    log.checkpoint()?;
     snapshot(clean, killed, &describe(&log)?)?;
     log.close()?;
     Ok(())
 }
 
-fn write_managed(clean: &Path, killed: &Path) -> Result<()> {
+fn write_managed(clean: &Path, killed: &Path, alluvium: &Alluvium) -> Result<()> {
     let manager = start(clean)?;
     for (topic, _) in TOPICS {
         let log = manager.get_or_create(&TopicPartition::new(topic, 0), &NewLog::new())?;
@@ -94,7 +104,7 @@ fn write_managed(clean: &Path, killed: &Path) -> Result<()> {
     manager.stop(None)?;
     drop(manager);
     let args = ["compact", "--set", "cleanup.policy=compact", "compacted-0"];
-    Alluvium::build()?.stdout(&compacted, &args)?;
+    alluvium.stdout(&compacted, &args)?;
 
     let manager = start(clean)?;
     let trimmed = manager.log(&TopicPartition::new("trimmed", 0))?;

@@ -7,7 +7,6 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 
 use super::read;
-use crate::example_broker::ExampleBroker;
 use crate::tally::Tally;
 use crate::workspace;
 
@@ -21,13 +20,15 @@ pub(super) fn check(fixture: &Path, tally: &mut Tally) -> Result<()> {
 }
 
 /// Checks the broker's flags against its `--help`.
-pub(super) fn check_broker_flags(fixture: &Path) -> Result<()> {
-    all_present(&fixture.join("broker-flags.txt"), &broker_flags()?)
+pub(super) fn check_broker_flags(fixture: &Path, broker: &Path) -> Result<()> {
+    all_present(&fixture.join("broker-flags.txt"), &broker_flags(broker)?)
 }
 
 /// Writes the two lists of flags.
-pub(super) fn write(fixture: &Path) -> Result<()> {
-    for (file, names) in [("cli-flags.txt", cli_flags()), ("broker-flags.txt", broker_flags()?)] {
+pub(super) fn write(fixture: &Path, broker: &Path) -> Result<()> {
+    for (file, names) in
+        [("cli-flags.txt", cli_flags()), ("broker-flags.txt", broker_flags(broker)?)]
+    {
         fs::write(fixture.join(file), Vec::from_iter(names).join("\n") + "\n")?;
     }
     Ok(())
@@ -65,8 +66,8 @@ fn cli_flags() -> BTreeSet<String> {
     found
 }
 
-fn broker_flags() -> Result<BTreeSet<String>> {
-    let help = workspace::output(workspace::command(ExampleBroker::build()?).arg("--help"))?;
+fn broker_flags(broker: &Path) -> Result<BTreeSet<String>> {
+    let help = workspace::output(workspace::command(broker).arg("--help"))?;
     let help = String::from_utf8(help)?;
     let first_words = help.lines().flat_map(|line| line.split_whitespace().take(2));
     Ok(first_words.filter(|word| word.starts_with("--")).map(str::to_owned).collect())

@@ -20,6 +20,11 @@ impl Alluvium {
         Ok(Self { path: workspace::build_executable("alluvium")? })
     }
 
+    /// Returns a handle for an executable that is already built.
+    pub(crate) const fn at(path: PathBuf) -> Self {
+        Self { path }
+    }
+
     /// Runs it in `dir` and returns stdout. A non-zero exit fails with the last line of stderr.
     pub(crate) fn stdout<S: AsRef<OsStr>>(&self, dir: &Path, args: &[S]) -> Result<Vec<u8>> {
         let out = self.output(dir, args)?;

@@ -21,6 +21,7 @@ import org.apache.kafka.clients.admin.OffsetSpec;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -52,6 +53,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * send NAME TOPIC RECORD...         answers OFFSET, TIMESTAMP for each
  * read TOPIC ISOLATION END          waits until the log ends there, ten seconds at most;
  *                                   answers BEGIN, END, then OFFSET, TIMESTAMP_TYPE, RECORD for each
+ * commit GROUP TOPIC OFFSET TEXT    joins a classic group, commits with that metadata, and leaves
+ * groups                            returns the committed offsets of all groups, sorted
  * </pre>
  *
  * <p>A RECORD is {@code TIMESTAMP,KEY,VALUE[,NAME,VALUE...]} in URL-safe base64, with a star for
@@ -127,6 +130,10 @@ public final class Client {
       case "read" -> {
         return read(words[1], words[2], Long.parseLong(words[3]));
       }
+      case "commit" -> commit(words[1], words[2], Long.parseLong(words[3]), words[4]);
+      case "groups" -> {
+        return groups();
+      }
       default -> throw new IllegalArgumentException(words[0]);
     }
     return List.of();
@@ -158,6 +165,40 @@ public final class Client {
         .map(entry -> entry.name() + "=" + entry.value())
         .sorted()
         .forEach(lines::add);
+    return lines;
+  }
+
+  private void commit(String group, String topic, long offset, String metadata) throws Exception {
+    try (var consumer = new KafkaConsumer<byte[], byte[]>(Map.of(
+        "bootstrap.servers", bootstrap,
+        "group.id", group,
+        "group.protocol", "classic",
+        "enable.auto.commit", "false",
+        "fetch.max.wait.ms", "20",
+        "key.deserializer", ByteArrayDeserializer.class,
+        "value.deserializer", ByteArrayDeserializer.class))) {
+      consumer.subscribe(List.of(topic));
+      long deadline = System.currentTimeMillis() + PATIENCE_MS;
+      while (consumer.assignment().isEmpty()) {
+        if (System.currentTimeMillis() > deadline) {
+          throw new TimeoutException("group " + group + " assigned no partition");
+        }
+        consumer.poll(Duration.ofMillis(50));
+      }
+      consumer.commitSync(
+          Map.of(new TopicPartition(topic, 0), new OffsetAndMetadata(offset, metadata)));
+    }
+  }
+
+  private List<String> groups() throws Exception {
+    List<String> lines = new ArrayList<>();
+    for (var group : admin.listGroups().all().get(PATIENCE_MS, TimeUnit.MILLISECONDS)) {
+      String id = group.groupId();
+      admin.listConsumerGroupOffsets(id).partitionsToOffsetAndMetadata().get().forEach(
+          (partition, commit) -> lines.add(
+              "group " + id + " " + partition + " " + commit.offset() + " " + commit.metadata()));
+    }
+    lines.sort(null);
     return lines;
   }
 
