@@ -35,6 +35,8 @@ pub(crate) fn prepare(path: &Path) -> Result<PathBuf> {
         error => error.into(),
     })?;
     for (dir, name) in partitions {
+        #[cfg(feature = "tiered")]
+        crate::tiering::recover_catalog(&path, &dir, &name)?;
         // The log manager restarts its delay on each open, which a short process never outlives.
         if matches!(name.state, PartitionDirState::Delete(_))
             && !dir.is_symlink()

@@ -26,6 +26,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// ```
 pub struct Error {
     kind: ErrorKind,
+    context: Option<&'static str>,
     inner: Box<dyn StdError + Send + Sync>,
 }
 
@@ -61,7 +62,13 @@ impl Error {
     }
 
     pub(crate) fn new(kind: ErrorKind, inner: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
-        Self { kind, inner: inner.into() }
+        Self { kind, context: None, inner: inner.into() }
+    }
+
+    /// Puts `context` in front of the message. The underlying error keeps its type.
+    #[cfg(feature = "tiered")]
+    pub(crate) fn context(self, context: &'static str) -> Self {
+        Self { context: Some(context), ..self }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -79,6 +86,7 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.context.map_or(Ok(()), |context| write!(f, "{context}: "))?;
         write!(f, "{}", self.inner)?;
         iter::successors(self.inner.source(), |&cause| cause.source())
             .try_for_each(|cause| write!(f, ": {cause}"))

@@ -107,9 +107,11 @@ impl Store {
         self.engine.check_open()?;
         let _no_backup = self.engine.deletion_lock.lock();
         let mut logs = self.engine.logs.lock();
-        self.engine.manager.delete(&TopicPartition::new(name, 0))?;
+        let (tiering, partition) = (self.engine.tiering.as_ref(), TopicPartition::new(name, 0));
+        let _catalog = tiering.map(|it| it.prepare_deletion(&partition)).transpose()?;
+        self.engine.manager.delete(&partition)?;
         logs.remove(name);
-        self.engine.tiering.as_ref().map_or(Ok(()), |it| it.detach(&format!("{name}-0")))
+        Ok(())
     }
 
     /// Runs the uploads, retention and compaction that are due, on the calling thread.
@@ -183,9 +185,7 @@ impl Store {
         }
         let raw = manager.get_or_create(&partition, &NewLog::new())?;
         if let Some(config) = config {
-            if let Some(tiering) = tiering.filter(|_| config.remote_storage()) {
-                tiering.attach(&raw)?;
-            }
+            let _catalog = tiering.map(|it| it.prepare_config(&raw, &config)).transpose()?;
             manager.try_set_topic_config(name, config)?;
         }
         let producers = match logs.entry(name.to_owned()) {

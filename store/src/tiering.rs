@@ -1,5 +1,7 @@
 //! Tiered storage, or a stand-in with the same methods if the feature is disabled.
 
+#[cfg(feature = "tiered")]
+mod catalogs;
 #[cfg(not(feature = "tiered"))]
 mod disabled;
 #[cfg(feature = "tiered")]
@@ -12,6 +14,8 @@ use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager, TieringConfig};
 use crate::error::{Error, Result};
 use crate::options::Options;
 
+#[cfg(feature = "tiered")]
+pub(crate) use catalogs::recover as recover_catalog;
 #[cfg(not(feature = "tiered"))]
 pub(crate) use disabled::Tiering;
 #[cfg(feature = "tiered")]

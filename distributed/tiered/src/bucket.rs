@@ -1,5 +1,6 @@
 //! A blocking handle to the segments in an object store.
 
+mod availability;
 mod batches;
 mod blocks;
 mod client;
@@ -39,7 +40,7 @@ const LIST_RETRIES: usize = 4;
 /// Segments in a directory or a cloud bucket, in the layout of Aiven's plugin.
 ///
 /// Clones share one runtime and one set of caches. Every call blocks, and can fail with `Request`,
-/// `Timeout` or `Closed`.
+/// `Timeout`, `Unavailable` or `Closed`. A lack of disk space, descriptors or memory is `Io`.
 #[derive(Clone)]
 #[doc(alias = "RemoteStorageManager")]
 pub struct Bucket(Arc<Shared>);
@@ -50,6 +51,7 @@ struct Shared {
     key_prefix: String,
     /// The root of a directory bucket.
     directory: Option<PathBuf>,
+    mount: Mutex<availability::Mount>,
     client: Arc<Client>,
     executor: Executor,
     manifests: Arc<Mutex<Lru<SegmentKey, Task<Arc<Manifest>>>>>,
@@ -154,7 +156,8 @@ impl Bucket {
     }
 
     /// Returns a function that names the object in a fault. Corruption evicts the segment from the
-    /// caches, so that a retry sees a repaired object.
+    /// caches, so that a retry sees a repaired object. An object is missing only if the bucket is
+    /// available.
     pub(crate) fn blame(
         &self,
         key: &SegmentKey,
@@ -163,6 +166,11 @@ impl Bucket {
         move |fault| {
             if matches!(fault, Fault::Corrupt(_)) {
                 self.evict(key);
+            }
+            if matches!(fault, Fault::Missing)
+                && let Err(error) = self.check_reachable(key)
+            {
+                return error;
             }
             fault.at(self.object_url(key, kind))
         }

@@ -36,7 +36,16 @@ pub enum TieredError {
         /// The limit.
         timeout: Duration,
     },
-    /// An object does not exist.
+    /// The bucket is unmounted, missing or unreadable. Its objects may still exist.
+    #[error("bucket {bucket} is unavailable")]
+    #[non_exhaustive]
+    Unavailable {
+        /// The bucket's URL.
+        bucket: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// An object does not exist, although the bucket is available.
     #[error("object {object} is missing")]
     Missing {
         /// The object's URL.
@@ -146,6 +155,8 @@ impl From<TieredError> for ReadError {
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
     Request(String),
+    /// The error number of a system call that lacked a resource.
+    Shortage(i32),
     Timeout(Duration),
     Missing,
     Corrupt(String),
@@ -161,6 +172,9 @@ impl Fault {
     pub(crate) fn at(self, object: String) -> TieredError {
         match self {
             Self::Request(reason) => TieredError::Request { object, reason },
+            Self::Shortage(errno) => {
+                TieredError::io("access", object.as_ref())(io::Error::from_raw_os_error(errno))
+            }
             Self::Timeout(timeout) => TieredError::Timeout { object, timeout },
             Self::Missing => TieredError::Missing { object },
             Self::Corrupt(reason) => TieredError::Corrupt { object, reason },

@@ -136,6 +136,7 @@ impl TieredLog {
         let history = (epochs, self.log.log_start_offset());
         let mut cached = self.state.cached.lock();
         if !cached.segments.is_clone_of(&segments) || cached.history != history {
+            self.bucket.expect_segments(&segments);
             let lineage = Lineage::new(segments.iter().cloned(), history.0.as_deref(), history.1);
             *cached = CachedLineage { segments, history, lineage: Arc::new(lineage) };
         }

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use alluvium_log_manager::{CleaningView, Log as RawLog, ReadOptions, RecordReader};
+use alluvium_log_manager::{CleaningView, Log as RawLog, LogConfig, ReadOptions, RecordReader};
+use alluvium_recovery::TopicPartition;
 use parking_lot::MutexGuard;
 
 use crate::error::Result;
@@ -10,11 +11,16 @@ use crate::error::Result;
 pub(crate) enum Tiering {}
 
 impl Tiering {
-    pub(crate) fn attach(&self, _: &RawLog) -> Result<()> {
+    pub(crate) fn prepare_config(&self, _: &RawLog, _: &LogConfig) -> Result<MutexGuard<'_, ()>> {
         match *self {}
     }
 
-    pub(crate) fn detach(&self, _: &str) -> Result<()> {
+    pub(crate) fn prepare_deletion(&self, _: &TopicPartition) -> Result<MutexGuard<'_, ()>> {
+        match *self {}
+    }
+
+    #[allow(dead_code, reason = "`Store::health` reports it")]
+    pub(crate) fn pending_deletions(&self) -> usize {
         match *self {}
     }
 

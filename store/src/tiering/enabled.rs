@@ -9,11 +9,13 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use alluvium_log_manager::{
-    CleaningView, Log as RawLog, LogManager, PartitionDir, ReadOptions, RecordReader, StoredConfig,
+    CleaningView, Log as RawLog, LogConfig, LogManager, ReadOptions, RecordReader, StoredConfig,
 };
-use alluvium_tiered::{Bucket, Catalog, LocalCatalog, TieredError, TieredLog};
+use alluvium_recovery::TopicPartition;
+use alluvium_tiered::{Bucket, Catalog, LocalCatalog, TieredError};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::catalogs::{ConfigChange, Deletion};
 use super::worker::Worker;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -32,29 +34,19 @@ impl Tiering {
         bucket: Bucket,
         period: Duration,
     ) -> Result<Self> {
-        let tiering =
-            Self { worker: Arc::new(Worker::new(path, bucket)?), thread: Mutex::default() };
+        let worker = Arc::new(Worker::new(path, manager, bucket, period)?);
+        let tiering = Self { worker, thread: Mutex::default() };
         for partition in manager.partitions() {
             let log = manager.log(&partition)?;
             check_config(&log)?;
-            if log.config().remote_storage() {
-                tiering.attach(&log)?;
-            }
-            if manager.unknown_config(&partition).is_some() {
-                continue;
-            }
-            let config = super::configure(log.config(), true, Some(&log))?;
-            if config.remote_storage() {
-                tiering.attach(&log)?;
-                manager.try_set_topic_config(partition.topic(), config)?;
-            }
+            tiering.worker.enable_or_defer(&partition, &log)?;
         }
         let worker = Arc::clone(&tiering.worker);
         let ((stop, stopped), (report, checked)) = (mpsc::channel(), mpsc::channel());
         let thread = thread::Builder::new().name("store-tiering".into()).spawn(move || {
             drop(report.send(worker.check_bucket()));
             while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
-                if let Err(error) = worker.run() {
+                if let Err(error) = worker.run(true) {
                     tracing::warn!(%error, "tiering failed and will be retried");
                 }
             }
@@ -67,32 +59,37 @@ impl Tiering {
         }
     }
 
-    /// Opens or creates a log's catalog. This precedes enabling tiering in its config.
-    pub(crate) fn attach(&self, log: &RawLog) -> Result<()> {
-        if self.find(log.name(), log.dir()).is_none() {
-            let (bucket, path) =
-                (self.worker.bucket.clone(), log.dir().path().join(LocalCatalog::FILE_NAME));
-            let entry = TieredLog::standalone(log.clone(), bucket, path, None, 0)?;
-            self.worker.logs.lock().insert(log.name().into(), entry);
-        }
-        Ok(())
+    /// Prepares a log for `config`. Hold the guard until the config is set or has failed.
+    pub(crate) fn prepare_config(
+        &self,
+        log: &RawLog,
+        config: &LogConfig,
+    ) -> Result<ConfigChange<'_>> {
+        self.worker.prepare_config(log, config)
     }
 
-    /// Schedules the removal of a deleted log's objects.
-    pub(crate) fn detach(&self, dir_name: &str) -> Result<()> {
-        let entry = self.worker.logs.lock().remove(dir_name);
-        entry.map_or(Ok(()), |(_, catalog)| self.worker.schedule_deletion(&catalog))
+    /// Secures the catalog of a log that is about to be deleted. Changes nothing if it fails. Hold
+    /// the guard until the log manager has deleted the log or has failed to.
+    pub(crate) fn prepare_deletion(&self, partition: &TopicPartition) -> Result<Deletion<'_>> {
+        self.worker.prepare_deletion(partition)
+    }
+
+    /// Returns the number of remote segments that are due for deletion.
+    #[allow(dead_code, reason = "`Store::health` reports it")]
+    pub(crate) fn pending_deletions(&self) -> usize {
+        self.worker.pending_deletions()
     }
 
     pub(crate) fn reader(&self, log: &RawLog, options: ReadOptions) -> RecordReader {
-        match self.find(log.name(), log.dir()) {
+        match self.worker.find(log.name(), log.dir()) {
             Some(tiered) => tiered.reader(options),
             None => log.reader(options),
         }
     }
 
+    /// Runs a pass now, including the work that waits for a retry.
     pub(crate) fn run(&self) -> Result<()> {
-        self.worker.run()
+        self.worker.run(false)
     }
 
     /// Keeps segments from moving between the tiers.
@@ -110,7 +107,7 @@ impl Tiering {
         let (first, mut offset, mut sizes) = (&view.segments[0], view.log_start_offset, Vec::new());
         while offset < first.base_offset() {
             let deleted = || Error::new(ErrorKind::Closed, format!("{dir_name} has been deleted"));
-            let log = self.find(dir_name, first.dir()).ok_or_else(deleted)?;
+            let log = self.worker.find(dir_name, first.dir()).ok_or_else(deleted)?;
             let span = log.lineage()?.spans_from(offset).first().cloned();
             let span =
                 span.ok_or_else(|| TieredError::Gap { partition: dir_name.into(), offset })?;
@@ -142,12 +139,6 @@ impl Tiering {
         let _no_pass = self.pause();
         self.worker.logs.lock().clear();
     }
-
-    /// Compares the directory too, because a deleted log's name can be reused.
-    fn find(&self, dir_name: &str, dir: &Arc<PartitionDir>) -> Option<TieredLog> {
-        let logs = self.worker.logs.lock();
-        logs.get(dir_name).map(|(it, _)| it).filter(|it| Arc::ptr_eq(it.log().dir(), dir)).cloned()
-    }
 }
 
 impl Drop for Tiering {
@@ -172,20 +163,4 @@ fn check_config(log: &RawLog) -> Result<()> {
         return Err(Error::new(ErrorKind::Corrupt, message));
     }
     Ok(())
-}
-
-impl From<TieredError> for Error {
-    fn from(error: TieredError) -> Self {
-        let kind = match error {
-            TieredError::Log(source) => return source.into(),
-            TieredError::Url { .. } | TieredError::WrongBucket { .. } => ErrorKind::InvalidInput,
-            TieredError::Missing { .. }
-            | TieredError::Corrupt { .. }
-            | TieredError::Gap { .. }
-            | TieredError::Inconsistent { .. } => ErrorKind::Corrupt,
-            TieredError::Closed => ErrorKind::Closed,
-            _ => ErrorKind::Storage,
-        };
-        Self::new(kind, error)
-    }
 }

@@ -1,78 +1,243 @@
 //! The tiering passes: uploads, retention, and the removal of deleted logs from the bucket.
 
-use std::collections::BTreeMap;
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
 
-use alluvium_tiered::{Bucket, LocalCatalog, TieredError, TieredLog};
+use alluvium_log_manager::{Clock, LogError, LogManager, SystemClock, TaskKind};
+use alluvium_recovery::TopicPartition;
+use alluvium_tiered::{Bucket, Catalog, LocalCatalog, SegmentState, TieredError, TieredLog};
 use parking_lot::Mutex;
 
+use super::catalogs::DELETED;
 use crate::error::{Error, ErrorKind, Result};
+use crate::units::signed;
 
-/// The extension of a deleted log's catalog, which stays in the store until its objects are gone.
-const DELETED: &str = "remote-delete";
+/// The file that identifies a directory bucket.
+const BUCKET_FILE: &str = "alluvium-bucket";
 
+/// The longest wait before a failed pass is retried, unless the maintenance interval is longer.
+const MAX_BACKOFF_MS: i64 = 30_000;
+
+pub(super) type Entry = (TieredLog, Arc<LocalCatalog>);
+
+/// Locks are taken in field order.
 pub(super) struct Worker {
-    path: PathBuf,
+    pub(super) path: PathBuf,
+    pub(super) manager: LogManager,
     pub(super) bucket: Bucket,
-    /// Keyed by directory name.
-    pub(super) logs: Mutex<BTreeMap<String, (TieredLog, Arc<LocalCatalog>)>>,
-    deleted: Mutex<BTreeMap<PathBuf, Arc<LocalCatalog>>>,
+    period_ms: i64,
     /// Held during a pass or a backup.
     pub(super) pass: Mutex<()>,
+    /// The logs whose tiering waits for disk space. Held while a log's config changes.
+    pub(super) deferred: Mutex<BTreeSet<TopicPartition>>,
+    /// Keyed by directory name.
+    pub(super) logs: Mutex<BTreeMap<String, Entry>>,
+    /// The catalogs of deleted logs, keyed by their files.
+    pub(super) deleted: Mutex<BTreeMap<PathBuf, Arc<LocalCatalog>>>,
+    /// Keyed by the subject on the task board.
+    backoffs: Mutex<BTreeMap<String, Backoff>>,
+}
+
+#[derive(Clone, Copy)]
+struct Backoff {
+    delay_ms: i64,
+    /// The time of the next attempt on the monotonic clock.
+    due_ms: i64,
 }
 
 impl Worker {
-    pub(super) fn new(path: &Path, bucket: Bucket) -> Result<Self> {
+    pub(super) fn new(
+        path: &Path,
+        manager: &LogManager,
+        bucket: Bucket,
+        period: Duration,
+    ) -> Result<Self> {
+        bucket.remember_in(&path.join(BUCKET_FILE))?;
         let mut deleted = BTreeMap::new();
         for entry in fs::read_dir(path).map_err(Error::io("list", path))? {
             let path = entry?.path();
             if path.extension().is_some_and(|it| it == DELETED)
                 && let Some(catalog) = LocalCatalog::open_deleted(&path)?
             {
+                bucket.expect_segments(&catalog.segments()?);
                 deleted.insert(path, Arc::new(catalog));
             }
         }
-        let (logs, pass) = Default::default();
-        Ok(Self { path: path.into(), bucket, logs, deleted: deleted.into(), pass })
-    }
-
-    pub(super) fn schedule_deletion(&self, catalog: &Arc<LocalCatalog>) -> Result<()> {
-        let path = self.path.join(format!("{}.{DELETED}", catalog.partition().topic_id));
-        // If the disk is full, the next pass writes the file.
-        let moved = catalog.move_to(&path);
-        self.deleted.lock().insert(path, Arc::clone(catalog));
-        Ok(moved?)
+        let (pass, deferred, logs, backoffs) = Default::default();
+        Ok(Self {
+            path: path.into(),
+            manager: manager.clone(),
+            bucket,
+            period_ms: signed(period.as_millis()),
+            pass,
+            deferred,
+            logs,
+            deleted: deleted.into(),
+            backoffs,
+        })
     }
 
     pub(super) fn check_bucket(&self) -> Result<(), TieredError> {
-        self.tiered_logs().iter().try_for_each(TieredLog::check_bucket)
+        self.entries().iter().try_for_each(|(log, _)| log.check_bucket())
     }
 
-    /// Runs one pass over all logs, and returns the first failure.
-    pub(super) fn run(&self) -> Result<()> {
+    /// Returns the number of remote segments that are due for deletion.
+    pub(super) fn pending_deletions(&self) -> usize {
+        let count =
+            |catalog: &Arc<LocalCatalog>| catalog.segments().map_or(0, |it| it.iter().len());
+        let of_deleted_logs: usize = self.deleted.lock().values().map(count).sum();
+        of_deleted_logs + self.entries().iter().map(expired_count).sum::<usize>()
+    }
+
+    /// Runs one pass over all logs, and returns the first failure. With `backs_off`, skips the logs
+    /// that failed recently.
+    pub(super) fn run(&self, backs_off: bool) -> Result<()> {
         let _pass = self.pass.lock();
-        // One log's segments also identify the bucket for the logs that have none yet.
-        self.check_bucket()?;
-        let mut result = Ok(());
-        for log in self.tiered_logs() {
-            match log.run_leader(&|| true).map_err(Error::from) {
-                // The log was deleted or the store closed.
-                Err(error) if error.kind() == ErrorKind::Closed => {}
-                done => result = result.and(done),
+        let now_ms = if backs_off { SystemClock.monotonic_ms() } else { i64::MAX };
+        let is_due =
+            |subject: &str| self.backoffs.lock().get(subject).is_none_or(|it| it.due_ms <= now_ms);
+        let mut result = self.enable_deferred();
+        // A cloud bucket is checked at most once per pass, because an outage makes that slow.
+        let mut is_checked = self.bucket.is_directory();
+        let mut check_bucket = || {
+            if !is_checked {
+                // One log's segments also identify the bucket for the logs that have none yet.
+                self.check_bucket().inspect_err(|error| self.fail_all(error))?;
+                is_checked = true;
             }
+            Ok::<_, Error>(())
+        };
+        for entry in self.entries().iter().filter(|(log, _)| is_due(log.log().name())) {
+            check_bucket()?;
+            result = result.and(self.run_log(entry));
         }
         let deleted = self.deleted.lock().clone();
-        let deletions = deleted.iter().map(|(path, catalog)| {
-            self.bucket.delete_all(&**catalog)?;
-            self.deleted.lock().remove(path);
-            fs::remove_file(path).map_err(Error::io("remove", path))
-        });
-        deletions.fold(result, Result::and)
+        for (path, catalog) in deleted.iter().filter(|(_, it)| is_due(&it.partition().dir())) {
+            check_bucket()?;
+            result = result.and(self.run_deletion(path, catalog));
+        }
+        result
     }
 
-    fn tiered_logs(&self) -> Vec<TieredLog> {
-        self.logs.lock().values().map(|(log, _)| log.clone()).collect()
+    /// Uploads one log's segments and applies its retention.
+    fn run_log(&self, entry: &Entry) -> Result<()> {
+        let (tiered, catalog) = entry;
+        let (log, before) = (tiered.log(), catalog.segments()?);
+        // Local retention can still free space during an outage, so the pass runs regardless.
+        let passed = tiered.run_leader(&|| true);
+        let passed = self.bucket.check_available().and(passed);
+        let passed = passed.and(log.delete_pending_files().map_err(TieredError::from));
+        let is_attached = self.logs.lock().values().any(|(_, it)| Arc::ptr_eq(it, catalog));
+        if !is_attached
+            || matches!(
+                passed,
+                Err(TieredError::Closed | TieredError::Log(LogError::Closed { .. }))
+            )
+        {
+            // The log was deleted or the store closed.
+            return Ok(());
+        }
+        let after = catalog.segments()?;
+        let is_new = |id| before.get(id).is_none();
+        let finished = after.iter().filter(|it| it.state == SegmentState::CopyFinished);
+        let uploaded = finished.filter(|it| is_new(it.key.id)).count();
+        let deleted = before.iter().filter(|it| after.get(it.key.id).is_none()).count();
+        let error = passed.as_ref().err();
+        self.report(TaskKind::Tiering, log.name(), uploaded, error);
+        let deletion_error = error.filter(|_| expired_count(entry) > 0);
+        self.report(TaskKind::RemoteDeletion, log.name(), deleted, deletion_error);
+        self.back_off(log.name(), error);
+        Ok(passed?)
+    }
+
+    /// Deletes the objects of a deleted log, and then its catalog.
+    fn run_deletion(&self, path: &Path, catalog: &LocalCatalog) -> Result<()> {
+        let (subject, before) = (catalog.partition().dir(), catalog.segments()?.iter().len());
+        let remove = || match fs::remove_file(path) {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                Err(TieredError::Io { action: "remove", path: path.into(), source })
+            }
+            _ => Ok(()),
+        };
+        let result = self.bucket.delete_all(catalog).and_then(|()| remove());
+        if result.is_ok() {
+            self.deleted.lock().remove(path);
+        }
+        if !matches!(result, Err(TieredError::Closed)) {
+            let deleted = before.saturating_sub(catalog.segments()?.iter().len());
+            self.report(TaskKind::RemoteDeletion, &subject, deleted, result.as_ref().err());
+            self.back_off(&subject, result.as_ref().err());
+        }
+        Ok(result?)
+    }
+
+    /// Reports a failure that prevents all work on the bucket.
+    fn fail_all(&self, error: &TieredError) {
+        if matches!(error, TieredError::Closed) {
+            return;
+        }
+        let logs = self.entries().into_iter().map(|(log, _)| log.log().name().to_owned());
+        let deleted: Vec<_> = self.deleted.lock().values().map(|it| it.partition().dir()).collect();
+        let deleted = deleted.into_iter().map(|subject| (TaskKind::RemoteDeletion, subject));
+        for (kind, subject) in logs.map(|name| (TaskKind::Tiering, name)).chain(deleted) {
+            self.report(kind, &subject, 0, Some(error));
+            self.back_off(&subject, Some(error));
+        }
+    }
+
+    /// Records a pass that handled `segments` before it ended.
+    fn report(&self, kind: TaskKind, subject: &str, segments: usize, error: Option<&TieredError>) {
+        let board = self.manager.tasks();
+        if segments > 0 || error.is_none() {
+            board.succeeded(kind, subject, segments as u64);
+        }
+        if let Some(error) = error {
+            board.failed(kind, subject, error);
+        }
+    }
+
+    /// Doubles the wait after a failure, up to eight maintenance intervals. A success resets it.
+    pub(super) fn back_off(&self, subject: &str, error: Option<&TieredError>) {
+        let mut backoffs = self.backoffs.lock();
+        let last = backoffs.remove(subject);
+        if error.is_some() {
+            let delay_ms = last.map_or(self.period_ms, |last| last.delay_ms.saturating_mul(2));
+            let delay_ms = delay_ms.min(self.period_ms.saturating_mul(8)).min(MAX_BACKOFF_MS);
+            let due_ms = SystemClock.monotonic_ms().saturating_add(delay_ms);
+            backoffs.insert(subject.into(), Backoff { delay_ms, due_ms });
+        }
+    }
+
+    fn entries(&self) -> Vec<Entry> {
+        self.logs.lock().values().cloned().collect()
+    }
+}
+
+/// Returns the number of a log's remote segments that retention has yet to delete.
+fn expired_count((tiered, catalog): &Entry) -> usize {
+    let (start, segments) = (tiered.log().log_start_offset(), catalog.segments());
+    let segments = segments.iter().flat_map(|segments| segments.iter());
+    segments.filter(|it| it.state >= SegmentState::DeleteStarted || it.end_offset < start).count()
+}
+
+impl From<TieredError> for Error {
+    fn from(error: TieredError) -> Self {
+        let kind = match error {
+            TieredError::Log(source) => return source.into(),
+            TieredError::Request { .. } | TieredError::Timeout { .. } => {
+                return Self::new(ErrorKind::Storage, error).context("the bucket is unavailable");
+            }
+            TieredError::Url { .. } | TieredError::WrongBucket { .. } => ErrorKind::InvalidInput,
+            TieredError::Missing { .. }
+            | TieredError::Corrupt { .. }
+            | TieredError::Gap { .. }
+            | TieredError::Inconsistent { .. } => ErrorKind::Corrupt,
+            TieredError::Closed => ErrorKind::Closed,
+            _ => ErrorKind::Storage,
+        };
+        Self::new(kind, error)
     }
 }

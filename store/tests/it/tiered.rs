@@ -147,10 +147,9 @@ fn a_pending_deletion_spares_a_log_that_exists() {
     assert!(!pending.exists());
 }
 
-/// Deleting a log is the usual response to a full disk.
 #[test]
-fn a_deletion_that_cannot_be_recorded_is_retried() {
-    let (disk, _) = Disk::tiered();
+fn a_deletion_that_cannot_be_recorded_changes_nothing() {
+    let (disk, mut written) = Disk::tiered();
     let store = disk.open("bucket").unwrap();
     let topic = fs::read_dir(disk.path("bucket")).unwrap().next().unwrap().unwrap().file_name();
     let id = topic.to_str().unwrap().strip_prefix("log-").unwrap();
@@ -158,6 +157,13 @@ fn a_deletion_that_cannot_be_recorded_is_retried() {
     fs::create_dir(&obstacle).unwrap();
     store.delete_log("log").unwrap_err();
     fs::remove_dir(obstacle).unwrap();
+    written.extend(fill(&store.log("log").unwrap()));
+    store.run_maintenance().unwrap();
+    drop(store);
+    assert_eq!(disk.values(), written);
+
+    let store = disk.open("bucket").unwrap();
+    store.delete_log("log").unwrap();
     store.run_maintenance().unwrap();
     assert_eq!(disk.objects().len(), 0);
 }

@@ -1,10 +1,13 @@
 //! Single requests, with a timeout, size checks and redacted errors.
 
+use std::error::Error;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::iter;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use alluvium_log_manager::Shortage;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::path::Path;
@@ -32,7 +35,8 @@ impl Client {
         match tokio::time::timeout(self.timeout, request).await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(object_store::Error::NotFound { .. })) => Err(Fault::Missing),
-            Ok(Err(error)) => Err(Fault::Request(self.redactor.describe(&error))),
+            Ok(Err(error)) => Err(shortage_errno(&error)
+                .map_or_else(|| Fault::Request(self.redactor.describe(&error)), Fault::Shortage)),
             Err(_) => Err(Fault::Timeout(self.timeout)),
         }
     }
@@ -103,6 +107,13 @@ impl Client {
         }
         Ok(bytes)
     }
+}
+
+/// Returns the error number if a shortage on this host caused `error`.
+fn shortage_errno(error: &(dyn Error + 'static)) -> Option<i32> {
+    let causes = iter::successors(Some(error), |&cause| cause.source());
+    let mut calls = causes.filter_map(<dyn Error>::downcast_ref::<io::Error>);
+    calls.find(|&call| Shortage::of(call).is_some())?.raw_os_error()
 }
 
 /// Runs an operation on a directory bucket's files outside the runtime's workers.

@@ -76,6 +76,8 @@ impl<T> Promise<T> {
 
 impl<T> Drop for Promise<T> {
     fn drop(&mut self) {
-        self.fulfil(Err(Fault::Closed));
+        // The runtime panics if it cannot start a thread. That must not pass for a shutdown.
+        let panicked = std::thread::panicking().then(|| Fault::Request("it panicked".into()));
+        self.fulfil(Err(panicked.unwrap_or(Fault::Closed)));
     }
 }

@@ -12,10 +12,6 @@ impl Bucket {
         format!("{self}/{}", self.path_of(key))
     }
 
-    pub(crate) fn is_directory(&self) -> bool {
-        self.0.directory.is_some()
-    }
-
     pub(crate) fn get_object(&self, key: &str, limit: u64) -> Result<Bytes> {
         let path = self.path_of(key);
         let get = self.spawn(|client| async move { client.get(&path, limit).await });

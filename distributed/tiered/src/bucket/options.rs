@@ -10,6 +10,7 @@ use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::prefix::PrefixStore;
+use parking_lot::Mutex;
 
 use super::blocks::BlockCache;
 use super::redact::Redactor;
@@ -131,10 +132,12 @@ impl BucketOptions {
     }
 
     fn open_directory(&self, path: &Path) -> Result<Bucket> {
-        let path =
-            self.prepare(path).map_err(TieredError::io("open the bucket directory", path))?;
-        let store = LocalFileSystem::new_with_prefix(&path).map_err(invalid)?.with_fsync(true);
-        self.build(&format!("file://{}", path.display()), Arc::new(store), Some(path))
+        let failed = TieredError::io("open the bucket directory", path);
+        let path = self.prepare(path).map_err(&failed)?;
+        // The object store resolves symbolic links once, and the availability check must match.
+        let root = path.canonicalize().map_err(&failed)?;
+        let store = LocalFileSystem::new_with_prefix(&root).map_err(invalid)?.with_fsync(true);
+        self.build(&format!("file://{}", path.display()), Arc::new(store), Some(root))
     }
 
     fn prepare(&self, path: &Path) -> io::Result<PathBuf> {
@@ -158,6 +161,7 @@ impl BucketOptions {
             name: name.trim_end_matches('/').into(),
             key_prefix: self.key_prefix.clone(),
             directory,
+            mount: Mutex::default(),
             client: Arc::new(Client { store, timeout: self.timeout, redactor }),
             executor: Executor::new()
                 .map_err(TieredError::io("start threads for", name.as_ref()))?,

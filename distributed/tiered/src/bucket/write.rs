@@ -34,8 +34,9 @@ impl Bucket {
     ///
     /// # Errors
     ///
-    /// Returns `Corrupt` if the indexes do not fit the segment, `Io` if `log` cannot be read, or
-    /// the error of a request. Objects that were already written remain.
+    /// Returns `Corrupt` if the indexes do not fit the segment, `Io` if `log` cannot be read,
+    /// `Unavailable` if a directory is unmounted, or the error of a request. Objects that were
+    /// already written remain.
     pub fn upload(
         &self,
         segment: &RemoteSegment,
@@ -48,12 +49,14 @@ impl Bucket {
         let checked = indexes.check(segment).and(Manifest::parse(key, manifest.as_bytes()));
         checked.map_err(|fault| fault.at(local_name(key)))?;
         self.evict(key);
-        let indexes = self.put(key, ObjectKind::Indexes, indexes.parts().cloned().collect());
-        let sent = self.upload_log(segment, log, progress);
-        // Wait even after a failure, so that no object appears after the cleanup.
-        sent.and(indexes.wait().map_err(self.write_failed(key, ObjectKind::Indexes)))?;
-        let manifest = self.put(key, ObjectKind::Manifest, manifest.into());
-        manifest.wait().map_err(self.write_failed(key, ObjectKind::Manifest))
+        self.while_mounted(key, || {
+            let indexes = self.put(key, ObjectKind::Indexes, indexes.parts().cloned().collect());
+            let sent = self.upload_log(segment, log, progress);
+            // Wait even after a failure, so that no object appears after the cleanup.
+            sent.and(indexes.wait().map_err(self.write_failed(key, ObjectKind::Indexes)))?;
+            let manifest = self.put(key, ObjectKind::Manifest, manifest.into());
+            manifest.wait().map_err(self.write_failed(key, ObjectKind::Manifest))
+        })
     }
 
     fn upload_log(
@@ -136,9 +139,12 @@ impl Bucket {
     ///
     /// # Errors
     ///
-    /// Returns the first error of a request or of the catalog. Another call resumes.
+    /// Returns `Unavailable` if the bucket is unmounted or missing, or the first error of a request
+    /// or of the catalog. Another call resumes.
     pub fn delete_all(&self, catalog: &dyn Catalog) -> Result<()> {
-        catalog.segments()?.iter().try_for_each(|segment| {
+        let segments = catalog.segments()?;
+        self.expect_segments(&segments);
+        segments.iter().try_for_each(|segment| {
             let event_timestamp = SystemClock.now();
             self.delete_recorded(catalog, RemoteSegment { event_timestamp, ..(**segment).clone() })
         })
@@ -150,6 +156,7 @@ impl Bucket {
         catalog: &dyn Catalog,
         mut segment: RemoteSegment,
     ) -> Result<()> {
+        self.check_mount()?;
         if segment.state != SegmentState::DeleteStarted {
             segment.state = SegmentState::DeleteStarted;
             catalog.record(&segment)?;
@@ -159,7 +166,7 @@ impl Bucket {
         catalog.record(&segment)
     }
 
-    /// Deletes whichever objects of a segment exist.
+    /// Deletes whichever objects of a segment exist. Fails unless the bucket is available.
     pub(crate) fn delete(&self, key: &SegmentKey) -> Result<()> {
         self.evict(key);
         for kind in ObjectKind::ALL {
@@ -173,7 +180,7 @@ impl Bucket {
                 client.call(client.store.delete(&path)).await
             });
             match deleted.wait() {
-                Err(Fault::Missing) => {}
+                Err(Fault::Missing) => self.check_reachable(key)?,
                 result => result.map_err(self.blame(key, kind))?,
             }
         }

@@ -5,9 +5,11 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::Shortage;
 use alluvium_record_format::crc32c;
-use alluvium_recovery::replace_file;
+use alluvium_recovery::{replace_file, sync_directory};
 use alluvium_segment::Io;
+use alluvium_segment::platform::file::allocate;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -24,14 +26,24 @@ pub struct LocalCatalog {
     segments: Mutex<SegmentSet>,
 }
 
+/// The disk space that stays allocated past the end of the journal, enough for about 30 uploads.
+/// Uploads are what frees a full disk, and each must be recorded first.
+const RESERVE_BYTES: u64 = 32 << 10;
+
+const BLOCK_BYTES: u64 = 4 << 10;
+
 #[derive(Debug)]
 struct Journal {
     path: PathBuf,
-    /// `None` after a failed write. The next change rewrites the file.
+    /// `None` after a failed sync or rewrite. The next change rewrites the file.
     file: Option<File>,
     /// The size of the valid lines.
     bytes: u64,
     lines: usize,
+    /// The position up to which disk blocks are known to be allocated.
+    reserved: u64,
+    /// Whether the partition has been deleted.
+    is_deleted: bool,
 }
 
 impl LocalCatalog {
@@ -72,8 +84,8 @@ impl LocalCatalog {
                 partition = decode_header(&json);
             }
         }
-        let journal = Journal { path: path.into(), file: Some(file), bytes, lines };
         let partition = partition.ok_or_else(|| corrupt(1))?;
+        let journal = Journal::over(path, file, bytes, lines);
         Ok(Some(Self { partition, journal: journal.into(), segments: segments.into() }))
     }
 
@@ -88,11 +100,10 @@ impl LocalCatalog {
         let PartitionId { topic, partition, .. } = &catalog.partition;
         let original = dir.join(format!("{topic}-{partition}")).join(Self::FILE_NAME);
         if Self::read_partition(&original)?.is_none_or(|it| it != catalog.partition) {
+            catalog.mark_deleted();
             return Ok(Some(catalog));
         }
-        catalog.move_to(original)?;
-        let removed = fs::remove_file(path).and_then(|()| Io::new().sync_dir(dir));
-        removed.map(|()| None).map_err(TieredError::io("remove", path))
+        catalog.move_back(&original).map(|()| None)
     }
 
     /// Returns the partition of a catalog, or `None` if the file does not exist. Needs neither the
@@ -120,7 +131,7 @@ impl LocalCatalog {
     /// Returns an error if the file exists or cannot be written.
     pub fn create(path: impl AsRef<Path>, partition: PartitionId) -> Result<Self> {
         let path = path.as_ref();
-        if path.exists() {
+        if path.try_exists().map_err(TieredError::io("create", path))? {
             return Err(TieredError::io("create", path)(io::ErrorKind::AlreadyExists.into()));
         }
         let journal = Journal::write(path, &partition, &SegmentSet::default())?;
@@ -133,16 +144,75 @@ impl LocalCatalog {
         &self.partition
     }
 
-    /// Continues in a new file, so that the catalog outlives a deleted partition directory. The old
-    /// file is left to be removed with that directory.
+    /// Continues under a new name, so that the catalog outlives a deleted partition directory. The
+    /// old name is left to be removed with that directory.
+    ///
+    /// Creates a hard link if possible, which also works on a full disk, and otherwise a copy.
     ///
     /// # Errors
     ///
     /// Returns an error if the file cannot be written. The next change tries again.
     pub fn move_to(&self, path: impl AsRef<Path>) -> Result<()> {
-        let mut journal = self.journal.lock();
-        (journal.path, journal.file) = (path.as_ref().into(), None);
-        *journal = Journal::write(&journal.path, &self.partition, &self.segments()?)?;
+        let (path, mut journal) = (path.as_ref(), self.journal.lock());
+        let is_linked = journal.is_in_place() && fs::hard_link(&journal.path, path).is_ok();
+        journal.path = path.into();
+        if !is_linked {
+            return self.rewrite(&mut journal);
+        }
+        let synced = sync_directory(&Io::new(), parent(path));
+        if synced.is_err() {
+            journal.file = None;
+        }
+        Ok(synced?)
+    }
+
+    /// Undoes [`move_to`](Self::move_to), whether or not it succeeded. Needs no disk space.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` or `File` if the file cannot be moved. The catalog remains usable, and
+    /// [`open_deleted`](Self::open_deleted) completes the move.
+    pub fn move_back(&self, original: &Path) -> Result<()> {
+        let (io, mut journal) = (Io::new(), self.journal.lock());
+        let moved = journal.path.clone();
+        let failed = TieredError::io("move", &moved);
+        let exists = match moved.symlink_metadata() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+            found => found.map_err(&failed)?.is_file(),
+        };
+        if exists && moved != original {
+            io.rename(&moved, original).map_err(&failed)?;
+            // Renaming one hard link over another keeps both. The next startup prefers `moved`, so
+            // the journal continues there, in a new file, until its removal is durable.
+            let file = journal.file.take();
+            sync_directory(&io, parent(original))?;
+            match io.remove(&moved) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed.map_err(&failed)?,
+            }
+            sync_directory(&io, parent(&moved))?;
+            journal.file = file;
+        }
+        journal.path = original.into();
+        Ok(())
+    }
+
+    /// Stops writing the progress of deletions, because the partition has been deleted.
+    ///
+    /// [`Bucket::delete_all`](crate::Bucket::delete_all) then needs no local disk space. After a
+    /// restart, it repeats the deletions that had finished.
+    pub fn mark_deleted(&self) {
+        self.journal.lock().is_deleted = true;
+    }
+
+    /// Replaces the file with one line per segment.
+    fn rewrite(&self, journal: &mut Journal) -> Result<()> {
+        let written = Journal::write(&journal.path, &self.partition, &self.segments()?);
+        // A failed rewrite may already have replaced the open file.
+        if written.is_err() && !journal.is_in_place() {
+            journal.file = None;
+        }
+        *journal = Journal { is_deleted: journal.is_deleted, ..written? };
         Ok(())
     }
 }
@@ -154,13 +224,18 @@ impl Catalog for LocalCatalog {
 
     fn record(&self, segment: &RemoteSegment) -> Result<()> {
         let mut journal = self.journal.lock();
-        let live = self.segments.lock().iter().len();
-        if journal.file.is_none() || (journal.lines > 64 + 4 * live && journal.is_in_place()) {
-            // A failed rewrite may already have replaced the open file.
-            journal.file = None;
-            *journal = Journal::write(&journal.path, &self.partition, &self.segments()?)?;
+        if !journal.is_deleted || segment.state < SegmentState::DeleteStarted {
+            let live = self.segments.lock().iter().len();
+            if journal.file.is_none() || (journal.lines > 64 + 4 * live && journal.is_in_place()) {
+                match self.rewrite(&mut journal) {
+                    // The old file is intact, and its reserve may still have room for the line.
+                    Err(error) if journal.file.is_some() && Shortage::of(&error).is_some() => {}
+                    rewritten => rewritten?,
+                }
+            }
+            let line = encode_entry(segment);
+            journal.append(&line).map_err(TieredError::io("write", &journal.path))?;
         }
-        journal.append(&encode_entry(segment)).map_err(TieredError::io("write", &journal.path))?;
         self.segments.lock().apply(segment.clone());
         Ok(())
     }
@@ -171,25 +246,45 @@ impl Journal {
         let mut text = encode_line(&json!({ "version": 1, "partition": partition.dir() }));
         text.extend(segments.iter().map(|segment| encode_entry(segment)));
         replace_file(&Io::new(), path, text.as_bytes())?;
-        let file = Some(Io::new().open(path, true).map_err(TieredError::io("open", path))?);
-        Ok(Self {
-            path: path.into(),
-            file,
-            bytes: text.len() as u64,
-            lines: segments.iter().len() + 1,
-        })
+        let file = Io::new().open(path, true).map_err(TieredError::io("open", path))?;
+        Ok(Self::over(path, file, text.len() as u64, segments.iter().len() + 1))
+    }
+
+    fn over(path: &Path, file: File, bytes: u64, lines: usize) -> Self {
+        let (path, file) = (path.into(), Some(file));
+        let mut journal = Self { path, file, bytes, lines, reserved: 0, is_deleted: false };
+        journal.reserve();
+        journal
     }
 
     fn append(&mut self, line: &str) -> io::Result<()> {
-        let file = self.file.take().ok_or(io::ErrorKind::NotFound)?;
-        // Removes a torn line.
-        file.set_len(self.bytes)?;
+        let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        if file.metadata()?.len() != self.bytes {
+            // Removes a torn line, and with it the reserve.
+            file.set_len(self.bytes)?;
+            self.reserved = 0;
+        }
         file.write_all_at(line.as_bytes(), self.bytes)?;
-        file.sync_data()?;
-        self.file = Some(file);
+        if let Err(error) = file.sync_data() {
+            self.file = None;
+            return Err(error);
+        }
         self.bytes += line.len() as u64;
         self.lines += 1;
+        self.reserve();
         Ok(())
+    }
+
+    /// Extends the reserve as far as the disk allows.
+    fn reserve(&mut self) {
+        let Some(file) = &self.file else { return };
+        self.reserved = self.reserved.max(self.bytes.next_multiple_of(BLOCK_BYTES));
+        // One block at a time: on tmpfs, a failed call releases the unwritten blocks in its range.
+        while self.reserved < self.bytes + RESERVE_BYTES
+            && allocate(file, self.reserved, BLOCK_BYTES).is_ok_and(|is_allocated| is_allocated)
+        {
+            self.reserved += BLOCK_BYTES;
+        }
     }
 
     /// Returns false once the directory is renamed. The path may then belong to a new partition.
@@ -198,6 +293,10 @@ impl Journal {
         open.zip(fs::metadata(&self.path).ok())
             .is_some_and(|(open, named)| open.ino() == named.ino())
     }
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn decode_header(json: &Value) -> Option<PartitionId> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{fs, io};
 
-use alluvium_log_manager::{CleaningView, Offset, Segment};
+use alluvium_log_manager::{CleaningView, Offset, Segment, Shortage};
 use alluvium_recovery::{ProducerSnapshot, encode_epochs, encode_snapshot};
 use alluvium_segment::{FileKind, SegmentFileName};
 use bytes::Bytes;
@@ -31,9 +31,14 @@ impl TieredLog {
         // The bucket may have been replaced since the last check, as when a volume is unmounted.
         self.state.is_bucket_checked.store(false, Ordering::Relaxed);
         self.check_bucket()?;
+        self.bucket.check_available()?;
         // Otherwise a power loss could leave the local log behind the bucket.
         if self.log.recovery_point() < next {
-            self.log.flush(false)?;
+            match self.log.flush(false) {
+                // An upload frees disk space, so it must not depend on writing the state files.
+                Err(error) if Shortage::of(&error).is_some() => drop(self.log.commit(next)?),
+                flushed => flushed?,
+            }
         }
         let (file, (mut segment, indexes)) = (local.log_file()?, self.describe(&local, next)?);
         self.limit_attempts(&segment.key)?;

@@ -16,7 +16,12 @@ impl TieredLog {
     pub fn apply_local_retention(&self) -> Result<usize> {
         let uploaded = self.uploaded_until()?;
         self.check_bucket()?;
-        Ok(self.log.delete_uploaded_segments(uploaded)?)
+        let deleted = self.log.delete_uploaded_segments(uploaded)?;
+        if deleted > 0 && self.log.config().file_delete_delay_ms() == 0 {
+            // On a full disk, the next upload may need this space.
+            self.log.delete_pending_files()?;
+        }
+        Ok(deleted)
     }
 
     /// Advances the log start offset according to `retention.*`. Then deletes the remote segments

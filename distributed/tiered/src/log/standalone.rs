@@ -51,6 +51,7 @@ impl TieredLog {
             );
             return Err(TieredError::inconsistent(log.name(), reason));
         }
+        bucket.expect_segments(&catalog.segments()?);
         forget_truncated(&log, &catalog)?;
         let tiered = Self::new(log, bucket, partition, Arc::clone(&catalog) as _, broker_id);
         let tiered = Self { is_replicated: false, ..tiered };

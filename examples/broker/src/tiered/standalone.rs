@@ -50,6 +50,7 @@ impl Tiering {
 
     /// Starts deleting the remote segments of a partition whose directory has been deleted.
     pub(crate) fn commit_deletion(&self, key: Key, deletion: Deletion) {
+        deletion.0.mark_deleted();
         self.retire(key, Disposal::DeleteStandalone(deletion));
     }
 

@@ -1,0 +1,217 @@
+//! Tells a missing object from a bucket that cannot be reached.
+//!
+//! An unmounted directory looks like an empty bucket. Two facts tell them apart: the identity of
+//! the root directory, and the partition directories, which remain when their objects are deleted.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+use std::{fs, io};
+
+use alluvium_recovery::replace_file;
+use alluvium_segment::Io;
+use futures_util::{StreamExt, TryStreamExt};
+use serde_json::{Value, json};
+
+use super::{Bucket, client};
+use crate::error::Fault;
+use crate::{ObjectKind, Result, SegmentKey, SegmentSet, SegmentState, TieredError};
+
+/// What is known about the root of a directory bucket.
+#[derive(Debug, Default)]
+pub(super) struct Mount {
+    /// The identity of the root when it last contained one of `partitions`.
+    root_id: Option<String>,
+    /// The partition directories that uploads have created, relative to the root.
+    partitions: BTreeSet<String>,
+    /// The partition directories of running uploads, which may create them in a mount point.
+    uploading: Vec<String>,
+    /// The file that keeps `root_id` and one partition across restarts.
+    file: Option<PathBuf>,
+    saved_id: Option<String>,
+}
+
+impl Bucket {
+    /// Returns `true` if the bucket is a local directory.
+    #[must_use]
+    pub fn is_directory(&self) -> bool {
+        self.0.directory.is_some()
+    }
+
+    /// Checks that a directory bucket is mounted and readable. Does nothing for other buckets.
+    ///
+    /// A directory counts as mounted if it is the one that received earlier uploads, or if it
+    /// contains a partition directory that they created. Any directory does before the first upload.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Unavailable` if the check fails.
+    pub fn check_available(&self) -> Result<()> {
+        self.check_mount()?;
+        self.save_mount();
+        Ok(())
+    }
+
+    /// Declares that `segments` were uploaded to this bucket, so that it is unavailable while it
+    /// shows no trace of them. [`TieredLog`](crate::TieredLog) does this for its own catalog.
+    pub fn expect_segments(&self, segments: &SegmentSet) {
+        // An unfinished upload may not have created its directory.
+        let mut uploaded = segments.iter().filter(|it| it.state != SegmentState::CopyStarted);
+        if let Some(segment) = uploaded.next().filter(|_| self.is_directory()) {
+            self.0.mount.lock().partitions.insert(self.partition_dir(&segment.key));
+        }
+    }
+
+    /// Keeps the identity of a directory bucket in the local file `path`, so that an unmounted
+    /// bucket is recognized after a restart even if no catalog has a segment.
+    ///
+    /// Ignores a file that describes another URL. The file is written after the first upload.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` if the file exists and cannot be read.
+    pub fn remember_in(&self, path: &Path) -> Result<()> {
+        let json: Value = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Value::Null,
+            read => {
+                // The catalogs identify the bucket too, so an invalid file is only replaced.
+                let bytes = read.map_err(TieredError::io("read", path))?;
+                serde_json::from_slice(&bytes).unwrap_or_default()
+            }
+        };
+        let mut mount = self.0.mount.lock();
+        mount.file = Some(path.into());
+        if let Some((id, partition)) = json["root"].as_str().zip(json["partition"].as_str())
+            && json["url"] == self.0.name
+        {
+            (mount.root_id, mount.saved_id) = (Some(id.into()), Some(id.into()));
+            mount.partitions.insert(partition.into());
+        }
+        Ok(())
+    }
+
+    /// Checks that the bucket itself exists, after it reported an object of `key` as missing.
+    pub(super) fn check_reachable(&self, key: &SegmentKey) -> Result<()> {
+        if self.is_directory() {
+            return self.check_mount().map(drop);
+        }
+        // A cloud service reports a missing bucket like a missing object, except in a listing.
+        let dir = client::path(&self.partition_dir(key));
+        let listed = self.spawn(|client| async move {
+            let first = client.store.list(Some(&dir)).take(1).try_collect::<Vec<_>>();
+            client.call(first).await.map(drop)
+        });
+        listed.wait().map_err(|fault| match fault {
+            Fault::Closed => TieredError::Closed,
+            Fault::Missing => self.unavailable(io::Error::other("it does not exist")),
+            fault => self.unavailable(io::Error::other(fault.at(self.partition_dir(key)))),
+        })
+    }
+
+    /// Runs `upload`, and fails unless a directory bucket was mounted throughout.
+    pub(super) fn while_mounted(
+        &self,
+        key: &SegmentKey,
+        upload: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let Some((root, id)) = self.check_mount()? else { return upload() };
+        let partition = self.partition_dir(key);
+        self.0.mount.lock().uploading.push(partition.clone());
+        let uploaded = upload();
+        let objects = ObjectKind::ALL.map(|kind| root.join(self.location(key, kind).as_ref()));
+        let complete = objects.iter().try_for_each(|path| fs::metadata(path).map(drop));
+        let (has_dir, is_same) = (root.join(&partition).is_dir(), root_id(root).map(|it| it == id));
+        if matches!(is_same, Ok(false)) {
+            remove_strays(root, &objects);
+        }
+        let mut mount = self.0.mount.lock();
+        if let Some(index) = mount.uploading.iter().position(|it| *it == partition) {
+            mount.uploading.swap_remove(index);
+        }
+        if !is_same.map_err(|source| self.unavailable(source))? {
+            return Err(self.unavailable(io::Error::other("it was unmounted during an upload")));
+        }
+        if has_dir {
+            mount.root_id = Some(id);
+            mount.partitions.insert(partition);
+        }
+        drop(mount);
+        self.save_mount();
+        uploaded.and(complete.map_err(|source| self.unavailable(source)))
+    }
+
+    /// Returns the root of an available directory bucket and its identity.
+    pub(super) fn check_mount(&self) -> Result<Option<(&Path, String)>> {
+        let Some(root) = &self.0.directory else { return Ok(None) };
+        let confirmed = self.0.mount.lock().confirm(root);
+        confirmed.map(|id| Some((&**root, id))).map_err(|source| self.unavailable(source))
+    }
+
+    /// Writes the root's identity if it has changed. After a failure, the next call tries again.
+    fn save_mount(&self) {
+        let mount = &mut *self.0.mount.lock();
+        if let Some((path, partition)) = mount.file.as_ref().zip(mount.partitions.first())
+            && mount.root_id != mount.saved_id
+        {
+            let json = json!({ "url": self.0.name, "root": mount.root_id, "partition": partition });
+            match replace_file(&Io::new(), path, format!("{json}\n").as_bytes()) {
+                Ok(()) => mount.saved_id.clone_from(&mount.root_id),
+                Err(error) => tracing::debug!(%error, "cannot store the bucket's identity yet"),
+            }
+        }
+    }
+
+    fn partition_dir(&self, key: &SegmentKey) -> String {
+        let object = self.location(key, ObjectKind::Log);
+        object.as_ref().rsplit_once('/').map_or("", |(dir, _)| dir).into()
+    }
+
+    fn unavailable(&self, source: io::Error) -> TieredError {
+        TieredError::Unavailable { bucket: self.to_string(), source }
+    }
+}
+
+impl Mount {
+    /// Returns the identity of `root` if it is the bucket.
+    fn confirm(&mut self, root: &Path) -> io::Result<String> {
+        let id = root_id(root)?;
+        let Some(expected) = self.partitions.first().filter(|_| self.root_id.as_ref() != Some(&id))
+        else {
+            return Ok(id);
+        };
+        // A remount or a copy changes the identity, but keeps the directories.
+        for partition in self.partitions.iter().filter(|it| !self.uploading.contains(it)) {
+            if root.join(partition).try_exists()? && root_id(root)? == id {
+                self.root_id = Some(id.clone());
+                return Ok(id);
+            }
+        }
+        Err(io::Error::other(format!(
+            "it lacks the directory {expected}; mount the bucket, or create that directory if the \
+             bucket was replaced on purpose"
+        )))
+    }
+}
+
+/// Identifies a directory by its inode and birth time. Device numbers can change at a reboot, so
+/// they only replace a birth time that the file system does not report.
+fn root_id(root: &Path) -> io::Result<String> {
+    // The `.` makes the call fail unless `root` is a directory that this user can search.
+    let metadata = fs::metadata(root.join("."))?;
+    Ok(match metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()) {
+        Some(born) => format!("inode {} born {}", metadata.ino(), born.as_nanos()),
+        None => format!("inode {} device {}", metadata.ino(), metadata.dev()),
+    })
+}
+
+/// Removes what an upload wrote to a mount point, so that it is not taken for the bucket.
+fn remove_strays(root: &Path, objects: &[PathBuf; 3]) {
+    // Most of these do not exist, and a directory with other content must stay.
+    for path in objects {
+        drop(fs::remove_file(path));
+    }
+    for dir in objects[0].ancestors().skip(1).take_while(|dir| *dir != root) {
+        drop(fs::remove_dir(dir));
+    }
+}
