@@ -2,12 +2,14 @@
 //!
 //! Tasks run outside the log's writer lock, on the [`Background`] executor that the caller chose.
 
+mod backoff;
 mod queue;
 mod scheduler;
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
+pub(crate) use backoff::backoff_ms;
 pub use queue::TaskQueue;
 pub use scheduler::Scheduler;
 

@@ -12,6 +12,8 @@ use crate::OffsetKeeper;
 /// An [`OffsetKeeper`] that stores a log's recovery point and log start offset in Kafka's
 /// checkpoint files. It is for logs opened without a [`LogManager`](crate::LogManager).
 ///
+/// The log stores its log start offset whenever it moves, and reads it back when it opens.
+///
 /// Each update rewrites the file with one entry changed. Updates by keepers in one process are
 /// serialized. Nothing else may write these files concurrently.
 ///
@@ -89,6 +91,21 @@ impl OffsetKeeper for CheckpointKeeper {
 
     fn lower_log_start(&self, offset: Offset) -> Result<(), FileError> {
         self.lower_in(CheckpointKind::LogStart, offset)
+    }
+
+    fn save_log_start(&self, offset: Offset) -> Result<(), FileError> {
+        // An entry for offset 0 would make the partition look tiered.
+        let entry = Some(offset).filter(|offset| offset.get() > 0);
+        self.update(&Io::new(), CheckpointKind::LogStart, |old| entry.or(old)).map(drop)
+    }
+
+    fn stored_log_start(&self, is_new: bool) -> Result<Option<Offset>, FileError> {
+        let mut stored = None;
+        self.update(&Io::new(), CheckpointKind::LogStart, |entry| {
+            stored = entry.filter(|_| !is_new);
+            stored
+        })?;
+        Ok(Some(stored.unwrap_or_default()))
     }
 
     fn keep_log_start(&self, offset: Offset) -> Result<bool, FileError> {

@@ -16,6 +16,9 @@ use alluvium_recovery::FileError;
 /// The order matters because a file system can zero the rest of the last block before the new file
 /// length is durable. A power failure in between leaves the old length, with zeros below the old
 /// recovery point. Recovery finds them only if the recovery point was lowered first.
+///
+/// An error for which the [`ShortagePolicy`](crate::ShortagePolicy) allows a retry fails the
+/// operation without taking the log directory offline.
 pub trait OffsetKeeper: fmt::Debug + Send + Sync {
     /// Durably lowers the stored recovery point to `offset`, if it is higher.
     ///
@@ -47,6 +50,34 @@ pub trait OffsetKeeper: fmt::Debug + Send + Sync {
     fn keep_log_start(&self, offset: Offset) -> Result<bool, FileError> {
         let _ = offset;
         Ok(false)
+    }
+
+    /// Durably stores a log start offset that the caller raised, or that a full truncation set.
+    ///
+    /// Called in the same context as [`lower`](Self::lower), and only if
+    /// [`stored_log_start`](Self::stored_log_start) returned an offset.
+    ///
+    /// # Errors
+    ///
+    /// A [`Shortage`](crate::Shortage) is retried. Any other error takes the log directory offline.
+    fn save_log_start(&self, offset: Offset) -> Result<(), FileError> {
+        let _ = offset;
+        Ok(())
+    }
+
+    /// Returns the stored log start offset while the log is opening, or 0 if there is no entry.
+    ///
+    /// Defaults to `None`, for a keeper whose owner saves and restores the offset itself.
+    ///
+    /// With `is_new`, the partition directory did not exist, so stored offsets describe an earlier
+    /// log and must be discarded.
+    ///
+    /// # Errors
+    ///
+    /// An error aborts the open.
+    fn stored_log_start(&self, is_new: bool) -> Result<Option<Offset>, FileError> {
+        let _ = is_new;
+        Ok(None)
     }
 
     /// Durably lowers the stored log start offset to `offset`, if it is higher, before a truncation

@@ -1,5 +1,6 @@
 //! The log of one partition: a list of segments with one writer and lock-free readers.
 
+mod aborts;
 mod append;
 mod close;
 mod commit;
@@ -22,6 +23,7 @@ mod producers;
 mod read;
 mod replace;
 mod retention;
+mod retry;
 mod roll;
 mod segments;
 mod state;
@@ -29,6 +31,7 @@ mod tiering;
 mod truncate;
 mod watermark;
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -37,15 +40,16 @@ use std::time::Instant;
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::{CompletedTxn, LeaderEpochCache, LoadReport, ProducerState, SnapshotDir};
 use alluvium_segment::{ActiveSegment, PartitionDir, SegmentError};
+use alluvium_sparse_index::AbortedTxn;
 
 use crate::notify::Notifier;
 use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
-use crate::{Background, Changed, Clock, LogConfig, LogVersion, OffsetKeeper};
+use crate::{Background, Changed, Clock, LogConfig, LogVersion, OffsetKeeper, TaskKind};
 
 pub use append::{Appended, LeaderRequest};
 pub use close::Closed;
 pub use commit::Durability;
-pub(crate) use configure::keep_tiering;
+pub(crate) use configure::{check_config_read, keep_tiering};
 pub use error::{AppendError, LogError};
 pub use health::{DirHealth, ShortagePolicy};
 pub(crate) use in_flight::InFlight;
@@ -62,6 +66,7 @@ use commit::Commits;
 use effects::Effects;
 use layout::Layout;
 use pending_deletions::PendingDeletions;
+use retry::Retry;
 use segments::SegmentList;
 use state::StateStore;
 
@@ -115,6 +120,9 @@ pub(crate) struct Shared {
     lifecycle: AtomicU8,
     /// Set after a failure that only recovery can repair. Makes the shutdown unclean.
     needs_recovery: AtomicBool,
+    /// Whether the layout holds a change that a shortage interrupted.
+    is_interrupted: AtomicBool,
+    retry: Retry,
     segments: ArcSwap<SegmentList>,
     log_start: AtomicI64,
     /// Upper bound for the checkpointed log start offset while a truncation is in progress.
@@ -138,6 +146,7 @@ pub(crate) struct Shared {
     /// Whether the manager, instead of the last clone, waits for background tasks.
     is_detached: AtomicBool,
     load_report: LoadReport,
+    /// On the monotonic clock.
     last_flush_ms: AtomicI64,
     /// Whether a `flush.ms` timer is pending.
     is_flush_scheduled: AtomicBool,
@@ -166,6 +175,14 @@ pub(crate) struct Writer {
     /// Completed transactions whose index entry could not be written. They hold back the last
     /// stable offset until recovery, even if producer state is reloaded from a snapshot.
     unindexed: Vec<CompletedTxn>,
+    /// Index entries that a shortage deferred. They hold back the last stable offset until then.
+    deferred_aborts: VecDeque<AbortedTxn>,
+    /// The base offset of a roll that failed partway. The active segment accepts no more appends.
+    interrupted_roll: Option<Offset>,
+    /// Whether a shortage kept the last roll from writing its producer snapshot.
+    owes_snapshot: bool,
+    /// Whether a shortage interrupted a truncation. Appends must complete it first.
+    is_truncating: bool,
     /// Whether a first unstable offset is currently published.
     is_unstable_shown: bool,
     /// Cached position lookup for the first unstable offset.
@@ -201,15 +218,20 @@ impl Log {
     ///
     /// A tiered log stays tiered while it is open.
     pub fn set_config(&self, config: LogConfig) {
-        let config = if self.shared.is_tiered() { configure::tiered(config) } else { config };
+        let config = self.effective_config(config);
         let flush_ms = config.flush_ms();
         let previous = self.shared.config.swap(Arc::new(config));
-        self.shared.store_config();
+        drop(self.shared.defer(TaskKind::Checkpoint, self.shared.store_config()));
         if flush_ms < previous.flush_ms() {
             // A pending timer would fire too late.
             self.shared.is_flush_scheduled.store(false, Ordering::Release);
             effects::schedule_flush(&self.shared);
         }
+    }
+
+    /// Returns the config that [`set_config`](Self::set_config) would put in effect.
+    pub(crate) fn effective_config(&self, config: LogConfig) -> LogConfig {
+        if self.shared.is_tiered() { configure::tiered(config) } else { config }
     }
 
     /// Returns what recovery found and repaired when the log was opened.
@@ -368,6 +390,32 @@ impl Shared {
         self.health.fail(&reason);
         self.notifier.notify();
         LogError::Offline { path: self.health.dir().to_path_buf(), source: reason }
+    }
+}
+
+impl Writer {
+    fn new(
+        active: ActiveSegment,
+        segments: Arc<SegmentList>,
+        (producers, snapshots, epochs): (ProducerState, SnapshotDir, LeaderEpochCache),
+        jitter: Jitter,
+    ) -> Self {
+        Self {
+            active: Some(active),
+            segments,
+            producers,
+            snapshots,
+            unsynced_snapshots: Vec::new(),
+            epochs,
+            unindexed: Vec::new(),
+            deferred_aborts: VecDeque::new(),
+            interrupted_roll: None,
+            owes_snapshot: false,
+            is_truncating: false,
+            is_unstable_shown: false,
+            located_unstable: None,
+            jitter,
+        }
     }
 }
 

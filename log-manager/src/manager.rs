@@ -11,6 +11,7 @@ mod identity;
 mod loading;
 mod moving;
 mod options;
+mod parallel;
 mod scrub;
 mod start;
 mod stop;
@@ -32,8 +33,8 @@ use parking_lot::{Mutex, RwLock};
 use crate::gate::{CleanerPause, OwnedCleanerPause};
 use crate::log::{InFlight, check_truncation};
 use crate::{
-    Background, BrokerConfig, CleaningGate, Clock, Log, LogConfig, LogError, Node, TaskBoard,
-    UnknownConfig,
+    Background, BrokerConfig, CleaningGate, Clock, DirHealth, Log, LogConfig, LogError, Node,
+    TaskBoard, UnknownConfig,
 };
 
 pub use create::NewLog;
@@ -167,6 +168,12 @@ impl LogManager {
         self.shared.dirs.iter().filter_map(reason).collect()
     }
 
+    /// Returns the failure state of each log directory, in `log.dirs` order.
+    #[must_use]
+    pub fn dir_health(&self) -> Vec<DirHealth> {
+        self.shared.dirs.iter().map(|dir| dir.health().clone()).collect()
+    }
+
     /// Returns the log directory that holds a partition.
     ///
     /// # Errors
@@ -245,12 +252,19 @@ impl LogManager {
         pause.checkpoint_moved(active);
         let done =
             done.map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
-        lowered?;
         // The log usually checkpointed this before truncating.
-        if !hosted.dir.recovery_points.keeps(partition, hosted.log.recovery_point()) {
-            self.shared.write_checkpoint(&hosted.dir, CheckpointKind::RecoveryPoint)?;
+        let is_kept = hosted.dir.recovery_points.keeps(partition, hosted.log.recovery_point());
+        let written = lowered.and_then(|()| {
+            if is_kept {
+                return Ok(());
+            }
+            self.shared.write_checkpoint(&hosted.dir, CheckpointKind::RecoveryPoint)
+        });
+        match written {
+            // The offsets on disk are already at or below the truncation.
+            Err(error) if !hosted.dir.health().tolerates(&error) => Err(error),
+            _ => Ok(done),
         }
-        Ok(done)
     }
 }
 

@@ -80,7 +80,7 @@ pub struct TaskStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TaskFailure {
-    /// The name of the partition directory, or of the file that the task writes.
+    /// The name of the partition directory, or the path of the file that the task writes.
     pub subject: String,
     /// The time of the failure.
     pub time: Timestamp,

@@ -39,13 +39,17 @@ impl Shortage {
         if causes(error).any(<dyn Error>::is::<FailedSync>) {
             return None;
         }
-        causes(error).filter_map(<dyn Error>::downcast_ref).find_map(Self::of_call)
+        causes(error).find_map(Self::of_cause)
     }
 
     /// Returns whether the resource belongs to the disk rather than to the process.
     #[must_use]
     pub const fn is_storage(self) -> bool {
         matches!(self, Self::Space | Self::Quota)
+    }
+
+    fn of_cause(cause: &(dyn Error + 'static)) -> Option<Self> {
+        cause.downcast_ref().copied().or_else(|| Self::of_call(cause.downcast_ref()?))
     }
 
     fn of_call(error: &io::Error) -> Option<Self> {
@@ -59,11 +63,23 @@ impl Shortage {
     }
 }
 
+impl fmt::Display for Shortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Space => "no space left on device",
+            Self::Quota => "disk quota exceeded",
+            Self::Descriptors => "too many open files",
+            Self::Memory => "cannot allocate memory",
+        })
+    }
+}
+
+impl Error for Shortage {}
+
 /// Returns whether a full disk or an exhausted quota caused `error`, even if it failed a sync.
 #[must_use]
 pub fn is_storage_full(error: &(dyn Error + 'static)) -> bool {
-    let calls = causes(error).filter_map(<dyn Error>::downcast_ref);
-    calls.filter_map(Shortage::of_call).any(Shortage::is_storage)
+    causes(error).filter_map(Shortage::of_cause).any(Shortage::is_storage)
 }
 
 /// Marks the error of `fsync`, `fdatasync` or `msync`, so that it never counts as a [`Shortage`].

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Position;
 use alluvium_segment::Io;
+use alluvium_segment::platform::Shortage;
 
 use crate::{Damage, DamageKind, FileAction, FileError};
 
@@ -19,11 +20,14 @@ use crate::{Damage, DamageKind, FileAction, FileError};
 ///
 /// # Errors
 ///
-/// Returns [`FileError::Io`] if a step fails. If the sync of the temporary file fails, the old file
-/// is unchanged. A later successful sync does not prove that this data is durable.
+/// Returns [`FileError::Io`] if a step fails. The old file is unchanged unless the fsync of the
+/// directory failed. A later successful sync does not prove that this data is durable.
 pub fn replace_file(io: &Io, path: &Path, bytes: &[u8]) -> Result<(), FileError> {
+    // Opened first, so that a lack of descriptors cannot fail the call after the rename.
+    let dir = parent(path);
+    let opened = File::open(dir).map_err(|e| FileError::io(path, FileAction::Open, e))?;
     replace_unsynced(io, path, bytes, true)?;
-    sync_directory(io, parent(path))
+    io.sync_dir_with(dir, Some(&opened)).map_err(|e| FileError::io(dir, FileAction::Sync, e))
 }
 
 /// Fsyncs a directory, making file creations, renames and deletions in it durable.
@@ -49,8 +53,17 @@ pub(crate) fn replace_unsynced(
     if temporary.symlink_metadata().is_ok_and(|leftover| !leftover.is_dir()) {
         remove(io, &temporary)?;
     }
-    write_file(io, &temporary, bytes, sync)?;
-    rename(io, &temporary, path)
+    let written = write_file(io, &temporary, bytes, sync);
+    let replaced = written.and_then(|()| rename(io, &temporary, path));
+    replaced.inspect_err(|error| remove_after_shortage(io, &temporary, error))
+}
+
+/// Deletes the remains of a write that hit a shortage. A failing disk gets no further call.
+pub(crate) fn remove_after_shortage(io: &Io, path: &Path, error: &FileError) {
+    if Shortage::of(error).is_some() {
+        // The caller reports the original error.
+        drop(remove(io, path));
+    }
 }
 
 /// Creates or overwrites a file in place; a crash may leave it torn.

@@ -8,6 +8,7 @@ mod truncate;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_sparse_index::{DueEntries, IndexError, IndexRule, Refusal};
 
@@ -92,6 +93,10 @@ pub struct ActiveSegment {
     /// Whether appends bypass the page cache.
     uncached: bool,
     preallocation: Preallocation,
+    /// Whether a shortage kept the file from being truncated to the segment's size.
+    has_excess: bool,
+    /// Whether the indexes have their final entry and length.
+    are_indexes_trimmed: bool,
     /// A reusable buffer for the index entries of one append.
     due: Vec<DueEntries>,
 }
@@ -242,6 +247,8 @@ impl ActiveSegment {
             reopened_at: 0,
             uncached: false,
             preallocation: Preallocation::of(&config),
+            has_excess: false,
+            are_indexes_trimmed: false,
             due: Vec::new(),
         })
     }
@@ -256,16 +263,30 @@ impl ActiveSegment {
     ///
     /// Returns `Io` or `Index`, leaving the files as a crash would.
     pub fn seal(mut self) -> Result<Arc<Segment>, SegmentError> {
-        self.with_index_repair(Self::seal_indexes)?;
-        self.segment.mark_indexes_unsynced();
-        self.trim_log()?;
+        self.prepare_seal()?;
         let segment = Arc::clone(&self.segment);
         let lag = self.needs_reindex;
         drop(self);
-        if lag {
-            segment.rebuild_indexes()?;
+        match if lag { segment.rebuild_indexes().map(drop) } else { Ok(()) } {
+            Err(error) if Shortage::of(&error).is_none() => Err(error),
+            // Missing entries only slow lookups down.
+            _ => Ok(segment),
         }
-        Ok(segment)
+    }
+
+    /// Performs the steps of [`seal`](Self::seal) that can hit a [`Shortage`], and keeps the
+    /// writer so that they can be retried. Do not append after calling this.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Io` or `Index`.
+    pub fn prepare_seal(&mut self) -> Result<(), SegmentError> {
+        if !self.are_indexes_trimmed {
+            self.with_index_repair(Self::seal_indexes)?;
+            self.are_indexes_trimmed = true;
+            self.segment.mark_indexes_unsynced();
+        }
+        self.trim_log()
     }
 
     /// Returns the segment, to be shared with readers.
@@ -361,7 +382,7 @@ impl ActiveSegment {
         segment.log().mark_unsynced();
         drop(file);
         cut.map_err(|source| SegmentError::file(IoOp::SetLen, &path, source))?;
-        self.preallocation = Preallocation::of(&self.config);
+        (self.preallocation, self.has_excess) = (Preallocation::of(&self.config), false);
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 mod location;
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,6 +54,8 @@ pub struct PartitionDir {
     names_unsynced: AtomicBool,
     /// Held during the fsync, so that a caller with nothing to sync waits for one in progress.
     syncing: Mutex<()>,
+    /// The open directory, while [`Self::reserving_sync`] guarantees the next fsync.
+    reserved: Mutex<Option<Arc<File>>>,
 }
 
 impl PartitionDir {
@@ -89,6 +92,7 @@ impl PartitionDir {
             segments: Mutex::default(),
             names_unsynced: AtomicBool::new(false),
             syncing: Mutex::new(()),
+            reserved: Mutex::default(),
         }
     }
 
@@ -164,11 +168,41 @@ impl PartitionDir {
     /// Returns `Io` if the fsync fails. The next call tries again.
     pub fn sync_names(&self) -> Result<(), SegmentError> {
         let _one_at_a_time = self.syncing.lock();
-        if !self.names_unsynced.swap(false, Ordering::AcqRel) {
-            return Ok(());
+        let reserved = self.reserved.lock().clone();
+        if self.names_unsynced.swap(false, Ordering::AcqRel) {
+            self.sync_entries(reserved.as_deref())?;
         }
+        if let Some(used) = reserved {
+            // A newer descriptor belongs to a change that this fsync may have missed.
+            self.reserved.lock().take_if(|current| Arc::ptr_eq(current, &used));
+        }
+        Ok(())
+    }
+
+    /// Runs `change`, and holds a descriptor until the next [`sync_names`](Self::sync_names)
+    /// succeeds. That call then cannot fail for lack of one.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Gone` or `Io` without running `change` if the directory cannot be opened.
+    pub fn reserving_sync<T>(&self, change: impl FnOnce() -> T) -> Result<T, SegmentError> {
+        let path = self.pin();
+        let dir = File::open(&*path).map_err(|e| SegmentError::file(IoOp::Open, &path, e))?;
+        drop(path);
+        let changed = change();
+        *self.reserved.lock() = Some(Arc::new(dir));
+        Ok(changed)
+    }
+
+    /// Returns whether a change made by [`reserving_sync`](Self::reserving_sync) awaits its fsync.
+    #[must_use]
+    pub fn has_reserved_sync(&self) -> bool {
+        self.reserved.lock().is_some()
+    }
+
+    fn sync_entries(&self, opened: Option<&File>) -> Result<(), SegmentError> {
         let mut path = self.path();
-        while let Err(source) = self.io().sync_dir(&path) {
+        while let Err(source) = self.io().sync_dir_with(&path, opened) {
             let now = self.path();
             // The directory was renamed concurrently and still needs the fsync.
             if source.kind() == io::ErrorKind::NotFound && now != path {

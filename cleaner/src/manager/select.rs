@@ -185,18 +185,8 @@ impl Shared {
                 continue;
             }
             let Some(_claim) = self.gate.begin(&partition) else { continue };
-            match log.delete_old_segments() {
-                Ok(count) => {
-                    log.tasks().succeeded(TaskKind::Retention, log.name(), count as u64);
-                    deleted += count;
-                }
-                Err(LogError::Closed { .. }) => {}
-                Err(error) => {
-                    log.tasks().failed(TaskKind::Retention, log.name(), &error);
-                    let error: &dyn std::error::Error = &error;
-                    tracing::warn!(%partition, error, "retention failed");
-                }
-            }
+            // The log reports a failure itself.
+            deleted += log.delete_old_segments().unwrap_or(0);
         }
         deleted
     }

@@ -47,7 +47,7 @@ impl TaskQueue {
     /// Runs all due tasks and returns their number. This includes tasks that they schedule, if
     /// those are already due.
     pub fn run_due(&self) -> usize {
-        let now = self.clock.now().get();
+        let now = self.clock.monotonic_ms();
         let mut count = 0;
         while let Some(task) = self.take_due(now) {
             task.run();
@@ -78,7 +78,7 @@ impl TaskQueue {
 impl Background for TaskQueue {
     fn after(&self, delay_ms: u64, task: Task) {
         let delay = i64::try_from(delay_ms).unwrap_or(i64::MAX);
-        let due = self.clock.now().get().saturating_add(delay);
+        let due = self.clock.monotonic_ms().saturating_add(delay);
         let mut waiting = self.waiting.lock();
         let number = waiting.next_number;
         waiting.next_number += 1;

@@ -6,16 +6,16 @@ use std::sync::atomic::Ordering;
 use alluvium_record_format::{Batch, Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
 use alluvium_recovery as recovery;
 use alluvium_recovery::{
-    AppendRequest, BatchPlace, CompletedTxn, PreparedAppend, ProducerBatch, VerificationGuard,
+    AppendRequest, BatchPlace, PreparedAppend, ProducerBatch, VerificationGuard,
 };
 use alluvium_segment::SegmentError;
 use alluvium_segment::platform::blocking;
-use alluvium_sparse_index::AbortedTxn;
 
 use super::effects::schedule_flush;
 use super::epochs::check_epoch;
 use super::{AppendError, Durability, Effects, Log, LogError, Shared, Writer};
 use crate::append::analyze_replicated;
+use crate::sync::MutexGuard;
 use crate::{AppendOrigin, LeaderAppend, LogConfig, Prepared, ValidationError};
 
 /// The leader epoch and origin of a leader append.
@@ -119,8 +119,7 @@ impl Log {
         };
         let (max_timestamp, log_append_time) = (prepared.max_timestamp(), prepared.append_time());
         let mut effects = Effects::default();
-        let mut writer = shared.lock_writer();
-        shared.check_open()?;
+        let mut writer = self.lock_for_append()?;
         let next_offset = shared.log_end();
         let last_offset = last_of(next_offset, prepared.offset_count().into())?;
         let batch = prepared.assign(next_offset)?;
@@ -213,8 +212,7 @@ impl Log {
             producers: AppendRequest::new(origin),
         };
         let mut effects = Effects::default();
-        let mut writer = shared.lock_writer();
-        shared.check_open()?;
+        let mut writer = self.lock_for_append()?;
         let log_end_offset = shared.log_end();
         // A corrupt batch's last offset can be below its base offset.
         if first_offset.min(analysis.last_offset_of_first) < log_end_offset {
@@ -238,6 +236,14 @@ impl Log {
         )
     }
 
+    /// Takes the writer lock, after any step whose failure must precede the write.
+    fn lock_for_append(&self) -> Result<MutexGuard<'_, Writer>, LogError> {
+        if self.shared.durability == Durability::GroupCommit {
+            self.prepare_commit()?;
+        }
+        self.shared.lock_untruncated()
+    }
+
     fn after_append(
         &self,
         written: Result<Written, AppendError>,
@@ -258,7 +264,7 @@ impl Log {
         crate::metrics::appended(bytes);
         shared.notifier.notify();
         if flush_due {
-            blocking::run(|| self.flush(false))?;
+            blocking::run(|| shared.flush_after_append())?;
         } else {
             schedule_flush(shared);
         }
@@ -336,6 +342,9 @@ impl Writer {
             return Err(AppendError::LargerThanSegment { size_bytes, max_bytes });
         }
         self.roll_for(shared, config, incoming, effects)?;
+        if self.owes_snapshot {
+            self.take_roll_snapshot()?;
+        }
         let prepared = match self.check_producers(incoming)? {
             recovery::Prepared::Append(prepared) => prepared,
             recovery::Prepared::Duplicate(first) => return Ok(Written::Duplicate(first)),
@@ -350,7 +359,7 @@ impl Writer {
         if next_offset <= old_end {
             self.cap_high_watermark(shared);
         }
-        self.finish_producers(shared, prepared, next_offset)?;
+        self.finish_producers(shared, prepared, next_offset, effects)?;
         let unflushed = next_offset.get().saturating_sub(shared.flushed.load(Ordering::Acquire));
         let flush_due = u64::try_from(unflushed).unwrap_or(0) >= config.flush_messages();
         Ok(Written::Bytes { bytes: incoming.bytes.len(), flush_due })
@@ -392,48 +401,6 @@ impl Writer {
         };
         let error = LogError::Segment { source };
         Err(if is_disk { shared.disk_failed(error) } else { error }.into())
-    }
-
-    /// Applies the written batches to producer and transaction state.
-    fn finish_producers(
-        &mut self,
-        shared: &Shared,
-        prepared: PreparedAppend,
-        next_offset: Offset,
-    ) -> Result<(), AppendError> {
-        let mut failed = None;
-        for completed in self.producers.apply(prepared) {
-            // After a failure, later transactions stay open too: recovery completes them all.
-            if failed.is_none() {
-                failed = self.complete(&completed).err();
-            }
-            if failed.is_some() {
-                self.unindexed.push(completed);
-            }
-        }
-        self.producers.set_map_end_offset(next_offset);
-        self.publish_first_unstable(shared);
-        match failed {
-            None => Ok(()),
-            Some(error) => {
-                shared.needs_recovery.store(true, Ordering::Release);
-                Err(error.into())
-            }
-        }
-    }
-
-    fn complete(&mut self, completed: &CompletedTxn) -> Result<(), LogError> {
-        if completed.is_aborted {
-            let last_stable_offset = self.producers.last_stable_offset(completed);
-            self.active().segment().append_aborted(AbortedTxn::new(
-                completed.producer_id,
-                completed.first_offset,
-                completed.last_offset,
-                last_stable_offset,
-            ))?;
-        }
-        self.producers.complete(completed);
-        Ok(())
     }
 }
 

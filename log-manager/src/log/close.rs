@@ -1,12 +1,13 @@
 //! Closing and abandoning a log.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use alluvium_record_format::Offset;
+use alluvium_segment::{Segment, SegmentError, Suffix};
 
 use super::append::offset_after;
-use super::{CLOSED, InFlight, Log, LogError, Shared};
+use super::{CLOSED, InFlight, Log, LogError, Shared, Writer};
 
 /// The final offsets of a closed log, for callers that keep their own checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,32 +36,32 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline` if the log is out of service. If a write or sync fails, the
-    /// log is still closed and the next open recovers it.
+    /// log is still closed and the next open recovers it. After a [`Shortage`](crate::Shortage),
+    /// the call succeeds if the records are durable, and the result is not [`Closed::clean`].
     pub fn close(&self) -> Result<Closed, LogError> {
+        // If this fails again, recovery completes the change.
+        drop(self.shared.finish_interrupted());
         let shared = &*self.shared;
         let sealed = {
             let mut writer = shared.writer.lock();
             shared.check_open()?;
             shared.lifecycle.store(CLOSED, Ordering::Release);
-            writer.active.take().map_or(Ok(()), |active| active.seal().map(drop))
+            writer.seal_for_close(shared)
         };
         shared.settle_layout();
         shared.pending_deletions.release();
         shared.in_flight.refuse_and_wait();
         shared.notifier.notify();
         // Checked only now, so that background tasks stop even if sealing failed.
-        sealed?;
-        let end = shared.log_end();
-        shared.flush(offset_after(end, 1), end)?;
-        {
-            let writer = &mut *shared.writer.lock();
-            writer.producers.take_snapshot(&mut writer.snapshots, true)?;
-        }
-        // Kafka assumes that a cleanly closed log without a snapshot has no producers.
-        shared.sync_names()?;
-        shared.retire_durable_offset();
-        let clean = !shared.needs_recovery.load(Ordering::Acquire);
-        shared.save_closed_state(clean)?;
+        let clean = match sealed.and_then(|()| shared.write_final_state()) {
+            Err(error) if shared.health.tolerates(&error) => {
+                shared.commit(shared.log_end())?;
+                let error: &dyn std::error::Error = &error;
+                tracing::warn!(log = shared.name(), error, "the next open will recover the log");
+                false
+            }
+            clean => clean?,
+        };
         Ok(Closed {
             recovery_point: Offset::new(shared.recovery_point.load(Ordering::Acquire)),
             log_start_offset: shared.log_start(),
@@ -77,6 +78,18 @@ impl Log {
     pub fn abandon(&self) {
         self.abandon_at_once();
         self.shared.settle_layout();
+    }
+
+    /// Renames the directory and abandons the log. If the rename fails, the log is unchanged.
+    ///
+    /// Returns the segments, whose open files keep their space while a clone of the log exists.
+    pub(crate) fn abandon_as(&self, name: &str) -> Result<Vec<Weak<Segment>>, SegmentError> {
+        let writer = self.shared.writer.lock();
+        self.shared.dir.rename(name)?;
+        self.shared.lifecycle.store(CLOSED, Ordering::Release);
+        drop(writer);
+        self.abandon();
+        Ok(self.shared.segments.load().all().map(Arc::downgrade).collect())
     }
 
     /// Makes the caller responsible for waiting for background tasks, so that dropping the log
@@ -100,9 +113,35 @@ impl Log {
 }
 
 impl Shared {
-    /// Waits for any change to sealed segments. A closed log starts no new one.
-    fn settle_layout(&self) {
-        drop(self.layout.lock());
+    /// Flushes a sealed log and saves its state. Returns whether the next open can skip recovery.
+    fn write_final_state(&self) -> Result<bool, LogError> {
+        let end = self.log_end();
+        if self.is_interrupted.load(Ordering::Acquire) {
+            // The producer state may not match the segments.
+            return self.commit(end).map(|_| false);
+        }
+        self.flush(offset_after(end, 1), end)?;
+        {
+            let writer = &mut *self.writer.lock();
+            writer.producers.take_snapshot(&mut writer.snapshots, true)?;
+        }
+        // Kafka assumes that a cleanly closed log without a snapshot has no producers.
+        self.sync_names()?;
+        self.retire_durable_offset();
+        let clean = !self.needs_recovery.load(Ordering::Acquire);
+        self.save_closed_state(clean).map(|()| clean)
+    }
+}
+
+impl Writer {
+    fn seal_for_close(&mut self, shared: &Shared) -> Result<(), LogError> {
+        let Some(active) = self.active.take() else { return Ok(()) };
+        self.remove_unused_segment(shared)?;
+        if self.interrupted_roll == Some(active.segment().base_offset()) {
+            // The roll had renamed the empty segment in order to recreate it.
+            active.segment().rename(Suffix::None)?;
+        }
+        Ok(active.seal().map(drop)?)
     }
 }
 

@@ -8,7 +8,7 @@ use alluvium_segment::SegmentError;
 
 use super::group_commit::GroupCommit;
 use super::{Log, LogError, Shared};
-use crate::sync::AtomicI64;
+use crate::sync::{AtomicBool, AtomicI64};
 
 /// Controls when an append becomes durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -29,11 +29,19 @@ pub(super) struct Commits {
     /// The offset below which all batches are durable.
     durable: AtomicI64,
     group: GroupCommit,
+    /// Whether [`Log::prepare_commit`] has succeeded.
+    is_prepared: AtomicBool,
 }
 
 impl Commits {
     pub(super) fn new(durable: Offset) -> Self {
-        Self { durable: AtomicI64::new(durable.get()), group: GroupCommit::default() }
+        let (group, is_prepared) = Default::default();
+        Self { durable: AtomicI64::new(durable.get()), group, is_prepared }
+    }
+
+    /// Returns whether a new segment must reserve the descriptor for its directory fsync.
+    pub(super) fn is_prepared(&self) -> bool {
+        self.is_prepared.load(Ordering::Acquire)
     }
 
     pub(super) fn durable(&self) -> Offset {
@@ -71,6 +79,31 @@ impl Log {
     pub fn commit(&self, offset: Offset) -> Result<Offset, LogError> {
         self.shared.commit(offset.min(self.log_end_offset()))
     }
+
+    /// Ensures that no later [`commit`](Self::commit) needs a free file descriptor.
+    ///
+    /// Call this before an append that will be committed, so that a shortage fails the append
+    /// before it writes. [`Durability::GroupCommit`] does so itself. The first call syncs what
+    /// opening the log left unsynced; later calls return at once.
+    ///
+    /// # Errors
+    ///
+    /// See [`flush`](Self::flush).
+    pub fn prepare_commit(&self) -> Result<(), LogError> {
+        let shared = &*self.shared;
+        if shared.commits.is_prepared() {
+            return Ok(());
+        }
+        shared.commit(shared.log_end())?;
+        let mut unsynced = shared.flushing.lock();
+        shared.check_open()?;
+        shared.sync_files(&mut unsynced)?;
+        // Each new segment either precedes this reservation, or sees the flag and makes its own.
+        let _writer = shared.writer.lock();
+        shared.dir.reserving_sync(|| ())?;
+        shared.commits.is_prepared.store(true, Ordering::Release);
+        Ok(())
+    }
 }
 
 impl Shared {
@@ -107,10 +140,16 @@ impl Shared {
             match segment.flush_log() {
                 // A concurrently deleted segment needs no sync.
                 Ok(()) | Err(SegmentError::Gone { .. }) => {}
-                Err(source) => return Err(self.disk_failed(LogError::Segment { source })),
+                Err(source) => return Err(self.failed(source)),
             }
         }
-        self.sync_names()?;
+        if let Err(error) = self.sync_names() {
+            // Without a reserved fsync, the entry of every segment is already durable.
+            let is_needed = !commits.is_prepared() || self.dir.has_reserved_sync();
+            if is_needed || !self.health.tolerates(&error) {
+                return Err(error);
+            }
+        }
         commits.group.unless_lowered(lower_count, || commits.raise(end));
         self.store_durable_offset();
         Ok(started.elapsed())

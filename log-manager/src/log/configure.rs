@@ -1,9 +1,12 @@
 //! Reconciles the caller's config for a standalone log with what is on disk.
 
+use std::path::Path;
+
 use super::state::is_managed;
 use super::{LogError, LogOptions, Shared};
 use crate::{
-    ConfigSource, DirKind, LogConfig, Node, NodeKind, PartitionPath, StoredConfig, TopicConfig,
+    ConfigSource, DirKind, LogConfig, Node, NodeKind, PartitionPath, Shortage, StoredConfig,
+    TopicConfig,
 };
 
 impl LogOptions {
@@ -26,6 +29,7 @@ impl LogOptions {
         let node = Node::options().open_dirs(&[partition.log_dir().to_path_buf()]);
         let node = node.map_err(|error| LogError::directory(partition.log_dir(), error))?;
         let found = node.config(partition);
+        check_config_read(&found, path)?;
         if let Some(given) = &self.config {
             return Ok(keep_tiering(keep_retention(given, &found), &node, &found));
         }
@@ -35,6 +39,12 @@ impl LogOptions {
         }
         Ok(found.deletion_config())
     }
+}
+
+/// Fails if a shortage kept the config from being read. The log must not open without it.
+pub(crate) fn check_config_read(found: &TopicConfig, dir: &Path) -> Result<(), LogError> {
+    let shortage = found.errors().iter().find_map(|error| Shortage::of(error));
+    shortage.map_or(Ok(()), |shortage| Err(LogError::directory(dir, shortage)))
 }
 
 /// Extends a default `retention.ms` to the topic's, so that it deletes nothing the topic keeps.
@@ -66,10 +76,11 @@ impl Shared {
     /// retention. A config that leaves cleanup at its defaults expresses no choice and is skipped,
     /// unless the stored one would delete records sooner.
     ///
-    /// A failure is only logged, because retention must remain configurable on a full disk.
-    pub(super) fn store_config(&self) {
+    /// A failure does not undo the change, because retention must remain configurable on a full
+    /// disk.
+    pub(super) fn store_config(&self) -> Result<(), LogError> {
         if !self.stores_config {
-            return;
+            return Ok(());
         }
         let _flushing = self.flushing.lock();
         let config = self.config.load();
@@ -83,13 +94,17 @@ impl Shared {
                 stored.retention_ms().is_some_and(|ms| Some(ms) < config.retention_ms());
             stored.cleanup_policy().deletes() && (is_shorter || stored.retention_bytes().is_some())
         };
-        let stored = || StoredConfig::read(self.dir.io(), &self.dir.path()).ok().flatten();
-        if (is_chosen || stored().is_some_and(deletes_sooner))
-            && self.check_open().is_ok()
-            && let Err(error) = StoredConfig::write(self.dir.io(), &self.dir.path(), &config)
-        {
-            let error: &dyn std::error::Error = &error;
-            tracing::error!(log = self.name(), error, "cannot store the log's config");
+        let (io, dir) = (self.dir.io(), self.dir.path());
+        let is_needed = is_chosen
+            || match StoredConfig::read(io, &dir) {
+                Err(error) if Shortage::of(&error).is_some() => {
+                    return Err(LogError::directory(&dir, error));
+                }
+                stored => stored.ok().flatten().is_some_and(deletes_sooner),
+            };
+        if is_needed && self.check_open().is_ok() {
+            StoredConfig::write(io, &dir, &config)?;
         }
+        Ok(())
     }
 }

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use alluvium_record_format::Offset;
 use alluvium_segment::Segment;
 
+use super::Shared;
 use super::pending_deletions::DeletedFiles;
-use super::{LogError, Shared};
-use crate::Task;
+use crate::{Task, TaskKind};
 
 /// Work that must not run under the writer lock.
 #[derive(Debug, Default)]
@@ -21,6 +21,8 @@ enum Effect {
     FlushTo(Offset),
     /// Write the leader epoch checkpoint.
     WriteEpochs,
+    /// Complete the work that a shortage interrupted.
+    Retry,
     /// Remove files that have been renamed.
     Delete { delay_ms: u64, segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf> },
 }
@@ -36,6 +38,11 @@ impl Effects {
         if !self.0.iter().any(|effect| matches!(effect, Effect::WriteEpochs)) {
             self.0.push(Effect::WriteEpochs);
         }
+    }
+
+    /// Requests a retry of the work that a shortage interrupted.
+    pub(super) fn retry(&mut self) {
+        self.0.push(Effect::Retry);
     }
 
     /// Requests the removal of `.deleted` files. Requests with the same delay are merged.
@@ -76,20 +83,25 @@ impl Effect {
     fn run(self, shared: &Arc<Shared>) {
         let (delay_ms, task) = match self {
             Self::FlushTo(offset) => {
-                let work = move |shared: &Shared| report(shared, shared.flush_to(offset));
+                let work = move |shared: &Arc<Shared>| {
+                    shared.report(TaskKind::Flush, shared.flush_or_commit(offset));
+                    drop(shared.save_state_or_defer());
+                };
                 (0, task_of(shared, "flush a rolled segment", work))
             }
             Self::WriteEpochs => {
-                let work = |shared: &Shared| report(shared, shared.write_epochs());
+                let work =
+                    |shared: &Arc<Shared>| shared.report(TaskKind::Flush, shared.write_epochs());
                 (0, task_of(shared, "write leader epochs", work))
             }
+            Self::Retry => return shared.schedule_retry(),
             Self::Delete { delay_ms, segments, snapshots } => {
                 let files = Arc::new(DeletedFiles::new(segments, snapshots));
                 shared.pending_deletions.keep(&files);
                 let files = Arc::downgrade(&files);
-                let work = move |shared: &Shared| {
+                let work = move |shared: &Arc<Shared>| {
                     if let Some(files) = files.upgrade() {
-                        report(shared, shared.unlink(&files));
+                        shared.unlink_or_retry(&files);
                     }
                 };
                 (delay_ms, task_of(shared, "delete old files", work))
@@ -107,20 +119,21 @@ pub(super) fn schedule_flush(shared: &Arc<Shared>) {
     if is_disabled || shared.is_flush_scheduled.swap(true, Ordering::AcqRel) {
         return;
     }
-    let work = |shared: &Shared| {
+    let work = |shared: &Arc<Shared>| {
         // The swap synchronizes with every append that found the timer pending, so the flush
         // covers them. Later appends start a new timer.
         shared.is_flush_scheduled.swap(false, Ordering::AcqRel);
-        report(shared, shared.flush_all().and_then(|()| shared.save_state_if_due()));
+        shared.report(TaskKind::Flush, shared.flush_or_commit(shared.log_end()));
+        drop(shared.defer(TaskKind::Checkpoint, shared.save_state_if_due()));
     };
     shared.background.after(delay_ms, task_of(shared, "flush after flush.ms", work));
 }
 
 /// Creates a task that runs only if the log is still open.
-fn task_of(
+pub(super) fn task_of(
     shared: &Arc<Shared>,
     name: &'static str,
-    work: impl FnOnce(&Shared) + Send + 'static,
+    work: impl FnOnce(&Arc<Shared>) + Send + 'static,
 ) -> Task {
     let (log, in_flight) = (Arc::downgrade(shared), Arc::clone(&shared.in_flight));
     Task::new(name, move || {
@@ -130,12 +143,4 @@ fn task_of(
             work(&shared);
         }
     })
-}
-
-/// Logs a background failure, which has already been handled at its source.
-fn report(shared: &Shared, result: Result<(), LogError>) {
-    if let Err(error) = result {
-        let error: &dyn std::error::Error = &error;
-        tracing::warn!(log = shared.name(), error, "background work failed");
-    }
 }

@@ -23,8 +23,7 @@ impl Log {
         check_epoch(epoch)?;
         check_offset(start_offset, Offset::MAX)?;
         let mut effects = Effects::default();
-        let mut writer = self.shared.writer.lock();
-        self.shared.check_open()?;
+        let mut writer = self.shared.lock_untruncated()?;
         if writer.epochs.assign(epoch, start_offset) {
             writer.publish_epochs(&self.shared);
             effects.write_epochs();
@@ -119,7 +118,7 @@ impl Shared {
             Ok(()) => Ok(true),
             // The partition was deleted concurrently.
             Err(error) if error.is_not_found() => Ok(false),
-            Err(source) => Err(self.disk_failed(LogError::File { source })),
+            Err(source) => Err(self.failed(source)),
         }
     }
 }

@@ -170,11 +170,23 @@ pub enum AppendError {
 }
 
 impl LogError {
-    pub(super) fn directory(
+    pub(crate) fn directory(
         path: &Path,
         cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
     ) -> Self {
         Self::Directory { path: path.to_path_buf(), source: io::Error::other(cause) }
+    }
+
+    /// Returns whether the cause is a full disk or an exhausted quota.
+    #[must_use]
+    pub fn is_storage_full(&self) -> bool {
+        alluvium_segment::platform::shortage::is_storage_full(self)
+    }
+
+    /// Returns whether the log directory is offline, so that every call fails until it is reopened.
+    #[must_use]
+    pub const fn must_reopen(&self) -> bool {
+        matches!(self, Self::Offline { .. })
     }
 
     /// Returns the Kafka protocol error code.

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -14,6 +15,7 @@ use tracing::field::Empty;
 use super::append::offset_after;
 use super::segments::bytes_of;
 use super::{Log, LogError, Shared, Writer};
+use crate::TaskKind;
 
 impl Log {
     /// Flushes all records appended before the call and advances the recovery point.
@@ -27,12 +29,13 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline` if the log is out of service. A failed sync takes the log
-    /// directory offline, because the data may be lost even if a later sync succeeds.
+    /// directory offline, because the data may be lost even if a later sync succeeds. After a
+    /// [`Shortage`](crate::Shortage), the flush can be retried.
     pub fn flush(&self, inclusive: bool) -> Result<(), LogError> {
         self.shared.check_open()?;
         let end = self.log_end_offset();
         self.shared.flush(if inclusive { offset_after(end, 1) } else { end }, end)?;
-        self.shared.save_state_if_due()
+        self.shared.defer(TaskKind::Checkpoint, self.shared.save_state_if_due())
     }
 }
 
@@ -48,9 +51,9 @@ impl Log {
     /// See [`flush`](Self::flush).
     pub fn flush_if_due(&self) -> Result<bool, LogError> {
         let shared = &self.shared;
-        let now = shared.clock.now().get();
+        let now = shared.clock.monotonic_ms();
         let waited = now.saturating_sub(shared.last_flush_ms.load(Ordering::Acquire));
-        // Use the absolute value, so that a clock set backwards does not postpone flushes.
+        // Use the absolute value, because a custom clock may step backwards.
         let due = waited.unsigned_abs() >= shared.config.load().flush_ms();
         if due {
             self.flush(false)?;
@@ -60,10 +63,23 @@ impl Log {
 }
 
 impl Shared {
-    /// Makes everything below `offset` durable.
-    pub(super) fn flush_to(&self, offset: Offset) -> Result<(), LogError> {
-        self.flush(offset, offset)?;
-        self.save_state()
+    /// Flushes everything below `offset`. After a shortage, still tries to make the batches
+    /// durable, which needs neither space nor a descriptor for each index.
+    pub(super) fn flush_or_commit(&self, offset: Offset) -> Result<(), LogError> {
+        let Err(error) = self.flush(offset, offset) else { return Ok(()) };
+        if self.health.tolerates(&error) {
+            self.commit(offset.min(self.log_end()))?;
+        }
+        Err(error)
+    }
+
+    /// Flushes for `flush.messages`. Succeeds once the batches are durable.
+    pub(super) fn flush_after_append(self: &Arc<Self>) -> Result<(), LogError> {
+        self.check_open()?;
+        let end = self.log_end();
+        self.defer(TaskKind::Flush, self.flush(end, end))?;
+        self.commit(end)?;
+        self.defer(TaskKind::Checkpoint, self.save_state_if_due())
     }
 
     /// Flushes everything appended before the call.
@@ -78,7 +94,7 @@ impl Shared {
         let mut unsynced = self.flushing.lock();
         self.health.check()?;
         // Needed even without unflushed records: a snapshot may cover deleted segments.
-        self.sync_snapshots(&mut unsynced)?;
+        self.sync_snapshots()?;
         let before = Offset::new(self.flushed.load(Ordering::Acquire));
         if offset <= before {
             // The transaction that held back the recovery point may have been deleted.
@@ -88,6 +104,7 @@ impl Shared {
         // Later appends may miss the syncs below. Earlier ones cannot be truncated, because
         // truncation takes the flush lock.
         let target = new_recovery_point.min(self.log_end());
+        self.writer.lock().index_deferred_aborts(self)?;
         let started = Instant::now();
         let span = self.flush_span(before, target).entered();
         self.sync_files(&mut unsynced)?;
@@ -98,7 +115,7 @@ impl Shared {
             match segment.flush() {
                 // A concurrently deleted segment needs no sync.
                 Ok(()) | Err(SegmentError::Gone { .. }) => {}
-                Err(source) => return Err(self.disk_failed(LogError::Segment { source })),
+                Err(source) => return Err(self.failed(source)),
             }
         }
         self.sync_names()?;
@@ -110,7 +127,7 @@ impl Shared {
         self.flushed.fetch_max(target.get(), Ordering::AcqRel);
         self.commits.raise(target);
         self.store_durable_offset();
-        self.last_flush_ms.store(self.clock.now().get(), Ordering::Release);
+        self.last_flush_ms.store(self.clock.monotonic_ms(), Ordering::Release);
         Ok(())
     }
 
@@ -120,7 +137,9 @@ impl Shared {
         // are recorded under the writer lock, which is held here. Those below the log start offset
         // no longer matter.
         let start = self.log_start();
-        if writer.unindexed.iter().all(|txn| txn.last_offset < start) {
+        if writer.unindexed.iter().all(|txn| txn.last_offset < start)
+            && writer.deferred_aborts.iter().all(|txn| txn.last_offset >= target)
+        {
             self.recovery_point.fetch_max(target.get(), Ordering::AcqRel);
         }
     }
@@ -134,7 +153,7 @@ impl Shared {
     pub(super) fn sync_producer_state(&self) -> Result<(), LogError> {
         let mut unsynced = self.flushing.lock();
         self.health.check()?;
-        if self.sync_snapshots(&mut unsynced)? || !unsynced.is_empty() {
+        if self.sync_snapshots()? || !unsynced.is_empty() {
             self.sync_files(&mut unsynced)?;
             self.sync_names()?;
         }
@@ -150,40 +169,37 @@ impl Shared {
     }
 
     /// Syncs the snapshots written by rolls. Returns whether there were any.
-    fn sync_snapshots(&self, unsynced: &mut Vec<PathBuf>) -> Result<bool, LogError> {
+    fn sync_snapshots(&self) -> Result<bool, LogError> {
         let mut writer = self.writer.lock();
         let offsets = std::mem::take(&mut writer.unsynced_snapshots);
         let there = offsets.iter().filter(|offset| writer.snapshots.offsets().contains(offset));
         let paths = there.map(|offset| writer.snapshots.path(*offset));
         let mut snapshots: Vec<_> = paths.collect();
         drop(writer);
-        let are_some = !snapshots.is_empty();
-        let synced = self.sync_files(&mut snapshots);
-        unsynced.append(&mut snapshots);
-        synced?;
-        if are_some {
-            // Later calls find no pending snapshots and assume durable directory entries.
-            self.sync_names()?;
+        if snapshots.is_empty() {
+            return Ok(false);
         }
-        Ok(are_some)
+        // Later calls find no pending snapshots and assume durable directory entries.
+        let synced = self.sync_files(&mut snapshots).and_then(|()| self.sync_names());
+        synced.inspect_err(|_| self.writer.lock().unsynced_snapshots.extend(offsets))?;
+        Ok(true)
     }
 
     /// Syncs and drains `files`, skipping any that were deleted.
     pub(super) fn sync_files(&self, files: &mut Vec<PathBuf>) -> Result<(), LogError> {
         let io = self.dir.io();
-        while let Some(path) = files.pop() {
-            let Some(name) = path.file_name() else { continue };
+        while let Some(path) = files.last() {
+            let name = path.file_name().unwrap_or_default();
             let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
             let synced = self.by_path(is_gone, |dir| {
                 let path = dir.join(name);
                 io.open(&path, true).and_then(|file| io.sync(&file, &|| path.clone()))
             });
             match synced {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    let source = error;
-                    return Err(self.disk_failed(LogError::Directory { path, source }));
+                Err(source) if source.kind() != ErrorKind::NotFound => {
+                    return Err(self.failed(LogError::Directory { path: path.clone(), source }));
                 }
-                _ => {}
+                _ => drop(files.pop()),
             }
         }
         Ok(())
@@ -210,7 +226,7 @@ impl Shared {
         match self.dir.sync_names() {
             Ok(()) | Err(SegmentError::Gone { .. }) => Ok(()),
             Err(SegmentError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(()),
-            Err(source) => Err(self.disk_failed(LogError::Segment { source })),
+            Err(source) => Err(self.failed(source)),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use super::{Log, LogError, Shared};
@@ -56,6 +57,10 @@ impl DirHealth {
     /// Creates the state of a directory whose background work is recorded on `tasks`.
     pub(crate) fn sharing(dir: PathBuf, policy: ShortagePolicy, tasks: TaskBoard) -> Self {
         Self(Arc::new(Inner { dir, failure: OnceLock::new(), policy, tasks }))
+    }
+
+    pub(crate) fn policy(&self) -> ShortagePolicy {
+        self.0.policy
     }
 
     /// Returns the status of the background work in the directory.
@@ -113,6 +118,12 @@ impl Log {
     #[must_use]
     pub fn tasks(&self) -> &TaskBoard {
         self.shared.health.tasks()
+    }
+
+    /// Returns whether a failure has left state that only reopening the log can repair.
+    #[must_use]
+    pub fn needs_recovery(&self) -> bool {
+        self.shared.needs_recovery.load(Ordering::Acquire)
     }
 
     /// Applies the [`ShortagePolicy`] to an I/O failure outside the log, such as in the cleaner.

@@ -13,11 +13,11 @@ use alluvium_segment::{
 use super::pending_deletions::PendingDeletions;
 use super::state::{StateStore, is_managed};
 use super::{
-    Commits, DirHealth, DropGuard, Effects, Jitter, Log, LogError, LogOptions, LogPosition,
-    LogState, OPEN, SegmentList, Shared, Writer,
+    Commits, DirHealth, DropGuard, Durability, Effects, Jitter, Log, LogError, LogOptions,
+    LogPosition, LogState, OPEN, Retry, SegmentList, Shared, Writer,
 };
 use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
-use crate::{LogConfig, PartitionPath, background};
+use crate::{LogConfig, PartitionPath, TaskKind, background};
 
 impl Log {
     /// Returns a builder for opening a log.
@@ -100,6 +100,9 @@ impl LogOptions {
             && let Some(keeper) = &self.keeper
             && let Err(source) = keeper.lower(loaded.recovery_point)
         {
+            if health.tolerates(&source) {
+                return Err(source.into());
+            }
             health.fail(&Arc::new(LogError::File { source }));
             health.check()?;
         }
@@ -107,8 +110,13 @@ impl LogOptions {
             self.config.is_some() && self.owns_state() && !is_managed(path.log_dir());
         let opening = Opening { partition, config, health, state, store, stores_config };
         let log = self.start(opening, loaded)?;
-        log.shared.save_state()?;
-        log.shared.store_config();
+        if log.shared.durability == Durability::GroupCommit {
+            // After a shortage, the first append tries again.
+            let synced = log.shared.sync_files(&mut log.shared.flushing.lock());
+            log.shared.defer(TaskKind::Flush, synced)?;
+        }
+        log.shared.save_state_or_defer()?;
+        drop(log.shared.defer(TaskKind::Checkpoint, log.shared.store_config()));
         let report = log.load_report().clone();
         for file in report.quarantined() {
             let (log, bytes, file) = (log.name(), file.bytes, file.name);
@@ -135,6 +143,7 @@ impl LogOptions {
     fn start(self, opening: Opening, loaded: LoadedLog) -> Result<Log, LogError> {
         let Opening { partition, config, health, state, store, stores_config } = opening;
         let (dir, now) = (partition.path(), self.clock.now());
+        let monotonic_ms = self.clock.monotonic_ms();
         let mut jitter = Jitter::new(RandomState::new().hash_one(&dir));
         let jitter_ms = config.roll_jitter_ms(jitter.next());
         let birth = Birth::at(now).roll_jitter_ms(i64::try_from(jitter_ms).unwrap_or(0));
@@ -149,6 +158,8 @@ impl LogOptions {
         let deleted = loaded.deleted.iter().map(|name| partition.file_path(*name)).collect();
         effects.delete(config.file_delete_delay_ms(), Vec::new(), deleted);
         let unsynced = loaded.unsynced.iter().map(|name| partition.file_path(*name)).collect();
+        let epochs = ArcSwap::from_pointee(loaded.epochs.clone());
+        let writer_state = (loaded.producers, loaded.snapshots, loaded.epochs);
         let shared = Arc::new(Shared {
             opened_as: dir.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             renamed_to: OnceLock::new(),
@@ -159,6 +170,8 @@ impl LogOptions {
             health,
             lifecycle: AtomicU8::new(OPEN),
             needs_recovery: AtomicBool::new(false),
+            is_interrupted: AtomicBool::new(false),
+            retry: Retry::default(),
             segments: ArcSwap::new(Arc::clone(&segments)),
             log_start: AtomicI64::new(loaded.log_start_offset.get()),
             log_start_limit: AtomicI64::new(i64::MAX),
@@ -175,22 +188,11 @@ impl LogOptions {
             keeps_corruption: self.keep_corruption,
             is_detached: AtomicBool::new(false),
             load_report: loaded.report,
-            last_flush_ms: AtomicI64::new(now.get()),
+            last_flush_ms: AtomicI64::new(monotonic_ms),
             is_flush_scheduled: AtomicBool::new(false),
-            epochs: ArcSwap::from_pointee(loaded.epochs.clone()),
+            epochs,
             layout: Mutex::default(),
-            writer: Mutex::new(Writer {
-                active: Some(active),
-                segments,
-                producers: loaded.producers,
-                snapshots: loaded.snapshots,
-                unsynced_snapshots: Vec::new(),
-                epochs: loaded.epochs,
-                unindexed: Vec::new(),
-                is_unstable_shown: false,
-                located_unstable: None,
-                jitter,
-            }),
+            writer: Mutex::new(Writer::new(active, segments, writer_state, jitter)),
             flushing: Mutex::new(unsynced),
             pending_deletions: PendingDeletions::default(),
             in_flight: Arc::default(),

@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::{Io, Segment};
@@ -29,6 +30,8 @@ struct Waiting {
 pub(super) struct DeletedFiles {
     segments: Vec<Arc<Segment>>,
     snapshots: Vec<PathBuf>,
+    /// Whether an attempt to unlink them has failed.
+    is_overdue: AtomicBool,
 }
 
 impl PendingDeletions {
@@ -45,6 +48,11 @@ impl PendingDeletions {
         self.0.lock().files.clone()
     }
 
+    /// Returns the files that an earlier attempt could not unlink.
+    pub(super) fn overdue(&self) -> Vec<Arc<DeletedFiles>> {
+        self.all().into_iter().filter(|files| files.is_overdue.load(Ordering::Acquire)).collect()
+    }
+
     /// Releases `files` after their deletion. Returns whether they were still waiting.
     fn forget(&self, files: &Arc<DeletedFiles>) -> bool {
         self.0.lock().files.extract_if(.., |kept| Arc::ptr_eq(kept, files)).count() > 0
@@ -58,7 +66,7 @@ impl PendingDeletions {
 
 impl DeletedFiles {
     pub(super) const fn new(segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf>) -> Self {
-        Self { segments, snapshots }
+        Self { segments, snapshots, is_overdue: AtomicBool::new(false) }
     }
 
     fn unlink(&self, io: &Io) -> Result<(), LogError> {
@@ -80,6 +88,13 @@ impl DeletedFiles {
 }
 
 impl Shared {
+    /// Unlinks `files`, or schedules a retry. The caller must not hold the log's locks.
+    pub(super) fn unlink_or_retry(self: &Arc<Self>, files: &Arc<DeletedFiles>) {
+        if self.unlink(files).is_err_and(|error| self.health.tolerates(&error)) {
+            self.schedule_retry();
+        }
+    }
+
     /// Unlinks `files`. They stay pending after a failure.
     pub(super) fn unlink(&self, files: &Arc<DeletedFiles>) -> Result<(), LogError> {
         self.health.check()?;
@@ -91,7 +106,10 @@ impl Shared {
                 self.health.tasks().succeeded(TaskKind::Deletion, log, segments as u64);
             }
             Ok(()) => {}
-            Err(error) => self.health.tasks().failed(TaskKind::Deletion, log, error),
+            Err(error) => {
+                files.is_overdue.store(true, Ordering::Release);
+                self.record_failure(TaskKind::Deletion, error);
+            }
         }
         unlinked
     }

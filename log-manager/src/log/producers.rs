@@ -107,12 +107,13 @@ impl Writer {
     /// Returns the start of the earliest transaction that holds back the last stable offset.
     fn first_unstable(&self, shared: &Shared) -> Option<(Offset, Option<BatchPlace>)> {
         let known = self.producers.first_unstable().map(|txn| (txn.first_offset, txn.place));
-        if self.unindexed.is_empty() {
+        if self.unindexed.is_empty() && self.deferred_aborts.is_empty() {
             return known;
         }
         let is_read = |txn: &&CompletedTxn| txn.last_offset >= shared.log_start();
         let held = self.unindexed.iter().filter(is_read).map(|txn| (txn.first_offset, None));
-        known.into_iter().chain(held).min_by_key(|(offset, _)| *offset)
+        let deferred = self.deferred_aborts.iter().map(|txn| (txn.first_offset, None));
+        known.into_iter().chain(held).chain(deferred).min_by_key(|(offset, _)| *offset)
     }
 
     /// Resolves the position of a transaction that was restored from a snapshot.
@@ -137,6 +138,7 @@ impl Writer {
         }
         self.producers.reset(offset);
         self.unindexed.clear();
+        self.deferred_aborts.clear();
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! The cleaner's interface: a snapshot of the log, and segment replacement.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_record_format::Offset;
@@ -7,6 +8,7 @@ use alluvium_recovery::{ProducerEntry, SnapshotDir, SnapshotStore};
 use alluvium_segment::Segment;
 use alluvium_segment::replace::Replacement;
 
+use super::layout::Change;
 use super::{Effects, Log, LogError, LogPosition, SegmentList, Shared, Writer};
 use crate::LogConfig;
 
@@ -31,6 +33,15 @@ pub struct CleaningView {
     pub config: Arc<LogConfig>,
 }
 
+/// The progress of a segment replacement.
+#[derive(Debug)]
+pub(super) struct Swap {
+    replacement: Replacement,
+    /// The obsolete producer snapshots, once the new segments are published.
+    snapshots: Option<SnapshotDir>,
+    renamed_snapshots: Vec<PathBuf>,
+}
+
 impl CleaningView {
     /// Returns the active segment, which is never compacted.
     #[must_use]
@@ -40,14 +51,17 @@ impl CleaningView {
 }
 
 impl Log {
-    /// Returns the current segments, offsets and config without blocking.
+    /// Returns the current segments, offsets and config.
+    ///
+    /// Blocks only to complete a swap or truncation that a shortage interrupted.
     ///
     /// # Errors
     ///
-    /// Returns `Closed` or `Offline` if the log is out of service.
+    /// Returns `Closed` or `Offline` if the log is out of service, or the shortage if it persists.
     pub fn cleaning_view(&self) -> Result<CleaningView, LogError> {
         let shared = &*self.shared;
         shared.check_open()?;
+        self.shared.finish_interrupted()?;
         // Load the bounds first, so that the segment list covers them.
         let (high_watermark, last_stable_offset) =
             (self.high_watermark(), shared.last_stable_offset());
@@ -94,30 +108,16 @@ impl Log {
     /// Returns `SegmentsChanged` if retention or truncation removed an old segment, or `Closed`. In
     /// both cases the new segments are deleted and the log is unchanged. Returns `Offline` if a
     /// rename or sync fails; the next startup resolves the swap.
-    pub fn replace_segments(&self, mut replacement: Replacement) -> Result<(), LogError> {
+    ///
+    /// After a [`Shortage`](crate::Shortage), the log owns the new segments. It deletes them if the
+    /// swap had not started, and otherwise completes the swap once it can.
+    pub fn replace_segments(&self, replacement: Replacement) -> Result<(), LogError> {
         let shared = &self.shared;
-        let layout = shared.layout.lock();
-        let fits = shared.check_open().and_then(|()| replaced(shared, &replacement));
-        if let Err(error) = fits {
-            drop(layout);
-            discard(&error, replacement.new_segments());
-            return Err(error);
-        }
-        // The newer records, transaction markers and snapshots that supersede the removed records
-        // must be durable first.
-        shared.sync_producer_state()?;
-        shared.flush_all()?;
+        let (old, new) = (replacement.old_segments().len(), replacement.new_segments().len());
         let mut effects = Effects::default();
-        shared.swap(&mut replacement, &mut effects).map_err(|error| shared.disk_failed(error))?;
-        drop(layout);
+        let replaced = shared.replace(replacement, &mut effects);
         effects.run(shared);
-        tracing::info!(
-            log = shared.name(),
-            old = replacement.old_segments().len(),
-            new = replacement.new_segments().len(),
-            "replaced segments"
-        );
-        Ok(())
+        replaced.inspect(|()| tracing::info!(log = shared.name(), old, new, "replaced segments"))
     }
 
     /// Takes the log directory offline after an I/O failure outside the log, such as in the
@@ -131,21 +131,44 @@ impl Log {
 }
 
 impl Shared {
-    /// Performs the swap, holding the writer lock only to publish the new list.
-    fn swap(&self, replacement: &mut Replacement, effects: &mut Effects) -> Result<(), LogError> {
+    fn replace(&self, replacement: Replacement, effects: &mut Effects) -> Result<(), LogError> {
+        let ready = self.lock_layout(effects).and_then(|layout| {
+            self.check_open()?;
+            replaced(self, &replacement)?;
+            // The newer records, transaction markers and snapshots that supersede the removed
+            // records must be durable first.
+            self.sync_producer_state()?;
+            self.flush_all().map(|()| layout)
+        });
+        let mut layout = ready.inspect_err(|error| discard(error, replacement.new_segments()))?;
+        let swap = Swap { replacement, snapshots: None, renamed_snapshots: Vec::new() };
+        self.run_change(&mut layout, Change::Swap(swap), effects).map(drop)
+    }
+
+    /// Performs or resumes the swap. The caller holds the layout lock.
+    pub(super) fn swap(&self, swap: &mut Swap, effects: &mut Effects) -> Result<(), LogError> {
+        self.rename_and_publish(swap).map_err(|error| self.failed(error))?;
+        let delay_ms = self.config.load().file_delete_delay_ms();
+        let snapshots = std::mem::take(&mut swap.renamed_snapshots);
+        effects.delete(delay_ms, swap.replacement.old_segments().to_vec(), snapshots);
+        Ok(())
+    }
+
+    /// Holds the writer lock only to publish the new list.
+    fn rename_and_publish(&self, swap: &mut Swap) -> Result<(), LogError> {
+        let Swap { replacement, snapshots, renamed_snapshots } = swap;
         replacement.to_swap()?;
-        let mut snapshots = self.writer.lock().publish_replacement(self, replacement)?;
+        let snapshots = match snapshots {
+            Some(snapshots) => snapshots,
+            None => snapshots.insert(self.writer.lock().publish_replacement(self, replacement)?),
+        };
         replacement.retire_unsynced()?;
-        let mut pending_deletions = Vec::new();
         for base in snapshots.offsets().clone() {
             let snapshot = snapshots.mark_deleted(base)?;
-            pending_deletions.extend(snapshot.map(|name| self.dir.file_path(name)));
+            renamed_snapshots.extend(snapshot.map(|name| self.dir.file_path(name)));
         }
         // Old files are not removed before the new names are durable.
-        replacement.retire()?;
-        let delay_ms = self.config.load().file_delete_delay_ms();
-        effects.delete(delay_ms, replacement.old_segments().to_vec(), pending_deletions);
-        Ok(())
+        Ok(replacement.retire()?)
     }
 }
 

@@ -10,9 +10,8 @@ use tracing::field::Empty;
 
 use super::segments::bytes_of;
 use super::{Effects, Log, LogError, SegmentList, Shared, Writer};
-use crate::LogConfig;
-use crate::RetentionPlan;
 use crate::retention::{RetentionFinding, RetentionRule, RetentionState, RuleEvaluator};
+use crate::{LogConfig, RetentionPlan, TaskKind};
 
 impl Log {
     /// Deletes the oldest segments that retention no longer keeps, and returns their number.
@@ -37,7 +36,8 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed`, or `Segment` if timestamps cannot be read. A failed rename takes the log
-    /// directory `Offline`. Segments already deleted stay deleted.
+    /// directory `Offline`, unless the cause is a [`Shortage`](crate::Shortage) that the
+    /// [`ShortagePolicy`](crate::ShortagePolicy) retries. Segments already deleted stay deleted.
     pub fn delete_old_segments(&self) -> Result<usize, LogError> {
         let config = self.config();
         self.apply_retention(RetentionRule::of(&config), &config, None)
@@ -54,9 +54,13 @@ impl Log {
         let mut effects = Effects::default();
         let deleted = shared.delete_old_segments(rules, config, uploaded, &mut effects);
         effects.run(shared);
+        match &deleted {
+            Ok(count) => self.tasks().succeeded(TaskKind::Retention, self.name(), *count as u64),
+            Err(error) => shared.record_failure(TaskKind::Retention, error),
+        }
         if !matches!(deleted, Ok(0)) {
             shared.notifier.notify();
-            shared.save_state()?;
+            shared.save_state_or_defer()?;
         }
         deleted
     }
@@ -72,7 +76,12 @@ impl Log {
         let shared = &self.shared;
         let _running = shared.in_flight.begin();
         shared.check_open()?;
-        shared.pending_deletions.all().iter().try_for_each(|files| shared.unlink(files))
+        let pending = shared.pending_deletions.all();
+        pending.iter().try_for_each(|files| shared.unlink(files)).inspect_err(|error| {
+            if shared.health.tolerates(error) {
+                shared.schedule_retry();
+            }
+        })
     }
 
     /// Returns what [`delete_old_segments`](Self::delete_old_segments) would do with each segment
@@ -91,7 +100,7 @@ impl Log {
     /// Advances the log start offset to `offset`, and returns whether it moved.
     ///
     /// The next [`delete_old_segments`](Self::delete_old_segments) deletes segments entirely below
-    /// it.
+    /// it. If a shortage prevents storing the new offset, that is retried in the background.
     ///
     /// Source: `UnifiedLog.maybeIncrementLogStartOffset` in Kafka.
     ///
@@ -102,14 +111,13 @@ impl Log {
     pub fn increment_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
         let shared = &self.shared;
         let mut effects = Effects::default();
-        let mut writer = shared.writer.lock();
-        shared.check_open()?;
+        let mut writer = shared.lock_untruncated()?;
         let moved = writer.increment_log_start(shared, offset, &mut effects);
         drop(writer);
         effects.run(shared);
         if matches!(moved, Ok(true)) {
             shared.notifier.notify();
-            shared.save_state()?;
+            shared.save_state_or_defer()?;
         }
         moved
     }
@@ -214,7 +222,7 @@ impl Shared {
         for &rule in rules {
             loop {
                 // Released after each chunk, so that a waiting truncation can proceed.
-                let layout = self.layout.lock();
+                let layout = self.lock_layout(effects)?;
                 let gone = self.delete_for(rule, config, uploaded, effects)?;
                 drop(layout);
                 deleted += gone.len();
@@ -244,7 +252,7 @@ impl Shared {
         if count == 0 {
             return Ok(Vec::new());
         }
-        let mut deletes_all = false;
+        let mut rolled = None;
         let mut writer = self.writer.lock();
         self.check_open()?;
         let watermark = self.high_watermark.load().offset;
@@ -256,33 +264,56 @@ impl Shared {
                 return Ok(Vec::new());
             }
             if count == segments.len() {
-                writer.roll(self, config, None, effects)?;
-                deletes_all = true;
+                match writer.roll(self, config, None, effects) {
+                    Ok(_) => rolled = Some(Ok(())),
+                    // Deleting the sealed segments frees the space for the next attempt.
+                    Err(error) if count > 1 && self.health.tolerates(&error) => {
+                        (count, rolled) = (count - 1, Some(Err(error)));
+                    }
+                    Err(error) => return Err(error),
+                }
             }
         }
         tracing::info!(log = self.name(), count, ?rule, "deleting old segments");
         let mut leaving = writer.expire_first(count, uploaded.is_some(), self, effects)?;
         drop(writer);
-        // From here on, only the snapshots record the producers of these segments.
-        self.sync_producer_state()?;
-        if deletes_all {
-            self.sync_new_segment_entry()?;
-        }
-        if uploaded.is_some() {
-            // Recovery cannot rebuild the epochs of remote segments.
-            self.write_epochs()?;
-        }
-        let is_start_kept = uploaded.is_none() && self.keep_log_start(count)?;
-        let (snapshots, removed) = self.rename_all(&mut leaving, is_start_kept);
-        let Expired { segments: gone, .. } = leaving;
+        let deletes_all = matches!(rolled, Some(Ok(())));
+        let mut snapshots = Vec::new();
+        let (count, removed) = match self.prepare_deletion(count, deletes_all, uploaded.is_some()) {
+            Ok(is_start_kept) => self.rename_all(&mut leaving, is_start_kept, &mut snapshots),
+            Err(error) => (0, Err(error)),
+        };
+        let mut gone = leaving.segments;
+        gone.truncate(count);
         let mut writer = self.writer.lock();
+        // The next pass deletes what is left, because it is below the log start offset.
+        writer.snapshots.restore(leaving.snapshots);
         // Publish even after a failed rename, so that the list matches the disk.
         let list = writer.segments.without_first(gone.len());
         writer.publish_segments(self, list);
         drop(writer);
         crate::metrics::segments_deleted(gone.len());
         effects.delete(config.file_delete_delay_ms(), gone.clone(), snapshots);
-        removed.map(|()| gone)
+        removed.and(rolled.unwrap_or(Ok(()))).map(|()| gone)
+    }
+
+    /// Makes durable what must outlive `count` segments. Returns whether the log start offset is.
+    fn prepare_deletion(
+        &self,
+        count: usize,
+        deletes_all: bool,
+        is_uploaded: bool,
+    ) -> Result<bool, LogError> {
+        // From here on, only the snapshots record the producers of these segments.
+        self.sync_producer_state()?;
+        if deletes_all {
+            self.sync_new_segment_entry()?;
+        }
+        if is_uploaded {
+            // Recovery cannot rebuild the epochs of remote segments.
+            return self.write_epochs().map(|()| false);
+        }
+        self.keep_log_start(count)
     }
 
     /// Counts the oldest segments that have expired under `rule`, up to one chunk.
@@ -305,14 +336,14 @@ impl Shared {
         Ok(count)
     }
 
-    /// Marks segments as deleted, oldest first. Keeps the renamed ones in `leaving`, and returns
-    /// the paths of their snapshots.
+    /// Marks segments as deleted, oldest first, and collects the paths of their snapshots. Returns
+    /// how many can leave the list.
     fn rename_all(
         &self,
         leaving: &mut Expired,
         is_start_kept: bool,
-    ) -> (Vec<PathBuf>, Result<(), LogError>) {
-        let mut snapshots = Vec::new();
+        snapshots: &mut Vec<PathBuf>,
+    ) -> (usize, Result<(), LogError>) {
         let mut gone = 0;
         let removed = leaving.segments.iter().try_for_each(|oldest| {
             // Stop early if a close is waiting.
@@ -321,16 +352,17 @@ impl Shared {
                 // Order the renames on disk, so that a crash cannot leave a gap.
                 self.sync_names()?;
             }
-            let renamed = self.mark_deleted(oldest, &mut leaving.snapshots, &mut snapshots);
-            renamed.map_err(|error| self.disk_failed(error))?;
+            let renamed = self.mark_deleted(oldest, &mut leaving.snapshots, snapshots);
+            renamed.map_err(|error| self.failed(error))?;
             gone += 1;
             Ok(())
         });
-        leaving.segments.truncate(gone);
         // Sync before publishing the list. Checkpoints then omit the log start offset, so a segment
         // that reappeared after a crash would be readable.
-        let synced = self.sync_names();
-        (snapshots, removed.and(synced))
+        match self.sync_names() {
+            Err(error) if self.health.tolerates(&error) => (0, Err(error)),
+            synced => (gone, removed.and(synced)),
+        }
     }
 
     /// Checkpoints the log start offset if that saves syncs. Returns whether it did.
@@ -340,7 +372,7 @@ impl Shared {
             return Ok(false);
         };
         let kept = keeper.keep_log_start(self.log_start());
-        kept.map_err(|source| self.disk_failed(LogError::File { source }))
+        kept.map_err(|source| self.failed(source))
     }
 
     /// Adds the `.deleted` suffix to a segment's files and its producer snapshot.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_record_format::{BatchHeader, Offset};
+use alluvium_recovery::{FileAction, FileError};
 use alluvium_segment::platform::blocking;
 use alluvium_segment::{
     ActiveSegment, Birth, FileKind, RollInput, Segment, SegmentError, SegmentFileName, Suffix,
@@ -58,7 +59,13 @@ impl Log {
     /// Returns `Segment` or `File` if a file cannot be created. Returns `Closed` or `Offline` if
     /// the log is out of service.
     pub fn roll(&self) -> Result<Offset, LogError> {
-        self.change(|writer, shared, config, effects| writer.roll(shared, config, None, effects))
+        let shared = &self.shared;
+        let mut effects = Effects::default();
+        let rolled =
+            shared.lock_untruncated()?.roll(shared, &shared.config.load(), None, &mut effects);
+        effects.run(shared);
+        shared.notifier.notify();
+        rolled
     }
 }
 
@@ -70,6 +77,13 @@ impl Shared {
         }
         let writer = self.writer.try_lock_for(MAX_LOCK_WAIT);
         writer.unwrap_or_else(|| blocking::run(|| self.writer.lock()))
+    }
+
+    /// Writes the producer snapshot that a shortage kept the last roll from writing.
+    pub(super) fn take_owed_snapshot(&self) -> Result<(), LogError> {
+        let mut writer = self.writer.lock();
+        self.check_open()?;
+        if writer.owes_snapshot { writer.take_roll_snapshot() } else { Ok(()) }
     }
 }
 
@@ -92,7 +106,13 @@ impl Writer {
             max_age_ms: i64::try_from(config.roll_ms()).unwrap_or(i64::MAX),
             now: incoming.now,
         };
-        let Some(reason) = self.active_mut().should_roll(&input)? else { return Ok(()) };
+        let reason = match self.interrupted_roll {
+            Some(_) => None,
+            None => match self.active_mut().should_roll(&input)? {
+                None => return Ok(()),
+                reason => reason,
+            },
+        };
         let base =
             blocking::run(|| self.roll(shared, config, Some(incoming.first_offset), effects))?;
         tracing::debug!(log = shared.name(), base = base.get(), ?reason, "rolled a new segment");
@@ -114,28 +134,74 @@ impl Writer {
     ) -> Result<Offset, LogError> {
         let base = expected.unwrap_or(Offset::new(0)).max(shared.log_end());
         let _span = tracing::info_span!("roll", log = shared.name(), base = base.get()).entered();
+        self.index_deferred_aborts(shared)?;
+        self.remove_unused_segment(shared)?;
         let segments = Arc::clone(&self.segments);
         let active = segments.active();
         if active.base_offset() == base && active.size_bytes() == 0 {
             let begun = self.recreate_active(shared, config, base, effects);
-            begun.map_err(|error| shared.disk_failed(error))?;
+            begun.map_err(|error| shared.failed(error))?;
         } else if base <= active.base_offset() {
             return Err(LogError::SegmentExists { base });
         } else {
-            let next = self.new_segment(shared, config, base)?;
-            let list = segments.with(next.segment());
-            self.seal_active(shared)?;
-            self.active = Some(next);
-            self.publish_segments(shared, list);
+            let next = self.replace_active(shared, config, base);
+            let next = next.inspect_err(|_| self.note_leftover(shared, base))?;
+            self.publish_segments(shared, segments.with(&next));
         }
+        self.interrupted_roll = None;
         // The roll has taken effect even if the snapshot fails.
         self.cap_high_watermark(shared);
         effects.flush_to(base);
         crate::metrics::rolled();
         self.producers.set_map_end_offset(base);
+        match self.take_roll_snapshot() {
+            Err(error) if shared.health.tolerates(&error) => {
+                self.owes_snapshot = true;
+                effects.retry();
+            }
+            taken => taken?,
+        }
+        Ok(base)
+    }
+
+    /// Writes the producer snapshot at the active segment's base offset, without syncing it.
+    pub(super) fn take_roll_snapshot(&mut self) -> Result<(), LogError> {
         let snapshot = self.producers.take_snapshot(&mut self.snapshots, false)?;
         self.unsynced_snapshots.extend(snapshot);
-        Ok(base)
+        self.owes_snapshot = false;
+        Ok(())
+    }
+
+    /// Seals the active segment and returns its successor. Concurrent reads continue.
+    fn replace_active(
+        &mut self,
+        shared: &Shared,
+        config: &LogConfig,
+        base: Offset,
+    ) -> Result<Arc<Segment>, LogError> {
+        let next = self.new_segment(shared, config, base)?;
+        self.interrupted_roll = Some(base);
+        self.active_mut().prepare_seal().map_err(|source| shared.failed(source))?;
+        let segment = Arc::clone(next.segment());
+        let sealed = self.active.take().map_or(Ok(()), |active| active.seal().map(drop));
+        // Only recovery can repair a partially sealed segment.
+        sealed.map_err(|source| shared.disk_failed(source.into()))?;
+        self.active = Some(next);
+        Ok(segment)
+    }
+
+    /// Deletes the empty file that a failed roll may have left at `base`. If that fails too, blocks
+    /// appends to the active segment, which would overlap the file at the next startup.
+    fn note_leftover(&mut self, shared: &Shared, base: Offset) {
+        if shared.health.failure().is_none() && remove_unused_log(shared, base).is_err() {
+            self.interrupted_roll = Some(base);
+        }
+    }
+
+    /// Deletes the empty file that an interrupted roll left after the active segment.
+    pub(super) fn remove_unused_segment(&self, shared: &Shared) -> Result<(), LogError> {
+        let unused = self.interrupted_roll.filter(|it| *it > self.segments.active().base_offset());
+        unused.map_or(Ok(()), |base| Ok(remove_unused_log(shared, base)?))
     }
 
     /// Publishes a new segment list to readers.
@@ -154,7 +220,7 @@ impl Writer {
     ) -> Result<(), LogError> {
         let mut all = self.segments.to_vec();
         let old = Arc::clone(self.segments.active());
-        self.active = None;
+        self.interrupted_roll = Some(base);
         old.rename(Suffix::Deleted)?;
         let next = self.new_segment(shared, config, base)?;
         all.pop();
@@ -167,6 +233,18 @@ impl Writer {
 
     /// Creates a segment, replacing leftover files with the same name.
     pub(super) fn new_segment(
+        &mut self,
+        shared: &Shared,
+        config: &LogConfig,
+        base: Offset,
+    ) -> Result<ActiveSegment, LogError> {
+        if shared.commits.is_prepared() {
+            return shared.dir.reserving_sync(|| self.create_segment(shared, config, base))?;
+        }
+        self.create_segment(shared, config, base)
+    }
+
+    fn create_segment(
         &mut self,
         shared: &Shared,
         config: &LogConfig,
@@ -193,13 +271,6 @@ impl Writer {
         }
     }
 
-    /// Seals the active segment. Concurrent reads continue.
-    fn seal_active(&mut self, shared: &Shared) -> Result<(), LogError> {
-        let Some(active) = self.active.take() else { return Ok(()) };
-        // Only recovery can repair a partially sealed segment.
-        active.seal().map(drop).map_err(|source| shared.disk_failed(LogError::Segment { source }))
-    }
-
     /// Makes a sealed segment active again.
     pub(super) fn reopen_active(
         &mut self,
@@ -218,4 +289,22 @@ impl Writer {
         let jitter_ms = config.roll_jitter_ms(self.jitter.next());
         Birth::at(shared.clock.now()).roll_jitter_ms(i64::try_from(jitter_ms).unwrap_or(0))
     }
+}
+
+/// Deletes the log file at `base`, past the active segment, if it is a regular file.
+fn remove_unused_log(shared: &Shared, base: Offset) -> Result<(), FileError> {
+    let path = shared.dir.file_path(SegmentFileName::new(base, FileKind::Log));
+    let removed = path.symlink_metadata().and_then(|found| {
+        if found.is_file() {
+            shared.dir.io().remove(&path)
+        } else {
+            Err(ErrorKind::NotFound.into())
+        }
+    });
+    match removed {
+        Ok(()) => shared.dir.names_changed(),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => return Err(FileError::io(&path, FileAction::Remove, error)),
+    }
+    Ok(())
 }

@@ -3,8 +3,9 @@
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::EpochEntry;
 
+use super::truncate::Goal;
 use super::{Log, LogError};
-use crate::RetentionRule;
+use crate::{RetentionRule, TaskKind};
 
 impl Log {
     /// Returns the leader epoch history, oldest first.
@@ -57,7 +58,7 @@ impl Log {
         let config = self.config();
         let local = config.to_builder().remote_storage(false).build().unwrap_or(config);
         self.shared.config.store(local.into());
-        self.shared.store_config();
+        drop(self.shared.defer(TaskKind::Checkpoint, self.shared.store_config()));
         let start = self.local_log_start_offset();
         self.increment_high_watermark(start)?;
         self.increment_log_start_offset(start).map(drop)
@@ -81,10 +82,7 @@ impl Log {
         epochs: &[EpochEntry],
         producer_snapshot: &[u8],
     ) -> Result<(), LogError> {
-        self.with_truncation_locks(offset, log_start_offset, |writer, shared, config, effects| {
-            let (remote, state) = (log_start_offset..offset, (epochs, producer_snapshot));
-            let restarted = writer.restart_after(shared, config, remote, state, effects);
-            restarted.map_err(|error| shared.disk_failed(error))
-        })
+        let goal = Goal::AfterRemote(epochs.to_vec(), producer_snapshot.to_vec());
+        self.truncate(log_start_offset..offset, goal).map(drop)
     }
 }

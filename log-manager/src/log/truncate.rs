@@ -1,6 +1,8 @@
 //! Truncating the tail of a log, or the whole log.
 
+use std::mem::take;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,9 +10,43 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{EpochEntry, SnapshotStore};
 use alluvium_segment::Segment;
 
+use super::layout::Change;
 use super::{Effects, Log, LogError, SegmentList, Shared, Writer};
 use crate::LogConfig;
 use crate::sync::MutexGuard;
+
+/// A truncation and its progress. Every step can be repeated.
+#[derive(Debug)]
+pub(super) struct Truncation {
+    /// The largest log start offset, and the log end offset, to leave behind.
+    offsets: Range<Offset>,
+    goal: Goal,
+    has_started: bool,
+    /// The segments to delete, oldest first.
+    segments: Vec<Arc<Segment>>,
+    renamed_snapshots: Vec<PathBuf>,
+}
+
+/// What a truncation leaves.
+#[derive(Debug)]
+pub(super) enum Goal {
+    /// The records below the offset. Becomes another goal when the truncation starts.
+    Prefix,
+    /// Every record, without the epochs that start at the log end.
+    Records,
+    /// The first segments, the last of which is shortened.
+    Segments,
+    /// An empty log, with or without the epochs below its end.
+    Empty { keeps_epochs: bool },
+    /// An empty log, with the epochs and the producer snapshot of a remote segment.
+    AfterRemote(Vec<EpochEntry>, Vec<u8>),
+}
+
+impl Truncation {
+    pub(super) const fn has_started(&self) -> bool {
+        self.has_started
+    }
+}
 
 impl Log {
     /// Deletes all records at or after `offset`, and returns whether there were any.
@@ -30,22 +66,11 @@ impl Log {
     ///
     /// Returns `IllegalOffset` if `offset` is negative, or `Closed`. An I/O failure takes the log
     /// directory `Offline`, and recovery repairs the partial truncation.
+    ///
+    /// After a [`Shortage`](crate::Shortage), the truncation has either not started, or completes
+    /// before the next append and in the background. Repeat the call to be sure of the outcome.
     pub fn truncate_to(&self, offset: Offset) -> Result<bool, LogError> {
-        self.with_truncation_locks(offset, offset, |writer, shared, config, effects| {
-            let end = shared.log_end();
-            if offset >= end {
-                return writer.truncate_epochs(shared, end).map(|()| false);
-            }
-            let truncated = if offset < writer.segments.first().base_offset() {
-                // The records below `offset` are still in remote storage, and are found by epoch.
-                let start =
-                    if config.remote_storage() { shared.log_start().min(offset) } else { offset };
-                writer.restart_at(shared, config, start..offset, start < offset, effects)
-            } else {
-                writer.truncate(shared, config, offset, effects)
-            };
-            truncated.map(|()| true).map_err(|error| shared.disk_failed(error))
-        })
+        self.truncate(offset..offset, Goal::Prefix)
     }
 
     /// Deletes all records and restarts the log at `offset`.
@@ -64,66 +89,25 @@ impl Log {
         log_start_offset: Option<Offset>,
     ) -> Result<(), LogError> {
         let start = log_start_offset.unwrap_or(offset);
-        self.with_truncation_locks(offset, start, |writer, shared, config, effects| {
-            let restarted = writer.restart_at(shared, config, start..offset, false, effects);
-            restarted.map_err(|error| shared.disk_failed(error))
-        })
+        self.truncate(start..offset, Goal::Empty { keeps_epochs: false }).map(drop)
     }
 
-    /// Runs `work` under the writer lock, then schedules its deferred effects and wakes waiters.
-    pub(super) fn change<T>(
-        &self,
-        work: impl FnOnce(&mut Writer, &Shared, &LogConfig, &mut Effects) -> Result<T, LogError>,
-    ) -> Result<T, LogError> {
-        self.change_holding(self.shared.writer.lock(), (), work)
-    }
-
-    /// Like [`change`](Self::change), but excludes flushes, retention and compaction swaps. First
-    /// lowers the stored recovery point to `offset` and the stored log start offset to `start`.
-    pub(super) fn with_truncation_locks<T>(
-        &self,
-        offset: Offset,
-        start: Offset,
-        work: impl FnOnce(&mut Writer, &Shared, &LogConfig, &mut Effects) -> Result<T, LogError>,
-    ) -> Result<T, LogError> {
+    /// Runs a truncation and its deferred effects. Returns whether the log ended past `offsets`.
+    pub(super) fn truncate(&self, offsets: Range<Offset>, goal: Goal) -> Result<bool, LogError> {
         let shared = &self.shared;
         shared.check_open()?;
         // Validate first, so that a negative offset is never checkpointed.
-        check_truncation(offset, start)?;
-        let layout = shared.layout.lock();
-        let flushing = shared.flushing.lock();
-        shared.lower_durable_offset(offset)?;
-        shared.lower_state(offset, start)?;
-        loop {
-            let limit = shared.lower_log_start(start)?;
-            shared.lower_recovery_point(offset)?;
-            let writer = shared.writer.lock();
-            // Retry if the log start offset advanced concurrently and raised the recovery point.
-            if !shared.is_recovered_above(offset)
-                && (limit.is_some() || !shared.is_below_log_start(start))
-            {
-                let done = self.change_holding(writer, (limit, flushing, layout), work)?;
-                return shared.save_state().map(|()| done);
-            }
-        }
-    }
-
-    fn change_holding<T, H>(
-        &self,
-        mut writer: MutexGuard<'_, Writer>,
-        held: H,
-        work: impl FnOnce(&mut Writer, &Shared, &LogConfig, &mut Effects) -> Result<T, LogError>,
-    ) -> Result<T, LogError> {
-        let shared = &self.shared;
-        let config = shared.config.load();
+        check_truncation(offsets.end, offsets.start)?;
         let mut effects = Effects::default();
-        shared.check_open()?;
-        let result = work(&mut writer, shared, &config, &mut effects);
-        drop(writer);
-        drop(held);
+        let truncated = shared.lock_layout(&mut effects).and_then(|mut layout| {
+            let (segments, renamed_snapshots) = Default::default();
+            let truncation =
+                Truncation { offsets, goal, has_started: false, segments, renamed_snapshots };
+            shared.run_change(&mut layout, Change::Truncation(truncation), &mut effects)
+        });
         effects.run(shared);
         shared.notifier.notify();
-        result
+        truncated.and_then(|had_records| shared.save_state_or_defer().map(|()| had_records))
     }
 }
 
@@ -152,6 +136,51 @@ impl Drop for LogStartLimit<'_> {
 }
 
 impl Shared {
+    /// Takes the writer lock of an open log, after completing any interrupted truncation.
+    pub(super) fn lock_untruncated(self: &Arc<Self>) -> Result<MutexGuard<'_, Writer>, LogError> {
+        loop {
+            let writer = self.lock_writer();
+            self.check_open()?;
+            if !writer.is_truncating {
+                return Ok(writer);
+            }
+            drop(writer);
+            self.finish_change()?;
+        }
+    }
+
+    /// Runs or resumes a truncation, excluding flushes and appends. First lowers the stored
+    /// recovery point and log start offset. The caller holds the layout lock.
+    ///
+    /// Returns whether any records were deleted.
+    pub(super) fn run_truncation(
+        &self,
+        truncation: &mut Truncation,
+        effects: &mut Effects,
+    ) -> Result<bool, LogError> {
+        let _flushing = self.flushing.lock();
+        let Range { start, end: offset } = truncation.offsets;
+        self.lower_durable_offset(offset)?;
+        self.lower_state(offset, start)?;
+        loop {
+            let limit = self.lower_log_start(start)?;
+            self.lower_recovery_point(offset)?;
+            let mut writer = self.writer.lock();
+            // Retry if the log start offset advanced concurrently and raised the recovery point.
+            if self.is_recovered_above(offset)
+                || (limit.is_none() && self.is_below_log_start(start))
+            {
+                continue;
+            }
+            self.check_open()?;
+            let config = self.config.load();
+            let result = writer.run_truncation(self, &config, truncation, effects);
+            writer.is_truncating = result.is_err() && truncation.has_started;
+            result.map_err(|error| self.failed(error))?;
+            return Ok(!matches!(truncation.goal, Goal::Records));
+        }
+    }
+
     /// Lowers the stored log start offset to `start` ahead of a truncation.
     fn lower_log_start(&self, start: Offset) -> Result<Option<LogStartLimit<'_>>, LogError> {
         self.check_open()?;
@@ -163,7 +192,7 @@ impl Shared {
         let limit = LogStartLimit(self);
         if let Some(keeper) = &self.keeper {
             let lowered = keeper.lower_log_start(start);
-            lowered.map_err(|source| self.disk_failed(LogError::File { source }))?;
+            lowered.map_err(|source| self.failed(source))?;
         }
         Ok(Some(limit))
     }
@@ -179,9 +208,15 @@ impl Shared {
         if !self.is_recovered_above(offset) {
             return Ok(());
         }
-        self.recovery_point.fetch_min(offset.get(), Ordering::AcqRel);
+        let before = self.recovery_point.fetch_min(offset.get(), Ordering::AcqRel);
         let Some(keeper) = &self.keeper else { return Ok(()) };
-        keeper.lower(offset).map_err(|source| self.disk_failed(LogError::File { source }))
+        keeper.lower(offset).map_err(|source| {
+            if self.health.tolerates(&source) {
+                // Otherwise the next attempt would skip the keeper.
+                self.recovery_point.fetch_max(before, Ordering::AcqRel);
+            }
+            self.failed(source)
+        })
     }
 
     /// Marks everything at or after `offset` as unsynced.
@@ -198,10 +233,79 @@ impl Shared {
 }
 
 impl Writer {
+    fn run_truncation(
+        &mut self,
+        shared: &Shared,
+        config: &LogConfig,
+        truncation: &mut Truncation,
+        effects: &mut Effects,
+    ) -> Result<(), LogError> {
+        if !truncation.has_started {
+            self.remove_unused_segment(shared)?;
+            self.start_truncation(shared, config, truncation);
+        }
+        let Range { start, end: offset } = truncation.offsets;
+        let (log, to) = (shared.name(), offset.get());
+        if matches!(truncation.goal, Goal::Records) {
+            return self.truncate_epochs(shared, shared.log_end());
+        }
+        let _span = tracing::info_span!("truncate", log, to).entered();
+        if matches!(truncation.goal, Goal::Segments) {
+            tracing::info!(log, to, "Truncating log");
+            self.truncate(shared, config, truncation)?;
+        } else {
+            tracing::info!(log, at = to, "Truncating and starting log");
+            self.restart(shared, config, truncation)?;
+            shared.log_start.store(start.get(), Ordering::Release);
+            self.rebuild_producers(shared, offset)?;
+            self.set_high_watermark(shared, offset);
+        }
+        let Truncation { segments, renamed_snapshots, .. } = truncation;
+        effects.delete(config.file_delete_delay_ms(), take(segments), take(renamed_snapshots));
+        Ok(())
+    }
+
+    /// Chooses the segments to delete. Changes no file.
+    fn start_truncation(&mut self, shared: &Shared, config: &LogConfig, it: &mut Truncation) {
+        let offset = it.offsets.end;
+        it.has_started = true;
+        if matches!(it.goal, Goal::Prefix) {
+            it.goal = if offset >= shared.log_end() {
+                Goal::Records
+            } else if offset >= self.segments.first().base_offset() {
+                Goal::Segments
+            } else {
+                // The records below `offset` are still in remote storage, and are found by epoch.
+                if config.remote_storage() {
+                    it.offsets.start = shared.log_start().min(offset);
+                }
+                Goal::Empty { keeps_epochs: it.offsets.start < offset }
+            };
+        }
+        if matches!(it.goal, Goal::Records) {
+            return;
+        }
+        (self.located_unstable, self.interrupted_roll, self.owes_snapshot) = (None, None, false);
+        let keeps_records = matches!(it.goal, Goal::Segments);
+        self.deferred_aborts.retain(|txn| keeps_records && txn.last_offset < offset);
+        it.segments = self.segments.to_vec();
+        if keeps_records {
+            let keep = it.segments.partition_point(|segment| segment.base_offset() <= offset);
+            let kept: Vec<_> = it.segments.drain(..keep).collect();
+            // Hide the records from readers before deleting them.
+            shared.log_end.store(offset.get(), Ordering::Release);
+            if it.segments.is_empty() {
+                return;
+            }
+            self.publish_segments(shared, SegmentList::new(&kept));
+        }
+        self.active = None;
+    }
+
     /// Durably removes epochs that start at or after `offset`. An epoch that reappeared after a
     /// crash would cover records that a follower has since appended in an older epoch.
     fn truncate_epochs(&mut self, shared: &Shared, offset: Offset) -> Result<(), LogError> {
-        if !self.epochs.truncate_from_end(offset) {
+        if !self.epochs.truncate_from_end(offset) && !self.is_truncating {
             return Ok(());
         }
         self.publish_epochs(shared);
@@ -212,24 +316,14 @@ impl Writer {
         &mut self,
         shared: &Shared,
         config: &LogConfig,
-        offset: Offset,
-        effects: &mut Effects,
+        truncation: &mut Truncation,
     ) -> Result<(), LogError> {
-        let to = offset.get();
-        let _span = tracing::info_span!("truncate", log = shared.name(), to).entered();
-        tracing::info!(log = shared.name(), to, "Truncating log");
-        self.located_unstable = None;
-        let mut kept = self.segments.to_vec();
-        let keep = kept.partition_point(|segment| segment.base_offset() <= offset);
-        let gone = kept.split_off(keep);
-        // Hide the records from readers before deleting them.
-        shared.log_end.store(offset.get(), Ordering::Release);
-        if !gone.is_empty() {
-            self.publish_segments(shared, SegmentList::new(&kept));
+        let offset = truncation.offsets.end;
+        if self.active.is_none() {
             let last = Arc::clone(self.segments.active());
             self.reopen_active(shared, config, last)?;
-            self.remove_last(shared, config, gone, effects)?;
         }
+        self.remove_last(shared, truncation)?;
         let now = shared.clock.now();
         self.active_mut().truncate_to(offset, now)?;
         self.segments.publish_end();
@@ -242,21 +336,13 @@ impl Writer {
         Ok(())
     }
 
-    /// Marks trailing segments and their snapshots as deleted, newest first, and schedules the
-    /// unlinks. Each rename is durable before the next step, so a crash leaves no gap.
-    fn remove_last(
-        &mut self,
-        shared: &Shared,
-        config: &LogConfig,
-        segments: Vec<Arc<Segment>>,
-        effects: &mut Effects,
-    ) -> Result<(), LogError> {
-        let mut snapshots = Vec::new();
-        for segment in segments.iter().rev() {
-            shared.mark_deleted(segment, &mut self.snapshots, &mut snapshots)?;
+    /// Marks trailing segments and their snapshots as deleted, newest first. Each rename is durable
+    /// before the next step, so a crash leaves no gap.
+    fn remove_last(&mut self, shared: &Shared, it: &mut Truncation) -> Result<(), LogError> {
+        for segment in it.segments.iter().rev() {
+            shared.mark_deleted(segment, &mut self.snapshots, &mut it.renamed_snapshots)?;
             shared.dir.sync_names()?;
         }
-        effects.delete(config.file_delete_delay_ms(), segments, snapshots);
         Ok(())
     }
 
@@ -268,19 +354,23 @@ impl Writer {
         Ok(shared.dir.sync_names()?)
     }
 
-    fn restart_at(
+    /// Replaces all segments with an empty one, and resets the epochs and producers.
+    fn restart(
         &mut self,
         shared: &Shared,
         config: &LogConfig,
-        Range { start, end: offset }: Range<Offset>,
-        keeps_epochs: bool,
-        effects: &mut Effects,
+        truncation: &mut Truncation,
     ) -> Result<(), LogError> {
-        let at = offset.get();
-        let _span = tracing::info_span!("truncate", log = shared.name(), to = at).entered();
-        tracing::info!(log = shared.name(), at, "Truncating and starting log");
-        self.remove_all(shared, config, effects)?;
-        self.begin_at(shared, config, offset)?;
+        let Range { start, end: offset } = truncation.offsets;
+        if self.active.is_none() {
+            // Delete durably first: an old segment that reappeared would overlap the new one.
+            self.remove_last(shared, truncation)?;
+            if let Goal::AfterRemote(epochs, snapshot) = &truncation.goal {
+                self.adopt_remote(shared, start..offset, epochs, snapshot)?;
+            }
+            self.begin_at(shared, config, offset)?;
+        }
+        let Goal::Empty { keeps_epochs } = truncation.goal else { return Ok(()) };
         if keeps_epochs {
             self.epochs.truncate_from_end(offset);
         } else {
@@ -288,23 +378,17 @@ impl Writer {
         }
         self.publish_epochs(shared);
         self.write_epochs(shared)?;
-        self.forget_producers(offset)?;
-        shared.log_start.store(start.get(), Ordering::Release);
-        self.rebuild_producers(shared, offset)?;
-        self.set_high_watermark(shared, offset);
-        Ok(())
+        self.forget_producers(offset)
     }
 
-    /// Restarts the log after the offsets in `remote`, with their epochs and producer snapshot.
-    pub(super) fn restart_after(
+    /// Durably stores the epochs and the producer snapshot of the offsets in `remote`.
+    fn adopt_remote(
         &mut self,
         shared: &Shared,
-        config: &LogConfig,
         remote: Range<Offset>,
-        (epochs, snapshot): (&[EpochEntry], &[u8]),
-        effects: &mut Effects,
+        epochs: &[EpochEntry],
+        snapshot: &[u8],
     ) -> Result<(), LogError> {
-        self.remove_all(shared, config, effects)?;
         self.epochs.clear();
         for entry in epochs.iter().filter(|entry| entry.start_offset < remote.end) {
             self.epochs.assign(entry.epoch, entry.start_offset);
@@ -314,24 +398,7 @@ impl Writer {
         self.write_epochs(shared)?;
         self.forget_producers(remote.start)?;
         self.snapshots.write(remote.end, snapshot, true)?;
-        shared.dir.sync_names()?;
-        self.begin_at(shared, config, remote.end)?;
-        shared.log_start.store(remote.start.get(), Ordering::Release);
-        self.rebuild_producers(shared, remote.end)?;
-        self.set_high_watermark(shared, remote.end);
-        Ok(())
-    }
-
-    fn remove_all(
-        &mut self,
-        shared: &Shared,
-        config: &LogConfig,
-        effects: &mut Effects,
-    ) -> Result<(), LogError> {
-        self.located_unstable = None;
-        self.active = None;
-        // Delete durably first: an old segment that reappeared would overlap the new one.
-        self.remove_last(shared, config, self.segments.to_vec(), effects)
+        Ok(shared.dir.sync_names()?)
     }
 
     /// Makes an empty segment at `offset` the only one.

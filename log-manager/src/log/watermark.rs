@@ -71,7 +71,12 @@ impl Log {
         };
         check()?;
         // Align the current value to its batch first, to compare with what readers see.
-        shared.high_watermark_position()?;
+        if let Err(error) = shared.high_watermark_position()
+            // The records are written, so a shortage must not fail the append that publishes them.
+            && !shared.health.tolerates(&error)
+        {
+            return Err(error);
+        }
         let mut writer = shared.lock_writer();
         shared.check_open()?;
         check()?;

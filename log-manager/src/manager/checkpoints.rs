@@ -1,6 +1,5 @@
 //! Writes the offset checkpoints of each log directory.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_record_format::Offset;
@@ -9,12 +8,14 @@ use dashmap::DashMap;
 
 use super::data_dir::DataDir;
 use super::{LogManager, ManagerError, Shared};
-use crate::{Log, LogError};
+use crate::{Log, TaskKind};
 
 impl LogManager {
     /// Checkpoints the recovery points, log start offsets and high watermarks of all online logs.
     ///
-    /// A directory that cannot be written goes offline. Does nothing after shutdown.
+    /// A directory that cannot be written goes offline, unless its
+    /// [`ShortagePolicy`](crate::ShortagePolicy) lets a later tick retry. Does nothing after
+    /// shutdown.
     pub fn write_checkpoints(&self) {
         for dir in self.shared.dirs.iter().filter(|dir| dir.is_live()) {
             // A failure is recorded in the directory's health.
@@ -27,28 +28,31 @@ impl LogManager {
 impl Shared {
     /// Writes all checkpoints of one directory.
     pub(super) fn write_checkpoints(&self, dir: &Arc<DataDir>) -> Result<(), ManagerError> {
-        for kind in
-            [CheckpointKind::RecoveryPoint, CheckpointKind::LogStart, CheckpointKind::HighWatermark]
-        {
-            self.write_checkpoint(dir, kind)?;
-        }
-        Ok(())
+        // Try each, so that all failures are retried. An offline directory is not written.
+        [CheckpointKind::RecoveryPoint, CheckpointKind::LogStart, CheckpointKind::HighWatermark]
+            .map(|kind| self.write_checkpoint(dir, kind))
+            .into_iter()
+            .collect()
     }
 
-    /// Writes one checkpoint. A failure takes the directory offline.
+    /// Writes one checkpoint. A failure takes the directory offline, or schedules a retry.
     pub(super) fn write_checkpoint(
         &self,
         dir: &Arc<DataDir>,
         kind: CheckpointKind,
     ) -> Result<(), ManagerError> {
         let Some(kept) = dir.checkpoint(kind) else { return Ok(()) };
-        let path: PathBuf = dir.path().to_path_buf();
+        let subject = kind.path(dir.path()).display().to_string();
         match kept.write(self.pool.io(), dir, || self.offsets_of(dir, kind)) {
-            Ok(true) => Ok(()),
-            Ok(false) => self.check_running().and(Err(ManagerError::Offline { path })),
+            Ok(true) => {
+                self.tasks.succeeded(TaskKind::Checkpoint, &subject, 0);
+                Ok(())
+            }
+            Ok(false) => self.check_running().and(Err(dir.offline())),
             Err(source) => {
-                dir.fail(LogError::File { source });
-                Err(ManagerError::Offline { path })
+                self.tasks.failed(TaskKind::Checkpoint, &subject, &source);
+                self.retry_checkpoint(kind);
+                Err(dir.file_failed(source))
             }
         }
     }

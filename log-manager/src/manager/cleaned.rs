@@ -7,7 +7,7 @@ use alluvium_recovery::{FileError, TopicPartition};
 
 use super::data_dir::DataDir;
 use super::{LogManager, ManagerError, Shared};
-use crate::{Log, LogError};
+use crate::Log;
 
 impl LogManager {
     /// Returns a log's first dirty offset from the cleaner checkpoint, if it has an entry.
@@ -38,7 +38,7 @@ impl LogManager {
     /// # Errors
     ///
     /// See [`log`](Self::log). Returns `Stopped` after shutdown, or `Log` if the write fails, which
-    /// takes the directory offline.
+    /// takes the directory offline unless it can be retried.
     pub fn set_cleaner_checkpoint(
         &self,
         partition: &TopicPartition,
@@ -52,7 +52,7 @@ impl LogManager {
             match shared.check_running() {
                 Ok(()) => ManagerError::Log {
                     partition: partition.to_string(),
-                    source: hosted.log.dir_failed(LogError::File { source }),
+                    source: hosted.log.handle_failure(source),
                 },
                 // A concurrent shutdown is not a disk failure.
                 Err(stopped) => stopped,
@@ -138,13 +138,12 @@ impl Shared {
         }
     }
 
-    /// Takes the directory offline if the write failed.
+    /// Takes the directory offline if the write failed and cannot be retried.
     fn written(&self, dir: &DataDir, result: Result<(), FileError>) -> Result<(), ManagerError> {
         let Err(source) = result else { return Ok(()) };
         // A concurrent shutdown is not a disk failure.
         self.check_running()?;
-        dir.fail(LogError::File { source });
-        Err(ManagerError::Offline { path: dir.path().to_path_buf() })
+        Err(dir.file_failed(source))
     }
 
     /// Returns whether `dir` holds the partition as a current, future or unloaded log.

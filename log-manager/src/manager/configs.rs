@@ -7,8 +7,11 @@ use std::sync::atomic::Ordering;
 use alluvium_recovery::TopicPartition;
 
 use super::{LogManager, ManagerError, Shared, StartReport};
-use crate::log::keep_tiering;
-use crate::{ConfigSource, Log, LogConfig, PartitionPath, StoredConfig, UnknownConfig};
+use crate::log::{check_config_read, keep_tiering};
+use crate::{
+    ConfigSource, Log, LogConfig, LogError, PartitionPath, Shortage, StoredConfig, TaskKind,
+    UnknownConfig,
+};
 
 impl LogManager {
     /// Sets a topic's config for its existing and future logs.
@@ -33,6 +36,35 @@ impl LogManager {
         shared.apply_configs(&topics, |name| name == topic)
     }
 
+    /// Stores a topic's config, and applies it only if that succeeds.
+    ///
+    /// # Errors
+    ///
+    /// Returns `File` if a write fails. The previous config then stays in effect, and is restored
+    /// in the partitions that were already written.
+    pub fn commit_topic_config(&self, topic: &str, config: LogConfig) -> Result<(), ManagerError> {
+        let shared = &*self.shared;
+        let mut topics = shared.topics.write();
+        let logs = shared.logs_of(|name| name == topic);
+        for (count, (_, log)) in logs.iter().enumerate() {
+            if let Err(error) = shared.store_config(log, &log.effective_config(config.clone())) {
+                // Only a failed fsync of the directory leaves the new file in place.
+                let is_written = matches!(&error, ManagerError::File { source }
+                    if source.path() == log.dir().path());
+                for (_, log) in &logs[..count + usize::from(is_written)] {
+                    warn_unstored(shared.store_config(log, &log.config()));
+                }
+                return Err(error);
+            }
+        }
+        for (partition, log) in &logs {
+            log.set_config(config.clone());
+            shared.unknown_configs.remove(partition);
+        }
+        topics.insert(topic.to_owned(), config);
+        Ok(())
+    }
+
     /// Returns why a partition's topic config could not be determined, if that is the case.
     ///
     /// Retention and compaction skip such a log until
@@ -45,15 +77,25 @@ impl LogManager {
 
 impl Shared {
     /// Returns the config to open the log in `path` with: the caller's, or else the node's.
-    pub(super) fn resolve_config(&self, partition: &TopicPartition, path: &Path) -> LogConfig {
+    pub(super) fn resolve_config(
+        &self,
+        partition: &TopicPartition,
+        path: &Path,
+    ) -> Result<LogConfig, LogError> {
         let topic = partition.topic();
         if let Some(given) = self.topics.read().get(topic).filter(|_| !self.detects_tiering) {
-            return given.clone();
+            return Ok(given.clone());
         }
-        let found = PartitionPath::resolve(path)
-            .map_or_else(|_| self.node.topic_config(topic), |path| self.node.config(&path));
+        let found = match PartitionPath::resolve(path) {
+            Ok(path) => self.node.config(&path),
+            Err(error) if Shortage::of(&error).is_some() => {
+                return Err(LogError::directory(path, error));
+            }
+            Err(_) => self.node.topic_config(topic),
+        };
+        check_config_read(&found, path)?;
         if let Some(given) = self.topics.read().get(topic) {
-            return keep_tiering(given.clone(), &self.node, &found);
+            return Ok(keep_tiering(given.clone(), &self.node, &found));
         }
         if let Some(reason) = found.unknown() {
             self.unknown_configs.insert(partition.clone(), reason.clone());
@@ -62,7 +104,7 @@ impl Shared {
         {
             self.stored_configs.insert(topic.to_owned(), found.config().clone());
         }
-        found.deletion_config()
+        Ok(found.deletion_config())
     }
 
     /// Stores the configs of all loaded logs, and reports those that are unknown.
@@ -101,7 +143,14 @@ impl Shared {
     /// Retries the config writes that failed.
     pub(super) fn retry_unstored_configs(&self) {
         if self.has_unstored_configs.swap(false, Ordering::AcqRel) {
-            warn_unstored(self.apply_configs(&self.topics.write(), |_| true));
+            let stored = self.apply_configs(&self.topics.write(), |_| true);
+            match &stored {
+                Ok(()) => self.tasks.succeeded(TaskKind::Checkpoint, StoredConfig::FILE_NAME, 0),
+                Err(error) => {
+                    self.tasks.failed(TaskKind::Checkpoint, StoredConfig::FILE_NAME, error)
+                }
+            }
+            warn_unstored(stored);
         }
     }
 
@@ -122,16 +171,20 @@ impl Shared {
         given: &HashMap<String, LogConfig>,
         is_selected: impl Fn(&str) -> bool,
     ) -> Result<(), ManagerError> {
-        // List `futures` first: a concurrent promotion moves the entry to `logs`.
-        let logs: Vec<_> = (self.futures.iter().chain(&self.logs))
-            .filter(|entry| is_selected(entry.key().topic()) && entry.dir.is_live())
-            .map(|entry| (entry.key().clone(), entry.log.clone()))
-            .collect();
         let mut result = Ok(());
-        for (partition, log) in logs {
+        for (partition, log) in self.logs_of(is_selected) {
             result = result.and(self.apply_config(given, &partition, &log));
         }
         result
+    }
+
+    /// Returns the online logs and future replicas of the selected topics.
+    fn logs_of(&self, is_selected: impl Fn(&str) -> bool) -> Vec<(TopicPartition, Log)> {
+        // List `futures` first: a concurrent promotion moves the entry to `logs`.
+        (self.futures.iter().chain(&self.logs))
+            .filter(|entry| is_selected(entry.key().topic()) && entry.dir.is_live())
+            .map(|entry| (entry.key().clone(), entry.log.clone()))
+            .collect()
     }
 
     /// Applies and stores the caller's config. Without one, a log that has no stored config
@@ -150,10 +203,16 @@ impl Shared {
         let Some(config) = given.get(topic).cloned().or_else(inherited) else { return Ok(()) };
         log.set_config(config);
         self.unknown_configs.remove(partition);
+        self.store_config(log, &log.config())
+    }
+
+    /// Writes `config` to the log's directory. After a failure, ticks store the config in effect.
+    fn store_config(&self, log: &Log, config: &LogConfig) -> Result<(), ManagerError> {
+        let dir = log.dir().path();
         if !self.stores_configs && !has_stored_config(&dir) {
             return Ok(());
         }
-        StoredConfig::write(self.pool.io(), &dir, &log.config()).map_err(|source| {
+        StoredConfig::write(self.pool.io(), &dir, config).map_err(|source| {
             self.has_unstored_configs.store(true, Ordering::Release);
             ManagerError::File { source }
         })

@@ -62,7 +62,8 @@ impl LogManager {
     ///
     /// Returns `InvalidPartition`, without touching the disk, if the name breaks Kafka's rules.
     /// Returns `Offline` if the log is or may be on a failed disk, and `Log` if it cannot be
-    /// opened. Returns `File` if the topic config cannot be stored; the call can be retried.
+    /// opened. Returns `File` if the topic config cannot be stored; the call can be retried, as it
+    /// can after any shortage that leaves the directory online.
     /// Also returns `NotLoaded`, `InconsistentTopicId`, `UnknownDir` or `AllOffline`.
     pub fn get_or_create(
         &self,
@@ -157,41 +158,67 @@ impl Shared {
         is_future: bool,
     ) -> Result<Log, ManagerError> {
         let path = dir.path().join(name.to_string());
-        let failed =
-            |source: LogError| ManagerError::Log { partition: partition.to_string(), source };
-        // These failures indicate a bad disk.
-        let offline = |error: LogError| {
-            dir.fail(error);
-            ManagerError::Offline { path: path.clone() }
-        };
-        self.forget(dir, partition, is_future)
-            .map_err(|source| offline(LogError::File { source }))?;
+        // These failures indicate a bad disk, unless they are shortages.
+        self.forget(dir, partition, is_future).map_err(|source| dir.file_failed(source))?;
         let is_made = match ownership::create_dir(&path) {
             Ok(()) => true,
             // Copied in by an operator, or left by a failed creation: recover its content.
             Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => false,
-            Err(source) => return Err(offline(LogError::Directory { path: path.clone(), source })),
+            Err(source) => {
+                return Err(dir.log_failed(partition, LogError::Directory { path, source }));
+            }
         };
-        self.sync_name(dir).map_err(|source| offline(LogError::File { source }))?;
-        if !is_made {
-            self.check_topic_id(partition, &path, topic_id).map_err(|error| match error {
-                ManagerError::File { source: source @ FileError::Io { .. } } => {
-                    offline(LogError::File { source })
-                }
-                other => other,
-            })?;
-        } else if let Some(topic_id) = topic_id {
-            PartitionMetadata::new(topic_id)
-                .write(self.pool.io(), &path)
-                .map_err(|source| offline(LogError::File { source }))?;
-        }
-        let options = self.log_options(dir, partition, &path, is_made).map_err(failed)?;
-        let log = options.open(&path).map_err(failed)?;
-        self.store_initial_config(partition, &log)?;
+        let log = self.open_new(dir, partition, &path, topic_id, is_made).inspect_err(|error| {
+            if is_made && dir.health().tolerates(error) {
+                self.unmake(dir, partition, &path);
+            }
+        })?;
         self.host(partition, log.clone(), dir, is_future)?;
         self.configure_new(partition, &log);
         tracing::info!(dir = %path.display(), "Created log");
         Ok(log)
+    }
+
+    /// Opens the log in a directory that is not registered, and stores its topic id and config.
+    fn open_new(
+        &self,
+        dir: &Arc<DataDir>,
+        partition: &TopicPartition,
+        path: &Path,
+        topic_id: Option<Uuid>,
+        is_made: bool,
+    ) -> Result<Log, ManagerError> {
+        self.sync_name(dir).map_err(|source| dir.file_failed(source))?;
+        if !is_made {
+            self.check_topic_id(partition, path, topic_id).map_err(|error| match error {
+                ManagerError::File { source: source @ FileError::Io { .. } } => {
+                    dir.file_failed(source)
+                }
+                other => other,
+            })?;
+        } else if let Some(topic_id) = topic_id {
+            let written = PartitionMetadata::new(topic_id).write(self.pool.io(), path);
+            written.map_err(|source| dir.file_failed(source))?;
+        }
+        let opened = self.log_options(dir, partition, path, is_made).and_then(|it| it.open(path));
+        let log = opened
+            .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
+        self.store_initial_config(partition, &log)?;
+        Ok(log)
+    }
+
+    /// Removes the directory of a log whose creation hit a shortage. The next startup would load
+    /// it without its config.
+    fn unmake(&self, dir: &Arc<DataDir>, partition: &TopicPartition, path: &Path) {
+        self.forget_config(partition);
+        // A rename needs no descriptor, and a removal needs no space.
+        if std::fs::remove_dir_all(path).is_err() {
+            let name = PartitionDirName::new(partition.topic(), partition.partition());
+            let deleted = path.with_file_name(name.to_delete(self.unique()).to_string());
+            if self.pool.io().rename(path, &deleted).is_ok() {
+                self.queue_deletion(dir, deleted, Vec::new());
+            }
+        }
     }
 
     /// Removes checkpoint entries left by an earlier log with this name. The next startup would
@@ -231,7 +258,7 @@ impl Shared {
             io: self.pool.io().clone(),
         };
         let options = Log::options()
-            .config(self.resolve_config(partition, path))
+            .config(self.resolve_config(partition, path)?)
             .state(dir.adopt_state(self.pool.io(), partition, path, is_clean)?)
             .offset_keeper(Arc::new(keeper))
             .clock(Arc::clone(&self.clock))

@@ -11,8 +11,9 @@ use alluvium_recovery::{
 use alluvium_segment::{DirLock, Io};
 use parking_lot::Mutex;
 
+use super::ManagerError;
 use crate::task_board::with_causes;
-use crate::{DirHealth, LogError, LogState, OffsetKeeper};
+use crate::{DirHealth, LogError, LogState, OffsetKeeper, Shortage};
 
 /// One log directory.
 #[derive(Debug)]
@@ -53,8 +54,8 @@ pub(super) struct CachedCheckpoint {
 #[derive(Debug, Default)]
 struct Written {
     offsets: OffsetCheckpoint,
-    /// The file was unreadable. It must be rewritten, because a later startup may read stale
-    /// entries.
+    /// The file was unreadable or may differ from `offsets`. It must be rewritten, because a later
+    /// startup may read stale entries.
     is_in_doubt: bool,
 }
 
@@ -113,6 +114,29 @@ impl DataDir {
         self.health.fail(&Arc::new(reason));
     }
 
+    /// Returns the error for a failed operation on `partition`. Takes the directory offline unless
+    /// the operation can be retried.
+    pub(super) fn log_failed(&self, partition: &TopicPartition, source: LogError) -> ManagerError {
+        if self.health.tolerates(&source) {
+            return ManagerError::Log { partition: partition.to_string(), source };
+        }
+        self.fail(source);
+        self.offline()
+    }
+
+    /// Like [`log_failed`](Self::log_failed), for a file that the logs share.
+    pub(super) fn file_failed(&self, source: FileError) -> ManagerError {
+        if self.health.tolerates(&source) {
+            return ManagerError::File { source };
+        }
+        self.fail(source.into());
+        self.offline()
+    }
+
+    pub(super) fn offline(&self) -> ManagerError {
+        ManagerError::Offline { path: self.path().to_path_buf() }
+    }
+
     /// Returns a clone of the directory lock, unless it was released.
     pub(super) fn lock(&self) -> Option<DirLock> {
         self.lock.lock().clone()
@@ -132,9 +156,15 @@ impl DataDir {
 
     /// Reads the checkpoints, and returns the errors of those that are treated as empty. Without an
     /// entry, recovery, the log and compaction each start at the first segment.
+    ///
+    /// A shortage takes the directory offline instead, because the checkpoint may be valid.
     pub(super) fn read_checkpoints(&self, io: &Io) -> Vec<FileError> {
         let all = [&self.cleaned, &self.recovery_points, &self.log_starts, &self.high_watermarks];
-        let errors: Vec<_> = all.iter().filter_map(|it| it.read(io, self.path()).err()).collect();
+        let mut errors: Vec<_> =
+            all.iter().filter_map(|it| it.read(io, self.path()).err()).collect();
+        for error in errors.extract_if(.., |error| Shortage::of(error).is_some()) {
+            self.fail(error.into());
+        }
         for error in &errors {
             tracing::warn!(error = error as &dyn std::error::Error, "ignoring checkpoint");
         }
@@ -260,7 +290,7 @@ impl CachedCheckpoint {
     ) -> Result<(), FileError> {
         let mut kept = self.written.lock();
         let Some(written) = &mut *kept else { return Err(self.closed(dir.path())) };
-        if written.offsets.offset(partition) == Some(offset) {
+        if written.offsets.offset(partition) == Some(offset) && !written.is_in_doubt {
             return Ok(());
         }
         let _lock = dir.lock();
@@ -302,14 +332,19 @@ impl CachedCheckpoint {
         self.change(io, dir, partition, |stored| stored.map(|stored| stored.min(to)))
     }
 
-    /// Removes a partition's entry, if it has one.
+    /// Removes a partition's entry, if it has one. After a failure, it is removed only in memory.
     pub(super) fn forget(
         &self,
         io: &Io,
         dir: &Path,
         partition: &TopicPartition,
     ) -> Result<(), FileError> {
-        self.change(io, dir, partition, |_| None)
+        self.change(io, dir, partition, |_| None).inspect_err(|_| {
+            // The entry must not be used again. The next change writes the file without it.
+            if let Some(written) = &mut *self.written.lock() {
+                written.is_in_doubt |= written.offsets.remove(partition).is_some();
+            }
+        })
     }
 
     /// Updates a partition's entry, and writes the file if it changed.
@@ -348,7 +383,10 @@ impl Written {
         dir: &Path,
         offsets: OffsetCheckpoint,
     ) -> Result<(), FileError> {
-        offsets.write(io, kind, dir)?;
+        offsets.write(io, kind, dir).inspect_err(|error| {
+            // Only a failed fsync of the directory leaves the new content in place.
+            self.is_in_doubt |= error.path() == dir;
+        })?;
         *self = Self { offsets, is_in_doubt: false };
         Ok(())
     }

@@ -1,25 +1,31 @@
 //! Deleting logs.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
-use alluvium_record_format::Timestamp;
-use alluvium_recovery::TopicPartition;
-use alluvium_segment::PartitionDirName;
+use alluvium_recovery::{FileAction, FileError, TopicPartition, sync_directory};
+use alluvium_segment::{PartitionDirName, Segment};
 
 use super::data_dir::DataDir;
+use super::tasks::after;
 use super::{Hosted, LogManager, ManagerError, Shared};
-use crate::LogError;
+use crate::background::backoff_ms;
 use crate::gate::CleanerPause;
+use crate::{LogError, TaskKind};
 
 /// A partition directory scheduled for removal.
 #[derive(Debug)]
 pub(super) struct Deletion {
     dir: Arc<DataDir>,
     path: PathBuf,
-    due: Timestamp,
+    /// The segments that a clone of the log may keep open.
+    segments: Vec<Weak<Segment>>,
+    /// On the monotonic clock.
+    due: i64,
+    failures: u32,
 }
 
 impl LogManager {
@@ -32,7 +38,7 @@ impl LogManager {
     /// # Errors
     ///
     /// See [`log`](Self::log); a log that failed to load cannot be deleted. A failed rename takes
-    /// the disk offline.
+    /// the disk offline. After a shortage that can be retried, the log is unchanged.
     pub fn delete(&self, partition: &TopicPartition) -> Result<(), ManagerError> {
         self.delete_all([partition])
     }
@@ -49,6 +55,16 @@ impl LogManager {
         self.remove_all(partitions, Shared::unregister)
     }
 
+    /// Removes the files of the deleted logs whose delay has passed, as each tick does.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first failure. After a shortage, a later tick tries again.
+    pub fn remove_deleted_logs(&self) -> Result<(), ManagerError> {
+        self.shared.check_running()?;
+        self.shared.delete_due()
+    }
+
     /// Runs `remove` on each log, then rewrites the checkpoints of the returned directories.
     pub(super) fn remove_all<'a>(
         &self,
@@ -58,14 +74,29 @@ impl LogManager {
         let shared = &*self.shared;
         let _guard = shared.changing.lock();
         shared.check_running()?;
+        let opened = shared.dirs.iter().map(|dir| open_for_sync(dir));
+        let opened = opened.collect::<Result<Vec<_>, _>>()?;
         let (mut result, mut changed) = (Ok(()), Vec::new());
         for partition in partitions {
             result = result.and(remove(shared, partition).map(|dir| changed.push(dir)));
         }
-        for dir in shared.dirs.iter().filter(|dir| changed.iter().any(|it| Arc::ptr_eq(it, dir))) {
-            result = result.and(shared.write_checkpoints(dir));
+        for (dir, opened) in shared.dirs.iter().zip(opened) {
+            if changed.iter().any(|it| Arc::ptr_eq(it, dir)) {
+                result = result.and(shared.commit_removal(dir, opened.as_ref()));
+            }
         }
         result
+    }
+}
+
+/// Opens a log directory, so that its fsync after a rename needs no free descriptor.
+pub(super) fn open_for_sync(dir: &DataDir) -> Result<Option<File>, ManagerError> {
+    match dir.is_live().then(|| File::open(dir.path())) {
+        Some(Err(error)) if dir.health().tolerates(&error) => {
+            Err(dir.file_failed(FileError::io(dir.path(), FileAction::Open, error)))
+        }
+        // Any other failure recurs in the operation, and takes only that disk offline.
+        opened => Ok(opened.and_then(Result::ok)),
     }
 }
 
@@ -74,64 +105,101 @@ impl Shared {
     fn unregister(&self, partition: &TopicPartition) -> Result<Arc<DataDir>, ManagerError> {
         let hosted = self.hosted(partition)?;
         let pause = CleanerPause::new(&*self.gate, partition);
-        // A failure takes the future replica's disk offline and does not block this log.
-        drop(self.drop_future(partition));
+        self.drop_future_first(partition)?;
         self.retire(partition, &hosted)?;
         self.logs.remove(partition);
+        self.tasks.forget(hosted.log.name());
         self.forget_config(partition);
         self.forget_cleaned(partition);
         pause.checkpoint_moved(None);
         Ok(hosted.dir)
     }
 
-    /// Abandons a log, renames its directory and schedules its removal. The caller unregisters it
+    /// Makes the renames in `dir` durable, and rewrites its checkpoints. After a shortage, a later
+    /// tick rewrites them.
+    pub(super) fn commit_removal(
+        &self,
+        dir: &Arc<DataDir>,
+        opened: Option<&File>,
+    ) -> Result<(), ManagerError> {
+        match self.write_checkpoints(dir) {
+            Err(error) if dir.health().tolerates(&error) => {
+                let synced = self.pool.io().sync_dir_with(dir.path(), opened);
+                synced.map_err(|e| dir.file_failed(FileError::io(dir.path(), FileAction::Sync, e)))
+            }
+            written => written,
+        }
+    }
+
+    /// Renames a log's directory, abandons it and schedules its removal. The caller unregisters it
     /// afterwards, so that a failed rename marks it offline with the rest of its disk.
     pub(super) fn retire(
         &self,
         partition: &TopicPartition,
         hosted: &Hosted,
     ) -> Result<(), ManagerError> {
-        hosted.log.abandon();
-        hosted.dir.log_count.fetch_sub(1, Ordering::AcqRel);
         let name = PartitionDirName::new(partition.topic(), partition.partition());
-        let gone = name.to_delete(self.unique());
-        if let Err(source) = hosted.log.dir().rename(&gone.to_string()) {
-            hosted.dir.fail(LogError::Segment { source });
-            return Err(ManagerError::Offline { path: hosted.dir.path().to_path_buf() });
-        }
+        let segments = (hosted.log.abandon_as(&name.to_delete(self.unique()).to_string()))
+            .map_err(|source| hosted.dir.log_failed(partition, source.into()))?;
+        hosted.dir.log_count.fetch_sub(1, Ordering::AcqRel);
         tracing::info!(dir = %hosted.log.dir().path().display(), "scheduled for deletion");
-        self.queue_deletion(&hosted.dir, hosted.log.dir().path());
+        self.queue_deletion(&hosted.dir, hosted.log.dir().path(), segments);
         Ok(())
     }
 
     /// Schedules the removal of a `-delete` directory.
-    pub(super) fn queue_deletion(&self, dir: &Arc<DataDir>, path: PathBuf) {
-        let delay = self.config.log_defaults().file_delete_delay_ms();
-        let delay = i64::try_from(delay).unwrap_or(i64::MAX);
-        let due = Timestamp::new(self.clock.now().get().saturating_add(delay));
-        self.deletions.lock().push(Deletion { dir: Arc::clone(dir), path, due });
+    pub(super) fn queue_deletion(
+        &self,
+        dir: &Arc<DataDir>,
+        path: PathBuf,
+        segments: Vec<Weak<Segment>>,
+    ) {
+        let due =
+            after(self.clock.monotonic_ms(), self.config.log_defaults().file_delete_delay_ms());
+        let dir = Arc::clone(dir);
+        self.deletions.lock().push(Deletion { dir, path, segments, due, failures: 0 });
     }
 
-    /// Removes the directories that are due, and returns their number.
-    pub(super) fn delete_due(&self, now: Timestamp) -> usize {
-        let due: Vec<Deletion> = {
-            let mut waiting = self.deletions.lock();
-            let (due, rest) = waiting.drain(..).partition(|deletion| deletion.due <= now);
-            *waiting = rest;
-            due
-        };
-        let mut count = 0;
-        for Deletion { dir, path, .. } in due.into_iter().filter(|it| it.dir.is_live()) {
+    /// Removes the directories that are due.
+    pub(super) fn delete_due(&self) -> Result<(), ManagerError> {
+        let now = self.clock.monotonic_ms();
+        let due: Vec<_> = self.deletions.lock().extract_if(.., |it| it.due <= now).collect();
+        let mut result = Ok(());
+        for mut deletion in due.into_iter().filter(|it| it.dir.is_live()) {
             // Hold the lock during removal, and skip directories that were already unlocked.
-            let Some(_lock) = dir.lock() else { continue };
-            let _span = tracing::info_span!("delete_log", dir = %path.display()).entered();
-            match fs::remove_dir_all(&path) {
-                Ok(()) => count += 1,
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(source) => dir.fail(LogError::Directory { path, source }),
+            let Some(_lock) = deletion.dir.lock() else { continue };
+            let name = deletion.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let Err(error) = self.remove_files(&deletion) else {
+                self.tasks.succeeded(TaskKind::Deletion, &name, 1);
+                continue;
+            };
+            self.tasks.failed(TaskKind::Deletion, &name, &error);
+            if deletion.dir.health().tolerates(&error) {
+                result = result.and(Err(ManagerError::Log { partition: name, source: error }));
+                deletion.failures = deletion.failures.saturating_add(1);
+                deletion.due = after(now, backoff_ms(deletion.failures));
+                self.deletions.lock().push(deletion);
+            } else {
+                deletion.dir.fail(error);
+                result = result.and(Err(deletion.dir.offline()));
             }
         }
-        count
+        result
+    }
+
+    fn remove_files(&self, deletion: &Deletion) -> Result<(), LogError> {
+        let Deletion { dir, path, segments, .. } = deletion;
+        let _span = tracing::info_span!("delete_log", dir = %path.display()).entered();
+        // Otherwise a power failure could restore the log's name without some of its files.
+        sync_directory(self.pool.io(), dir.path())?;
+        // This also closes the files, which would keep their space.
+        segments.iter().filter_map(Weak::upgrade).try_for_each(|it| it.delete_files())?;
+        match fs::remove_dir_all(path) {
+            Err(source) if source.kind() != ErrorKind::NotFound => {
+                Err(LogError::Directory { path: path.clone(), source })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns a unique id for a directory name suffix.

@@ -75,6 +75,15 @@ pub enum ManagerError {
     /// All log directories are offline.
     #[error("every log directory is offline")]
     AllOffline,
+    /// No log directory could be loaded. Startup can be retried once the cause is removed.
+    #[error("cannot load the logs in {}", path.display())]
+    #[non_exhaustive]
+    Unusable {
+        /// The first log directory.
+        path: PathBuf,
+        /// Its failure.
+        source: Arc<LogError>,
+    },
     /// The directory of the log, or one that may hold it, is offline.
     #[error("{} is offline", path.display())]
     #[non_exhaustive]

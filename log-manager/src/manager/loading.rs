@@ -1,21 +1,18 @@
 //! Loads the logs of all log directories in parallel.
 
-use std::collections::VecDeque;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread;
 
 use alluvium_recovery::{LoadReport, MetaProperties, TopicPartition};
 use alluvium_segment::{PartitionDirName, PartitionDirState};
-use parking_lot::Mutex;
 
 use super::data_dir::DataDir;
 use super::options::OnProgress;
-use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport};
+use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport, parallel};
 use crate::gate::OwnedCleanerPause;
 use crate::{Log, LogDir, LogError};
 
@@ -42,19 +39,9 @@ impl Shared {
         report: &mut StartReport,
         on_progress: Option<&OnProgress>,
     ) -> Result<(), ManagerError> {
-        let outcomes = thread::scope(|scope| {
-            let start = |(dir, dir_report)| {
-                scope.spawn(move || self.load_dir(dir, dir_report, on_progress))
-            };
-            let live = self.dirs.iter().zip(&mut report.dirs).filter(|(dir, _)| dir.is_live());
-            let threads: Vec<_> = live.map(start).collect();
-            threads.into_iter().map(thread::ScopedJoinHandle::join).collect::<Vec<_>>()
-        });
-        for outcome in outcomes {
-            // A panic is a bug, so propagate it.
-            outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        }
-        Ok(())
+        let live = self.dirs.iter().zip(&mut report.dirs).filter(|(dir, _)| dir.is_live());
+        let load = |(dir, dir_report)| self.load_dir(dir, dir_report, on_progress);
+        parallel::map(live, self.dirs.len(), load).into_iter().collect()
     }
 
     /// Marks the partitions in failed directories as offline, as far as they can be listed.
@@ -95,46 +82,36 @@ impl Shared {
         };
         notify(StartProgress::Found { dir: dir.path().to_path_buf(), logs: jobs.len() });
         crate::metrics::to_load(jobs.len());
-        let queue = Mutex::new(jobs);
-        let outcomes = Mutex::new(Vec::new());
-        let refused = Mutex::new(None);
-        let work = || {
-            // If the directory fails, the remaining jobs stay queued.
-            while dir.is_live()
-                && let Some(job) = take(&queue)
-            {
-                let name = job.partition.to_string();
-                match self.load(dir, job) {
-                    Ok(done) => outcomes.lock().push(done),
-                    Err(error) => drop(refused.lock().get_or_insert(error)),
-                }
+        let outcomes = parallel::map(jobs, self.config.recovery_threads() as usize, |job| {
+            if !dir.is_live() {
+                self.set_offline(&job, dir);
                 crate::metrics::loaded();
-                notify(StartProgress::Loaded { dir: dir.path().to_path_buf(), name });
+                return Ok((job.partition, Outcome::DirFailed));
             }
-        };
-        thread::scope(|scope| {
-            (0..self.config.recovery_threads()).for_each(|_| drop(scope.spawn(work)));
-        });
-        for job in queue.into_inner() {
-            self.set_offline(&job, dir);
+            let name = job.partition.to_string();
+            let outcome = self.load(dir, job);
             crate::metrics::loaded();
-        }
-        for (partition, outcome) in outcomes.into_inner() {
+            notify(StartProgress::Loaded { dir: dir.path().to_path_buf(), name });
+            outcome
+        });
+        let mut refused = Ok(());
+        for outcome in outcomes {
             match outcome {
-                Outcome::Loaded(loaded) => report.loaded.push((partition, loaded)),
-                Outcome::Failed(reason) => report.not_loaded.push((partition, reason)),
-                Outcome::DirFailed => {}
+                Ok((partition, Outcome::Loaded(loaded))) => report.loaded.push((partition, loaded)),
+                Ok((partition, Outcome::Failed(why))) => report.not_loaded.push((partition, why)),
+                Ok((_, Outcome::DirFailed)) => {}
+                Err(error) => refused = refused.and(Err(error)),
             }
         }
         report.stray.extend(dir.take_strays());
         report.loaded.sort_by(|(one, _), (other, _)| one.cmp(other));
         report.not_loaded.sort_by(|(one, _), (other, _)| one.cmp(other));
-        refused.into_inner().map_or(Ok(()), Err)
+        refused
     }
 
     /// Lists the partitions to load, and reschedules pending partition deletions.
-    fn list(&self, dir: &Arc<DataDir>, report: &mut DirReport) -> io::Result<VecDeque<Job>> {
-        let mut jobs = VecDeque::new();
+    fn list(&self, dir: &Arc<DataDir>, report: &mut DirReport) -> io::Result<Vec<Job>> {
+        let mut jobs = Vec::new();
         for entry in fs::read_dir(dir.path())? {
             let entry = entry?;
             let kind = entry.file_type()?;
@@ -162,12 +139,12 @@ impl Shared {
                 }
                 PartitionDirState::Delete(_) if kind.is_symlink() => continue,
                 PartitionDirState::Delete(_) => {
-                    self.queue_deletion(dir, entry.path());
+                    self.queue_deletion(dir, entry.path(), Vec::new());
                     continue;
                 }
                 _ => continue,
             };
-            jobs.push_back(Job { path: entry.path(), partition, is_future });
+            jobs.push(Job { path: entry.path(), partition, is_future });
         }
         Ok(jobs)
     }
@@ -238,11 +215,6 @@ impl Shared {
             }),
         }
     }
-}
-
-/// Pops a job, releasing the lock before the caller runs it.
-fn take(queue: &Mutex<VecDeque<Job>>) -> Option<Job> {
-    queue.lock().pop_front()
 }
 
 /// Rejects a symlinked partition whose target is missing or belongs to another partition.

@@ -10,9 +10,10 @@ use alluvium_recovery::{
 use alluvium_segment::{Io, PartitionDirName};
 
 use super::create::check_name;
+use super::delete::open_for_sync;
 use super::{Hosted, LogManager, ManagerError, Shared};
+use crate::Log;
 use crate::gate::CleanerPause;
-use crate::{Log, LogError};
 
 impl LogManager {
     /// Creates an empty future replica in another log directory, or returns the existing one.
@@ -100,11 +101,15 @@ impl LogManager {
         shared.offline.remove_if(partition, |_, dir| !Arc::ptr_eq(dir, &future.dir));
         // Without the old log, its cleaner checkpoint does not apply.
         pause.checkpoint_moved(old.as_ref().map(|_| log.log_end_offset()));
-        if let Some(old) = old
-            && shared.retire(partition, &old).is_ok()
-        {
-            // A failure takes the old disk offline.
-            drop(shared.write_checkpoints(&old.dir));
+        if let Some(old) = old {
+            match shared.retire(partition, &old) {
+                // A failure takes the old disk offline.
+                Ok(()) => drop(shared.commit_removal(&old.dir, None)),
+                // Even after a shortage, because the disk now holds a duplicate of the partition.
+                Err(ManagerError::Log { source, .. }) => old.dir.fail(source),
+                Err(_offline) => {}
+            }
+            old.log.abandon();
         }
         Ok(log)
     }
@@ -165,20 +170,30 @@ impl Shared {
         let carried = self.carry_cleaned(partition, old_dir, &future.dir, bounded);
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let renamed = carried.and_then(|()| {
+            let opened = open_for_sync(&future.dir)?;
             let renamed = future.log.take_name(name.to_string());
-            renamed.map_err(|source| ManagerError::Directory { source })
+            renamed.map(|()| opened).map_err(|source| ManagerError::Directory { source })
         });
-        if let Err(error) = renamed {
+        let opened = renamed.inspect_err(|_| {
             if let Some(dir) = old_dir {
                 drop(self.carry_cleaned(partition, Some(&future.dir), dir, stored));
             }
-            return Err(error);
-        }
-        if let Err(source) = sync_directory(self.pool.io(), future.dir.path()) {
-            future.dir.fail(LogError::File { source });
-            return Err(ManagerError::Offline { path: future.dir.path().to_path_buf() });
+        })?;
+        let path = future.dir.path();
+        if let Err(error) = self.pool.io().sync_dir_with(path, opened.as_ref()) {
+            future.dir.fail(FileError::io(path, FileAction::Sync, error).into());
+            return Err(future.dir.offline());
         }
         Ok(())
+    }
+
+    /// Deletes a future replica before its current log is removed. A failure that takes the future
+    /// replica's disk offline does not block that.
+    pub(super) fn drop_future_first(&self, partition: &TopicPartition) -> Result<(), ManagerError> {
+        match self.drop_future(partition) {
+            Ok(_) | Err(ManagerError::Offline { .. }) => Ok(()),
+            Err(shortage) => Err(shortage),
+        }
     }
 
     /// Deletes a future replica durably, so that a crash cannot attach it to a later log with the
@@ -187,7 +202,7 @@ impl Shared {
         let Some(future) = self.future(partition) else { return Ok(false) };
         self.retire(partition, &future)?;
         self.futures.remove(partition);
-        self.write_checkpoints(&future.dir)?;
+        self.commit_removal(&future.dir, None)?;
         Ok(true)
     }
 }

@@ -17,7 +17,9 @@ use parking_lot::{Mutex, RwLock};
 use super::data_dir::DataDir;
 use super::tasks::Schedule;
 use super::{LogManager, ManagerError, ManagerOptions, Shared, identity};
-use crate::{BrokerConfig, DirHealth, LogError, Node, TaskBoard, UnknownConfig, background};
+use crate::{
+    BrokerConfig, DirHealth, LogError, Node, ShortagePolicy, TaskBoard, UnknownConfig, background,
+};
 
 /// The result of startup.
 #[derive(Debug, Default)]
@@ -113,8 +115,9 @@ impl ManagerOptions {
     /// # Errors
     ///
     /// Returns `Locked` if a directory is in use, `SameDir` or `SamePartition` for duplicates, and
-    /// `AllOffline` if no directory is usable. `OtherBroker`, `DirsDiffer` and `Unformatted` are
-    /// returned before any data is changed, as is `Node` for a partition or volume in `log.dirs`.
+    /// `AllOffline` if no directory is usable. Under [`ShortagePolicy::Retry`], that is `Unusable`
+    /// with the cause instead. `OtherBroker`, `DirsDiffer` and `Unformatted` are returned before
+    /// any data is changed, as is `Node` for a partition or volume in `log.dirs`.
     pub fn start(self) -> Result<(LogManager, StartReport), ManagerError> {
         crate::DirKind::check_log_dirs(&self.config.log_dirs())
             .map_err(|error| ManagerError::Node { source: Box::new(error) })?;
@@ -135,7 +138,7 @@ impl ManagerOptions {
         dirs.iter().filter(|dir| dir.is_live()).for_each(|dir| take_marker(dir, &io));
         let mut report = StartReport { dirs: dirs.iter().map(|dir| dir_report(dir)).collect() };
         let producers = producer_config(&self.config);
-        let now = self.clock.now();
+        let now = self.clock.monotonic_ms();
         let manager = LogManager {
             ticks: Arc::default(),
             shared: Arc::new(Shared {
@@ -178,7 +181,7 @@ impl ManagerOptions {
         shared.name_offline();
         shared.retire_failed_dirs();
         if !shared.dirs.iter().any(|dir| dir.is_live()) {
-            return Err(ManagerError::AllOffline);
+            return Err(shared.dirs.first().map_or(ManagerError::AllOffline, |it| unusable(it)));
         }
         *shared.all_offline.lock() = self.when_all_offline;
         Ok((manager, report))
@@ -191,6 +194,16 @@ impl ManagerOptions {
         }
         node.open_dirs(&self.config.log_dirs())
             .map_err(|error| ManagerError::Node { source: Box::new(error) })
+    }
+}
+
+/// Returns the error for a startup that found no usable directory.
+fn unusable(dir: &DataDir) -> ManagerError {
+    match dir.health().failure().filter(|_| dir.health().policy() == ShortagePolicy::Retry) {
+        Some(source) => {
+            ManagerError::Unusable { path: dir.path().to_path_buf(), source: Arc::clone(source) }
+        }
+        None => ManagerError::AllOffline,
     }
 }
 

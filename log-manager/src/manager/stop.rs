@@ -3,14 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread;
 
 use alluvium_recovery::{CleanShutdown, TopicPartition};
 use dashmap::DashMap;
-use parking_lot::Mutex;
 
 use super::data_dir::DataDir;
-use super::{LogManager, ManagerError, Shared};
+use super::{LogManager, ManagerError, Shared, parallel};
 use crate::{Log, LogError};
 
 /// The result of shutdown.
@@ -53,12 +51,8 @@ impl LogManager {
             return Err(ManagerError::Stopped);
         }
         shared.retry_unstored_configs();
-        let dirs = thread::scope(|scope| {
-            let stop = |dir| scope.spawn(move || shared.stop_dir(dir, broker_epoch));
-            let threads: Vec<_> = shared.dirs.iter().map(stop).collect();
-            let joined = threads.into_iter().map(thread::ScopedJoinHandle::join);
-            joined.map(|dir| dir.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
-        });
+        let stop = |dir| shared.stop_dir(dir, broker_epoch);
+        let dirs = parallel::map(&shared.dirs, shared.dirs.len(), stop);
         // Seal before clearing the maps, or a concurrent checkpoint would lose the log start
         // offsets. A failed disk starts no new write, and one in progress is not awaited.
         shared.dirs.iter().filter(|dir| dir.is_live()).for_each(|dir| dir.seal());
@@ -80,25 +74,18 @@ impl Shared {
             .filter(|entry| Arc::ptr_eq(&entry.dir, dir))
             .map(|entry| (entry.key().clone(), entry.log.clone()))
             .collect();
-        let queue = Mutex::new(logs.into_iter());
-        let failed = Mutex::new(Vec::new());
-        let all_clean = Mutex::new(true);
-        let work = || {
-            while let Some((partition, log)) = take(&queue) {
-                match log.close() {
-                    Ok(closed) => *all_clean.lock() &= closed.clean,
-                    Err(error) => failed.lock().push((partition, error)),
-                }
+        let (mut failed, mut all_clean) = (Vec::new(), !self.has_unloaded(dir));
+        let close = |(partition, log): (_, Log)| (partition, log.close());
+        let closed = parallel::map(logs, self.config.recovery_threads() as usize, close);
+        for (partition, closed) in closed {
+            match closed {
+                Ok(closed) => all_clean &= closed.clean,
+                Err(error) => failed.push((partition, error)),
             }
-        };
-        thread::scope(|scope| {
-            (0..self.config.recovery_threads()).for_each(|_| drop(scope.spawn(work)));
-        });
-        let failed = failed.into_inner();
-        let all_loaded = !self.has_unloaded(dir);
-        let closed = dir.is_live() && failed.is_empty() && all_clean.into_inner();
-        let is_clean = closed && all_loaded && self.mark_clean(dir, broker_epoch);
-        if closed && !all_loaded {
+        }
+        let closed = dir.is_live() && failed.is_empty();
+        let is_clean = closed && all_clean && self.mark_clean(dir, broker_epoch);
+        if closed && !all_clean {
             // Shortens the next recovery. A failure is recorded in the directory's health.
             drop(self.write_checkpoints(dir));
         }
@@ -111,17 +98,6 @@ impl Shared {
             return false;
         }
         let marker = CleanShutdown::new(broker_epoch);
-        match marker.write(self.pool.io(), dir.path()) {
-            Ok(()) => true,
-            Err(source) => {
-                dir.fail(LogError::File { source });
-                false
-            }
-        }
+        marker.write(self.pool.io(), dir.path()).map_err(|source| dir.file_failed(source)).is_ok()
     }
-}
-
-/// Pops an item, releasing the lock before the caller processes it.
-fn take<T>(queue: &Mutex<impl Iterator<Item = T>>) -> Option<T> {
-    queue.lock().next()
 }

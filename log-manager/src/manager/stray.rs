@@ -27,7 +27,7 @@ impl LogManager {
         let _guard = shared.changing.lock();
         shared.check_running()?;
         let (name, dir) = shared.unregister_stray(partition)?;
-        shared.write_checkpoints(&dir)?;
+        shared.commit_removal(&dir, None)?;
         Ok(name)
     }
 
@@ -54,8 +54,7 @@ impl Shared {
     ) -> Result<(String, Arc<DataDir>), ManagerError> {
         let hosted = self.hosted(partition)?;
         let pause = CleanerPause::new(&*self.gate, partition);
-        // A failure takes the future replica's disk offline and does not block this log.
-        drop(self.drop_future(partition));
+        self.drop_future_first(partition)?;
         let name = self
             .set_aside(partition, &hosted.log, &hosted.dir)
             .ok_or_else(|| ManagerError::Offline { path: hosted.dir.path().to_path_buf() })?;

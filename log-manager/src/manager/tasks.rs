@@ -2,42 +2,51 @@
 
 use std::sync::{Arc, Weak};
 
-use alluvium_record_format::Timestamp;
 use alluvium_recovery::CheckpointKind;
 use dashmap::DashMap;
 use parking_lot::ReentrantMutex;
 
 use super::{Hosted, LogManager, Shared};
-use crate::{BrokerConfig, Task};
+use crate::background::backoff_ms;
+use crate::{BrokerConfig, Log, LogError, Task};
 
-/// When each task is due next, in milliseconds since the epoch.
+/// The timers of the periodic tasks.
 #[derive(Debug)]
 pub(super) struct Schedule {
-    tasks: [(Periodic, u64, i64); 6],
+    timers: [Timer; 6],
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
+struct Timer {
+    task: Periodic,
+    period_ms: u64,
+    /// When the task is due, on the monotonic clock.
+    due: i64,
+    /// The number of runs in a row that hit a shortage.
+    failures: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Periodic {
     Retention,
     Flush,
-    RecoveryPoints,
-    LogStarts,
-    HighWatermarks,
+    Checkpoint(CheckpointKind),
     Producers,
 }
 
 impl Schedule {
-    pub(super) fn new(config: &BrokerConfig, now: Timestamp) -> Self {
-        let first = after(now, config.initial_delay_ms());
-        let task = |task, period_ms| (task, period_ms, first);
+    pub(super) fn new(config: &BrokerConfig, now: i64) -> Self {
+        let due = after(now, config.initial_delay_ms());
+        let timer = |task, period_ms| Timer { task, period_ms, due, failures: 0 };
+        let checkpoint = |kind, period_ms| timer(Periodic::Checkpoint(kind), period_ms);
         Self {
-            tasks: [
-                task(Periodic::Retention, config.retention_check_interval_ms()),
-                task(Periodic::Flush, config.flush_check_interval_ms()),
-                task(Periodic::RecoveryPoints, config.recovery_point_interval_ms()),
-                task(Periodic::LogStarts, config.log_start_interval_ms()),
-                task(Periodic::HighWatermarks, config.high_watermark_interval_ms()),
-                task(Periodic::Producers, config.producer_id_check_interval_ms()),
+            timers: [
+                timer(Periodic::Retention, config.retention_check_interval_ms()),
+                timer(Periodic::Flush, config.flush_check_interval_ms()),
+                checkpoint(CheckpointKind::RecoveryPoint, config.recovery_point_interval_ms()),
+                checkpoint(CheckpointKind::LogStart, config.log_start_interval_ms()),
+                checkpoint(CheckpointKind::HighWatermark, config.high_watermark_interval_ms()),
+                timer(Periodic::Producers, config.producer_id_check_interval_ms()),
             ],
         }
     }
@@ -45,15 +54,25 @@ impl Schedule {
     /// Returns the due tasks and reschedules them. A task with a period of 0 runs once.
     ///
     /// Source: `KafkaScheduler.schedule` in Kafka.
-    fn take_due(&mut self, now: Timestamp) -> Vec<Periodic> {
+    fn take_due(&mut self, now: i64) -> Vec<Periodic> {
         let mut due = Vec::new();
-        for (task, period_ms, next) in &mut self.tasks {
-            if *next <= now.get() {
-                due.push(*task);
-                *next = if *period_ms == 0 { i64::MAX } else { after(now, *period_ms) };
-            }
+        for timer in self.timers.iter_mut().filter(|timer| timer.due <= now) {
+            due.push(timer.task);
+            timer.due = if timer.period_ms == 0 { i64::MAX } else { after(now, timer.period_ms) };
         }
         due
+    }
+
+    /// Runs `task` again after a backoff, unless it is due sooner.
+    fn retry(&mut self, task: Periodic, now: i64) {
+        for timer in self.timers.iter_mut().filter(|timer| timer.task == task) {
+            timer.failures = timer.failures.saturating_add(1);
+            timer.due = timer.due.min(after(now, backoff_ms(timer.failures)));
+        }
+    }
+
+    fn reset_backoff(&mut self, task: Periodic) {
+        self.timers.iter_mut().filter(|timer| timer.task == task).for_each(|it| it.failures = 0);
     }
 }
 
@@ -61,8 +80,8 @@ impl LogManager {
     /// Runs the maintenance that is due, and returns the number of periodic tasks run.
     ///
     /// Covers retention, flushes, checkpoints, producer expiry and removal of deleted logs. An I/O
-    /// failure takes only the affected disk offline. Changes nothing after shutdown, even if the
-    /// tick began earlier.
+    /// failure takes only the affected disk offline, and a later tick retries a task that hit a
+    /// shortage. Changes nothing after shutdown, even if the tick began earlier.
     #[expect(clippy::must_use_candidate, reason = "most callers do not need the count")]
     pub fn tick(&self) -> usize {
         self.shared.tick()
@@ -111,50 +130,67 @@ impl Shared {
         if self.check_running().is_err() {
             return 0;
         }
-        let now = self.clock.now();
-        let due = self.schedule.lock().take_due(now);
-        for task in &due {
-            self.run(*task);
+        // First, because it frees the space that the other tasks may need.
+        // A failure is recorded on the task board.
+        drop(self.delete_due());
+        let due = self.schedule.lock().take_due(self.clock.monotonic_ms());
+        for &task in &due {
+            if self.run(task) {
+                self.schedule.lock().reset_backoff(task);
+            }
         }
-        self.delete_due(now);
         self.retry_unstored_configs();
         self.retire_failed_dirs();
         self.gauge();
         due.len()
     }
 
-    fn run(&self, task: Periodic) {
+    /// Writes a checkpoint again after a backoff.
+    pub(super) fn retry_checkpoint(&self, kind: CheckpointKind) {
+        self.schedule.lock().retry(Periodic::Checkpoint(kind), self.clock.monotonic_ms());
+    }
+
+    /// Runs a task. Returns `false` if it scheduled a retry.
+    fn run(&self, task: Periodic) -> bool {
         match task {
-            Periodic::Retention => self.for_each_log(|hosted| {
-                let compacts = hosted.log.config().cleanup_policy().compacts();
-                if compacts && self.gate.runs_retention() {
+            Periodic::Retention => self.for_each_log(task, |log| {
+                if log.config().cleanup_policy().compacts() && self.gate.runs_retention() {
                     return Ok(());
                 }
-                hosted.log.delete_old_segments().map(drop)
+                log.delete_old_segments().map(drop)
             }),
-            Periodic::Flush => self.for_each_log(|hosted| hosted.log.flush_if_due().map(drop)),
-            Periodic::Producers => {
-                self.for_each_log(|hosted| hosted.log.remove_expired_producers());
+            Periodic::Flush => self.for_each_log(task, |log| log.flush_if_due().map(drop)),
+            Periodic::Producers => self.for_each_log(task, Log::remove_expired_producers),
+            Periodic::Checkpoint(kind) => {
+                let live = self.dirs.iter().filter(|dir| dir.is_live());
+                live.filter(|dir| self.write_checkpoint(dir, kind).is_err()).count() == 0
             }
-            Periodic::RecoveryPoints => self.write_everywhere(CheckpointKind::RecoveryPoint),
-            Periodic::LogStarts => self.write_everywhere(CheckpointKind::LogStart),
-            Periodic::HighWatermarks => self.write_everywhere(CheckpointKind::HighWatermark),
         }
     }
 
-    /// Runs `work` on every online log without holding a map lock.
-    fn for_each_log(&self, work: impl Fn(&Hosted) -> Result<(), crate::LogError>) {
+    /// Runs `work` on every online log without holding a map lock. After a shortage, schedules a
+    /// retry of `task` and returns `false`.
+    fn for_each_log(&self, task: Periodic, work: impl Fn(&Log) -> Result<(), LogError>) -> bool {
         let logs: Vec<Hosted> = [&self.logs, &self.futures]
             .into_iter()
             .flat_map(DashMap::iter)
             .map(|entry| entry.value().clone())
             .collect();
+        let mut is_complete = true;
         for hosted in logs.iter().filter(|hosted| hosted.dir.is_live()) {
-            if let Err(error) = work(hosted) {
-                let log = hosted.log.name();
-                tracing::warn!(log, error = &error as &dyn std::error::Error, "a task failed");
+            if let Err(error) = work(&hosted.log) {
+                is_complete &= !hosted.dir.health().tolerates(&error);
+                // The log reports a failed retention pass itself.
+                if task != Periodic::Retention {
+                    let (log, error): (_, &dyn std::error::Error) = (hosted.log.name(), &error);
+                    tracing::warn!(log, error, "a task failed");
+                }
             }
         }
+        if !is_complete {
+            self.schedule.lock().retry(task, self.clock.monotonic_ms());
+        }
+        is_complete
     }
 
     fn gauge(&self) {
@@ -168,15 +204,9 @@ impl Shared {
         crate::metrics::state(self.logs.len(), segments, size_bytes);
         crate::metrics::offline(offline, self.offline.len() + self.unloaded_count());
     }
-
-    fn write_everywhere(&self, kind: CheckpointKind) {
-        for dir in self.dirs.iter().filter(|dir| dir.is_live()) {
-            // A failure is recorded in the directory's health.
-            drop(self.write_checkpoint(dir, kind));
-        }
-    }
 }
 
-fn after(now: Timestamp, ms: u64) -> i64 {
-    now.get().saturating_add(i64::try_from(ms).unwrap_or(i64::MAX))
+/// Returns the time that is `ms` milliseconds after `now`.
+pub(super) fn after(now: i64, ms: u64) -> i64 {
+    now.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX))
 }

@@ -115,7 +115,16 @@ impl Disk {
             alluvium_log_manager::LogConfigBuilder,
         ) -> alluvium_log_manager::LogConfigBuilder,
     ) -> Self {
-        let root = tempfile::tempdir().unwrap();
+        Self::on(tempfile::tempdir().unwrap(), set)
+    }
+
+    /// Like [`with`](Self::with), in the log directory `root`.
+    pub(crate) fn on(
+        root: TempDir,
+        set: impl FnOnce(
+            alluvium_log_manager::LogConfigBuilder,
+        ) -> alluvium_log_manager::LogConfigBuilder,
+    ) -> Self {
         let lock = DirLock::acquire(root.path()).unwrap();
         let clock = Arc::new(ManualClock::new(NOW));
         let tasks = Arc::new(TaskQueue::new(Arc::<ManualClock>::clone(&clock)));

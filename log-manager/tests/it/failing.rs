@@ -50,7 +50,7 @@ fn a_failed_rollback_takes_the_directory_offline() {
     follow(&log, &l3()[0]);
     disk.faults.set(|call| match call {
         IoCall::Write { .. } | IoCall::SetLen { .. } if is_about(call, "log") => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::StorageFull))
+            IoVerdict::Fail(io::Error::from(ErrorKind::Other))
         }
         _ => IoVerdict::Proceed,
     });
@@ -231,7 +231,7 @@ fn a_truncation_that_stops_half_way_takes_the_directory_offline() {
         follow(&log, &l3()[0]);
         disk.faults.set(|call| match call {
             IoCall::Open { create: true, .. } | IoCall::SetLen { .. } => {
-                IoVerdict::Fail(io::Error::from(ErrorKind::StorageFull))
+                IoVerdict::Fail(io::Error::from(ErrorKind::Other))
             }
             _ => IoVerdict::Proceed,
         });
@@ -261,9 +261,7 @@ fn a_roll_that_loses_the_empty_segment_takes_the_directory_offline() {
     let disk = Disk::new();
     let log = disk.open_clean();
     disk.faults.set(|call| match call {
-        IoCall::Open { create: true, .. } => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::StorageFull))
-        }
+        IoCall::Open { create: true, .. } => IoVerdict::Fail(io::Error::from(ErrorKind::Other)),
         _ => IoVerdict::Proceed,
     });
     assert!(matches!(log.roll(), Err(LogError::Offline { .. })));

@@ -35,6 +35,7 @@ mod retaining;
 mod rolling;
 mod scrubbing;
 mod settings;
+mod shortages;
 mod spans;
 mod standalone;
 mod stopping;

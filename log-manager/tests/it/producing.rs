@@ -148,7 +148,7 @@ fn a_marker_whose_index_entry_failed_keeps_its_offset_and_holds_readers_back() {
 
 /// Appends an abort marker and fails the write of its transaction index entry.
 fn append_marker_without_entry(disk: &Disk, log: &Log, base: i64) {
-    disk.faults.fail_once(ErrorKind::StorageFull, |call| is_about(call, "txnindex"));
+    disk.faults.fail_once(ErrorKind::Other, |call| is_about(call, "txnindex"));
     append_marker(log, &marker(7, TxnOutcome::Abort)).unwrap_err();
     assert!(!disk.dir().join(format!("{base:020}.txnindex")).exists());
 }
@@ -229,7 +229,7 @@ fn a_segment_whose_snapshot_cannot_be_written_is_made_durable_all_the_same() {
     let disk = Disk::new();
     let log = disk.open_clean();
     append(&log, &sequenced(7, 0, &[NOW.get()]));
-    disk.faults.fail_once(ErrorKind::StorageFull, |call| {
+    disk.faults.fail_once(ErrorKind::Other, |call| {
         matches!(call, IoCall::Write { path, .. } if path.to_string_lossy().contains(".snapshot"))
     });
     log.roll().unwrap_err();

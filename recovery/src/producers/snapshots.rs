@@ -9,7 +9,7 @@ use std::sync::Arc;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{FileKind, PartitionDir, SegmentFileName, Suffix};
 
-use crate::durable::{remove, rename, write_file};
+use crate::durable::{remove, remove_after_shortage, rename, write_file};
 use crate::snapshot::{encode_snapshot, read_snapshot};
 use crate::{FileAction, FileError, ProducerEntry, ProducerState};
 
@@ -99,8 +99,16 @@ impl SnapshotDir {
         match renamed {
             Ok(()) => Ok(Some(deleted)),
             Err(e) if e.is_not_found() => Ok(None),
-            Err(e) => Err(e),
+            Err(e) => {
+                self.offsets.insert(offset);
+                Err(e)
+            }
         }
+    }
+
+    /// Moves the snapshots of `taken` back into this store.
+    pub fn restore(&mut self, mut taken: Self) {
+        self.offsets.append(&mut taken.offsets);
     }
 
     /// Returns the path of the snapshot at `offset`.
@@ -121,6 +129,11 @@ impl SnapshotStore for SnapshotDir {
 
     fn write(&mut self, offset: Offset, bytes: &[u8], sync: bool) -> Result<(), FileError> {
         let written = write_file(self.dir.io(), &self.path(offset), bytes, sync);
+        if let Err(error) = &written
+            && !self.offsets.contains(&offset)
+        {
+            remove_after_shortage(self.dir.io(), &self.path(offset), error);
+        }
         self.dir.names_changed();
         written?;
         self.offsets.insert(offset);

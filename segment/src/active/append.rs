@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 
+use alluvium_platform::Shortage;
 use alluvium_record_format::{BatchHeader, CorruptKind, Corruption, Offset, Position, Timestamp};
 use alluvium_sparse_index::{BatchInfo, IndexRule, OffsetIndexFile, TimeIndexFile};
 
@@ -35,7 +36,7 @@ impl ActiveSegment {
     /// Before writing, returns `Corrupt` if `bytes` is not a sequence of complete batches, `Index`
     /// if the disk has no space for index entries, `OutOfOrder`, `OffsetOverflow`, `TooLarge` or
     /// `InDoubt`. Returns `Io` if the write failed and was undone, and `CutFailed` if it could not
-    /// be undone.
+    /// be undone. If a [`Shortage`] prevents the undo, the next append or seal repeats it.
     pub fn append(&mut self, bytes: &[u8]) -> Result<Position, SegmentError> {
         let size = self.segment.size_bytes();
         let plan = self.plan(bytes, size)?;
@@ -143,6 +144,9 @@ impl ActiveSegment {
     }
 
     fn write(&mut self, bytes: &[u8], size: u32, end: u32) -> Result<(), SegmentError> {
+        if self.has_excess {
+            self.trim_log()?;
+        }
         let segment = &self.segment;
         let file = segment.log_for_write()?;
         let path = || segment.path(FileKind::Log);
@@ -155,29 +159,34 @@ impl ActiveSegment {
         };
         segment.log().mark_unsynced();
         let Err(write) = written else { return Ok(()) };
-        let error = self.undo_write(&file, size, write);
+        let undone = self.undo_write(&file, size);
         drop(file);
         self.preallocation = Preallocation::of(&self.config);
-        Err(error)
+        match undone {
+            Ok(()) => {}
+            Err(error) if Shortage::of(&error).is_some() => self.has_excess = true,
+            Err(source) => {
+                segment.log().mark_in_doubt();
+                let position = Position::new(size);
+                return Err(SegmentError::CutFailed { path: path(), position, write, source });
+            }
+        }
+        Err(SegmentError::io(IoOp::Write, path(), size, write))
     }
 
-    /// Truncates the remains of a failed write and returns the error to report.
-    fn undo_write(&self, file: &File, size: u32, write: io::Error) -> SegmentError {
+    /// Truncates the remains of a failed write.
+    fn undo_write(&self, file: &File, size: u32) -> io::Result<()> {
         let segment = &self.segment;
         let path = || segment.path(FileKind::Log);
         let io = segment.dir().io();
-        if let Err(source) = io.set_len(file, &path, size.into()) {
-            segment.log().mark_in_doubt();
-            let position = Position::new(size);
-            return SegmentError::CutFailed { path: path(), position, write, source };
-        }
+        io.set_len(file, &path, size.into())?;
         if let Some(bytes) = self.config.preallocate_bytes
             && bytes > size
         {
             // Preallocation is only an optimization, so a failure is ignored.
             drop(io.set_len(file, &path, bytes.into()));
         }
-        SegmentError::io(IoOp::Write, path(), size, write)
+        Ok(())
     }
 
     /// Adds the collected entries. A full index skips them, because entries are only hints.

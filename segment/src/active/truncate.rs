@@ -1,5 +1,8 @@
 //! Truncation of the active segment.
 
+use std::sync::Arc;
+
+use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::TimeEntry;
 
@@ -18,7 +21,8 @@ impl ActiveSegment {
     /// # Errors
     ///
     /// Returns `Corrupt`, `Index` or `Io` if the batch cannot be located or a file cannot be
-    /// changed. After a failed truncation of the log file, later writes return `InDoubt`.
+    /// changed. After a failed truncation of the log file, later writes return `InDoubt`, unless
+    /// the cause was a [`Shortage`]. In that case, repeat the call before appending.
     pub fn truncate_to(&mut self, offset: Offset, now: Timestamp) -> Result<u32, SegmentError> {
         if self.segment.log().is_in_doubt() {
             return Err(SegmentError::InDoubt { path: self.segment.path(FileKind::Log) });
@@ -26,6 +30,7 @@ impl ActiveSegment {
         // Locate the batch while the index entries that lead to it still exist.
         let cut = self.segment.batch_of(offset)?.map(|batch| batch.position);
         let before = self.segment.size_bytes();
+        (self.are_indexes_trimmed, self.indexes_have_room) = (false, false);
         self.with_index_repair(|this| this.truncate_files(offset, cut))?;
         if cut.is_some() {
             // Truncation released the preallocated blocks.
@@ -53,7 +58,8 @@ impl ActiveSegment {
         let indexes = self.indexes()?.clone();
         // Start a new generation for readers, then shrink the indexes, the size and the file in
         // turn.
-        let _truncation = self.segment.begin_truncation();
+        let segment = Arc::clone(&self.segment);
+        let _truncation = segment.begin_truncation();
         let max_bytes = self.config.max_index_bytes;
         if let Some(index) = indexes.offset.mapped() {
             index.truncate_to(offset).map_err(SegmentError::index)?;
@@ -67,11 +73,12 @@ impl ActiveSegment {
         self.segment.truncate_aborted(offset)?;
         match cut {
             Some(position) => self.truncate_log(position),
+            None if self.has_excess => self.truncate_log(Position::new(self.segment.size_bytes())),
             None => Ok(()),
         }
     }
 
-    fn truncate_log(&self, position: Position) -> Result<(), SegmentError> {
+    fn truncate_log(&mut self, position: Position) -> Result<(), SegmentError> {
         let segment = &self.segment;
         let file = segment.log_for_write()?;
         let path = || segment.path(FileKind::Log);
@@ -79,8 +86,11 @@ impl ActiveSegment {
         segment.log().truncations().record(position.get());
         let cut = segment.dir().io().set_len(&file, &path, position.get().into());
         segment.log().mark_unsynced();
+        self.has_excess = cut.is_err();
         cut.map_err(|source| {
-            segment.log().mark_in_doubt();
+            if Shortage::of(&source).is_none() {
+                segment.log().mark_in_doubt();
+            }
             SegmentError::io(IoOp::SetLen, path(), position.get(), source)
         })
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
+use alluvium_platform::Shortage;
 use alluvium_record_format::Timestamp;
 
 use super::{Segment, slot};
@@ -21,10 +22,18 @@ impl Segment {
     /// # Errors
     ///
     /// Returns `Io` or `Index` if a sync fails. The data may be lost even if a later sync succeeds,
-    /// so every later append and flush returns `InDoubt`.
+    /// so every later append and flush returns `InDoubt`. A flush that hit a [`Shortage`] before
+    /// its sync can be retried.
     pub fn flush(&self) -> Result<(), SegmentError> {
         self.flush_log()?;
-        self.flush_indexes().inspect_err(|_| self.log.mark_in_doubt())
+        self.flush_indexes().inspect_err(|error| {
+            if Shortage::of(error).is_some() {
+                self.mark_indexes_unsynced();
+                self.mark_transactions_unsynced();
+            } else {
+                self.log.mark_in_doubt();
+            }
+        })
     }
 
     /// Syncs only the log file. Recovery rebuilds the indexes after a crash.

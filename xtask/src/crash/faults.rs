@@ -52,7 +52,7 @@ pub(super) const WRITE_FAULTS: &[Fault] = &[
         name: "early-marker",
         description: "the clean-shutdown marker is written before the logs are closed",
         file: "log-manager/src/manager/stop.rs",
-        old: "let queue = Mutex::new(logs.into_iter());",
+        old: "let close = |(partition, log): (_, Log)|",
         new: "if $on { self.mark_clean(dir, broker_epoch); } $old",
     },
     Fault {

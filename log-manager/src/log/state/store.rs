@@ -1,16 +1,20 @@
 //! Persists the offsets of an open standalone log.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_record_format::{Offset, Timestamp};
+use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, CleanShutdown, FileError, MetaProperties, TopicPartition};
 use alluvium_segment::{DirLock, Io};
 
 use super::fingerprint::{Fingerprint, infer_recovery_point};
 use super::{LogState, StateFile};
 use crate::log::{Log, LogError, LogOptions, Shared};
-use crate::{CheckpointKeeper, Checkpoints, LogDir, MetadataLog, PartitionPath};
+use crate::{
+    CheckpointKeeper, Checkpoints, LogDir, MetadataLog, OffsetKeeper, PartitionPath, Shortage,
+    TaskKind,
+};
 
 /// The minimum time between saves caused by [`Log::flush`] within one segment. Equals Kafka's
 /// default `replica.high.watermark.checkpoint.interval.ms`.
@@ -23,11 +27,13 @@ const SAVE_INTERVAL_MS: u64 = 5000;
 pub(in crate::log) struct StateStore {
     has_file: bool,
     checkpoints: Option<CheckpointKeeper>,
+    /// The caller's keeper, if it stores the log start offset.
+    keeper: Option<Arc<dyn OffsetKeeper>>,
     /// The state last saved. No offset on disk is higher.
     saved: StateFile,
     /// Whether the disk may differ from `saved`.
     is_dirty: bool,
-    saved_by_flush_at: Option<Timestamp>,
+    saved_by_flush_at: Option<i64>,
 }
 
 impl StateStore {
@@ -58,12 +64,17 @@ impl StateStore {
             CleanShutdown::remove(io, log_dir)?;
         }
         for error in listed.take_errors() {
+            if Shortage::of(&error).is_some() {
+                return Err(error);
+            }
             tracing::warn!(error = &error as &dyn std::error::Error, "ignoring checkpoint");
         }
         let mut stored = LogState::read(io, partition, &listed)?;
         if stored == LogState::default() && checkpoints.is_none() && options.owns_state() {
             stored.recovery_point = infer_recovery_point(dir)?;
         }
+        let kept = options.keeper.as_ref().map_or(Ok(None), |it| it.stored_log_start(is_new))?;
+        stored.log_start_offset = stored.log_start_offset.max(kept.unwrap_or_default());
         let state = options.override_state(stored);
         let saved = StateFile {
             recovery_point: state.recovery_point,
@@ -76,8 +87,10 @@ impl StateStore {
         if has_file {
             allow_full_disk(saved.write(io, dir), !exists)?;
         }
-        let is_dirty = checkpoints.is_some();
-        let store = Self { has_file, checkpoints, saved, is_dirty, saved_by_flush_at: None };
+        let keeper = kept.and(options.keeper.clone());
+        let is_dirty = checkpoints.is_some() || keeper.is_some();
+        let store =
+            Self { has_file, checkpoints, keeper, saved, is_dirty, saved_by_flush_at: None };
         Ok((state, (has_file || is_dirty).then_some(store)))
     }
 
@@ -92,6 +105,7 @@ impl StateStore {
             && next.log_start_offset >= self.saved.log_start_offset
             && end >= self.saved.high_watermark;
         let mut is_saved = true;
+        self.is_dirty = true;
         if self.has_file {
             let may_skip = only_rises || !dir.join(LogState::FILE_NAME).exists();
             is_saved = allow_full_disk(next.write(io, &dir), may_skip)?;
@@ -105,6 +119,11 @@ impl StateStore {
                 Ok(())
             });
             is_saved &= allow_full_disk(written, only_rises)?;
+        }
+        if let Some(keeper) = &self.keeper
+            && log.needs_log_start_entry(next.log_start_offset)
+        {
+            is_saved &= allow_full_disk(keeper.save_log_start(next.log_start_offset), only_rises)?;
         }
         (self.saved, self.is_dirty) = (next, !is_saved);
         Ok(())
@@ -123,10 +142,15 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline`. A failed write takes the log directory offline, but a full
-    /// disk only logs a warning and leaves the older offsets in place.
+    /// disk only logs a warning and leaves the older offsets in place until a retry succeeds. Any
+    /// other [`Shortage`](crate::Shortage) is returned.
     pub fn checkpoint(&self) -> Result<(), LogError> {
         self.shared.check_open()?;
-        self.shared.save_state()
+        let saved = self.shared.save_state();
+        if self.shared.is_state_dirty() {
+            self.shared.schedule_retry();
+        }
+        saved
     }
 }
 
@@ -136,11 +160,27 @@ impl Shared {
         self.with_store(|store| store.save(self, self.current_state(), self.log_end()))
     }
 
+    /// Saves the offsets after a completed change, or schedules a retry.
+    pub(in crate::log) fn save_state_or_defer(self: &Arc<Self>) -> Result<(), LogError> {
+        self.defer(TaskKind::Checkpoint, self.save_state().and_then(|()| self.check_state_saved()))
+    }
+
+    /// Fails if a full disk made the last save skip its write.
+    pub(in crate::log) fn check_state_saved(&self) -> Result<(), LogError> {
+        let full = || LogError::directory(&self.dir.path(), Shortage::Space);
+        let skipped = self.is_state_dirty().then(full);
+        skipped.filter(|error| self.health.tolerates(error)).map_or(Ok(()), Err)
+    }
+
+    fn is_state_dirty(&self) -> bool {
+        self.state.as_ref().is_some_and(|store| store.lock().is_dirty) && self.check_open().is_ok()
+    }
+
     /// Saves the offsets after a flush, if that shortens recovery or the interval has elapsed.
     pub(in crate::log) fn save_state_if_due(&self) -> Result<(), LogError> {
         self.with_store(|store| {
-            let now = self.clock.now();
-            let is_recent = |at: Timestamp| now.get().abs_diff(at.get()) < SAVE_INTERVAL_MS;
+            let now = self.clock.monotonic_ms();
+            let is_recent = |at: i64| now.abs_diff(at) < SAVE_INTERVAL_MS;
             let active = self.segments.load().active().base_offset();
             if store.saved.recovery_point >= active
                 && store.saved_by_flush_at.is_some_and(is_recent)
@@ -190,7 +230,7 @@ impl Shared {
 
     fn check_saved(&self, saved: Result<(), FileError>) -> Result<(), LogError> {
         match saved {
-            Err(error) if !error.is_not_found() => Err(self.disk_failed(error.into())),
+            Err(error) if !error.is_not_found() => Err(self.failed(error)),
             // A deleted partition has no state to save.
             _ => Ok(()),
         }
