@@ -5,7 +5,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::{CleaningGate, CleaningView, LogManager, StoredConfig, TieringConfig};
+use alluvium_log_manager::{
+    CleaningGate, CleaningView, LogManager, ShortagePolicy, StoredConfig, TieringConfig,
+};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
 
@@ -45,7 +47,7 @@ impl Store {
         let engine = &*self.engine;
         engine.check_open()?;
         for (partition, _) in engine.report.dirs.iter().flat_map(|dir| &dir.not_loaded) {
-            engine.manager.log(partition)?;
+            engine.core.manager.log(partition)?;
         }
         let destination = resolve_destination(destination.as_ref(), &engine.path)?;
         let partial = destination.with_added_extension("partial");
@@ -95,9 +97,9 @@ fn copy_tiers(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
 }
 
 fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
-    let _no_deletion = engine.deletion_lock.lock();
-    let no_creation = engine.logs.lock();
-    let partitions = engine.manager.partitions();
+    let _no_deletion = engine.core.deletion_lock.write();
+    let no_creation = engine.core.logs.lock();
+    let partitions = engine.core.manager.partitions();
     for partition in &partitions {
         engine.gate.abort_and_pause(partition);
     }
@@ -112,9 +114,9 @@ fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
 }
 
 fn snapshot(engine: &Engine, partitions: &[TopicPartition]) -> Result<Vec<Snapshot>> {
-    let _no_appends = engine.write_barrier.write();
+    let _no_appends = engine.core.reserve.block_appends();
     let snapshot = |partition: &TopicPartition| {
-        let view = engine.manager.log(partition)?.cleaning_view()?;
+        let view = engine.core.manager.log(partition)?.cleaning_view()?;
         let segment_sizes = view.segments.iter().map(|segment| segment.size_bytes()).collect();
         Ok(Snapshot { partition: partition.clone(), view, segment_sizes })
     };
@@ -154,7 +156,8 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
     let starts: OffsetCheckpoint =
         logs.iter().map(|log| (log.partition.clone(), log.view.log_start_offset)).collect();
     starts.write(&Io::new(), CheckpointKind::LogStart, dir)?;
-    let manager = LogManager::start(broker_config(dir, &Options::default())?)?;
+    let options = LogManager::options(broker_config(dir, &Options::default())?);
+    let (manager, _) = options.shortage_policy(ShortagePolicy::Retry).start()?;
     for Snapshot { partition, segment_sizes, .. } in logs {
         let copied: u64 = segment_sizes.iter().copied().map(u64::from).sum();
         let valid = manager.log(partition)?.size_bytes();

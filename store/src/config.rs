@@ -63,6 +63,7 @@ impl Config {
     /// Deletes the oldest segments as long as at least `bytes` remain.
     ///
     /// The log can exceed `bytes` by one [segment](Self::segment_bytes), by default 16 to 64 MiB.
+    /// The append that lets a segment expire also deletes it, so disk use stays within two.
     pub fn retention_bytes(self, bytes: u64) -> Self {
         self.set("retention.bytes", signed(bytes))
     }
@@ -119,8 +120,11 @@ impl Config {
             return Err(Error::invalid(format!("`{key}` has no effect in an embedded store")));
         }
         let values = || self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        let defaults =
-            LogConfig::builder().retention_ms(None).max_message_bytes(16 << 20).flush_ms(1_000);
+        let defaults = LogConfig::builder()
+            .retention_ms(None)
+            .max_message_bytes(16 << 20)
+            .flush_ms(1_000)
+            .file_delete_delay_ms(0);
         // Local retention is validated only for a tiered log.
         let given =
             defaults.remote_storage(true).properties(values())?.remote_storage(false).build()?;

@@ -7,8 +7,9 @@ use alluvium_segment::{DirLock, Io, LockError, PartitionDirName, PartitionDirSta
 
 use crate::error::{Error, ErrorKind, Result};
 
-/// Creates or validates a store directory, removes deleted logs and returns the canonical path.
-pub(crate) fn prepare(path: &Path) -> Result<PathBuf> {
+/// Creates or validates a store directory, and removes deleted logs. Returns the canonical path and
+/// the directory's lock.
+pub(crate) fn prepare(path: &Path) -> Result<(PathBuf, DirLock)> {
     let path = create_dir(path)?;
     if path.join("meta.properties").exists() {
         // The store would expose unreplicated records and abort the broker's transactions.
@@ -26,7 +27,7 @@ pub(crate) fn prepare(path: &Path) -> Result<PathBuf> {
         )));
     }
     // Locking also reports why a directory is unwritable, which the log manager does not.
-    let _lock = DirLock::acquire(&path).map_err(|error| match error {
+    let lock = DirLock::acquire(&path).map_err(|error| match error {
         LockError::Held { holder, .. } => {
             let advice = "close it and drop its logs and iterators first";
             let message = format!("store {} is locked by {holder}; {advice}", path.display());
@@ -40,12 +41,13 @@ pub(crate) fn prepare(path: &Path) -> Result<PathBuf> {
         // The log manager restarts its delay on each open, which a short process never outlives.
         if matches!(name.state, PartitionDirState::Delete(_))
             && !dir.is_symlink()
-            && let Err(error) = fs::remove_dir_all(&dir)
+            // The rename must be durable first, or the log could return without some of its files.
+            && let Err(error) = Io::new().sync_dir(&path).and_then(|()| fs::remove_dir_all(&dir))
         {
             tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted log");
         }
     }
-    Ok(path)
+    Ok((path, lock))
 }
 
 /// Creates a directory and its missing parents durably, and returns its canonical path.

@@ -3,75 +3,96 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
-use alluvium_log_manager::{BrokerConfig, LogManager, ShortagePolicy, StartReport};
+use alluvium_log_manager::{BrokerConfig, CleanShutdown, LogManager, ShortagePolicy, StartReport};
 use parking_lot::{Mutex, RwLock};
 
 use crate::config::Config;
 use crate::directory;
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::{Durability, Options};
-use crate::producers::ProducerPool;
+use crate::log::LogState;
+use crate::maintenance::{Core, Maintenance};
+use crate::options::Options;
+use crate::reserve::Reserve;
 use crate::tiering::{self, Tiering};
 use crate::units::signed;
 
-/// The state that all handles of one store share. Locks are taken in field order.
+/// The state that all handles of one store share. `maintenance` is locked before the core's locks.
 pub(crate) struct Engine {
     pub(crate) path: PathBuf,
-    pub(crate) durability: Durability,
-    pub(crate) manager: LogManager,
+    pub(crate) core: Arc<Core>,
     pub(crate) report: StartReport,
     pub(crate) gate: Arc<CleanerGate>,
     pub(crate) cleaner: LogCleaner,
     pub(crate) tiering: Option<Tiering>,
-    /// Dropping the sender stops the thread. `None` once the store is closed.
-    maintenance: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
-    /// Excludes retention, log deletion and shutdown while a backup copies segments.
-    pub(crate) deletion_lock: Arc<Mutex<()>>,
-    /// The producers of each log. The lock also serializes log creation and deletion.
-    pub(crate) logs: Mutex<BTreeMap<String, Arc<Mutex<ProducerPool>>>>,
-    /// Shared by appends. A backup holds it exclusively to record all log ends at one instant.
-    pub(crate) write_barrier: RwLock<()>,
+    /// `None` once the store is closed.
+    maintenance: Mutex<Option<Maintenance>>,
 }
 
 impl Engine {
     pub(crate) fn start(path: &Path, options: &Options) -> Result<Self> {
-        let path = directory::prepare(path)?;
-        let (config, gate) = (broker_config(&path, options)?, CleanerGate::new());
-        let (manager, report) = LogManager::options(config.clone())
+        match Self::try_start(path, options, false) {
+            Err(error) if error.is_storage_full() => Self::try_start(path, options, true),
+            started => started,
+        }
+    }
+
+    fn try_start(path: &Path, options: &Options, is_full: bool) -> Result<Self> {
+        let (path, lock) = directory::prepare(path)?;
+        let reserve = Reserve::new(&path);
+        // Recovery makes do without space, but then leaves work for later.
+        if is_full || (reserve.is_disk_full() && !path.join(CleanShutdown::FILE_NAME).exists()) {
+            reserve.release();
+        }
+        drop(lock);
+        let gate = CleanerGate::new();
+        let (manager, report) = LogManager::options(broker_config(&path, options)?)
             .shortage_policy(ShortagePolicy::Retry)
             .keep_corruption(true)
             .cleaning_gate(Arc::clone(&gate) as _)
             .start()?;
-        // Before any append. A clean stop spares the next attempt a recovery.
-        let tiering = tiering::start(&path, &manager, options)
-            .inspect_err(|_| drop(stop_manager(&manager)))?;
+        let core = Arc::new(Core {
+            durability: options.durability,
+            manager: manager.clone(),
+            deletion_lock: RwLock::default(),
+            logs: Mutex::default(),
+            reserve,
+        });
+        // A clean stop spares the next attempt a recovery.
+        Self::start_tasks(path, core, (report, gate), options)
+            .inspect_err(|_| drop(stop_manager(&manager)))
+    }
+
+    fn start_tasks(
+        path: PathBuf,
+        core: Arc<Core>,
+        (report, gate): (StartReport, Arc<CleanerGate>),
+        options: &Options,
+    ) -> Result<Self> {
+        let manager = &core.manager;
+        // Before any append.
+        let tiering = tiering::start(&path, manager, options)?;
         let mut logs = BTreeMap::new();
         for partition in manager.partitions().iter().filter(|it| it.partition() == 0) {
-            let producers = ProducerPool::recover(&manager.log(partition)?)?;
-            logs.insert(partition.topic().to_owned(), Arc::new(Mutex::new(producers)));
+            let state = LogState::recover(&manager.log(partition)?)?;
+            logs.insert(partition.topic().to_owned(), Arc::new(state));
         }
-        let cleaner =
-            LogCleaner::new(manager.clone(), Arc::clone(&gate), LogCleanerConfig::of(&config));
+        core.reserve.set_log_count(logs.len());
+        core.reserve.try_refill();
+        *core.logs.lock() = logs;
+        let config = LogCleanerConfig::of(manager.config());
+        let cleaner = LogCleaner::new(manager.clone(), Arc::clone(&gate), config);
         cleaner.start_threads()?;
-        let deletion_lock = Arc::default();
-        let maintenance = spawn_maintenance(manager.clone(), Arc::clone(&deletion_lock), options)?;
+        let maintenance = Maintenance::start(Arc::clone(&core), options.maintenance_interval)?;
         Ok(Self {
             path,
-            durability: options.durability,
-            manager,
+            core,
             report,
             gate,
             cleaner,
             tiering,
-            maintenance: Mutex::new(Some(maintenance)),
-            deletion_lock,
-            logs: Mutex::new(logs),
-            write_barrier: RwLock::default(),
+            maintenance: Some(maintenance).into(),
         })
     }
 
@@ -80,21 +101,27 @@ impl Engine {
             let message = format!("store {} is closed", self.path.display());
             return Err(Error::new(ErrorKind::Closed, message));
         }
-        check_online(&self.manager)
+        check_online(&self.core.manager)
     }
 
     pub(crate) fn stop(&self) -> Result<()> {
         let mut maintenance = self.maintenance.lock();
-        let Some((sender, thread)) = maintenance.take() else { return Ok(()) };
-        drop(sender);
+        let Some(thread) = maintenance.take().map(Maintenance::signal) else { return Ok(()) };
         if let Some(tiering) = &self.tiering {
             tiering.stop();
         }
         // The panic hook has already reported any panic.
         drop(thread.join());
-        let _no_backup = self.deletion_lock.lock();
+        let core = &self.core;
+        let _no_backup = core.deletion_lock.write();
         self.cleaner.stop();
-        stop_manager(&self.manager)
+        // A log keeps the directory locked until the reserve is restored.
+        let logs = core.open_logs();
+        if !logs.is_empty() && core.reserve.is_disk_full() {
+            return core.reserve.lend(|| stop_manager(&core.manager));
+        }
+        drop(logs);
+        stop_manager(&core.manager)
     }
 }
 
@@ -128,22 +155,8 @@ pub(crate) fn stop_manager(manager: &LogManager) -> Result<()> {
 }
 
 fn check_online(manager: &LogManager) -> Result<()> {
-    let Some((path, reason)) = manager.offline_dirs().pop() else { return Ok(()) };
-    Err(Error::new(ErrorKind::Storage, format!("store {} is offline: {reason}", path.display())))
-}
-
-fn spawn_maintenance(
-    manager: LogManager,
-    deletion_lock: Arc<Mutex<()>>,
-    options: &Options,
-) -> Result<(Sender<()>, JoinHandle<()>)> {
-    let period = options.maintenance_interval.min(Duration::from_secs(1));
-    let (sender, stopped) = mpsc::channel();
-    let thread = thread::Builder::new().name("store-maintenance".into()).spawn(move || {
-        while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
-            let _no_backup = deletion_lock.lock();
-            manager.tick();
-        }
-    })?;
-    Ok((sender, thread))
+    let Some(dir) = manager.dir_health().pop() else { return Ok(()) };
+    let Some(reason) = dir.failure() else { return Ok(()) };
+    let message = format!("store {} is offline", dir.dir().display());
+    Err(Error::caused(message, Arc::clone(reason)).needing_reopen(true))
 }

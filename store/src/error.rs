@@ -4,9 +4,10 @@ use std::error::Error as StdError;
 use std::path::Path;
 use std::{fmt, io, iter};
 
-use alluvium_log_manager::{AppendError, ConfigError, LogError, ManagerError, ReadError};
+use alluvium_log_manager::{AppendError, ConfigError, LogError, ManagerError, ReadError, Shortage};
 use alluvium_record_format::BuildError;
 use alluvium_recovery::FileError;
+use alluvium_segment::platform::shortage::is_storage_full;
 use alluvium_segment::{LockError, NameError, SegmentError};
 
 /// The result of a store operation.
@@ -26,6 +27,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// ```
 pub struct Error {
     kind: ErrorKind,
+    must_reopen: bool,
     context: Option<&'static str>,
     inner: Box<dyn StdError + Send + Sync>,
 }
@@ -44,7 +46,7 @@ pub enum ErrorKind {
     OutOfRange,
     /// A stored batch is corrupt.
     Corrupt,
-    /// A file operation failed. After a failed sync, the store must be reopened.
+    /// A file operation failed. See [`Error::shortage`] and [`Error::must_reopen`].
     Storage,
 }
 
@@ -55,6 +57,28 @@ impl Error {
         self.kind
     }
 
+    /// Returns whether the cause is a full disk or an exhausted quota.
+    ///
+    /// Unless [`must_reopen`](Self::must_reopen) is also true, free some space and retry.
+    #[must_use]
+    pub fn is_storage_full(&self) -> bool {
+        is_storage_full(self.get_ref())
+    }
+
+    /// Returns the resource that ran out, if the call can be retried once that is available again.
+    #[must_use]
+    pub fn shortage(&self) -> Option<Shortage> {
+        Shortage::of(self.get_ref()).filter(|_| !self.must_reopen)
+    }
+
+    /// Returns whether the store is unusable until all its handles are dropped and it is reopened.
+    ///
+    /// This follows a failed sync or a device error. The outcome of the failed call is unknown.
+    #[must_use]
+    pub const fn must_reopen(&self) -> bool {
+        self.must_reopen
+    }
+
     /// Returns the underlying error, for downcasting or walking its sources.
     #[must_use]
     pub fn get_ref(&self) -> &(dyn StdError + 'static) {
@@ -62,13 +86,23 @@ impl Error {
     }
 
     pub(crate) fn new(kind: ErrorKind, inner: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
-        Self { kind, context: None, inner: inner.into() }
+        Self { kind, must_reopen: false, context: None, inner: inner.into() }
     }
 
     /// Puts `context` in front of the message. The underlying error keeps its type.
     #[cfg(feature = "tiered")]
     pub(crate) fn context(self, context: &'static str) -> Self {
         Self { context: Some(context), ..self }
+    }
+
+    /// Creates a `Storage` error that keeps `cause` among its sources.
+    pub(crate) fn caused(message: String, cause: impl StdError + Send + Sync + 'static) -> Self {
+        Self::new(ErrorKind::Storage, Caused(message, Box::new(cause)))
+    }
+
+    pub(crate) fn needing_reopen(mut self, is_needed: bool) -> Self {
+        self.must_reopen |= is_needed && self.kind == ErrorKind::Storage;
+        self
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -78,8 +112,8 @@ impl Error {
     /// Returns a function that adds the failed action and its path to an I/O error.
     pub(crate) fn io(action: &str, path: &Path) -> impl Fn(io::Error) -> Self {
         move |error| {
-            let message = format!("cannot {action} {}: {error}", path.display());
-            io::Error::new(error.kind(), message).into()
+            let (kind, message) = (error.kind(), format!("cannot {action} {}", path.display()));
+            io::Error::new(kind, Caused(message, Box::new(error))).into()
         }
     }
 }
@@ -102,6 +136,33 @@ impl fmt::Debug for Error {
 
 impl StdError for Error {}
 
+/// A message and its cause.
+#[derive(Debug)]
+struct Caused(String, Box<dyn StdError + Send + Sync>);
+
+impl fmt::Display for Caused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl StdError for Caused {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        Some(&*self.1)
+    }
+}
+
+/// Returns whether `error` reports a log directory that went offline after it was opened.
+fn is_offline(error: &(dyn StdError + 'static)) -> bool {
+    iter::successors(Some(error), |&cause| cause.source()).any(|cause| {
+        cause.downcast_ref().is_some_and(LogError::must_reopen)
+            || matches!(
+                cause.downcast_ref(),
+                Some(ManagerError::Offline { .. } | ManagerError::AllOffline)
+            )
+    })
+}
+
 /// Implements `From` for each error type. Variants that are not listed are `Storage`.
 macro_rules! classify {
     ($($source:ty { $($pattern:pat => $kind:ident,)* })*) => {$(
@@ -110,7 +171,8 @@ macro_rules! classify {
                 $(if matches!(error, $pattern) {
                     return Self::new(ErrorKind::$kind, error);
                 })*
-                Self::new(ErrorKind::Storage, error)
+                let is_offline = is_offline(&error);
+                Self::new(ErrorKind::Storage, error).needing_reopen(is_offline)
             }
         }
     )*};

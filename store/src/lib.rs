@@ -7,11 +7,14 @@ mod directory;
 mod encode;
 mod engine;
 mod error;
+mod health;
 mod log;
+mod maintenance;
 mod options;
 mod producers;
 mod read;
 mod record;
+mod reserve;
 mod store;
 mod stored_record;
 #[cfg(feature = "tokio")]
@@ -23,11 +26,13 @@ mod units;
 
 /// The layer below this crate. See [`Log::raw`].
 pub use alluvium_log_manager as log_manager;
+pub use alluvium_log_manager::{Shortage, TaskFailure, TaskKind, TaskStatus};
 /// The batch format and the unit types that [`log_manager`] uses.
 pub use alluvium_record_format as record_format;
 pub use alluvium_record_format::{Codec, Header, Headers};
 pub use config::Config;
 pub use error::{Error, ErrorKind, Result};
+pub use health::{DiskUse, Health};
 pub use log::Log;
 pub use options::{Durability, Options};
 pub use read::{Records, read_partition};

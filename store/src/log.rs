@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::SystemTime;
 
 use alluvium_log_manager::{LeaderRequest, Log as RawLog, OffsetQuery};
@@ -11,12 +12,12 @@ use parking_lot::Mutex;
 
 use crate::encode::encode;
 use crate::engine::Engine;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::options::Durability;
 use crate::producers::{ProducerPool, request};
 use crate::read::committed;
 use crate::record::Record;
-use crate::units::{from_offset, to_offset, to_timestamp};
+use crate::units::{from_offset, signed, to_offset, to_timestamp};
 
 /// An ordered, append-only sequence of records.
 ///
@@ -37,8 +38,28 @@ use crate::units::{from_offset, to_offset, to_timestamp};
 #[doc(alias = "topic", alias = "partition")]
 pub struct Log {
     pub(crate) raw: RawLog,
-    pub(crate) producers: Arc<Mutex<ProducerPool>>,
+    pub(crate) state: Arc<LogState>,
     pub(crate) engine: Arc<Engine>,
+}
+
+/// The state that the handles of one log share.
+#[derive(Debug)]
+pub(crate) struct LogState {
+    pub(crate) producers: Mutex<ProducerPool>,
+    /// The bytes that can be appended before the size limit needs checking.
+    unchecked_bytes: AtomicI64,
+}
+
+impl LogState {
+    /// See [`ProducerPool::recover`].
+    pub(crate) fn recover(log: &RawLog) -> Result<Self> {
+        Ok(Self { producers: ProducerPool::recover(log)?.into(), unchecked_bytes: 0.into() })
+    }
+
+    /// Makes the next append check the size limit.
+    pub(crate) fn config_changed(&self) {
+        self.unchecked_bytes.store(0, Ordering::Relaxed);
+    }
 }
 
 impl Log {
@@ -50,13 +71,15 @@ impl Log {
     /// # Errors
     ///
     /// Returns `InvalidInput` and writes nothing if the batch is too large, a timestamp is out of
-    /// range, or a record for a compacted log has no key. After a `Storage` error, the batch is
-    /// either complete or absent.
+    /// range, or a record for a compacted log has no key. A [shortage](Error::shortage) also writes
+    /// nothing. If the store [must be reopened](Error::must_reopen), the batch is either complete or
+    /// absent.
     pub fn append<'a>(&self, records: impl IntoIterator<Item = Record<'a>>) -> Result<u64> {
         let write = |batch: &mut [u8], _| self.write(batch, request(&self.raw));
         let offsets =
             encode(&self.raw.config(), BatchSettings::new(Offset::new(0)), records, write)?;
         self.publish(offsets.end)?;
+        self.enforce_size();
         Ok(offsets.start)
     }
 
@@ -64,7 +87,8 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Returns `Storage` if the sync fails. The store must then be reopened.
+    /// Returns `Storage` if the sync fails. The store must then be reopened, unless the cause is a
+    /// [shortage](Error::shortage).
     #[doc(alias = "flush", alias = "fsync")]
     pub fn sync(&self) -> Result<()> {
         self.raw.increment_high_watermark(self.raw.commit(self.raw.log_end_offset())?)?;
@@ -121,9 +145,15 @@ impl Log {
 
     /// Writes a batch to the page cache and returns its offsets.
     pub(crate) fn write(&self, batch: &mut [u8], request: LeaderRequest) -> Result<Range<u64>> {
-        let _writing = self.engine.write_barrier.read();
-        self.producers.lock().abort_abandoned(&self.raw)?;
-        let appended = self.raw.append_as_leader(batch, request)?;
+        let core = &self.engine.core;
+        let _writing = core.reserve.admit_append();
+        if core.durability == Durability::Synced {
+            self.raw.prepare_commit()?;
+        }
+        self.state.producers.lock().abort_abandoned(&self.raw)?;
+        let appended = (self.raw.append_as_leader(batch, request))
+            .map_err(|error| Error::from(error).needing_reopen(self.raw.needs_recovery()))?;
+        self.state.unchecked_bytes.fetch_sub(signed(batch.len()), Ordering::Relaxed);
         let end =
             appended.last_offset.map_or_else(|| self.end_offset(), |last| from_offset(last) + 1);
         Ok(appended.first_offset.map_or(end, from_offset)..end)
@@ -131,15 +161,32 @@ impl Log {
 
     /// Makes the records below `end` as durable as configured, and then visible to readers.
     pub(crate) fn publish(&self, end: u64) -> Result<()> {
-        let visible = match self.engine.durability {
-            Durability::Synced => self.raw.commit(to_offset(end))?,
-            Durability::Buffered => self.raw.log_end_offset(),
-        };
-        match self.raw.increment_high_watermark(visible) {
-            // The records were written before a concurrent close, so the append succeeded.
-            Ok(_) | Err(alluvium_log_manager::LogError::Closed { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
+        publish(&self.raw, self.engine.core.durability, to_offset(end))
+    }
+
+    /// Applies the size limit if enough has been appended since the last check.
+    pub(crate) fn enforce_size(&self) {
+        let unchecked = &self.state.unchecked_bytes;
+        let before = unchecked.load(Ordering::Relaxed);
+        if before <= 0 {
+            let room = signed(self.engine.core.enforce_size(&self.raw));
+            // Keep what was appended concurrently, and let one thread add the room.
+            let add = |now: i64| (now <= before).then(|| room.saturating_add(now - before));
+            let _ = unchecked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
         }
+    }
+}
+
+/// See [`Log::publish`].
+pub(crate) fn publish(log: &RawLog, durability: Durability, end: Offset) -> Result<()> {
+    let visible = match durability {
+        Durability::Synced => log.commit(end)?,
+        Durability::Buffered => log.log_end_offset(),
+    };
+    match log.increment_high_watermark(visible) {
+        // The records were written before a concurrent close, so the append succeeded.
+        Ok(_) | Err(alluvium_log_manager::LogError::Closed { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 

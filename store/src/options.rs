@@ -84,7 +84,7 @@ impl Options {
     }
 
     /// Sets how often retention and compaction check for work. Defaults to five seconds; the
-    /// minimum is one millisecond.
+    /// minimum is one millisecond. Appends also enforce a log's size limit themselves.
     pub fn maintenance_interval(mut self, interval: Duration) -> Self {
         self.maintenance_interval = interval.max(Duration::from_millis(1));
         self

@@ -27,25 +27,28 @@ pub(crate) struct Producer {
 pub(crate) struct ProducerPool {
     idle: Vec<Producer>,
     /// Producers whose transaction is still open because its marker could not be written.
-    abandoned: Vec<Producer>,
+    /// Each comes with the coordinator epoch for that marker.
+    abandoned: Vec<(Producer, i32)>,
     next_id: i64,
 }
 
 impl ProducerPool {
     /// Aborts the transactions that an earlier process left open, then syncs the log and makes all
-    /// of it readable.
+    /// of it readable. After a shortage, the aborts are left for the maintenance thread.
     pub(crate) fn recover(log: &Log) -> Result<Self> {
-        let mut next_id = FIRST_ID;
+        let mut pool = Self { idle: Vec::new(), abandoned: Vec::new(), next_id: FIRST_ID };
         for entry in log.active_producers()? {
-            next_id = next_id.max(entry.producer_id.get().saturating_add(1));
+            pool.next_id = pool.next_id.max(entry.producer_id.get().saturating_add(1));
             if entry.current_txn_first_offset.is_some() {
-                let coordinator_epoch = entry.coordinator_epoch.unwrap_or(0);
-                abort(log, entry.producer_id, entry.producer_epoch, coordinator_epoch)?;
+                let (id, epoch) = (entry.producer_id, entry.producer_epoch);
+                let producer = Producer { id, epoch, ..Producer::default() };
+                pool.abandoned.push((producer, entry.coordinator_epoch.unwrap_or(0)));
             }
         }
+        pool.abort_abandoned(log).or_else(|error| error.shortage().map(drop).ok_or(error))?;
         log.commit(log.log_end_offset())?;
         log.increment_high_watermark(log.log_end_offset())?;
-        Ok(Self { idle: Vec::new(), abandoned: Vec::new(), next_id })
+        Ok(pool)
     }
 
     pub(crate) fn acquire(&mut self) -> Producer {
@@ -61,13 +64,18 @@ impl ProducerPool {
     }
 
     pub(crate) fn abandon(&mut self, producer: Producer) {
-        self.abandoned.push(producer);
+        self.abandoned.push((producer, 0));
+    }
+
+    pub(crate) const fn has_abandoned(&self) -> bool {
+        !self.abandoned.is_empty()
     }
 
     /// Aborts the abandoned transactions, which would hide all later records from readers.
     pub(crate) fn abort_abandoned(&mut self, log: &Log) -> Result<()> {
-        while let Some(producer) = self.abandoned.last() {
-            abort(log, producer.id, producer.epoch, 0)?;
+        while let Some(&(producer, coordinator_epoch)) = self.abandoned.last() {
+            log.prepare_commit()?;
+            abort(log, producer.id, producer.epoch, coordinator_epoch)?;
             self.abandoned.pop();
         }
         Ok(())

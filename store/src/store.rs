@@ -1,22 +1,19 @@
 //! The store handle: opens, lists and deletes logs.
 
-use std::collections::btree_map::Entry;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_cleaner::Outcome;
-use alluvium_log_manager::{LogConfig, NewLog, StartReport};
+use alluvium_log_manager::{Log as RawLog, LogConfig, NewLog, StartReport};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::validate_topic;
-use parking_lot::Mutex;
 
 use crate::config::Config;
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind, Result};
-use crate::log::Log;
+use crate::error::{Error, Result};
+use crate::log::{Log, LogState};
+use crate::maintenance::free_space;
 use crate::options::Options;
-use crate::producers::ProducerPool;
 use crate::tiering::{self, Tiering};
 
 /// A directory of named logs. Flushing, retention and compaction run in the background.
@@ -60,7 +57,7 @@ impl Store {
     ///
     /// Returns `Locked` if the store is already open, `InvalidInput` for a Kafka broker's
     /// directory or one with a foreign subdirectory named like a partition, such as `reports-2024`,
-    /// and `Storage` if the directory is unusable.
+    /// and `Storage` if the directory is unusable. A full disk is not.
     pub fn open(path: impl AsRef<Path>) -> Result<Self> {
         Self::options().open(path)
     }
@@ -86,7 +83,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Fails like [`log`](Self::log), or with `InvalidInput` if the config is invalid.
+    /// Fails like [`log`](Self::log), or with `InvalidInput` if the config is invalid. After an
+    /// error, the previous config stays in effect and no log is created.
     pub fn log_with(&self, name: &str, config: Config) -> Result<Log> {
         self.open_log(name, Some(config.build()?))
     }
@@ -94,51 +92,67 @@ impl Store {
     /// Returns the names of all loaded logs, sorted.
     #[must_use]
     pub fn log_names(&self) -> Vec<String> {
-        self.engine.logs.lock().keys().cloned().collect()
+        self.engine.core.logs.lock().keys().cloned().collect()
     }
 
-    /// Deletes a log with its records and config. Its files are removed after one minute, or when
-    /// the store is next opened. Its remote segments are removed in the background.
+    /// Deletes a log with its records and config, and frees its disk space.
+    ///
+    /// Remote segments, and files that a shortage leaves behind, are removed in the background.
     ///
     /// # Errors
     ///
-    /// Returns `InvalidInput` if the log does not exist.
+    /// Returns `InvalidInput` if the log does not exist. After a shortage, the log is unchanged.
     pub fn delete_log(&self, name: &str) -> Result<()> {
         self.engine.check_open()?;
-        let _no_backup = self.engine.deletion_lock.lock();
-        let mut logs = self.engine.logs.lock();
+        let core = &self.engine.core;
+        let _no_backup = core.deletion_lock.write();
+        let mut logs = core.logs.lock();
         let (tiering, partition) = (self.engine.tiering.as_ref(), TopicPartition::new(name, 0));
-        let _catalog = tiering.map(|it| it.prepare_deletion(&partition)).transpose()?;
-        self.engine.manager.delete(&partition)?;
+        core.reserve.retry_if_full(|| {
+            let _catalog = tiering.map(|it| it.prepare_deletion(&partition)).transpose()?;
+            Ok(core.manager.delete(&partition)?)
+        })?;
         logs.remove(name);
+        // The log is deleted regardless. The task board has any failure.
+        drop(core.manager.remove_deleted_logs());
         Ok(())
     }
 
     /// Runs the uploads, retention and compaction that are due, on the calling thread.
     ///
-    /// This is only needed in a process that exits before the background threads get to the work.
+    /// Call this to free space at once, or in a process that exits before the background threads
+    /// get to the work.
     ///
     /// # Errors
     ///
-    /// Returns the first failure to upload, delete or compact a segment.
+    /// Returns the first failure to upload, delete or compact a segment, after doing all other
+    /// work. A log that the cleaner has given up on fails every call until it is repaired.
     pub fn run_maintenance(&self) -> Result<()> {
-        let engine = &self.engine;
+        let (engine, core) = (&self.engine, &self.engine.core);
         engine.check_open()?;
-        let uploaded = engine.tiering.as_ref().map_or(Ok(()), Tiering::run);
-        let _no_backup = engine.deletion_lock.lock();
-        // Cancel background compaction, because `tick` skips a log that is being compacted.
-        engine.cleaner.stop();
-        let result = engine.manager.partitions().iter().try_for_each(|partition| {
-            engine.manager.log(partition)?.delete_old_segments()?;
-            match engine.cleaner.tick().outcome {
-                Outcome::Failed(error) | Outcome::DiskFailed(error) => {
-                    Err(Error::new(ErrorKind::Storage, error))
-                }
-                _ => Ok(()),
-            }
-        });
-        engine.cleaner.start_threads()?;
-        uploaded.and(result)
+        let mut result = engine.tiering.as_ref().map_or(Ok(()), Tiering::run);
+        let no_backup = core.deletion_lock.read();
+        // `tick` skips a log that a background thread is compacting.
+        let paused = engine.cleaner.pause_threads();
+        result = result.and(core.manager.remove_deleted_logs().map_err(Error::from));
+        let logs = core.open_logs();
+        for (log, state) in &logs {
+            result = result.and(core.abort_abandoned(log, state)).and(core.retain(log));
+        }
+        for waiting in engine.cleaner.uncleanable().iter().filter(|it| it.shortage().is_some()) {
+            engine.cleaner.clear_uncleanable(&waiting.partition);
+        }
+        // Each round compacts one log.
+        let _rounds = logs.iter().take_while(|_| !engine.cleaner.tick().is_idle()).count();
+        for (log, _) in &logs {
+            result = result.and(free_space(log));
+        }
+        drop((paused, no_backup));
+        engine.check_open()?;
+        result?;
+        engine.cleaner.uncleanable().into_iter().next().map_or(Ok(()), |it| {
+            Err(Error::caused(format!("cannot compact log `{}`", it.partition.topic()), it.reason))
+        })
     }
 
     /// Returns the canonical path of the store's directory.
@@ -160,7 +174,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Returns `Storage` if a flush fails. Dropping the store can only log such an error.
+    /// Returns `Storage` if a flush fails. Dropping the store can only log such an error. A
+    /// shortage is no error once the records are durable, but makes the next open run recovery.
     pub fn close(self) -> Result<()> {
         self.engine.stop()
     }
@@ -168,33 +183,57 @@ impl Store {
     fn open_log(&self, name: &str, config: Option<LogConfig>) -> Result<Log> {
         validate_topic(name)?;
         self.engine.check_open()?;
-        let (manager, partition) = (&self.engine.manager, TopicPartition::new(name, 0));
-        let mut logs = self.engine.logs.lock();
-        let (tiering, existing) = (self.engine.tiering.as_ref(), manager.log(&partition).ok());
-        let configure = |config| tiering::configure(config, tiering.is_some(), existing.as_ref());
-        let mut config = config.map(configure).transpose()?;
-        if !logs.contains_key(name) {
-            // On a case-insensitive file system, both logs would share one directory.
-            if let Some(other) = logs.keys().find(|other| other.eq_ignore_ascii_case(name)) {
-                let message = format!("log name `{name}` differs from `{other}` only by case");
-                return Err(Error::invalid(message));
+        let (core, partition) = (&self.engine.core, TopicPartition::new(name, 0));
+        let mut logs = core.logs.lock();
+        let (has_bucket, existing) =
+            (self.engine.tiering.is_some(), core.manager.log(&partition).ok());
+        let configure = |config| tiering::configure(config, has_bucket, existing.as_ref());
+        let config = config.map(configure).transpose()?;
+        if let Some(state) = logs.get(name) {
+            let raw = core.manager.get_or_create(&partition, &NewLog::new())?;
+            if let Some(config) = config {
+                // A shorter retention is a way out of a full disk.
+                core.reserve.retry_if_full(|| self.set_config(name, &raw, &config))?;
+                state.config_changed();
             }
-            // Set first, so that it applies to the first segment.
-            let default = configure(Config::new().build()?)?;
-            manager.set_topic_config(name, config.get_or_insert(default).clone());
+            return Ok(Log { raw, state: Arc::clone(state), engine: Arc::clone(&self.engine) });
         }
-        let raw = manager.get_or_create(&partition, &NewLog::new())?;
-        if let Some(config) = config {
-            let _catalog = tiering.map(|it| it.prepare_config(&raw, &config)).transpose()?;
-            manager.try_set_topic_config(name, config)?;
+        // On a case-insensitive file system, both logs would share one directory.
+        if let Some(other) = logs.keys().find(|other| other.eq_ignore_ascii_case(name)) {
+            let message = format!("log name `{name}` differs from `{other}` only by case");
+            return Err(Error::invalid(message));
         }
-        let producers = match logs.entry(name.to_owned()) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                entry.insert(Arc::new(Mutex::new(ProducerPool::recover(&raw)?)))
+        let config = config.map_or_else(|| configure(Config::new().build()?), Ok)?;
+        let (raw, state) = self.create_log(&partition, &config)?;
+        let state = Arc::clone(logs.entry(name.to_owned()).or_insert(Arc::new(state)));
+        core.reserve.set_log_count(logs.len());
+        Ok(Log { raw, state, engine: Arc::clone(&self.engine) })
+    }
+
+    fn create_log(
+        &self,
+        partition: &TopicPartition,
+        config: &LogConfig,
+    ) -> Result<(RawLog, LogState)> {
+        let manager = &self.engine.core.manager;
+        let is_new = !self.engine.path.join(partition.to_string()).try_exists()?;
+        // Set first, so that it applies to the first segment.
+        manager.commit_topic_config(partition.topic(), config.clone())?;
+        let raw = manager.get_or_create(partition, &NewLog::new())?;
+        let state = self.set_config(partition.topic(), &raw, config);
+        let state = state.and_then(|()| LogState::recover(&raw)).inspect_err(|_| {
+            if is_new {
+                // If this fails too, an empty log with the requested config remains.
+                drop(manager.delete(partition));
             }
-        };
-        Ok(Log { raw, producers: Arc::clone(producers), engine: Arc::clone(&self.engine) })
+        })?;
+        Ok((raw, state))
+    }
+
+    fn set_config(&self, name: &str, log: &RawLog, config: &LogConfig) -> Result<()> {
+        let tiering = self.engine.tiering.as_ref();
+        let _catalog = tiering.map(|it| it.prepare_config(log, config)).transpose()?;
+        Ok(self.engine.core.manager.commit_topic_config(name, config.clone())?)
     }
 }
 

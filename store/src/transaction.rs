@@ -45,7 +45,7 @@ pub struct Transaction {
 impl Log {
     /// Begins a [`Transaction`]. A single [`append`](Self::append) is atomic without one.
     pub fn transaction(&self) -> Transaction {
-        let producer = self.producers.lock().acquire();
+        let producer = self.state.producers.lock().acquire();
         Transaction { log: self.clone(), producer, needs_marker: false, has_failed: false }
     }
 }
@@ -75,11 +75,12 @@ impl Transaction {
     ///
     /// # Errors
     ///
-    /// Aborts and returns `InvalidInput` if an earlier append failed. After a `Storage` error the
-    /// outcome is unknown, but still atomic; the next write or a reopen resolves it.
+    /// Aborts and returns `InvalidInput` if an earlier append failed. Also aborts after a
+    /// [shortage](Error::shortage). After any other `Storage` error the outcome is unknown, but
+    /// still atomic; the next write or a reopen resolves it.
     pub fn commit(mut self) -> Result<()> {
         self.check_usable()?;
-        self.end(TxnOutcome::Commit)
+        self.end(TxnOutcome::Commit).inspect(|()| self.log.enforce_size())
     }
 
     /// Aborts the transaction. Unlike dropping it, this reports errors.
@@ -87,7 +88,7 @@ impl Transaction {
     /// # Errors
     ///
     /// Fails if the abort marker cannot be written. Readers then stop at this transaction until
-    /// the next successful write to the log, or until the store is reopened.
+    /// a later write or the background maintenance has written the marker.
     pub fn abort(mut self) -> Result<()> {
         self.end(TxnOutcome::Abort)
     }
@@ -109,7 +110,7 @@ impl Transaction {
         let request = request(self.log.raw()).coordinator(TRANSACTION_VERSION);
         marker_batch(id, epoch, EndTxnMarker::new(outcome, 0))
             .and_then(|mut batch| self.log.write(&mut batch, request))
-            .inspect_err(|_| self.log.producers.lock().abandon(self.producer))
+            .inspect_err(|_| self.log.state.producers.lock().abandon(self.producer))
             .and_then(|offsets| self.log.publish(offsets.end))
             .inspect_err(|_| self.has_failed = true)
     }
@@ -122,7 +123,7 @@ impl Drop for Transaction {
         }
         // A failed producer has an unknown sequence, and its next commit could cover these records.
         if !self.has_failed {
-            self.log.producers.lock().release(self.producer);
+            self.log.state.producers.lock().release(self.producer);
         }
     }
 }

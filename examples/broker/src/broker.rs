@@ -378,6 +378,8 @@ impl Storage {
         for (topic, config) in by_topic {
             options = options.topic(topic, config);
         }
+        // No other replica can take over from a full disk.
+        options = options.shortage_policy(alluvium_log_manager::ShortagePolicy::Retry);
         let (manager, report) = options.start().map_err(fail("load the logs", Reason::Logs))?;
         configs.sync();
         let topics = Topics::load(manager.clone(), configs)

@@ -19,7 +19,6 @@ impl Tiering {
         match *self {}
     }
 
-    #[allow(dead_code, reason = "`Store::health` reports it")]
     pub(crate) fn pending_deletions(&self) -> usize {
         match *self {}
     }

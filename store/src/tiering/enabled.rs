@@ -75,7 +75,6 @@ impl Tiering {
     }
 
     /// Returns the number of remote segments that are due for deletion.
-    #[allow(dead_code, reason = "`Store::health` reports it")]
     pub(crate) fn pending_deletions(&self) -> usize {
         self.worker.pending_deletions()
     }

@@ -3,11 +3,10 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use alluvium_log_manager::{AppendError, Appended, LeaderRequest, LogError};
+use alluvium_log_manager::{AppendError, Appended, LeaderRequest, LogError, Shortage};
 use alluvium_record_format::{BatchHeader, LeaderEpoch, Offset};
 use alluvium_replication::{Acks, PendingCommit, ReplicationError};
 use kafka_protocol::ResponseError;
-use rustix::io::Errno;
 use tokio::time::{Instant, timeout_at};
 
 use super::Partition;
@@ -119,9 +118,9 @@ impl Partition {
 /// Returns whether file I/O failed, other than for a temporary shortage in the process.
 fn is_disk_error(error: &LogError) -> bool {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
-    causes.find_map(|cause| cause.downcast_ref()).map(Errno::from_io_error).is_some_and(|errno| {
-        !matches!(errno, Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::INTR))
-    })
+    let call = causes.find_map(|cause| cause.downcast_ref::<std::io::Error>());
+    call.is_some_and(|call| call.kind() != std::io::ErrorKind::Interrupted)
+        && Shortage::of(error).is_none_or(Shortage::is_storage)
 }
 
 impl Commit {

@@ -1,0 +1,150 @@
+//! Reports the state of a store's background work and disk use.
+
+use std::path::Path;
+use std::{fmt, fs, io};
+
+use alluvium_log_manager::{TaskKind, TaskStatus};
+use alluvium_segment::platform::file::disk_space;
+
+use crate::error::Error;
+use crate::reserve::allocated_bytes;
+use crate::store::Store;
+use crate::tiering::Tiering;
+
+/// The state of a store at one instant. `Display` lists its problems, one per line.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Health {
+    /// The error that every call returns, if the store is closed or must be reopened.
+    pub failure: Option<Error>,
+    /// The logs that could not be loaded or that need a reopen, each with the reason.
+    pub unavailable_logs: Vec<(String, String)>,
+    /// The progress and the last failure of each background task. A log is named by its
+    /// directory, such as `orders-0`.
+    pub tasks: Vec<TaskStatus>,
+    /// The number of remote segments that have yet to be deleted from the bucket.
+    pub pending_remote_deletions: usize,
+    /// The store's disk use.
+    pub disk: DiskUse,
+}
+
+/// The disk space that a store uses and has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DiskUse {
+    /// The size of the records in the local segments.
+    pub log_bytes: u64,
+    /// The space that all files occupy, or `None` if the directory cannot be listed.
+    pub used_bytes: Option<u64>,
+    /// The part of `used_bytes` that is set aside for a full disk.
+    pub reserve_bytes: u64,
+    /// The space available on the file system, or `None` if it cannot be queried.
+    pub free_bytes: Option<u64>,
+    /// Whether the file system has too few free blocks or inodes to roll a segment safely.
+    pub is_full: bool,
+}
+
+impl Store {
+    /// Returns the progress and failures of the background work, and the disk use.
+    ///
+    /// Works on a full disk, without free descriptors and after a failure. Lists every file of the
+    /// store, so call it at most about once per second.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_store::{Record, Store, TaskKind};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let store = Store::open(&dir)?;
+    /// store.log("events")?.append([Record::unkeyed("hello")])?;
+    ///
+    /// let health = store.health();
+    /// assert!(health.is_healthy(), "{health}");
+    /// assert!(health.disk.log_bytes > 0);
+    /// assert_eq!(health.task(TaskKind::Retention).and_then(|it| it.last_failure.as_ref()), None);
+    /// # Ok::<(), alluvium_store::Error>(())
+    /// ```
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let (engine, core) = (&self.engine, &self.engine.core);
+        let logs = core.manager.partitions().into_iter();
+        let logs: Vec<_> = logs.filter_map(|it| Some((core.manager.log(&it).ok()?, it))).collect();
+        let not_loaded = engine.report.dirs.iter().flat_map(|dir| &dir.not_loaded);
+        let not_loaded = not_loaded.filter_map(|(partition, _)| {
+            let error = Error::from(core.manager.log(partition).err()?);
+            Some((partition.topic().to_owned(), error.to_string()))
+        });
+        let stuck = logs.iter().filter(|(log, _)| log.needs_recovery()).map(|(_, partition)| {
+            (partition.topic().to_owned(), "a write failed; reopen the store".to_owned())
+        });
+        Health {
+            failure: engine.check_open().err(),
+            unavailable_logs: not_loaded.chain(stuck).collect(),
+            tasks: core.manager.tasks().all(),
+            pending_remote_deletions: engine.tiering.as_ref().map_or(0, Tiering::pending_deletions),
+            disk: DiskUse {
+                log_bytes: logs.iter().map(|(log, _)| log.size_bytes()).sum(),
+                used_bytes: used_bytes(&engine.path, 1).ok(),
+                reserve_bytes: core.reserve.held_bytes(),
+                free_bytes: disk_space(&engine.path).ok().map(|space| space.free_bytes),
+                is_full: core.reserve.is_disk_full(),
+            },
+        }
+    }
+}
+
+impl Health {
+    /// Returns whether the store is open, the disk is not full, every log is available, and no
+    /// task's latest run has failed.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.problems().is_empty()
+    }
+
+    /// Returns the status of one background task.
+    #[must_use]
+    pub fn task(&self, kind: TaskKind) -> Option<&TaskStatus> {
+        self.tasks.iter().find(|task| task.kind == kind)
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let logs = self.unavailable_logs.iter().map(|(name, why)| format!("log `{name}`: {why}"));
+        let tasks = self.tasks.iter().filter(|task| !task.failing.is_empty()).map(|task| {
+            let subjects = task.failing.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+            let cause = task.last_failure.as_ref().map_or("", |failure| &failure.message);
+            format!("{} is failing for {subjects}: {cause}", task.kind)
+        });
+        let disk = self.disk.is_full.then(|| "the disk is full".to_owned());
+        self.failure.iter().map(Error::to_string).chain(disk).chain(logs).chain(tasks).collect()
+    }
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let problems = self.problems();
+        f.write_str(&if problems.is_empty() { "healthy".to_owned() } else { problems.join("\n") })
+    }
+}
+
+/// Sums the space of the files in `dir` and `depth` levels of subdirectories.
+fn used_bytes(dir: &Path, depth: u32) -> io::Result<u64> {
+    let mut total = 0;
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let bytes = fs::metadata(&path).and_then(|file| {
+            let inside = if file.is_dir() && depth > 0 { used_bytes(&path, depth - 1)? } else { 0 };
+            Ok(allocated_bytes(&file) + inside)
+        });
+        match bytes {
+            // A file can be deleted concurrently, and `lost+found` belongs to root.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied
+                ) => {}
+            bytes => total += bytes?,
+        }
+    }
+    Ok(total)
+}
