@@ -7,8 +7,8 @@ use crate::stage::Stages;
 use crate::tools::Tool;
 use crate::{
     alerts, clients, compat, conformance, crash, deny, docs, features, flags, fmt, fuzz, house,
-    inject, kill, layers, lint, live, oracle, packaged, patch, portable, replay, replay_compaction,
-    schedules, schemas, spec, strace, workspace,
+    inject, kill, layers, lint, live, oracle, packaged, patch, portable, power_cut, replay,
+    replay_compaction, schedules, schemas, spec, strace, workspace,
 };
 
 /// Runs all selected stages, even after a failure, and prints a summary.
@@ -70,11 +70,17 @@ fn compile_only_tasks() -> Vec<String> {
 /// The number of crash states that are also compared with Kafka's loader.
 const KAFKA_STATES: u64 = 80;
 
-/// Runs the kill, crash, fault injection and fuzz stages, each with a time budget.
+/// Runs the kill, power cut, crash, fault injection and fuzz stages, each with a time budget.
 fn fault_stages(stages: &mut Stages) {
     stages.run("faults", "cargo xtask cluster --faults 5", crate::cluster::faults::run_short);
     let kill = flags::Kill { rounds: None, budget: Some(15), seed: None, append_to: None };
     stages.run("kill", "cargo xtask kill --budget 15", || kill::run(&kill));
+    match power_cut::missing() {
+        Some(reason) => stages.skip("power-cut", &reason),
+        None => stages.run("power-cut", "cargo xtask power-cut", || {
+            crate::run(flags::Xtask::from_vec(vec!["power-cut".into()])?.subcommand)
+        }),
+    }
     if let Some(reason) = crash::missing() {
         for name in ["crash", "mutants", "inject"] {
             stages.skip(name, &reason);

@@ -278,6 +278,22 @@ xflags::xflags! {
             /// Internal: appends in this directory until killed.
             optional --append-to dir: PathBuf
         }
+        /// Shuts down ext4 and XFS on a loop device under a busy store, and checks each recovery.
+        /// Needs root.
+        cmd power-cut {
+            /// Seconds; default 45.
+            optional --budget seconds: u64
+            /// Random seed; default 1.
+            optional --seed seed: u64
+            /// Internal: runs in the private mount namespace.
+            optional --in-namespace
+            /// Internal: writes to the store on this file system until killed.
+            optional --write-in dir: PathBuf
+            /// Internal: makes the writer use `Durability::Buffered`.
+            optional --buffered
+            /// Internal: makes the writer create the logs.
+            optional --create
+        }
         /// Compares our output for Kafka-written disks with Kafka's own.
         cmd conformance {
             /// Directories with `clean/`, `dump/`, `view/` and so on, or with legacy logs; default:

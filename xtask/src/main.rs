@@ -38,6 +38,7 @@ mod oracle;
 mod packaged;
 mod patch;
 mod portable;
+mod power_cut;
 mod proof;
 mod replay;
 mod replay_compaction;
@@ -96,6 +97,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Fuzz(fuzz) => fuzz::run(&fuzz),
         Cmd::Inject(inject) => inject::run(&inject),
         Cmd::Kill(kill) => kill::run(&kill),
+        Cmd::PowerCut(flags) => power_cut::run(&flags),
         Cmd::Ktls(_) => ktls::run(),
         Cmd::Strace(strace) => strace::run(strace.mib),
         Cmd::Clients(clients) => clients::run(&clients),

@@ -1,4 +1,4 @@
-//! Test data and randomness shared by `kill`, `crash`, `inject` and `compat`.
+//! Test data and randomness shared by `kill`, `crash`, `inject`, `power-cut` and `compat`.
 
 mod rng;
 mod stamped;
