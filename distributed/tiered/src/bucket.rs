@@ -168,7 +168,7 @@ impl Bucket {
                 self.evict(key);
             }
             if matches!(fault, Fault::Missing)
-                && let Err(error) = self.check_reachable(key)
+                && let Err(error) = self.check_exists()
             {
                 return error;
             }

@@ -100,6 +100,14 @@ impl Worker {
         result
     }
 
+    /// Drops the entry of a new log that was deleted again because its creation failed.
+    pub(super) fn detach_if_deleted(&self, log: &RawLog) {
+        let _exclusive = self.deferred.lock();
+        if self.find(log.name(), log.dir()).is_some() {
+            self.detach_if_unused(log);
+        }
+    }
+
     /// Returns the tiered log in `dir`. A deleted log's name can be reused, so that is not enough.
     pub(super) fn find(&self, dir_name: &str, dir: &Arc<PartitionDir>) -> Option<TieredLog> {
         let logs = self.logs.lock();
@@ -115,7 +123,7 @@ impl Worker {
         if config.is_none() && !log.config().remote_storage() {
             return Ok(());
         }
-        let store = |config| Ok(self.manager.try_set_topic_config(partition.topic(), config)?);
+        let store = |config| Ok(self.manager.commit_topic_config(partition.topic(), config)?);
         let enabled = self.attach(log).and_then(|()| config.map_or(Ok(()), store));
         self.detach_if_unused(log);
         enabled
@@ -216,14 +224,23 @@ fn keep_deleted(store: &Path, dir: &Path) -> Result<(), TieredError> {
 /// tiered, although the config change that created the catalog failed.
 fn remove_unused(dir: &Path) -> Result<(), TieredError> {
     let (io, path) = (Io::new(), dir.join(LocalCatalog::FILE_NAME));
-    if path.exists()
-        && StoredConfig::read(&io, dir).ok().flatten().is_some_and(|it| !it.remote_storage())
+    let failed = |action, source| TieredError::Io { action, path: path.clone(), source };
+    if path.try_exists().map_err(|source| failed("stat", source))?
+        && stored_config(dir)?.is_some_and(|it| !it.remote_storage())
         && let Some(catalog) = LocalCatalog::open(&path)?
         && catalog.segments()?.is_empty()
     {
-        io.remove(&path).map_err(|source| TieredError::Io { action: "remove", path, source })?;
+        io.remove(&path).map_err(|source| failed("remove", source))?;
     }
     Ok(())
+}
+
+/// Returns the config in the partition directory `dir`, or `None` if it is missing or invalid.
+pub(super) fn stored_config(dir: &Path) -> Result<Option<LogConfig>, TieredError> {
+    match StoredConfig::read(&Io::new(), dir) {
+        Err(error) if Shortage::of(&error).is_some() => Err(TieredError::Catalog(error.into())),
+        stored => Ok(stored.ok().flatten()),
+    }
 }
 
 fn catalog_path(log: &RawLog) -> PathBuf {

@@ -15,7 +15,7 @@ use alluvium_recovery::TopicPartition;
 use alluvium_tiered::{Bucket, Catalog, LocalCatalog, TieredError};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::catalogs::{ConfigChange, Deletion};
+use super::catalogs::{ConfigChange, Deletion, stored_config};
 use super::worker::Worker;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -149,8 +149,7 @@ impl Drop for Tiering {
 /// Refuses a log with remote segments whose stored config is lost or corrupt.
 fn check_config(log: &RawLog) -> Result<()> {
     let dir = log.dir().path();
-    let stored = StoredConfig::read(log.dir().io(), &dir).ok().flatten();
-    if stored.is_none_or(|config| !config.remote_storage())
+    if stored_config(&dir)?.is_none_or(|config| !config.remote_storage())
         && let Some(catalog) = LocalCatalog::open(dir.join(LocalCatalog::FILE_NAME))?
         && !catalog.segments()?.is_empty()
     {

@@ -7,8 +7,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use alluvium_log_manager::{Clock, LogError, LogManager, SystemClock, TaskKind};
-use alluvium_recovery::TopicPartition;
-use alluvium_tiered::{Bucket, Catalog, LocalCatalog, SegmentState, TieredError, TieredLog};
+use alluvium_recovery::{TopicPartition, sync_directory};
+use alluvium_segment::Io;
+use alluvium_tiered::{
+    Bucket, Catalog, LocalCatalog, SegmentSet, SegmentState, TieredError, TieredLog,
+};
 use parking_lot::Mutex;
 
 use super::catalogs::DELETED;
@@ -105,7 +108,7 @@ impl Worker {
         let mut check_bucket = || {
             if !is_checked {
                 // One log's segments also identify the bucket for the logs that have none yet.
-                self.check_bucket().inspect_err(|error| self.fail_all(error))?;
+                self.explain(self.check_bucket()).inspect_err(|error| self.fail_all(error))?;
                 is_checked = true;
             }
             Ok::<_, Error>(())
@@ -128,7 +131,10 @@ impl Worker {
         let (log, before) = (tiered.log(), catalog.segments()?);
         // Local retention can still free space during an outage, so the pass runs regardless.
         let passed = tiered.run_leader(&|| true);
-        let passed = self.bucket.check_available().and(passed);
+        if matches!(passed, Err(TieredError::Log(LogError::Closed { .. }))) {
+            self.detach_if_deleted(log);
+        }
+        let passed = self.bucket.check_available().and(self.explain(passed));
         let passed = passed.and(log.delete_pending_files().map_err(TieredError::from));
         let is_attached = self.logs.lock().values().any(|(_, it)| Arc::ptr_eq(it, catalog));
         if !is_attached
@@ -162,7 +168,9 @@ impl Worker {
             }
             _ => Ok(()),
         };
-        let result = self.bucket.delete_all(catalog).and_then(|()| remove());
+        // The log's deletion must be durable, or it could return without its objects.
+        let synced = sync_directory(&Io::new(), &self.path).map_err(TieredError::from);
+        let result = synced.and_then(|()| self.bucket.delete_all(catalog)).and_then(|()| remove());
         if result.is_ok() {
             self.deleted.lock().remove(path);
         }
@@ -172,6 +180,14 @@ impl Worker {
             self.back_off(&subject, result.as_ref().err());
         }
         Ok(result?)
+    }
+
+    /// Replaces `WrongBucket` with `Unavailable` if the whole bucket has disappeared.
+    fn explain(&self, result: Result<(), TieredError>) -> Result<(), TieredError> {
+        match result {
+            Err(TieredError::WrongBucket { .. }) => self.bucket.check_exists().and(result),
+            result => result,
+        }
     }
 
     /// Reports a failure that prevents all work on the bucket.
@@ -219,7 +235,7 @@ impl Worker {
 /// Returns the number of a log's remote segments that retention has yet to delete.
 fn expired_count((tiered, catalog): &Entry) -> usize {
     let (start, segments) = (tiered.log().log_start_offset(), catalog.segments());
-    let segments = segments.iter().flat_map(|segments| segments.iter());
+    let segments = segments.iter().flat_map(SegmentSet::iter);
     segments.filter(|it| it.state >= SegmentState::DeleteStarted || it.end_offset < start).count()
 }
 

@@ -1,6 +1,8 @@
 //! Integration tests of the public API.
 
 mod backup;
+#[cfg(feature = "tiered")]
+mod bucket_outage;
 mod configs;
 mod examples;
 mod kill;
@@ -11,4 +13,5 @@ mod support;
 mod tailing;
 #[cfg(feature = "tiered")]
 mod tiered;
+mod tight_resources;
 mod transactions;

@@ -42,7 +42,8 @@ impl Bucket {
     /// Checks that a directory bucket is mounted and readable. Does nothing for other buckets.
     ///
     /// A directory counts as mounted if it is the one that received earlier uploads, or if it
-    /// contains a partition directory that they created. Any directory does before the first upload.
+    /// contains a partition directory that they created. Before the first upload, any directory
+    /// does.
     ///
     /// # Errors
     ///
@@ -91,22 +92,29 @@ impl Bucket {
         Ok(())
     }
 
-    /// Checks that the bucket itself exists, after it reported an object of `key` as missing.
-    pub(super) fn check_reachable(&self, key: &SegmentKey) -> Result<()> {
+    /// Checks that the bucket exists, to explain a missing object. Unlike
+    /// [`check_available`](Self::check_available), this sends one request to a cloud bucket.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Unavailable` if the check fails, or `Closed`.
+    pub fn check_exists(&self) -> Result<()> {
         if self.is_directory() {
             return self.check_mount().map(drop);
         }
         // A cloud service reports a missing bucket like a missing object, except in a listing.
-        let dir = client::path(&self.partition_dir(key));
+        let dir = client::path(self.0.key_prefix.rsplit_once('/').map_or("", |(dir, _)| dir));
         let listed = self.spawn(|client| async move {
             let first = client.store.list(Some(&dir)).take(1).try_collect::<Vec<_>>();
             client.call(first).await.map(drop)
         });
-        listed.wait().map_err(|fault| match fault {
-            Fault::Closed => TieredError::Closed,
-            Fault::Missing => self.unavailable(io::Error::other("it does not exist")),
-            fault => self.unavailable(io::Error::other(fault.at(self.partition_dir(key)))),
-        })
+        match listed.wait() {
+            Ok(()) => Ok(()),
+            // Tiering does not otherwise need the permission to list.
+            Err(Fault::Request(reason)) if reason.contains("403 Forbidden") => Ok(()),
+            Err(Fault::Closed) => Err(TieredError::Closed),
+            Err(fault) => Err(self.unavailable(io::Error::other(fault.at(self.to_string())))),
+        }
     }
 
     /// Runs `upload`, and fails unless a directory bucket was mounted throughout.

@@ -180,7 +180,7 @@ impl Bucket {
                 client.call(client.store.delete(&path)).await
             });
             match deleted.wait() {
-                Err(Fault::Missing) => self.check_reachable(key)?,
+                Err(Fault::Missing) => self.check_exists()?,
                 result => result.map_err(self.blame(key, kind))?,
             }
         }

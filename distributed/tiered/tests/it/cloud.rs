@@ -111,6 +111,24 @@ fn a_server_error_is_retried_and_echoed_credentials_are_removed() {
     assert!(request.starts_with("GET /bucket/logs/t-") && request.contains("dummy-token"));
 }
 
+#[test]
+fn an_object_is_missing_only_if_its_bucket_exists() {
+    fn not_found(code: &str) -> String {
+        response("404 Not Found", &format!("<Error><Code>{code}</Code></Error>"))
+    }
+    let read = |(options, ..): (BucketOptions, String, JoinHandle<[String; 2]>)| {
+        let key = SegmentKey::random(PartitionId::new("t", Uuid::default(), 0), Offset::new(0));
+        options.open("s3://bucket").unwrap().manifest(&key).unwrap_err().to_string()
+    };
+    assert_eq!(read(serve(|_, _| not_found("NoSuchBucket"))), "bucket s3://bucket is unavailable");
+    for server in [
+        serve(|number, _| if number == 0 { not_found("NoSuchKey") } else { page(0..0) }),
+        serve(|number, _| response(["404 Not Found", "403 Forbidden"][number], "")),
+    ] {
+        assert!(read(server).ends_with(".rsm-manifest is missing"));
+    }
+}
+
 #[cfg(feature = "gcs")]
 #[test]
 fn anonymous_gcs_uploads_use_no_token() {

@@ -8,6 +8,7 @@ mod faulty_store;
 mod fixture;
 mod golden;
 mod layout;
+mod outages;
 mod reads;
 mod replicas;
 mod retention;
