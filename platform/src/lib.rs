@@ -8,6 +8,7 @@
 pub mod blocking;
 pub mod cache;
 pub mod file;
+pub mod lock;
 pub mod process;
 pub mod shortage;
 pub mod socket;

@@ -100,7 +100,8 @@ pub fn is_memory_resident<T>(memory: &[T]) -> bool {
 pub(crate) fn msync(file: &File, len: usize) -> io::Result<()> {
     with_mapping(file, 0, len, |map| {
         // SAFETY: `map` is a mapping of `len` bytes.
-        Ok(unsafe { rustix::mm::msync(map, len, MsyncFlags::SYNC) }?)
+        let synced = unsafe { rustix::mm::msync(map, len, MsyncFlags::SYNC) };
+        synced.map_err(|errno| crate::shortage::failed_sync(errno.into()))
     })
 }
 
@@ -160,12 +161,36 @@ pub(crate) fn set_socket_option(
 ///
 /// Returns the error from `fcntl`.
 pub fn lock_owner(file: &File) -> io::Result<Option<libc::pid_t>> {
+    Ok(conflicting_lock(file, libc::F_GETLK)?.map(|lock| lock.l_pid))
+}
+
+/// Returns a lock that prevents a write lock on the whole file. `command` is `F_GETLK` or
+/// `F_OFD_GETLK`.
+pub(crate) fn conflicting_lock(
+    file: &File,
+    command: libc::c_int,
+) -> io::Result<Option<libc::flock>> {
+    let lock = lock_command(file, command, libc::F_WRLCK.into(), 0)?;
+    Ok((i64::from(lock.l_type) != i64::from(libc::F_UNLCK)).then_some(lock))
+}
+
+/// Sets an open file description lock of type `kind` on the first `len` bytes, without blocking.
+#[cfg(target_os = "linux")]
+pub(crate) fn set_description_lock(file: &File, kind: libc::c_int, len: i64) -> io::Result<()> {
+    lock_command(file, libc::F_OFD_SETLK, kind.into(), len).map(drop)
+}
+
+/// Runs an `fcntl` command whose argument is a `flock`. A `len` of 0 selects the whole file.
+#[expect(clippy::useless_conversion, reason = "`off_t` has 32 bits on some targets")]
+fn lock_command(file: &File, command: libc::c_int, kind: i64, len: i64) -> io::Result<libc::flock> {
     // SAFETY: `flock` holds only integers. All zeros selects the whole file.
     let mut lock: libc::flock = unsafe { std::mem::zeroed() };
-    lock.l_type = libc::F_WRLCK.try_into().map_err(io::Error::other)?;
-    // SAFETY: the descriptor is open while `file` is borrowed, and `lock` outlives the call.
-    if unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETLK, &raw mut lock) } < 0 {
+    lock.l_type = kind.try_into().map_err(io::Error::other)?;
+    lock.l_len = len.try_into().unwrap_or(0);
+    // SAFETY: the descriptor is open while `file` is borrowed, and `lock` outlives the call. Every
+    // caller passes a command that takes a `flock`.
+    if unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) } < 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok((i64::from(lock.l_type) != i64::from(libc::F_UNLCK)).then_some(lock.l_pid))
+    Ok(lock)
 }

@@ -9,10 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Weak};
 use std::{fmt, io};
 
+use alluvium_platform::lock::{Holder, Lock, directory_holder, file_holder};
 use alluvium_sparse_index::MapPermit;
 use parking_lot::{Condvar, Mutex};
-use rustix::fs::{FlockOperation, fcntl_lock};
-use rustix::io::Errno;
 
 use crate::io::Io;
 
@@ -21,9 +20,11 @@ pub const LOCK_FILE: &str = ".lock";
 
 /// An exclusive lock on a log directory, released when the last clone is dropped.
 ///
-/// This is the POSIX record lock that Kafka takes, so a broker and this crate exclude each other.
-/// The kernel releases such a lock when the process closes **any** descriptor of the file. Do not
-/// open `.lock` while holding it; use [`DirLock::holder`] to query it.
+/// The lock on `.lock` conflicts with Kafka's, so a broker and this crate exclude each other. The
+/// directory itself is locked too, which excludes this crate even if `.lock` is deleted.
+///
+/// On Linux, the process may open and close `.lock` while it holds the lock. Elsewhere, doing so
+/// stops excluding Kafka; use [`DirLock::holder`] to query the lock.
 ///
 /// Source: `FileLock` in Kafka; `docs/format/segment.md#lock`.
 ///
@@ -103,15 +104,11 @@ impl DirLock {
         let Some((file, id)) = unless_registered(file, &registry).map_err(fail)? else {
             return Err(LockError::held(dir, LockHolder::ThisProcess));
         };
-        match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(Errno::AGAIN | Errno::ACCESS) => {
-                let holder = other_holder(&file).ok().flatten();
-                return Err(LockError::held(dir, holder.unwrap_or(LockHolder::Unknown)));
-            }
-            Err(error) => return Err(fail(error.into())),
-        }
-        let held = Arc::new(Held { dir: canonical, id, file: Some(file), updates: Mutex::new(()) });
+        let refuse = |holder| LockError::held(dir, LockHolder::of(holder));
+        let file = Lock::file(file).map_err(fail)?.map_err(refuse)?;
+        let directory = File::open(dir).and_then(Lock::directory).map_err(fail)?.map_err(refuse)?;
+        let locks = Some([directory, file]);
+        let held = Arc::new(Held { dir: canonical, id, locks, updates: Mutex::new(()) });
         registry.insert(id, (Arc::downgrade(&held), sharing));
         Ok(Self { permit: map_permit(&held), held })
     }
@@ -128,8 +125,12 @@ impl DirLock {
         // Held until the probe's descriptor is closed, so that no thread locks the file meanwhile.
         let registry = REGISTRY.lock();
         match probe(&path, &registry) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            probed => probed.map_err(|source| LockError::Io { path, source }),
+            Ok(Some(holder)) => Ok(Some(holder)),
+            Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                Err(LockError::Io { path, source })
+            }
+            // The lock file may have been deleted or replaced under its holder.
+            _ => Ok(File::open(dir).ok().as_ref().and_then(directory_holder).map(LockHolder::of)),
         }
     }
 
@@ -173,6 +174,14 @@ pub enum LockHolder {
 }
 
 impl LockHolder {
+    fn of(holder: Holder) -> Self {
+        match holder.pid {
+            Some(pid) if pid == std::process::id() => Self::ThisProcess,
+            Some(pid) => Self::Process(pid),
+            None => Self::Unknown,
+        }
+    }
+
     const fn remedy(self) -> &'static str {
         match self {
             Self::ThisProcess => "close the log or log manager that uses it first",
@@ -238,8 +247,8 @@ enum Sharing {
 struct Held {
     dir: PathBuf,
     id: FileId,
-    /// `None` only while dropping.
-    file: Option<File>,
+    /// The locks on the directory and on `.lock`. `None` only while dropping.
+    locks: Option<[Lock; 2]>,
     updates: Mutex<()>,
 }
 
@@ -247,7 +256,7 @@ struct Held {
 #[expect(unsafe_code, reason = "mapping an index is sound only while its directory is locked")]
 fn map_permit(held: &Arc<Held>) -> MapPermit {
     // SAFETY: the permit requires that no other writer changes or shortens a mapped index file.
-    // The record lock on `.lock` excludes other processes, including a Kafka broker, and `held`
+    // The lock on `.lock` excludes other processes, including a Kafka broker, and `held`
     // keeps it until the last mapping is dropped. Within this process, a `Claim` gives each
     // partition to one `PartitionDir`, which gives each segment to one `Segment`. That maps a file
     // at most once at a time (`IndexSlot`) and otherwise changes it only while it is unmapped.
@@ -257,8 +266,8 @@ fn map_permit(held: &Arc<Held>) -> MapPermit {
 impl Drop for Held {
     fn drop(&mut self) {
         let mut registry = REGISTRY.lock();
-        // Closing releases the lock. Only then may another thread open the file.
-        drop(self.file.take());
+        // Only after the release may another thread open the file.
+        drop(self.locks.take());
         registry.remove(&self.id);
         RELEASED.notify_all();
     }
@@ -289,7 +298,7 @@ fn probe(path: &Path, registry: &Registry) -> io::Result<Option<LockHolder>> {
     if !registry.contains_key(&FileId::of(&fs::metadata(path)?))
         && let Some((file, _)) = unless_registered(Io::new().open(path, false)?, registry)?
     {
-        return other_holder(&file);
+        return Ok(file_holder(&file)?.map(LockHolder::of));
     }
     Ok(Some(LockHolder::ThisProcess))
 }
@@ -299,20 +308,11 @@ fn unless_registered(file: File, registry: &Registry) -> io::Result<Option<(File
     let id = FileId::of(&file.metadata()?);
     if registry.contains_key(&id) {
         // A locked file was moved to this path after the lookup. Closing the descriptor would
-        // release that lock, so it is leaked.
+        // release the fallback's record lock, so it is leaked.
         std::mem::forget(file);
         return Ok(None);
     }
     Ok(Some((file, id)))
-}
-
-/// Asks the kernel which other process has locked the file.
-fn other_holder(file: &File) -> io::Result<Option<LockHolder>> {
-    let holder = |pid| match u32::try_from(pid) {
-        Ok(pid @ 1..) => LockHolder::Process(pid),
-        _ => LockHolder::Unknown,
-    };
-    Ok(alluvium_platform::file::lock_owner(file)?.map(holder))
 }
 
 type Registry = HashMap<FileId, (Weak<Held>, Sharing)>;

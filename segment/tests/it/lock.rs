@@ -42,7 +42,7 @@ fn another_path_to_the_same_directory_is_the_same_lock() {
     assert!(!lock_is_recorded(&real));
 }
 
-/// Whether the kernel knows of a record lock of this process on the directory's lock file.
+/// Whether the kernel knows of a record lock or an open file description lock on the directory's lock file.
 fn lock_is_recorded(dir: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let inode = fs::metadata(dir.join(LOCK_FILE)).unwrap().ino();
@@ -50,8 +50,7 @@ fn lock_is_recorded(dir: &Path) -> bool {
     let process = std::process::id().to_string();
     locks.lines().any(|line| {
         let fields: Vec<_> = line.split_whitespace().collect();
-        fields.contains(&"POSIX")
-            && fields.contains(&process.as_str())
+        (fields.contains(&"OFDLCK") || fields.contains(&process.as_str()))
             && fields.iter().any(|field| field.ends_with(&format!(":{inode}")))
     })
 }
@@ -172,6 +171,57 @@ fn a_symlinked_partition_belongs_to_the_directory_that_lists_it() {
     open(&target, &disk_lock).unwrap();
 }
 
+/// Runs the next test as a second process, which reports what it finds in `dir`.
+fn second_process(dir: &Path) -> String {
+    let test = "lock::the_lock_survives_reading_deleting_and_replacing_its_file";
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args([test, "--exact", "--nocapture"]).env("ALLUVIUM_TEST_LOCKED_DIR", dir);
+    String::from_utf8(command.output().unwrap().stdout).unwrap()
+}
+
+#[test]
+fn the_lock_survives_reading_deleting_and_replacing_its_file() {
+    if let Some(dir) = std::env::var_os("ALLUVIUM_TEST_LOCKED_DIR") {
+        let holder = DirLock::holder(dir.as_ref()).unwrap();
+        let refused_by = DirLock::acquire(dir.as_ref()).err().map(|error| match error {
+            LockError::Held { holder, .. } => holder,
+            other => panic!("{other}"),
+        });
+        println!("found {holder:?} {refused_by:?}");
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (lock, path) = (DirLock::acquire(dir.path()).unwrap(), dir.path().join(LOCK_FILE));
+    let is_portable = alluvium_segment::platform::is_portable();
+    let us =
+        if is_portable { LockHolder::Unknown } else { LockHolder::Process(std::process::id()) };
+    let expected = format!("found Some({us:?}) Some({us:?})");
+    fs::read(&path).unwrap();
+    assert!(second_process(dir.path()).contains(&expected));
+    // The second process creates a new file, which the third one finds.
+    fs::remove_file(&path).unwrap();
+    assert!(second_process(dir.path()).contains(&expected));
+    assert!(second_process(dir.path()).contains(&expected));
+    assert!(matches!(DirLock::acquire(dir.path()), Err(LockError::Held { .. })));
+    drop(lock);
+    assert!(second_process(dir.path()).contains("found None None"));
+}
+
+/// A duplicate shares the open file description, as a child's does between fork and exec.
+#[test]
+fn a_lock_is_released_although_its_descriptor_was_inherited() {
+    use alluvium_segment::platform::lock::Lock;
+    let dir = tempfile::tempdir().unwrap();
+    let file = fs::File::create(dir.path().join(LOCK_FILE)).unwrap();
+    let directory = fs::File::open(dir.path()).unwrap();
+    let inherited = (file.try_clone().unwrap(), directory.try_clone().unwrap());
+    let locks = (Lock::file(file).unwrap().unwrap(), Lock::directory(directory).unwrap().unwrap());
+    assert!(DirLock::acquire(dir.path()).is_err());
+    drop(locks);
+    DirLock::acquire(dir.path()).unwrap();
+    drop(inherited);
+}
+
 /// Tries to take the lock as Kafka does, prints the result, and holds it until it reads input.
 const HOLDER: &str = r#"
 import java.nio.channels.*;
@@ -245,6 +295,9 @@ fn a_jvm_and_this_process_exclude_each_other() {
     java.end();
 
     let ours = DirLock::acquire(&dir).unwrap();
+    if !alluvium_segment::platform::is_portable() {
+        fs::read(dir.join(LOCK_FILE)).unwrap();
+    }
     let java = Java::try_lock(&dir);
     assert_eq!(java.answer, "refused");
     java.end();

@@ -1,0 +1,186 @@
+//! File locks that survive the closing of other descriptors for the same file.
+//!
+//! Linux has open file description (OFD) locks, which conflict with the POSIX record locks of a
+//! JVM. The kernel reports no pid for them, so the holder encodes its pid in the length of the
+//! locked range. The fallback takes a record lock on a file and an `flock` on a directory.
+
+use std::fs::File;
+use std::io;
+
+use rustix::fs::{FlockOperation, fcntl_lock, flock};
+use rustix::io::Errno;
+
+use crate::{return_on_linux, sys};
+
+/// The holder of a conflicting lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Holder {
+    /// Its pid, unless it is on another host or in another pid namespace.
+    pub pid: Option<u32>,
+}
+
+/// A held lock, released on drop even if a forked child still has the descriptor.
+#[derive(Debug)]
+pub struct Lock {
+    file: File,
+    /// The process that took the lock. A forked child that drops its copy must not release it.
+    pid: u32,
+}
+
+impl Lock {
+    /// Locks a file that is open for writing, or returns the holder. Does not block.
+    ///
+    /// In the fallback, closing any descriptor for the file releases the lock.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `fcntl`.
+    pub fn file(file: File) -> io::Result<Result<Self, Holder>> {
+        let locked = set_description_lock(&file, Kind::Write)
+            .unwrap_or_else(|| Ok(fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive)?));
+        match locked {
+            Ok(()) => Ok(Ok(Self::held(file))),
+            Err(error) if is_conflict(&error) => {
+                Ok(Err(file_holder(&file).ok().flatten().unwrap_or(UNKNOWN)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Locks an open directory, or returns the holder. Does not block.
+    ///
+    /// Succeeds without a lock if the file system cannot lock directories. Two concurrent callers
+    /// may both fail.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error from `fcntl`.
+    pub fn directory(dir: File) -> io::Result<Result<Self, Holder>> {
+        // A directory cannot be opened for writing, so take a read lock and look for another one.
+        let locked = set_description_lock(&dir, Kind::Read);
+        let this = Self::held(dir);
+        let holder = match locked {
+            Some(Ok(())) => description_holder(&this.file).transpose()?.flatten(),
+            Some(Err(_)) => None,
+            None => flock_directory(&this.file).then_some(UNKNOWN),
+        };
+        Ok(holder.map_or(Ok(this), Err))
+    }
+
+    fn held(file: File) -> Self {
+        Self { file, pid: std::process::id() }
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // If unlocking fails, closing the last descriptor still releases the lock.
+        if self.pid == std::process::id() && set_description_lock(&self.file, Kind::None).is_none()
+        {
+            flock(&self.file, FlockOperation::Unlock).unwrap_or_default();
+        }
+    }
+}
+
+/// Returns the holder of a lock on `file`, other than a record lock of this process.
+///
+/// # Errors
+///
+/// Returns the error from `fcntl`.
+pub fn file_holder(file: &File) -> io::Result<Option<Holder>> {
+    Ok(sys::conflicting_lock(file, libc::F_GETLK)?.map(|lock| holder_of(&lock)))
+}
+
+/// Returns the holder of a [`Lock::directory`], or `None` if the file system cannot tell.
+#[must_use]
+pub fn directory_holder(dir: &File) -> Option<Holder> {
+    if let Some(holder) = description_holder(dir) {
+        return holder.ok().flatten();
+    }
+    let is_held = flock(dir, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK);
+    flock(dir, FlockOperation::Unlock).unwrap_or_default();
+    is_held.then_some(UNKNOWN)
+}
+
+const UNKNOWN: Holder = Holder { pid: None };
+
+/// The number of bits in a Linux pid.
+const PID_BITS: u32 = 22;
+
+/// The number of times that the fallback tries to lock a directory that is only being probed.
+const PROBE_RETRIES: u32 = 1000;
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Read,
+    Write,
+    None,
+}
+
+/// Takes an exclusive `flock`. Returns whether another holder prevents that.
+fn flock_directory(dir: &File) -> bool {
+    for _ in 0..PROBE_RETRIES {
+        if flock(dir, FlockOperation::NonBlockingLockExclusive) != Err(Errno::WOULDBLOCK) {
+            return false;
+        }
+        // `directory_holder` briefly takes a shared lock.
+        if directory_holder(dir).is_some() {
+            break;
+        }
+        std::thread::yield_now();
+    }
+    true
+}
+
+/// Sets or releases an OFD lock. Returns `None` if they are not supported.
+fn set_description_lock(file: &File, kind: Kind) -> Option<io::Result<()>> {
+    return_on_linux!({
+        let kind = match kind {
+            Kind::Read => libc::F_RDLCK,
+            Kind::Write => libc::F_WRLCK,
+            Kind::None => libc::F_UNLCK,
+        };
+        // A length of 0 covers the whole file.
+        let len = namespace_tag().filter(|_| kind != libc::F_UNLCK);
+        let len = len.map_or(0, |tag| tag << PID_BITS | i64::from(std::process::id()));
+        supported(sys::set_description_lock(file, kind, len))
+    });
+    None
+}
+
+/// Returns the holder of a lock on another description. Returns `None` without OFD locks.
+fn description_holder(file: &File) -> Option<io::Result<Option<Holder>>> {
+    return_on_linux!({
+        let lock = sys::conflicting_lock(file, libc::F_OFD_GETLK);
+        supported(lock.map(|lock| lock.map(|lock| holder_of(&lock))))
+    });
+    None
+}
+
+#[cfg(target_os = "linux")]
+fn supported<T>(result: io::Result<T>) -> Option<io::Result<T>> {
+    let is_unsupported = |error: &io::Error| Errno::from_io_error(error) == Some(Errno::INVAL);
+    if result.as_ref().is_err_and(is_unsupported) { None } else { Some(result) }
+}
+
+#[expect(clippy::useless_conversion, reason = "`off_t` has 32 bits on some targets")]
+fn holder_of(lock: &libc::flock) -> Holder {
+    let len = i64::from(lock.l_len);
+    let pid = match lock.l_pid {
+        -1 if namespace_tag() == Some(len >> PID_BITS) => len % (1 << PID_BITS),
+        pid => pid.into(),
+    };
+    Holder { pid: u32::try_from(pid).ok().filter(|pid| *pid > 0) }
+}
+
+/// Returns a 33-bit number that identifies the pid namespace of this process.
+fn namespace_tag() -> Option<i64> {
+    use std::os::unix::fs::MetadataExt;
+    let inode = std::fs::metadata("/proc/self/ns/pid").ok()?.ino();
+    Some(1 << 32 | i64::from(u32::try_from(inode).ok()?))
+}
+
+fn is_conflict(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::AGAIN | Errno::ACCESS))
+}
