@@ -1,6 +1,7 @@
 //! The single writer of a segment.
 
 mod append;
+mod deferred;
 mod preallocation;
 mod roll;
 mod truncate;
@@ -220,6 +221,7 @@ impl ActiveSegment {
         active.preallocation = Preallocation::of_reopened(&config);
         active.last_offset = not_empty.then_some(last_offset);
         active.rule = IndexRule::resume(config.index_interval_bytes, largest);
+        active.extend_log();
         Ok(active)
     }
 
@@ -309,7 +311,7 @@ impl ActiveSegment {
     }
 
     /// Appends the final time index entry and trims both indexes.
-    fn seal_indexes(&mut self) -> Result<(), SegmentError> {
+    fn trim_indexes(&mut self) -> Result<(), SegmentError> {
         let indexes = self.indexes()?.clone();
         if let (Some(time), Some(entry)) = (indexes.time.mapped(), self.rule.max_timestamp()) {
             match time.append_final(entry) {

@@ -15,7 +15,7 @@ pub struct SegmentConfig {
     pub index_interval_bytes: u32,
     /// The size of each index while the segment is active: `segment.index.bytes`, default 10 MiB.
     pub max_index_bytes: u32,
-    /// The initial, zero-filled length of a new log file: `segment.bytes` if `preallocate` is set.
+    /// The zero-filled length of an active log file: `segment.bytes` if `preallocate` is set.
     /// Default `None`.
     pub preallocate_bytes: Option<u32>,
 }
@@ -44,7 +44,7 @@ impl SegmentConfig {
         Self { max_index_bytes, ..self }
     }
 
-    /// Sets the initial length of new log files.
+    /// Sets the length of active log files.
     #[must_use]
     pub const fn preallocate_bytes(self, bytes: Option<u32>) -> Self {
         Self { preallocate_bytes: bytes, ..self }

@@ -10,7 +10,7 @@ use alluvium_record_format::{
 
 use crate::error::{IoOp, SegmentError};
 use crate::io::Io;
-use crate::walk::to_usize;
+use crate::walk::{EntryHead, to_usize};
 
 /// The position and header fields of a log entry.
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +78,14 @@ impl BatchAt {
             magic,
             header: None,
         })
+    }
+}
+
+impl From<EntryHead> for BatchAt {
+    fn from(head: EntryHead) -> Self {
+        let EntryHead { position, size_bytes, base_offset, last_offset, max_timestamp, .. } = head;
+        let (magic, header) = (head.prefix.magic(), head.header);
+        Self { position, size_bytes, base_offset, last_offset, max_timestamp, magic, header }
     }
 }
 

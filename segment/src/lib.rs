@@ -51,4 +51,6 @@ pub use recover::{Scan, ScanStop};
 pub use segment::{FoundRecord, OffsetIndexView, Segment, Tail, TimeIndexView};
 pub use slice::SegmentSlice;
 pub use topic_name::{NameError, validate_topic};
-pub use walk::{BatchWalker, EntryHead, Resync, WalkStep};
+pub use walk::{
+    BatchWalker, CorruptRange, EntryHead, RawHeader, Resync, SkippingWalker, Span, WalkStep,
+};

@@ -1,11 +1,14 @@
 //! The shared, readable state of a segment.
 
+mod deferred;
 mod files;
 mod indexes;
 mod locate;
+mod open_index;
 mod read;
 mod rebuild;
 mod residency;
+mod skipping;
 mod tail;
 mod time;
 mod views;
@@ -16,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use alluvium_record_format::{Offset, Position};
-use alluvium_sparse_index::{TimeEntry, TransactionIndexFile};
+use alluvium_sparse_index::{BuiltIndexes, TimeEntry, TransactionIndexFile};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
@@ -32,6 +35,7 @@ use crate::shared_file::FileShare;
 use crate::walk::{BatchWalker, file_size};
 
 pub(crate) use indexes::{OffsetHints, TimeHints};
+use skipping::Skipping;
 pub use tail::Tail;
 use time::FirstRecord;
 pub use time::FoundRecord;
@@ -94,6 +98,12 @@ pub struct Segment {
     maintenance: Mutex<()>,
     largest: Mutex<Largest>,
     first_record: ArcSwapOption<FirstRecord>,
+    /// Set if lookups continue after corruption.
+    skipping: ArcSwapOption<Skipping>,
+    /// The offset and time indexes, while a shortage prevents writing their files.
+    deferred_indexes: ArcSwapOption<BuiltIndexes>,
+    /// Whether the open transaction index has entries that its file lacks.
+    has_deferred_aborts: AtomicBool,
 }
 
 /// The cached largest timestamp.
@@ -175,6 +185,9 @@ impl Segment {
             maintenance: Mutex::new(()),
             largest: Mutex::new(Largest::Unknown),
             first_record: ArcSwapOption::empty(),
+            skipping: ArcSwapOption::empty(),
+            deferred_indexes: ArcSwapOption::empty(),
+            has_deferred_aborts: AtomicBool::new(false),
         }
     }
 
@@ -336,6 +349,7 @@ impl Segment {
     /// Claims write access, waiting for any index rebuild. Returns false if there is a writer.
     pub(crate) fn claim(&self) -> bool {
         let _maintenance = self.maintenance.lock();
+        self.reset_skipping();
         self.claim_held()
     }
 

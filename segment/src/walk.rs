@@ -2,6 +2,7 @@
 
 mod head;
 mod resync;
+mod skipping;
 mod window;
 
 use std::fs::File;
@@ -19,6 +20,7 @@ use crate::io::Io;
 
 pub use head::{EntryHead, WalkStep};
 pub use resync::Resync;
+pub use skipping::{CorruptRange, RawHeader, SkippingWalker, Span};
 use window::{BLOCK_BYTES, Source, Window};
 
 /// Iterates over the complete entries in a range of a log file.

@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use alluvium_platform::shortage::failed_sync;
 use alluvium_record_format::Offset;
 use zerocopy::IntoBytes;
 
@@ -72,6 +73,28 @@ impl TransactionIndexFile {
         Ok(Self { base, path: Mutex::new(path.to_path_buf()), txns: RwLock::default() })
     }
 
+    /// Creates an index that holds `txns` without touching `path`, for use on a full disk.
+    ///
+    /// Call [`rewrite`](Self::rewrite) before relying on the file.
+    #[must_use]
+    pub fn unwritten(path: &Path, base: Offset, txns: Vec<AbortedTxn>) -> Self {
+        Self { base, path: Mutex::new(path.to_path_buf()), txns: RwLock::new(txns) }
+    }
+
+    /// Overwrites the file with the entries in memory, creating it if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written. It may then be incomplete.
+    pub fn rewrite(&self) -> Result<(), IndexError> {
+        let path = self.lock();
+        let stored: Vec<_> = self.read().iter().copied().map(StoredTxn::from).collect();
+        let io = |source| IndexError::io("write", &path, 0, source);
+        let file = crate::ownership::open_or_create(&path).map_err(io)?;
+        file.write_all_at(stored.as_bytes(), 0).map_err(io)?;
+        file.set_len(byte_of(stored.len())).map_err(io)
+    }
+
     /// Appends an aborted transaction, creating the file if necessary.
     ///
     /// # Errors
@@ -131,7 +154,7 @@ impl TransactionIndexFile {
     pub fn flush(&self) -> Result<(), IndexError> {
         let path = self.lock().clone();
         let Some(file) = open_if_exists(&path)? else { return Ok(()) };
-        file.sync_all().map_err(|source| IndexError::io("flush", &path, 0, source))
+        file.sync_all().map_err(|source| IndexError::io("flush", &path, 0, failed_sync(source)))
     }
 
     /// Updates the path after the file or its directory has been renamed.

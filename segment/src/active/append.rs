@@ -132,6 +132,7 @@ impl ActiveSegment {
 
     /// Reserves disk space for the collected entries, so that adding them after the write succeeds.
     fn reserve(&mut self) -> Result<Indexes, SegmentError> {
+        self.write_deferred_indexes()?;
         let entries = self.due.len();
         let indexes = self.indexes()?.clone();
         if let Some(index) = indexes.offset.mapped() {

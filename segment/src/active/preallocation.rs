@@ -10,7 +10,23 @@ use std::os::unix::fs::MetadataExt;
 use alluvium_platform::blocking;
 use alluvium_platform::file::{allocate, is_on_ext4};
 
+use super::ActiveSegment;
 use crate::config::SegmentConfig;
+use crate::names::FileKind;
+
+impl ActiveSegment {
+    /// Extends the log file to the length that `preallocate` gives a new one.
+    ///
+    /// Preallocation is only an optimization, so a failure is ignored.
+    pub(super) fn extend_log(&self) {
+        let segment = &self.segment;
+        if let Some(bytes) = self.config.preallocate_bytes.filter(|it| *it > segment.size_bytes())
+            && let Ok(file) = segment.log_for_write()
+        {
+            drop(segment.dir().io().set_len(&file, &|| segment.path(FileKind::Log), bytes.into()));
+        }
+    }
+}
 
 /// The preallocation state of a log file.
 #[derive(Debug)]

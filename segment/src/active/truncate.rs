@@ -27,6 +27,7 @@ impl ActiveSegment {
         if self.segment.log().is_in_doubt() {
             return Err(SegmentError::InDoubt { path: self.segment.path(FileKind::Log) });
         }
+        self.write_deferred_indexes()?;
         // Locate the batch while the index entries that lead to it still exist.
         let cut = self.segment.batch_of(offset)?.map(|batch| batch.position);
         let before = self.segment.size_bytes();
@@ -35,6 +36,7 @@ impl ActiveSegment {
         if cut.is_some() {
             // Truncation released the preallocated blocks.
             self.preallocation = Preallocation::of(&self.config);
+            self.extend_log();
         }
         let size = self.segment.size_bytes();
         if size == 0 {

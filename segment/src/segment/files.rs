@@ -50,6 +50,7 @@ impl Segment {
     }
 
     fn flush_indexes(&self) -> Result<(), SegmentError> {
+        self.write_deferred_aborts()?;
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex] {
             let unsynced = match kind {
                 FileKind::OffsetIndex => self.offset_index.take_unsynced(),

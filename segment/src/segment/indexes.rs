@@ -1,14 +1,12 @@
 //! Lazy access to a segment's indexes, and validation of their entries against the log.
 
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::{
-    AbortedTxn, CollectedTxns, IndexError, OffsetEntry, OffsetIndex, OffsetIndexFile,
-    OffsetNeighbours, TimeEntry, TimeIndex, TimeIndexFile, TransactionIndex, TransactionIndexFile,
+    AbortedTxn, CollectedTxns, OffsetEntry, OffsetIndex, OffsetIndexFile, OffsetNeighbours,
+    TimeEntry, TimeIndex, TimeIndexFile, TransactionIndex, TransactionIndexFile,
 };
 use arc_swap::Guard;
 
@@ -17,7 +15,6 @@ use crate::error::{IoOp, SegmentError};
 use crate::headers::BatchAt;
 use crate::names::FileKind;
 use crate::verified_entries::VerifiedEntries;
-use crate::walk::to_usize;
 
 /// An open index. Entries are hints that reads check against the log.
 #[derive(Debug)]
@@ -26,7 +23,7 @@ pub(crate) enum Hints<I> {
     Mapped(I),
     /// A read-only in-memory copy of a small sealed index.
     Sealed(I),
-    /// An in-memory copy from a directory that was opened read-only.
+    /// An in-memory copy from a read-only directory, or an index that cannot be written yet.
     Foreign { base: Offset, bytes: Vec<u8> },
 }
 
@@ -62,7 +59,7 @@ impl<I> Hints<I> {
 }
 
 impl OffsetHints {
-    fn of(index: Hints<OffsetIndexFile>) -> Self {
+    pub(super) fn of(index: Hints<OffsetIndexFile>) -> Self {
         Self { index, verified: VerifiedEntries::default() }
     }
 
@@ -289,8 +286,8 @@ impl Segment {
     /// Opens the offset and time indexes and prevents the pool from evicting them.
     pub(crate) fn pin_indexes(&self) -> Result<(Arc<OffsetHints>, Arc<TimeHints>), SegmentError> {
         let gone = || SegmentError::Gone { path: self.path(FileKind::OffsetIndex) };
-        let offset = Guard::into_inner(self.offset_hints()?).ok_or_else(gone)?;
-        let time = Guard::into_inner(self.time_hints()?).ok_or_else(gone)?;
+        let offset = Guard::into_inner(self.load_offset_index()?).ok_or_else(gone)?;
+        let time = Guard::into_inner(self.load_time_index()?).ok_or_else(gone)?;
         self.offset_index.pin();
         self.time_index.pin();
         Ok((offset, time))
@@ -328,127 +325,6 @@ impl Segment {
         })
     }
 
-    /// Returns the offset index, rebuilding it if it is missing or corrupt.
-    pub(crate) fn offset_hints(&self) -> Result<Guard<Option<Arc<OffsetHints>>>, SegmentError> {
-        let open = || self.open_offset_index();
-        match self.offset_index.get(self.dir.pool(), open) {
-            Err(error) if error.is_lost_index() => {
-                self.rebuild_lost_indexes()?;
-                self.offset_index.get(self.dir.pool(), open)
-            }
-            other => other,
-        }
-    }
-
-    /// Returns the time index, rebuilding it if it is missing or corrupt.
-    pub(crate) fn time_hints(&self) -> Result<Guard<Option<Arc<TimeHints>>>, SegmentError> {
-        let open = || self.open_time_index();
-        match self.time_index.get(self.dir.pool(), open) {
-            Err(error) if error.is_lost_index() => {
-                self.rebuild_lost_indexes()?;
-                self.time_index.get(self.dir.pool(), open)
-            }
-            other => other,
-        }
-    }
-
-    fn rebuild_lost_indexes(&self) -> Result<(), SegmentError> {
-        // Block renames while checking that the log file exists.
-        let held = self.log.hold();
-        let log = self.path(FileKind::Log);
-        if !log.exists() {
-            return Err(SegmentError::Gone { path: log });
-        }
-        drop(held);
-        alluvium_platform::blocking::run(|| self.rebuild_indexes()).map(drop)
-    }
-
-    pub(super) fn open_offset_index(&self) -> Result<OffsetHints, SegmentError> {
-        self.check_alive()?;
-        let dir = self.dir.pin();
-        let path = dir.join(self.name(FileKind::OffsetIndex).to_string());
-        if let Some(permit) = self.dir.permit() {
-            if !self.is_active() && is_small(&path) {
-                let index = OffsetIndexFile::open_sealed(&path, self.base, permit);
-                return index
-                    .map(|index| OffsetHints::of(Hints::Sealed(index)))
-                    .map_err(SegmentError::index);
-            }
-            let max_bytes = self.config().max_index_bytes;
-            let opened = OffsetIndexFile::open(&path, self.base, max_bytes, permit);
-            let index = self
-                .or_create(opened, || OffsetIndexFile::create(&path, self.base, max_bytes, permit));
-            return index
-                .map(|index| OffsetHints::of(Hints::Mapped(index)))
-                .map_err(SegmentError::index);
-        }
-        let mut bytes = self.copy_index(&path, OffsetIndex::ENTRY_LEN)?;
-        let kept = OffsetIndex::new(self.base, &bytes).without_padding().len();
-        bytes.truncate(kept * OffsetIndex::ENTRY_LEN);
-        Ok(OffsetHints::of(Hints::Foreign { base: self.base, bytes }))
-    }
-
-    fn open_time_index(&self) -> Result<TimeHints, SegmentError> {
-        self.check_alive()?;
-        let dir = self.dir.pin();
-        let path = dir.join(self.name(FileKind::TimeIndex).to_string());
-        if let Some(permit) = self.dir.permit() {
-            if !self.is_active() && is_small(&path) {
-                let index = TimeIndexFile::open_sealed(&path, self.base, permit);
-                return index.map(Hints::Sealed).map_err(SegmentError::index);
-            }
-            let max_bytes = self.config().max_index_bytes;
-            let opened = TimeIndexFile::open(&path, self.base, max_bytes, permit);
-            let index = self
-                .or_create(opened, || TimeIndexFile::create(&path, self.base, max_bytes, permit));
-            return index.map(Hints::Mapped).map_err(SegmentError::index);
-        }
-        let mut bytes = self.copy_index(&path, TimeIndex::ENTRY_LEN)?;
-        let kept = TimeIndex::new(self.base, &bytes).without_padding().len();
-        bytes.truncate(kept * TimeIndex::ENTRY_LEN);
-        Ok(Hints::Foreign { base: self.base, bytes })
-    }
-
-    /// Creates the index if it is missing and the segment is active.
-    fn or_create<T>(
-        &self,
-        opened: Result<T, IndexError>,
-        create: impl FnOnce() -> Result<T, IndexError>,
-    ) -> Result<T, IndexError> {
-        match opened {
-            Err(IndexError::Io { source, .. })
-                if self.is_active() && source.kind() == io::ErrorKind::NotFound =>
-            {
-                let created = create();
-                self.index_created.store(true, Ordering::Release);
-                self.dir.names_changed();
-                created
-            }
-            other => other,
-        }
-    }
-
-    /// Reads an index from a read-only directory. A missing file reads as empty.
-    ///
-    /// The allocation is bounded by the number of entries that the log file could need.
-    fn copy_index(&self, path: &Path, entry_len: usize) -> Result<Vec<u8>, SegmentError> {
-        let io = self.dir.io();
-        let file = match io.open(path, false) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(SegmentError::file(IoOp::Open, path, error)),
-        };
-        let stat = file.metadata().map_err(|e| SegmentError::file(IoOp::Stat, path, e))?;
-        let entries = to_usize(self.size_bytes()) / MIN_ENTRY_BYTES + 1;
-        let len = usize::try_from(stat.len()).unwrap_or(usize::MAX).min(entries * entry_len);
-        let mut bytes = vec![0; len];
-        let count = io
-            .read_full(&file, &|| path.into(), &mut bytes, 0)
-            .map_err(|e| SegmentError::file(IoOp::Read, path, e))?;
-        bytes.truncate(count);
-        Ok(bytes)
-    }
-
     /// Returns whether `entry` is consistent with `batch`, the batch at its position.
     pub(crate) fn fits(&self, entry: OffsetEntry, batch: &BatchAt) -> Result<bool, SegmentError> {
         if batch.base_offset > entry.offset {
@@ -467,14 +343,3 @@ impl Segment {
         Ok(self.index_style.load(Ordering::Acquire) == style::PER_APPEND)
     }
 }
-
-/// Returns whether an index is small enough to read into memory instead of mapping it.
-fn is_small(path: &Path) -> bool {
-    std::fs::metadata(path).is_ok_and(|metadata| metadata.len() <= SMALL_INDEX_BYTES)
-}
-
-/// The largest sealed index that sparse-index reads into memory: one page.
-const SMALL_INDEX_BYTES: u64 = 4096;
-
-/// The size of the smallest log entry, a message with magic 0.
-const MIN_ENTRY_BYTES: usize = 26;

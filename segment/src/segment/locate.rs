@@ -96,6 +96,9 @@ impl Segment {
         file: &File,
         target: Offset,
     ) -> Result<Option<BatchAt>, SegmentError> {
+        if self.skips_corruption() {
+            return self.locate_skipping(file, target);
+        }
         let mut may_rebuild = true;
         loop {
             let generation = self.generation();
@@ -121,7 +124,7 @@ impl Segment {
     }
 
     /// Marks the index entry as verified if `batch`, read in `generation`, confirms it.
-    fn verify_entry(
+    pub(super) fn verify_entry(
         &self,
         near: &OffsetNeighbours,
         target: Offset,
@@ -240,7 +243,7 @@ impl Segment {
     }
 
     /// Returns the batch at position `at`, if there is a valid header.
-    fn header_at(&self, file: &File, at: u32) -> Result<Option<BatchAt>, SegmentError> {
+    pub(super) fn header_at(&self, file: &File, at: u32) -> Result<Option<BatchAt>, SegmentError> {
         let path = || -> PathBuf { self.path(FileKind::Log) };
         let range = (at, self.size_bytes());
         match HeaderScan::new(self.dir.io(), file, &path, range, 0).step()? {
@@ -251,13 +254,16 @@ impl Segment {
 }
 
 /// Returns the entry at or below `target` and the next one, given the neighbours of `target - 1`.
-fn pair_at(near: &OffsetNeighbours, target: Offset) -> (Option<OffsetEntry>, Option<OffsetEntry>) {
+pub(super) fn pair_at(
+    near: &OffsetNeighbours,
+    target: Offset,
+) -> (Option<OffsetEntry>, Option<OffsetEntry>) {
     match near.next {
         Some(next) if next.offset == target => (near.next, near.after),
         _ => (near.floor, near.next),
     }
 }
 
-const fn before(target: Offset) -> Offset {
+pub(super) const fn before(target: Offset) -> Offset {
     Offset::new(target.get().saturating_sub(1))
 }

@@ -41,7 +41,7 @@ impl Segment {
         let wanted = if min_one_message { max_bytes.max(first_batch_bytes) } else { max_bytes };
         let (len, first_entry_incomplete) = match max_position {
             Some(end) if wanted > 0 => {
-                let end = end.get().min(self.size_bytes());
+                let end = end.get().min(self.size_bytes()).min(self.valid_until(batch.position));
                 let room = end.saturating_sub(batch.position.get());
                 (room.min(wanted), wanted < first_batch_bytes)
             }
@@ -76,6 +76,10 @@ impl Segment {
     ///
     /// See [`Segment::read`].
     pub fn first_batch(&self) -> Result<Option<BatchAt>, SegmentError> {
-        self.batch_from(&*self.log_share()?, 0, |_| true)
+        let first = self.batch_from(&*self.log_share()?, 0, |_| true);
+        if first.as_ref().is_err_and(SegmentError::is_corruption) && self.skips_corruption() {
+            return self.first_valid_batch();
+        }
+        first
     }
 }

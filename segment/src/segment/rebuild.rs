@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use alluvium_platform::Shortage;
 use alluvium_record_format::{CorruptClass, Corruption, Offset, Position};
 use alluvium_sparse_index::{
     BatchInfo, BuiltIndexes, IndexBuilder, OffsetEntry, OffsetIndex, TimeIndex,
@@ -27,6 +28,8 @@ impl Segment {
     /// the scan resumes at the next old index entry that matches the log, so reachable batches stay
     /// reachable. Without such an entry, the rest of the file is not indexed.
     ///
+    /// If a shortage prevents writing the files, the indexes stay in memory.
+    ///
     /// # Errors
     ///
     /// Returns `Gone` if the log file is missing, `ReadOnly` or `Io`.
@@ -37,7 +40,12 @@ impl Segment {
             return Ok(false);
         }
         let old = self.offset_index.get(self.dir.pool(), || self.open_offset_index());
-        let built = Rebuild::new(self, old.ok().and_then(Guard::into_inner)).run()?;
+        let old = match old {
+            // The old index may be the only way past a corrupt header, so a shortage must wait.
+            Err(error) if Shortage::of(&error).is_some() => return Err(error),
+            old => old.ok().and_then(Guard::into_inner),
+        };
+        let built = Rebuild::new(self, old).run()?;
         // Invalidate verified entries, including any that readers verify during the replacement.
         let truncation = self.begin_truncation();
         self.replace_indexes(&built)?;
@@ -57,10 +65,11 @@ impl Segment {
         self.mark_indexes_unsynced();
         self.index_style.store(0, Ordering::Release);
         let replaced = self.replace_offset_index(&built.offset_index);
-        match replaced.and_then(|()| self.replace_time_index(&built.time_index)) {
-            Err(error) if error.is_lost_index() => self.recreate_indexes(built)?,
-            other => other?,
-        }
+        let written = match replaced.and_then(|()| self.replace_time_index(&built.time_index)) {
+            Err(error) if error.is_lost_index() => self.recreate_indexes(built),
+            other => other,
+        };
+        self.defer_unless_written(built, written)?;
         *self.largest.lock() = Largest::Unknown;
         Ok(())
     }
@@ -72,7 +81,7 @@ impl Segment {
         let built = Rebuild::new(self, None).run()?;
         let _truncation = self.begin_truncation();
         self.index_style.store(0, Ordering::Release);
-        self.recreate_indexes(&built)
+        self.defer_unless_written(&built, self.recreate_indexes(&built))
     }
 
     /// Returns whether a missing index was created empty since the last call.
@@ -80,7 +89,7 @@ impl Segment {
         self.index_created.swap(false, Ordering::AcqRel)
     }
 
-    fn recreate_indexes(&self, built: &BuiltIndexes) -> Result<(), SegmentError> {
+    pub(super) fn recreate_indexes(&self, built: &BuiltIndexes) -> Result<(), SegmentError> {
         self.check_alive()?;
         self.recreate_index(&self.offset_index, FileKind::OffsetIndex, &built.offset_index)?;
         self.recreate_index(&self.time_index, FileKind::TimeIndex, &built.time_index)
@@ -241,6 +250,9 @@ impl<'s> Rebuild<'s> {
     }
 
     fn run(mut self) -> Result<BuiltIndexes, SegmentError> {
+        if self.segment.skips_corruption() {
+            return self.segment.index_valid_batches();
+        }
         let file = self.segment.log_file()?;
         let (mut at, mut resumed) = (Position::new(0), None);
         loop {

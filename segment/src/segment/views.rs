@@ -103,7 +103,7 @@ impl Segment {
     /// Returns `Index`, `Gone` or `Io` if the index can be neither opened nor rebuilt.
     pub fn offset_index(&self) -> Result<OffsetIndexView, SegmentError> {
         let gone = || SegmentError::Gone { path: self.path(crate::FileKind::OffsetIndex) };
-        let hints = Guard::into_inner(self.offset_hints()?).ok_or_else(gone)?;
+        let hints = Guard::into_inner(self.load_offset_index()?).ok_or_else(gone)?;
         Ok(OffsetIndexView { hints })
     }
 
@@ -114,7 +114,7 @@ impl Segment {
     /// See [`Segment::offset_index`].
     pub fn time_index(&self) -> Result<TimeIndexView, SegmentError> {
         let gone = || SegmentError::Gone { path: self.path(crate::FileKind::TimeIndex) };
-        let hints = Guard::into_inner(self.time_hints()?).ok_or_else(gone)?;
+        let hints = Guard::into_inner(self.load_time_index()?).ok_or_else(gone)?;
         Ok(TimeIndexView { hints })
     }
 }

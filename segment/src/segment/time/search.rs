@@ -14,7 +14,7 @@ use super::{FoundRecord, Segment};
 use crate::error::{IoOp, SegmentError};
 use crate::headers::{BatchAt, HeaderScan, SCRATCH_BYTES, Step};
 use crate::names::FileKind;
-use crate::walk::{LARGE_BYTES, to_usize};
+use crate::walk::{LARGE_BYTES, Span, to_usize};
 
 /// The parameters of a search.
 pub(super) struct Search<'a, B, R> {
@@ -53,7 +53,11 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
         WORK.with_borrow_mut(|work| {
             // Discard the previous search's data.
             work.filled = 0;
-            let found = self.run_in(&file, work, from, after);
+            let found = if self.segment.skips_corruption() {
+                self.run_skipping(&file, work, from)
+            } else {
+                self.run_in(&file, work, from, after)
+            };
             if work.buffer.capacity() > LARGE_BYTES || work.decompressed.capacity() > LARGE_BYTES {
                 *work = Work::default();
             }
@@ -63,6 +67,37 @@ impl<B: Fn(Timestamp) -> bool, R: Fn(Offset, Timestamp) -> bool> Search<'_, B, R
             }
             Ok(found.map(|hit| hit.record))
         })
+    }
+
+    /// Searches the valid batches. Fails if the first match may be in a corrupt range.
+    fn run_skipping(
+        &self,
+        file: &File,
+        work: &mut Work,
+        from: Offset,
+    ) -> Result<Option<Hit>, SegmentError> {
+        let (mut walker, mut skipped) = (self.segment.walk_skipping(from)?, None);
+        while let Some(span) = walker.next_span()? {
+            let head = match span {
+                Span::Batch(head) => head,
+                Span::Corrupt(range) => {
+                    skipped = Some(range);
+                    continue;
+                }
+            };
+            match self.search_batch(file, work, &head.into())? {
+                None => skipped = None,
+                Some(Hit { record, .. })
+                    if skipped.is_some_and(|range| range.next_offset == Some(record.offset))
+                        && record.timestamp > self.target
+                        && record.offset > from =>
+                {
+                    break;
+                }
+                hit => return Ok(hit),
+            }
+        }
+        skipped.map_or(Ok(None), |range| Err(self.segment.corrupt_range(&range)))
     }
 
     fn run_in(
