@@ -11,6 +11,7 @@
 
 mod checkpoint;
 mod clean_shutdown;
+mod corrupt_marker;
 mod damage;
 mod durable;
 mod durable_offset;

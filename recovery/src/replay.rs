@@ -5,7 +5,7 @@ use std::sync::Arc;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{FileKind, Segment};
 
-use crate::scan::{LogFile, Step, Walk};
+use crate::scan::{LogFile, Part, SkippingWalk, Step, Walk, lost_markers};
 use crate::{
     AppendOrigin, AppendRequest, CompletedTxn, FileError, FoundBatch, Prepared, ProducerBatch,
     ProducerError, ProducerState, SnapshotStore, Warning,
@@ -61,7 +61,8 @@ pub fn rebuild_producer_state(
         let path = segment.path(FileKind::Log);
         LogFile::open(segment.dir().io(), &path, 0, segment.size_bytes()).map(Some)
     };
-    rebuild(state, snapshots, &bases, replay, &mut open, &mut drop)
+    let skips_corruption = segments.iter().any(|segment| segment.skips_corruption());
+    rebuild(state, snapshots, &bases, (replay, skips_corruption), &mut open, &mut drop)
 }
 
 /// Opens a segment's log file, or returns `None` if there is no such segment.
@@ -73,7 +74,7 @@ pub(crate) fn rebuild<S: SnapshotStore>(
     state: &mut ProducerState,
     snapshots: &mut S,
     bases: &[Offset],
-    replay: &Replay,
+    (replay, skips_corruption): (&Replay, bool),
     open: &mut OpenLog<'_, S>,
     warn: &mut dyn FnMut(Warning),
 ) -> Result<(), FileError> {
@@ -103,7 +104,11 @@ pub(crate) fn rebuild<S: SnapshotStore>(
             if last_two.contains(base) {
                 state.take_snapshot(snapshots, true)?;
             }
-            if let Some(file) = open(snapshots, *base)? {
+            let Some(file) = open(snapshots, *base)? else { continue };
+            if skips_corruption {
+                let next = bases.get(bases.partition_point(|other| other <= base)).copied();
+                replay_valid(state, (*base, &file, next), (start, end_offset), warn)?;
+            } else {
                 replay_file(state, (*base, &file), (start, end_offset), warn)?;
             }
         }
@@ -161,8 +166,39 @@ fn replay_file(
     Ok(())
 }
 
+/// Like [`replay_file`], but verifies CRCs and continues after corruption. `next` is the base offset
+/// of the next segment.
+fn replay_valid(
+    state: &mut ProducerState,
+    (base_offset, file, next): (Offset, &LogFile, Option<Offset>),
+    (start, end): (Offset, Offset),
+    warn: &mut dyn FnMut(Warning),
+) -> Result<(), FileError> {
+    let (mut walk, mut indexed) = (SkippingWalk::new(file, base_offset, next, None), None);
+    while let Some(part) = walk.next_part()? {
+        let batches = match part {
+            Part::Batch(batch) if batch.last_offset() >= end => break,
+            Part::Batch(batch) => batch.producer().ok().flatten().into_iter().collect(),
+            Part::Corrupt(range) => {
+                if indexed.is_none() {
+                    warn(Warning::DamageKept { base_offset, damage: range.corruption });
+                    indexed = Some(file.indexed_aborts(base_offset)?);
+                }
+                let range = (&range, range.next_offset.or(next).unwrap_or(end));
+                lost_markers(file, range, indexed.as_deref().unwrap_or_default(), state)?
+            }
+        };
+        for batch in batches.into_iter().filter(|it| (start..end).contains(&it.last_offset)) {
+            if let Err(error) = state.replay(batch, &mut |_, _| {}) {
+                tracing::warn!(offset = %batch.base_offset, %error, "producer replay skipped a batch");
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Applies one batch. Calls `ended` just before completing each transaction that the batch ends.
-pub(crate) fn replay_batch(
+fn replay_batch(
     state: &mut ProducerState,
     batch: &FoundBatch,
     ended: &mut dyn FnMut(&ProducerState, &CompletedTxn),

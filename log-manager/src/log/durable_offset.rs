@@ -6,6 +6,15 @@ use alluvium_recovery::DurableOffset;
 use super::{LogError, Shared};
 
 impl Shared {
+    /// Creates the file when the log is opened. An existing file may hold a higher offset.
+    pub(super) fn create_durable_offset(&self) {
+        let path = || self.dir.path().join(DurableOffset::FILE_NAME);
+        if self.keeps_corruption && matches!(path().try_exists(), Ok(false)) {
+            let _flushing = self.flushing.lock();
+            self.store_durable_offset();
+        }
+    }
+
     /// Stores the durable offset after a sync. The caller holds the flush lock.
     pub(super) fn store_durable_offset(&self) {
         if self.keeps_corruption

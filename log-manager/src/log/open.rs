@@ -117,6 +117,7 @@ impl LogOptions {
         }
         log.shared.save_state_or_defer()?;
         drop(log.shared.defer(TaskKind::Checkpoint, log.shared.store_config()));
+        log.shared.create_durable_offset();
         let report = log.load_report().clone();
         for file in report.quarantined() {
             let (log, bytes, file) = (log.name(), file.bytes, file.name);

@@ -1,15 +1,19 @@
 //! Applies the loader's changes to the disk.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_record_format::Offset;
 use alluvium_segment::replace::{Replacement, split_overflowed};
-use alluvium_segment::{PartitionDir, Segment, SegmentConfig, SegmentError, Suffix};
+use alluvium_segment::{
+    FileKind, Io, PartitionDir, Segment, SegmentConfig, SegmentError, SegmentFileName, Suffix,
+};
 
 use super::quarantine::copy_tail;
 use super::{Change, Step};
-use crate::durable::{remove, rename, replace_unsynced, set_len, sync_directory};
-use crate::{FileAction, FileError, LeaderEpochCache, encode_epochs, replace_file};
+use crate::corrupt_marker::marker_name;
+use crate::durable::{remove, rename, replace_unsynced, set_len, sync_directory, write_file};
+use crate::{DurableOffset, FileAction, FileError, LeaderEpochCache, encode_epochs, replace_file};
 
 /// A step and the data needed to apply it.
 #[derive(Clone, Debug)]
@@ -39,12 +43,7 @@ impl PlannedStep {
             Change::Cut { file, to_bytes, .. } => {
                 let path = path(*file);
                 set_len(io, &path, *to_bytes)?;
-                if self.sync {
-                    io.open(&path, true)
-                        .and_then(|file| io.sync(&file, &|| path.clone()))
-                        .map_err(|e| FileError::io(&path, FileAction::Sync, e))?;
-                }
-                Ok(())
+                if self.sync { sync_file(io, &path) } else { Ok(()) }
             }
             Change::Quarantine { file, into, is_copy } => {
                 let (from, to) = (path(*file), dir.path().join(into.name.to_string()));
@@ -61,10 +60,22 @@ impl PlannedStep {
                 let path = dir.path().join(LeaderEpochCache::FILE_NAME);
                 replace_file(io, &path, encode_epochs(&[]).as_bytes())
             }
+            Change::MarkCorrupt(base) => {
+                sync_file(io, &path(SegmentFileName::new(*base, FileKind::Log)))?;
+                write_file(io, &dir.path().join(marker_name(*base)), &[], false)
+            }
+            Change::UnmarkCorrupt(base) => remove(io, &dir.path().join(marker_name(*base))),
+            Change::RemoveDurableOffset => DurableOffset::remove(io, &dir.path()),
             Change::SyncNames => sync_directory(io, &dir.path()),
             Change::Split { .. } => Ok(()),
         }
     }
+}
+
+fn sync_file(io: &Io, path: &Path) -> Result<(), FileError> {
+    io.open(path, true)
+        .and_then(|file| io.sync(&file, &|| path.to_path_buf()))
+        .map_err(|e| FileError::io(path, FileAction::Sync, e))
 }
 
 /// Splits a segment atomically, using `.cleaned` and `.swap` files.

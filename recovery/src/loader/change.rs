@@ -57,6 +57,13 @@ pub enum Change {
         /// Whether the end of the file is copied before a truncation. Otherwise it is renamed.
         is_copy: bool,
     },
+    /// Fsyncs the segment at this base offset and creates its corruption marker, so that every
+    /// later load scans and reports it.
+    MarkCorrupt(Offset),
+    /// Deletes the corruption marker of a segment that was deleted or repaired.
+    UnmarkCorrupt(Offset),
+    /// Durably deletes the stored [`DurableOffset`](crate::DurableOffset).
+    RemoveDurableOffset,
 }
 
 impl fmt::Display for Change {
@@ -76,6 +83,11 @@ impl fmt::Display for Change {
                 write!(f, "copy the last {} bytes of {file} to {}", into.bytes, into.name)
             }
             Self::Quarantine { file, into, .. } => write!(f, "rename {file} to {}", into.name),
+            Self::MarkCorrupt(base) => write!(f, "mark segment {base} as corrupt"),
+            Self::UnmarkCorrupt(base) => {
+                write!(f, "remove the corruption marker of segment {base}")
+            }
+            Self::RemoveDurableOffset => f.write_str("remove the stored durable offset"),
             Self::ClearEpochs => f.write_str("clear the leader epoch checkpoint"),
             Self::SyncNames => f.write_str("fsync the directory"),
         }
@@ -129,6 +141,10 @@ pub enum Reason {
     InvalidSwap,
     /// The caller asked for all indexes to be rebuilt.
     Requested,
+    /// Synced records are corrupt or missing, and the log continues after them.
+    CorruptionKept,
+    /// The end of the log file holds no records, as with preallocated space.
+    Excess,
 }
 
 impl fmt::Display for Reason {
@@ -155,6 +171,8 @@ impl fmt::Display for Reason {
             Self::ProducerState => f.write_str("the producer snapshot is out of date"),
             Self::InvalidSwap => f.write_str("a .swap file failed validation"),
             Self::Requested => f.write_str("an index rebuild was requested"),
+            Self::CorruptionKept => f.write_str("synced records are corrupt or missing"),
+            Self::Excess => f.write_str("the space after the last batch is unused"),
             Self::Order => f.write_str("earlier changes must be durable first"),
         }
     }

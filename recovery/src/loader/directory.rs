@@ -1,6 +1,6 @@
 //! A view of the partition directory that includes the applied or planned changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -10,9 +10,11 @@ use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{FileKind, Io, PartitionDir, SegmentFileName, Suffix};
 
 use super::apply::PlannedStep;
+use super::names::{is_known, is_temporary};
 use super::snapshots::Snapshots;
 use super::{Change, Reason, Step};
-use crate::durable::{TEMPORARY, read_file, read_range};
+use crate::corrupt_marker::parse_marker;
+use crate::durable::{read_file, read_range};
 use crate::producers::is_snapshot;
 use crate::scan::LogFile;
 use crate::snapshot::read_snapshot_bytes;
@@ -36,6 +38,14 @@ pub(super) struct Directory {
     pub(super) snapshots: Snapshots,
     /// The quarantine names in use, with the sizes of the regular files that predate this load.
     pub(super) quarantined: BTreeMap<QuarantineName, Option<u64>>,
+    /// The base offsets of the segments that had a corruption marker before this load.
+    pub(super) marked: BTreeSet<Offset>,
+    pub(super) has_durable_offset: bool,
+    /// Whether a full disk postpones the write of a derived file.
+    pub(super) defers_writes: bool,
+    /// The files whose write was postponed, and the content of the transaction indexes among them.
+    pub(super) deferred: BTreeSet<SegmentFileName>,
+    pub(super) deferred_aborts: BTreeMap<Offset, Vec<u8>>,
     foreign: Vec<String>,
     steps: Vec<PlannedStep>,
 }
@@ -79,6 +89,11 @@ impl Directory {
             bases: None,
             snapshots: Snapshots::default(),
             quarantined: BTreeMap::new(),
+            marked: BTreeSet::new(),
+            has_durable_offset: false,
+            defers_writes: false,
+            deferred: BTreeSet::new(),
+            deferred_aborts: BTreeMap::new(),
             foreign: Vec::new(),
             steps: Vec::new(),
         };
@@ -126,6 +141,11 @@ impl Directory {
             self.quarantined.insert(name, kind.is_file().then_some(len));
             return Ok(());
         }
+        if let Some(base) = parse_marker(&name).filter(|_| kind.is_file()) {
+            self.marked.insert(base);
+            return Ok(());
+        }
+        self.has_durable_offset |= kind.is_file() && name == crate::DurableOffset::FILE_NAME;
         let parsed = SegmentFileName::parse(&name);
         // A dangling symlink is deleted if the loader notices and repairs the file's absence.
         if kind.is_symlink()
@@ -405,10 +425,7 @@ impl Directory {
                 }
                 self.insert(*file, state);
             }
-            Change::Quarantine { .. }
-            | Change::Split { .. }
-            | Change::ClearEpochs
-            | Change::SyncNames => {}
+            _ => {}
         }
     }
 
@@ -451,25 +468,3 @@ impl Directory {
 
 /// The maximum log file size. Index positions are signed 32-bit integers.
 const MAX_LOG_BYTES: u32 = i32::MAX.unsigned_abs();
-
-/// Returns whether `name` is a partly written segment file or quarantine file.
-fn is_temporary(name: &str) -> bool {
-    name.strip_suffix(TEMPORARY).is_some_and(|name| {
-        SegmentFileName::parse(name).is_some() || QuarantineName::parse(name).is_some()
-    })
-}
-
-/// Returns whether `name` is a state file that belongs in a partition directory.
-fn is_known(name: &str) -> bool {
-    let name = name.strip_suffix(TEMPORARY).unwrap_or(name);
-    let known = [
-        crate::LeaderEpochCache::FILE_NAME,
-        crate::PartitionMetadata::FILE_NAME,
-        crate::DurableOffset::FILE_NAME,
-        "alluvium-log-state",
-        "alluvium-config.properties",
-        "alluvium-remote-segments",
-    ];
-    // The metadata log also has a quorum state and snapshots.
-    known.contains(&name) || name == "quorum-state" || name.contains(".checkpoint")
-}

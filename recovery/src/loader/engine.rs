@@ -1,9 +1,9 @@
 //! The passes of a load, in order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{FileKind, SegmentFileName, Suffix};
 use tracing::field::Empty;
 
@@ -32,6 +32,12 @@ pub(super) struct Loader<'p> {
     pub(super) last_batches: Vec<FoundBatch>,
     /// Whether the leader epoch checkpoint is out of order or contradicts a scanned batch.
     pub(super) are_epochs_suspect: bool,
+    /// The stored durable offset.
+    pub(super) durable: Option<Offset>,
+    /// The offset below which all records were synced. Stays 0 unless corruption is kept.
+    pub(super) synced: Offset,
+    /// The segments that stay corrupt or incomplete, with the positions of their corrupt ranges.
+    pub(super) corrupt: BTreeMap<Offset, Vec<Position>>,
 }
 
 /// The log after a load.
@@ -43,6 +49,7 @@ pub(super) struct Outcome {
     pub(super) log_start_offset: Offset,
     pub(super) recovery_point: Offset,
     pub(super) log_end_offset: Offset,
+    pub(super) corrupt: BTreeMap<Offset, Vec<Position>>,
 }
 
 /// The repair that a segment needs.
@@ -54,10 +61,11 @@ enum Need {
 
 impl<'p> Loader<'p> {
     pub(super) fn new(
-        directory: Directory,
+        mut directory: Directory,
         config: LoadConfig,
         progress: &'p mut dyn FnMut(Progress) -> ControlFlow<()>,
     ) -> Self {
+        directory.defers_writes = config.defer_writes;
         Self {
             config,
             log_start_offset: config.log_start_offset.max(Offset::new(0)),
@@ -70,6 +78,9 @@ impl<'p> Loader<'p> {
             last_batches: Vec::new(),
             are_epochs_suspect: false,
             unsplit: BTreeSet::new(),
+            durable: None,
+            synced: Offset::new(0),
+            corrupt: BTreeMap::new(),
         }
     }
 
@@ -82,6 +93,7 @@ impl<'p> Loader<'p> {
         self.check_partition_metadata();
         self.directory.validate_swaps(&mut self.report).map_err(|e| self.failed(e))?;
         self.directory.clear_leftovers().map_err(|e| self.failed(e))?;
+        self.find_synced_offset().map_err(|e| self.failed(e))?;
         self.directory.remove_orphans().map_err(|e| self.failed(e))?;
         let epoch_file = self.read_epochs().map_err(|e| self.failed(e))?;
         while let Some((base, offset, policy)) = self.recover_pass()? {
@@ -93,6 +105,7 @@ impl<'p> Loader<'p> {
         }
         self.check_overlap().map_err(|e| self.failed(e))?;
         self.check_epochs(epoch_file).map_err(|e| self.failed(e))?;
+        self.resume_after_corruption().map_err(|e| self.failed(e))?;
         let is_empty = self.clear_if_start_is_beyond_end()?;
         self.finish(is_empty)
     }
@@ -155,6 +168,10 @@ impl<'p> Loader<'p> {
                 _ if first_unflushed.is_some_and(|first| base >= first) => {
                     Some(Need::Recover(Reason::Unflushed, OnCorruption::Truncate))
                 }
+                _ if self.config.keep_corruption && self.directory.marked.contains(&base) => {
+                    let policy = next.map_or(OnCorruption::Truncate, |_| OnCorruption::Keep);
+                    Some(Need::Recover(Reason::CorruptionKept, policy))
+                }
                 Some(next) => self.need_of_sealed(base, next)?,
                 None => self.need_of_active(base)?,
             };
@@ -187,6 +204,11 @@ impl<'p> Loader<'p> {
     fn need_of_active(&mut self, base: Offset) -> Result<Option<Need>, FileError> {
         let tail = self.directory.tail(SegmentFileName::new(base, FileKind::Log))?;
         self.end = Some((base, tail.next_offset));
+        // The scan decides whether a header or the evidence is wrong.
+        if self.config.keep_corruption && tail.next_offset != self.synced.max(base) {
+            let reason = tail.damage.map_or(Reason::IndexDamaged, Reason::Damage);
+            return Ok(Some(Need::Recover(reason, OnCorruption::Truncate)));
+        }
         self.last_batches.extend(tail.last);
         if let Some(offset) = overflow(base, tail.next_offset) {
             return Ok(Some(Need::Split(offset, OnCorruption::Truncate)));
@@ -290,11 +312,7 @@ impl<'p> Loader<'p> {
     fn finish(mut self, is_empty: bool) -> Result<Outcome, LoadError> {
         let checkpoint = self.log_start_offset;
         if is_empty {
-            for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
-                let name = SegmentFileName::new(checkpoint, kind);
-                let made = self.directory.write(name, Vec::new(), Reason::NoSegment, false);
-                made.map_err(|e| self.failed(e))?;
-            }
+            self.create_segment(checkpoint, Reason::NoSegment).map_err(|e| self.failed(e))?;
             self.end = Some((checkpoint, checkpoint));
             if !self.epochs.entries().is_empty() {
                 self.epochs.clear();
@@ -309,6 +327,7 @@ impl<'p> Loader<'p> {
             let recovery_point = self.config.recovery_point;
             self.report.warn(Warning::RecoveryPointPastEnd { recovery_point, end: log_end_offset });
         }
+        self.lower_durable_offset(log_end_offset).map_err(|e| self.failed(e))?;
         self.epochs.truncate_from_end(log_end_offset);
         self.epochs.truncate_from_start(checkpoint);
         let is_trusted = self.config.clean_shutdown && !is_empty;
@@ -327,6 +346,12 @@ impl<'p> Loader<'p> {
         let skips_replay = self.config.clean_shutdown && log_end_offset <= local_start;
         self.replay(&mut producers, log_end_offset, skips_replay)?;
         self.directory.commit_snapshots().map_err(|e| self.failed(e))?;
+        if !self.directory.deferred.is_empty() {
+            // A snapshot that was not written is still due.
+            producers.set_snapshot_offset(self.directory.newest().unwrap_or(log_start_offset));
+            let files = self.directory.deferred.iter().copied().collect();
+            self.report.warn(Warning::WritesDeferred(files));
+        }
         Ok(Outcome {
             directory: self.directory,
             report: self.report,
@@ -335,6 +360,7 @@ impl<'p> Loader<'p> {
             log_start_offset,
             recovery_point,
             log_end_offset,
+            corrupt: self.corrupt,
         })
     }
 }

@@ -44,6 +44,10 @@ impl Loader<'_> {
                         self.report.warn(Warning::DamageKept { base_offset, damage });
                         next
                     }
+                    // A corrupt header must not move the log end either.
+                    _ if self.config.keep_corruption && tail.next_offset > next => {
+                        self.valid_end(base_offset, next)?
+                    }
                     _ => tail.next_offset,
                 }
             };
@@ -67,7 +71,8 @@ impl Loader<'_> {
 
     /// Returns the end offsets of the fully scanned segments, by base offset.
     fn walked_to(&self) -> BTreeMap<Offset, Offset> {
-        let whole = self.report.recovered.iter().filter(|segment| segment.damage.is_none());
+        let scanned = self.report.recovered.iter();
+        let whole = scanned.filter(|it| it.damage.is_none() || self.config.keep_corruption);
         whole.map(|segment| (segment.base_offset, segment.next_offset)).collect()
     }
 

@@ -1,11 +1,12 @@
 //! The loader's entry points: [`plan`], [`load`] and [`LoadPlan::apply`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use alluvium_record_format::Offset;
+use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{FileKind, PartitionDir, Segment, SegmentFileName, Suffix};
+use alluvium_sparse_index::TransactionIndex;
 use tracing::field::Empty;
 
 use super::apply::{self, PlannedStep};
@@ -54,6 +55,7 @@ pub struct LoadPlan {
     log_end_offset: Offset,
     producers: ProducerState,
     epochs: LeaderEpochCache,
+    corrupt: BTreeMap<Offset, Vec<Position>>,
     report: LoadReport,
 }
 
@@ -103,6 +105,7 @@ pub fn plan(
         log_end_offset: outcome.log_end_offset,
         producers: outcome.producers,
         epochs: outcome.epochs,
+        corrupt: outcome.corrupt,
         report,
     })
 }
@@ -158,11 +161,17 @@ pub fn load(
         // A killed process may not have fsynced the directory.
         dir.names_changed();
     }
-    let bases = directory.bases();
+    let segments = open_segments(dir, &directory.bases(), config, outcome.corrupt)?;
+    for segment in &segments {
+        let base = segment.base_offset();
+        if let Some(bytes) = directory.deferred_aborts.get(&base) {
+            segment.defer_aborted(TransactionIndex::new(base, bytes).iter().flatten().collect());
+        }
+    }
     let steps = directory.into_steps();
     report.steps = public_steps(&steps);
     Ok(LoadedLog {
-        segments: open_segments(dir, &bases, config)?,
+        segments,
         log_start_offset: outcome.log_start_offset,
         recovery_point: outcome.recovery_point,
         log_end_offset: outcome.log_end_offset,
@@ -200,7 +209,7 @@ impl LoadPlan {
             dir.names_changed();
         }
         Ok(LoadedLog {
-            segments: open_segments(dir, &directory.bases(), &self.config)?,
+            segments: open_segments(dir, &directory.bases(), &self.config, self.corrupt)?,
             log_start_offset: self.log_start_offset,
             recovery_point: self.recovery_point,
             log_end_offset: self.log_end_offset,
@@ -268,9 +277,18 @@ fn open_segments(
     dir: &Arc<PartitionDir>,
     bases: &[Offset],
     config: &LoadConfig,
+    mut corrupt: BTreeMap<Offset, Vec<Position>>,
 ) -> Result<Vec<Arc<Segment>>, LoadError> {
-    let open = |base: &Offset| Segment::open(dir, *base, config.segment);
-    bases.iter().map(|base| open(base).map_err(|e| LoadError::segment(&dir.path(), e))).collect()
+    let nexts = bases.iter().skip(1).copied().map(Some).chain([None]);
+    let open = |(base, next): (&Offset, _)| {
+        let segment = Segment::open(dir, *base, config.segment)
+            .map_err(|e| LoadError::segment(&dir.path(), e))?;
+        if config.keep_corruption {
+            segment.skip_corruption(next, corrupt.remove(base).unwrap_or_default());
+        }
+        Ok(segment)
+    };
+    bases.iter().zip(nexts).map(open).collect()
 }
 
 fn public_steps(steps: &[PlannedStep]) -> Vec<Step> {

@@ -71,8 +71,11 @@ impl Loader<'_> {
         file_bytes: u32,
     ) -> Result<Recovered, LoadError> {
         let base = recovery.base;
-        let is_truncated =
+        let is_shortened =
             found.kept_bytes < file_bytes && recovery.policy == OnCorruption::Truncate;
+        let is_truncated = is_shortened && !found.is_excess;
+        let ends_log = is_truncated
+            || self.is_interrupted_roll(recovery, found).map_err(|e| self.failed(e))?;
         // As in Kafka, the snapshot at a removed segment's base offset is deleted with it. The
         // final replay then restores five batches per producer instead of one.
         let drops_snapshot = is_truncated && self.directory.bases().contains(&found.next_offset);
@@ -88,12 +91,14 @@ impl Loader<'_> {
             self.directory
                 .quarantine_tail(log, found.kept_bytes, found.truncation_reason())
                 .map_err(|e| self.failed(e))?;
+        }
+        if ends_log {
             // Before truncating, so that a crash cannot leave an undetectable gap.
             self.remove_segments_after(base, Reason::AfterCut(found.next_offset))?;
         }
-        let is_walked = is_truncated || found.kept_bytes == file_bytes;
+        let is_walked = is_shortened || found.kept_bytes == file_bytes;
         self.write_indexes(recovery, found, is_walked).map_err(|e| self.failed(e))?;
-        if is_truncated {
+        if is_shortened {
             self.truncate(base, file_bytes, found).map_err(|e| self.failed(e))?;
         }
         if !self.is_trusted(recovery) {
@@ -107,7 +112,9 @@ impl Loader<'_> {
         if recovery.policy == OnCorruption::Truncate {
             self.note_end(base, found.next_offset);
         }
-        let kept_bytes = if is_truncated { found.kept_bytes } else { file_bytes };
+        self.note_corruption(base, found);
+        let kept_bytes = if is_shortened { found.kept_bytes } else { file_bytes };
+        let file_bytes = if found.is_excess { kept_bytes } else { file_bytes };
         self.report.recovered.push(RecoveredSegment {
             base_offset: base,
             file_bytes: file_bytes.into(),
@@ -116,7 +123,7 @@ impl Loader<'_> {
             next_offset: found.next_offset,
             damage: found.damage,
         });
-        Ok(if is_truncated { Recovered::Truncated } else { Recovered::Whole })
+        Ok(if ends_log { Recovered::Truncated } else { Recovered::Whole })
     }
 
     /// Returns whether the segment was flushed, so that its leader epochs and the later snapshots
@@ -157,7 +164,7 @@ impl Loader<'_> {
                 && self.directory.read(name, len)? == *bytes;
             if is_needed && !is_same {
                 let sync = self.is_trusted(recovery);
-                self.directory.write(name, bytes.clone(), recovery.reason, sync)?;
+                self.directory.write_or_defer(name, bytes.clone(), recovery.reason, sync)?;
             }
         }
         Ok(())
@@ -178,6 +185,10 @@ impl Loader<'_> {
             from_bytes: file_bytes.into(),
             to_bytes: found.kept_bytes.into(),
         };
+        if self.config.keep_corruption {
+            // Old bytes that reappeared inside a torn write would pass for corruption.
+            return self.directory.change_synced(change, found.truncation_reason());
+        }
         self.directory.change(change, found.truncation_reason())
     }
 
@@ -195,8 +206,15 @@ impl Loader<'_> {
             directory.open_log(SegmentFileName::new(base, FileKind::Log)).map(Some)
         };
         let mut warn = |warning| self.report.warn(warning);
-        rebuild(state, &mut self.directory, &bases, &replay, &mut open, &mut warn)
-            .map_err(|e| LoadError::file(self.directory.path(), e))
+        rebuild(
+            state,
+            &mut self.directory,
+            &bases,
+            (&replay, self.config.keep_corruption),
+            &mut open,
+            &mut warn,
+        )
+        .map_err(|e| LoadError::file(self.directory.path(), e))
     }
 
     /// Returns the producer state at `base` without changing any snapshot. Continues from the
@@ -231,7 +249,14 @@ impl Loader<'_> {
         };
         let mut scratch = Scratch::new(&mut self.directory);
         let mut warn = |warning| self.report.warn(warning);
-        rebuild(state, &mut scratch, &bases, &replay, &mut open, &mut warn)
-            .map_err(|e| LoadError::file(self.directory.path(), e))
+        rebuild(
+            state,
+            &mut scratch,
+            &bases,
+            (&replay, self.config.keep_corruption),
+            &mut open,
+            &mut warn,
+        )
+        .map_err(|e| LoadError::file(self.directory.path(), e))
     }
 }

@@ -1,8 +1,10 @@
 //! The findings and changes of a load.
 
 use std::fmt;
+use std::ops::Range;
 
 use alluvium_record_format::{Corruption, LeaderEpoch, Offset};
+use alluvium_segment::SegmentFileName;
 
 use super::{Change, Step};
 use crate::{Damage, QuarantinedFile};
@@ -24,6 +26,14 @@ impl LoadReport {
     pub fn quarantined(&self) -> impl Iterator<Item = QuarantinedFile> {
         self.steps.iter().filter_map(|step| match step.change {
             Change::Quarantine { into, .. } => Some(into),
+            _ => None,
+        })
+    }
+
+    /// Returns the offset ranges that stay in the log although their records are corrupt or missing.
+    pub fn unreadable(&self) -> impl Iterator<Item = Range<Offset>> {
+        self.warnings.iter().filter_map(|warning| match warning {
+            Warning::UnreadableOffsets { from, to } => Some(*from..*to),
             _ => None,
         })
     }
@@ -58,7 +68,7 @@ impl LoadReport {
 pub struct RecoveredSegment {
     /// The base offset of the segment.
     pub base_offset: Offset,
-    /// The log file size before recovery.
+    /// The log file size before recovery, without preallocated space.
     pub file_bytes: u64,
     /// The log file size after recovery.
     pub kept_bytes: u64,
@@ -166,6 +176,24 @@ pub enum Warning {
     },
     /// `partition.metadata` is corrupt. It is left unchanged.
     PartitionMetadataCorrupt(Damage),
+    /// The records at these offsets are corrupt or missing. The log continues after them; see
+    /// [`LoadConfig::keep_corruption`](crate::LoadConfig::keep_corruption).
+    #[non_exhaustive]
+    UnreadableOffsets {
+        /// The first unreadable offset.
+        from: Offset,
+        /// The offset at which a consumer can resume.
+        to: Offset,
+    },
+    /// A transaction was open before a corrupt range that may have held its commit marker. It
+    /// remains open until its producer's next marker.
+    #[non_exhaustive]
+    TransactionInDoubt {
+        /// The first offset of the transaction.
+        first_offset: Offset,
+    },
+    /// The disk is full, so these indexes and producer snapshots were not written.
+    WritesDeferred(Vec<SegmentFileName>),
 }
 
 impl fmt::Display for Warning {
@@ -220,6 +248,18 @@ impl fmt::Display for Warning {
                 "log start offset {log_start_offset} is past the log end offset {end}; the log \
                  restarts empty and its records are quarantined"
             ),
+            Self::UnreadableOffsets { from, to } => write!(
+                f,
+                "offsets {from}..{to} are corrupt or missing; resume reading at {to}, or run \
+                 `alluvium salvage`"
+            ),
+            Self::TransactionInDoubt { first_offset } => write!(
+                f,
+                "the marker of the transaction at offset {first_offset} may be in a corrupt range"
+            ),
+            Self::WritesDeferred(files) => {
+                write!(f, "the disk is full; postponed writing {} derived files", files.len())
+            }
             Self::PartitionMetadataCorrupt(damage) => write!(
                 f,
                 "partition.metadata is corrupt ({damage}); copy it from another partition or \

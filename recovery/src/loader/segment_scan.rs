@@ -1,18 +1,19 @@
 //! Scans one segment, deriving its indexes, leader epochs and producer state.
 
+mod keeping;
+
 use std::mem::replace;
 use std::ops::ControlFlow;
 
-use alluvium_record_format::{CorruptKind, Corruption, LeaderEpoch, Offset};
+use alluvium_record_format::{CorruptKind, Corruption, LeaderEpoch, Offset, Position};
 use alluvium_sparse_index::{AbortedTxn, BuiltIndexes, IndexBuilder};
 
 use super::neighbours::Neighbours;
 use super::recover::{OnCorruption, Recovery};
 use super::state_files::contradicts;
 use super::{Loader, Progress, Reason, Warning};
-use crate::replay::replay_batch;
-use crate::scan::{LogFile, ScanEnd, scan};
-use crate::{FileError, FoundBatch, FoundEntry, ProducerState};
+use crate::scan::{LogFile, ScanEnd, is_zero_from, scan};
+use crate::{FileError, FoundBatch, FoundEntry, ProducerBatch, ProducerState};
 
 /// The number of bytes scanned between two calls of the progress callback.
 const PROGRESS_BYTES: u32 = 16 << 20;
@@ -37,6 +38,12 @@ pub(super) struct Found {
     pub(super) next_offset: Offset,
     pub(super) damage: Option<Corruption>,
     pub(super) stop: Option<Stop>,
+    /// Whether a batch starts above the offset after the previous one.
+    pub(super) has_gap: bool,
+    /// The positions of the corrupt ranges that stay in the file.
+    pub(super) corrupt_at: Vec<Position>,
+    /// Whether the bytes after `kept_bytes` never held a record, like preallocated space.
+    pub(super) is_excess: bool,
 }
 
 impl Found {
@@ -46,8 +53,9 @@ impl Found {
 
     pub(super) const fn truncation_reason(&self) -> Reason {
         match (self.stop, self.damage) {
+            _ if self.is_excess => Reason::Excess,
             (Some(Stop::OutOfOrder { last, found }), _) => Reason::OutOfOrder { last, found },
-            (_, Some(damage)) => Reason::Damage(damage),
+            (Some(Stop::Damage(damage)), _) | (_, Some(damage)) => Reason::Damage(damage),
             (_, None) => Reason::LeftOver,
         }
     }
@@ -70,12 +78,16 @@ impl Loader<'_> {
             builder: IndexBuilder::new(base, config.segment.index_interval_bytes),
             found: Found { next_offset: base, ..Found::default() },
             epoch: None,
-            has_gap: false,
+            indexed_aborts: Vec::new(),
             has_epoch_warning: false,
             has_producer_warning: false,
             total_bytes: file.len(),
             progress_at: 0,
         };
+        if config.keep_corruption {
+            let (end, stop) = scanner.scan_keeping(file)?;
+            return scanner.finish(file, end, stop);
+        }
         let mut outcome = Ok(None);
         let end = scan(file, base, config.scan, &mut |batch, damage| {
             outcome = scanner.visit(batch, damage);
@@ -85,7 +97,7 @@ impl Loader<'_> {
                 ControlFlow::Break(())
             }
         })?;
-        Ok(scanner.finish(end, outcome?))
+        scanner.finish(file, end, outcome?)
     }
 }
 
@@ -98,7 +110,8 @@ struct Scanner<'s, 'p> {
     found: Found,
     /// The leader epoch of the last batch that agreed with its neighbours.
     epoch: Option<LeaderEpoch>,
-    has_gap: bool,
+    /// The existing transaction index, if corruption is kept.
+    indexed_aborts: Vec<AbortedTxn>,
     has_epoch_warning: bool,
     has_producer_warning: bool,
     total_bytes: u32,
@@ -126,6 +139,23 @@ impl Scanner<'_, '_> {
         if let Some(damage) = self.neighbours.check_offset(batch, expected)? {
             return Ok(self.on_corruption(damage, Stop::Damage(damage)));
         }
+        self.accept(batch, damage)
+    }
+
+    /// Like [`Self::visit`], for a batch whose CRC and offsets are already checked.
+    fn visit_valid(&mut self, batch: &FoundBatch) -> Result<Option<Stop>, FileError> {
+        if self.report_progress(batch).is_break() {
+            return Ok(Some(Stop::Interrupted));
+        }
+        self.accept(batch, None)
+    }
+
+    fn accept(
+        &mut self,
+        batch: &FoundBatch,
+        damage: Option<Corruption>,
+    ) -> Result<Option<Stop>, FileError> {
+        let (base, expected) = (self.recovery.base, self.found.next_offset);
         self.check_gap(batch, expected);
         let info = batch.index_info();
         if info.last_offset.relative_to(base).is_none() {
@@ -169,7 +199,7 @@ impl Scanner<'_, '_> {
     fn check_gap(&mut self, batch: &FoundBatch, expected: Offset) {
         let found = batch.base_offset();
         if found > expected
-            && !replace(&mut self.has_gap, true)
+            && !replace(&mut self.found.has_gap, true)
             && matches!(batch.entry, FoundEntry::Batch { .. })
             && self.loader.directory.last_base() == Some(self.recovery.base)
             && self.neighbours.ends_log(batch)
@@ -199,21 +229,33 @@ impl Scanner<'_, '_> {
     }
 
     fn update_producers(&mut self, batch: &FoundBatch) {
-        let aborted = &mut self.found.aborted;
-        let replayed = replay_batch(self.state, batch, &mut |state, txn| {
+        if let Ok(Some(batch)) = batch.producer() {
+            self.replay(batch);
+        }
+        self.state.set_map_end_offset(batch.next_offset());
+    }
+
+    fn replay(&mut self, batch: ProducerBatch) {
+        let (aborted, indexed) = (&mut self.found.aborted, &self.indexed_aborts);
+        let replayed = self.state.replay(batch, &mut |state, txn| {
             if txn.is_aborted {
+                // If corruption hid a commit marker, only the old entry tells where this began.
+                let old = indexed.binary_search_by_key(&txn.last_offset, |old| old.last_offset);
+                let old = old.ok().and_then(|at| indexed.get(at)).filter(|old| {
+                    old.producer_id == txn.producer_id
+                        && (txn.first_offset..txn.last_offset).contains(&old.first_offset)
+                });
+                let first = old.map_or(txn.first_offset, |old| old.first_offset);
                 let stable = state.last_stable_offset(txn);
-                let txn =
-                    AbortedTxn::new(txn.producer_id, txn.first_offset, txn.last_offset, stable);
+                let txn = AbortedTxn::new(txn.producer_id, first, txn.last_offset, stable);
                 aborted.extend_from_slice(&txn.to_bytes());
             }
         });
         if let Err(error) = replayed
             && !replace(&mut self.has_producer_warning, true)
         {
-            self.loader.report.warn(Warning::ProducerBatch { offset: batch.base_offset(), error });
+            self.loader.report.warn(Warning::ProducerBatch { offset: batch.base_offset, error });
         }
-        self.state.set_map_end_offset(batch.next_offset());
     }
 
     fn report_progress(&mut self, batch: &FoundBatch) -> ControlFlow<()> {
@@ -228,18 +270,41 @@ impl Scanner<'_, '_> {
         })
     }
 
-    fn finish(self, end: ScanEnd, stop: Option<Stop>) -> Found {
-        let stop = stop.or(end.damage.map(Stop::Damage));
+    /// Returns whether the bytes from `position` onwards are not a torn write but unused space.
+    fn is_excess(&mut self, file: &LogFile, position: u32) -> Result<bool, FileError> {
+        let (config, end) = (self.loader.config, self.found.next_offset);
+        Ok(match self.loader.directory.next_base(self.recovery.base) {
+            _ if self.recovery.policy == OnCorruption::Keep => false,
+            // Kafka deletes the later segments even if no offset is missing.
+            Some(next) => config.keep_corruption && end >= next,
+            None => {
+                (config.segment.preallocate_bytes.is_some() || config.keep_corruption)
+                    && end >= config.recovery_point
+                    && is_zero_from(file, Position::new(position))?
+            }
+        })
+    }
+
+    fn finish(
+        mut self,
+        file: &LogFile,
+        end: ScanEnd,
+        stop: Option<Stop>,
+    ) -> Result<Found, FileError> {
+        self.found.is_excess |= end.damage.is_some() && self.is_excess(file, end.valid_bytes)?;
+        let stop = stop.or(end.damage.filter(|_| !self.found.is_excess).map(Stop::Damage));
         let damage = match stop {
             Some(Stop::Damage(damage)) => self.found.damage.or(Some(damage)),
             _ => self.found.damage,
         };
-        if let Some(damage) = damage.filter(|_| self.recovery.policy == OnCorruption::Keep) {
+        let is_kept =
+            self.recovery.policy == OnCorruption::Keep || !self.found.corrupt_at.is_empty();
+        if let Some(damage) = damage.filter(|_| is_kept) {
             let base_offset = self.recovery.base;
             self.loader.report.warn(Warning::DamageKept { base_offset, damage });
         }
         // Offsets ascend, so the builder cannot refuse the final entry.
         let indexes = self.builder.finish().unwrap_or_default();
-        Found { indexes, kept_bytes: end.valid_bytes, damage, stop, ..self.found }
+        Ok(Found { indexes, kept_bytes: end.valid_bytes, damage, stop, ..self.found })
     }
 }

@@ -96,8 +96,9 @@ impl Directory {
     fn commit_snapshot(&mut self, offset: Offset) -> Result<(), FileError> {
         if let Some(bytes) = self.snapshots.take_pending(offset)
             && !self.has_same_producers(offset, &bytes)?
+            && !self.write_or_defer(snapshot_name(offset), bytes, Reason::ProducerState, false)?
         {
-            self.write(snapshot_name(offset), bytes, Reason::ProducerState, false)?;
+            self.snapshots.in_view.remove(&offset);
         }
         Ok(())
     }

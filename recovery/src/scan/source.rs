@@ -4,8 +4,11 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_record_format::Offset;
 use alluvium_segment::{BatchWalker, Io, SegmentError};
+use alluvium_sparse_index::{AbortedTxn, TransactionIndex};
 
+use crate::durable::read_file;
 use crate::{FileAction, FileError};
 
 /// An open log file, or one part of it after a planned split.
@@ -35,6 +38,20 @@ impl LogFile {
         let start = u64::from(self.start);
         let bytes = start..start.saturating_add(self.len.into());
         BatchWalker::from_file(self.io.clone(), Arc::clone(&self.file), &self.path, bytes)
+    }
+
+    /// Returns the readable entries of the segment's transaction index on disk.
+    pub(crate) fn indexed_aborts(&self, base: Offset) -> Result<Vec<AbortedTxn>, FileError> {
+        let path = self.path.with_extension("txnindex");
+        if matches!(path.try_exists(), Ok(false)) {
+            return Ok(Vec::new());
+        }
+        // An entry is smaller than its marker, but the end of the log file may be missing.
+        match read_file(&self.io, &path, u64::from(self.len).max(16 << 20)) {
+            Ok(bytes) => Ok(TransactionIndex::new(base, &bytes).iter().flatten().collect()),
+            Err(FileError::Corrupt { .. }) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Converts a walker's read error.

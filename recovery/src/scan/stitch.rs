@@ -41,8 +41,10 @@ pub(crate) fn scan(
     thread::scope(|scope| {
         // The scope joins the workers, so they must be stopped even after a panic.
         let _stop = StopOnDrop(&ahead);
-        for _ in 0..config.threads {
-            scope.spawn(|| ahead.work());
+        let spawn = |_: &usize| thread::Builder::new().spawn_scoped(scope, || ahead.work()).is_ok();
+        if (0..config.threads).take_while(spawn).count() == 0 {
+            // No thread is available, so the sequential walk verifies every batch.
+            ahead.stop();
         }
         let mut take = |chunk| ahead.take(chunk);
         Stitcher::new(file).run(&mut take, config.chunk_bytes, visit)

@@ -3,7 +3,7 @@
 use alluvium_record_format::{
     Batch, BatchHeader, CorruptClass, CorruptKind, Corruption, Offset, Position,
 };
-use alluvium_segment::{BatchWalker, Resync, WalkStep};
+use alluvium_segment::{BatchWalker, EntryHead, Resync, WalkStep};
 
 use super::{FoundBatch, FoundEntry, LogFile};
 use crate::{BatchContent, FileError, ProducerBatch};
@@ -100,12 +100,17 @@ impl<'f> Walk<'f> {
         } else if let Some(header) = &head.header {
             content = self.content_of(position, size_bytes, header)?;
         }
-        let entry = match head.header {
-            Some(header) => FoundEntry::Batch { header, content },
-            None => FoundEntry::Legacy { offset: head.last_offset, timestamp: head.max_timestamp },
-        };
-        let found = FoundBatch { position, size_bytes, entry };
+        let found = found_batch(&head, content);
         Ok(content.map_or_else(|corruption| Step::Bad(found, corruption), |_| Step::Batch(found)))
+    }
+
+    /// Describes a batch whose CRC another walker has verified.
+    pub(super) fn describe(&mut self, head: &EntryHead) -> Result<FoundBatch, FileError> {
+        let content = match &head.header {
+            Some(header) => self.content_of(head.position, head.size_bytes, header)?,
+            None => Ok(BatchContent::Data),
+        };
+        Ok(found_batch(head, content))
     }
 
     /// Classifies a batch as data or a transaction marker.
@@ -125,6 +130,14 @@ impl<'f> Walk<'f> {
         let batch = Batch::parse(bytes, at).and_then(|batch| ProducerBatch::read(&batch));
         Ok(batch.map(|batch| batch.map_or(BatchContent::Data, |batch| batch.content)))
     }
+}
+
+const fn found_batch(head: &EntryHead, content: Result<BatchContent, Corruption>) -> FoundBatch {
+    let entry = match head.header {
+        Some(header) => FoundEntry::Batch { header, content },
+        None => FoundEntry::Legacy { offset: head.last_offset, timestamp: head.max_timestamp },
+    };
+    FoundBatch { position: head.position, size_bytes: head.size_bytes, entry }
 }
 
 /// Returns whether an entry with a valid CRC starts at or after `from`.

@@ -4,6 +4,7 @@ mod backup;
 #[cfg(feature = "tiered")]
 mod bucket_outage;
 mod configs;
+mod corruption;
 mod examples;
 mod kill;
 mod lifecycle;

@@ -1,0 +1,172 @@
+//! Finds how much of a log was synced, and resumes it after corrupt or missing records.
+
+use std::ops::Bound;
+
+use alluvium_record_format::Offset;
+use alluvium_segment::{FileKind, SegmentFileName, Suffix};
+
+use super::recover::{OnCorruption, Recovery};
+use super::segment_scan::Found;
+use super::{Change, Loader, Reason, Warning};
+use crate::scan::{Part, SkippingWalk, has_valid_batch};
+use crate::{DurableOffset, FileError, SnapshotStore};
+
+impl Loader<'_> {
+    /// Finds the offset below which all records were synced. Runs before orphans are deleted.
+    pub(super) fn find_synced_offset(&mut self) -> Result<(), FileError> {
+        if self.directory.has_durable_offset {
+            self.durable = DurableOffset::read(self.directory.dir().io(), self.directory.path())?;
+        }
+        let mut names = self.directory.names();
+        names.retain(|name| name.suffix == Suffix::None);
+        // A checkpoint entry for an empty directory belongs to an earlier log of the same name.
+        if !self.config.keep_corruption || (names.is_empty() && self.durable.is_none()) {
+            return Ok(());
+        }
+        let known = self.durable.max(self.final_snapshot()?).unwrap_or_default();
+        self.synced = known.max(self.config.recovery_point);
+        if self.directory.last_base().is_none() && self.synced > self.log_start_offset {
+            // An empty first segment keeps the log start offset, so that readers notice the loss.
+            let first = names.iter().find(|name| name.kind != FileKind::Snapshot);
+            let base = first.map_or(self.log_start_offset, |index| index.offset);
+            self.create_segment(base, Reason::NoSegment)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the offset of the newest producer snapshot, if it was written after a flush.
+    ///
+    /// A roll writes its snapshot before any flush. That snapshot is at a base offset, unless a
+    /// power failure lost the new segment; the durable offset is then the better evidence.
+    fn final_snapshot(&self) -> Result<Option<Offset>, FileError> {
+        let is_final = |offset: &Offset| {
+            self.config.clean_shutdown
+                || !(self.directory.has_durable_offset
+                    || self.directory.has(*offset, FileKind::Log))
+        };
+        let newest = self.directory.newest().filter(is_final);
+        match newest.map(|offset| SnapshotStore::read(&self.directory, offset)) {
+            Some(Err(FileError::Corrupt { .. })) => Ok(None),
+            Some(Err(error)) if !error.is_not_found() => Err(error),
+            _ => Ok(newest),
+        }
+    }
+
+    /// Returns whether a power failure lost the unsynced end of a segment that was just rolled.
+    /// The empty segments after it would leave a gap.
+    ///
+    /// Only a log that was open at the time has a durable offset file. In any other, such as the
+    /// output of a salvage, the gap is deliberate.
+    pub(super) fn is_interrupted_roll(
+        &mut self,
+        recovery: Recovery,
+        found: &Found,
+    ) -> Result<bool, FileError> {
+        let (base, end) = (recovery.base, found.next_offset);
+        if !self.config.keep_corruption
+            || recovery.policy == OnCorruption::Keep
+            || !self.directory.has_durable_offset
+            || found.has_gap
+            || end < self.synced
+            || self.directory.marked.contains(&base)
+            || self.directory.next_base(base).is_none_or(|next| next <= end)
+        {
+            return Ok(false);
+        }
+        for later in self.directory.bases().into_iter().filter(|later| *later > base) {
+            let file = self.directory.open_log(SegmentFileName::new(later, FileKind::Log))?;
+            if has_valid_batch(&file, 0, later)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Remembers a scanned segment that is corrupt, or that an earlier load found incomplete.
+    pub(super) fn note_corruption(&mut self, base: Offset, found: &Found) {
+        let (from, next_base) = (found.next_offset, self.directory.next_base(base));
+        let gap_end =
+            next_base.filter(|next| *next > from && self.directory.marked.contains(&base));
+        if let Some(to) = gap_end {
+            self.report.warn(Warning::UnreadableOffsets { from, to });
+        }
+        if gap_end.is_some() || !found.corrupt_at.is_empty() {
+            self.corrupt.insert(base, found.corrupt_at.clone());
+        }
+    }
+
+    /// Starts a new segment if the last one is corrupt or ends below the synced offset, and updates
+    /// the corruption markers. Appends never follow corruption in the same file.
+    pub(super) fn resume_after_corruption(&mut self) -> Result<(), FileError> {
+        let Some((base, end)) = self.end.filter(|_| self.config.keep_corruption) else {
+            return Ok(());
+        };
+        if end < self.synced {
+            self.report.warn(Warning::UnreadableOffsets { from: end, to: self.synced });
+            self.corrupt.entry(base).or_default();
+            // A later snapshot would hide that a transaction has lost its marker.
+            let later = self.directory.offsets().range((Bound::Excluded(end), Bound::Unbounded));
+            for offset in later.copied().collect::<Vec<_>>() {
+                self.directory.remove(offset, "records before the snapshot are missing")?;
+            }
+        }
+        self.update_markers()?;
+        let next = end.max(self.synced);
+        if self.corrupt.contains_key(&base) && next > base {
+            self.create_segment(next, Reason::CorruptionKept)?;
+            self.directory.change(Change::SyncNames, Reason::Order)?;
+            self.end = Some((next, next));
+        }
+        Ok(())
+    }
+
+    fn update_markers(&mut self) -> Result<(), FileError> {
+        let (marked, bases) = (self.directory.marked.clone(), self.directory.bases());
+        self.corrupt.retain(|base, _| bases.contains(base));
+        for base in marked.iter().copied().filter(|base| !self.corrupt.contains_key(base)) {
+            self.directory.change(Change::UnmarkCorrupt(base), Reason::LeftOver)?;
+        }
+        for base in self.corrupt.keys().copied().filter(|base| !marked.contains(base)) {
+            match self.directory.change(Change::MarkCorrupt(base), Reason::CorruptionKept) {
+                // Lookups do not need the marker. Later loads only omit the warning.
+                Err(error) if self.directory.can_defer(&error) => {}
+                marked => marked?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a stored durable offset that is past the log end, before new records replace the
+    /// truncated ones.
+    pub(super) fn lower_durable_offset(&mut self, end: Offset) -> Result<(), FileError> {
+        if self.durable.is_some_and(|durable| durable > end) {
+            self.directory.change(Change::RemoveDurableOffset, Reason::AfterCut(end))?;
+        }
+        Ok(())
+    }
+
+    /// Creates the files of an empty segment.
+    pub(super) fn create_segment(&mut self, base: Offset, reason: Reason) -> Result<(), FileError> {
+        for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
+            let name = SegmentFileName::new(base, kind);
+            self.directory.write_or_defer(name, Vec::new(), reason, false)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the offset after the last valid batch of a segment that is followed by `next`.
+    pub(super) fn valid_end(&mut self, base: Offset, next: Offset) -> Result<Offset, FileError> {
+        let file = self.directory.open_log(SegmentFileName::new(base, FileKind::Log))?;
+        let (mut walk, mut end) = (SkippingWalk::new(&file, base, Some(next), None), base);
+        while let Some(part) = walk.next_part()? {
+            match part {
+                Part::Batch(batch) => end = batch.next_offset(),
+                Part::Corrupt(range) => {
+                    let damage = range.corruption;
+                    self.report.warn(Warning::DamageKept { base_offset: base, damage });
+                }
+            }
+        }
+        Ok(end)
+    }
+}
