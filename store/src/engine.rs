@@ -24,7 +24,7 @@ pub(crate) struct Engine {
     pub(crate) core: Arc<Core>,
     pub(crate) report: StartReport,
     pub(crate) gate: Arc<CleanerGate>,
-    pub(crate) cleaner: LogCleaner,
+    pub(crate) cleaner: Arc<LogCleaner>,
     pub(crate) tiering: Option<Tiering>,
     /// `None` once the store is closed.
     maintenance: Mutex<Option<Maintenance>>,
@@ -82,9 +82,13 @@ impl Engine {
         core.reserve.try_refill();
         *core.logs.lock() = logs;
         let config = LogCleanerConfig::of(manager.config());
-        let cleaner = LogCleaner::new(manager.clone(), Arc::clone(&gate), config);
+        let cleaner = Arc::new(LogCleaner::new(manager.clone(), Arc::clone(&gate), config));
         cleaner.start_threads()?;
-        let maintenance = Maintenance::start(Arc::clone(&core), options.maintenance_interval)?;
+        let maintenance = Maintenance::start(
+            Arc::clone(&core),
+            Arc::clone(&cleaner),
+            options.maintenance_interval,
+        )?;
         Ok(Self {
             path,
             core,

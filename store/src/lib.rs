@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod compaction;
 mod config;
 mod directory;
 mod encode;

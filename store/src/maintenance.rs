@@ -6,10 +6,12 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use alluvium_cleaner::LogCleaner;
 use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager, Shortage, TaskKind};
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
+use crate::compaction::Attempts;
 use crate::error::Result;
 use crate::log::{LogState, publish};
 use crate::options::Durability;
@@ -34,12 +36,19 @@ pub(crate) struct Core {
 pub(crate) struct Maintenance(Sender<()>, JoinHandle<()>);
 
 impl Maintenance {
-    pub(crate) fn start(core: Arc<Core>, interval: Duration) -> Result<Self> {
+    pub(crate) fn start(
+        core: Arc<Core>,
+        cleaner: Arc<LogCleaner>,
+        interval: Duration,
+    ) -> Result<Self> {
         let period = interval.min(Duration::from_secs(1));
         let (sender, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("store-maintenance".into()).spawn(move || {
+            let mut attempts = Attempts::default();
             while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
                 core.tick();
+                let _no_backup = core.deletion_lock.read();
+                core.compact_with_reserve(&cleaner, &mut attempts);
             }
         })?;
         Ok(Self(sender, thread))

@@ -8,6 +8,7 @@ use alluvium_log_manager::{Log as RawLog, LogConfig, NewLog, StartReport};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::validate_topic;
 
+use crate::compaction::Attempts;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
@@ -144,6 +145,7 @@ impl Store {
         }
         // Each round compacts one log.
         let _rounds = logs.iter().take_while(|_| !engine.cleaner.tick().is_idle()).count();
+        core.compact_with_reserve(&engine.cleaner, &mut Attempts::default());
         for (log, _) in &logs {
             result = result.and(free_space(log));
         }

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use alluvium_store::{Config, Durability, Options, Record, Store};
 
-use crate::support::{child, child_argument, run_child};
+use crate::support::{child, child_argument, eventually, run_child};
 
 fn options() -> Options {
     Store::options().durability(Durability::Buffered).maintenance_interval(Duration::from_hours(1))
@@ -83,6 +83,33 @@ fn compaction_frees_the_space_that_it_needs_and_waits_if_it_cannot() {
     fill_disk(200 << 10);
     store.run_maintenance().unwrap();
     assert_eq!(table.records(..).count(), 30);
+}
+
+#[test]
+fn a_table_that_has_filled_the_disk_is_compacted() {
+    if !is_on_small_disk("a_table_that_has_filled_the_disk_is_compacted") {
+        return;
+    }
+    for (segment_bytes, in_background) in [(1 << 20, false), (6 << 20, false), (6 << 20, true)] {
+        let store = options().open("disk/store").unwrap();
+        let table = store.log_with("table", Config::compacted().segment_bytes(segment_bytes));
+        let table = table.unwrap();
+        let append = |key: u32| table.append([Record::new((key % 8).to_be_bytes(), [1; 8000])]);
+        assert!((0..).find_map(|key| append(key).err()).unwrap().is_storage_full());
+        fill_disk(0);
+        let store = if in_background {
+            drop((table, store));
+            fill_disk(0);
+            let store = crate::support::open_busy("disk/store");
+            eventually(|| store.health().disk.free_bytes > Some(4 << 20));
+            store
+        } else {
+            store.run_maintenance().unwrap();
+            store
+        };
+        assert!(store.health().disk.free_bytes > Some(4 << 20));
+        store.delete_log("table").unwrap();
+    }
 }
 
 #[cfg(feature = "tiered")]
