@@ -18,6 +18,7 @@ mod stop;
 mod stray;
 mod tasks;
 mod unloaded;
+mod unmade;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -50,6 +51,7 @@ use delete::Deletion;
 use options::{AllOffline, IsStray};
 use tasks::{Schedule, TickGuard};
 use unloaded::Unloaded;
+use unmade::Unmade;
 
 /// All logs of a broker, in one or more log directories (`log.dirs`).
 ///
@@ -117,6 +119,7 @@ struct Shared {
     /// Background tasks of offline logs, which hold their directory's lock until they finish.
     offline_tasks: Mutex<Vec<Arc<InFlight>>>,
     deletions: Mutex<Vec<Deletion>>,
+    unmade: Mutex<Vec<Unmade>>,
     /// Serializes log creation, moves and deletion.
     changing: Mutex<()>,
     gate: Arc<dyn CleaningGate>,

@@ -96,10 +96,17 @@ pub struct ActiveSegment {
     preallocation: Preallocation,
     /// Whether a shortage kept the file from being truncated to the segment's size.
     has_excess: bool,
-    /// Whether the indexes have their final entry and length.
-    are_indexes_trimmed: bool,
+    trimmed: Trimmed,
     /// A reusable buffer for the index entries of one append.
     due: Vec<DueEntries>,
+}
+
+/// The files that have their final content and length.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trimmed {
+    Nothing,
+    Indexes,
+    All,
 }
 
 /// The largest timestamp of the first batch.
@@ -250,7 +257,7 @@ impl ActiveSegment {
             uncached: false,
             preallocation: Preallocation::of(&config),
             has_excess: false,
-            are_indexes_trimmed: false,
+            trimmed: Trimmed::Nothing,
             due: Vec::new(),
         })
     }
@@ -283,12 +290,16 @@ impl ActiveSegment {
     ///
     /// Returns `Io` or `Index`.
     pub fn prepare_seal(&mut self) -> Result<(), SegmentError> {
-        if !self.are_indexes_trimmed {
+        if self.trimmed == Trimmed::Nothing {
             self.with_index_repair(Self::seal_indexes)?;
-            self.are_indexes_trimmed = true;
+            self.trimmed = Trimmed::Indexes;
             self.segment.mark_indexes_unsynced();
         }
-        self.trim_log()
+        if self.trimmed == Trimmed::Indexes {
+            self.trim_log()?;
+            self.trimmed = Trimmed::All;
+        }
+        Ok(())
     }
 
     /// Returns the segment, to be shared with readers.

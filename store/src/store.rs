@@ -218,18 +218,13 @@ impl Store {
         config: &LogConfig,
     ) -> Result<(RawLog, LogState)> {
         let manager = &self.engine.core.manager;
-        let is_new = !self.engine.path.join(partition.to_string()).try_exists()?;
-        // Set first, so that it applies to the first segment.
+        // Set first, so that it applies to the first segment. Creating the log stores it.
         manager.commit_topic_config(partition.topic(), config.clone())?;
         let raw = manager.get_or_create(partition, &NewLog::new())?;
-        let state = self.set_config(partition.topic(), &raw, config);
-        let state = state.and_then(|()| LogState::recover(&raw)).inspect_err(|_| {
-            if is_new {
-                // If this fails too, an empty log with the requested config remains.
-                drop(manager.delete(partition));
-            }
-        })?;
-        Ok((raw, state))
+        if let Some(tiering) = &self.engine.tiering {
+            tiering.attach_new(partition, &raw);
+        }
+        Ok((raw.clone(), LogState::recover(&raw)?))
     }
 
     fn set_config(&self, name: &str, log: &RawLog, config: &LogConfig) -> Result<()> {

@@ -11,6 +11,7 @@ use alluvium_segment::{PartitionDirName, ownership};
 
 use super::data_dir::{DataDir, ManagedKeeper};
 use super::loading::is_reserved_dir;
+use super::unmade::Unmade;
 use super::{LogManager, ManagerError, Shared};
 use crate::{Log, LogError, LogOptions};
 
@@ -170,9 +171,14 @@ impl Shared {
         };
         let log = self.open_new(dir, partition, &path, topic_id, is_made).inspect_err(|error| {
             if is_made && dir.health().tolerates(error) {
-                self.unmake(dir, partition, &path);
+                self.unmake(Unmade {
+                    dir: Arc::clone(dir),
+                    partition: partition.clone(),
+                    path: path.clone(),
+                });
             }
         })?;
+        self.keep_unmade(&path);
         self.host(partition, log.clone(), dir, is_future)?;
         self.configure_new(partition, &log);
         tracing::info!(dir = %path.display(), "Created log");
@@ -205,20 +211,6 @@ impl Shared {
             .map_err(|source| ManagerError::Log { partition: partition.to_string(), source })?;
         self.store_initial_config(partition, &log)?;
         Ok(log)
-    }
-
-    /// Removes the directory of a log whose creation hit a shortage. The next startup would load
-    /// it without its config.
-    fn unmake(&self, dir: &Arc<DataDir>, partition: &TopicPartition, path: &Path) {
-        self.forget_config(partition);
-        // A rename needs no descriptor, and a removal needs no space.
-        if std::fs::remove_dir_all(path).is_err() {
-            let name = PartitionDirName::new(partition.topic(), partition.partition());
-            let deleted = path.with_file_name(name.to_delete(self.unique()).to_string());
-            if self.pool.io().rename(path, &deleted).is_ok() {
-                self.queue_deletion(dir, deleted, Vec::new());
-            }
-        }
     }
 
     /// Removes checkpoint entries left by an earlier log with this name. The next startup would

@@ -167,6 +167,7 @@ impl ManagerOptions {
                 has_unstored_configs: AtomicBool::new(false),
                 offline_tasks: Mutex::default(),
                 deletions: Mutex::default(),
+                unmade: Mutex::default(),
                 changing: Mutex::default(),
                 stopped: AtomicBool::new(false),
             }),

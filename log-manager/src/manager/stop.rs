@@ -50,6 +50,7 @@ impl LogManager {
         if shared.stopped.swap(true, Ordering::AcqRel) {
             return Err(ManagerError::Stopped);
         }
+        shared.retry_unmade();
         shared.retry_unstored_configs();
         let stop = |dir| shared.stop_dir(dir, broker_epoch);
         let dirs = parallel::map(&shared.dirs, shared.dirs.len(), stop);

@@ -133,6 +133,11 @@ impl Shared {
         // First, because it frees the space that the other tasks may need.
         // A failure is recorded on the task board.
         drop(self.delete_due());
+        if let Some(_changing) = self.changing.try_lock()
+            && self.check_running().is_ok()
+        {
+            self.retry_unmade();
+        }
         let due = self.schedule.lock().take_due(self.clock.monotonic_ms());
         for &task in &due {
             if self.run(task) {

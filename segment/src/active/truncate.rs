@@ -6,7 +6,7 @@ use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::TimeEntry;
 
-use super::{ActiveSegment, FirstTimestamp, Preallocation, has_room};
+use super::{ActiveSegment, FirstTimestamp, Preallocation, Trimmed, has_room};
 use crate::error::{IoOp, SegmentError};
 use crate::names::FileKind;
 
@@ -31,7 +31,7 @@ impl ActiveSegment {
         // Locate the batch while the index entries that lead to it still exist.
         let cut = self.segment.batch_of(offset)?.map(|batch| batch.position);
         let before = self.segment.size_bytes();
-        (self.are_indexes_trimmed, self.indexes_have_room) = (false, false);
+        (self.trimmed, self.indexes_have_room) = (Trimmed::Nothing, false);
         self.with_index_repair(|this| this.truncate_files(offset, cut))?;
         if cut.is_some() {
             // Truncation released the preallocated blocks.

@@ -84,6 +84,15 @@ impl Worker {
         }
     }
 
+    /// Tiers a new log unless it is compacted. A failure only defers that, because the log exists.
+    pub(super) fn attach_new(&self, partition: &TopicPartition, log: &RawLog) {
+        let mut deferred = self.deferred.lock();
+        if let Err(error) = self.enable(partition, log) {
+            self.manager.tasks().failed(TaskKind::Tiering, log.name(), error.get_ref());
+            deferred.insert(partition.clone());
+        }
+    }
+
     /// Tiers the logs that [`enable_or_defer`](Self::enable_or_defer) deferred.
     pub(super) fn enable_deferred(&self) -> Result<()> {
         let mut result = Ok(());

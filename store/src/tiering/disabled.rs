@@ -15,6 +15,10 @@ impl Tiering {
         match *self {}
     }
 
+    pub(crate) fn attach_new(&self, _: &TopicPartition, _: &RawLog) {
+        match *self {}
+    }
+
     pub(crate) fn prepare_deletion(&self, _: &TopicPartition) -> Result<MutexGuard<'_, ()>> {
         match *self {}
     }

@@ -68,6 +68,11 @@ impl Tiering {
         self.worker.prepare_config(log, config)
     }
 
+    /// Creates the catalog of a new log, now or in a later pass.
+    pub(crate) fn attach_new(&self, partition: &TopicPartition, log: &RawLog) {
+        self.worker.attach_new(partition, log);
+    }
+
     /// Secures the catalog of a log that is about to be deleted. Changes nothing if it fails. Hold
     /// the guard until the log manager has deleted the log or has failed to.
     pub(crate) fn prepare_deletion(&self, partition: &TopicPartition) -> Result<Deletion<'_>> {

@@ -1,0 +1,54 @@
+//! Removes the directory of a log whose creation hit a shortage. The next startup would load it
+//! without its config.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use alluvium_recovery::{FileAction, FileError, TopicPartition};
+use alluvium_segment::PartitionDirName;
+
+use super::Shared;
+use super::data_dir::DataDir;
+use crate::TaskKind;
+
+/// A partition directory that this manager created and that never accepted a record.
+#[derive(Debug)]
+pub(super) struct Unmade {
+    pub(super) dir: Arc<DataDir>,
+    pub(super) partition: TopicPartition,
+    pub(super) path: PathBuf,
+}
+
+impl Shared {
+    /// Removes the directory now, or on a later tick. The caller holds the `changing` lock.
+    pub(super) fn unmake(&self, unmade: Unmade) {
+        let Unmade { dir, partition, path } = &unmade;
+        let name = PartitionDirName::new(partition.topic(), partition.partition());
+        let deleted = path.with_file_name(name.to_delete(self.unique()).to_string());
+        // A removal needs no space, and a rename needs no descriptor.
+        let removed = std::fs::remove_dir_all(path).or_else(|_| {
+            let renamed = self.pool.io().rename(path, &deleted);
+            renamed.map(|()| self.queue_deletion(dir, deleted, Vec::new()))
+        });
+        match removed.map_err(|error| FileError::io(path, FileAction::Remove, error)) {
+            Err(error) if dir.health().tolerates(&error) => {
+                self.tasks.failed(TaskKind::Deletion, &path.display().to_string(), &error);
+                self.unmade.lock().push(unmade);
+            }
+            _ => self.tasks.forget(&path.display().to_string()),
+        }
+    }
+
+    /// Cancels the removal of `path`, because a later creation has succeeded there.
+    pub(super) fn keep_unmade(&self, path: &Path) {
+        if self.unmade.lock().extract_if(.., |it| it.path == path).count() > 0 {
+            self.tasks.forget(&path.display().to_string());
+        }
+    }
+
+    /// Repeats the removals that failed. The caller holds the `changing` lock.
+    pub(super) fn retry_unmade(&self) {
+        let waiting = std::mem::take(&mut *self.unmade.lock());
+        waiting.into_iter().filter(|it| it.dir.is_live()).for_each(|it| self.unmake(it));
+    }
+}
