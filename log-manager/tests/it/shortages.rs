@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_log_manager::{
-    AppendError, CheckpointKeeper, DirHealth, Durability, Inline, Isolation, Log, LogError,
-    Shortage, ShortagePolicy, TaskKind,
+    AppendError, BrokerConfig, CheckpointKeeper, Clock, DirHealth, Durability, Inline, Isolation,
+    Log, LogConfig, LogError, LogManager, ManualClock, NewLog, Shortage, ShortagePolicy, TaskKind,
 };
-use alluvium_record_format::{LeaderEpoch, Offset, TxnOutcome};
+use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, TxnOutcome};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::{IoCall, IoVerdict};
 
@@ -290,4 +290,43 @@ fn a_checkpoint_keeper_remembers_the_log_start_offset() {
 
     std::fs::remove_dir_all(disk.dir()).unwrap();
     assert_eq!(open().log_end_offset(), Offset::new(0), "a new log inherits nothing");
+}
+
+/// A wall clock that can step, with timers that do not.
+#[derive(Debug)]
+struct SteppingClock {
+    wall: ManualClock,
+    monotonic: ManualClock,
+}
+
+impl Clock for SteppingClock {
+    fn now(&self) -> Timestamp {
+        self.wall.now()
+    }
+
+    fn monotonic_ms(&self) -> i64 {
+        self.monotonic.now().get()
+    }
+}
+
+#[test]
+fn a_step_of_the_wall_clock_neither_delays_nor_hastens_a_timer() {
+    for step_ms in [-3_600_000, 3_600_000] {
+        let dir = tempfile::tempdir().unwrap();
+        let (wall, monotonic) = (ManualClock::new(NOW), ManualClock::default());
+        let clock = Arc::new(SteppingClock { wall, monotonic });
+        let config = BrokerConfig::builder().log_dirs(vec![dir.path().into()]).build().unwrap();
+        let limited = LogConfig::builder().retention_bytes(Some(0)).build().unwrap();
+        let options = LogManager::options(config).topic("t", limited);
+        let (manager, _) = options.clock(Arc::clone(&clock) as _).start().unwrap();
+        let log = manager.get_or_create(&TopicPartition::new("t", 0), &NewLog::new()).unwrap();
+        append(&log, &batch(&[(None, NOW.get())]));
+        log.advance_high_watermark().unwrap();
+
+        clock.wall.advance_ms(step_ms);
+        assert_eq!(manager.tick(), 0);
+        clock.monotonic.advance_ms(30_000);
+        manager.tick();
+        assert_eq!(log.log_start_offset(), Offset::new(1));
+    }
 }

@@ -6,6 +6,7 @@ mod bucket_outage;
 mod configs;
 mod corruption;
 mod examples;
+mod full_disk;
 mod kill;
 mod lifecycle;
 mod memory;

@@ -16,13 +16,13 @@ fn options() -> Options {
 
 /// Reruns `test` with an 8 MiB tmpfs at `disk`. Returns `true` in that child process.
 #[expect(clippy::print_stderr, reason = "a test that is skipped says so")]
-fn is_on_small_disk(test: &str) -> bool {
+pub(crate) fn is_on_small_disk(test: &str) -> bool {
     if child_argument().is_some() {
         return true;
     }
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("disk")).unwrap();
-    let inner = child(&format!("tight_resources::{test}"), dir.path(), "mounted");
+    let inner = child(test, dir.path(), "mounted");
     for flags in ["-m", "-Urm"] {
         let mut command = Command::new("unshare");
         command.args([
@@ -47,7 +47,7 @@ fn is_on_small_disk(test: &str) -> bool {
 }
 
 /// Takes all free space except `free_bytes`.
-fn fill_disk(free_bytes: u64) {
+pub(crate) fn fill_disk(free_bytes: u64) {
     let mut file = fs::File::options().create(true).append(true).open("disk/filler").unwrap();
     let full = std::iter::repeat_with(|| file.write_all(&[1; 4096])).find_map(Result::err);
     assert_eq!(full.unwrap().kind(), io::ErrorKind::StorageFull);
@@ -64,7 +64,9 @@ fn put(store: &Store, keys: impl IntoIterator<Item = u32>) {
 
 #[test]
 fn compaction_frees_the_space_that_it_needs_and_waits_if_it_cannot() {
-    if !is_on_small_disk("compaction_frees_the_space_that_it_needs_and_waits_if_it_cannot") {
+    if !is_on_small_disk(
+        "tight_resources::compaction_frees_the_space_that_it_needs_and_waits_if_it_cannot",
+    ) {
         return;
     }
     let store = options().open("disk/store").unwrap();
@@ -115,7 +117,7 @@ fn a_table_that_has_filled_the_disk_is_compacted() {
 #[cfg(feature = "tiered")]
 #[test]
 fn a_tiered_store_drains_and_deletes_on_a_full_disk() {
-    if !is_on_small_disk("a_tiered_store_drains_and_deletes_on_a_full_disk") {
+    if !is_on_small_disk("tight_resources::a_tiered_store_drains_and_deletes_on_a_full_disk") {
         return;
     }
     let config = crate::support::small_segments(Config::new()).local_retention_bytes(16 << 10);
@@ -146,7 +148,9 @@ fn a_tiered_store_drains_and_deletes_on_a_full_disk() {
 #[cfg(feature = "tiered")]
 #[test]
 fn a_store_that_gets_its_bucket_on_a_full_disk_opens_and_tiers_later() {
-    if !is_on_small_disk("a_store_that_gets_its_bucket_on_a_full_disk_opens_and_tiers_later") {
+    if !is_on_small_disk(
+        "tight_resources::a_store_that_gets_its_bucket_on_a_full_disk_opens_and_tiers_later",
+    ) {
         return;
     }
     options()
