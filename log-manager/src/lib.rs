@@ -7,6 +7,7 @@ mod checkpoint_keeper;
 mod clock;
 mod config;
 mod error_code;
+mod gaps;
 mod gate;
 #[cfg(feature = "repair")]
 pub mod inspect;
@@ -56,6 +57,7 @@ pub use config::{
     LogConfig, LogConfigBuilder, TieringConfig, UnknownKey,
 };
 pub use error_code::ErrorCode;
+pub use gaps::MissingOffsets;
 pub use gate::{CleaningGate, NoCleaner};
 pub use keeper::OffsetKeeper;
 pub use log::{

@@ -10,11 +10,13 @@ mod effects;
 mod epochs;
 mod error;
 mod flush;
+mod gap_state;
 mod group_commit;
 mod health;
 mod in_flight;
 mod layout;
 mod lookup;
+mod missing;
 mod open;
 mod options;
 mod pending_deletions;
@@ -64,6 +66,7 @@ pub(crate) use truncate::check_truncation;
 use close::DropGuard;
 use commit::Commits;
 use effects::Effects;
+use gap_state::Gaps;
 use layout::Layout;
 use pending_deletions::PendingDeletions;
 use retry::Retry;
@@ -146,6 +149,7 @@ pub(crate) struct Shared {
     /// Whether the manager, instead of the last clone, waits for background tasks.
     is_detached: AtomicBool,
     load_report: LoadReport,
+    gaps: Gaps,
     /// On the monotonic clock.
     last_flush_ms: AtomicI64,
     /// Whether a `flush.ms` timer is pending.

@@ -6,6 +6,7 @@ mod decoder;
 mod dir;
 mod error;
 mod log_source;
+mod missing;
 mod options;
 mod owned;
 mod record;
@@ -23,6 +24,7 @@ use crate::Log;
 pub use abort_filter::AbortFilter;
 pub use batch::{BatchRecords, ReadBatch};
 pub use decoder::RecordDecoder;
+pub(crate) use dir::files::SegmentFile;
 #[cfg(feature = "repair")]
 pub(crate) use dir::files::last_match;
 pub use error::ReadError;
@@ -48,7 +50,8 @@ const FIRST_FETCH_BYTES: u32 = 16 << 10;
 /// Reaching the end of the log is not final: the next call returns what was appended since. Rolls
 /// and compaction are transparent. If retention deletes unread records, the next fetch returns
 /// [`ReadError::OutOfRange`]. If records already read are truncated, it returns
-/// [`ReadError::Truncated`].
+/// [`ReadError::Truncated`]. If a lost or truncated segment file has left a gap, it returns
+/// [`ReadError::Missing`].
 ///
 /// # Examples
 ///
@@ -127,9 +130,8 @@ impl RecordReader {
     /// Opens a partition directory read-only and without its lock. A broker may be running on it.
     ///
     /// The log start offset comes from the checkpoint, which can lag a running broker. An
-    /// incomplete last batch counts as the end of the log. As for a consumer, a segment file
-    /// removed from the middle of the log is indistinguishable from compaction. A missing or stale
-    /// offset index only slows the reader down. The time index of a sealed segment is trusted.
+    /// incomplete last batch counts as the end of the log. A missing or stale offset index only
+    /// slows the reader down. The time index of a sealed segment is trusted.
     ///
     /// `read_committed` reads ahead for transaction markers, so it needs no transaction index. It
     /// stops at the first batch in its range whose transaction is still open.
@@ -226,7 +228,13 @@ impl RecordReader {
             }
             let index = self.cursor;
             match self.take_entry() {
-                Ok(Some(from)) => return Ok(Some((index, from))),
+                Ok(Some(from)) => {
+                    let checked = self.check_outcome();
+                    if checked.is_err() {
+                        (self.position, self.cursor) = (Some(from), index);
+                    }
+                    return checked.map(|()| Some((index, from)));
+                }
                 Ok(None) => {}
                 Err(corruption) => {
                     // A chunk can end in a partial entry, so fetch again before reporting one.
@@ -304,25 +312,34 @@ impl RecordReader {
         let max_bytes = self.fetch_bytes.min(self.options.fetch_bytes);
         self.fetch_bytes = max_bytes.saturating_mul(4);
         let mut offset = self.position.map_or_else(|| self.source.start_offset(), Ok)?;
+        let requested = offset;
         // The lookup must not hide that an explicit start offset has been deleted.
         if let Some(time) = self.lookup
             && offset >= self.source.start_offset()?
         {
             offset = offset.max(self.source.offset_before(time)?);
         }
+        let mut is_looked_up = offset > requested;
         let ReadOptions { isolation, uncached, .. } = self.options;
-        loop {
+        let fetched = loop {
             self.chunk.aborted.clear();
             let request = FetchRequest { offset, max_bytes, isolation, uncached };
             match self.source.fetch(request, &mut self.chunk) {
                 Err(ReadError::OutOfRange { start, .. })
                     if self.position.is_none() && start > offset =>
                 {
-                    offset = start;
+                    // The start offset is that of a lost first segment, or retention has moved it.
+                    if !self.options.skip_missing
+                        && let Some(missing) = self.source.missing_at(offset)?
+                    {
+                        return Err(ReadError::Missing(missing));
+                    }
+                    (offset, is_looked_up) = (start, false);
                 }
-                fetched => break fetched?,
+                fetched => break fetched,
             }
-        }
+        };
+        self.check_fetch(offset, is_looked_up, fetched)?;
         (self.position, self.lookup) = (Some(offset), None);
         Ok(())
     }

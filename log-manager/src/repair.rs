@@ -18,6 +18,7 @@ mod import;
 mod live;
 mod log_end;
 mod log_file;
+mod missing;
 mod parallel;
 mod partition;
 mod payload;

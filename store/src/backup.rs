@@ -2,11 +2,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, symlink};
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{
-    CleaningGate, CleaningView, LogManager, ShortagePolicy, StoredConfig, TieringConfig,
+    CleaningGate, CleaningView, Log, LogManager, MissingOffsets, ReadError, ShortagePolicy,
+    StoredConfig, TieringConfig,
 };
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
@@ -19,9 +20,13 @@ use crate::store::Store;
 
 const COPY_BYTES: u32 = 1 << 20;
 
+/// The symlink that marks the partial directory of a failed backup.
+const ABANDONED: &str = "alluvium-abandoned";
+
 /// One log at the instant of the backup.
 struct Snapshot {
     partition: TopicPartition,
+    log: Log,
     view: CleaningView,
     segment_sizes: Vec<u32>,
 }
@@ -41,8 +46,8 @@ impl Store {
     /// # Errors
     ///
     /// Returns `InvalidInput` if `destination` is not empty or is inside the store, and `Corrupt`
-    /// if the copy fails verification. Fails if a log is not loaded or the partial directory
-    /// already exists.
+    /// if the copy fails verification or a log has [lost records](crate::Log::missing_offsets).
+    /// Fails if a log is not loaded or the partial directory already exists.
     pub fn backup(&self, destination: impl AsRef<Path>) -> Result<()> {
         let engine = &*self.engine;
         engine.check_open()?;
@@ -52,6 +57,7 @@ impl Store {
         let destination = resolve_destination(destination.as_ref(), &engine.path)?;
         let partial = destination.with_added_extension("partial");
         let template = fs::metadata(&destination).or_else(|_| fs::metadata(&engine.path))?;
+        remove_abandoned(&partial)?;
         fs::create_dir(&partial).map_err(Error::io("create directory", &partial))?;
         let restricted = fs::set_permissions(&partial, template.permissions());
         let result = restricted.map_err(Error::io("set permissions on", &partial)).and_then(|()| {
@@ -64,10 +70,27 @@ impl Store {
         });
         if result.is_err() {
             // This call created the directory. The first error is the one to report.
-            drop(fs::remove_dir_all(&partial));
+            drop(fs::remove_dir_all(&partial).or_else(|_| mark_abandoned(&partial)));
         }
         result
     }
+}
+
+/// Marks a partial directory for the next backup to delete. Unlike deleting it, this needs no file
+/// descriptor.
+fn mark_abandoned(partial: &Path) -> io::Result<()> {
+    fs::remove_dir(partial).or_else(|_| symlink(ABANDONED, partial.join(ABANDONED)))
+}
+
+/// Deletes the partial directory of a failed backup. Any other directory may be in use.
+fn remove_abandoned(partial: &Path) -> Result<()> {
+    if !partial.join(ABANDONED).is_symlink() {
+        return Ok(());
+    }
+    fs::remove_dir_all(partial).map_err(|error| {
+        drop(mark_abandoned(partial));
+        Error::io("remove", partial)(error)
+    })
 }
 
 /// Validates the destination, creates its parent and returns its absolute path.
@@ -78,7 +101,9 @@ fn resolve_destination(path: &Path, store: &Path) -> Result<PathBuf> {
     if existing.is_some_and(|dir| dir.starts_with(store)) {
         return Err(reject("is inside the store"));
     }
-    let is_free = !path.exists() || fs::read_dir(&path).is_ok_and(|mut dir| dir.next().is_none());
+    let is_free = !path.exists()
+        || (path.is_dir()
+            && fs::read_dir(&path).map_err(Error::io("list", &path))?.next().is_none());
     match path.parent().zip(path.file_name()) {
         Some((parent, name)) if is_free => Ok(create_dir(parent)?.join(name)),
         _ => Err(reject("must be a new or empty directory")),
@@ -116,9 +141,10 @@ fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
 fn snapshot(engine: &Engine, partitions: &[TopicPartition]) -> Result<Vec<Snapshot>> {
     let _no_appends = engine.core.reserve.block_appends();
     let snapshot = |partition: &TopicPartition| {
-        let view = engine.core.manager.log(partition)?.cleaning_view()?;
+        let log = engine.core.manager.log(partition)?;
+        let view = log.cleaning_view()?;
         let segment_sizes = view.segments.iter().map(|segment| segment.size_bytes()).collect();
-        Ok(Snapshot { partition: partition.clone(), view, segment_sizes })
+        Ok(Snapshot { partition: partition.clone(), log, view, segment_sizes })
     };
     partitions.iter().map(snapshot).collect()
 }
@@ -128,9 +154,16 @@ impl Snapshot {
         let dir = create_dir(&store.join(self.partition.to_string()))?;
         for (segment, size) in self.view.segments.iter().zip(&self.segment_sizes) {
             let path = dir.join(format!("{:020}.log", segment.base_offset()));
-            copy_prefix(&*segment.log_file()?, *size, &path)
-                .map_err(Error::io("copy a segment to", &path))?;
+            let copied = segment.log_file().map_err(Error::from).and_then(|file| {
+                copy_prefix(&file, *size, &path).map_err(Error::io("copy a segment to", &path))
+            });
+            if copied.is_err() {
+                // The file may have been deleted or truncated since the store was opened.
+                self.log.missing_offsets().map_or(Ok(()), refuse_missing)?;
+            }
+            copied?;
         }
+        self.log.copy_gap_evidence(&self.view, &dir)?;
         let config =
             self.view.config.to_builder().remote_storage(false).tiering(TieringConfig::default());
         // This also fsyncs the directory.
@@ -168,6 +201,12 @@ fn verify(logs: &[Snapshot], dir: &Path) -> Result<()> {
             );
             return Err(Error::new(ErrorKind::Corrupt, message));
         }
+        refuse_missing(manager.log(partition)?.missing_offsets()?)?;
     }
     stop_manager(&manager)
+}
+
+/// Fails if a log has lost records, so that an incomplete backup does not replace a complete one.
+fn refuse_missing(missing: Vec<MissingOffsets>) -> Result<()> {
+    missing.into_iter().next().map_or(Ok(()), |first| Err(ReadError::Missing(first).into()))
 }

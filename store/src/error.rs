@@ -44,10 +44,12 @@ pub enum ErrorKind {
     Closed,
     /// The offset is outside the log, for example because retention deleted it.
     OutOfRange,
-    /// A stored batch is corrupt.
+    /// A stored batch is corrupt, or records are lost. See [`Error::missing_offsets`].
     Corrupt,
     /// A file operation failed. See [`Error::shortage`] and [`Error::must_reopen`].
     Storage,
+    /// An open transaction hides the rest of a requested range. Retry once it has ended.
+    Uncommitted,
 }
 
 impl Error {
@@ -219,7 +221,7 @@ impl From<ReadError> for Error {
                     .map_or_else(|it| Self::new(ErrorKind::Storage, it), |it| (*it).into());
             }
             ReadError::OutOfRange { .. } | ReadError::Truncated { .. } => ErrorKind::OutOfRange,
-            ReadError::Corrupt { .. } => ErrorKind::Corrupt,
+            ReadError::Corrupt { .. } | ReadError::Missing(_) => ErrorKind::Corrupt,
             ReadError::NotAPartition { .. } => ErrorKind::InvalidInput,
             _ => ErrorKind::Storage,
         };

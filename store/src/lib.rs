@@ -11,6 +11,7 @@ mod error;
 mod health;
 mod log;
 mod maintenance;
+mod missing;
 mod options;
 mod producers;
 mod read;

@@ -105,10 +105,13 @@ impl Log {
     /// Returns the first offset that retention has not deleted.
     #[must_use]
     pub fn start_offset(&self) -> u64 {
-        from_offset(self.raw.log_start_offset())
+        let lost = self.raw.missing_start().map(|missing| missing.offsets.start);
+        from_offset(lost.unwrap_or_else(|| self.raw.log_start_offset()))
     }
 
     /// Returns the offset that the next appended record will get.
+    ///
+    /// It can be ahead of the [`readable_end_offset`](Self::readable_end_offset).
     #[must_use]
     pub fn end_offset(&self) -> u64 {
         from_offset(self.raw.log_end_offset())

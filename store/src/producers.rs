@@ -48,6 +48,7 @@ impl ProducerPool {
         pool.abort_abandoned(log).or_else(|error| error.shortage().map(drop).ok_or(error))?;
         log.commit(log.log_end_offset())?;
         log.increment_high_watermark(log.log_end_offset())?;
+        log.track_start();
         Ok(pool)
     }
 

@@ -1,13 +1,13 @@
 //! Reads of committed records by offset range.
 
 use std::iter::FusedIterator;
-use std::ops::{Bound, ControlFlow, RangeBounds};
+use std::ops::{Bound, ControlFlow, Range, RangeBounds};
 use std::path::Path;
 
 use alluvium_log_manager::{Isolation, OwnedRecords, ReadOptions, RecordReader};
 use alluvium_record_format::Timestamp;
 
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::stored_record::{RecordRef, StoredRecord};
 use crate::units::{from_offset, to_offset};
@@ -19,6 +19,8 @@ use crate::units::{from_offset, to_offset};
 #[must_use = "iterators are lazy"]
 pub struct Records {
     inner: Option<OwnedRecords>,
+    /// The error that follows the last record.
+    last: Option<Error>,
     /// Keeps the store open.
     _log: Option<Log>,
 }
@@ -28,54 +30,90 @@ impl Iterator for Records {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let error = match self.inner.as_mut()?.next() {
+        let error = match self.inner.as_mut().and_then(Iterator::next) {
             Some(Ok(record)) => return Some(Ok(StoredRecord::new(record))),
-            Some(Err(error)) => Some(Err(error.into())),
-            None => None,
+            Some(Err(error)) => Some(error.into()),
+            None => self.last.take(),
         };
-        self.inner = None;
-        error
+        (self.inner, self.last) = (None, None);
+        error.map(Err)
     }
 }
 
 impl FusedIterator for Records {}
 
 impl Log {
+    /// Returns the offset below which every record is readable or aborted.
+    ///
+    /// It trails the [`end_offset`](Self::end_offset) while an append waits for its sync, and stops
+    /// at the first record of the oldest open transaction. A polling consumer reads up to here.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_store::{Record, Store};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let log = Store::open(&dir)?.log("events")?;
+    /// log.append([Record::unkeyed("visible")])?;
+    /// let mut open = log.transaction();
+    /// open.append([Record::unkeyed("pending")])?;
+    /// assert_eq!((log.readable_end_offset(), log.end_offset()), (1, 2));
+    /// # Ok::<(), alluvium_store::Error>(())
+    /// ```
+    #[must_use]
+    #[doc(alias = "last_stable_offset")]
+    pub fn readable_end_offset(&self) -> u64 {
+        from_offset(self.raw.last_stable_offset())
+    }
+
     /// Iterates over the records in `offsets` that are committed at the time of the call.
     ///
     /// `..` begins at the oldest retained record. If retention has deleted a requested offset, the
-    /// iterator returns `OutOfRange` instead of skipping records.
+    /// iterator returns `OutOfRange` instead of skipping records. At lost records it returns
+    /// `Corrupt`; see [`Error::missing_offsets`].
+    ///
+    /// A range with an end first waits for the pending sync of the records in it. If an open
+    /// transaction hides part of a range that ends at or below the
+    /// [`end_offset`](Self::end_offset), the iterator returns the readable records and then
+    /// `Uncommitted`. Any other range stops at the
+    /// [`readable_end_offset`](Self::readable_end_offset).
     ///
     /// This is not a snapshot: compaction can remove a record whose key is overwritten during the
     /// read. Use [`tail`](Self::tail) to maintain a table while other threads write.
     pub fn records(&self, offsets: impl RangeBounds<u64>) -> Records {
-        Records {
-            inner: self.reader(&offsets).map(RecordReader::into_iter),
-            _log: Some(self.clone()),
-        }
+        let (reader, last) = self.reader(&offsets);
+        Records { inner: reader.map(RecordReader::into_iter), last, _log: Some(self.clone()) }
     }
 
     /// Returns the committed record at `offset`, if there is one.
     ///
+    /// Waits for the record's pending sync. Returns `None` while an open transaction hides it.
+    ///
     /// # Errors
     ///
-    /// Returns `OutOfRange` if retention deleted the offset. Fails if the log cannot be read.
+    /// Returns `OutOfRange` if retention deleted the offset, and `Corrupt` if the record is lost.
+    /// Fails if the log cannot be read.
     pub fn get(&self, offset: u64) -> Result<Option<StoredRecord>> {
-        self.records(offset..=offset).next().transpose()
+        match self.records(offset..=offset).next() {
+            Some(Err(error)) if error.kind() == ErrorKind::Uncommitted => Ok(None),
+            found => found.transpose(),
+        }
     }
 
     /// Like [`records`](Self::records), but passes each record to `visit` without allocating.
     ///
     /// # Errors
     ///
-    /// Returns `OutOfRange` if retention deleted a requested offset. Fails if the log cannot be
-    /// read.
+    /// Returns the error that [`records`](Self::records) would end with.
     pub fn scan(
         &self,
         offsets: impl RangeBounds<u64>,
         mut visit: impl FnMut(RecordRef<'_>),
     ) -> Result<()> {
-        let Some(mut reader) = self.reader(&offsets) else { return Ok(()) };
+        let (reader, last) = self.reader(&offsets);
+        let result = last.map_or(Ok(()), Err);
+        let Some(mut reader) = reader else { return result };
         reader.visit(|record| {
             visit(RecordRef {
                 offset: from_offset(record.offset),
@@ -86,20 +124,51 @@ impl Log {
             });
             ControlFlow::<()>::Continue(())
         })?;
-        Ok(())
+        result
     }
 
-    /// Returns a reader that stops at the current last stable offset, or `None` if the range
-    /// begins there or later.
-    fn reader(&self, offsets: &impl RangeBounds<u64>) -> Option<RecordReader> {
-        let stable = from_offset(self.raw.last_stable_offset());
-        let end = match offsets.end_bound() {
-            Bound::Included(last) => last.saturating_add(1).min(stable),
-            Bound::Excluded(end) => stable.min(*end),
-            Bound::Unbounded => stable,
+    /// Returns a reader for the readable part of the range, if it has one, and the reason that the
+    /// rest cannot be read.
+    fn reader(&self, offsets: &impl RangeBounds<u64>) -> (Option<RecordReader>, Option<Error>) {
+        let below = |end: u64| {
+            let range = (offsets.start_bound().cloned(), Bound::Excluded(end));
+            range.contains(&end.checked_sub(1)?).then_some(range)
         };
-        let range = (offsets.start_bound().cloned(), Bound::Excluded(end));
-        range.contains(&end.checked_sub(1)?).then(|| self.open_reader(committed(&range)))
+        let requested = match offsets.end_bound() {
+            Bound::Included(last) => Some(last.saturating_add(1)),
+            Bound::Excluded(end) => Some(*end),
+            Bound::Unbounded => None,
+        };
+        let (log_end, mut readable) = (self.end_offset(), self.readable_end_offset());
+        let mut error = None;
+        if let Some(end) = requested.map(|end| end.min(log_end))
+            && readable < end
+            && below(end).is_some()
+        {
+            // The marker that decides a record in the range can be after the range.
+            error = self.publish(log_end).err();
+            readable = self.readable_end_offset();
+            if readable >= end {
+                error = None;
+            } else if error.is_none() && requested == Some(end) {
+                error = Some(self.unreadable(readable..end));
+            }
+        }
+        let range = below(requested.map_or(readable, |end| end.min(readable)));
+        (range.map(|range| self.open_reader(committed(&range))), error)
+    }
+
+    /// Returns the error for offsets that are synced but not readable.
+    fn unreadable(&self, Range { start, end }: Range<u64>) -> Error {
+        if let Err(closed) = self.raw.cleaning_view() {
+            return closed.into();
+        }
+        let message = format!(
+            "offsets {start}..{end} of {} are not readable, because the transaction at offset \
+             {start} is open; retry later, or read up to `readable_end_offset`",
+            self.name()
+        );
+        Error::new(ErrorKind::Uncommitted, message)
     }
 
     /// Returns a reader that includes the remote segments, if there are any.
@@ -115,6 +184,7 @@ impl Log {
 ///
 /// Takes no lock and writes nothing, so a running Kafka broker or another [`Store`](crate::Store)
 /// may own the directory. The result can include records that are not yet synced or replicated.
+/// The iterator stops at an open transaction, and returns `Corrupt` at lost records.
 ///
 /// # Errors
 ///
@@ -133,7 +203,7 @@ impl Log {
 /// ```
 pub fn read_partition(dir: impl AsRef<Path>, offsets: impl RangeBounds<u64>) -> Result<Records> {
     let reader = RecordReader::open(dir.as_ref(), committed(&offsets))?;
-    Ok(Records { inner: Some(reader.into_iter()), _log: None })
+    Ok(Records { inner: Some(reader.into_iter()), last: None, _log: None })
 }
 
 pub(crate) fn committed(offsets: &impl RangeBounds<u64>) -> ReadOptions {

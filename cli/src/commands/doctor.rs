@@ -138,6 +138,7 @@ fn run_in(args: &DoctorArgs, dir: &Path, console: &mut Console) -> Result<(), Cl
         let times: Vec<_> = partition.logs().map(of).collect();
         let found = by_partition.entry(partition.path.clone()).or_default();
         *found = Vec::from_iter(files::quarantine(partition)?);
+        found.extend(files::missing(partition, &node)?);
         found.extend(logs::check(partition, &times, &context, console)?);
         Ok(())
     })?;

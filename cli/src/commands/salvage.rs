@@ -138,6 +138,15 @@ fn show(event: SalvageEvent<'_>, is_json: bool, console: &mut Console) -> Result
             let change = format!("leader epoch {found} becomes {written}");
             (object, format!("corrected: {path}, byte {byte}, offsets {first} to {last}: {change}"))
         }
+        SalvageEvent::Missing(missing) => {
+            let (first, last) = (missing.offsets.start.get(), missing.offsets.end.get() - 1);
+            let (name, reason) = (&missing.partition, "no segment has these offsets");
+            let object = json!({
+                "lost": name, "byte": 0, "bytes": 0,
+                "first_offset": first, "last_offset": last, "reason": reason,
+            });
+            (object, format!("lost: {name}, offsets {first} to {last}: {reason}"))
+        }
         SalvageEvent::StateFile(error) => return console.file_error(error),
         _ => return Ok(()),
     };

@@ -208,6 +208,7 @@ fn offsets_that_compaction_removed_from_a_backup_are_not_a_gap() {
     let host = Host::new();
     Leader { value: "value", ..FIRST }.upload(&host, 0..3);
     host.edit(&file(3, "log"), |log| log.truncate(log.len() / 3));
+    host.write("d/cleaner-offset-checkpoint", "0\n1\nt 0 6\n");
     host.exits(0, "backup d b");
     assert_eq!(restored(&host, ""), "value".repeat(7));
 }

@@ -175,8 +175,9 @@ pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
     ("tiny-segments", |patient| patient.arg("--set", "segment.bytes=1048576")),
     ("tiny-segments", |patient| patient.arg("--set", "segment.ms=60000")),
     ("tiny-segments", |patient| {
-        for base in 9..30 {
-            patient.write(&format!("disk/t-0/{base:020}.log"), "");
+        for base in (9..72).step_by(3) {
+            let batch = shifted(base, &three_batches()[236..]);
+            patient.write(&format!("disk/t-0/{base:020}.log"), batch);
         }
     }),
     ("large-compacted-segments", |patient| {
@@ -265,6 +266,7 @@ pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
     ("quarantine", |patient| {
         patient.write("disk/t-0/quarantine-00000000000000000000-0-0.bin", three_batches());
     }),
+    ("missing-offsets", |patient| patient.write("disk/t-0/00000000000000000020.log", "")),
 ];
 
 #[test]

@@ -61,8 +61,8 @@ fn each_remedy_removes_its_finding() {
         remedy(&mut patient);
         assert!(!found(&patient.examine()).contains(*id), "{id}");
     }
-    // These have tests of their own: below, in `full_disk` and in `quarantine`.
-    let separate = ["hanging-transaction", "free-space", "quarantine"];
+    // These have tests of their own: below, in `full_disk`, `quarantine` and `missing`.
+    let separate = ["hanging-transaction", "free-space", "quarantine", "missing-offsets"];
     for (id, _) in PITFALLS {
         assert!(separate.contains(id) || REMEDIES.iter().any(|remedy| remedy.0 == *id), "{id}");
     }

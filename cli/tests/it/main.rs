@@ -26,6 +26,7 @@ mod layouts;
 mod live;
 mod lookup;
 mod memory;
+mod missing;
 mod odd_files;
 mod operations;
 mod pages;

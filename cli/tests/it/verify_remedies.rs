@@ -6,7 +6,7 @@ use std::fs::File;
 
 use crate::disk::{hex, metadata};
 use crate::fixture::{
-    EPOCHS, Host, KRAFT, POINTS, STARTS, abort, batch, file, patched, transactional,
+    EPOCHS, Host, KRAFT, MARKER, POINTS, STARTS, abort, batch, file, patched, transactional,
 };
 
 type Action = fn(&Host);
@@ -93,6 +93,16 @@ const CASES: &[(&str, Action, usize)] = &[
     ("name", |host| host.write("d/backup/file", ""), 9),
     ("left-over", |host| host.write(&file(0, "log.cleaned"), batch(2)), 9),
     ("left-over", |host| host.write(&file(0, "log.swap"), ""), 9),
+    ("offsets-missing", |host| host.remove(&file(3, "log")), 6),
+    (
+        "offsets-unflushed",
+        |host| {
+            host.remove(MARKER);
+            host.write(POINTS, "0\n1\nt 0 3\n");
+            host.remove(&file(3, "log"));
+        },
+        6,
+    ),
 ];
 
 /// Follows `advice` for a finding about `path`.

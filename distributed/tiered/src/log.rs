@@ -4,6 +4,7 @@ mod copy;
 mod expire;
 mod fetch;
 mod lookup;
+mod missing;
 mod replica;
 mod source;
 mod standalone;

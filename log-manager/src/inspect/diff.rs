@@ -50,6 +50,8 @@ pub fn diff(dirs: [&Path; 2], is_compacted: bool) -> Result<ReplicaDiff, Inspect
     let start = ranges[0].start.max(ranges[1].start);
     let common = start..ranges[0].end.min(ranges[1].end).max(start);
     let options = ReadOptions::new().offsets(common.clone()).control_records(true).uncached(true);
+    // Records that only one replica has lost are a divergence, not an error.
+    let options = options.skip_missing(true);
     let mut a = RecordReader::open(dirs[0], options.clone())?;
     let mut b = RecordReader::open(dirs[1], options)?;
     let mut result = ReplicaDiff { ranges, common, uncompacted: [0; 2], divergence: None };

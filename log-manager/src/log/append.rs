@@ -222,6 +222,7 @@ impl Log {
         if analysis.last_offset == Offset::MAX {
             return Err(AppendError::OffsetsExhausted { first_offset });
         }
+        shared.note_skipped(log_end_offset..first_offset);
         let written = writer.append(shared, &config, &incoming, &mut effects);
         drop(writer);
         self.after_append(

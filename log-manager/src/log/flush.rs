@@ -93,6 +93,7 @@ impl Shared {
     pub(super) fn flush(&self, offset: Offset, new_recovery_point: Offset) -> Result<(), LogError> {
         let mut unsynced = self.flushing.lock();
         self.health.check()?;
+        self.save_gaps();
         // Needed even without unflushed records: a snapshot may cover deleted segments.
         self.sync_snapshots()?;
         let before = Offset::new(self.flushed.load(Ordering::Acquire));

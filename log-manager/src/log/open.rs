@@ -10,6 +10,7 @@ use alluvium_segment::{
     ActiveSegment, Birth, DirLock, FilePool, PartitionDir, PartitionDirName, ownership,
 };
 
+use super::gap_state::Gaps;
 use super::pending_deletions::PendingDeletions;
 use super::state::{StateStore, is_managed};
 use super::{
@@ -92,6 +93,7 @@ impl LogOptions {
         let partition = PartitionDir::open(path.path(), &lock, &pool)?;
         let config = self.resolve_config(&path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
+        let gaps = Gaps::read(pool.io(), &path, state, self.is_full_scan)?;
         let loaded = load(&partition, &self.load_config(&config, state), progress)
             .map_err(|source| LogError::Load { source })?;
         let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
@@ -108,8 +110,9 @@ impl LogOptions {
         }
         let stores_config =
             self.config.is_some() && self.owns_state() && !is_managed(path.log_dir());
-        let opening = Opening { partition, config, health, state, store, stores_config };
+        let opening = Opening { partition, config, health, state, store, stores_config, gaps };
         let log = self.start(opening, loaded)?;
+        log.shared.find_missing_at_open(state)?;
         if log.shared.durability == Durability::GroupCommit {
             // After a shortage, the first append tries again.
             let synced = log.shared.sync_files(&mut log.shared.flushing.lock());
@@ -142,7 +145,7 @@ impl LogOptions {
     }
 
     fn start(self, opening: Opening, loaded: LoadedLog) -> Result<Log, LogError> {
-        let Opening { partition, config, health, state, store, stores_config } = opening;
+        let Opening { partition, config, health, state, store, stores_config, gaps } = opening;
         let (dir, now) = (partition.path(), self.clock.now());
         let monotonic_ms = self.clock.monotonic_ms();
         let mut jitter = Jitter::new(RandomState::new().hash_one(&dir));
@@ -189,6 +192,7 @@ impl LogOptions {
             keeps_corruption: self.keep_corruption,
             is_detached: AtomicBool::new(false),
             load_report: loaded.report,
+            gaps,
             last_flush_ms: AtomicI64::new(monotonic_ms),
             is_flush_scheduled: AtomicBool::new(false),
             epochs,
@@ -218,6 +222,7 @@ struct Opening {
     state: LogState,
     store: Option<StateStore>,
     stores_config: bool,
+    gaps: Gaps,
 }
 
 /// Rejects a directory name that Kafka would not accept in its log directory.

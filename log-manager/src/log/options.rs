@@ -32,6 +32,8 @@ use crate::{Background, Clock, Closed, LogConfig, OffsetKeeper, SystemClock};
 pub struct LogOptions {
     pub(super) config: Option<LogConfig>,
     recovery_point: Option<Offset>,
+    /// Whether the recovery point is a request to scan everything, and not a record of flushes.
+    pub(super) is_full_scan: bool,
     pub(super) keeper: Option<Arc<dyn OffsetKeeper>>,
     log_start_offset: Option<Offset>,
     pub(super) high_watermark: Option<Offset>,
@@ -55,6 +57,7 @@ impl LogOptions {
             rebuild_indexes: false,
             keep_corruption: false,
             recovery_point: None,
+            is_full_scan: false,
             keeper: None,
             log_start_offset: None,
             high_watermark: None,
@@ -89,9 +92,8 @@ impl LogOptions {
     /// Sets the offsets and the clean flag from a state that the caller has read.
     pub fn state(mut self, state: LogState) -> Self {
         self.high_watermark = state.high_watermark;
-        self.clean(state.clean)
-            .recovery_point(state.recovery_point)
-            .log_start_offset(state.log_start_offset)
+        (self.recovery_point, self.is_full_scan) = (Some(state.recovery_point), false);
+        self.clean(state.clean).log_start_offset(state.log_start_offset)
     }
 
     /// Scans every segment and rewrites wrong or missing indexes. Never truncates flushed segments.
@@ -136,6 +138,7 @@ impl LogOptions {
     /// [`offset_keeper`](Self::offset_keeper), or lower the stored value before each truncation.
     pub fn recovery_point(mut self, offset: Offset) -> Self {
         self.recovery_point = Some(offset);
+        self.is_full_scan = offset.get() == 0;
         self
     }
 

@@ -141,6 +141,7 @@ impl Shared {
             self.flush_all().map(|()| layout)
         });
         let mut layout = ready.inspect_err(|error| discard(error, replacement.new_segments()))?;
+        self.note_compaction();
         let swap = Swap { replacement, snapshots: None, renamed_snapshots: Vec::new() };
         self.run_change(&mut layout, Change::Swap(swap), effects).map(drop)
     }

@@ -309,6 +309,7 @@ impl Shared {
         if deletes_all {
             self.sync_new_segment_entry()?;
         }
+        self.note_deletion(count);
         if is_uploaded {
             // Recovery cannot rebuild the epochs of remote segments.
             return self.write_epochs().map(|()| false);

@@ -162,6 +162,7 @@ impl Shared {
         let Range { start, end: offset } = truncation.offsets;
         self.lower_durable_offset(offset)?;
         self.lower_state(offset, start)?;
+        self.raise_start(offset);
         loop {
             let limit = self.lower_log_start(start)?;
             self.lower_recovery_point(offset)?;
@@ -177,6 +178,9 @@ impl Shared {
             let result = writer.run_truncation(self, &config, truncation, effects);
             writer.is_truncating = result.is_err() && truncation.has_started;
             result.map_err(|error| self.failed(error))?;
+            self.note_truncation();
+            drop(writer);
+            self.save_gaps();
             return Ok(!matches!(truncation.goal, Goal::Records));
         }
     }

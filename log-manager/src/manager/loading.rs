@@ -106,6 +106,8 @@ impl Shared {
         report.stray.extend(dir.take_strays());
         report.loaded.sort_by(|(one, _), (other, _)| one.cmp(other));
         report.not_loaded.sort_by(|(one, _), (other, _)| one.cmp(other));
+        let loaded = report.loaded.iter().filter_map(|(partition, _)| self.logs.get(partition));
+        report.missing_offsets = loaded.flat_map(|it| it.log.missing_at_open().to_vec()).collect();
         refused
     }
 

@@ -63,6 +63,8 @@ pub struct DirReport {
     pub bad_checkpoints: Vec<FileError>,
     /// Logs that retention and compaction skip, because their topic config is unknown.
     pub unknown_configs: Vec<(TopicPartition, UnknownConfig)>,
+    /// The lost offsets that loading revealed. See [`Log::missing_at_open`](crate::Log).
+    pub missing_offsets: Vec<crate::MissingOffsets>,
 }
 
 /// A startup progress event.

@@ -49,7 +49,7 @@ impl PartitionPath {
     }
 
     /// Wraps an entry of a log directory.
-    pub(super) fn listed(path: PathBuf) -> Self {
+    pub(crate) fn listed(path: PathBuf) -> Self {
         let name = path.file_name().and_then(|name| PartitionDirName::parse(name.to_str()?));
         Self { path, name }
     }

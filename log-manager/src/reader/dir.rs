@@ -9,9 +9,9 @@ use std::path::Path;
 use alluvium_record_format::{BatchHeader, Entry, Offset, Timestamp};
 
 use super::error::ReadError;
-use super::options::ReadOptions;
+use super::options::{ReadOptions, after};
 use super::source::{Chunk, FetchRequest, RecordSource};
-use crate::{DirKind, Isolation, PartitionPath};
+use crate::{DirKind, Isolation, MissingOffsets, PartitionPath};
 
 use markers::Markers;
 use segments::Segments;
@@ -57,6 +57,10 @@ impl DirSource {
                 match self.markers.is_aborted(&mut self.segments, producer, last..bound) {
                     Ok(Some(true)) => chunk.aborted.insert(producer, header.base_offset()..=last),
                     Ok(Some(false)) => {}
+                    Err(ReadError::Missing(lost)) if index == 0 => {
+                        let batch = header.base_offset()..after(last);
+                        return Err(ReadError::Missing(lost.undecided(batch)));
+                    }
                     Err(error) if index == 0 => return Err(error),
                     Ok(None) | Err(_) => break,
                 }
@@ -70,7 +74,8 @@ impl DirSource {
 
 impl RecordSource for DirSource {
     fn start_offset(&mut self) -> Result<Offset, ReadError> {
-        Ok(self.segments.start_offset())
+        let lost = self.segments.missing_start()?.map(|missing| missing.offsets.start);
+        Ok(lost.unwrap_or_else(|| self.segments.start_offset()))
     }
 
     fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
@@ -91,5 +96,9 @@ impl RecordSource for DirSource {
 
     fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError> {
         self.segments.offset_before(time)
+    }
+
+    fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        self.segments.missing_at(offset)
     }
 }

@@ -6,7 +6,7 @@ use alluvium_record_format::{Corruption, Offset};
 use alluvium_recovery::FileError;
 use alluvium_segment::SegmentError;
 
-use crate::{LogError, NodeError};
+use crate::{LogError, MissingOffsets, NodeError};
 
 /// An error from a [`RecordReader`](crate::RecordReader).
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +62,9 @@ pub enum ReadError {
     /// A custom [`RecordSource`](crate::RecordSource) failed.
     #[error(transparent)]
     Source(Box<dyn std::error::Error + Send + Sync>),
+    /// Records are lost. Seek to the end of the range to continue after them.
+    #[error(transparent)]
+    Missing(MissingOffsets),
 }
 
 impl ReadError {

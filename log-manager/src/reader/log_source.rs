@@ -1,25 +1,39 @@
 //! Fetches batches from an open log.
 
+use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
-use alluvium_record_format::{BatchHeader, Offset, Timestamp};
+use alluvium_record_format::{BatchHeader, Offset, ProducerId, Timestamp};
 use alluvium_segment::{BatchWalker, FileKind, SegmentFileName, SegmentSlice, WalkStep};
 
 use super::error::ReadError;
+use super::options::after;
+use super::record::BatchMeta;
 use super::source::{Chunk, FetchRequest, RecordSource};
-use crate::{Fetched, Isolation, Log, LogError, OffsetQuery};
+use crate::{Fetched, Isolation, Log, LogError, MissingOffsets, OffsetQuery};
 
 /// The local segments of an open [`Log`], as a [`RecordSource`].
 #[derive(Clone, Debug)]
 pub struct LogSource {
     log: Log,
+    outcomes: Option<Outcomes>,
+}
+
+/// What is known about the transactions between the reader and the next loss.
+#[derive(Clone, Debug)]
+struct Outcomes {
+    /// The offsets that this applies to.
+    offsets: Range<Offset>,
+    /// The loss at their end, and each producer's last marker before it.
+    loss: Option<(MissingOffsets, HashMap<ProducerId, Offset>)>,
 }
 
 impl LogSource {
     /// Creates a source that keeps `log` open.
     #[must_use]
     pub const fn new(log: Log) -> Self {
-        Self { log }
+        Self { log, outcomes: None }
     }
 
     fn read(&self, offset: Offset, max: u32, isolation: Isolation) -> Result<Fetched, ReadError> {
@@ -71,7 +85,8 @@ impl LogSource {
 
 impl RecordSource for LogSource {
     fn start_offset(&mut self) -> Result<Offset, ReadError> {
-        Ok(self.log.local_log_start_offset())
+        let lost = self.log.missing_start().map(|missing| missing.offsets.start);
+        Ok(lost.unwrap_or_else(|| self.log.local_log_start_offset()))
     }
 
     fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
@@ -103,5 +118,29 @@ impl RecordSource for LogSource {
         // As in Kafka, the lookup searches one segment, whose matches may all have been deleted.
         let newest = self.log.offset_for(OffsetQuery::MaxTimestamp)?;
         Ok(if newest.is_some_and(|newest| newest.timestamp < Some(time)) { end } else { start })
+    }
+
+    fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        Ok(self.log.missing_at(offset)?)
+    }
+
+    fn check_outcome(&mut self, batch: &BatchMeta) -> Result<(), ReadError> {
+        let offset = batch.last_offset;
+        if self.outcomes.as_ref().is_none_or(|known| !known.offsets.contains(&offset)) {
+            let missing = self.log.missing_after(offset)?;
+            let offsets = offset..missing.as_ref().map_or(Offset::MAX, |it| it.offsets.start);
+            let markers = missing.as_ref().map(|_| self.log.last_markers(offsets.clone()));
+            self.outcomes = Some(Outcomes { offsets, loss: missing.zip(markers.transpose()?) });
+        }
+        let Some(Outcomes { loss: Some((missing, markers)), .. }) = &self.outcomes else {
+            return Ok(());
+        };
+        let marker = batch.producer_id.and_then(|producer| markers.get(&producer));
+        if marker.is_some_and(|marker| *marker > offset)
+            || self.log.is_gap_accepted(missing.offsets.clone())
+        {
+            return Ok(());
+        }
+        Err(ReadError::Missing(missing.undecided(batch.base_offset..after(offset))))
     }
 }

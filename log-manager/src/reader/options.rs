@@ -29,6 +29,7 @@ pub struct ReadOptions {
     pub(super) isolation: Isolation,
     pub(super) control_records: bool,
     pub(super) uncached: bool,
+    pub(super) skip_missing: bool,
     pub(super) checkpointed_high_watermark: bool,
     pub(super) fetch_bytes: u32,
     pub(super) max_decompressed_bytes: usize,
@@ -46,6 +47,7 @@ impl ReadOptions {
             isolation: Isolation::LogEnd,
             control_records: false,
             uncached: false,
+            skip_missing: false,
             checkpointed_high_watermark: false,
             fetch_bytes: 1 << 20,
             max_decompressed_bytes: MAX_DECOMPRESSED_BYTES,
@@ -101,6 +103,15 @@ impl ReadOptions {
     /// Also returns control records, such as transaction markers.
     pub const fn control_records(self, control_records: bool) -> Self {
         Self { control_records, ..self }
+    }
+
+    /// Skips the gaps that lost local segments have left, as a Kafka consumer does, instead of
+    /// returning [`ReadError::Missing`](crate::ReadError::Missing).
+    ///
+    /// A directory reader at [`Isolation::TxnCommitted`] still fails at a transaction whose marker
+    /// may be lost.
+    pub const fn skip_missing(self, skip_missing: bool) -> Self {
+        Self { skip_missing, ..self }
     }
 
     /// Reads batches without populating the page cache.

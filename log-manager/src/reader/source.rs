@@ -7,7 +7,8 @@ use alluvium_record_format::{BatchHeader, Corruption, Entry, Offset, Position, T
 
 use super::abort_filter::AbortFilter;
 use super::error::ReadError;
-use crate::Isolation;
+use super::record::BatchMeta;
+use crate::{Isolation, MissingOffsets};
 
 /// Storage that a [`RecordReader`](crate::RecordReader) fetches batches from.
 pub trait RecordSource: Debug + Send {
@@ -42,6 +43,28 @@ pub trait RecordSource: Debug + Send {
     ///
     /// Returns an error if the storage cannot be read.
     fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError>;
+
+    /// Returns the lost range that contains `offset`, or that follows it in the same gap.
+    ///
+    /// Called after a fetch that skips `offset`, is empty or fails. The default reports no loss.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the storage cannot be read.
+    fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        let _ = offset;
+        Ok(None)
+    }
+
+    /// Checks that no lost range can hide the abort marker of a batch that appears committed.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Missing` if the outcome of the batch's transaction is unknown.
+    fn check_outcome(&mut self, batch: &BatchMeta) -> Result<(), ReadError> {
+        let _ = batch;
+        Ok(())
+    }
 }
 
 /// The arguments of [`RecordSource::fetch`].

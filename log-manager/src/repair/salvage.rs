@@ -18,7 +18,7 @@ use alluvium_segment::{DirLock, EntryHead, Io};
 use self::neighbours::{Place, SegmentBounds};
 use self::scan::{Piece, Scan};
 use crate::repair::{FileInfo, LogFile, Partition, PayloadReader, RepairError};
-use crate::{AppendError, Log, LogConfig};
+use crate::{AppendError, Log, LogConfig, MissingOffsets};
 
 /// A planned copy of the valid batches of a partition. The source is never modified.
 ///
@@ -46,6 +46,7 @@ pub struct Salvage<'a> {
     partition: &'a Partition,
     sources: Vec<(Offset, FileInfo)>,
     skipped: Vec<PathBuf>,
+    missing: Vec<MissingOffsets>,
 }
 
 /// A difference between the source and the copy.
@@ -58,6 +59,8 @@ pub enum SalvageEvent<'a> {
     EpochCorrected(&'a Path, &'a EntryHead, Option<LeaderEpoch>),
     /// `partition.metadata` or the leader epochs of remote segments could not be copied.
     StateFile(FileError),
+    /// The source has no segment with these offsets. The copy accepts the gap.
+    Missing(&'a MissingOffsets),
 }
 
 /// The totals of a salvage.
@@ -83,7 +86,8 @@ impl<'a> Salvage<'a> {
     pub fn plan(partition: &'a Partition, quarantine_only: bool) -> Result<Self, RepairError> {
         let mut skipped = Vec::new();
         let sources = sources::list(partition, quarantine_only, &mut skipped)?;
-        Ok(Self { partition, sources, skipped })
+        let missing = if quarantine_only { Vec::new() } else { partition.missing_offsets(None)? };
+        Ok(Self { partition, sources, skipped, missing })
     }
 
     /// Returns the quarantine files that are left out because the log has reused their offsets.
@@ -133,8 +137,16 @@ impl<'a> Salvage<'a> {
             }
             copier.segment(&file, &near)?;
         }
+        for missing in &self.missing {
+            copier.summary.losses += 1;
+            (copier.listener)(SalvageEvent::Missing(missing));
+        }
         copier.summary.end = copier.log.log_end_offset();
         copier.log.close()?;
+        if let Some(last) = self.missing.last().filter(|it| it.offsets.end > copier.summary.end) {
+            output::extend(out, copier.summary.end..last.offsets.end)?;
+            copier.summary.end = last.offsets.end;
+        }
         if is_tiered && let Err(error) = output::keep_remote_epochs(self.partition, out) {
             (copier.listener)(SalvageEvent::StateFile(error));
         }

@@ -205,3 +205,36 @@ fn compacted_logs_stay_local() {
         assert_eq!(store.log_with("log", invalid).unwrap_err().kind(), ErrorKind::InvalidInput);
     }
 }
+
+#[test]
+fn a_segment_lost_before_its_upload_is_reported_from_both_tiers() {
+    use crate::gaps::{record, remove, survey_log};
+
+    for (base, is_emptied) in [(0, false), (8, false), (8, true)] {
+        let disk = Disk(tempfile::tempdir().unwrap());
+        let store = Store::open(disk.path("store")).unwrap();
+        let log = store.log_with("log", small_segments(Config::new())).unwrap();
+        for key in 0..22 {
+            log.append([record(key)]).unwrap();
+        }
+        drop((store, log));
+        remove(disk.path("store"), base);
+        if is_emptied {
+            fs::write(disk.path(&format!("store/log-0/{base:020}.log")), "").unwrap();
+        }
+        let kept: Vec<_> = (0..base).chain(base + 4..22).collect();
+        for _ in 0..2 {
+            let store = disk.open("bucket").unwrap();
+            let log = store.log_with("log", config()).unwrap();
+            store.run_maintenance().unwrap();
+            assert!(log.raw().local_log_start_offset().get() >= 16);
+            assert_eq!(survey_log(&log), (kept.clone(), vec![(base, base + 4)]));
+            let error = store.backup(disk.path("copy")).unwrap_err();
+            assert_eq!(error.missing_offsets(), Some(base..base + 4), "{error}");
+        }
+        let store = disk.open("bucket").unwrap();
+        store.log("log").unwrap().accept_missing(base..base + 4).unwrap();
+        assert_eq!(survey_log(&store.log("log").unwrap()), (kept, Vec::new()));
+        store.backup(disk.path("copy")).unwrap();
+    }
+}

@@ -1,10 +1,11 @@
-//! Checks file ownership and looks for quarantined data.
+//! Checks file ownership and looks for quarantined and lost data.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::Node;
 use alluvium_log_manager::repair::Partition;
 use alluvium_recovery::list_quarantine;
 
@@ -22,6 +23,15 @@ pub(super) fn quarantine(partition: &Partition) -> Result<Option<Finding>, CliEr
         let text = format!("{bytes} in {count}, starting with {}", first.name);
         Finding::new(Pitfall::Quarantine, &partition.path, text)
     }))
+}
+
+/// Reports the offsets that a partition has lost.
+pub(super) fn missing(partition: &Partition, node: &Node) -> Result<Vec<Finding>, CliError> {
+    let missing = partition.missing_offsets(Some(&node.config(&partition.location)))?;
+    let lost = missing.into_iter().filter(|missing| missing.was_flushed);
+    Ok(lost
+        .map(|it| Finding::new(Pitfall::MissingOffsets, &partition.path, it.to_string()))
+        .collect())
 }
 
 /// Reports each directory that holds files of another user than the broker.

@@ -123,4 +123,9 @@ pitfalls! {
         "If another replica has the records, delete the quarantine-*.bin files. Otherwise stop \
          the broker, run `alluvium salvage PARTITION OUT` and replace the partition with OUT. \
          Keep the original if salvage reports skipped files."
+    MissingOffsets "missing-offsets"
+        "A segment file is missing, empty or truncated, and compaction does not explain the gap. \
+         Consumers silently skip the lost records."
+        "Stop the broker and restore the segment from another replica or a backup. To accept the \
+         loss, run `alluvium salvage PARTITION OUT` and replace the partition with OUT."
 }

@@ -86,6 +86,10 @@ pub(super) fn run(mut tails: Vec<Tail>, printer: &mut Printer<'_>) -> Result<(),
                 Err(ReadError::Corrupt { path, source, .. }) => {
                     return printer.console.corruption(&path, source);
                 }
+                Err(ReadError::Missing(missing)) => {
+                    printer.console.damage(&tail.path, None, &missing)?;
+                    tail.reader.seek(missing.offsets.end);
+                }
                 Err(error) => {
                     printer.console.note(&tail.path, None, "cannot follow any further")?;
                     return Err(error.into());

@@ -78,7 +78,7 @@ impl Backup {
         let mut run = Run { options: *self, bucket, id, listing, copied, uploaded, progress };
         let mut pauses = rechecks().chain(rechecks());
         let mut generation = loop {
-            match run.attempt(dir) {
+            match run.attempt(dir, config) {
                 Err(ArchiveError::Changed(_)) if pauses.next().is_some() => {}
                 result => break result?,
             }
@@ -87,8 +87,9 @@ impl Backup {
             return Err(ArchiveError::Changed(dir.into()));
         }
         generation.config = config.map(known_config).unwrap_or_default();
-        let is_new = previous
-            .is_none_or(|it| Generation { created: generation.created, ..it } != generation);
+        let is_new = previous.is_none_or(|it| {
+            Generation { created: generation.created, are_gaps_valid: true, ..it } != generation
+        });
         let number = latest.unwrap_or(0).saturating_add(is_new.into());
         if is_new && !self.dry_run {
             generation.write(bucket, &run.id, number)?;
@@ -140,10 +141,10 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn attempt(&mut self, dir: &Path) -> Result<Generation> {
+    fn attempt(&mut self, dir: &Path, config: Option<&TopicConfig>) -> Result<Generation> {
         let created = SystemClock.now();
         let Source { mut segments, checkpoint, mut epochs } =
-            Source::open(dir, |local| self.unchanged(local).is_some())?;
+            Source::open(dir, config, |local| self.unchanged(local).is_some())?;
         let (mut parts, mut producers) = (Vec::new(), None);
         for local in &mut segments {
             if let Some(same) = self.unchanged(local) {
@@ -168,7 +169,8 @@ impl Run<'_> {
         let checkpoint = if checkpoint > end { Offset::default() } else { checkpoint };
         epochs.retain(|entry| entry.start_offset < end);
         let offsets = checkpoint.max(base(segments.first()))..end;
-        Ok(Generation { created, offsets, checkpoint, epochs, config: BTreeMap::new(), parts })
+        let config = BTreeMap::new();
+        Ok(Generation { created, offsets, checkpoint, epochs, config, parts, are_gaps_valid: true })
     }
 
     fn is_stored(&self, key: &SegmentKey) -> bool {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use alluvium_log_manager::repair::RepairError;
-use alluvium_log_manager::{ConfigError, FileError, LockError, LogError, Offset};
+use alluvium_log_manager::{ConfigError, FileError, LockError, LogError, MissingOffsets, Offset};
 
 use crate::TieredError;
 
@@ -50,6 +50,9 @@ pub enum ArchiveError {
     /// A topic config is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// The source partition has lost records.
+    #[error("{0}; `alluvium salvage` accepts the loss")]
+    Missing(MissingOffsets),
 }
 
 impl ArchiveError {
@@ -61,6 +64,7 @@ impl ArchiveError {
             | Self::Tiered(TieredError::Missing { object } | TieredError::Corrupt { object, .. }) => {
                 Some(object)
             }
+            Self::Missing(missing) => Some(&missing.partition),
             _ => None,
         }
     }

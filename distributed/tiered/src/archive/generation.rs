@@ -30,6 +30,8 @@ pub(super) struct Generation {
     pub(super) epochs: Vec<EpochEntry>,
     pub(super) config: BTreeMap<String, String>,
     pub(super) parts: Vec<Part>,
+    /// Whether the backup checked that no gap between the parts is a loss.
+    pub(super) are_gaps_valid: bool,
 }
 
 impl Generation {
@@ -64,6 +66,7 @@ impl Generation {
             "version": 1, "created": self.created.get(), "checkpoint": self.checkpoint.get(),
             "begin": self.offsets.start.get(), "end": self.offsets.end.get(),
             "epochs": encode_epochs(&self.epochs), "config": self.config,
+            "gaps_valid": self.are_gaps_valid,
         });
         let parts = self.parts.iter().map(|Part { segment, base, stamp }| {
             json!({ "base": base.get(), "stamp": stamp, "segment": encode_segment(segment) })
@@ -96,6 +99,7 @@ impl Generation {
             checkpoint: offset("checkpoint")?,
             epochs: parse_epochs(text(&header, "epochs")?.as_bytes()).map_err(Fault::corrupt)?,
             config: serde_json::from_value(header["config"].clone()).map_err(Fault::corrupt)?,
+            are_gaps_valid: header["gaps_valid"] == true,
             parts: lines.map(|line| parse_part(&line?, partition)).collect::<Result<_, _>>()?,
         })
     }

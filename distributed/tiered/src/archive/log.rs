@@ -46,6 +46,8 @@ pub struct ArchivedLog {
     pub(super) chosen_generation: Option<u32>,
     /// The offsets that the caller asked for.
     pub(super) limits: Range<Offset>,
+    /// The offsets in which the backup found all gaps to be valid.
+    pub(super) checked: Range<Offset>,
     generation: Option<(u32, Timestamp)>,
     config: BTreeMap<String, String>,
 }
@@ -75,6 +77,9 @@ impl ArchivedLog {
             warnings: Vec::new(),
             chosen_generation: generation,
             limits: Offset::default()..Offset::MAX,
+            checked: (backup.as_ref().filter(|it| it.are_gaps_valid))
+                .map(|it| it.base()..it.offsets.end)
+                .unwrap_or_default(),
             generation: number.zip(backup.as_ref().map(|it| it.created)),
             config: backup.as_ref().map(|it| it.config.clone()).unwrap_or_default(),
         };

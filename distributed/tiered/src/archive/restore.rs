@@ -222,6 +222,15 @@ fn recover(
     let options = options.clean(false).log_start_offset(start).high_watermark(end);
     let opened = options.lock(DirLock::acquire(work)?).open(staged)?;
     let (valid, reached) = (opened.size_bytes(), opened.log_end_offset());
+    // The restored log has no cleaner checkpoint to explain the gaps of its source.
+    if config.cleanup_policy().compacts() {
+        opened.accept_missing(start..end)?;
+    }
+    for missing in opened.missing_offsets()? {
+        if log.checked.contains(&missing.offsets.start) {
+            opened.accept_missing(missing.offsets)?;
+        }
+    }
     opened.flush(true)?;
     opened.close()?;
     if (valid, reached) != (bytes, end) {

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use alluvium_log_manager::TopicConfig;
 use alluvium_log_manager::repair::{LogFile, Partition, RepairError};
 use alluvium_record_format::{Offset, Position};
 use alluvium_recovery::{CheckpointKind, EpochEntry, read_epochs};
@@ -40,8 +41,16 @@ pub(super) struct LocalSegment {
 
 impl Source {
     /// Lists the partition and opens the segments for which `is_copied` returns false.
-    pub(super) fn open(dir: &Path, is_copied: impl Fn(&LocalSegment) -> bool) -> Result<Self> {
+    ///
+    /// Fails if the partition has lost records. A backup would hide that, and its pruning could
+    /// delete the only generation that still has them.
+    pub(super) fn open(
+        dir: &Path,
+        config: Option<&TopicConfig>,
+        is_copied: impl Fn(&LocalSegment) -> bool,
+    ) -> Result<Self> {
         let partition = list(dir)?;
+        let missing = partition.missing_offsets(config)?.into_iter().find(|it| it.was_flushed);
         let checkpoint = partition.checkpoint(CheckpointKind::LogStart)?.unwrap_or_default();
         let ends = partition.logs().skip(1).map(|(files, _)| files.base).chain([Offset::MAX]);
         let (mut segments, mut open) = (Vec::new(), 0);
@@ -65,7 +74,8 @@ impl Source {
             return Err(ArchiveError::Changed(dir.into()));
         }
         segments.iter().try_for_each(LocalSegment::check_stamp)?;
-        Ok(Self { segments, checkpoint, epochs })
+        missing
+            .map_or(Ok(Self { segments, checkpoint, epochs }), |it| Err(ArchiveError::Missing(it)))
     }
 }
 

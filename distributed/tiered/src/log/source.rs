@@ -1,11 +1,12 @@
 //! Reads records from both tiers.
 
 use alluvium_log_manager::{
-    Chunk, FetchRequest, LogSource, ReadError, ReadOptions, RecordReader, RecordSource,
+    BatchMeta, Chunk, FetchRequest, LogSource, MissingOffsets, ReadError, ReadOptions,
+    RecordReader, RecordSource,
 };
 use alluvium_record_format::{BatchHeader, Offset, Timestamp};
 
-use crate::TieredLog;
+use crate::{TieredError, TieredLog};
 
 impl TieredLog {
     /// Returns a reader over both tiers. It reads from the local disk wherever it can.
@@ -26,7 +27,8 @@ struct TieredSource {
 
 impl RecordSource for TieredSource {
     fn start_offset(&mut self) -> Result<Offset, ReadError> {
-        Ok(self.tiered.log.log_start_offset())
+        let lost = self.tiered.log.missing_start().map(|missing| missing.offsets.start);
+        Ok(lost.unwrap_or_else(|| self.tiered.log.log_start_offset()))
     }
 
     fn fetch(&mut self, mut request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
@@ -35,8 +37,14 @@ impl RecordSource for TieredSource {
                 Err(ReadError::OutOfRange { offset, start }) if offset < start => {}
                 fetched => return fetched,
             }
-            let fetched =
-                self.tiered.fetch(request.offset, request.max_bytes, request.isolation)?;
+            let fetched = self.tiered.fetch(request.offset, request.max_bytes, request.isolation);
+            let fetched = match fetched {
+                Err(error @ (TieredError::Gap { .. } | TieredError::OutOfRange { .. })) => {
+                    request.offset = self.tiered.pass_hole(request.offset, error)?;
+                    continue;
+                }
+                fetched => fetched?,
+            };
             if fetched.bytes.is_empty() && fetched.next_offset > request.offset {
                 request.offset = fetched.next_offset;
                 continue;
@@ -58,5 +66,17 @@ impl RecordSource for TieredSource {
         }
         let local = self.local.offset_before(time)?;
         Ok(self.tiered.find_remote(time)?.map_or(local, |found| found.offset))
+    }
+
+    fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        let log = &self.tiered.log;
+        if (log.log_start_offset()..log.local_log_start_offset()).contains(&offset) {
+            return self.tiered.missing_in_bucket(offset);
+        }
+        self.local.missing_at(offset)
+    }
+
+    fn check_outcome(&mut self, batch: &BatchMeta) -> Result<(), ReadError> {
+        self.local.check_outcome(batch)
     }
 }

@@ -14,7 +14,7 @@ use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeIndex};
 
 /// A `.log` or `.log.swap` file in a directory listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct SegmentFile {
+pub(crate) struct SegmentFile {
     pub(super) base: Offset,
     /// Whether this is a complete cleaned segment that is replacing its inputs.
     pub(super) is_swap: bool,
@@ -44,8 +44,13 @@ pub(super) fn list(dir: &Path) -> Result<Vec<SegmentFile>, FileError> {
 }
 
 impl SegmentFile {
+    /// Names the `.log` file at `base` without listing the directory.
+    pub(crate) const fn at(base: Offset) -> Self {
+        Self { base, is_swap: false, inode: 0 }
+    }
+
     /// Opens a header walker over the file at its current size.
-    pub(super) fn walk(&self, dir: &Path) -> Result<BatchWalker, FileError> {
+    pub(crate) fn walk(&self, dir: &Path) -> Result<BatchWalker, FileError> {
         let path = self.path(dir, FileKind::Log);
         let (file, len) = open(&path).map_err(|e| FileError::io(&path, FileAction::Open, e))?;
         #[cfg(feature = "repair")]
@@ -56,7 +61,7 @@ impl SegmentFile {
     }
 
     /// Returns the last offset index entry at or below `offset`, if the index is readable.
-    pub(super) fn index_floor(&self, dir: &Path, offset: Offset) -> Option<OffsetEntry> {
+    pub(crate) fn index_floor(&self, dir: &Path, offset: Offset) -> Option<OffsetEntry> {
         let parse = |slot: &[u8; 8]| OffsetIndex::new(self.base, slot).entry(0);
         let path = self.path(dir, FileKind::OffsetIndex);
         Some(last_match(&path, |slot| parse(slot).filter(|entry| entry.offset <= offset))?.0)

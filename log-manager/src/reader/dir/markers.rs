@@ -12,6 +12,7 @@ use alluvium_recovery::{BatchContent, ProducerBatch};
 use super::segments::Segments;
 use crate::reader::error::ReadError;
 use crate::reader::options::after;
+use crate::reader::record::BatchMeta;
 use crate::reader::source::Chunk;
 
 const FETCH_BYTES: u32 = 256 << 10;
@@ -63,7 +64,7 @@ impl Markers {
             {
                 return Ok(Some(run.1));
             }
-            if !self.scan(log, offsets.end)? {
+            if !self.scan(log, offsets.clone())? {
                 return Ok(None);
             }
         }
@@ -74,9 +75,19 @@ impl Markers {
         (self.scanned, self.anchor) = (offset..offset, None);
     }
 
-    /// Scans one more chunk below `bound`. Returns whether it had any batches.
-    fn scan(&mut self, log: &mut Segments, bound: Offset) -> Result<bool, ReadError> {
-        log.fetch(self.scanned.end, FETCH_BYTES, &mut self.chunk)?;
+    /// Scans one more chunk below the end of `offsets`. Returns whether it had any batches.
+    ///
+    /// Fails at lost offsets inside `offsets`, because a later marker may end another transaction.
+    fn scan(&mut self, log: &mut Segments, offsets: Range<Offset>) -> Result<bool, ReadError> {
+        let (next, bound) = (self.scanned.end, offsets.end);
+        log.fetch(next, FETCH_BYTES, &mut self.chunk)?;
+        if next > offsets.start
+            && next < bound
+            && self.chunk.entry(0).ok().is_none_or(|it| BatchMeta::of(&it).base_offset > next)
+            && let Some(missing) = log.missing_at(next)?
+        {
+            return Err(ReadError::Missing(missing));
+        }
         let mut index = 0;
         while let Ok(entry) = self.chunk.verified(index)
             && (self.scanned.end..bound).contains(&entry.last_offset())

@@ -12,10 +12,11 @@ use alluvium_record_format::{
 use alluvium_segment::{BatchWalker, EntryHead, Io, Resync, WalkStep};
 
 use super::files::{SegmentFile, list};
+use crate::gaps::DirGaps;
 use crate::reader::error::ReadError;
 use crate::reader::options::after;
 use crate::reader::source::Chunk;
-use crate::{LogDir, LogState, PartitionPath};
+use crate::{LogDir, LogState, MissingOffsets, PartitionPath};
 
 /// The number of searches that concurrent renames may invalidate in a row.
 const MAX_ATTEMPTS: u32 = 100;
@@ -37,6 +38,7 @@ pub(super) struct Segments {
     hints: Vec<(SegmentFile, Offset, Position)>,
     /// The file whose tail is known to be preallocated, so that polling does not rescan it.
     preallocated: Option<SegmentFile>,
+    gaps: DirGaps,
 }
 
 /// A buffer for the batches found, and its size limit.
@@ -52,8 +54,9 @@ enum Found {
 impl Segments {
     pub(super) fn open(partition: PartitionPath, uncached: bool) -> Result<Self, ReadError> {
         let (files, state) = (list(partition.path())?, LogState::default());
-        let hints = Vec::new();
-        let mut segments = Self { partition, uncached, files, state, hints, preallocated: None };
+        let (hints, gaps) = (Vec::new(), DirGaps::new(partition.clone(), None));
+        let mut segments =
+            Self { partition, uncached, files, state, hints, preallocated: None, gaps };
         segments.read_checkpoints()?;
         // A listing can miss a file that is being renamed, which would raise the start offset.
         for _ in 0..MAX_ATTEMPTS {
@@ -77,6 +80,26 @@ impl Segments {
             .map(|file| file.base)
             .unwrap_or_default()
             .max(self.state.log_start_offset)
+    }
+
+    /// Returns the loss before the first segment.
+    pub(super) fn missing_start(&self) -> Result<Option<MissingOffsets>, ReadError> {
+        let Some(first) = self.files.first().filter(|it| !it.is_swap) else { return Ok(None) };
+        Ok(self.gaps.missing_start(first.base)?.filter(|missing| missing.was_flushed))
+    }
+
+    /// Returns the loss in the gap that contains `offset`.
+    pub(super) fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        if offset < self.start_offset() {
+            return Ok(self.missing_start()?.filter(|missing| missing.offsets.contains(&offset)));
+        }
+        if self.files.last().is_none_or(|last| offset >= last.base)
+            || self.files.iter().any(|file| file.is_swap)
+        {
+            return Ok(None);
+        }
+        let bases = self.files.iter().map(|file| file.base).collect();
+        Ok(self.gaps.missing_at(bases, offset)?.filter(|missing| missing.was_flushed))
     }
 
     pub(super) const fn high_watermark(&self) -> Option<Offset> {

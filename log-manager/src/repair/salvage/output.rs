@@ -1,12 +1,15 @@
 //! Creates the output directory and carries over the state that batches cannot rebuild.
 
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::{fs, io};
 
+use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, LeaderEpochCache, read_epochs, sync_directory};
-use alluvium_segment::{Io, ownership};
+use alluvium_segment::{FileKind, Io, SegmentFileName, ownership};
 
+use crate::gaps::Ledger;
 use crate::repair::{Partition, RepairError};
 use crate::{PartitionPath, StoredConfig};
 
@@ -14,6 +17,15 @@ use crate::{PartitionPath, StoredConfig};
 pub(super) fn create(source: &Path, out: &Path) -> Result<(), RepairError> {
     let created = fs::create_dir(out).and_then(|()| copy_ownership(source, out));
     created.map_err(RepairError::io("create", out))
+}
+
+/// Ends the copy with an empty segment after `gap`, so that new records do not reuse its offsets.
+pub(super) fn extend(out: &Path, gap: Range<Offset>) -> Result<(), RepairError> {
+    let path = out.join(SegmentFileName::new(gap.end, FileKind::Log).to_string());
+    let mut ledger = Ledger::read(&Io::new(), out)?;
+    ledger.accept(gap);
+    ledger.write(&Io::new(), out)?;
+    ownership::open_or_create(&path).map(drop).map_err(RepairError::io("create", &path))
 }
 
 /// Copies the stored topic config and catalog, and a metadata log's snapshots and quorum state.

@@ -26,6 +26,15 @@ pub(super) fn partition(
     findings: &mut Findings,
 ) -> Result<(), RepairError> {
     names(partition, findings);
+    for missing in partition.missing_offsets(None)? {
+        let kind = match missing.was_flushed {
+            true => FindingKind::OffsetsMissing,
+            // A running broker records a follower's gaps when it flushes.
+            false if partition.is_live => continue,
+            false => FindingKind::OffsetsUnflushed,
+        };
+        findings.add(kind, &partition.path, None, missing);
+    }
     if partition.is_metadata_log() {
         metadata_log(&partition.path, findings);
     }

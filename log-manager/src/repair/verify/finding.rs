@@ -200,6 +200,15 @@ kinds! {
         "An interrupted compaction or segment split left a .cleaned or .swap file."
         "Stop the broker and run `alluvium recover PARTITION`, which validates a .swap file before \
          it replaces a segment."
+    OffsetsMissing "offsets-missing" Damage
+        "A segment file is missing, empty or truncated, and compaction does not explain the gap. \
+         Consumers silently skip the lost records."
+        SALVAGE
+    OffsetsUnflushed "offsets-unflushed" Note
+        "Records that were not known to be flushed are missing after an unclean shutdown, but \
+         later segments exist."
+        "If there was no power failure, restore the missing segment. Otherwise broker startup or \
+         `alluvium recover PARTITION` accepts the gap."
 }
 
 /// A problem in a file or directory.

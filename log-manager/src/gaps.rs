@@ -1,0 +1,72 @@
+//! Tells lost records from the offset gaps that a valid log can have: `docs/format/gaps.md`.
+
+mod decision;
+mod dir;
+mod file;
+mod ledger;
+mod scan;
+mod start_file;
+
+use std::fmt;
+use std::ops::Range;
+
+use alluvium_record_format::Offset;
+
+pub(crate) use decision::{Evidence, StartEvidence, flushed_offset, read_cleaner_checkpoint};
+pub(crate) use dir::DirGaps;
+pub(crate) use ledger::Ledger;
+pub(crate) use scan::{Scan, has_sparse_batch};
+pub(crate) use start_file::StartFile;
+
+/// A range of offsets whose records are lost, because a segment file is missing or too short.
+///
+/// Gaps that compaction, an import, a salvage, a follower append or a truncation left are not
+/// reported.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MissingOffsets {
+    /// The name of the partition directory.
+    pub partition: String,
+    /// The offsets that cannot be read. Reading can resume at the end of the range.
+    pub offsets: Range<Offset>,
+    /// Whether the records had been flushed. If not, a power failure explains the loss, and readers
+    /// skip the range.
+    pub was_flushed: bool,
+    /// Set if `offsets` is an intact batch whose transaction has an unknown outcome. Holds the lost
+    /// range that may have contained the transaction marker.
+    pub lost_marker: Option<Range<Offset>>,
+}
+
+impl MissingOffsets {
+    /// The names of the files in a partition directory that record its valid gaps and its start.
+    pub const FILE_NAMES: [&'static str; 2] = [Ledger::FILE_NAME, StartFile::FILE_NAME];
+
+    /// Describes a loss of flushed records, for a [`RecordSource`](crate::RecordSource).
+    #[must_use]
+    pub fn new(partition: &str, offsets: Range<Offset>) -> Self {
+        Self { partition: partition.to_owned(), offsets, was_flushed: true, lost_marker: None }
+    }
+
+    /// Returns the error for a transactional batch whose marker may have been in this range.
+    pub(crate) fn undecided(&self, batch: Range<Offset>) -> Self {
+        Self { lost_marker: Some(self.offsets.clone()), ..Self::new(&self.partition, batch) }
+    }
+}
+
+impl fmt::Display for MissingOffsets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Range { start, end } = self.lost_marker.as_ref().unwrap_or(&self.offsets);
+        write!(f, "offsets {start}..{end} of {} are missing", self.partition)?;
+        let Range { start, end } = self.offsets;
+        if self.lost_marker.is_some() {
+            write!(f, ", so the outcome of the transaction at offsets {start}..{end} is unknown")?;
+        } else if self.was_flushed {
+            f.write_str(": a segment file was lost or truncated")?;
+        } else {
+            return f.write_str(": they were not flushed before an unclean shutdown");
+        }
+        write!(f, "; restore the segment, or resume at offset {end}")
+    }
+}
+
+impl std::error::Error for MissingOffsets {}

@@ -1,0 +1,160 @@
+//! Finds the losses in a partition directory that another process may own.
+
+use std::sync::OnceLock;
+use std::{fs, io};
+
+use alluvium_record_format::Offset;
+use alluvium_recovery::{FileAction, FileError, read_epochs};
+use alluvium_segment::{Io, SegmentFileName, Suffix};
+
+use super::{Evidence, Ledger, MissingOffsets, Scan, StartEvidence, StartFile, flushed_offset};
+use crate::{
+    LogConfig, LogDir, LogError, LogState, Node, NodeError, PartitionPath, Shortage, TopicConfig,
+};
+
+/// Reads the evidence afresh for each question. List the segments first: their owner updates the
+/// evidence before it changes them.
+#[derive(Debug)]
+pub(crate) struct DirGaps {
+    partition: PartitionPath,
+    /// The topic config, and whether it is certain.
+    config: OnceLock<(LogConfig, bool)>,
+}
+
+impl DirGaps {
+    /// Without `config`, the partition's node supplies it if it is needed.
+    pub(crate) fn new(partition: PartitionPath, config: Option<&TopicConfig>) -> Self {
+        Self { partition, config: config.map(summarize).map(OnceLock::from).unwrap_or_default() }
+    }
+
+    /// Returns the loss in the gap that contains `offset`.
+    pub(crate) fn missing_at(
+        &self,
+        bases: Vec<Offset>,
+        offset: Offset,
+    ) -> Result<Option<MissingOffsets>, LogError> {
+        let is_compacted = self.config.get().is_some_and(|it| it.0.cleanup_policy().compacts());
+        let scan = self.scan(bases);
+        if is_compacted || scan.gap_at(offset)?.is_none() {
+            return Ok(None);
+        }
+        self.with_evidence(|evidence, _| evidence.missing_at(&scan, offset))
+    }
+
+    /// Returns all losses.
+    #[cfg(feature = "repair")]
+    pub(crate) fn missing(&self, bases: Vec<Offset>) -> Result<Vec<MissingOffsets>, LogError> {
+        let Some(&first) = bases.first() else { return Ok(Vec::new()) };
+        let scan = self.scan(bases);
+        let between = self.with_evidence(|it, start| it.missing_from(&scan, start))?;
+        Ok(self.missing_start(first)?.into_iter().chain(between).collect())
+    }
+
+    /// Returns the synced offsets past the `end` of a store's log. The store leaves that gap when it
+    /// opens the log, whereas a broker reuses the offsets.
+    #[cfg(feature = "repair")]
+    pub(crate) fn missing_tail<E: From<FileError>>(
+        &self,
+        end: impl FnOnce() -> Result<Offset, E>,
+    ) -> Result<Option<MissingOffsets>, E> {
+        let (io, partition) = (Io::new(), &self.partition);
+        if StartFile::read(&io, partition.path())?.is_none() {
+            return Ok(None);
+        }
+        let state = LogState { clean: false, ..self.state(&io)? };
+        let gap = end()?..flushed_offset(&io, partition, state)?;
+        let lost = Ledger::read(&io, partition.path())?.unaccepted(gap, Offset::default());
+        Ok(lost.map(|lost| super::decision::describe(partition, lost, Offset::MAX)))
+    }
+
+    /// Returns the loss before the first segment, which starts at `first`.
+    pub(crate) fn missing_start(&self, first: Offset) -> Result<Option<MissingOffsets>, LogError> {
+        if first.get() <= 0 {
+            return Ok(None);
+        }
+        let (io, partition, dir) = (Io::new(), &self.partition, self.partition.path());
+        let first_epoch = match read_epochs(&io, dir) {
+            Err(error) if error.damage().is_some() => None,
+            read => read?.first().map(|entry| entry.start_offset),
+        };
+        let (file, state) = (StartFile::read(&io, dir)?, self.state(&io)?);
+        let flushed = flushed_offset(&io, partition, state)?;
+        let has_leftovers = first_epoch < Some(first) && self.has_files_below(first)?;
+        let ledger = &Ledger::read(&io, dir)?;
+        let evidence = StartEvidence {
+            partition,
+            ledger,
+            file,
+            flushed,
+            state,
+            first,
+            first_epoch,
+            is_tiered: partition.has_catalog(),
+            has_leftovers,
+        };
+        let missing = evidence.decide(|| {
+            let (config, is_certain) = self.config()?;
+            Ok((*is_certain || config.remote_storage()).then(|| config.clone()))
+        })?;
+        // The log start offset of a tiered log stays below the segments that are in the bucket.
+        let may_be_remote =
+            missing.as_ref().is_some_and(|it| state.log_start_offset < it.offsets.end);
+        Ok(if may_be_remote && self.config()?.0.remote_storage() { None } else { missing })
+    }
+
+    fn scan(&self, bases: Vec<Offset>) -> Scan<'_> {
+        Scan { dir: self.partition.path(), bases, is_lost: &|_| false }
+    }
+
+    /// Passes the evidence and the checkpointed log start offset to `ask`.
+    fn with_evidence<T>(
+        &self,
+        ask: impl FnOnce(&Evidence<'_>, Offset) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
+        let (io, partition) = (&Io::new(), &self.partition);
+        // The owner writes the ledger before it advances the flushed offset.
+        let state = self.state(io)?;
+        let flushed = flushed_offset(io, partition, state)?;
+        let ledger = &Ledger::read(io, partition.path())?;
+        let compacts = &|| Ok(self.config()?.0.cleanup_policy().compacts());
+        ask(&Evidence { io, partition, ledger, flushed, compacts }, state.log_start_offset)
+    }
+
+    fn state(&self, io: &Io) -> Result<LogState, FileError> {
+        LogState::read(io, &self.partition, &LogDir::new(self.partition.log_dir()).checkpoints(io)?)
+    }
+
+    fn config(&self) -> Result<&(LogConfig, bool), LogError> {
+        if let Some(config) = self.config.get() {
+            return Ok(config);
+        }
+        let log_dir = self.partition.log_dir();
+        let node = Node::options().open_dirs(&[log_dir.to_path_buf()]);
+        let node = node.map_err(|error| LogError::directory(log_dir, error))?;
+        let config = node.config(&self.partition);
+        // A config that could not be read must not make a compacted topic look incomplete.
+        let shortage = |error: &&NodeError| Shortage::of(*error).is_some();
+        if let Some(error) = node.errors().iter().chain(config.errors()).find(shortage) {
+            let source = io::Error::other(format!("{error}; try again"));
+            return Err(FileError::io(log_dir, FileAction::Read, source).into());
+        }
+        Ok(self.config.get_or_init(|| summarize(&config)))
+    }
+
+    fn has_files_below(&self, first: Offset) -> Result<bool, FileError> {
+        let dir = self.partition.path();
+        let failed = |error| FileError::io(dir, FileAction::List, error);
+        for entry in fs::read_dir(dir).map_err(failed)? {
+            let name = entry.map_err(failed)?.file_name();
+            let name = name.to_str().and_then(SegmentFileName::parse);
+            if name.is_some_and(|name| name.offset < first && name.suffix == Suffix::None) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn summarize(config: &TopicConfig) -> (LogConfig, bool) {
+    (config.config().clone(), config.unknown().is_none())
+}

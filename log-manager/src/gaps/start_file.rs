@@ -1,0 +1,58 @@
+//! The file that records where a log's first segment starts.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use alluvium_record_format::Offset;
+use alluvium_recovery::{FileAction, FileError};
+use alluvium_segment::Io;
+
+use super::file::{self, Stored};
+
+const KEYS: [&str; 1] = ["start"];
+
+/// The base offset of the first segment, which Kafka's checkpoints omit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StartFile {
+    /// The first segment of the intact log does not start above this. `None` if the file is torn.
+    pub(crate) start: Option<Offset>,
+}
+
+impl StartFile {
+    /// Every release loads a directory without a warning about a name that has `.checkpoint` in it.
+    pub(crate) const FILE_NAME: &'static str = "alluvium.checkpointed-start";
+
+    /// Reads the file in `dir`, if there is one.
+    pub(crate) fn read(io: &Io, dir: &Path) -> Result<Option<Self>, FileError> {
+        Ok(match file::read(io, &dir.join(Self::FILE_NAME), KEYS)? {
+            Stored::Absent => None,
+            Stored::Invalid => Some(Self { start: None }),
+            Stored::Values([start]) => Some(Self { start: start.parse().ok().map(Offset::new) }),
+        })
+    }
+
+    /// Overwrites the file in place. Its size is fixed, so this needs no free space.
+    pub(crate) fn write(io: &Io, dir: &Path, start: Offset, sync: bool) -> Result<(), FileError> {
+        let path = &dir.join(Self::FILE_NAME);
+        let text = file::encode(KEYS, &[format!("{:020}", start.get())]);
+        let failed = |action| move |error| FileError::io(path, action, error);
+        let name = || path.clone();
+        let file = io.open_or_create(path).map_err(failed(FileAction::Open))?;
+        io.write_all(&file, &name, text.as_bytes(), 0).map_err(failed(FileAction::Write))?;
+        if sync {
+            io.sync(&file, &name).map_err(failed(FileAction::Sync))?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the file, which needs neither space nor a descriptor.
+    pub(crate) fn remove(io: &Io, dir: &Path) -> Result<(), FileError> {
+        let path = dir.join(Self::FILE_NAME);
+        match io.remove(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(FileError::io(&path, FileAction::Remove, error))
+            }
+            _ => Ok(()),
+        }
+    }
+}

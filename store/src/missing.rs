@@ -1,0 +1,64 @@
+//! Finding and accepting lost records.
+
+use std::ops::Range;
+
+use alluvium_log_manager::{MissingOffsets, ReadError};
+
+use crate::error::{Error, Result};
+use crate::log::Log;
+use crate::units::{from_offset, to_offset};
+
+impl Log {
+    /// Returns the offset ranges that missing, emptied or truncated segment files have left.
+    ///
+    /// Reads the end of every local segment. Gaps that compaction left are not included.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log is closed or cannot be read.
+    pub fn missing_offsets(&self) -> Result<Vec<Range<u64>>> {
+        Ok(self.raw.missing_offsets()?.iter().map(range_of).collect())
+    }
+
+    /// Durably accepts the loss of any records in `offsets`. Reads and backups then skip the gap.
+    ///
+    /// Deletes nothing. If a transaction's abort marker was lost, its earlier records become
+    /// visible.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log is closed or the decision cannot be stored.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let log = alluvium_store::Store::open(&dir)?.log("events")?;
+    /// for lost in log.missing_offsets()? {
+    ///     eprintln!("giving up on offsets {lost:?}");
+    ///     log.accept_missing(lost)?;
+    /// }
+    /// # Ok::<(), alluvium_store::Error>(())
+    /// ```
+    pub fn accept_missing(&self, offsets: Range<u64>) -> Result<()> {
+        Ok(self.raw.accept_missing(to_offset(offsets.start)..to_offset(offsets.end))?)
+    }
+}
+
+impl Error {
+    /// Returns the offsets that a read or backup could not get because records are lost. A read can
+    /// resume at the end of the range.
+    ///
+    /// The range can also be an intact batch whose transaction marker may be among lost records.
+    #[must_use]
+    pub fn missing_offsets(&self) -> Option<Range<u64>> {
+        match self.get_ref().downcast_ref() {
+            Some(ReadError::Missing(missing)) => Some(range_of(missing)),
+            _ => None,
+        }
+    }
+}
+
+fn range_of(missing: &MissingOffsets) -> Range<u64> {
+    from_offset(missing.offsets.start)..from_offset(missing.offsets.end)
+}
