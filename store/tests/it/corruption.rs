@@ -331,6 +331,38 @@ fn transactions_keep_their_outcome_around_a_corrupt_marker() {
 }
 
 #[test]
+fn the_gaps_of_a_compacted_log_are_not_taken_for_corruption() {
+    let image = Image::empty();
+    let store = Store::open(&image.0).unwrap();
+    let config = Config::compacted().set("internal.segment.bytes", 4096);
+    let log = store.log_with("log", config.set("min.cleanable.dirty.ratio", 0)).unwrap();
+    for batch in 0..60 {
+        // Compaction removes every other batch, and two records of each remaining one.
+        let key = |at| if at == 1 && batch % 2 == 0 { batch.to_string() } else { "hot".into() };
+        log.append((0..3).map(|at| Record::new(key(at), "v".repeat(40)))).unwrap();
+    }
+    store.run_maintenance().unwrap();
+    let offsets = |log: &Log, from| log.records(from..).map(|it| it.unwrap().offset).collect();
+    let all: Vec<u64> = offsets(&log, 0);
+    assert_eq!(all[..3], [1, 7, 13]);
+    drop((store, log));
+    let second = image.copy();
+    let (store, log) = image.open();
+    assert_eq!(warnings(&store), []);
+    for from in 0..40 {
+        assert_eq!(offsets(&log, from), all[all.partition_point(|it| *it < from)..]);
+    }
+    // The length of the second batch, whose offsets are 6..9.
+    second.edit(0, |bytes| {
+        let first_bytes = 12 + usize::from(bytes[11]);
+        bytes[first_bytes + 9] ^= 1;
+    });
+    let (_store, log) = second.open();
+    assert_eq!(log.get(7).unwrap_err().kind(), ErrorKind::Corrupt);
+    assert_eq!(offsets(&log, 12), all[2..]);
+}
+
+#[test]
 fn backup_refuses_a_corrupt_log_and_retention_deletes_the_corruption() {
     let [image, _] = Image::written(synced(), fill);
     image.flip(26, 9, 1);
