@@ -166,8 +166,8 @@ fn replay_file(
     Ok(())
 }
 
-/// Like [`replay_file`], but verifies CRCs and continues after corruption. `next` is the base offset
-/// of the next segment.
+/// Like [`replay_file`], but verifies CRCs and continues after corruption. `next` is the base
+/// offset of the next segment.
 fn replay_valid(
     state: &mut ProducerState,
     (base_offset, file, next): (Offset, &LogFile, Option<Offset>),
@@ -190,7 +190,8 @@ fn replay_valid(
         };
         for batch in batches.into_iter().filter(|it| (start..end).contains(&it.last_offset)) {
             if let Err(error) = state.replay(batch, &mut |_, _| {}) {
-                tracing::warn!(offset = %batch.base_offset, %error, "producer replay skipped a batch");
+                let offset = batch.base_offset;
+                tracing::warn!(%offset, %error, "producer replay skipped a batch");
             }
         }
     }

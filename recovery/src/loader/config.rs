@@ -46,8 +46,8 @@ pub struct LoadConfig {
     /// transaction index. This causes no additional truncation. Defaults to `false`.
     pub rebuild_indexes: bool,
     /// Whether corruption in synced data stays in place, so that later records remain readable and
-    /// no offset is reused. Torn writes are still truncated. Defaults to `false`, as in Kafka, where
-    /// a replica truncates the log and fetches the rest again. Scans use one thread in this mode.
+    /// no offset is reused. Torn writes are still truncated. Defaults to `false`, as in Kafka,
+    /// where a replica truncates the log and fetches the rest again. Scans then use one thread.
     pub keep_corruption: bool,
     /// Whether a full disk postpones writing indexes and producer snapshots instead of failing the
     /// load. Defaults to `false`.

@@ -30,7 +30,7 @@ impl LoadReport {
         })
     }
 
-    /// Returns the offset ranges that stay in the log although their records are corrupt or missing.
+    /// Returns the offset ranges of the log whose records are corrupt or missing.
     pub fn unreadable(&self) -> impl Iterator<Item = Range<Offset>> {
         self.warnings.iter().filter_map(|warning| match warning {
             Warning::UnreadableOffsets { from, to } => Some(*from..*to),

@@ -42,7 +42,7 @@ fn another_path_to_the_same_directory_is_the_same_lock() {
     assert!(!lock_is_recorded(&real));
 }
 
-/// Whether the kernel knows of a record lock or an open file description lock on the directory's lock file.
+/// Whether the kernel knows of a record or open file description lock on the directory's lock file.
 fn lock_is_recorded(dir: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let inode = fs::metadata(dir.join(LOCK_FILE)).unwrap().ino();
