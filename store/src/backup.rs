@@ -1,16 +1,18 @@
 //! Online backup: copies a prefix of every log, then recovers the copy to verify and index it.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, symlink};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{
-    CleaningGate, CleaningView, Log, LogManager, MissingOffsets, ReadError, ShortagePolicy,
-    StoredConfig, TieringConfig,
+    CleaningGate, CleaningView, Log, LogManager, MissingOffsets, ReadError, Shortage,
+    ShortagePolicy, StoredConfig, TieringConfig,
 };
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
+use parking_lot::Mutex;
 
 use crate::directory::create_dir;
 use crate::engine::{Engine, broker_config, stop_manager};
@@ -20,8 +22,8 @@ use crate::store::Store;
 
 const COPY_BYTES: u32 = 1 << 20;
 
-/// The symlink that marks the partial directory of a failed backup.
-const ABANDONED: &str = "alluvium-abandoned";
+/// The partial directories that failed backups could not delete.
+static ABANDONED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// One log at the instant of the backup.
 struct Snapshot {
@@ -56,7 +58,8 @@ impl Store {
         }
         let destination = resolve_destination(destination.as_ref(), &engine.path)?;
         let partial = destination.with_added_extension("partial");
-        let template = fs::metadata(&destination).or_else(|_| fs::metadata(&engine.path))?;
+        let template = if destination.try_exists()? { &destination } else { &engine.path };
+        let template = fs::metadata(template)?;
         remove_abandoned(&partial)?;
         fs::create_dir(&partial).map_err(Error::io("create directory", &partial))?;
         let restricted = fs::set_permissions(&partial, template.permissions());
@@ -65,32 +68,34 @@ impl Store {
             // A concurrent close or disk failure hides logs from the manager's list.
             engine.check_open()?;
             let (io, parent) = (Io::new(), destination.parent().unwrap_or(&destination));
-            let renamed = io.rename(&partial, &destination).and_then(|()| io.sync_dir(parent));
+            // Opened first, so that a lack of descriptors cannot fail the call after the rename.
+            let renamed = File::open(parent).and_then(|opened| {
+                io.rename(&partial, &destination)?;
+                io.sync_dir_with(parent, Some(&opened))
+            });
             renamed.map_err(Error::io("move the backup to", &destination))
         });
         if result.is_err() {
             // This call created the directory. The first error is the one to report.
-            drop(fs::remove_dir_all(&partial).or_else(|_| mark_abandoned(&partial)));
+            ABANDONED.lock().insert(partial.clone());
+            drop(remove_abandoned(&partial));
         }
         result
     }
 }
 
-/// Marks a partial directory for the next backup to delete. Unlike deleting it, this needs no file
-/// descriptor.
-fn mark_abandoned(partial: &Path) -> io::Result<()> {
-    fs::remove_dir(partial).or_else(|_| symlink(ABANDONED, partial.join(ABANDONED)))
-}
-
-/// Deletes the partial directory of a failed backup. Any other directory may be in use.
+/// Deletes `partial` if a failed backup in this process could not. Any other may be in use.
 fn remove_abandoned(partial: &Path) -> Result<()> {
-    if !partial.join(ABANDONED).is_symlink() {
-        return Ok(());
+    let mut abandoned = ABANDONED.lock();
+    if abandoned.contains(partial) {
+        match fs::remove_dir_all(partial) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(Error::io("remove", partial)(error));
+            }
+            _ => abandoned.remove(partial),
+        };
     }
-    fs::remove_dir_all(partial).map_err(|error| {
-        drop(mark_abandoned(partial));
-        Error::io("remove", partial)(error)
-    })
+    Ok(())
 }
 
 /// Validates the destination, creates its parent and returns its absolute path.
@@ -101,9 +106,13 @@ fn resolve_destination(path: &Path, store: &Path) -> Result<PathBuf> {
     if existing.is_some_and(|dir| dir.starts_with(store)) {
         return Err(reject("is inside the store"));
     }
-    let is_free = !path.exists()
-        || (path.is_dir()
-            && fs::read_dir(&path).map_err(Error::io("list", &path))?.next().is_none());
+    let is_free = match fs::read_dir(&path).and_then(|mut dir| dir.next().transpose()) {
+        Err(error) if Shortage::of(&error).is_some() => {
+            return Err(Error::io("list", &path)(error));
+        }
+        Err(_) => !path.exists(),
+        Ok(first) => first.is_none(),
+    };
     match path.parent().zip(path.file_name()) {
         Some((parent, name)) if is_free => Ok(create_dir(parent)?.join(name)),
         _ => Err(reject("must be a new or empty directory")),

@@ -48,8 +48,6 @@ pub enum ErrorKind {
     Corrupt,
     /// A file operation failed. See [`Error::shortage`] and [`Error::must_reopen`].
     Storage,
-    /// An open transaction hides the rest of a requested range. Retry once it has ended.
-    Uncommitted,
 }
 
 impl Error {

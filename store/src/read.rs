@@ -1,13 +1,13 @@
 //! Reads of committed records by offset range.
 
 use std::iter::FusedIterator;
-use std::ops::{Bound, ControlFlow, Range, RangeBounds};
+use std::ops::{Bound, ControlFlow, RangeBounds};
 use std::path::Path;
 
 use alluvium_log_manager::{Isolation, OwnedRecords, ReadOptions, RecordReader};
 use alluvium_record_format::Timestamp;
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::stored_record::{RecordRef, StoredRecord};
 use crate::units::{from_offset, to_offset};
@@ -73,11 +73,9 @@ impl Log {
     /// iterator returns `OutOfRange` instead of skipping records. At lost records it returns
     /// `Corrupt`; see [`Error::missing_offsets`].
     ///
-    /// A range with an end first waits for the pending sync of the records in it. If an open
-    /// transaction hides part of a range that ends at or below the
-    /// [`end_offset`](Self::end_offset), the iterator returns the readable records and then
-    /// `Uncommitted`. Any other range stops at the
-    /// [`readable_end_offset`](Self::readable_end_offset).
+    /// A range with an end first waits for the pending sync of the records in it. An open
+    /// transaction still ends the range early, so a polling consumer must read up to the
+    /// [`readable_end_offset`](Self::readable_end_offset), not the end offset.
     ///
     /// This is not a snapshot: compaction can remove a record whose key is overwritten during the
     /// read. Use [`tail`](Self::tail) to maintain a table while other threads write.
@@ -95,10 +93,7 @@ impl Log {
     /// Returns `OutOfRange` if retention deleted the offset, and `Corrupt` if the record is lost.
     /// Fails if the log cannot be read.
     pub fn get(&self, offset: u64) -> Result<Option<StoredRecord>> {
-        match self.records(offset..=offset).next() {
-            Some(Err(error)) if error.kind() == ErrorKind::Uncommitted => Ok(None),
-            found => found.transpose(),
-        }
+        self.records(offset..=offset).next().transpose()
     }
 
     /// Like [`records`](Self::records), but passes each record to `visit` without allocating.
@@ -150,25 +145,13 @@ impl Log {
             readable = self.readable_end_offset();
             if readable >= end {
                 error = None;
-            } else if error.is_none() && requested == Some(end) {
-                error = Some(self.unreadable(readable..end));
+            } else if error.is_none() {
+                // A closed log publishes nothing more.
+                error = self.raw.cleaning_view().err().map(Error::from);
             }
         }
         let range = below(requested.map_or(readable, |end| end.min(readable)));
         (range.map(|range| self.open_reader(committed(&range))), error)
-    }
-
-    /// Returns the error for offsets that are synced but not readable.
-    fn unreadable(&self, Range { start, end }: Range<u64>) -> Error {
-        if let Err(closed) = self.raw.cleaning_view() {
-            return closed.into();
-        }
-        let message = format!(
-            "offsets {start}..{end} of {} are not readable, because the transaction at offset \
-             {start} is open; retry later, or read up to `readable_end_offset`",
-            self.name()
-        );
-        Error::new(ErrorKind::Uncommitted, message)
     }
 
     /// Returns a reader that includes the remote segments, if there are any.

@@ -32,6 +32,8 @@ pub(super) struct DeletedFiles {
     snapshots: Vec<PathBuf>,
     /// Whether an attempt to unlink them has failed.
     is_overdue: AtomicBool,
+    /// Held during an attempt, so that a failure is never recorded after the success.
+    is_unlinked: Mutex<bool>,
 }
 
 impl PendingDeletions {
@@ -53,9 +55,9 @@ impl PendingDeletions {
         self.all().into_iter().filter(|files| files.is_overdue.load(Ordering::Acquire)).collect()
     }
 
-    /// Releases `files` after their deletion. Returns whether they were still waiting.
-    fn forget(&self, files: &Arc<DeletedFiles>) -> bool {
-        self.0.lock().files.extract_if(.., |kept| Arc::ptr_eq(kept, files)).count() > 0
+    /// Releases `files` after their deletion.
+    fn forget(&self, files: &Arc<DeletedFiles>) {
+        self.0.lock().files.retain(|kept| !Arc::ptr_eq(kept, files));
     }
 
     /// Releases all current and future entries without deleting their files.
@@ -66,7 +68,12 @@ impl PendingDeletions {
 
 impl DeletedFiles {
     pub(super) const fn new(segments: Vec<Arc<Segment>>, snapshots: Vec<PathBuf>) -> Self {
-        Self { segments, snapshots, is_overdue: AtomicBool::new(false) }
+        Self {
+            segments,
+            snapshots,
+            is_overdue: AtomicBool::new(false),
+            is_unlinked: Mutex::new(false),
+        }
     }
 
     fn unlink(&self, io: &Io) -> Result<(), LogError> {
@@ -97,15 +104,20 @@ impl Shared {
 
     /// Unlinks `files`. They stay pending after a failure.
     pub(super) fn unlink(&self, files: &Arc<DeletedFiles>) -> Result<(), LogError> {
+        let mut is_unlinked = files.is_unlinked.lock();
+        if *is_unlinked {
+            return Ok(());
+        }
         self.health.check()?;
         let (log, segments, bytes) = (self.name(), files.segments.len(), bytes_of(&files.segments));
         let _span = tracing::info_span!("delete_files", log, segments, bytes).entered();
         let unlinked = files.unlink(self.dir.io()).map_err(|error| self.failed(error));
         match &unlinked {
-            Ok(()) if self.pending_deletions.forget(files) => {
+            Ok(()) => {
+                *is_unlinked = true;
+                self.pending_deletions.forget(files);
                 self.health.tasks().succeeded(TaskKind::Deletion, log, segments as u64);
             }
-            Ok(()) => {}
             Err(error) => {
                 files.is_overdue.store(true, Ordering::Release);
                 self.record_failure(TaskKind::Deletion, error);

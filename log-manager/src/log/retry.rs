@@ -53,7 +53,8 @@ impl Shared {
     }
 
     pub(super) fn record_failure(&self, kind: TaskKind, error: &LogError) {
-        if !matches!(error, LogError::Closed { .. }) {
+        // A deleted log would be listed as failing forever.
+        if !matches!(self.check_open(), Err(LogError::Closed { .. })) {
             self.health.tasks().failed(kind, self.name(), error);
             let error: &dyn std::error::Error = error;
             tracing::warn!(log = self.name(), task = %kind, error, "background work failed");

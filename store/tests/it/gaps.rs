@@ -328,15 +328,14 @@ fn a_transaction_whose_marker_is_lost_is_not_taken_for_committed() {
 }
 
 #[test]
-fn the_partial_directory_of_a_failed_backup_does_not_block_the_next() {
+fn a_backup_leaves_the_partial_directory_of_another_alone() {
     let (_dir, store, _log) = filled(Config::new());
     let backups = tempfile::tempdir().unwrap();
     let (copy, partial) = (backups.path().join("copy"), backups.path().join("copy.partial"));
     fs::create_dir_all(partial.join("log-0")).unwrap();
     store.backup(&copy).unwrap_err();
-    std::os::unix::fs::symlink("alluvium-abandoned", partial.join("alluvium-abandoned")).unwrap();
-    store.backup(&copy).unwrap();
-    assert!(!partial.exists());
+    store.backup(&copy).unwrap_err();
+    assert!(partial.join("log-0").exists());
 }
 
 #[test]

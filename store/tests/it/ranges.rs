@@ -4,7 +4,7 @@ use alluvium_store::log_manager::LeaderRequest;
 use alluvium_store::record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord,
 };
-use alluvium_store::{ErrorKind, Log, Record};
+use alluvium_store::{Log, Record};
 
 use crate::support::open;
 
@@ -47,7 +47,7 @@ fn a_polling_consumer_sees_every_record_of_a_concurrent_writer() {
 }
 
 #[test]
-fn an_open_transaction_fails_only_a_range_of_existing_offsets() {
+fn an_open_transaction_ends_a_range_at_the_readable_end_offset() {
     let (_dir, _store, log) = open();
     log.append([Record::unkeyed("before")]).unwrap();
     let mut open = log.transaction();
@@ -56,10 +56,10 @@ fn an_open_transaction_fails_only_a_range_of_existing_offsets() {
     let read = |range| -> Vec<_> {
         log.records(range).map(|it| it.map(|it| it.offset).map_err(|it| it.kind())).collect()
     };
-    assert_eq!(read(0..3), [Ok(0), Err(ErrorKind::Uncommitted)]);
-    assert_eq!(read(2..3), [Err(ErrorKind::Uncommitted)]);
+    assert_eq!(read(0..3), [Ok(0)]);
+    assert_eq!(read(2..3), []);
     assert_eq!([read(0..1), read(0..u64::MAX), read(3..3)], [vec![Ok(0)], vec![Ok(0)], vec![]]);
-    assert_eq!(log.scan(..=2, |_| {}).unwrap_err().kind(), ErrorKind::Uncommitted);
+    assert_eq!((log.readable_end_offset(), log.end_offset()), (1, 3));
     assert!(log.get(2).unwrap().is_none());
     open.commit().unwrap();
     assert_eq!(read(0..4), [Ok(0), Ok(1), Ok(2)]);
