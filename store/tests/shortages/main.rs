@@ -1,0 +1,121 @@
+//! Injects each shortage at each system call of a running store, removes it, and checks that the
+//! store recovers by itself.
+//!
+//! By default a seeded sample of the calls fails. `ALLUVIUM_SHORTAGES=all` fails every call, and a
+//! number sets the sample's size. `ALLUVIUM_SEED` changes the seed.
+#![cfg(target_os = "linux")]
+
+mod injector;
+mod world;
+
+use std::env;
+use std::time::{Duration, Instant};
+
+use alluvium_store::{Durability, ErrorKind, Options, Store, TaskKind};
+
+use injector::{Injector, SHORTAGES};
+use world::{STEPS, World};
+
+/// The number of faults per kind of store.
+const DEFAULT_SAMPLE: usize = 60;
+
+#[derive(Clone, Copy, Debug)]
+struct Fault {
+    step: usize,
+    errno: i32,
+    call: u64,
+    persists: bool,
+}
+
+/// One test, because the logs of a process share a background thread, which needs the filter too.
+#[test]
+fn a_store_recovers_from_a_shortage_at_any_call_without_a_reopen() {
+    let seed = env::var("ALLUVIUM_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let injector = Injector::install();
+    run(&injector, "synced", seed, |_| Store::options());
+    run(&injector, "buffered", seed, |_| Store::options().durability(Durability::Buffered));
+    #[cfg(feature = "tiered")]
+    run(&injector, "tiered", seed, |bucket| Store::options().tiered_storage(bucket));
+}
+
+fn run(injector: &Injector, kind: &str, seed: u64, options: fn(&str) -> Options) {
+    // On a disk, the run would spend its time in fsync.
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let mut world =
+        World::new(dir.path(), options(dir.path().join("bucket").to_str().unwrap()), seed);
+    let mut faults = list_faults(injector, &mut world);
+    let total = faults.len();
+    fastrand::Rng::with_seed(seed).shuffle(&mut faults);
+    faults.truncate(match env::var("ALLUVIUM_SHORTAGES").as_deref() {
+        Ok("all") => total,
+        Ok(count) => count.parse().unwrap(),
+        Err(_) => DEFAULT_SAMPLE,
+    });
+    let (mut injected, mut refused, started) = (0, 0, Instant::now());
+    for &fault in &faults {
+        let (name, step) = STEPS[fault.step];
+        let _context = OnPanic(format!("{kind} store, seed {seed}, {name}: {fault:?}"));
+        injector.arm(fault.errno, fault.call, fault.persists);
+        let result = step(&mut world);
+        if fault.persists {
+            // Lets the timers fire during the shortage.
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        injected += usize::from(injector.disarm() > fault.call);
+        if let Err(error) = result {
+            assert!(error.kind() == ErrorKind::Storage && error.shortage().is_some(), "{error:?}");
+            assert_eq!(
+                error.is_storage_full(),
+                [libc::ENOSPC, libc::EDQUOT].contains(&fault.errno)
+            );
+            refused += 1;
+        }
+        world.check();
+    }
+    println!(
+        "{kind}: {injected} of {total} faults injected; {refused} failed a call, in {:.0?}",
+        started.elapsed()
+    );
+    assert!(refused > faults.len() / 5, "only {refused} of {} faults failed a call", faults.len());
+    check_background_work(&mut world);
+}
+
+/// Runs each step undisturbed, and returns a fault for each call that it or a background thread
+/// made.
+fn list_faults(injector: &Injector, world: &mut World) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for errno in SHORTAGES {
+        for (step, (_, run)) in STEPS.iter().enumerate() {
+            injector.arm(errno, u64::MAX, false);
+            run(world).unwrap();
+            for call in 0..injector.disarm() {
+                faults.extend([false, true].map(|persists| Fault { step, errno, call, persists }));
+            }
+            world.check();
+        }
+    }
+    faults
+}
+
+/// Checks that the workload makes the background tasks work, and that it survives a reopen.
+fn check_background_work(world: &mut World) {
+    for (name, step) in STEPS.iter().chain(&STEPS[..STEPS.len() - 1]) {
+        step(world).expect(name);
+        world.check();
+    }
+    let health = world.store().health();
+    for kind in [TaskKind::Deletion, TaskKind::Compaction] {
+        assert!(health.task(kind).unwrap().progress > 0, "{health:?}");
+    }
+}
+
+/// Prints its text if the thread panics.
+struct OnPanic(String);
+
+impl Drop for OnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("in {}", self.0);
+        }
+    }
+}
