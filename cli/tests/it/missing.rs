@@ -1,6 +1,9 @@
 //! Lost segments in `verify`, `doctor`, `backup` and `salvage`, and gaps that are valid.
 
 use alluvium_log_manager::{LeaderEpoch, Log, LogConfig, MissingOffsets, Offset, ReadOptions};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, ProducerEpoch, ProducerId, Sequence, SimpleRecord,
+};
 use alluvium_recovery::{DurableOffset, Io};
 
 use crate::fixture::{Host, POINTS, batch, batch_of, file};
@@ -95,6 +98,47 @@ fn a_gap_between_segments_is_valid_if_kafka_may_have_compacted_the_topic() {
         for line in ["backup d/t-0 b", "restore b r", "verify r"] {
             host.exits(0, line);
         }
+    }
+}
+
+#[test]
+fn a_long_run_of_segments_that_compaction_emptied_is_valid() {
+    let host = Host::new();
+    for base in 0..30 {
+        host.write(&format!("s/t-0/{base:020}.log"), "");
+    }
+    host.write(&format!("s/t-0/{:020}.log", 30), batch(30));
+    assert!(matches!(&losses(&host, "s")[..], [it] if it.contains("0..30")));
+    host.write(&format!("s/t-0/{:020}.log", 30), batch(31));
+    assert_eq!(losses(&host, "s"), [""; 0]);
+}
+
+#[test]
+fn a_truncation_inside_a_batch_is_told_from_a_lost_batch_without_the_ledger() {
+    for is_truncated in [true, false] {
+        let host = Host::new();
+        let log = Log::open(host.path("s/t-0"), LogConfig::default()).unwrap();
+        let append = |offset: i32, count| {
+            let settings = BatchSettings::new(Offset::new(offset.into()));
+            let (id, sequence) = (ProducerId::new(7), Some(Sequence::new(offset)));
+            let mut batch =
+                BatchBuilder::new(settings.producer(id, ProducerEpoch::default(), sequence));
+            for _ in 0..count {
+                batch.append(&SimpleRecord::new()).unwrap();
+            }
+            log.append_as_follower(batch.finish().unwrap(), LeaderEpoch::new(1)).unwrap();
+        };
+        append(0, 3);
+        let size = log.size_bytes();
+        append(3, 2);
+        if is_truncated {
+            log.truncate_to(Offset::new(4)).unwrap();
+        }
+        log.roll().unwrap();
+        log.close().unwrap();
+        host.edit(&format!("s/t-0/{:020}.log", 0), |log| log.truncate(size.try_into().unwrap()));
+        drop(std::fs::remove_file(host.path("s/t-0").join(MissingOffsets::FILE_NAMES[0])));
+        assert_eq!(losses(&host, "s").is_empty(), is_truncated);
     }
 }
 

@@ -30,7 +30,22 @@ impl Evidence<'_> {
         offset: Offset,
     ) -> Result<Option<MissingOffsets>, LogError> {
         let Some(gap) = scan.gap_at(offset)? else { return Ok(None) };
-        self.decide(gap, offset, |ledger| scan.is_sparse_near(offset, ledger))
+        self.decide(gap.clone(), offset, |ledger| scan.explains(&gap, ledger))
+    }
+
+    /// Appends the losses at the sorted `offsets` to `found`, each one once.
+    pub(crate) fn add_missing_at(
+        &self,
+        scan: &Scan<'_>,
+        offsets: &[Offset],
+        found: &mut Vec<MissingOffsets>,
+    ) -> Result<(), LogError> {
+        for &offset in offsets {
+            if found.last().is_none_or(|last| last.offsets.end <= offset) {
+                found.extend(self.missing_at(scan, offset)?);
+            }
+        }
+        Ok(())
     }
 
     /// Returns all losses between the segments that end after `start`.
@@ -45,8 +60,8 @@ impl Evidence<'_> {
             let Some(gap) = (base > done).then(|| scan.gap_at(last)).transpose()?.flatten() else {
                 continue;
             };
-            let is_sparse = |ledger: &Ledger| scan.is_sparse_near(last, ledger);
-            while let Some(missing) = self.decide(gap.clone(), done, is_sparse)? {
+            let is_explained = |ledger: &Ledger| scan.explains(&gap, ledger);
+            while let Some(missing) = self.decide(gap.clone(), done, is_explained)? {
                 done = missing.offsets.end;
                 found.push(missing);
             }
@@ -62,7 +77,7 @@ impl Evidence<'_> {
         &self,
         gap: Range<Offset>,
         offset: Offset,
-        is_sparse: impl FnOnce(&Ledger) -> Result<bool, LogError>,
+        is_explained: impl FnOnce(&Ledger) -> Result<bool, LogError>,
     ) -> Result<Option<MissingOffsets>, LogError> {
         let unaccepted = self.ledger.unaccepted(gap, offset);
         let Some(gap) = unaccepted.filter(|gap| !self.ledger.explains(gap.clone())) else {
@@ -72,7 +87,7 @@ impl Evidence<'_> {
         let mut ledger = self.ledger.clone();
         let cleaned = read_cleaner_checkpoint(self.io, self.partition)?;
         ledger.compacted_below = ledger.compacted_below.max(cleaned);
-        if ledger.explains(gap.clone()) || is_sparse(&ledger)? || (self.compacts)()? {
+        if ledger.explains(gap.clone()) || is_explained(&ledger)? || (self.compacts)()? {
             return Ok(None);
         }
         Ok(Some(describe(self.partition, gap, self.flushed)))

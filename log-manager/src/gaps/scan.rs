@@ -5,11 +5,12 @@ use std::ops::Range;
 use std::path::Path;
 
 use alluvium_record_format::{BatchHeader, Entries, Entry, Offset, Position, ProducerId};
-use alluvium_segment::{BatchWalker, WalkStep};
+use alluvium_recovery::read_snapshot;
+use alluvium_segment::{BatchWalker, FileKind, Io, SegmentFileName, WalkStep};
 
 use super::Ledger;
-use crate::LogError;
 use crate::reader::SegmentFile;
+use crate::{LogError, StoredConfig};
 
 /// The number of segments on each side of a gap that are searched for other gaps.
 const NEIGHBOURS: usize = 8;
@@ -45,15 +46,48 @@ impl Scan<'_> {
         Ok(Some(start..self.bases[next]))
     }
 
-    /// Returns whether batches near `offset` skip offsets in a way that `ledger` does not explain.
-    /// A lost file cannot cause that, so the log has been compacted, imported or salvaged.
-    pub(crate) fn is_sparse_near(&self, offset: Offset, ledger: &Ledger) -> Result<bool, LogError> {
-        let center = self.floor(offset).unwrap_or(0);
-        let mut near: Vec<_> = (center.saturating_sub(NEIGHBOURS)
-            ..self.bases.len().min(center + NEIGHBOURS + 1))
-            .collect();
-        near.sort_by_key(|index| index.abs_diff(center));
-        for index in near {
+    /// Returns whether the files around `gap` show that a log operation left it.
+    pub(crate) fn explains(&self, gap: &Range<Offset>, ledger: &Ledger) -> Result<bool, LogError> {
+        Ok(self.is_sparse_near(gap, ledger)? || self.is_truncated_batch(gap)?)
+    }
+
+    /// Returns whether a broker truncated inside a batch and then rolled. The gap is then shorter
+    /// than a batch, and the producer snapshot of that roll has no batch in it.
+    fn is_truncated_batch(&self, gap: &Range<Offset>) -> Result<bool, LogError> {
+        // A store never truncates, and its plain batches are not in the producer snapshot.
+        let is_kafka = !self.dir.join(StoredConfig::FILE_NAME).exists();
+        let Some(index) = self.floor(gap.start).filter(|_| is_kafka) else { return Ok(false) };
+        let Some(mut walker) = self.walk(index)? else { return Ok(false) };
+        let mut longest = 0;
+        while walker.position().get() < SAMPLE_BYTES
+            && let WalkStep::Entry(head) = walker.step()?
+        {
+            // The snapshot would not show a lost transaction marker either.
+            let header = head
+                .header
+                .filter(|it| it.producer_id().is_some() && !it.attributes().is_transactional());
+            let Some(header) = header else { return Ok(false) };
+            longest = longest.max(header.last_offset_delta());
+        }
+        if gap.end.get().saturating_sub(gap.start.get()) > longest.into() {
+            return Ok(false);
+        }
+        let name = SegmentFileName::new(gap.end, FileKind::Snapshot).to_string();
+        match read_snapshot(&Io::new(), &self.dir.join(name)) {
+            Err(error) if error.is_not_found() || error.damage().is_some() => Ok(false),
+            read => Ok(read?
+                .iter()
+                .filter_map(|it| it.last_batch())
+                .all(|it| it.last_offset < gap.start)),
+        }
+    }
+
+    /// Returns whether batches near `gap` skip offsets in a way that `ledger` does not explain. A
+    /// lost file cannot cause that, so the log has been compacted, imported or salvaged.
+    fn is_sparse_near(&self, gap: &Range<Offset>, ledger: &Ledger) -> Result<bool, LogError> {
+        let [before, next] = [gap.start, gap.end].map(|offset| self.floor(offset).unwrap_or(0));
+        let earlier = (0..=before).rev().take(NEIGHBOURS);
+        for index in (next..self.bases.len()).take(NEIGHBOURS).chain(earlier) {
             let Some(mut walker) = self.walk(index)? else { continue };
             let mut next = self.bases[index];
             while walker.position().get() < SAMPLE_BYTES
@@ -126,7 +160,7 @@ impl Scan<'_> {
     }
 }
 
-/// Like [`Scan::is_sparse_near`], for the first `batches` of a segment that starts at `base`.
+/// Like `Scan::is_sparse_near`, for the first `batches` of a segment that starts at `base`.
 pub(crate) fn has_sparse_batch(batches: &[u8], base: Offset, ledger: &Ledger) -> bool {
     let mut next = base;
     Entries::new(batches, Position::new(0)).map_while(Result::ok).any(|entry| {

@@ -17,13 +17,13 @@ impl Shared {
 
     /// Stores the durable offset after a sync. The caller holds the flush lock.
     pub(super) fn store_durable_offset(&self) {
-        if self.keeps_corruption {
-            // A gap below the stored offset that is not in the ledger counts as a loss.
-            self.save_gaps();
+        if !self.keeps_corruption {
+            return;
         }
-        if self.keeps_corruption
-            && let Err(error) =
-                DurableOffset::write(self.dir.io(), &self.dir.path(), self.commits.durable())
+        // A gap below the stored offset that is not in the ledger counts as a loss.
+        self.save_gaps();
+        if let Err(error) =
+            DurableOffset::write(self.dir.io(), &self.dir.path(), self.commits.durable())
         {
             // The previous offset is still a lower bound, and the next sync tries again.
             tracing::debug!(log = self.name(), %error, "cannot store the durable offset");

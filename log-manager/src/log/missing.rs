@@ -194,12 +194,7 @@ impl Shared {
         let suspects = self.suspects();
         if !suspects.is_empty() && !self.compacts() {
             self.with_evidence(self.gaps.flushed, |evidence, scan| {
-                for offset in suspects {
-                    if found.last().is_none_or(|last| last.offsets.end <= offset) {
-                        found.extend(evidence.missing_at(scan, offset)?);
-                    }
-                }
-                Ok(())
+                evidence.add_missing_at(scan, &suspects, &mut found)
             })?;
         }
         let mut current = self.gaps.current.lock();

@@ -19,6 +19,7 @@ use crate::Isolation;
 /// ```
 #[derive(Clone, Debug)]
 #[must_use]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct ReadOptions {
     pub(super) start: Option<Offset>,
     pub(super) end: Offset,
