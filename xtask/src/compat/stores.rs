@@ -53,9 +53,11 @@ const CONFIG_KEYS: [&str; 14] = [
 /// Checks each bucket, and then each store. The restores come first, because opening the tiered
 /// store changes its bucket.
 pub(super) fn check(work: &Path, alluvium: &Alluvium, tally: &mut Tally) {
+    for bucket in ["backup-bucket", TIERED_BUCKET] {
+        tally.check(bucket, cli::verify_bucket(alluvium, &work.join(bucket)));
+    }
     for (name, bucket, options) in RESTORES {
-        let result = cli::verify_bucket(alluvium, &work.join(bucket))
-            .and_then(|()| restore(work, alluvium, name, bucket, options))
+        let result = restore(work, alluvium, name, bucket, options)
             .and_then(|dir| check_store(&dir, alluvium));
         tally.check(name, result);
     }
