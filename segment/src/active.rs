@@ -76,6 +76,7 @@ impl Birth {
 /// ```
 #[derive(Debug)]
 #[doc(alias = "LogSegment")]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct ActiveSegment {
     segment: Arc<Segment>,
     config: SegmentConfig,

@@ -72,8 +72,8 @@ impl Log {
     ///
     /// Returns `InvalidInput` and writes nothing if the batch is too large, a timestamp is out of
     /// range, or a record for a compacted log has no key. A [shortage](Error::shortage) also writes
-    /// nothing. If the store [must be reopened](Error::must_reopen), the batch is either complete or
-    /// absent.
+    /// nothing. If the store [must be reopened](Error::must_reopen), the batch is either complete
+    /// or absent.
     pub fn append<'a>(&self, records: impl IntoIterator<Item = Record<'a>>) -> Result<u64> {
         let write = |batch: &mut [u8], _| self.write(batch, request(&self.raw));
         let offsets =

@@ -57,7 +57,7 @@ impl Reserve {
         }
     }
 
-    /// Returns the guard that an append holds while it writes. Free space goes to the reserve first.
+    /// Returns the guard that an append holds while it writes. First refills the reserve.
     pub(crate) fn admit_append(&self) -> RwLockReadGuard<'_, ()> {
         let guard = self.barrier.read();
         self.refill();

@@ -6,7 +6,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{
     CheckpointKind, DurableOffset, FileError, MetaProperties, OffsetCheckpoint,
 };
-use alluvium_segment::Io;
+use alluvium_segment::{Io, SegmentFileName, Suffix};
 
 use super::{Ledger, MissingOffsets, Scan, StartFile};
 use crate::{CleanupPolicy, LogConfig, LogError, LogState, PartitionPath};
@@ -108,8 +108,8 @@ pub(crate) struct StartEvidence<'a> {
     pub(crate) first_epoch: Option<Offset>,
     /// Whether the log start offset stays in place when local segments are deleted.
     pub(crate) is_tiered: bool,
-    /// Whether an index or a producer snapshot is below the first segment.
-    pub(crate) has_leftovers: bool,
+    /// The files below the first segment, as they were before recovery.
+    pub(crate) leftovers: Vec<SegmentFileName>,
 }
 
 impl StartEvidence<'_> {
@@ -134,12 +134,14 @@ impl StartEvidence<'_> {
             return Ok(None);
         };
         let Some(gap) = self.ledger.unaccepted(start..self.first, start) else { return Ok(None) };
+        let has = |suffix| self.leftovers.iter().any(|name| name.suffix == suffix);
         let is_lost = match config()? {
             Some(config) if config.remote_storage() => recorded == Some(checkpoint),
             _ if recorded.is_some() => true,
-            Some(config) if keeps_everything(&config) => true,
+            // A deletion by offset can be interrupted before the leader epochs are written.
+            Some(config) if keeps_everything(&config) => self.state.clean || !has(Suffix::Deleted),
             // The leader epochs are written after retention, so a crash can leave them stale.
-            Some(_) => self.state.clean && self.has_leftovers,
+            Some(_) => self.state.clean && has(Suffix::None),
             None => false,
         };
         Ok(is_lost.then(|| describe(self.partition, gap, self.flushed)))

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileAction, FileError, read_epochs};
-use alluvium_segment::{Io, SegmentFileName, Suffix};
+use alluvium_segment::{Io, SegmentFileName};
 
 use super::{Evidence, Ledger, MissingOffsets, Scan, StartEvidence, StartFile, flushed_offset};
 use crate::{
@@ -50,8 +50,8 @@ impl DirGaps {
         Ok(self.missing_start(first)?.into_iter().chain(between).collect())
     }
 
-    /// Returns the synced offsets past the `end` of a store's log. The store leaves that gap when it
-    /// opens the log, whereas a broker reuses the offsets.
+    /// Returns the synced offsets past the `end` of a store's log. The store leaves that gap when
+    /// it opens the log, whereas a broker reuses the offsets.
     #[cfg(feature = "repair")]
     pub(crate) fn missing_tail<E: From<FileError>>(
         &self,
@@ -79,7 +79,8 @@ impl DirGaps {
         };
         let (file, state) = (StartFile::read(&io, dir)?, self.state(&io)?);
         let flushed = flushed_offset(&io, partition, state)?;
-        let has_leftovers = first_epoch < Some(first) && self.has_files_below(first)?;
+        let leftovers =
+            if first_epoch < Some(first) { self.files_below(first)? } else { Vec::new() };
         let ledger = &Ledger::read(&io, dir)?;
         let evidence = StartEvidence {
             partition,
@@ -90,7 +91,7 @@ impl DirGaps {
             first,
             first_epoch,
             is_tiered: partition.has_catalog(),
-            has_leftovers,
+            leftovers,
         };
         let missing = evidence.decide(|| {
             let (config, is_certain) = self.config()?;
@@ -141,17 +142,16 @@ impl DirGaps {
         Ok(self.config.get_or_init(|| summarize(&config)))
     }
 
-    fn has_files_below(&self, first: Offset) -> Result<bool, FileError> {
+    fn files_below(&self, first: Offset) -> Result<Vec<SegmentFileName>, FileError> {
         let dir = self.partition.path();
         let failed = |error| FileError::io(dir, FileAction::List, error);
+        let mut files = Vec::new();
         for entry in fs::read_dir(dir).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
             let name = name.to_str().and_then(SegmentFileName::parse);
-            if name.is_some_and(|name| name.offset < first && name.suffix == Suffix::None) {
-                return Ok(true);
-            }
+            files.extend(name.filter(|name| name.offset < first));
         }
-        Ok(false)
+        Ok(files)
     }
 }
 

@@ -178,7 +178,7 @@ impl Shared {
             first,
             first_epoch: if file.is_some() { self.gaps.first_epoch } else { recovered_epoch },
             is_tiered: self.is_tiered(),
-            has_leftovers: self.removed_files().any(|name| name.offset < first),
+            leftovers: self.removed_files().filter(|name| name.offset < first).collect(),
         };
         let start = evidence.decide(|| Ok(Some((**self.config.load()).clone())))?;
         ledger.lost_start = start.as_ref().filter(|it| it.was_flushed).map(|it| it.offsets.clone());
@@ -224,7 +224,8 @@ impl Shared {
         let ends = report.recovered.iter().map(|it| it.next_offset).filter(|it| !is_base(it));
         // Recovery can continue a log after a lost tail.
         let tail = report.warnings.first().map(|_| Offset::new(active.get().saturating_sub(1)));
-        let removed = self.removed_files().map(|name| name.offset);
+        let removed =
+            self.removed_files().filter(|it| it.suffix == Suffix::None).map(|it| it.offset);
         let mut suspects: Vec<_> = empty.chain(ends).chain(tail).chain(removed).collect();
         suspects.retain(|offset| (self.local_log_start()..active).contains(offset));
         suspects.sort_unstable();
@@ -235,9 +236,7 @@ impl Shared {
     /// Returns the files that the load deleted, such as orphaned indexes and producer snapshots.
     fn removed_files(&self) -> impl Iterator<Item = SegmentFileName> {
         self.load_report.steps.iter().filter_map(|step| match step.change {
-            Change::Remove(name) | Change::MarkDeleted(name) if name.suffix == Suffix::None => {
-                Some(name)
-            }
+            Change::Remove(name) | Change::MarkDeleted(name) => Some(name),
             _ => None,
         })
     }

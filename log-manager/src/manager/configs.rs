@@ -147,7 +147,7 @@ impl Shared {
             match &stored {
                 Ok(()) => self.tasks.succeeded(TaskKind::Checkpoint, StoredConfig::FILE_NAME, 0),
                 Err(error) => {
-                    self.tasks.failed(TaskKind::Checkpoint, StoredConfig::FILE_NAME, error)
+                    self.tasks.failed(TaskKind::Checkpoint, StoredConfig::FILE_NAME, error);
                 }
             }
             warn_unstored(stored);

@@ -4,6 +4,7 @@
 //! By default a seeded sample of the calls fails. `ALLUVIUM_SHORTAGES=all` fails every call, and a
 //! number sets the sample's size. `ALLUVIUM_SEED` changes the seed.
 #![cfg(target_os = "linux")]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports the faults")]
 
 mod injector;
 mod world;

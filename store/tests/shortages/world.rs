@@ -148,7 +148,9 @@ impl World {
             return transaction.abort();
         }
         transaction.commit()?;
-        written.into_iter().for_each(|(offset, entry)| self.acknowledge(LEDGER, offset, entry));
+        for (offset, entry) in written {
+            self.acknowledge(LEDGER, offset, entry);
+        }
         Ok(())
     }
 
