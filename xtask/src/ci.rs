@@ -75,6 +75,8 @@ fn fault_stages(stages: &mut Stages) {
     stages.run("faults", "cargo xtask cluster --faults 5", crate::cluster::faults::run_short);
     let kill = flags::Kill { rounds: None, budget: Some(15), seed: None, append_to: None };
     stages.run("kill", "cargo xtask kill --budget 15", || kill::run(&kill));
+    let sample = flags::Shortages { faults: None, all: false, seed: None };
+    stages.run("shortages", "cargo xtask shortages", || crate::shortages::run(&sample));
     match power_cut::missing() {
         Some(reason) => stages.skip("power-cut", &reason),
         None => stages.run("power-cut", "cargo xtask power-cut", || {

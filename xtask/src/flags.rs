@@ -158,6 +158,15 @@ xflags::xflags! {
         }
         /// Runs the kernel TLS tests on two Debian kernels under QEMU.
         cmd ktls {}
+        /// Fails the system calls of a running store for lack of space, descriptors or memory.
+        cmd shortages {
+            /// Faults per kind of store; default 600.
+            optional --faults count: u64
+            /// Injects every shortage at every call.
+            optional --all
+            /// The seed of the workload and the sample; default 1.
+            optional --seed seed: u64
+        }
         /// Checks with `strace` that a 1 GiB fetch uses `sendfile`, and copies only over TLS.
         cmd strace {
             /// MiB to fetch; default 1024.

@@ -45,6 +45,7 @@ mod replay_compaction;
 mod schedules;
 mod schemas;
 mod semver;
+mod shortages;
 mod simulate;
 mod spec;
 mod stage;
@@ -98,6 +99,7 @@ fn run(command: flags::XtaskCmd) -> anyhow::Result<()> {
         Cmd::Inject(inject) => inject::run(&inject),
         Cmd::Kill(kill) => kill::run(&kill),
         Cmd::PowerCut(flags) => power_cut::run(&flags),
+        Cmd::Shortages(flags) => shortages::run(&flags),
         Cmd::Ktls(_) => ktls::run(),
         Cmd::Strace(strace) => strace::run(strace.mib),
         Cmd::Clients(clients) => clients::run(&clients),
