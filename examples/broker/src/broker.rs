@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
 use alluvium_log_manager::{
-    ConfigError, LogManager, ManagerError, ManagerOptions, StartReport, SystemClock,
+    ConfigError, LogManager, ManagerError, ManagerOptions, ShortagePolicy, StartReport, SystemClock,
 };
 use alluvium_recovery::FileError;
 use tokio::net::TcpSocket;
@@ -379,7 +379,7 @@ impl Storage {
             options = options.topic(topic, config);
         }
         // No other replica can take over from a full disk.
-        options = options.shortage_policy(alluvium_log_manager::ShortagePolicy::Retry);
+        options = options.shortage_policy(ShortagePolicy::Retry);
         let (manager, report) = options.start().map_err(fail("load the logs", Reason::Logs))?;
         configs.sync();
         let topics = Topics::load(manager.clone(), configs)
