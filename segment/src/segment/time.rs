@@ -2,6 +2,7 @@
 
 mod search;
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
@@ -123,6 +124,38 @@ impl Segment {
             return Ok(entry);
         }
         *known = Largest::Known(largest);
+        Ok(largest)
+    }
+
+    /// Like [`max_timestamp`](Self::max_timestamp), but checks the result against its batch,
+    /// because the time index has no checksum. Scans the segment if they differ.
+    ///
+    /// The result is never lower, and is unchanged if the batches are corrupt or lost.
+    ///
+    /// # Errors
+    ///
+    /// Returns the failure to read the segment.
+    pub fn confirm_max_timestamp(&self) -> Result<Option<TimeEntry>, SegmentError> {
+        let Some(indexed) = self.max_timestamp()? else { return Ok(None) };
+        let mut largest = Some(indexed);
+        let scanned = self.batch_of(indexed.offset).and_then(|batch| {
+            if batch.is_none_or(|batch| batch.max_timestamp != Some(indexed.timestamp)) {
+                self.for_each_batch(|batch| {
+                    note_timestamp(&mut largest, batch);
+                    true
+                })?;
+            }
+            Ok(())
+        });
+        match scanned {
+            Err(SegmentError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+            Err(error) if !error.is_corruption() => return Err(error),
+            _ => {}
+        }
+        let mut known = self.largest.lock();
+        if matches!(*known, Largest::Known(entry) if entry == Some(indexed)) {
+            *known = Largest::Known(largest);
+        }
         Ok(largest)
     }
 
