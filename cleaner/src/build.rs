@@ -79,6 +79,7 @@ pub(crate) fn build(
         summary: MapSummary::default(),
         queue: Vec::new(),
         replaced: Vec::new(),
+        unindexed: None,
     };
     for (index, segment) in dirty.iter().enumerate() {
         let next = dirty.get(index + 1).map_or(to, |next| next.base_offset());
@@ -88,6 +89,10 @@ pub(crate) fn build(
             break;
         }
         build.summary.latest = Some(Offset::new(next.get().saturating_sub(1)));
+    }
+    // The caller's list of aborted transactions is authoritative.
+    if options.aborted.is_none() {
+        build.confirm_commits(segments)?;
     }
     Ok(build.summary)
 }
@@ -103,9 +108,51 @@ struct MapBuilder<'a> {
     queue: Vec<Hashed>,
     /// Offsets superseded by the records just inserted.
     replaced: Vec<Offset>,
+    /// The offset of the first abort marker that no transaction index lists.
+    unindexed: Option<Offset>,
 }
 
 impl MapBuilder<'_> {
+    /// Fails if the map has aborted records, which would replace committed ones. That happens if a
+    /// transaction index is lost or corrupt.
+    fn confirm_commits(&mut self, segments: &[Arc<Segment>]) -> Result<(), CleanError> {
+        let from = self.summary.latest.unwrap_or(self.options.first_dirty);
+        for segment in overlapping(segments, from, Offset::MAX) {
+            if !self.transactions.has_unconfirmed() {
+                break;
+            }
+            let mut walker = walk(segment, Position::new(0))?;
+            while self.transactions.has_unconfirmed() {
+                let entry = match walker.next_entry() {
+                    // Corruption outside the cleaned range does not prevent compaction.
+                    Err(error) if error.is_corruption() => None,
+                    entry => entry.map_err(CleanError::segment)?,
+                };
+                let Some(entry) = entry else { break };
+                if let Entry::Batch(batch) = entry
+                    && batch.header().attributes().is_control()
+                    && batch.header().last_offset() > from
+                {
+                    self.check_marker(&batch).ok();
+                    self.transactions.confirm(batch.header());
+                }
+            }
+        }
+        let Some(offset) = self.unindexed else { return Ok(()) };
+        let segment = overlapping(segments, offset, Offset::MAX).first();
+        let path = segment.map(|it| it.path(FileKind::TransactionIndex)).unwrap_or_default();
+        Err(CleanError::UnindexedAbort { path, offset })
+    }
+
+    /// Notes an abort marker that no index lists, and returns the control type.
+    fn check_marker(&mut self, batch: &Batch<'_>) -> Result<Option<i16>, Corruption> {
+        let kind = control_type(self.reader, batch, self.options.max_record_bytes)?;
+        if self.transactions.is_unindexed(batch.header(), kind) {
+            self.unindexed.get_or_insert(batch.header().last_offset());
+        }
+        Ok(kind)
+    }
+
     fn segment(
         &mut self,
         segment: &Segment,
@@ -162,7 +209,7 @@ impl MapBuilder<'_> {
     fn entry(&mut self, entry: &Entry<'_>, payload: Option<&[u8]>) -> Result<(), Corruption> {
         match entry {
             Entry::Batch(batch) if batch.header().attributes().is_control() => {
-                let kind = control_type(self.reader, batch, self.options.max_record_bytes)?;
+                let kind = self.check_marker(batch)?;
                 self.transactions.control(batch.header(), kind);
                 self.summary.records += 1;
                 Ok(())

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use alluvium_log_manager::{LogError, ManagerError};
-use alluvium_record_format::{BuildError, Corruption, Position};
+use alluvium_record_format::{BuildError, Corruption, Offset, Position};
 use alluvium_segment::SegmentError;
 use alluvium_sparse_index::IndexError;
 
@@ -88,6 +88,15 @@ pub enum CleanError {
     /// The host cancelled the run. The log is intact.
     #[error("compaction was cancelled")]
     Stopped,
+    /// A transaction index lacks an aborted transaction. Retries fail until it is rebuilt.
+    #[error("{} lacks the abort at offset {offset}; run `alluvium reindex`", path.display())]
+    #[non_exhaustive]
+    UnindexedAbort {
+        /// Path of the `.txnindex` file.
+        path: PathBuf,
+        /// Offset of the abort marker.
+        offset: Offset,
+    },
 }
 
 impl CleanError {
@@ -95,7 +104,7 @@ impl CleanError {
     #[must_use]
     pub const fn is_corruption(&self) -> bool {
         match self {
-            Self::Corrupt { .. } | Self::Rebuild { .. } => true,
+            Self::Corrupt { .. } | Self::Rebuild { .. } | Self::UnindexedAbort { .. } => true,
             Self::Segment { source } => source.is_corruption(),
             _ => false,
         }

@@ -72,6 +72,28 @@ impl Transactions {
         }
     }
 
+    /// Returns whether an abort marker would end batches that were taken for committed.
+    pub(crate) fn is_unindexed(&self, header: &BatchHeader, control_type: Option<i16>) -> bool {
+        let producer = header.producer_id_raw();
+        let is_listed = |Reverse(Aborted(txn)): &Reverse<Aborted>| {
+            txn.producer_id.get() == producer && txn.last_offset == header.last_offset()
+        };
+        control_type == Some(ABORT)
+            && self.committed.contains(&producer)
+            && !self.aborted.contains_key(&producer)
+            && !self.pending.iter().any(is_listed)
+    }
+
+    /// Returns whether any batch was taken for committed before its marker was seen.
+    pub(crate) fn has_unconfirmed(&self) -> bool {
+        !self.committed.is_empty()
+    }
+
+    /// Ends the producer's transaction at a marker after the scanned range.
+    pub(crate) fn confirm(&mut self, header: &BatchHeader) {
+        self.committed.remove(&header.producer_id_raw());
+    }
+
     fn begin_up_to(&mut self, offset: Offset) {
         while let Some(Reverse(Aborted(txn))) = self.pending.peek() {
             if txn.first_offset > offset {
