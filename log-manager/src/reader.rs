@@ -6,6 +6,7 @@ mod decoder;
 mod dir;
 mod error;
 mod log_source;
+mod markers;
 mod missing;
 mod options;
 mod owned;

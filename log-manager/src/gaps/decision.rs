@@ -18,7 +18,8 @@ pub(crate) struct Evidence<'a> {
     pub(crate) ledger: &'a Ledger,
     /// See [`flushed_offset`].
     pub(crate) flushed: Offset,
-    /// Returns whether the topic is compacted. Called last, because it may read the metadata log.
+    /// Returns whether the topic is compacted and has no start file. Called last, because it may
+    /// read the metadata log.
     pub(crate) compacts: &'a dyn Fn() -> Result<bool, LogError>,
 }
 

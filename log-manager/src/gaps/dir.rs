@@ -33,7 +33,8 @@ impl DirGaps {
         bases: Vec<Offset>,
         offset: Offset,
     ) -> Result<Option<MissingOffsets>, LogError> {
-        let is_compacted = self.config.get().is_some_and(|it| it.0.cleanup_policy().compacts());
+        let is_compacted = self.config.get().is_some_and(|it| it.0.cleanup_policy().compacts())
+            && !self.is_tracked();
         let scan = self.scan(bases);
         if is_compacted || scan.gap_at(offset)?.is_none() {
             return Ok(None);
@@ -104,7 +105,12 @@ impl DirGaps {
     }
 
     fn scan(&self, bases: Vec<Offset>) -> Scan<'_> {
-        Scan { dir: self.partition.path(), bases, is_lost: &|_| false }
+        Scan { dir: self.partition.path(), bases, is_lost: &|_| false, is_torn_lost: false }
+    }
+
+    /// Returns whether the ledger covers all compaction by this library.
+    fn is_tracked(&self) -> bool {
+        self.partition.path().join(StartFile::FILE_NAME).exists()
     }
 
     /// Passes the evidence and the checkpointed log start offset to `ask`.
@@ -117,7 +123,7 @@ impl DirGaps {
         let state = self.state(io)?;
         let flushed = flushed_offset(io, partition, state)?;
         let ledger = &Ledger::read(io, partition.path())?;
-        let compacts = &|| Ok(self.config()?.0.cleanup_policy().compacts());
+        let compacts = &|| Ok(!self.is_tracked() && self.config()?.0.cleanup_policy().compacts());
         ask(&Evidence { io, partition, ledger, flushed, compacts }, state.log_start_offset)
     }
 

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::path::Path;
 
-use alluvium_record_format::{BatchHeader, Entries, Entry, Offset, Position, ProducerId};
+use alluvium_record_format::{
+    BatchHeader, CorruptKind, Entries, Entry, Offset, Position, ProducerId,
+};
 use alluvium_recovery::read_snapshot;
 use alluvium_segment::{BatchWalker, FileKind, Io, SegmentFileName, WalkStep};
 
@@ -24,6 +26,8 @@ pub(crate) struct Scan<'a> {
     pub(crate) bases: Vec<Offset>,
     /// Returns whether a file that cannot be found is lost, as opposed to deleted by its owner.
     pub(crate) is_lost: &'a dyn Fn(Offset) -> bool,
+    /// Whether a sealed segment that ends inside a batch has lost the offsets from that batch on.
+    pub(crate) is_torn_lost: bool,
 }
 
 impl Scan<'_> {
@@ -144,6 +148,13 @@ impl Scan<'_> {
                         end = after(head.last_offset);
                     }
                     WalkStep::End => return Ok(Some(end)),
+                    WalkStep::Corrupt(fault)
+                        if matches!(fault.kind(), CorruptKind::Truncated { .. })
+                            && self.is_torn_lost
+                            && position.get() == 0 =>
+                    {
+                        return Ok(Some(end));
+                    }
                     _ => break,
                 }
             }

@@ -6,7 +6,22 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{CompletedTxn, PreparedAppend};
 use alluvium_sparse_index::AbortedTxn;
 
-use super::{Effects, LogError, Shared, Writer};
+use super::{Effects, Log, LogError, Shared, Writer};
+
+impl Log {
+    /// Writes the transaction index entries that a shortage has deferred. They hold back the last
+    /// stable offset. The next flush also writes them.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed`, `Offline`, or the failure to write the index.
+    pub fn index_aborts(&self) -> Result<(), LogError> {
+        let shared = &*self.shared;
+        let mut writer = shared.writer.lock();
+        shared.check_open()?;
+        writer.index_deferred_aborts(shared).map_err(|error| shared.failed(error))
+    }
+}
 
 impl Writer {
     /// Applies the written batches to producer and transaction state.

@@ -113,6 +113,13 @@ pub enum LogError {
         /// The base offset.
         base: Offset,
     },
+    /// Compaction would hide lost records. Restore them, or accept the loss.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Missing {
+        /// The first lost range.
+        source: crate::MissingOffsets,
+    },
 }
 
 /// An error from an append.
@@ -212,6 +219,7 @@ impl LogError {
             | Self::Lock { .. }
             | Self::Offline { .. }
             | Self::Segment { .. }
+            | Self::Missing { .. }
             | Self::File { .. } => ErrorCode::KafkaStorageError,
         }
     }

@@ -1,6 +1,6 @@
 //! Keeps the gap ledger and the start file of an open log current.
 //!
-//! A failed write never fails the operation that caused it. The next flush repeats it.
+//! A failed write fails only a compaction. The next flush repeats it.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -26,6 +26,7 @@ pub(super) struct Gaps {
     /// The flushed offset before recovery.
     pub(super) flushed: Offset,
     pub(super) found_at_open: OnceLock<Vec<MissingOffsets>>,
+    pub(super) end_at_open: OnceLock<Offset>,
 }
 
 #[derive(Debug, Default)]
@@ -71,6 +72,7 @@ impl Gaps {
             first_epoch,
             flushed: if is_full_scan { Offset::MAX } else { flushed_offset(io, partition, state)? },
             found_at_open: OnceLock::new(),
+            end_at_open: OnceLock::new(),
         })
     }
 }
@@ -83,12 +85,13 @@ impl Shared {
         }
     }
 
-    /// Records that the sealed segments are about to be compacted. The next flush stores this.
-    pub(super) fn note_compaction(&self) {
-        let end = self.segments.load().active().base_offset();
+    /// Durably records that the segments below `end` may be compacted.
+    pub(super) fn note_compaction(&self, end: Offset) -> Result<(), FileError> {
         let mut current = self.gaps.current.lock();
         current.ledger.compacted_below = current.ledger.compacted_below.max(end);
         current.known = None;
+        drop(current);
+        self.try_save_gaps()
     }
 
     /// Durably records that the first `count` segments are about to be deleted.

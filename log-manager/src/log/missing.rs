@@ -27,8 +27,13 @@ impl Log {
     pub fn missing_offsets(&self) -> Result<Vec<MissingOffsets>, LogError> {
         let shared = &*self.shared;
         shared.check_open()?;
-        let between = shared.missing_between()?;
-        Ok(self.missing_start().into_iter().chain(between.iter().cloned()).collect())
+        let search = || {
+            shared.with_evidence(Offset::MAX, |evidence, scan| {
+                evidence.missing_from(&shared.with_torn(scan), shared.log_start())
+            })
+        };
+        let between = if shared.may_be_compacted() { Vec::new() } else { confirmed(search)? };
+        Ok(self.missing_start().into_iter().chain(between).collect())
     }
 
     /// Returns the losses that were evident when the log was opened, including unflushed records.
@@ -82,11 +87,15 @@ impl Log {
     /// Starts recording the base offset of the first segment in the partition directory. The log
     /// continues to do so whenever it is reopened.
     ///
-    /// This reveals a lost first segment under any retention config. It costs one `fdatasync` per
-    /// retention pass that deletes segments.
+    /// This reveals a lost first segment under any retention config, and lost segments that the
+    /// cleaner has not reached. It costs one `fdatasync` per retention pass that deletes segments.
     pub fn track_start(&self) {
         let shared = &*self.shared;
         let layout = shared.layout.lock();
+        // A log with a start file has a ledger that covers all of its compaction.
+        if shared.may_be_compacted() && shared.note_compaction(shared.active_base()).is_err() {
+            return;
+        }
         shared.gaps.current.lock().set_start(shared.segments.load().first().base_offset());
         drop(layout);
         shared.save_gaps();
@@ -137,12 +146,36 @@ impl Log {
         if offset < shared.local_log_start() {
             return Ok(self.missing_start().filter(|lost| lost.offsets.contains(&offset)));
         }
-        if offset >= shared.segments.load().active().base_offset() || shared.compacts() {
+        if offset >= shared.segments.load().active().base_offset() || shared.may_be_compacted() {
             return Ok(None);
         }
         let search = || shared.with_evidence(Offset::MAX, |it, scan| it.missing_at(scan, offset));
         // A concurrent truncation or compaction can outdate the segment list of one search.
         search()?.map_or(Ok(None), |_| search())
+    }
+
+    /// Returns the end of the gap that contains `offset`, if the rest of it has been accepted.
+    pub(crate) fn accepted_gap_end(&self, offset: Offset) -> Option<Offset> {
+        let next = Offset::new(offset.get().saturating_add(1));
+        let shared = &*self.shared;
+        let gap = || shared.with_evidence(Offset::MAX, |_, it| shared.with_torn(it).gap_at(offset));
+        let gap = self.is_gap_accepted(offset..next).then(gap)?.ok()??;
+        self.is_gap_accepted(offset..gap.end).then_some(gap.end)
+    }
+
+    /// Returns the base offset after the segment at `base`, if that one ends by `position`.
+    pub(crate) fn base_after(&self, base: Offset, position: u64) -> Option<Offset> {
+        let segments = self.shared.segments.load();
+        let mut following = segments.reaching(base);
+        following
+            .next()
+            .filter(|it| it.base_offset() == base && position >= it.size_bytes().into())?;
+        following.next().map(|next| next.base_offset())
+    }
+
+    /// Returns the log end offset after recovery.
+    pub(crate) fn end_offset_at_open(&self) -> Offset {
+        self.shared.gaps.end_at_open.get().copied().unwrap_or(Offset::MAX)
     }
 
     /// Returns the first loss after `offset`. Searches the log only on the first call.
@@ -190,9 +223,14 @@ impl Shared {
             // The crash interrupted retention. After a clean shutdown this would look like a loss.
             ledger.accept(stale..first);
         }
-        self.gaps.current.lock().ledger = ledger;
+        let mut current = self.gaps.current.lock();
+        current.ledger = ledger;
+        if file.is_some() {
+            current.set_start(first);
+        }
+        drop(current);
         let suspects = self.suspects();
-        if !suspects.is_empty() && !self.compacts() {
+        if !suspects.is_empty() && !self.may_be_compacted() {
             self.with_evidence(self.gaps.flushed, |evidence, scan| {
                 evidence.add_missing_at(scan, &suspects, &mut found)
             })?;
@@ -204,11 +242,9 @@ impl Shared {
                 current.ledger.accept(missing.offsets.clone());
             }
         }
-        if file.is_some() {
-            current.set_start(first);
-        }
         drop(current);
         self.gaps.found_at_open.get_or_init(|| found);
+        self.gaps.end_at_open.get_or_init(|| self.log_end());
         self.save_gaps();
         Ok(())
     }
@@ -242,7 +278,7 @@ impl Shared {
     }
 
     fn missing_between(&self) -> Result<Arc<[MissingOffsets]>, LogError> {
-        if self.compacts() {
+        if self.may_be_compacted() {
             return Ok(Arc::default());
         }
         let search = || {
@@ -253,8 +289,26 @@ impl Shared {
                 Ok(found)
             })
         };
-        // A concurrent truncation or compaction can outdate the segment list of one search.
-        search().and_then(|found| if found.is_empty() { Ok(found) } else { search() })
+        confirmed(search)
+    }
+
+    /// Fails if compaction below `end` would erase the evidence of a loss that is not accepted.
+    pub(super) fn refuse_missing_below(&self, end: Offset) -> Result<(), LogError> {
+        let current = self.gaps.current.lock();
+        let (is_tracked, compacted) = (current.start.is_some(), current.ledger.compacted_below);
+        drop(current);
+        if !is_tracked || compacted >= end {
+            return Ok(());
+        }
+        let from = compacted.max(self.log_start());
+        let found = self.with_evidence(Offset::MAX, |it, scan| it.missing_from(scan, from))?;
+        found.into_iter().next().map_or(Ok(()), |source| Err(LogError::Missing { source }))
+    }
+
+    /// Makes `scan` count the rest of a segment that ends inside a batch as lost. Readers do not,
+    /// because they report the corruption.
+    fn with_torn<'a>(&self, scan: &Scan<'a>) -> Scan<'a> {
+        Scan { bases: scan.bases.clone(), is_torn_lost: self.keeps_corruption, ..*scan }
     }
 
     fn with_evidence<T>(
@@ -267,8 +321,9 @@ impl Shared {
         let ledger = &self.gaps.current.lock().ledger.clone();
         let (io, partition) = (self.dir.io(), &self.partition_path());
         let evidence =
-            Evidence { io, partition, ledger, flushed, compacts: &|| Ok(self.compacts()) };
-        let scan = Scan { dir: partition.path(), bases, is_lost: &|base| self.is_file_lost(base) };
+            Evidence { io, partition, ledger, flushed, compacts: &|| Ok(self.may_be_compacted()) };
+        let is_lost = &|base| self.is_file_lost(base);
+        let scan = Scan { dir: partition.path(), bases, is_lost, is_torn_lost: false };
         ask(&evidence, &scan)
     }
 
@@ -282,11 +337,24 @@ impl Shared {
             && self.check_open().is_ok()
     }
 
-    fn compacts(&self) -> bool {
-        self.config.load().cleanup_policy().compacts()
+    /// Returns whether compaction can have left gaps that the ledger does not cover.
+    pub(super) fn may_be_compacted(&self) -> bool {
+        self.config.load().cleanup_policy().compacts() && self.gaps.current.lock().start.is_none()
+    }
+
+    pub(super) fn active_base(&self) -> Offset {
+        self.segments.load().active().base_offset()
     }
 
     fn partition_path(&self) -> PartitionPath {
         PartitionPath::listed(self.dir.path())
     }
+}
+
+/// Repeats a search that finds a loss. A concurrent truncation or compaction can outdate the
+/// segment list of one search.
+fn confirmed<T: AsRef<[MissingOffsets]>>(
+    search: impl Fn() -> Result<T, LogError>,
+) -> Result<T, LogError> {
+    search().and_then(|found| if found.as_ref().is_empty() { Ok(found) } else { search() })
 }

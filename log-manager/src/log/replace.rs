@@ -138,10 +138,13 @@ impl Shared {
             // The newer records, transaction markers and snapshots that supersede the removed
             // records must be durable first.
             self.sync_producer_state()?;
-            self.flush_all().map(|()| layout)
+            self.flush_all()?;
+            let end = self.active_base();
+            self.refuse_missing_below(end)?;
+            self.note_compaction(end).map_err(|source| self.failed(LogError::File { source }))?;
+            Ok(layout)
         });
         let mut layout = ready.inspect_err(|error| discard(error, replacement.new_segments()))?;
-        self.note_compaction();
         let swap = Swap { replacement, snapshots: None, renamed_snapshots: Vec::new() };
         self.run_change(&mut layout, Change::Swap(swap), effects).map(drop)
     }

@@ -274,6 +274,11 @@ impl CachedCheckpoint {
         kept.as_ref().and_then(|written| written.offsets.offset(partition))
     }
 
+    /// Returns all checkpointed offsets.
+    pub(super) fn offsets(&self) -> OffsetCheckpoint {
+        self.written.lock().as_ref().map(|written| written.offsets.clone()).unwrap_or_default()
+    }
+
     /// Returns whether the partition is checkpointed at `offset`.
     pub(super) fn keeps(&self, partition: &TopicPartition, offset: Offset) -> bool {
         self.offset(partition) == Some(offset)

@@ -1,5 +1,6 @@
 //! Loads the logs of all log directories in parallel.
 
+use std::collections::HashSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::ops::ControlFlow;
@@ -7,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use alluvium_recovery::{LoadReport, MetaProperties, TopicPartition};
-use alluvium_segment::{PartitionDirName, PartitionDirState};
+use alluvium_recovery::{DurableOffset, LoadReport, MetaProperties, TopicPartition};
+use alluvium_segment::{PartitionDirName, PartitionDirState, validate_topic};
 
 use super::data_dir::DataDir;
 use super::options::OnProgress;
 use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport, parallel};
+use crate::gaps::StartFile;
 use crate::gate::OwnedCleanerPause;
 use crate::{Log, LogDir, LogError};
 
@@ -148,7 +150,34 @@ impl Shared {
             };
             jobs.push(Job { path: entry.path(), partition, is_future });
         }
+        self.add_lost(dir, &mut jobs)?;
         Ok(jobs)
+    }
+
+    /// Recreates the checkpointed logs whose directories are gone, so that they report the loss and
+    /// keep their offsets. After a crash, the checkpoint can also list a log that was deleted.
+    fn add_lost(&self, dir: &DataDir, jobs: &mut Vec<Job>) -> io::Result<()> {
+        if !(self.keeps_corruption && dir.was_clean() && self.dirs.len() == 1) {
+            return Ok(());
+        }
+        let listed: HashSet<_> = jobs.iter().map(|job| job.partition.clone()).collect();
+        for (partition, end) in dir.recovery_points.offsets().iter() {
+            let start = dir.log_starts.offset(partition).unwrap_or_default();
+            let is_valid = validate_topic(partition.topic()).is_ok();
+            if is_valid && start < end && !listed.contains(partition) {
+                let path = dir.path().join(partition.to_string());
+                fs::create_dir(&path)?;
+                let io = self.pool.io();
+                let written = StartFile::write(io, &path, start, true)
+                    .and_then(|()| DurableOffset::write(io, &path, end));
+                // An empty directory would count as a new log.
+                written
+                    .inspect_err(|_| drop(fs::remove_dir_all(&path)))
+                    .map_err(io::Error::other)?;
+                jobs.push(Job { path, partition: partition.clone(), is_future: false });
+            }
+        }
+        Ok(())
     }
 
     fn load(

@@ -1,7 +1,6 @@
 //! Fetches batches from a partition directory that another process may be changing.
 
 pub(super) mod files;
-mod markers;
 mod segments;
 
 use std::path::Path;
@@ -9,11 +8,11 @@ use std::path::Path;
 use alluvium_record_format::{BatchHeader, Entry, Offset, Timestamp};
 
 use super::error::ReadError;
+use super::markers::{Batches, Markers};
 use super::options::{ReadOptions, after};
 use super::source::{Chunk, FetchRequest, RecordSource};
 use crate::{DirKind, Isolation, MissingOffsets, PartitionPath};
 
-use markers::Markers;
 use segments::Segments;
 
 /// Applies the isolation level to the batches in a directory.
@@ -22,6 +21,20 @@ pub(super) struct DirSource {
     segments: Segments,
     markers: Markers,
     uses_checkpoint: bool,
+}
+
+impl Batches for Segments {
+    fn fetch(&mut self, offset: Offset, max: u32, chunk: &mut Chunk) -> Result<(), ReadError> {
+        Self::fetch(self, offset, max, chunk)
+    }
+
+    fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
+        Self::header_at(self, offset)
+    }
+
+    fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        Self::missing_at(self, offset)
+    }
 }
 
 impl DirSource {

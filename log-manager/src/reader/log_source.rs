@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use alluvium_record_format::{BatchHeader, Offset, ProducerId, Timestamp};
+use alluvium_record_format::{BatchHeader, CorruptKind, Entry, Offset, ProducerId, Timestamp};
 use alluvium_segment::{BatchWalker, FileKind, SegmentFileName, SegmentSlice, WalkStep};
 
 use super::error::ReadError;
+use super::markers::{Batches, Markers};
 use super::options::after;
 use super::record::BatchMeta;
 use super::source::{Chunk, FetchRequest, RecordSource};
@@ -18,6 +19,7 @@ use crate::{Fetched, Isolation, Log, LogError, MissingOffsets, OffsetQuery};
 pub struct LogSource {
     log: Log,
     outcomes: Option<Outcomes>,
+    markers: Option<Box<Markers>>,
 }
 
 /// What is known about the transactions between the reader and the next loss.
@@ -33,13 +35,47 @@ impl LogSource {
     /// Creates a source that keeps `log` open.
     #[must_use]
     pub const fn new(log: Log) -> Self {
-        Self { log, outcomes: None }
+        Self { log, outcomes: None, markers: None }
     }
 
+    /// Hides the batches that their markers abort, in case a transaction index was lost or
+    /// changed. The entries that this process wrote are trusted.
+    fn confirm_aborts(&mut self, offset: Offset, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let (log, mut index, mut is_revalidated) = (&mut Local(&self.log), 0, false);
+        while let Ok(entry) = chunk.entry(index)
+            && entry.last_offset() < self.log.end_offset_at_open()
+        {
+            index += entry.bytes().len();
+            let Entry::Batch(batch) = entry else { continue };
+            let (header, attributes) = (batch.header(), batch.header().attributes());
+            let is_data = attributes.is_transactional() && !attributes.is_control();
+            let Some(producer) = header.producer_id().filter(|_| is_data) else { continue };
+            let (first, last) = (header.base_offset(), header.last_offset());
+            let markers = self.markers.get_or_insert_default();
+            if !std::mem::replace(&mut is_revalidated, true) {
+                markers.revalidate(log, offset)?;
+            }
+            match markers.is_aborted(log, producer, last..Offset::MAX) {
+                Ok(Some(true)) => chunk.aborted.insert(producer, first..=last),
+                // The index decides. The reader reports the damage when it is affected.
+                Ok(_) | Err(ReadError::Missing(_) | ReadError::Corrupt { .. }) => {}
+                Err(ReadError::Log(LogError::Segment { source })) if source.is_corruption() => {}
+                Err(_) if self.log.missing_after(last)?.is_some() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads the local segments of a log.
+struct Local<'a>(&'a Log);
+
+impl Local<'_> {
     fn read(&self, offset: Offset, max: u32, isolation: Isolation) -> Result<Fetched, ReadError> {
-        self.log.read(offset, max, isolation, true).map_err(|error| match error {
+        self.0.read(offset, max, isolation, true).map_err(|error| match error {
             LogError::OffsetOutOfRange { .. } => {
-                ReadError::OutOfRange { offset, start: self.log.local_log_start_offset() }
+                ReadError::OutOfRange { offset, start: self.0.local_log_start_offset() }
             }
             error => error.into(),
         })
@@ -47,8 +83,7 @@ impl LogSource {
 
     /// Returns a walker over the first `len` bytes of a slice.
     fn walk(&self, slice: &SegmentSlice, len: u64) -> BatchWalker {
-        let (dir, name) =
-            (self.log.dir(), SegmentFileName::new(slice.segment_base(), FileKind::Log));
+        let (dir, name) = (self.0.dir(), SegmentFileName::new(slice.segment_base(), FileKind::Log));
         let (file, path) = (Arc::clone(slice.file()), dir.path().join(name.to_string()));
         let end = u64::from(slice.position().get()) + len;
         let mut walker = BatchWalker::from_file(dir.io().clone(), file, &path, 0..end);
@@ -76,25 +111,53 @@ impl LogSource {
             }
         };
         read.map_err(ReadError::corrupt(&chunk.path))?;
+        self.check_last_offset(&slice, chunk)?;
         for txn in fetched.aborted.into_iter().flatten() {
             chunk.aborted.insert(txn.producer_id, txn.first_offset..=Offset::MAX);
         }
         Ok(())
     }
-}
 
-impl RecordSource for LogSource {
-    fn start_offset(&mut self) -> Result<Offset, ReadError> {
-        let lost = self.log.missing_start().map(|missing| missing.offsets.start);
-        Ok(lost.unwrap_or_else(|| self.log.local_log_start_offset()))
+    /// Ends the chunk before a batch that overlaps the next segment, and fails if it is the first.
+    ///
+    /// The CRC does not cover the offset, and a segment's last batch has no successor in the chunk.
+    fn check_last_offset(&self, slice: &SegmentSlice, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let end = u64::from(slice.position().get()) + u64::from(slice.len());
+        let Some(next) = self.0.base_after(slice.segment_base(), end) else { return Ok(()) };
+        let mut index = 0;
+        while let Ok(entry) = chunk.entry(index) {
+            if entry.last_offset() >= next && index == 0 {
+                let offset = CorruptKind::out_of_range(entry.last_offset().get());
+                return Err(ReadError::corrupt(&chunk.path)(offset.at(entry.position())));
+            } else if entry.last_offset() >= next {
+                chunk.bytes.truncate(index);
+                break;
+            }
+            index += entry.bytes().len();
+        }
+        Ok(())
     }
 
-    fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
-        match self.try_fetch(request, chunk) {
+    fn fetch_visible(&self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let fetch = |request, chunk: &mut Chunk| match self.try_fetch(request, chunk) {
             // A concurrent truncation can invalidate the slice before it is read.
             Err(ReadError::Corrupt { .. }) => self.try_fetch(request, chunk),
             fetched => fetched,
-        }
+        };
+        fetch(request, chunk).or_else(|error| match self.0.accepted_gap_end(request.offset) {
+            Some(offset) => fetch(FetchRequest { offset, ..request }, chunk),
+            None => Err(error),
+        })
+    }
+}
+
+impl Batches for Local<'_> {
+    fn fetch(&mut self, offset: Offset, max: u32, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let isolation = Isolation::LogEnd;
+        self.fetch_visible(
+            FetchRequest { offset, max_bytes: max, isolation, uncached: false },
+            chunk,
+        )
     }
 
     fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
@@ -105,6 +168,29 @@ impl RecordSource for LogSource {
         let Some(slice) = slice else { return Ok(None) };
         let (mut walker, at) = (self.walk(&slice, BatchHeader::LEN as u64), slice.position());
         Ok(BatchHeader::parse(walker.bytes(at, BatchHeader::LEN)?, at).ok().copied())
+    }
+
+    fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        Ok(self.0.missing_at(offset)?)
+    }
+}
+
+impl RecordSource for LogSource {
+    fn start_offset(&mut self) -> Result<Offset, ReadError> {
+        let lost = self.log.missing_start().map(|missing| missing.offsets.start);
+        Ok(lost.unwrap_or_else(|| self.log.local_log_start_offset()))
+    }
+
+    fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
+        Local(&self.log).fetch_visible(request, chunk)?;
+        if request.isolation == Isolation::TxnCommitted {
+            self.confirm_aborts(request.offset, chunk)?;
+        }
+        Ok(())
+    }
+
+    fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
+        Local(&self.log).header_at(offset)
     }
 
     fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError> {

@@ -188,6 +188,14 @@ impl Partition {
         self.topic() == "__cluster_metadata"
     }
 
+    /// Returns whether this is a store's log. It has no replica, so it must be opened with
+    /// [`keep_corruption`](crate::LogOptions::keep_corruption).
+    #[must_use]
+    pub fn keeps_corruption(&self) -> bool {
+        self.path.join(crate::gaps::StartFile::FILE_NAME).exists()
+            && !self.location.log_dir().join(alluvium_recovery::MetaProperties::FILE_NAME).exists()
+    }
+
     /// Returns the offset in a checkpoint file, or in a standalone log's state file.
     pub fn checkpoint(&self, kind: CheckpointKind) -> Result<Option<Offset>, FileError> {
         if self.has_state_file() && kind != CheckpointKind::Cleaner {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use alluvium_record_format::{
     Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, Offset, Position,
 };
-use alluvium_recovery::{CheckpointKind, FileError, PartitionMetadata};
+use alluvium_recovery::{CheckpointKind, DurableOffset, FileError, PartitionMetadata};
 use alluvium_segment::{DirLock, EntryHead, Io};
 
 use self::neighbours::{Place, SegmentBounds};
@@ -47,6 +47,8 @@ pub struct Salvage<'a> {
     sources: Vec<(Offset, FileInfo)>,
     skipped: Vec<PathBuf>,
     missing: Vec<MissingOffsets>,
+    /// The offset below which the copy must not reuse offsets.
+    end: Offset,
 }
 
 /// A difference between the source and the copy.
@@ -87,7 +89,13 @@ impl<'a> Salvage<'a> {
         let mut skipped = Vec::new();
         let sources = sources::list(partition, quarantine_only, &mut skipped)?;
         let missing = if quarantine_only { Vec::new() } else { partition.missing_offsets(None)? };
-        Ok(Self { partition, sources, skipped, missing })
+        let mut end = missing.last().map(|last| last.offsets.end);
+        if partition.keeps_corruption() && !quarantine_only {
+            let durable = DurableOffset::read(&Io::new(), &partition.path).ok().flatten();
+            let flushed = partition.checkpoint(CheckpointKind::RecoveryPoint).ok().flatten();
+            end = end.max(durable).max(flushed);
+        }
+        Ok(Self { partition, sources, skipped, missing, end: end.unwrap_or_default() })
     }
 
     /// Returns the quarantine files that are left out because the log has reused their offsets.
@@ -142,10 +150,13 @@ impl<'a> Salvage<'a> {
             (copier.listener)(SalvageEvent::Missing(missing));
         }
         copier.summary.end = copier.log.log_end_offset();
+        if self.partition.keeps_corruption() {
+            copier.log.track_start();
+        }
         copier.log.close()?;
-        if let Some(last) = self.missing.last().filter(|it| it.offsets.end > copier.summary.end) {
-            output::extend(out, copier.summary.end..last.offsets.end)?;
-            copier.summary.end = last.offsets.end;
+        if self.end > copier.summary.end {
+            output::extend(out, copier.summary.end..self.end)?;
+            copier.summary.end = self.end;
         }
         if is_tiered && let Err(error) = output::keep_remote_epochs(self.partition, out) {
             (copier.listener)(SalvageEvent::StateFile(error));
@@ -270,6 +281,14 @@ impl Copier<'_> {
 
     fn lose(&mut self, file: &LogFile, loss: &Loss) {
         self.summary.losses += 1;
-        (self.listener)(SalvageEvent::Lost(file.path(), loss));
+        let mut reason = loss.reason.clone();
+        let producers = self.log.active_producers().unwrap_or_default();
+        if let Some(first) = producers.iter().filter_map(|it| it.current_txn_first_offset).min() {
+            reason = format!(
+                "{reason}; if this ended the transaction at offset {first}, that transaction now \
+                 takes the outcome of its producer's next one"
+            );
+        }
+        (self.listener)(SalvageEvent::Lost(file.path(), &Loss { reason, ..*loss }));
     }
 }

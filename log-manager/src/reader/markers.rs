@@ -1,7 +1,7 @@
 //! Reads ahead for the markers that decide transactions.
 //!
-//! The transaction index is not enough: a running broker writes it after the marker, and a crash
-//! can lose its last entries.
+//! The transaction index is not enough: a running broker writes it after the marker, a crash can
+//! lose its last entries, and it has no checksum.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -9,13 +9,20 @@ use std::ops::Range;
 use alluvium_record_format::{BatchHeader, Entry, Offset, ProducerId};
 use alluvium_recovery::{BatchContent, ProducerBatch};
 
-use super::segments::Segments;
-use crate::reader::error::ReadError;
-use crate::reader::options::after;
-use crate::reader::record::BatchMeta;
-use crate::reader::source::Chunk;
+use super::error::ReadError;
+use super::options::after;
+use super::record::BatchMeta;
+use super::source::Chunk;
+use crate::MissingOffsets;
 
 const FETCH_BYTES: u32 = 256 << 10;
+
+/// All batches of a log, whatever their isolation. See [`RecordSource`](super::RecordSource).
+pub(super) trait Batches {
+    fn fetch(&mut self, offset: Offset, max: u32, chunk: &mut Chunk) -> Result<(), ReadError>;
+    fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError>;
+    fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError>;
+}
 
 /// The transaction outcomes between the reader and the furthest marker that it has needed.
 #[derive(Debug, Default)]
@@ -29,11 +36,18 @@ pub(super) struct Markers {
     chunk: Chunk,
 }
 
+/// A clone scans again.
+impl Clone for Markers {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
 impl Markers {
     /// Drops the outcomes below `offset`, or all of them if the scanned range has changed.
     pub(super) fn revalidate(
         &mut self,
-        log: &mut Segments,
+        log: &mut impl Batches,
         offset: Offset,
     ) -> Result<(), ReadError> {
         let Some(old) = self.anchor.filter(|_| self.scanned.contains(&offset)) else {
@@ -54,7 +68,7 @@ impl Markers {
     /// Returns whether the producer's first marker in `offsets` aborts, or `None` without one.
     pub(super) fn is_aborted(
         &mut self,
-        log: &mut Segments,
+        log: &mut impl Batches,
         producer: ProducerId,
         offsets: Range<Offset>,
     ) -> Result<Option<bool>, ReadError> {
@@ -78,7 +92,7 @@ impl Markers {
     /// Scans one more chunk below the end of `offsets`. Returns whether it had any batches.
     ///
     /// Fails at lost offsets inside `offsets`, because a later marker may end another transaction.
-    fn scan(&mut self, log: &mut Segments, offsets: Range<Offset>) -> Result<bool, ReadError> {
+    fn scan(&mut self, log: &mut impl Batches, offsets: Range<Offset>) -> Result<bool, ReadError> {
         let (next, bound) = (self.scanned.end, offsets.end);
         log.fetch(next, FETCH_BYTES, &mut self.chunk)?;
         if next > offsets.start
