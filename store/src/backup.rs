@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -10,8 +11,9 @@ use alluvium_log_manager::{
     CleaningGate, CleaningView, Log, LogManager, MissingOffsets, ReadError, Shortage,
     ShortagePolicy, StoredConfig, TieringConfig,
 };
+use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
-use alluvium_segment::Io;
+use alluvium_segment::{BatchWalker, FileKind, Io, WalkStep};
 use parking_lot::Mutex;
 
 use crate::directory::create_dir;
@@ -61,7 +63,11 @@ impl Store {
         let template = if destination.try_exists()? { &destination } else { &engine.path };
         let template = fs::metadata(template)?;
         remove_abandoned(&partial)?;
-        fs::create_dir(&partial).map_err(Error::io("create directory", &partial))?;
+        fs::create_dir(&partial).map_err(|error| {
+            let exists = error.kind() == io::ErrorKind::AlreadyExists;
+            let action = "back up until a running backup ends, or until you remove";
+            Error::io(if exists { action } else { "create directory" }, &partial)(error)
+        })?;
         let restricted = fs::set_permissions(&partial, template.permissions());
         let result = restricted.map_err(Error::io("set permissions on", &partial)).and_then(|()| {
             verify(&copy_tiers(engine, &partial)?, &partial)?;
@@ -140,7 +146,7 @@ fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
     let logs = snapshot(engine, &partitions);
     drop(no_creation);
     let copied =
-        logs.and_then(|logs| logs.into_iter().map(|log| log.copy(to).map(|()| log)).collect());
+        logs.and_then(|logs| logs.into_iter().map(|mut log| log.copy(to).map(|()| log)).collect());
     for partition in &partitions {
         engine.gate.resume(partition);
     }
@@ -159,18 +165,24 @@ fn snapshot(engine: &Engine, partitions: &[TopicPartition]) -> Result<Vec<Snapsh
 }
 
 impl Snapshot {
-    fn copy(&self, store: &Path) -> Result<()> {
+    fn copy(&mut self, store: &Path) -> Result<()> {
         let dir = create_dir(&store.join(self.partition.to_string()))?;
-        for (segment, size) in self.view.segments.iter().zip(&self.segment_sizes) {
-            let path = dir.join(format!("{:020}.log", segment.base_offset()));
-            let copied = segment.log_file().map_err(Error::from).and_then(|file| {
-                copy_prefix(&file, *size, &path).map_err(Error::io("copy a segment to", &path))
-            });
-            if copied.is_err() {
-                // The file may have been deleted or truncated since the store was opened.
-                self.log.missing_offsets().map_or(Ok(()), refuse_missing)?;
+        refuse_missing(self.log.missing_offsets()?)?;
+        for (index, segment) in self.view.segments.iter().enumerate() {
+            let (path, size) = (segment.path(FileKind::Log), &mut self.segment_sizes[index]);
+            let next = self.view.segments.get(index + 1).map(|next| next.base_offset());
+            if let Some(next) = next
+                && let Some(intact) = intact_bytes(&self.log, &path, segment.base_offset()..next)?
+            {
+                *size = intact;
             }
-            copied?;
+            let path = dir.join(path.file_name().unwrap_or_default());
+            if *size > 0 || next.is_none() {
+                let copied = copy_prefix(&*segment.log_file()?, *size, &path);
+                copied.map_err(Error::io("copy a segment to", &path))?;
+            } else {
+                File::create_new(&path).map_err(Error::io("create", &path))?;
+            }
         }
         self.log.copy_gap_evidence(&self.view, &dir)?;
         let config =
@@ -178,6 +190,22 @@ impl Snapshot {
         // This also fsyncs the directory.
         Ok(StoredConfig::write(&Io::new(), &dir, &config.build()?)?)
     }
+}
+
+/// Returns the bytes to copy of a sealed segment if the rest of its `offsets` is an accepted loss.
+fn intact_bytes(log: &Log, path: &Path, offsets: Range<Offset>) -> Result<Option<u32>> {
+    if !log.is_gap_accepted(Offset::new(offsets.end.get().saturating_sub(1))..offsets.end) {
+        return Ok(None);
+    }
+    let (mut next, mut bytes) = (offsets.start, 0);
+    if path.try_exists()? {
+        let mut walker = BatchWalker::open(path)?.headers_only();
+        while let WalkStep::Entry(head) = walker.step()? {
+            next = Offset::new(head.last_offset.get().saturating_add(1));
+            bytes = walker.position().get();
+        }
+    }
+    Ok(log.is_gap_accepted(next..offsets.end).then_some(bytes))
 }
 
 /// Copies with positional reads, because the log shares the file descriptor.

@@ -1,5 +1,6 @@
 //! Reports the state of a store's background work and disk use.
 
+use std::ops::Range;
 use std::path::Path;
 use std::{fmt, fs, io};
 
@@ -7,6 +8,7 @@ use alluvium_log_manager::{TaskKind, TaskStatus};
 use alluvium_segment::platform::file::disk_space;
 
 use crate::error::Error;
+use crate::missing::unreadable;
 use crate::reserve::allocated_bytes;
 use crate::store::Store;
 use crate::tiering::Tiering;
@@ -19,6 +21,9 @@ pub struct Health {
     pub failure: Option<Error>,
     /// The logs that could not be loaded or that need a reopen, each with the reason.
     pub unavailable_logs: Vec<(String, String)>,
+    /// The offsets that are lost or that recovery found corrupt, each with its log. A range leaves
+    /// this list when it is [accepted](crate::Log::accept_missing) or deleted.
+    pub unreadable_offsets: Vec<(String, Range<u64>)>,
     /// The progress and the last failure of each background task. A log is named by its
     /// directory, such as `orders-0`.
     pub tasks: Vec<TaskStatus>,
@@ -78,7 +83,11 @@ impl Store {
         let stuck = logs.iter().filter(|(log, _)| log.needs_recovery()).map(|(_, partition)| {
             (partition.topic().to_owned(), "a write failed; reopen the store".to_owned())
         });
+        let unreadable = logs.iter().flat_map(|(log, partition)| {
+            unreadable(log).into_iter().map(|offsets| (partition.topic().to_owned(), offsets))
+        });
         Health {
+            unreadable_offsets: unreadable.collect(),
             failure: engine.check_open().err(),
             unavailable_logs: not_loaded.chain(stuck).collect(),
             tasks: core.manager.tasks().all(),
@@ -95,8 +104,8 @@ impl Store {
 }
 
 impl Health {
-    /// Returns whether the store is open, the disk is not full, every log is available, and no
-    /// task's latest run has failed.
+    /// Returns whether the store is open, the disk is not full, every log is available and has
+    /// no known loss, and no task's latest run has failed.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.problems().is_empty()
@@ -110,6 +119,9 @@ impl Health {
 
     fn problems(&self) -> Vec<String> {
         let logs = self.unavailable_logs.iter().map(|(name, why)| format!("log `{name}`: {why}"));
+        let lost = self.unreadable_offsets.iter();
+        let lost = lost.map(|(name, it)| format!("log `{name}`: offsets {it:?} cannot be read"));
+        let logs = logs.chain(lost);
         let tasks = self.tasks.iter().filter(|task| !task.failing.is_empty()).map(|task| {
             let subjects = task.failing.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
             let cause = task.last_failure.as_ref().map_or("", |failure| &failure.message);

@@ -48,12 +48,15 @@ pub(crate) struct LogState {
     pub(crate) producers: Mutex<ProducerPool>,
     /// The bytes that can be appended before the size limit needs checking.
     unchecked_bytes: AtomicI64,
+    /// Held while the size limit is checked.
+    checking: Mutex<()>,
 }
 
 impl LogState {
     /// See [`ProducerPool::recover`].
     pub(crate) fn recover(log: &RawLog) -> Result<Self> {
-        Ok(Self { producers: ProducerPool::recover(log)?.into(), unchecked_bytes: 0.into() })
+        let producers = ProducerPool::recover(log)?.into();
+        Ok(Self { producers, unchecked_bytes: 0.into(), checking: Mutex::default() })
     }
 
     /// Makes the next append check the size limit.
@@ -170,10 +173,15 @@ impl Log {
     /// Applies the size limit if enough has been appended since the last check.
     pub(crate) fn enforce_size(&self) {
         let unchecked = &self.state.unchecked_bytes;
+        if unchecked.load(Ordering::Relaxed) > 0 {
+            return;
+        }
+        // Other writers wait here, because they would outrun the deletion.
+        let _checking = self.state.checking.lock();
         let before = unchecked.load(Ordering::Relaxed);
         if before <= 0 {
             let room = signed(self.engine.core.enforce_size(&self.raw));
-            // Keep what was appended concurrently, and let one thread add the room.
+            // Keep what was appended concurrently.
             let add = |now: i64| (now <= before).then(|| room.saturating_add(now - before));
             let _ = unchecked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
         }

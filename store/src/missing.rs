@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use alluvium_log_manager::{MissingOffsets, ReadError};
+use alluvium_log_manager::{Log as RawLog, MissingOffsets, ReadError};
+use alluvium_recovery::TopicPartition;
 
 use crate::error::{Error, Result};
 use crate::log::Log;
@@ -20,10 +21,11 @@ impl Log {
         Ok(self.raw.missing_offsets()?.iter().map(range_of).collect())
     }
 
-    /// Durably accepts the loss of any records in `offsets`. Reads and backups then skip the gap.
+    /// Durably accepts the loss of any records in `offsets`. Reads, backups and compaction then
+    /// skip the gap.
     ///
-    /// Deletes nothing. If a transaction's abort marker was lost, its earlier records become
-    /// visible.
+    /// Deletes nothing. If a transaction's marker was lost, its earlier records take the outcome of
+    /// a later transaction.
     ///
     /// # Errors
     ///
@@ -41,7 +43,9 @@ impl Log {
     /// # Ok::<(), alluvium_store::Error>(())
     /// ```
     pub fn accept_missing(&self, offsets: Range<u64>) -> Result<()> {
-        Ok(self.raw.accept_missing(to_offset(offsets.start)..to_offset(offsets.end))?)
+        self.raw.accept_missing(to_offset(offsets.start)..to_offset(offsets.end))?;
+        self.engine.cleaner.clear_uncleanable(&TopicPartition::new(self.name(), 0));
+        Ok(())
     }
 }
 
@@ -57,6 +61,20 @@ impl Error {
             _ => None,
         }
     }
+}
+
+/// Returns the lost offsets, and the corrupt ones that recovery found.
+pub(crate) fn unreadable(log: &RawLog) -> Vec<Range<u64>> {
+    let missing = log.missing_offsets().unwrap_or_else(|_| log.missing_at_open().to_vec());
+    let missing = missing.into_iter().map(|it| it.offsets);
+    let mut found: Vec<_> = (missing.chain(log.load_report().unreadable()))
+        .filter(|it| it.end >= log.log_start_offset() && !log.is_gap_accepted(it.clone()))
+        .filter(|it| it.end > log.log_start_offset() || log.missing_start().is_some())
+        .map(|it| from_offset(it.start)..from_offset(it.end))
+        .collect();
+    found.sort_by_key(|it| it.start);
+    found.dedup_by(|later, earlier| later.end <= earlier.end);
+    found
 }
 
 fn range_of(missing: &MissingOffsets) -> Range<u64> {

@@ -142,12 +142,13 @@ impl Log {
         {
             // The marker that decides a record in the range can be after the range.
             error = self.publish(log_end).err();
+            if error.is_none() && self.readable_end_offset() < end {
+                // This also fails for a closed log, which publishes nothing more.
+                error = self.raw.index_aborts().err().map(Error::from);
+            }
             readable = self.readable_end_offset();
             if readable >= end {
                 error = None;
-            } else if error.is_none() {
-                // A closed log publishes nothing more.
-                error = self.raw.cleaning_view().err().map(Error::from);
             }
         }
         let range = below(requested.map_or(readable, |end| end.min(readable)));

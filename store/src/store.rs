@@ -114,6 +114,7 @@ impl Store {
             Ok(core.manager.delete(&partition)?)
         })?;
         logs.remove(name);
+        self.engine.cleaner.clear_uncleanable(&partition);
         // The log is deleted regardless. The task board has any failure.
         drop(core.manager.remove_deleted_logs());
         Ok(())

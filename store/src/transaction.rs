@@ -80,7 +80,7 @@ impl Transaction {
     /// still atomic; the next write or a reopen resolves it.
     pub fn commit(mut self) -> Result<()> {
         self.check_usable()?;
-        self.end(TxnOutcome::Commit).inspect(|()| self.log.enforce_size())
+        self.end(TxnOutcome::Commit)
     }
 
     /// Aborts the transaction. Unlike dropping it, this reports errors.
@@ -112,6 +112,7 @@ impl Transaction {
             .and_then(|mut batch| self.log.write(&mut batch, request))
             .inspect_err(|_| self.log.state.producers.lock().abandon(self.producer))
             .and_then(|offsets| self.log.publish(offsets.end))
+            .inspect(|()| self.log.enforce_size())
             .inspect_err(|_| self.has_failed = true)
     }
 }

@@ -21,7 +21,7 @@ fn time(second: u64) -> SystemTime {
 }
 
 /// Returns a store whose log has segments at 0, 4, 8, 12 and 16, and ends at 18.
-fn filled(config: Config) -> (TempDir, Store, Log) {
+pub(crate) fn filled(config: Config) -> (TempDir, Store, Log) {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(&dir).unwrap();
     let log = store.log_with("log", small_segments(config)).unwrap();
@@ -31,17 +31,17 @@ fn filled(config: Config) -> (TempDir, Store, Log) {
     (dir, store, log)
 }
 
-fn closed(config: Config) -> TempDir {
+pub(crate) fn closed(config: Config) -> TempDir {
     filled(config).0
 }
 
-fn reopen(dir: impl AsRef<Path>) -> (Store, Log) {
+pub(crate) fn reopen(dir: impl AsRef<Path>) -> (Store, Log) {
     let store = Store::open(dir).unwrap();
     let log = store.log("log").unwrap();
     (store, log)
 }
 
-fn segment(dir: impl AsRef<Path>, base: u64) -> PathBuf {
+pub(crate) fn segment(dir: impl AsRef<Path>, base: u64) -> PathBuf {
     dir.as_ref().join(format!("log-0/{base:020}.log"))
 }
 
@@ -351,5 +351,59 @@ fn a_lost_tail_is_reported_and_its_offsets_are_not_reused() {
             assert_eq!(survey_log(&log), ((0..14).chain(18..end).collect(), vec![(14, 18)]));
             assert_eq!(log.append([record(end)]).unwrap(), end);
         }
+    }
+}
+
+#[test]
+fn a_compacted_log_reports_the_losses_that_the_cleaner_has_not_reached() {
+    for (base, end) in [(4, 8), (16, 18)] {
+        let dir = closed(Config::new());
+        remove(&dir, base);
+        let (store, log) = reopen(&dir);
+        store.log_with("log", small_segments(Config::compacted())).unwrap();
+        let error = store.run_maintenance().unwrap_err().to_string();
+        assert!(error.contains(&format!("offsets {base}..{end} of log-0 are missing")), "{error}");
+        assert_eq!(survey_log(&log).1, [(base, end)]);
+        assert_eq!(lost(&store.backup(tempfile::tempdir().unwrap()).unwrap_err()), base..end);
+        assert_eq!(survey_dir(&dir).1, [(base, end)]);
+        log.accept_missing(base..end).unwrap();
+        store.run_maintenance().unwrap();
+    }
+}
+
+#[test]
+fn a_lost_partition_directory_is_reported_until_the_log_is_deleted() {
+    let dir = closed(Config::new());
+    fs::remove_dir_all(dir.path().join("log-0")).unwrap();
+    for _ in 0..2 {
+        let (store, log) = reopen(&dir);
+        assert_eq!((survey_log(&log).1, log.end_offset()), (vec![(0, 18)], 18));
+        assert_eq!(store.health().to_string(), "log `log`: offsets 0..18 cannot be read");
+    }
+    Store::open(&dir).unwrap().delete_log("log").unwrap();
+    assert_eq!(Store::open(&dir).unwrap().log_names(), [""; 0]);
+}
+
+#[test]
+fn accepting_a_torn_or_vanished_segment_restores_reads_backups_and_health() {
+    for (is_torn, offsets) in [(true, 6..8), (false, 4..8)] {
+        let dir = closed(Config::new());
+        if is_torn {
+            let file = fs::File::options().write(true).open(segment(&dir, 4)).unwrap();
+            file.set_len(10_000).unwrap();
+        }
+        let (store, log) = reopen(&dir);
+        if !is_torn {
+            remove(&dir, 4);
+        }
+        assert_eq!(store.health().unreadable_offsets, [("log".to_owned(), offsets.clone())]);
+        assert_eq!(log.get(offsets.start).unwrap_err().kind(), ErrorKind::Corrupt);
+        log.accept_missing(offsets.clone()).unwrap();
+        let expected = ((0..offsets.start).chain(8..18).collect(), vec![]);
+        assert_eq!(survey_log(&log), expected);
+        assert!(store.health().is_healthy());
+        let backup = tempfile::tempdir().unwrap();
+        store.backup(&backup).unwrap();
+        assert_eq!(survey_log(&reopen(&backup).1), expected);
     }
 }

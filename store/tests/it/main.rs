@@ -8,6 +8,7 @@ mod corruption;
 mod examples;
 mod full_disk;
 mod gaps;
+mod indexes;
 mod kill;
 mod lifecycle;
 mod memory;
