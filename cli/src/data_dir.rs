@@ -105,7 +105,7 @@ impl DataDir {
         Ok(self.state(partition)?.high_watermark.or_else(|| is_lost.then(Offset::default)))
     }
 
-    /// Returns the options with which a broker would open the partition.
+    /// Returns the options with which its owner would open the partition.
     pub(crate) fn options(
         &self,
         partition: &Partition,
@@ -114,6 +114,7 @@ impl DataDir {
         let state = self.state(partition)?;
         let options = Log::options()
             .config(config)
+            .keep_corruption(partition.keeps_corruption())
             .clean(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset)
@@ -125,7 +126,7 @@ impl DataDir {
         })
     }
 
-    /// Returns the config with which a broker would load the partition at startup.
+    /// Returns the config with which its owner would load the partition at startup.
     pub(crate) fn load_config(
         &self,
         partition: &Partition,
@@ -135,6 +136,7 @@ impl DataDir {
         Ok(LoadConfig::new(SystemClock.now())
             .segment(config.segment())
             .tiered(config.remote_storage())
+            .keep_corruption(partition.keeps_corruption())
             .clean_shutdown(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset))

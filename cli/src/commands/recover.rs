@@ -29,7 +29,7 @@ use crate::settings::{TopicArgs, log_config};
 /// and leader epochs, and completes or rolls back interrupted compactions.
 ///
 /// Flushed segments are not truncated unless you pass --all. Only --dry-run works
-/// while the broker runs.
+/// while the broker runs. Without --all, a store's log keeps its synced records and its end offset.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXAMPLES)]
 pub(crate) struct RecoverArgs {
@@ -93,7 +93,7 @@ fn preview(
 ) -> Result<(LoadReport, Changes), CliError> {
     let mut load = data.load_config(partition, config)?;
     if args.all {
-        load = load.clean_shutdown(false).recovery_point(Offset::default());
+        load = load.keep_corruption(false).clean_shutdown(false).recovery_point(Offset::default());
     }
     let dir = live::read_only(partition);
     let bar = Bar::new(partition);
@@ -118,7 +118,7 @@ fn recover(
 ) -> Result<(LoadReport, Changes), CliError> {
     let mut options = data.options(partition, config.clone())?.lock(lock.clone());
     if args.all {
-        options = options.clean(false).recovery_point(Offset::default());
+        options = options.keep_corruption(false).clean(false).recovery_point(Offset::default());
     }
     let epochs = || read_epochs(&Io::new(), &partition.path).ok();
     let epochs_before = epochs();
@@ -173,6 +173,7 @@ fn show(
     console: &mut Console,
 ) -> Result<(), CliError> {
     let is_damaged = report.recovered.iter().any(|segment| segment.damage.is_some())
+        || report.unreadable().next().is_some()
         || report.warnings.iter().any(|warning| matches!(warning, Warning::DamageKept { .. }))
         || report
             .steps

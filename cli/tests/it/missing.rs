@@ -67,8 +67,8 @@ fn every_tool_reports_a_lost_segment_until_it_is_salvaged() {
     }
 }
 
-#[test]
-fn the_lost_last_segment_of_a_killed_store_is_reported_and_its_offsets_are_not_reused() {
+/// Returns a killed store that has synced nine records.
+fn killed_store() -> Host {
     let host = Host::new();
     let log = Log::open(host.path("d/t-0"), LogConfig::default()).unwrap();
     log.track_start();
@@ -76,6 +76,49 @@ fn the_lost_last_segment_of_a_killed_store_is_reported_and_its_offsets_are_not_r
     drop(log);
     host.write(POINTS, "0\n1\nt 0 3\n");
     DurableOffset::write(&Io::new(), &host.path("d/t-0"), Offset::new(9)).unwrap();
+    host
+}
+
+#[test]
+fn recover_and_salvage_never_rewind_a_store() {
+    let end = |host: &Host, dir| {
+        Log::open(host.path(dir), LogConfig::default()).unwrap().log_end_offset().get()
+    };
+    let corrupt = |host: &Host, base, position: fn(usize) -> usize| {
+        let mut bytes = std::fs::read(host.path(&file(base, "log"))).unwrap();
+        let position = position(bytes.len());
+        bytes[position] ^= 1;
+        host.write(&file(base, "log"), bytes);
+    };
+    let host = killed_store();
+    corrupt(&host, 3, |_| 65);
+    host.exits(1, "recover d");
+    assert_eq!(std::fs::read(host.path(&file(6, "log"))).unwrap().len(), 3 * batch(6).len());
+
+    let host = killed_store();
+    remove_segment(&host, 6);
+    host.exits(1, "recover d");
+    assert!(matches!(&losses(&host, "d")[..], [it] if it.contains("6..9")));
+    assert_eq!(end(&host, "d/t-0"), 9);
+
+    let host = killed_store();
+    corrupt(&host, 6, |len| len - 1);
+    host.exits(1, "salvage d/t-0 out/t-0");
+    assert_eq!(end(&host, "out/t-0"), 9);
+}
+
+#[test]
+fn an_explicit_truncation_of_a_store_stays_in_effect() {
+    let host = killed_store();
+    host.exits(0, "recover d");
+    host.exits(0, "truncate d/t-0 --to 4");
+    host.exits(0, "recover d");
+    assert_eq!(host.offsets("d/t-0").len(), 4);
+    assert_eq!(losses(&host, "d"), [""; 0]);
+}
+#[test]
+fn the_lost_last_segment_of_a_killed_store_is_reported_and_its_offsets_are_not_reused() {
+    let host = killed_store();
     remove_segment(&host, 6);
     assert!(matches!(&losses(&host, "d")[..], [it] if it.contains("6..9")));
     host.exits(1, "backup d/t-0 b");
