@@ -85,13 +85,15 @@ impl Shared {
         }
     }
 
-    /// Durably records that the segments below `end` may be compacted.
+    /// Records that the segments below `end` may be compacted. A log without a start file does not
+    /// rely on this, so its next flush stores it.
     pub(super) fn note_compaction(&self, end: Offset) -> Result<(), FileError> {
         let mut current = self.gaps.current.lock();
         current.ledger.compacted_below = current.ledger.compacted_below.max(end);
         current.known = None;
+        let is_tracked = current.start.is_some();
         drop(current);
-        self.try_save_gaps()
+        if is_tracked { self.try_save_gaps() } else { Ok(()) }
     }
 
     /// Durably records that the first `count` segments are about to be deleted.
@@ -135,7 +137,7 @@ impl Shared {
         }
     }
 
-    fn try_save_gaps(&self) -> Result<(), FileError> {
+    pub(super) fn try_save_gaps(&self) -> Result<(), FileError> {
         let mut saved = self.gaps.saved.lock();
         let current = self.gaps.current.lock();
         let ledger = (current.ledger != saved.ledger).then(|| current.ledger.clone());

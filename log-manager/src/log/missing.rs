@@ -84,6 +84,13 @@ impl Log {
         self.shared.gaps.current.lock().ledger.unaccepted(offsets, start).is_none()
     }
 
+    /// Returns whether the log was opened with
+    /// [`keep_corruption`](crate::LogOptions::keep_corruption).
+    #[must_use]
+    pub fn keeps_corruption(&self) -> bool {
+        self.shared.keeps_corruption
+    }
+
     /// Starts recording the base offset of the first segment in the partition directory. The log
     /// continues to do so whenever it is reopened.
     ///
@@ -93,8 +100,11 @@ impl Log {
         let shared = &*self.shared;
         let layout = shared.layout.lock();
         // A log with a start file has a ledger that covers all of its compaction.
-        if shared.may_be_compacted() && shared.note_compaction(shared.active_base()).is_err() {
-            return;
+        if shared.may_be_compacted() {
+            let noted = shared.note_compaction(shared.active_base());
+            if noted.and_then(|()| shared.try_save_gaps()).is_err() {
+                return;
+            }
         }
         shared.gaps.current.lock().set_start(shared.segments.load().first().base_offset());
         drop(layout);

@@ -115,7 +115,7 @@ impl Shared {
 
     /// Lists the partitions to load, and reschedules pending partition deletions.
     fn list(&self, dir: &Arc<DataDir>, report: &mut DirReport) -> io::Result<Vec<Job>> {
-        let mut jobs = Vec::new();
+        let (mut jobs, mut listed) = (Vec::new(), HashSet::new());
         for entry in fs::read_dir(dir.path())? {
             let entry = entry?;
             let kind = entry.file_type()?;
@@ -134,6 +134,7 @@ impl Shared {
                 continue;
             };
             let partition = TopicPartition::new(parsed.topic, parsed.partition);
+            listed.insert(partition.clone());
             let is_future = match parsed.state {
                 PartitionDirState::Current => false,
                 PartitionDirState::Future(_) => true,
@@ -150,17 +151,21 @@ impl Shared {
             };
             jobs.push(Job { path: entry.path(), partition, is_future });
         }
-        self.add_lost(dir, &mut jobs)?;
+        self.add_lost(dir, &listed, &mut jobs)?;
         Ok(jobs)
     }
 
     /// Recreates the checkpointed logs whose directories are gone, so that they report the loss and
     /// keep their offsets. After a crash, the checkpoint can also list a log that was deleted.
-    fn add_lost(&self, dir: &DataDir, jobs: &mut Vec<Job>) -> io::Result<()> {
+    fn add_lost(
+        &self,
+        dir: &DataDir,
+        listed: &HashSet<TopicPartition>,
+        jobs: &mut Vec<Job>,
+    ) -> io::Result<()> {
         if !(self.keeps_corruption && dir.was_clean() && self.dirs.len() == 1) {
             return Ok(());
         }
-        let listed: HashSet<_> = jobs.iter().map(|job| job.partition.clone()).collect();
         for (partition, end) in dir.recovery_points.offsets().iter() {
             let start = dir.log_starts.offset(partition).unwrap_or_default();
             let is_valid = validate_topic(partition.topic()).is_ok();
