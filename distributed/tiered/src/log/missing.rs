@@ -31,7 +31,8 @@ impl TieredLog {
             return Ok(hole.end);
         }
         let missing = MissingOffsets::new(self.log.name(), hole);
-        Err(if missing.offsets.contains(&offset) {
+        // Other logs keep the released error, `TieredError::Gap`.
+        Err(if self.log.keeps_corruption() && missing.offsets.contains(&offset) {
             ReadError::Missing(missing)
         } else {
             error.into()
