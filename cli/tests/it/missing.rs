@@ -70,6 +70,7 @@ fn every_tool_reports_a_lost_segment_until_it_is_salvaged() {
 /// Returns a killed store that has synced nine records.
 fn killed_store() -> Host {
     let host = Host::new();
+    host.remove("d/meta.properties");
     let log = Log::open(host.path("d/t-0"), LogConfig::default()).unwrap();
     log.track_start();
     log.close().unwrap();

@@ -154,6 +154,20 @@ fn a_size_limit_bounds_disk_use_however_fast_the_writer_is() {
 }
 
 #[test]
+fn a_size_limit_also_bounds_aborted_transactions() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Store::options().maintenance_interval(Duration::from_hours(1));
+    let store = options.durability(Durability::Buffered).open(&dir).unwrap();
+    let log = store.log_with("events", segments().retention_bytes(2 * MIB)).unwrap();
+    for _ in 0..80 {
+        let mut transaction = log.transaction();
+        transaction.append([Record::unkeyed(vec![1; 100_000])]).unwrap();
+        drop(transaction);
+        assert!(store.health().disk.used_bytes.unwrap() <= 4 * MIB);
+    }
+}
+
+#[test]
 fn maintenance_and_health_report_a_log_that_cannot_be_compacted() {
     let dir = tempfile::tempdir().unwrap();
     let options = Store::options().maintenance_interval(Duration::from_hours(1));

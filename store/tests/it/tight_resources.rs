@@ -88,6 +88,24 @@ fn compaction_frees_the_space_that_it_needs_and_waits_if_it_cannot() {
 }
 
 #[test]
+fn an_abort_on_a_full_disk_hides_no_later_record() {
+    if !is_on_small_disk("an_abort_on_a_full_disk_hides_no_later_record") {
+        return;
+    }
+    let store = options().open("disk/store").unwrap();
+    let log = store.log("events").unwrap();
+    let mut transaction = log.transaction();
+    transaction.append([Record::unkeyed("aborted")]).unwrap();
+    fill_disk(0);
+    // The marker fits in the segment's last block, but the transaction index needs a new one.
+    transaction.abort().unwrap();
+    fs::remove_file("disk/filler").unwrap();
+    let offset = log.append([Record::unkeyed("later")]).unwrap();
+    assert_eq!(log.get(offset).unwrap().unwrap().value_str(), Some("later"));
+    assert_eq!(log.get(0).unwrap(), None);
+}
+
+#[test]
 fn a_table_that_has_filled_the_disk_is_compacted() {
     if !is_on_small_disk("a_table_that_has_filled_the_disk_is_compacted") {
         return;
