@@ -52,6 +52,8 @@ impl Engine {
             .keep_corruption(true)
             .cleaning_gate(Arc::clone(&gate) as _)
             .start()?;
+        // A short process never reaches the timer. The task board has any failure.
+        drop(manager.remove_deleted_logs());
         let core = Arc::new(Core {
             durability: options.durability,
             manager: manager.clone(),

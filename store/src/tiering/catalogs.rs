@@ -117,6 +117,16 @@ impl Worker {
         }
     }
 
+    /// Moves a catalog back into its log, if a failed deletion could not.
+    pub(super) fn return_catalog(
+        &self,
+        log: &RawLog,
+        catalog: &LocalCatalog,
+    ) -> Result<(), TieredError> {
+        let _exclusive = self.deferred.lock();
+        self.find(log.name(), log.dir()).map_or(Ok(()), |_| catalog.move_back(&catalog_path(log)))
+    }
+
     /// Returns the tiered log in `dir`. A deleted log's name can be reused, so that is not enough.
     pub(super) fn find(&self, dir_name: &str, dir: &Arc<PartitionDir>) -> Option<TieredLog> {
         let logs = self.logs.lock();
@@ -189,7 +199,7 @@ impl Drop for Deletion<'_> {
             self.worker.back_off(&name, None);
             self.worker.manager.tasks().forget(&name);
         } else if let Err(error) = catalog.move_back(&original) {
-            // The catalog works where it is, and the next startup moves it back.
+            // The catalog works where it is, and the next pass moves it back.
             tracing::warn!(log = name, %error, "cannot move the catalog back");
         }
     }
