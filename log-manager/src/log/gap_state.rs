@@ -9,7 +9,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, read_epochs};
 use alluvium_segment::Io;
 
-use super::{LogState, Shared};
+use super::{LogOptions, LogState, Shared};
 use crate::gaps::{Ledger, StartFile, flushed_offset};
 use crate::sync::Mutex;
 use crate::{MissingOffsets, PartitionPath};
@@ -58,7 +58,7 @@ impl Gaps {
         io: &Io,
         partition: &PartitionPath,
         state: LogState,
-        is_full_scan: bool,
+        options: &LogOptions,
     ) -> Result<Self, FileError> {
         let dir = partition.path();
         let (ledger, file) = (Ledger::read(io, dir)?, StartFile::read(io, dir)?);
@@ -70,7 +70,12 @@ impl Gaps {
             current: Mutex::new(Current { ledger: ledger.clone(), ..Current::default() }),
             saved: Mutex::new(Saved { ledger, file }),
             first_epoch,
-            flushed: if is_full_scan { Offset::MAX } else { flushed_offset(io, partition, state)? },
+            flushed: match flushed_offset(io, partition, state)? {
+                // Power can fail before a manager's first checkpoint.
+                Offset::MAX if options.is_managed && !state.clean => state.recovery_point,
+                _ if options.is_full_scan => Offset::MAX,
+                flushed => flushed,
+            },
             found_at_open: OnceLock::new(),
             end_at_open: OnceLock::new(),
         })

@@ -93,7 +93,7 @@ impl LogOptions {
         let partition = PartitionDir::open(path.path(), &lock, &pool)?;
         let config = self.resolve_config(&path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
-        let gaps = Gaps::read(pool.io(), &path, state, self.is_full_scan)?;
+        let gaps = Gaps::read(pool.io(), &path, state, &self)?;
         let loaded = load(&partition, &self.load_config(&config, state), progress)
             .map_err(|source| LogError::Load { source })?;
         let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));

@@ -44,6 +44,8 @@ pub struct LogOptions {
     pub(super) scan: ScanConfig,
     pub(super) rebuild_indexes: bool,
     pub(super) keep_corruption: bool,
+    /// Whether a log manager opens the log, so that a missing checkpoint entry means no flush.
+    pub(crate) is_managed: bool,
     pub(super) durability: Durability,
     pub(super) lock: Option<DirLock>,
     pub(super) health: Option<DirHealth>,
@@ -56,6 +58,7 @@ impl LogOptions {
             config: None,
             rebuild_indexes: false,
             keep_corruption: false,
+            is_managed: false,
             recovery_point: None,
             is_full_scan: false,
             keeper: None,

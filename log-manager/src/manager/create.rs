@@ -249,7 +249,7 @@ impl Shared {
             partition: partition.clone(),
             io: self.pool.io().clone(),
         };
-        let options = Log::options()
+        let mut options = Log::options()
             .config(self.resolve_config(partition, path)?)
             .state(dir.adopt_state(self.pool.io(), partition, path, is_clean)?)
             .offset_keeper(Arc::new(keeper))
@@ -259,6 +259,7 @@ impl Shared {
             .keep_corruption(self.keeps_corruption)
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));
+        options.is_managed = true;
         Ok(match dir.lock() {
             Some(lock) => options.lock(lock),
             None => options,
