@@ -30,6 +30,15 @@ pub fn replace_file(io: &Io, path: &Path, bytes: &[u8]) -> Result<(), FileError>
     io.sync_dir_with(dir, Some(&opened)).map_err(|e| FileError::io(dir, FileAction::Sync, e))
 }
 
+/// Like [`replace_file`], but the new content is durable only after the next directory fsync.
+///
+/// # Errors
+///
+/// Returns [`FileError::Io`] if a step fails. The old file is then unchanged.
+pub fn stage_file(io: &Io, path: &Path, bytes: &[u8]) -> Result<(), FileError> {
+    replace_unsynced(io, path, bytes, true)
+}
+
 /// Fsyncs a directory, making file creations, renames and deletions in it durable.
 ///
 /// # Errors

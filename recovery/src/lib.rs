@@ -44,7 +44,7 @@ pub use alluvium_sparse_index::{self as sparse_index, BatchInfo};
 pub use checkpoint::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 pub use clean_shutdown::CleanShutdown;
 pub use damage::{Damage, DamageKind};
-pub use durable::{replace_file, sync_directory};
+pub use durable::{replace_file, stage_file, sync_directory};
 pub use durable_offset::DurableOffset;
 pub use epochs::{
     EpochEntry, LeaderEpochCache, PendingEpochs, encode_epochs, parse_epochs, read_epochs,

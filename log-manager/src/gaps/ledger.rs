@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use alluvium_record_format::Offset;
-use alluvium_recovery::{FileError, replace_file};
+use alluvium_recovery::{FileError, replace_file, stage_file};
 use alluvium_segment::Io;
 
 use super::file::{self, Stored};
@@ -46,6 +46,15 @@ impl Ledger {
 
     /// Replaces the file atomically and durably.
     pub(crate) fn write(&self, io: &Io, dir: &Path) -> Result<(), FileError> {
+        replace_file(io, &dir.join(Self::FILE_NAME), self.encode().as_bytes())
+    }
+
+    /// Like [`write`](Self::write), but leaves the directory fsync to the caller.
+    pub(crate) fn stage(&self, io: &Io, dir: &Path) -> Result<(), FileError> {
+        stage_file(io, &dir.join(Self::FILE_NAME), self.encode().as_bytes())
+    }
+
+    fn encode(&self) -> String {
         let list = |ranges: &[Range<Offset>]| {
             ranges
                 .iter()
@@ -54,8 +63,7 @@ impl Ledger {
                 .join(",")
         };
         let (accepted, lost_start) = (list(&self.accepted), list(self.lost_start.as_slice()));
-        let text = file::encode(KEYS, &[self.compacted_below.to_string(), accepted, lost_start]);
-        replace_file(io, &dir.join(Self::FILE_NAME), text.as_bytes())
+        file::encode(KEYS, &[self.compacted_below.to_string(), accepted, lost_start])
     }
 
     /// Records that gaps in `range` are valid.

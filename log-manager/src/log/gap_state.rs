@@ -2,12 +2,14 @@
 //!
 //! A failed write fails only a compaction. The next flush repeats it.
 
+use std::fs;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, read_epochs};
-use alluvium_segment::Io;
+use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
 
 use super::{LogOptions, LogState, Shared};
 use crate::gaps::{Ledger, StartFile, flushed_offset};
@@ -61,14 +63,23 @@ impl Gaps {
         options: &LogOptions,
     ) -> Result<Self, FileError> {
         let dir = partition.path();
-        let (ledger, file) = (Ledger::read(io, dir)?, StartFile::read(io, dir)?);
+        let (stored, file) = (Ledger::read(io, dir)?, StartFile::read(io, dir)?);
+        let mut ledger = stored.clone();
+        // A power failure can keep a swap file and lose the ledger that was renamed before it.
+        if let Some(end) = (!state.clean).then(|| swap_bound(dir)).flatten()
+            && ledger.compacted_below < end
+        {
+            ledger.compacted_below = end;
+            // If this fails, the end of the startup repeats it.
+            drop(ledger.write(io, dir));
+        }
         let first_epoch = match file.map(|_| read_epochs(io, dir)) {
             Some(Err(error)) if error.damage().is_some() => None,
             read => read.transpose()?.and_then(|epochs| Some(epochs.first()?.start_offset)),
         };
         Ok(Self {
-            current: Mutex::new(Current { ledger: ledger.clone(), ..Current::default() }),
-            saved: Mutex::new(Saved { ledger, file }),
+            current: Mutex::new(Current { ledger, ..Current::default() }),
+            saved: Mutex::new(Saved { ledger: stored, file }),
             first_epoch,
             flushed: match flushed_offset(io, partition, state)? {
                 // Power can fail before a manager's first checkpoint.
@@ -82,6 +93,15 @@ impl Gaps {
     }
 }
 
+/// Returns the base offset of the active segment, if recovery has a swap to complete.
+fn swap_bound(dir: &Path) -> Option<Offset> {
+    let names = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.file_name());
+    let names = names.filter_map(|name| SegmentFileName::parse(name.to_str()?));
+    let logs: Vec<_> = names.filter(|name| name.kind == FileKind::Log).collect();
+    let active = logs.iter().map(|name| name.offset).max();
+    active.filter(|_| logs.iter().any(|name| name.suffix == Suffix::Swap))
+}
+
 impl Shared {
     /// Records the offsets that a follower append skips. Performs no I/O.
     pub(super) fn note_skipped(&self, offsets: Range<Offset>) {
@@ -90,15 +110,16 @@ impl Shared {
         }
     }
 
-    /// Records that the segments below `end` may be compacted. A log without a start file does not
-    /// rely on this, so its next flush stores it.
+    /// Records that the segments below `end` may be compacted. The record is durable after the next
+    /// directory fsync, which a swap performs before it deletes a segment.
     pub(super) fn note_compaction(&self, end: Offset) -> Result<(), FileError> {
+        let saved = self.gaps.saved.lock();
         let mut current = self.gaps.current.lock();
         current.ledger.compacted_below = current.ledger.compacted_below.max(end);
         current.known = None;
-        let is_tracked = current.start.is_some();
+        let ledger = (saved.ledger.compacted_below < end).then(|| current.ledger.clone());
         drop(current);
-        if is_tracked { self.try_save_gaps() } else { Ok(()) }
+        ledger.map_or(Ok(()), |ledger| ledger.stage(self.dir.io(), &self.dir.path()))
     }
 
     /// Durably records that the first `count` segments are about to be deleted.
