@@ -29,6 +29,7 @@ use crate::{Background, Clock, Closed, LogConfig, OffsetKeeper, SystemClock};
 /// ```
 #[derive(Clone, Debug)]
 #[must_use]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct LogOptions {
     pub(super) config: Option<LogConfig>,
     recovery_point: Option<Offset>,
