@@ -82,8 +82,10 @@ impl Gaps {
             saved: Mutex::new(Saved { ledger: stored, file }),
             first_epoch,
             flushed: match flushed_offset(io, partition, state)? {
-                // Power can fail before a manager's first checkpoint.
-                Offset::MAX if options.is_managed && !state.clean => state.recovery_point,
+                // Power can fail before a manager's first checkpoint. A store syncs before it.
+                Offset::MAX if options.is_managed && !(state.clean || options.keep_corruption) => {
+                    state.recovery_point
+                }
                 _ if options.is_full_scan => Offset::MAX,
                 flushed => flushed,
             },
