@@ -1,4 +1,4 @@
-//! A file system on a loop device, and the shutdown that stands in for a power cut.
+//! A file system on a loop device, and the shutdown that simulates a power cut.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
