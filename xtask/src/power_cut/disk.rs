@@ -1,7 +1,7 @@
 //! A file system on a loop device, and the shutdown that simulates a power cut.
 
 use std::fs::{self, File};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -143,7 +143,7 @@ impl Probe {
 
 /// Fails unless `file` is on a loop device whose backing file is `image`.
 fn ensure_backed_by(file: &File, image: &Path) -> Result<()> {
-    let device = file.metadata()?.dev();
+    let device = rustix::fs::fstat(file)?.st_dev;
     let device = format!("{}:{}", major(device), minor(device));
     let backing = fs::read_to_string(format!("/sys/dev/block/{device}/loop/backing_file"));
     let is_ours = backing.is_ok_and(|path| Path::new(path.trim_end_matches('\n')) == image);
