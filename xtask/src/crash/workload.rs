@@ -7,7 +7,7 @@ use std::sync::Arc;
 use alluvium_cleaner::{
     ActiveProducers, CleanError, CleanHost, CleanOptions, Cleaner, CleanerConfig, Progress,
 };
-use alluvium_log_manager::{Log, LogError, ManualClock};
+use alluvium_log_manager::{Log, LogError, ManualClock, Shortage};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::SegmentConfig;
@@ -108,6 +108,8 @@ pub(super) struct Workload {
     pub(super) epoch: i32,
     /// Whether the run is under fault injection and not traced.
     goes_on: bool,
+    /// The log and the offset of the truncation in progress.
+    truncating: Option<(String, i64)>,
 }
 
 impl Workload {
@@ -124,6 +126,7 @@ impl Workload {
             stamp: 1,
             epoch: 0,
             goes_on: false,
+            truncating: None,
         })
     }
 
@@ -158,6 +161,12 @@ impl Workload {
             let is_there = self.end_of(&log).is_some_and(|expected| expected == end.get());
             let word = if is_there { "acked" } else { "failed" };
             self.mark(&format!("{word} {}", log.name()))?;
+            // After a shortage, a truncation that has started completes before the next append.
+            let has_started = |(of, to): &mut (String, i64)| of == log.name() && *to == end.get();
+            let is_shortage = offline.is_none() && Shortage::of(&**error).is_some();
+            if let Some((_, to)) = self.truncating.take_if(has_started).filter(|_| is_shortage) {
+                self.mark(&format!("truncated {} {to}", log.name()))?;
+            }
             match self.append_by(&log, None) {
                 Ok(()) => {
                     anyhow::ensure!(
@@ -275,7 +284,9 @@ impl Workload {
             to = to.max(end - 2);
         }
         self.mark(&format!("truncate {} {to}", log.name()))?;
+        self.truncating = Some((log.name().to_owned(), to));
         log.truncate_to(Offset::new(to))?;
+        self.truncating = None;
         self.epoch += 1;
         self.mark(&format!("truncated {} {to}", log.name()))?;
         // Truncated records must not reappear next to their replacements.
