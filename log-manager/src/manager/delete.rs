@@ -1,8 +1,8 @@
 //! Deleting logs.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -100,6 +100,11 @@ pub(super) fn open_for_sync(dir: &DataDir) -> Result<Option<File>, ManagerError>
     }
 }
 
+fn remove_files_in(dir: &Path) -> io::Result<()> {
+    let mut files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
+    files.try_for_each(|path| if path.is_dir() { Ok(()) } else { fs::remove_file(path) })
+}
+
 impl Shared {
     /// Retires and forgets a log. Returns its directory, whose checkpoints the caller rewrites.
     fn unregister(&self, partition: &TopicPartition) -> Result<Arc<DataDir>, ManagerError> {
@@ -194,12 +199,23 @@ impl Shared {
         sync_directory(self.pool.io(), dir.path())?;
         // This also closes the files, which would keep their space.
         segments.iter().filter_map(Weak::upgrade).try_for_each(|it| it.delete_files())?;
-        match fs::remove_dir_all(path) {
+        let removed = |result: io::Result<()>| match result {
             Err(source) if source.kind() != ErrorKind::NotFound => {
                 Err(LogError::Directory { path: path.clone(), source })
             }
             _ => Ok(()),
+        };
+        let name = PartitionDirName::parse(&path.file_name().unwrap_or_default().to_string_lossy())
+            .map(|name| TopicPartition::new(name.topic, name.partition));
+        if let Some(partition) = name.filter(|_| self.reports_lost_logs())
+            && !dir.path().join(partition.to_string()).exists()
+        {
+            // After a crash, the checkpoint entry alone would report the log as lost. The files go
+            // first, because writing the checkpoint may need their space.
+            removed(remove_files_in(path))?;
+            dir.recovery_points.forget(self.pool.io(), dir.path(), &partition)?;
         }
+        removed(fs::remove_dir_all(path))
     }
 
     /// Returns a unique id for a directory name suffix.

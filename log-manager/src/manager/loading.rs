@@ -156,14 +156,14 @@ impl Shared {
     }
 
     /// Recreates the checkpointed logs whose directories are gone, so that they report the loss and
-    /// keep their offsets. After a crash, the checkpoint can also list a log that was deleted.
+    /// keep their offsets. A deleted log keeps its directory until the checkpoint omits it.
     fn add_lost(
         &self,
         dir: &DataDir,
         listed: &HashSet<TopicPartition>,
         jobs: &mut Vec<Job>,
     ) -> io::Result<()> {
-        if !(self.keeps_corruption && dir.was_clean() && self.dirs.len() == 1) {
+        if !self.reports_lost_logs() {
             return Ok(());
         }
         for (partition, end) in dir.recovery_points.offsets().iter() {
@@ -183,6 +183,11 @@ impl Shared {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a checkpointed log without a directory counts as lost.
+    pub(super) fn reports_lost_logs(&self) -> bool {
+        self.keeps_corruption && self.dirs.len() == 1
     }
 
     fn load(

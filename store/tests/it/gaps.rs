@@ -385,6 +385,24 @@ fn a_lost_partition_directory_is_reported_until_the_log_is_deleted() {
 }
 
 #[test]
+fn a_crash_hides_no_lost_partition_directory_and_revives_no_deleted_log() {
+    let original = closed(Config::new());
+    let (store, _log) = reopen(&original);
+    let dir = killed(&store);
+    fs::remove_dir_all(dir.path().join("log-0")).unwrap();
+    assert_eq!(survey_log(&reopen(&dir).1).1, [(0, 18)]);
+
+    // The process died after the rename that deletes the log, and again right after the startup.
+    let dir = killed(&store);
+    let deleted = dir.path().join(format!("log-0.{}-delete", "0".repeat(32)));
+    copy(&dir.path().join("log-0"), &deleted);
+    fs::remove_dir_all(dir.path().join("log-0")).unwrap();
+    let again = killed(&Store::open(&dir).unwrap());
+    assert!(!deleted.exists());
+    assert_eq!(Store::open(&again).unwrap().log_names(), [""; 0]);
+}
+
+#[test]
 fn accepting_a_torn_or_vanished_segment_restores_reads_backups_and_health() {
     for (is_torn, offsets) in [(true, 6..8), (false, 4..8)] {
         let dir = closed(Config::new());
