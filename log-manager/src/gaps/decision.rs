@@ -166,7 +166,7 @@ pub(crate) fn flushed_offset(
         || has(LogState::FILE_NAME) || partition.log_dir().join(MetaProperties::FILE_NAME).exists();
     let is_known = durable.is_some()
         || state.recovery_point.get() > 0
-        || has(StartFile::FILE_NAME)
+        || StartFile::exists(partition.path())
         || (state.high_watermark.is_some() && has_owner());
     Ok(if is_known { state.recovery_point.max(durable.unwrap_or_default()) } else { Offset::MAX })
 }

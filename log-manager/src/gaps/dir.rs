@@ -110,7 +110,7 @@ impl DirGaps {
 
     /// Returns whether the ledger covers all compaction by this library.
     fn is_tracked(&self) -> bool {
-        self.partition.path().join(StartFile::FILE_NAME).exists()
+        StartFile::exists(self.partition.path())
     }
 
     /// Passes the evidence and the checkpointed log start offset to `ask`.

@@ -11,7 +11,7 @@ use alluvium_recovery::read_snapshot;
 use alluvium_segment::{BatchWalker, FileKind, Io, SegmentFileName, WalkStep};
 
 use super::Ledger;
-use crate::reader::SegmentFile;
+use crate::reader::{SegmentFile, after};
 use crate::{LogError, StoredConfig};
 
 /// The number of segments on each side of a gap that are searched for other gaps.
@@ -186,8 +186,4 @@ fn is_sparse(header: &BatchHeader, expected: Offset, ledger: &Ledger) -> bool {
     let is_cleaned =
         header.record_count() <= header.last_offset_delta() || header.delete_horizon().is_some();
     !ledger.explains(expected..offsets.start) || (is_cleaned && !ledger.explains(offsets))
-}
-
-const fn after(offset: Offset) -> Offset {
-    Offset::new(offset.get().saturating_add(1))
 }

@@ -22,6 +22,11 @@ impl StartFile {
     /// Every release loads a directory without a warning about a name that has `.checkpoint` in it.
     pub(crate) const FILE_NAME: &'static str = "alluvium.checkpointed-start";
 
+    /// Returns whether `dir` has the file, as the logs of a store do.
+    pub(crate) fn exists(dir: &Path) -> bool {
+        dir.join(Self::FILE_NAME).exists()
+    }
+
     /// Reads the file in `dir`, if there is one.
     pub(crate) fn read(io: &Io, dir: &Path) -> Result<Option<Self>, FileError> {
         Ok(match file::read(io, &dir.join(Self::FILE_NAME), KEYS)? {

@@ -149,6 +149,6 @@ impl Default for ReadOptions {
 }
 
 /// Returns the next offset.
-pub(super) const fn after(offset: Offset) -> Offset {
+pub(crate) const fn after(offset: Offset) -> Offset {
     Offset::new(offset.get().saturating_add(1))
 }

@@ -192,7 +192,7 @@ impl Partition {
     /// [`keep_corruption`](crate::LogOptions::keep_corruption).
     #[must_use]
     pub fn keeps_corruption(&self) -> bool {
-        self.path.join(crate::gaps::StartFile::FILE_NAME).exists()
+        crate::gaps::StartFile::exists(&self.path)
             && !self.location.log_dir().join(alluvium_recovery::MetaProperties::FILE_NAME).exists()
     }
 
