@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::disk::{scratch, three_batches};
+use crate::fixture::{abort, batch, transactional};
 use crate::process::run;
 
 /// Salvages the segments and verifies the copy. Returns the loss reasons and the summary.
@@ -172,4 +173,13 @@ fn every_valid_batch_between_corrupt_ones_is_kept() {
     host.write("d/u-0/00000000000000000000.log", log.collect::<Vec<_>>());
     host.exits(1, "salvage d/u-0 out/u-0");
     assert_eq!(host.offsets("out/u-0"), (1..3000).step_by(2).collect::<Vec<i64>>());
+}
+
+#[test]
+fn a_loss_inside_a_transaction_warns_that_its_outcome_may_change() {
+    let mut marker = abort(1);
+    *marker.last_mut().unwrap() ^= 1;
+    let (reasons, _) = salvaged(&[(0, &[transactional(0), marker, batch(2)].concat())]);
+    assert_eq!(reasons.len(), 1);
+    assert!(reasons[0].contains("if this ended the transaction at offset 0"), "{reasons:?}");
 }
