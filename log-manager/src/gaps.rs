@@ -35,6 +35,8 @@ pub struct MissingOffsets {
     /// Set if `offsets` is an intact batch whose transaction has an unknown outcome. Holds the lost
     /// range that may have contained the transaction marker.
     pub lost_marker: Option<Range<Offset>>,
+    /// The URL of the missing object, if the records were in remote storage.
+    pub object: Option<String>,
 }
 
 impl MissingOffsets {
@@ -44,7 +46,8 @@ impl MissingOffsets {
     /// Describes a loss of flushed records, for a [`RecordSource`](crate::RecordSource).
     #[must_use]
     pub fn new(partition: &str, offsets: Range<Offset>) -> Self {
-        Self { partition: partition.to_owned(), offsets, was_flushed: true, lost_marker: None }
+        let partition = partition.to_owned();
+        Self { partition, offsets, was_flushed: true, lost_marker: None, object: None }
     }
 
     /// Returns the error for a transactional batch whose marker may have been in this range.
@@ -60,6 +63,8 @@ impl fmt::Display for MissingOffsets {
         let Range { start, end } = self.offsets;
         if self.lost_marker.is_some() {
             write!(f, ", so the outcome of the transaction at offsets {start}..{end} is unknown")?;
+        } else if let Some(object) = &self.object {
+            write!(f, ": object {object} does not exist")?;
         } else if self.was_flushed {
             f.write_str(": a segment file was lost or truncated")?;
         } else {

@@ -22,7 +22,8 @@ pub struct Health {
     /// The logs that could not be loaded or that need a reopen, each with the reason.
     pub unavailable_logs: Vec<(String, String)>,
     /// The offsets that are lost or that recovery found corrupt, each with its log. A range leaves
-    /// this list when it is [accepted](crate::Log::accept_missing) or deleted.
+    /// this list when it is [accepted](crate::Log::accept_missing) or deleted. A loss in the bucket
+    /// is listed once a read or [`Log::missing_offsets`](crate::Log::missing_offsets) has found it.
     pub unreadable_offsets: Vec<(String, Range<u64>)>,
     /// The progress and the last failure of each background task. A log is named by its
     /// directory, such as `orders-0`.
@@ -84,7 +85,8 @@ impl Store {
             (partition.topic().to_owned(), "a write failed; reopen the store".to_owned())
         });
         let unreadable = logs.iter().flat_map(|(log, partition)| {
-            unreadable(log).into_iter().map(|offsets| (partition.topic().to_owned(), offsets))
+            let ranges = unreadable(log, engine.tiering.as_ref());
+            ranges.into_iter().map(|offsets| (partition.topic().to_owned(), offsets))
         });
         Health {
             unreadable_offsets: unreadable.collect(),

@@ -180,7 +180,8 @@ impl Log {
         let _checking = self.state.checking.lock();
         let before = unchecked.load(Ordering::Relaxed);
         if before <= 0 {
-            let room = signed(self.engine.core.enforce_size(&self.raw));
+            let Engine { core, tiering, .. } = &*self.engine;
+            let room = signed(core.enforce_size(&self.raw, tiering.as_ref()));
             // Keep what was appended concurrently.
             let add = |now: i64| (now <= before).then(|| room.saturating_add(now - before));
             let _ = unchecked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);

@@ -16,6 +16,7 @@ use crate::error::Result;
 use crate::log::{LogState, publish};
 use crate::options::Durability;
 use crate::reserve::Reserve;
+use crate::tiering::Tiering;
 
 /// The bounds on the bytes appended between two checks of a size limit.
 const MIN_CHECK_BYTES: u64 = 16 << 10;
@@ -69,21 +70,23 @@ impl Core {
 
     /// Applies `retention.bytes` as soon as it allows a deletion, so that a fast writer cannot
     /// outrun the timer. Returns how many more bytes can be appended before the next check.
-    pub(crate) fn enforce_size(&self, log: &RawLog) -> u64 {
+    ///
+    /// A tiered log only starts its uploads, because an append never waits for the bucket.
+    pub(crate) fn enforce_size(&self, log: &RawLog, tiering: Option<&Tiering>) -> u64 {
         let config = log.config();
-        let Some(limit) = config.retention_bytes().filter(|_| !config.remote_storage()) else {
-            return MAX_CHECK_BYTES;
-        };
+        let Some(limit) = config.retention_bytes() else { return MAX_CHECK_BYTES };
         // The oldest segment expires once the later ones reach the limit.
         let room = || {
             let later = log.segments().into_iter().skip(1).map(|(_, bytes)| u64::from(bytes));
             limit.saturating_sub(later.sum())
         };
-        if room() == 0
-            && let Some(_no_backup) = self.deletion_lock.try_read()
-        {
-            // The append has succeeded. The log records a failure, and the timer retries.
-            drop(self.retain(log));
+        if room() == 0 {
+            if let Some(tiering) = tiering.filter(|_| config.remote_storage()) {
+                tiering.wake();
+            } else if let Some(_no_backup) = self.deletion_lock.try_read() {
+                // The append has succeeded. The log records a failure, and the timer retries.
+                drop(self.retain(log));
+            }
         }
         room().clamp(MIN_CHECK_BYTES, MAX_CHECK_BYTES)
     }

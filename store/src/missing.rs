@@ -7,18 +7,25 @@ use alluvium_recovery::TopicPartition;
 
 use crate::error::{Error, Result};
 use crate::log::Log;
+use crate::tiering::Tiering;
 use crate::units::{from_offset, to_offset};
 
 impl Log {
     /// Returns the offset ranges that missing, emptied or truncated segment files have left.
     ///
-    /// Reads the end of every local segment. Gaps that compaction left are not included.
+    /// Reads the end of every segment, and checks that the bucket has the objects of each remote
+    /// one. Gaps that compaction left are not included.
     ///
     /// # Errors
     ///
-    /// Fails if the log is closed or cannot be read.
+    /// Fails if the log is closed, or if it or its bucket cannot be read.
     pub fn missing_offsets(&self) -> Result<Vec<Range<u64>>> {
-        Ok(self.raw.missing_offsets()?.iter().map(range_of).collect())
+        // The local segments first, so that one that is uploaded meanwhile is still searched.
+        let mut found = self.raw.missing_offsets()?;
+        if let Some(tiering) = &self.engine.tiering {
+            found.extend(tiering.missing_offsets(&self.raw)?);
+        }
+        Ok(merged(found.iter().map(range_of).collect()))
     }
 
     /// Durably accepts the loss of any records in `offsets`. Reads, backups and compaction then
@@ -63,18 +70,23 @@ impl Error {
     }
 }
 
-/// Returns the lost offsets, and the corrupt ones that recovery found.
-pub(crate) fn unreadable(log: &RawLog) -> Vec<Range<u64>> {
+/// Returns the lost offsets, and the corrupt ones that recovery found. Sends no request.
+pub(crate) fn unreadable(log: &RawLog, tiering: Option<&Tiering>) -> Vec<Range<u64>> {
     let missing = log.missing_offsets().unwrap_or_else(|_| log.missing_at_open().to_vec());
     let missing = missing.into_iter().map(|it| it.offsets);
-    let mut found: Vec<_> = (missing.chain(log.load_report().unreadable()))
+    let remote = tiering.into_iter().flat_map(|it| it.known_missing(log));
+    let found = (missing.chain(remote).chain(log.load_report().unreadable()))
         .filter(|it| it.end >= log.log_start_offset() && !log.is_gap_accepted(it.clone()))
         .filter(|it| it.end > log.log_start_offset() || log.missing_start().is_some())
-        .map(|it| from_offset(it.start)..from_offset(it.end))
-        .collect();
-    found.sort_by_key(|it| it.start);
-    found.dedup_by(|later, earlier| later.end <= earlier.end);
-    found
+        .map(|it| from_offset(it.start)..from_offset(it.end));
+    merged(found.collect())
+}
+
+/// Sorts `ranges`, and drops those that an earlier one contains.
+fn merged(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    ranges.sort_by_key(|it| it.start);
+    ranges.dedup_by(|later, earlier| later.end <= earlier.end);
+    ranges
 }
 
 fn range_of(missing: &MissingOffsets) -> Range<u64> {

@@ -65,9 +65,10 @@ pub enum TieredError {
         /// The manifest's URL.
         object: String,
     },
-    /// The bucket has no object of the log's newest remote segment.
+    /// The bucket has no object of the log's newest remote segment, or of those to be deleted.
     #[error(
-        "this is not the bucket that the log was tiered to: {object} is missing; check the URL"
+        "this is not the bucket that the log was tiered to: {object} is missing; check the URL \
+         and any mount"
     )]
     WrongBucket {
         /// The URL of one missing object.

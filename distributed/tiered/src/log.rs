@@ -1,5 +1,6 @@
 //! A local log together with its remote segments.
 
+mod aborts;
 mod copy;
 mod expire;
 mod fetch;
@@ -9,6 +10,7 @@ mod replica;
 mod source;
 mod standalone;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -47,6 +49,8 @@ struct State {
     writing: Mutex<()>,
     is_bucket_checked: AtomicBool,
     cached: Mutex<CachedLineage>,
+    /// The losses found so far.
+    missing: Mutex<Vec<Range<Offset>>>,
 }
 
 /// The last lineage and its inputs.
@@ -105,8 +109,8 @@ impl TieredLog {
         expired.map(drop)
     }
 
-    /// Checks that the bucket has the newest remote segment. Nothing is uploaded or deleted until
-    /// this has succeeded. The result is reused until the next upload.
+    /// Checks that the bucket has the newest remote segment whose loss is not accepted. Nothing is
+    /// uploaded or deleted until this has succeeded. The result is reused until the next upload.
     ///
     /// # Errors
     ///
@@ -116,7 +120,10 @@ impl TieredLog {
             return Ok(());
         }
         let lineage = self.lineage()?;
-        let Some(Span { segment, .. }) = lineage.spans().last() else { return Ok(()) };
+        let is_needed = |it: &&Span| !self.log.is_gap_accepted(it.segment.key.start_offset..it.end);
+        let Some(Span { segment, .. }) = lineage.spans().iter().rfind(is_needed) else {
+            return Ok(());
+        };
         if !self.bucket.contains(&segment.key)? {
             let object = self.bucket.object_url(&segment.key, ObjectKind::Log);
             return Err(TieredError::WrongBucket { object });

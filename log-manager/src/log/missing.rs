@@ -84,6 +84,13 @@ impl Log {
         self.shared.gaps.current.lock().ledger.unaccepted(offsets, start).is_none()
     }
 
+    /// Returns the first offset at or after `offset` that has not been accepted as a gap.
+    #[must_use]
+    pub fn accepted_until(&self, offset: Offset) -> Offset {
+        let rest = self.shared.gaps.current.lock().ledger.unaccepted(offset..Offset::MAX, offset);
+        rest.map_or(Offset::MAX, |rest| rest.start)
+    }
+
     /// Returns whether the log was opened with
     /// [`keep_corruption`](crate::LogOptions::keep_corruption).
     #[must_use]
@@ -166,11 +173,10 @@ impl Log {
 
     /// Returns the end of the gap that contains `offset`, if the rest of it has been accepted.
     pub(crate) fn accepted_gap_end(&self, offset: Offset) -> Option<Offset> {
-        let next = Offset::new(offset.get().saturating_add(1));
-        let shared = &*self.shared;
+        let (shared, accepted) = (&*self.shared, self.accepted_until(offset));
         let gap = || shared.with_evidence(Offset::MAX, |_, it| shared.with_torn(it).gap_at(offset));
-        let gap = self.is_gap_accepted(offset..next).then(gap)?.ok()??;
-        self.is_gap_accepted(offset..gap.end).then_some(gap.end)
+        let gap = (accepted > offset).then(gap)?.ok()??;
+        (accepted >= gap.end).then_some(gap.end)
     }
 
     /// Returns the base offset after the segment at `base`, if that one ends by `position`.

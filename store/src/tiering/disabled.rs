@@ -1,8 +1,11 @@
 //! An uninhabited stand-in, so that callers need no conditional compilation.
 
+use std::ops::Range;
 use std::path::Path;
 
-use alluvium_log_manager::{CleaningView, Log as RawLog, LogConfig, ReadOptions, RecordReader};
+use alluvium_log_manager::{
+    CleaningView, Log as RawLog, LogConfig, MissingOffsets, Offset, ReadOptions, RecordReader,
+};
 use alluvium_recovery::TopicPartition;
 use parking_lot::MutexGuard;
 
@@ -28,6 +31,18 @@ impl Tiering {
     }
 
     pub(crate) fn reader(&self, _: &RawLog, _: ReadOptions) -> RecordReader {
+        match *self {}
+    }
+
+    pub(crate) fn missing_offsets(&self, _: &RawLog) -> Result<Vec<MissingOffsets>> {
+        match *self {}
+    }
+
+    pub(crate) fn known_missing(&self, _: &RawLog) -> Vec<Range<Offset>> {
+        match *self {}
+    }
+
+    pub(crate) fn wake(&self) {
         match *self {}
     }
 

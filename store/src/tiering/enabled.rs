@@ -2,14 +2,16 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use alluvium_log_manager::{
-    CleaningView, Log as RawLog, LogConfig, LogManager, ReadOptions, RecordReader, StoredConfig,
+    CleaningView, Log as RawLog, LogConfig, LogManager, MissingOffsets, Offset, ReadOptions,
+    RecordReader, StoredConfig,
 };
 use alluvium_recovery::TopicPartition;
 use alluvium_tiered::{Bucket, Catalog, LocalCatalog, TieredError};
@@ -24,7 +26,8 @@ const CHECK_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Tiering {
     worker: Arc<Worker>,
-    thread: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
+    /// A message starts a pass. Dropping the sender stops the thread.
+    thread: Mutex<Option<(SyncSender<()>, JoinHandle<()>)>>,
 }
 
 impl Tiering {
@@ -42,16 +45,16 @@ impl Tiering {
             tiering.worker.enable_or_defer(&partition, &log)?;
         }
         let worker = Arc::clone(&tiering.worker);
-        let ((stop, stopped), (report, checked)) = (mpsc::channel(), mpsc::channel());
+        let ((wake, woken), (report, checked)) = (mpsc::sync_channel(1), mpsc::channel());
         let thread = thread::Builder::new().name("store-tiering".into()).spawn(move || {
             drop(report.send(worker.check_bucket()));
-            while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
+            while woken.recv_timeout(period) != Err(RecvTimeoutError::Disconnected) {
                 if let Err(error) = worker.run(true) {
                     tracing::warn!(%error, "tiering failed and will be retried");
                 }
             }
         })?;
-        *tiering.thread.lock() = Some((stop, thread));
+        *tiering.thread.lock() = Some((wake, thread));
         match checked.recv_timeout(CHECK_WAIT) {
             Ok(Err(error @ TieredError::WrongBucket { .. })) => Err(error.into()),
             // An outage must not prevent appends.
@@ -91,6 +94,25 @@ impl Tiering {
         }
     }
 
+    /// Returns the losses below a log's local segments.
+    pub(crate) fn missing_offsets(&self, log: &RawLog) -> Result<Vec<MissingOffsets>> {
+        let tiered = self.worker.find(log.name(), log.dir());
+        Ok(tiered.map_or(Ok(Vec::new()), |it| it.missing_offsets())?)
+    }
+
+    /// Returns the losses below a log's local segments that are known without a request.
+    pub(crate) fn known_missing(&self, log: &RawLog) -> Vec<Range<Offset>> {
+        self.worker.find(log.name(), log.dir()).map_or_else(Vec::new, |it| it.known_missing())
+    }
+
+    /// Starts a background pass without waiting for the timer.
+    pub(crate) fn wake(&self) {
+        if let Some((wake, _)) = &*self.thread.lock() {
+            // A full channel already holds a request.
+            let _ = wake.try_send(());
+        }
+    }
+
     /// Runs a pass now, including the work that waits for a retry.
     pub(crate) fn run(&self) -> Result<()> {
         self.worker.run(false)
@@ -112,17 +134,23 @@ impl Tiering {
         while offset < first.base_offset() {
             let deleted = || Error::new(ErrorKind::Closed, format!("{dir_name} has been deleted"));
             let log = self.worker.find(dir_name, first.dir()).ok_or_else(deleted)?;
-            let span = log.lineage()?.spans_from(offset).first().cloned();
-            let span =
-                span.ok_or_else(|| TieredError::Gap { partition: dir_name.into(), offset })?;
+            let Some(span) = log.lineage()?.spans_from(offset).first().cloned() else {
+                let gap = TieredError::Gap { partition: dir_name.into(), offset };
+                offset = log.skip_accepted(offset, gap)?;
+                continue;
+            };
             let path = to.join(format!("{dir_name}/{:020}.log", span.segment.key.start_offset));
             let failed = Error::io("download a segment to", &path);
             let (mut file, mut size) = (File::create_new(&path).map_err(&failed)?, 0);
             file.set_permissions(first.log_file()?.metadata()?.permissions()).map_err(&failed)?;
             while offset < span.end {
-                let batches = self.worker.bucket.read(&span.segment, offset, 4 << 20)?;
-                file.write_all(&batches.bytes).map_err(&failed)?;
-                (offset, size) = (batches.next_offset, size + batches.bytes.len());
+                match self.worker.bucket.read(&span.segment, offset, 4 << 20) {
+                    Ok(batches) => {
+                        file.write_all(&batches.bytes).map_err(&failed)?;
+                        (offset, size) = (batches.next_offset, size + batches.bytes.len());
+                    }
+                    Err(error) => offset = log.skip_accepted(offset, error)?,
+                }
             }
             file.sync_all().map_err(&failed)?;
             sizes.push(u32::try_from(size).unwrap_or(u32::MAX));
@@ -134,8 +162,9 @@ impl Tiering {
     /// Cancels pending requests and waits for the thread.
     pub(crate) fn stop(&self) {
         self.worker.bucket.close();
-        if let Some((stop, thread)) = self.thread.lock().take() {
-            drop(stop);
+        let thread = self.thread.lock().take();
+        if let Some((wake, thread)) = thread {
+            drop(wake);
             // The panic hook has already reported any panic.
             drop(thread.join());
         }

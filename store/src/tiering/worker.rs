@@ -171,7 +171,8 @@ impl Worker {
         };
         // The log's deletion must be durable, or it could return without its objects.
         let synced = sync_directory(&Io::new(), &self.path).map_err(TieredError::from);
-        let result = synced.and_then(|()| self.bucket.delete_all(catalog)).and_then(|()| remove());
+        let result = synced.and_then(|()| self.delete_objects(path, catalog));
+        let result = result.and_then(|()| remove());
         if result.is_ok() {
             self.deleted.lock().remove(path);
         }
@@ -181,6 +182,24 @@ impl Worker {
             self.back_off(&subject, result.as_ref().err());
         }
         Ok(result?)
+    }
+
+    /// Deletes the objects that the catalog in `path` lists, unless the bucket is another one.
+    fn delete_objects(&self, path: &Path, catalog: &LocalCatalog) -> Result<(), TieredError> {
+        match self.bucket.check_holds(&catalog.segments()?) {
+            // The operator has followed the advice below.
+            Err(TieredError::WrongBucket { .. }) if !path.try_exists().unwrap_or(true) => Ok(()),
+            Err(TieredError::WrongBucket { .. }) => Err(TieredError::Request {
+                object: self.bucket.to_string(),
+                reason: format!(
+                    "it has no object of the deleted log `{}`; open the store with that log's \
+                     bucket, or delete {} if the objects are gone",
+                    catalog.partition().topic,
+                    path.display()
+                ),
+            }),
+            checked => checked.and_then(|()| self.bucket.delete_all(catalog)),
+        }
     }
 
     /// Replaces `WrongBucket` with `Unavailable` if the whole bucket has disappeared.

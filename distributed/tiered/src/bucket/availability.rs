@@ -117,6 +117,28 @@ impl Bucket {
         }
     }
 
+    /// Checks that a cloud bucket has at least one of the uploaded `segments`. Deleting them from
+    /// another bucket would succeed, and leave their objects behind for good.
+    ///
+    /// Does nothing for a directory, which [`check_available`](Self::check_available) identifies.
+    ///
+    /// # Errors
+    ///
+    /// Returns `WrongBucket` if it has none, `Unavailable` if the bucket does not exist, or the
+    /// error of a request.
+    pub fn check_holds(&self, segments: &SegmentSet) -> Result<()> {
+        let uploaded = segments.iter().filter(|it| it.state == SegmentState::CopyFinished);
+        let mut missing = None;
+        for segment in uploaded.filter(|_| !self.is_directory()) {
+            if self.contains(&segment.key)? {
+                return Ok(());
+            }
+            missing = Some(self.object_url(&segment.key, ObjectKind::Log));
+        }
+        let Some(object) = missing else { return Ok(()) };
+        self.check_exists().and(Err(TieredError::WrongBucket { object }))
+    }
+
     /// Runs `upload`, and fails unless a directory bucket was mounted throughout.
     pub(super) fn while_mounted(
         &self,

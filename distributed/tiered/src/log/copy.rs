@@ -115,6 +115,8 @@ impl TieredLog {
         let key = SegmentKey::random(self.partition.clone(), base);
         let mut segment =
             RemoteSegment::new(key, Offset::new(next.get().saturating_sub(1)), local.size_bytes());
+        // Remote retention deletes by this timestamp.
+        local.confirm_max_timestamp()?;
         segment.max_timestamp = local.largest_timestamp()?;
         let mut epochs = self.log.leader_epochs();
         segment.set_epochs(&epochs);
@@ -122,7 +124,8 @@ impl TieredLog {
         if epochs.is_empty() {
             epochs.clone_from(&segment.epochs);
         }
-        let aborted: Bytes = local.aborted()?.iter().flat_map(|txn| txn.to_bytes()).collect();
+        let aborted = self.confirmed_aborts(local)?;
+        let aborted: Bytes = aborted.iter().flat_map(|txn| txn.to_bytes()).collect();
         let indexes = SegmentIndexes {
             offset: self.read_file(base, FileKind::OffsetIndex)?,
             time: self.read_file(base, FileKind::TimeIndex)?,
@@ -148,7 +151,7 @@ impl TieredLog {
     }
 
     /// Reads a file of the log. A missing file counts as empty.
-    fn read_file(&self, offset: Offset, kind: FileKind) -> Result<Bytes> {
+    pub(super) fn read_file(&self, offset: Offset, kind: FileKind) -> Result<Bytes> {
         let path = self.log.dir().file_path(SegmentFileName::new(offset, kind));
         match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),

@@ -1,5 +1,7 @@
 //! Total and local retention, and the cleanup of abandoned uploads.
 
+use std::sync::atomic::Ordering;
+
 use alluvium_log_manager::{Offset, Timestamp};
 
 use crate::{
@@ -41,6 +43,10 @@ impl TieredLog {
         let lineage = self.lineage()?;
         self.raise_log_start(self.retained_from(&lineage)?)?;
         let segments = self.catalog.segments()?;
+        // With only expired segments left, nothing else has identified the bucket.
+        if !self.is_replicated && !self.state.is_bucket_checked.load(Ordering::Relaxed) {
+            self.bucket.check_holds(&segments)?;
+        }
         let mut garbage: Vec<_> =
             segments.iter().filter(|it| self.is_garbage(it, &lineage)).collect();
         // Oldest first, so that an interruption leaves no gap.

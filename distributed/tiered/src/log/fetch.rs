@@ -6,8 +6,9 @@ use alluvium_log_manager::{Isolation, Offset, Position, SegmentError};
 use alluvium_sparse_index::AbortedTxn;
 use bytes::Bytes;
 
+use super::aborts::Transactions;
 use crate::error::Fault;
-use crate::{Batches, ObjectKind, Result, Span, TieredError, TieredLog};
+use crate::{Batches, Lineage, ObjectKind, Result, Span, TieredError, TieredLog};
 
 /// The result of [`TieredLog::fetch`].
 #[derive(Clone, Debug, Default)]
@@ -101,27 +102,65 @@ impl TieredLog {
         let (local, lineage) = (self.log.local_log_start_offset(), self.lineage()?);
         let (mut from, mut found) = (offsets.start, Vec::new());
         while from < local {
-            let (Span { segment, end }, _) = self.locate(&lineage, from)?;
-            if segment.has_txn_index {
-                let indexes = self.bucket.indexes(segment)?;
-                let collected = (indexes.txn_index(segment).collect(from, offsets.end))
-                    .map_err(Fault::corrupt)
-                    .map_err(self.bucket.blame(&segment.key, ObjectKind::Indexes))?;
-                found.extend(collected.txns.into_iter().filter(|txn| txn.last_offset < *end));
-                // A marker in a diverged tail proves nothing.
-                if collected.is_complete && *end == segment.next_offset() {
-                    return Ok(found);
-                }
-            }
-            from = *end;
+            let next = (self.collect_remote(&lineage, from..offsets.end, &mut found))
+                .or_else(|error| self.pass_lost_index(&lineage, from..offsets.end, error))?;
+            let Some(next) = next else { return Ok(found) };
+            from = next;
         }
-        for segment in self.log.cleaning_view()?.segments {
+        let segments = self.log.cleaning_view()?.segments;
+        let confirmed = self.aborts_across_tiers(segments.iter().map(|it| &**it), offsets.end)?;
+        for segment in &segments {
             let collected = segment.collect_aborted(from, offsets.end)?;
-            found.extend(collected.txns);
+            let is_new =
+                |txn: &AbortedTxn| confirmed.iter().all(|it| it.last_offset != txn.last_offset);
+            found.extend(collected.txns.into_iter().filter(is_new));
             if collected.is_complete {
                 break;
             }
         }
+        found.extend(confirmed);
         Ok(found)
+    }
+
+    /// Searches the remote segment at the start of `rest`. Returns where to continue, if anywhere.
+    fn collect_remote(
+        &self,
+        lineage: &Lineage,
+        rest: Range<Offset>,
+        found: &mut Vec<AbortedTxn>,
+    ) -> Result<Option<Offset>> {
+        let (Span { segment, end }, _) = self.locate(lineage, rest.start)?;
+        if !segment.has_txn_index {
+            return Ok(Some(*end));
+        }
+        let indexes = self.bucket.indexes(segment)?;
+        let collected = (indexes.txn_index(segment).collect(rest.start, rest.end))
+            .map_err(Fault::corrupt)
+            .map_err(self.bucket.blame(&segment.key, ObjectKind::Indexes))?;
+        found.extend(collected.txns.into_iter().filter(|txn| txn.last_offset < *end));
+        // A marker in a diverged tail proves nothing.
+        Ok(Some(*end).filter(|end| !(collected.is_complete && *end == segment.next_offset())))
+    }
+
+    /// Handles a failure of [`collect_remote`](Self::collect_remote) after the fetched batches. A
+    /// lost index matters only if one of their transactions was still open before it.
+    fn pass_lost_index(
+        &self,
+        lineage: &Lineage,
+        rest: Range<Offset>,
+        error: TieredError,
+    ) -> Result<Option<Offset>> {
+        let lost = self.lost_at(lineage, rest.start, &error).filter(|_| rest.is_empty());
+        let Some(lost) = lost else { return Err(error) };
+        let before = lineage.spans().iter().find(|it| it.segment.next_offset() == rest.start);
+        let indexes = before.and_then(|span| self.bucket.indexes(&span.segment).ok());
+        let transactions = indexes.and_then(|it| Transactions::parse(&it.producer_snapshot));
+        if transactions.is_some_and(|it| it.are_decided_below(rest.end)) {
+            Ok(None)
+        } else if self.log.is_gap_accepted(rest.start..lost.end) {
+            Ok(Some(lost.end))
+        } else {
+            Err(error)
+        }
     }
 }

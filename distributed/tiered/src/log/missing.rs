@@ -1,42 +1,101 @@
-//! Finds the offsets that were lost before they could be uploaded.
+//! Finds the offsets that neither tier can supply, and passes those whose loss is accepted.
 
 use std::ops::Range;
 
 use alluvium_log_manager::{MissingOffsets, Offset, ReadError};
 
-use crate::{Lineage, RemoteSegment, Result, TieredError, TieredLog};
+use crate::{Lineage, ObjectKind, RemoteSegment, Result, Span, TieredError, TieredLog};
 
 /// The bytes of a remote segment that are searched for signs of compaction.
 const SAMPLE_BYTES: u32 = 4 << 20;
 
 impl TieredLog {
-    /// Handles a fetch at `offset` that failed because neither tier has a segment for it. Returns
-    /// the offset to continue at if the loss has been accepted.
-    pub(super) fn pass_hole(
-        &self,
-        offset: Offset,
-        error: TieredError,
-    ) -> Result<Offset, ReadError> {
-        let TieredError::Gap { offset: reached, .. } = error else {
+    /// Returns the losses below the local segments: missing objects, and records that were lost
+    /// before their upload. Sends several requests per remote segment.
+    ///
+    /// [`Log::accept_missing`](alluvium_log_manager::Log::accept_missing) makes readers skip them.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error of the bucket or the catalog.
+    pub fn missing_offsets(&self) -> Result<Vec<MissingOffsets>, ReadError> {
+        let (local, lineage) = (self.log.local_log_start_offset(), self.lineage()?);
+        let (mut offset, mut found) = (self.log.log_start_offset(), Vec::new());
+        while offset < local {
+            let (end, missing) = match lineage.spans_from(offset).first() {
+                Some(span) => (span.end, self.missing_in_span(span, offset..span.end.min(local))?),
+                None => {
+                    let end = self.hole_at(&lineage, offset).end;
+                    let first = Some(self.log.accepted_until(offset)).filter(|it| *it < end);
+                    (end, first.map(|first| MissingOffsets::new(self.log.name(), first..end)))
+                }
+            };
+            offset = missing.iter().fold(end, |end, it| end.max(it.offsets.end));
+            found.extend(missing);
+        }
+        // Retention may have deleted objects concurrently.
+        found.retain(|it| it.offsets.end > self.log.log_start_offset());
+        *self.state.missing.lock() = found.iter().map(|it| it.offsets.clone()).collect();
+        Ok(found)
+    }
+
+    /// Returns the losses that readers and [`missing_offsets`](Self::missing_offsets) have found.
+    /// Sends no request, and includes ranges that have been accepted or deleted since.
+    #[must_use]
+    pub fn known_missing(&self) -> Vec<Range<Offset>> {
+        self.state.missing.lock().clone()
+    }
+
+    /// Returns the offset to continue at after a remote read at `offset` failed with `error`.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless the records at `offset` are lost or corrupt, and their loss has been accepted.
+    /// A store's log reports a loss as [`ReadError::Missing`]. Other logs return `error`.
+    pub fn skip_accepted(&self, offset: Offset, error: TieredError) -> Result<Offset, ReadError> {
+        let Some(lost) = self.lost_at(&*self.lineage()?, offset, &error) else {
             let lost = self.log.missing_start().filter(|lost| lost.offsets.contains(&offset));
             return Err(lost.map_or_else(|| error.into(), ReadError::Missing));
         };
-        let hole = self.hole_at(&*self.lineage()?, reached);
-        if !hole.contains(&reached) {
-            return Err(error.into());
+        let next = self.log.accepted_until(offset).min(lost.end);
+        if next > offset {
+            return Ok(next);
         }
-        let is_accepted = self.log.is_gap_accepted(hole.clone());
-        // The search for abort markers also fails at a hole after the fetched batches.
-        if is_accepted && hole.contains(&offset) {
-            return Ok(hole.end);
+        let mut missing = MissingOffsets::new(self.log.name(), lost);
+        match &error {
+            TieredError::Missing { object } => missing.object = Some(object.clone()),
+            TieredError::Gap { .. } => {}
+            _ => return Err(error.into()),
         }
-        let missing = MissingOffsets::new(self.log.name(), hole);
-        // Other logs keep the released error, `TieredError::Gap`.
-        Err(if self.log.keeps_corruption() && missing.offsets.contains(&offset) {
-            ReadError::Missing(missing)
-        } else {
-            error.into()
-        })
+        self.remember(&missing);
+        Err(if self.log.keeps_corruption() { ReadError::Missing(missing) } else { error.into() })
+    }
+
+    /// Returns the hole or the span that contains `offset`, if `error` says that it is unreadable.
+    ///
+    /// The search for abort markers can also fail at a later segment.
+    pub(super) fn lost_at(
+        &self,
+        lineage: &Lineage,
+        offset: Offset,
+        error: &TieredError,
+    ) -> Option<Range<Offset>> {
+        let lost = match (error, lineage.spans_from(offset).first()) {
+            (TieredError::Gap { .. }, None) => self.hole_at(lineage, offset),
+            (TieredError::Missing { object } | TieredError::Corrupt { object, .. }, Some(span)) => {
+                let key = &span.segment.key;
+                ObjectKind::ALL.iter().find(|it| self.bucket.object_url(key, **it) == *object)?;
+                let start = key.start_offset.max(self.log.log_start_offset());
+                start..span.end.min(self.log.local_log_start_offset())
+            }
+            _ => return None,
+        };
+        lost.contains(&offset).then_some(lost)
+    }
+
+    /// Forgets a loss at `offset`, where a read has succeeded.
+    pub(super) fn forget_missing(&self, offset: Offset) {
+        self.state.missing.lock().retain(|lost| !lost.contains(&offset));
     }
 
     /// Returns the loss in the gap that contains `offset`, which is below the local segments.
@@ -44,11 +103,45 @@ impl TieredLog {
         &self,
         offset: Offset,
     ) -> Result<Option<MissingOffsets>, ReadError> {
+        Ok(self.find_in_bucket(offset)?.inspect(|missing| self.remember(missing)))
+    }
+
+    fn remember(&self, missing: &MissingOffsets) {
+        let mut known = self.state.missing.lock();
+        if !known.contains(&missing.offsets) {
+            known.push(missing.offsets.clone());
+        }
+    }
+
+    fn missing_in_span(
+        &self,
+        span: &Span,
+        offsets: Range<Offset>,
+    ) -> Result<Option<MissingOffsets>, ReadError> {
+        if self.log.is_gap_accepted(offsets.clone()) {
+            return Ok(None);
+        }
+        let (key, last) = (&span.segment.key, Offset::new(offsets.end.get().saturating_sub(1)));
+        for kind in ObjectKind::ALL {
+            if !self.bucket.has_object(key, kind)? {
+                self.bucket.check_exists()?;
+                let mut missing = MissingOffsets::new(self.log.name(), offsets);
+                missing.object = Some(self.bucket.object_url(key, kind));
+                return Ok(Some(missing));
+            }
+        }
+        match self.has_batch_from(&span.segment, last) {
+            // The read that reaches the corruption reports it.
+            Ok(true) | Err(TieredError::Corrupt { .. }) => Ok(None),
+            Ok(false) => self.find_in_bucket(last),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn find_in_bucket(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
         let lineage = self.lineage()?;
         let Some((span, later)) = lineage.spans_from(offset).split_first() else {
-            let hole = Some(self.hole_at(&lineage, offset));
-            let hole = hole.filter(|hole| !self.log.is_gap_accepted(hole.clone()));
-            return Ok(hole.map(|hole| MissingOffsets::new(self.log.name(), hole)));
+            return Ok(Some(MissingOffsets::new(self.log.name(), self.hole_at(&lineage, offset))));
         };
         if self.has_batch_from(&span.segment, offset)? {
             return Ok(None);

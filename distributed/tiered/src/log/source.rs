@@ -6,7 +6,7 @@ use alluvium_log_manager::{
 };
 use alluvium_record_format::{BatchHeader, Offset, Timestamp};
 
-use crate::{TieredError, TieredLog};
+use crate::TieredLog;
 
 impl TieredLog {
     /// Returns a reader over both tiers. It reads from the local disk wherever it can.
@@ -39,12 +39,13 @@ impl RecordSource for TieredSource {
             }
             let fetched = self.tiered.fetch(request.offset, request.max_bytes, request.isolation);
             let fetched = match fetched {
-                Err(error @ (TieredError::Gap { .. } | TieredError::OutOfRange { .. })) => {
-                    request.offset = self.tiered.pass_hole(request.offset, error)?;
+                Ok(fetched) => fetched,
+                Err(error) => {
+                    request.offset = self.tiered.skip_accepted(request.offset, error)?;
                     continue;
                 }
-                fetched => fetched?,
             };
+            self.tiered.forget_missing(request.offset);
             if fetched.bytes.is_empty() && fetched.next_offset > request.offset {
                 request.offset = fetched.next_offset;
                 continue;
@@ -68,9 +69,14 @@ impl RecordSource for TieredSource {
         Ok(self.tiered.find_remote(time)?.map_or(local, |found| found.offset))
     }
 
-    fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+    fn missing_at(&mut self, mut offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
         let log = &self.tiered.log;
-        if (log.log_start_offset()..log.local_log_start_offset()).contains(&offset) {
+        let remote = log.log_start_offset()..log.local_log_start_offset();
+        if remote.contains(&offset) {
+            // The objects of an accepted range may be unreadable.
+            offset = log.accepted_until(offset).min(remote.end);
+        }
+        if remote.contains(&offset) {
             return self.tiered.missing_in_bucket(offset);
         }
         self.local.missing_at(offset)

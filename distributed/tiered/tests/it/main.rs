@@ -1,5 +1,6 @@
 //! Integration tests on a directory bucket with injected faults.
 
+mod aborts;
 mod catalog;
 #[cfg(feature = "s3")]
 mod cloud;

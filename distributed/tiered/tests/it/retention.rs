@@ -60,3 +60,19 @@ fn records_that_replace_truncated_ones_are_uploaded_again() {
     assert_eq!(u64::from(it.segment(1).size_bytes), size);
     it.assert_committed(0..20);
 }
+
+#[test]
+fn expired_segments_are_not_deleted_from_another_bucket() {
+    let it = Fixture::remote(2);
+    it.log.increment_log_start_offset(it.log.log_end_offset()).unwrap();
+    it.log.close().unwrap();
+    let Fixture { local, remote, log, tiered, .. } = it;
+    drop((log, tiered));
+    let other = Fixture::open(local, tempfile::tempdir().unwrap().into());
+    let error = other.tiered.run_leader(&|| true).unwrap_err().to_string();
+    assert!(error.contains("not the bucket"), "{error}");
+    drop((other.log, other.tiered));
+    let it = Fixture::open(other.local, remote);
+    it.run();
+    assert_eq!(it.object_count(), 0);
+}

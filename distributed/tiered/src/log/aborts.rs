@@ -1,0 +1,161 @@
+//! Derives aborted transactions from the markers in local segments.
+//!
+//! A transaction index has no checksum and can be lost. Remote reads cannot afford to search for
+//! markers, so they must not inherit a wrong index.
+
+use std::collections::{HashMap, HashSet};
+use std::ops::ControlFlow;
+
+use alluvium_log_manager::{Offset, Position, Segment};
+use alluvium_record_format::{Entry, ProducerId};
+use alluvium_recovery::{BatchContent, ProducerBatch, ProducerSnapshot};
+use alluvium_segment::{FileKind, WalkStep};
+use alluvium_sparse_index::AbortedTxn;
+
+use crate::{Result, TieredError, TieredLog};
+
+/// The transactions of a log at one offset.
+#[derive(Debug, Default)]
+pub(super) struct Transactions {
+    /// The first offset of each open transaction.
+    open: HashMap<ProducerId, Offset>,
+    /// The producers that have no other open transaction.
+    known: HashSet<ProducerId>,
+}
+
+impl Transactions {
+    /// Reads a producer snapshot. Returns `None` if it is missing or corrupt.
+    pub(super) fn parse(snapshot: &[u8]) -> Option<Self> {
+        let snapshot = ProducerSnapshot::parse(snapshot).ok()?;
+        snapshot.verify_crc().ok()?;
+        let open = snapshot.entries().map(|it| (it.producer_id(), it.current_txn_first_offset()));
+        Some(Self {
+            open: open.filter_map(|(producer, first)| Some((producer, first?))).collect(),
+            known: snapshot.entries().map(|it| it.producer_id()).collect(),
+        })
+    }
+
+    /// Returns whether every transaction that started below `end` has ended. An empty snapshot
+    /// proves nothing, because it can stand in for a lost one.
+    pub(super) fn are_decided_below(&self, end: Offset) -> bool {
+        !self.known.is_empty() && self.open.values().all(|first| *first >= end)
+    }
+}
+
+impl TieredLog {
+    /// Returns the transactions whose abort markers are in a sealed segment.
+    ///
+    /// The transaction index supplies only what the markers and the producer snapshot leave open.
+    pub(super) fn confirmed_aborts(&self, segment: &Segment) -> Result<Vec<AbortedTxn>> {
+        let (base, indexed) = (segment.base_offset(), segment.aborted());
+        let listed = match &indexed {
+            Ok(listed) => &listed[..],
+            Err(error) if error.is_corruption() => &[],
+            Err(_) => return Ok(indexed?),
+        };
+        let listed: HashMap<_, _> =
+            listed.iter().map(|txn| ((txn.producer_id, txn.last_offset), txn)).collect();
+        let start = self.transactions_at(base)?;
+        let is_start_known = start.is_some() || base <= self.log.log_start_offset();
+        let Transactions { mut open, mut known } = start.unwrap_or_default();
+        let (mut aborts, mut undated) = (Vec::new(), None);
+        let is_intact = for_each_transactional(segment, |batch| {
+            let (producer, last) = (batch.producer_id, batch.last_offset);
+            if batch.content == BatchContent::Data {
+                open.entry(producer).or_insert(batch.base_offset);
+            }
+            let BatchContent::Marker(marker) = batch.content else {
+                return ControlFlow::Continue(());
+            };
+            let (began, may_be_older) = (open.remove(&producer), known.insert(producer));
+            let entry = listed.get(&(producer, last));
+            let older = entry.map(|it| it.first_offset).filter(|it| may_be_older && *it < base);
+            if let Some(first) = older.or(began).filter(|_| marker.is_abort) {
+                if may_be_older && !is_start_known && entry.is_none() {
+                    undated = Some(last);
+                }
+                let next = Offset::new(last.get().saturating_add(1));
+                let bounds = open.values().copied().chain(entry.map(|it| it.last_stable_offset));
+                aborts.push(AbortedTxn::new(producer, first, last, bounds.fold(next, Offset::min)));
+            }
+            ControlFlow::Continue(())
+        })?;
+        if let Some(offset) = undated {
+            let index = segment.path(FileKind::TransactionIndex);
+            let reason = format!(
+                "{} lacks the abort at offset {offset}; run `alluvium reindex`",
+                index.display()
+            );
+            return Err(TieredError::inconsistent(self.log.name(), reason));
+        }
+        if !is_intact {
+            // Only the index knows the markers at and after the corruption.
+            let done = aborts.last().map(|txn| txn.last_offset);
+            aborts.extend(indexed?.into_iter().filter(|txn| Some(txn.last_offset) > done));
+        }
+        Ok(aborts)
+    }
+
+    /// Returns the aborted transactions that start below `end` and are open at the start of the
+    /// local `segments`.
+    pub(super) fn aborts_across_tiers<'a>(
+        &self,
+        segments: impl IntoIterator<Item = &'a Segment>,
+        end: Offset,
+    ) -> Result<Vec<AbortedTxn>> {
+        let (mut segments, mut aborts) = (segments.into_iter().peekable(), Vec::new());
+        let Some(base) = segments.peek().map(|it| it.base_offset()) else { return Ok(aborts) };
+        let mut open = self.transactions_at(base)?.unwrap_or_default().open;
+        open.retain(|_, first| *first < end);
+        for segment in segments {
+            let is_intact = !open.is_empty()
+                && for_each_transactional(segment, |batch| {
+                    if let BatchContent::Marker(marker) = batch.content
+                        && let Some(first) = open.remove(&batch.producer_id)
+                        && marker.is_abort
+                    {
+                        // A last stable offset of `first` promises nothing about other producers.
+                        let (producer, last) = (batch.producer_id, batch.last_offset);
+                        aborts.push(AbortedTxn::new(producer, first, last, first));
+                    }
+                    if open.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                })?;
+            if !is_intact {
+                break;
+            }
+        }
+        Ok(aborts)
+    }
+
+    fn transactions_at(&self, offset: Offset) -> Result<Option<Transactions>> {
+        Ok(Transactions::parse(&self.read_file(offset, FileKind::Snapshot)?))
+    }
+}
+
+/// Visits the transactional batches until `visit` breaks. Returns false if corruption stops it.
+fn for_each_transactional(
+    segment: &Segment,
+    mut visit: impl FnMut(ProducerBatch) -> ControlFlow<()>,
+) -> Result<bool> {
+    let mut walker = segment.walk(Position::new(0))?.headers_only();
+    loop {
+        let head = match walker.step()? {
+            WalkStep::Entry(head) => head,
+            step => return Ok(matches!(step, WalkStep::End)),
+        };
+        let Some(header) = head.header.filter(|it| it.attributes().is_transactional()) else {
+            continue;
+        };
+        let batch = if header.attributes().is_control() {
+            let verified = walker.entry(&head)?.and_then(|it| it.verify_crc().map(|()| it));
+            let Ok(Entry::Batch(batch)) = verified else { return Ok(false) };
+            let Ok(marker) = ProducerBatch::read(&batch) else { return Ok(false) };
+            marker
+        } else {
+            ProducerBatch::from_header(&header, BatchContent::Data)
+        };
+        if batch.is_some_and(|batch| visit(batch).is_break()) {
+            return Ok(true);
+        }
+    }
+}
