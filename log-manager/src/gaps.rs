@@ -35,7 +35,7 @@ pub struct MissingOffsets {
     /// Set if `offsets` is an intact batch whose transaction has an unknown outcome. Holds the lost
     /// range that may have contained the transaction marker.
     pub lost_marker: Option<Range<Offset>>,
-    /// The URL of the missing object, if the records were in remote storage.
+    /// The URL of the missing or incomplete object, if the records were in remote storage.
     pub object: Option<String>,
 }
 
@@ -64,7 +64,7 @@ impl fmt::Display for MissingOffsets {
         if self.lost_marker.is_some() {
             write!(f, ", so the outcome of the transaction at offsets {start}..{end} is unknown")?;
         } else if let Some(object) = &self.object {
-            write!(f, ": object {object} does not exist")?;
+            write!(f, ": object {object} is missing or incomplete")?;
         } else if self.was_flushed {
             f.write_str(": a segment file was lost or truncated")?;
         } else {

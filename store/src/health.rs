@@ -8,7 +8,7 @@ use alluvium_log_manager::{TaskKind, TaskStatus};
 use alluvium_segment::platform::file::disk_space;
 
 use crate::error::Error;
-use crate::missing::unreadable;
+use crate::missing::{lost_active_segment, unreadable};
 use crate::reserve::allocated_bytes;
 use crate::store::Store;
 use crate::tiering::Tiering;
@@ -21,6 +21,9 @@ pub struct Health {
     pub failure: Option<Error>,
     /// The logs that could not be loaded or that need a reopen, each with the reason.
     pub unavailable_logs: Vec<(String, String)>,
+    /// The logs whose stored config is unusable, each with the reason. Retention and compaction
+    /// skip them until [`Store::log_with`] supplies a config.
+    pub unknown_configs: Vec<(String, String)>,
     /// The offsets that are lost or that recovery found corrupt, each with its log. A range leaves
     /// this list when it is [accepted](crate::Log::accept_missing) or deleted. A loss in the bucket
     /// is listed once a read or [`Log::missing_offsets`](crate::Log::missing_offsets) has found it.
@@ -81,8 +84,16 @@ impl Store {
             let error = Error::from(core.manager.log(partition).err()?);
             Some((partition.topic().to_owned(), error.to_string()))
         });
-        let stuck = logs.iter().filter(|(log, _)| log.needs_recovery()).map(|(_, partition)| {
-            (partition.topic().to_owned(), "a write failed; reopen the store".to_owned())
+        let stuck = logs.iter().filter_map(|(log, partition)| {
+            let lost = lost_active_segment(log).map(|it| format!("{} is missing", it.display()));
+            let why = log.needs_recovery().then(|| "a write failed".to_owned()).or(lost)?;
+            Some((partition.topic().to_owned(), format!("{why}; reopen the store")))
+        });
+        let unknown = logs.iter().filter_map(|(_, partition)| {
+            Some((
+                partition.topic().to_owned(),
+                core.manager.unknown_config(partition)?.to_string(),
+            ))
         });
         let unreadable = logs.iter().flat_map(|(log, partition)| {
             let ranges = unreadable(log, engine.tiering.as_ref());
@@ -90,6 +101,7 @@ impl Store {
         });
         Health {
             unreadable_offsets: unreadable.collect(),
+            unknown_configs: unknown.collect(),
             failure: engine.check_open().err(),
             unavailable_logs: not_loaded.chain(stuck).collect(),
             tasks: core.manager.tasks().all(),
@@ -123,7 +135,9 @@ impl Health {
         let logs = self.unavailable_logs.iter().map(|(name, why)| format!("log `{name}`: {why}"));
         let lost = self.unreadable_offsets.iter();
         let lost = lost.map(|(name, it)| format!("log `{name}`: offsets {it:?} cannot be read"));
-        let logs = logs.chain(lost);
+        let unknown = self.unknown_configs.iter();
+        let unknown = unknown.map(|(name, why)| format!("log `{name}` has no retention: {why}"));
+        let logs = logs.chain(unknown).chain(lost);
         let tasks = self.tasks.iter().filter(|task| !task.failing.is_empty()).map(|task| {
             let subjects = task.failing.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
             let cause = task.last_failure.as_ref().map_or("", |failure| &failure.message);

@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::compaction::Attempts;
 use crate::error::Result;
 use crate::log::{LogState, publish};
+use crate::missing::lost_active_segment;
 use crate::options::Durability;
 use crate::reserve::Reserve;
 use crate::tiering::Tiering;
@@ -70,23 +71,19 @@ impl Core {
 
     /// Applies `retention.bytes` as soon as it allows a deletion, so that a fast writer cannot
     /// outrun the timer. Returns how many more bytes can be appended before the next check.
-    ///
-    /// A tiered log only starts its uploads, because an append never waits for the bucket.
     pub(crate) fn enforce_size(&self, log: &RawLog, tiering: Option<&Tiering>) -> u64 {
-        let config = log.config();
-        let Some(limit) = config.retention_bytes() else { return MAX_CHECK_BYTES };
+        let Some(limit) = log.config().retention_bytes() else { return MAX_CHECK_BYTES };
         // The oldest segment expires once the later ones reach the limit.
         let room = || {
             let later = log.segments().into_iter().skip(1).map(|(_, bytes)| u64::from(bytes));
             limit.saturating_sub(later.sum())
         };
-        if room() == 0 {
-            if let Some(tiering) = tiering.filter(|_| config.remote_storage()) {
-                tiering.wake();
-            } else if let Some(_no_backup) = self.deletion_lock.try_read() {
-                // The append has succeeded. The log records a failure, and the timer retries.
-                drop(self.retain(log));
-            }
+        if room() == 0
+            && let Some(_no_backup) = self.deletion_lock.try_read()
+        {
+            // The append has succeeded. The log records a failure, and the timers retry.
+            drop(tiering.map(|it| it.expire(log)));
+            drop(self.retain(log));
         }
         room().clamp(MIN_CHECK_BYTES, MAX_CHECK_BYTES)
     }
@@ -125,6 +122,10 @@ impl Core {
                 drop(self.retain(&log));
             }
             drop(free_space(&log));
+            // Appends to a deleted file would be lost too. Once it is sealed, reads report it.
+            if lost_active_segment(&log).is_some() {
+                drop(log.roll());
+            }
             // A flush also writes the index entries that readers of a full disk wait for.
             if flushes.contains(log.name()) {
                 drop(self.reserve.retry_if_full(|| Ok(log.flush(false)?)));

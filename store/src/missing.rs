@@ -1,9 +1,11 @@
 //! Finding and accepting lost records.
 
 use std::ops::Range;
+use std::path::PathBuf;
 
 use alluvium_log_manager::{Log as RawLog, MissingOffsets, ReadError};
 use alluvium_recovery::TopicPartition;
+use alluvium_segment::{FileKind, SegmentFileName};
 
 use crate::error::{Error, Result};
 use crate::log::Log;
@@ -80,6 +82,16 @@ pub(crate) fn unreadable(log: &RawLog, tiering: Option<&Tiering>) -> Vec<Range<u
         .filter(|it| it.end > log.log_start_offset() || log.missing_start().is_some())
         .map(|it| from_offset(it.start)..from_offset(it.end));
     merged(found.collect())
+}
+
+/// Returns the path of the active segment if the file has been deleted.
+pub(crate) fn lost_active_segment(log: &RawLog) -> Option<PathBuf> {
+    let path = || {
+        let (base, _) = *log.segments().last()?;
+        Some(log.dir().file_path(SegmentFileName::new(base, FileKind::Log)))
+    };
+    // Between two calls, the segment can be sealed and expire, or its log can be deleted.
+    path().filter(|it| matches!(it.try_exists(), Ok(false)) && path().as_ref() == Some(it))
 }
 
 /// Sorts `ranges`, and drops those that an earlier one contains.

@@ -3,7 +3,7 @@
 use alluvium_log_manager::{Clock, LeaderRequest, Log, SystemClock};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, Sequence,
-    TxnOutcome,
+    Timestamp, TxnOutcome,
 };
 
 use crate::error::Result;
@@ -100,7 +100,16 @@ pub(crate) fn marker_batch(
     epoch: ProducerEpoch,
     marker: EndTxnMarker,
 ) -> Result<Vec<u8>> {
-    let mut builder = BatchBuilder::new(BatchSettings::end_txn(Offset::new(0), id, epoch));
-    builder.append_control(Some(SystemClock.now()), &marker.into())?;
+    marker_batch_at((Offset::new(0), SystemClock.now()), id, epoch, marker)
+}
+
+pub(crate) fn marker_batch_at(
+    (offset, time): (Offset, Timestamp),
+    id: ProducerId,
+    epoch: ProducerEpoch,
+    marker: EndTxnMarker,
+) -> Result<Vec<u8>> {
+    let mut builder = BatchBuilder::new(BatchSettings::end_txn(offset, id, epoch));
+    builder.append_control(Some(time), &marker.into())?;
     Ok(builder.finish()?.to_vec())
 }

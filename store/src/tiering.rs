@@ -5,6 +5,8 @@ mod catalogs;
 #[cfg(not(feature = "tiered"))]
 mod disabled;
 #[cfg(feature = "tiered")]
+mod download;
+#[cfg(feature = "tiered")]
 mod enabled;
 #[cfg(feature = "tiered")]
 mod worker;

@@ -129,6 +129,11 @@ pub enum TieredError {
 }
 
 impl TieredError {
+    /// Returns whether the bucket answered, but cannot supply what the log needs.
+    pub(crate) const fn is_loss(&self) -> bool {
+        matches!(self, Self::Missing { .. } | Self::Corrupt { .. } | Self::Gap { .. })
+    }
+
     pub(crate) fn corrupt(object: impl Display, reason: impl Display) -> Self {
         Self::Corrupt { object: object.to_string(), reason: reason.to_string() }
     }

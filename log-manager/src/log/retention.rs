@@ -366,12 +366,11 @@ impl Shared {
         }
     }
 
-    /// Checkpoints the log start offset if that saves syncs. Returns whether it did.
+    /// Checkpoints the log start offset if that saves syncs, or if the segments do not imply it, as
+    /// in a tiered log. Returns whether it did.
     fn keep_log_start(&self, count: usize) -> Result<bool, LogError> {
-        let Some(keeper) = self.keeper.as_ref().filter(|_| count > MAX_UNCHECKPOINTED_DELETES)
-        else {
-            return Ok(false);
-        };
+        let is_needed = count > MAX_UNCHECKPOINTED_DELETES || self.is_tiered();
+        let Some(keeper) = self.keeper.as_ref().filter(|_| is_needed) else { return Ok(false) };
         let kept = keeper.keep_log_start(self.log_start());
         kept.map_err(|source| self.failed(source))
     }

@@ -42,7 +42,7 @@ impl Tiering {
         match *self {}
     }
 
-    pub(crate) fn wake(&self) {
+    pub(crate) fn expire(&self, _: &RawLog) -> Result<()> {
         match *self {}
     }
 

@@ -1,11 +1,9 @@
 //! Connects the store's logs to a bucket, and owns the thread that waits for it.
 
-use std::fs::File;
-use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -15,9 +13,10 @@ use alluvium_log_manager::{
 };
 use alluvium_recovery::TopicPartition;
 use alluvium_tiered::{Bucket, Catalog, LocalCatalog, TieredError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 
 use super::catalogs::{ConfigChange, Deletion, stored_config};
+use super::download::download;
 use super::worker::Worker;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -26,8 +25,9 @@ const CHECK_WAIT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Tiering {
     worker: Arc<Worker>,
-    /// A message starts a pass. Dropping the sender stops the thread.
-    thread: Mutex<Option<(SyncSender<()>, JoinHandle<()>)>>,
+    /// Exclusive during a backup, and taken after the lock of a pass.
+    backups: RwLock<()>,
+    thread: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
 }
 
 impl Tiering {
@@ -38,23 +38,23 @@ impl Tiering {
         period: Duration,
     ) -> Result<Self> {
         let worker = Arc::new(Worker::new(path, manager, bucket, period)?);
-        let tiering = Self { worker, thread: Mutex::default() };
+        let tiering = Self { worker, backups: RwLock::default(), thread: Mutex::default() };
         for partition in manager.partitions() {
             let log = manager.log(&partition)?;
             check_config(&log)?;
             tiering.worker.enable_or_defer(&partition, &log)?;
         }
         let worker = Arc::clone(&tiering.worker);
-        let ((wake, woken), (report, checked)) = (mpsc::sync_channel(1), mpsc::channel());
+        let ((stop, stopped), (report, checked)) = (mpsc::channel(), mpsc::channel());
         let thread = thread::Builder::new().name("store-tiering".into()).spawn(move || {
             drop(report.send(worker.check_bucket()));
-            while woken.recv_timeout(period) != Err(RecvTimeoutError::Disconnected) {
+            while stopped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
                 if let Err(error) = worker.run(true) {
                     tracing::warn!(%error, "tiering failed and will be retried");
                 }
             }
         })?;
-        *tiering.thread.lock() = Some((wake, thread));
+        *tiering.thread.lock() = Some((stop, thread));
         match checked.recv_timeout(CHECK_WAIT) {
             Ok(Err(error @ TieredError::WrongBucket { .. })) => Err(error.into()),
             // An outage must not prevent appends.
@@ -105,12 +105,12 @@ impl Tiering {
         self.worker.find(log.name(), log.dir()).map_or_else(Vec::new, |it| it.known_missing())
     }
 
-    /// Starts a background pass without waiting for the timer.
-    pub(crate) fn wake(&self) {
-        if let Some((wake, _)) = &*self.thread.lock() {
-            // A full channel already holds a request.
-            let _ = wake.try_send(());
-        }
+    /// Applies a tiered log's total retention without waiting for the bucket, unless a backup is
+    /// running. The caller deletes the local segments.
+    pub(crate) fn expire(&self, log: &RawLog) -> Result<()> {
+        let tiered = self.worker.find(log.name(), log.dir());
+        let allowed = tiered.zip(self.backups.try_read());
+        Ok(allowed.map_or(Ok(()), |(tiered, _no_backup)| tiered.expire_without_upload())?)
     }
 
     /// Runs a pass now, including the work that waits for a retry.
@@ -118,9 +118,9 @@ impl Tiering {
         self.worker.run(false)
     }
 
-    /// Keeps segments from moving between the tiers.
-    pub(crate) fn pause(&self) -> MutexGuard<'_, ()> {
-        self.worker.pass.lock()
+    /// Keeps segments from moving between the tiers, and from expiring.
+    pub(crate) fn pause(&self) -> (MutexGuard<'_, ()>, RwLockWriteGuard<'_, ()>) {
+        (self.worker.pass.lock(), self.backups.write())
     }
 
     /// Writes the segments that precede those of `view` into the store `to`. Returns their sizes.
@@ -130,41 +130,20 @@ impl Tiering {
         view: &CleaningView,
         to: &Path,
     ) -> Result<Vec<u32>> {
-        let (first, mut offset, mut sizes) = (&view.segments[0], view.log_start_offset, Vec::new());
-        while offset < first.base_offset() {
-            let deleted = || Error::new(ErrorKind::Closed, format!("{dir_name} has been deleted"));
-            let log = self.worker.find(dir_name, first.dir()).ok_or_else(deleted)?;
-            let Some(span) = log.lineage()?.spans_from(offset).first().cloned() else {
-                let gap = TieredError::Gap { partition: dir_name.into(), offset };
-                offset = log.skip_accepted(offset, gap)?;
-                continue;
-            };
-            let path = to.join(format!("{dir_name}/{:020}.log", span.segment.key.start_offset));
-            let failed = Error::io("download a segment to", &path);
-            let (mut file, mut size) = (File::create_new(&path).map_err(&failed)?, 0);
-            file.set_permissions(first.log_file()?.metadata()?.permissions()).map_err(&failed)?;
-            while offset < span.end {
-                match self.worker.bucket.read(&span.segment, offset, 4 << 20) {
-                    Ok(batches) => {
-                        file.write_all(&batches.bytes).map_err(&failed)?;
-                        (offset, size) = (batches.next_offset, size + batches.bytes.len());
-                    }
-                    Err(error) => offset = log.skip_accepted(offset, error)?,
-                }
-            }
-            file.sync_all().map_err(&failed)?;
-            sizes.push(u32::try_from(size).unwrap_or(u32::MAX));
+        let first = &view.segments[0];
+        if view.log_start_offset >= first.base_offset() {
+            return Ok(Vec::new());
         }
-        alluvium_recovery::sync_directory(first.dir().io(), &to.join(dir_name))?;
-        Ok(sizes)
+        let deleted = || Error::new(ErrorKind::Closed, format!("{dir_name} has been deleted"));
+        let log = self.worker.find(dir_name, first.dir()).ok_or_else(deleted)?;
+        download((&log, &self.worker.bucket), view, &to.join(dir_name))
     }
 
     /// Cancels pending requests and waits for the thread.
     pub(crate) fn stop(&self) {
         self.worker.bucket.close();
-        let thread = self.thread.lock().take();
-        if let Some((wake, thread)) = thread {
-            drop(wake);
+        if let Some((stop, thread)) = self.thread.lock().take() {
+            drop(stop);
             // The panic hook has already reported any panic.
             drop(thread.join());
         }

@@ -103,6 +103,10 @@ impl Worker {
         let is_due =
             |subject: &str| self.backoffs.lock().get(subject).is_none_or(|it| it.due_ms <= now_ms);
         let mut result = self.enable_deferred();
+        for (log, _) in self.entries() {
+            // First, because the disk must not fill during an outage. A failure recurs below.
+            drop(log.expire_without_upload());
+        }
         // A cloud bucket is checked at most once per pass, because an outage makes that slow.
         let mut is_checked = self.bucket.is_directory();
         let mut check_bucket = || {

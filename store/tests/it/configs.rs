@@ -100,3 +100,14 @@ fn invalid_or_ineffective_settings_are_rejected() {
     }
     assert_eq!(store.log_names(), ["log"]);
 }
+
+#[test]
+fn health_reports_an_emptied_config_until_it_is_replaced() {
+    let dir = crate::gaps::closed(Config::new().retention_bytes(1 << 20));
+    fs::write(dir.path().join("log-0").join(StoredConfig::FILE_NAME), "").unwrap();
+    let store = Store::open(&dir).unwrap();
+    let health = store.health().to_string();
+    assert!(health.starts_with("log `log` has no retention: "), "{health}");
+    store.log_with("log", Config::new()).unwrap();
+    assert!(store.health().is_healthy());
+}

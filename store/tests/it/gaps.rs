@@ -79,7 +79,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn killed(store: &Store) -> TempDir {
+pub(crate) fn killed(store: &Store) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     copy(store.path(), dir.path());
     dir
@@ -225,6 +225,19 @@ fn a_segment_lost_while_the_store_is_open_is_reported() {
     assert_eq!(survey_log(&log).1, [(4, 8), (13, 16)]);
     let backups = tempfile::tempdir().unwrap();
     assert_eq!(lost(&store.backup(backups.path().join("copy")).unwrap_err()), 4..8);
+}
+
+#[test]
+fn a_deleted_active_segment_is_reported_and_receives_no_more_records() {
+    let dir = closed(Config::new());
+    let store = crate::support::open_busy(&dir);
+    let log = store.log("log").unwrap();
+    fs::remove_file(segment(&dir, 16)).unwrap();
+    assert!(!store.health().is_healthy());
+    crate::support::eventually(|| segment(&dir, 18).exists());
+    log.append([record(18)]).unwrap();
+    drop((log, store));
+    assert_eq!(survey_log(&reopen(&dir).1), ((0..16).chain([18]).collect(), vec![(16, 18)]));
 }
 
 #[test]

@@ -14,6 +14,8 @@ mod lifecycle;
 mod memory;
 mod ranges;
 mod records;
+#[cfg(feature = "tiered")]
+mod remote_losses;
 mod support;
 mod tailing;
 #[cfg(feature = "tiered")]

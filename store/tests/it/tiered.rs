@@ -10,11 +10,11 @@ use tempfile::TempDir;
 
 use crate::support::{eventually, small_segments, values};
 
-struct Disk(TempDir);
+pub(crate) struct Disk(pub(crate) TempDir);
 
 impl Disk {
     /// Creates a closed store whose log is mostly in `bucket`, and returns its values.
-    fn tiered() -> (Self, Vec<String>) {
+    pub(crate) fn tiered() -> (Self, Vec<String>) {
         let disk = Self(tempfile::tempdir().unwrap());
         let store = disk.open("bucket").unwrap();
         let written = fill(&store.log_with("log", config()).unwrap());
@@ -22,34 +22,34 @@ impl Disk {
         (disk, written)
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    fn open(&self, bucket: &str) -> Result<Store> {
+    pub(crate) fn open(&self, bucket: &str) -> Result<Store> {
         (Store::options().tiered_storage(self.path(bucket).to_str().unwrap()))
             .durability(Durability::Buffered)
             .maintenance_interval(Duration::from_millis(20))
             .open(self.path("store"))
     }
 
-    fn values(&self) -> Vec<String> {
+    pub(crate) fn values(&self) -> Vec<String> {
         let store = self.open("bucket").unwrap();
         store.run_maintenance().unwrap();
         values(&store.log("log").unwrap())
     }
 
-    fn objects(&self) -> Vec<PathBuf> {
+    pub(crate) fn objects(&self) -> Vec<PathBuf> {
         let list = |dir: PathBuf| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
         list(self.path("bucket")).flat_map(list).flat_map(list).collect()
     }
 }
 
-fn config() -> Config {
+pub(crate) fn config() -> Config {
     small_segments(Config::new()).local_retention_bytes(16 << 10)
 }
 
-fn fill(log: &Log) -> Vec<String> {
+pub(crate) fn fill(log: &Log) -> Vec<String> {
     let append = |n: u64| {
         let value = format!("{n:02000}");
         log.append(
@@ -239,78 +239,4 @@ fn a_segment_lost_before_its_upload_is_reported_from_both_tiers() {
         assert_eq!(survey_log(&store.log("log").unwrap()), (kept, Vec::new()));
         store.backup(disk.path("copy")).unwrap();
     }
-}
-
-#[test]
-fn a_lost_object_is_reported_until_it_is_restored_or_accepted() {
-    use crate::gaps::survey_log;
-
-    for (base, suffixes) in [(0, &[".log"][..]), (14, &[".log"]), (14, &[""]), (14, &["manifest"])]
-    {
-        let (disk, _) = Disk::tiered();
-        let is_lost = |path: &PathBuf| {
-            let name = path.file_name().unwrap().to_str().unwrap();
-            name.starts_with(&format!("{base:020}")) && suffixes.iter().any(|it| name.ends_with(it))
-        };
-        let objects = disk.objects().into_iter().filter(is_lost);
-        let saved: Vec<_> = objects.map(|path| (fs::read(&path).unwrap(), path)).collect();
-        let lose = || saved.iter().for_each(|(_, path)| fs::remove_file(path).unwrap());
-        lose();
-        let (lost, kept) = (base..base + 7, Vec::from_iter((0..base).chain(base + 7..80)));
-        let store = disk.open("bucket").unwrap();
-        let log = store.log("log").unwrap();
-        assert_eq!(survey_log(&log), (kept.clone(), vec![(lost.start, lost.end)]));
-        assert_eq!(store.health().unreadable_offsets, [("log".to_owned(), lost.clone())]);
-        let error = store.backup(disk.path("copy")).unwrap_err();
-        assert_eq!(error.missing_offsets(), Some(lost.clone()), "{error}");
-
-        for (bytes, path) in &saved {
-            fs::write(path, bytes).unwrap();
-        }
-        assert_eq!(values(&log).len(), 80);
-        assert!(store.health().is_healthy());
-
-        drop((log, store));
-        lose();
-        let store = disk.open("bucket").unwrap();
-        let log = store.log("log").unwrap();
-        assert_eq!(log.missing_offsets().unwrap(), std::slice::from_ref(&lost));
-        log.accept_missing(lost).unwrap();
-        assert_eq!(survey_log(&log), (kept.clone(), Vec::new()));
-        assert!(log.missing_offsets().unwrap().is_empty() && store.health().is_healthy());
-        store.backup(disk.path("copy")).unwrap();
-        let copy = Store::open(disk.path("copy")).unwrap().log("log").unwrap();
-        assert_eq!(survey_log(&copy), (kept, Vec::new()));
-    }
-}
-
-#[test]
-fn a_corrupt_remote_batch_is_skipped_once_it_is_accepted() {
-    let (disk, written) = Disk::tiered();
-    let is_log = |path: &PathBuf| path.extension().is_some_and(|it| it == "log");
-    let first = disk.objects().into_iter().filter(is_log).min().unwrap();
-    let mut bytes = fs::read(&first).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
-    fs::write(first, bytes).unwrap();
-    let store = disk.open("bucket").unwrap();
-    let log = store.log("log").unwrap();
-    assert_eq!(log.get(6).unwrap_err().kind(), ErrorKind::Corrupt);
-    assert_eq!(store.backup(disk.path("copy")).unwrap_err().kind(), ErrorKind::Corrupt);
-    log.accept_missing(6..7).unwrap();
-    store.backup(disk.path("copy")).unwrap();
-    let copy = Store::open(disk.path("copy")).unwrap().log("log").unwrap();
-    for log in [log, copy] {
-        assert_eq!(values(&log), [&written[..6], &written[7..]].concat());
-    }
-}
-
-#[test]
-fn a_tiered_log_applies_its_size_limit_without_the_timer() {
-    let disk = Disk(tempfile::tempdir().unwrap());
-    let options = Store::options().tiered_storage(disk.path("bucket").to_str().unwrap());
-    let store = options.maintenance_interval(Duration::from_hours(1)).open(disk.path("store"));
-    let config = small_segments(Config::new()).retention_bytes(32 << 10);
-    let log = store.unwrap().log_with("log", config).unwrap();
-    fill(&log);
-    eventually(|| log.raw().size_bytes() <= 64 << 10);
 }

@@ -73,14 +73,21 @@ impl Client {
             return Ok(Bytes::new());
         }
         let options = GetOptions::new().with_range(Some(range.clone()));
-        let response = self.call(self.store.get_opts(path, options)).await?;
-        let found = response.meta.size;
-        if found != size {
-            return Err(Fault::Corrupt(format!(
-                "it has {found} bytes, but its manifest says {size}"
-            )));
+        let response = self.call(self.store.get_opts(path, options)).await;
+        // A range past the end of a truncated object fails like any other request.
+        if matches!(&response, Err(Fault::Request(reason)) if reason.to_lowercase().contains("range"))
+            && let Err(corrupt @ Fault::Corrupt(_)) = self.check_size(path, size).await
+        {
+            return Err(corrupt);
         }
+        let response = response?;
+        compare_size(response.meta.size, size)?;
         self.body(response, range, buffer).await
+    }
+
+    /// Checks that an object has `size` bytes.
+    pub(super) async fn check_size(&self, path: &Path, size: u64) -> Result<(), Fault> {
+        compare_size(self.call(self.store.head(path)).await?.size, size)
     }
 
     async fn body(
@@ -107,6 +114,11 @@ impl Client {
         }
         Ok(bytes)
     }
+}
+
+fn compare_size(found: u64, size: u64) -> Result<(), Fault> {
+    let differs = || Fault::Corrupt(format!("it has {found} bytes, but its manifest says {size}"));
+    (found == size).then_some(()).ok_or_else(differs)
 }
 
 /// Returns the error number if a shortage on this host caused `error`.

@@ -39,6 +39,18 @@ impl Bucket {
         Ok(indexes)
     }
 
+    /// Checks, without the caches, that a segment has a valid manifest and a `.log` object of the
+    /// size that it states.
+    pub(crate) fn check_complete(&self, RemoteSegment { key, .. }: &RemoteSegment) -> Result<()> {
+        self.evict(key);
+        let size = self.manifest(key)?.stored_bytes();
+        // The manifest may be corrupt in ways that only a read detects, and then be repaired.
+        self.evict(key);
+        let path = self.location(key, ObjectKind::Log);
+        let checked = self.spawn(|client| async move { client.check_size(&path, size).await });
+        checked.wait().map_err(self.blame(key, ObjectKind::Log))
+    }
+
     /// Starts loading a manifest unless it is cached or in flight.
     pub(super) fn load_manifest(&self, key: &SegmentKey) -> Task<Arc<Manifest>> {
         let mut manifests = self.0.manifests.lock();

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use alluvium_log_manager::Shortage;
+use alluvium_log_manager::{Offset, Shortage};
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{replace_file, sync_directory};
 use alluvium_segment::Io;
@@ -44,6 +44,8 @@ struct Journal {
     reserved: u64,
     /// Whether the partition has been deleted.
     is_deleted: bool,
+    /// See [`LocalCatalog::expired_until`].
+    expired_until: Offset,
 }
 
 impl LocalCatalog {
@@ -69,6 +71,7 @@ impl LocalCatalog {
         let (mut reader, mut line) = (BufReader::new(&file), Vec::new());
         let (mut partition, mut segments, mut bytes, mut lines) =
             (None, SegmentSet::default(), 0, 0);
+        let mut expired_until = Offset::default();
         loop {
             line.clear();
             (&mut reader).take(MAX_MANIFEST_BYTES).read_until(b'\n', &mut line).map_err(&failed)?;
@@ -79,13 +82,16 @@ impl LocalCatalog {
             (bytes, lines) = (bytes + line.len() as u64, lines + 1);
             let json = decode_line(&line).ok_or_else(|| corrupt(lines))?;
             if lines > 1 {
-                segments.apply(decode_entry(&json).ok_or_else(|| corrupt(lines))?);
+                let entry = decode_entry(&json).ok_or_else(|| corrupt(lines))?;
+                expired_until = expired_until.max(expired_by(&entry, &segments));
+                segments.apply(entry);
             } else {
                 partition = decode_header(&json);
+                expired_until = Offset::new(number(&json, "expiredUntil").unwrap_or(0));
             }
         }
         let partition = partition.ok_or_else(|| corrupt(1))?;
-        let journal = Journal::over(path, file, bytes, lines);
+        let journal = Journal { expired_until, ..Journal::over(path, file, bytes, lines) };
         Ok(Some(Self { partition, journal: journal.into(), segments: segments.into() }))
     }
 
@@ -130,11 +136,15 @@ impl LocalCatalog {
     ///
     /// Returns an error if the file exists or cannot be written.
     pub fn create(path: impl AsRef<Path>, partition: PartitionId) -> Result<Self> {
-        let path = path.as_ref();
+        Self::create_at(path.as_ref(), partition, Offset::default())
+    }
+
+    /// Creates the catalog of a log that starts at `start`.
+    pub(crate) fn create_at(path: &Path, partition: PartitionId, start: Offset) -> Result<Self> {
         if path.try_exists().map_err(TieredError::io("create", path))? {
             return Err(TieredError::io("create", path)(io::ErrorKind::AlreadyExists.into()));
         }
-        let journal = Journal::write(path, &partition, &SegmentSet::default())?;
+        let journal = Journal::write(path, &partition, &SegmentSet::default(), start)?;
         Ok(Self { partition, journal: journal.into(), segments: Mutex::default() })
     }
 
@@ -142,6 +152,12 @@ impl LocalCatalog {
     #[must_use]
     pub const fn partition(&self) -> &PartitionId {
         &self.partition
+    }
+
+    /// Returns the offset below which segments are known to have been deleted on purpose. The
+    /// absence of a segment proves nothing, because the file may have been truncated.
+    pub(crate) fn expired_until(&self) -> Offset {
+        self.journal.lock().expired_until
     }
 
     /// Continues under a new name, so that the catalog outlives a deleted partition directory. The
@@ -207,7 +223,8 @@ impl LocalCatalog {
 
     /// Replaces the file with one line per segment.
     fn rewrite(&self, journal: &mut Journal) -> Result<()> {
-        let written = Journal::write(&journal.path, &self.partition, &self.segments()?);
+        let (segments, expired_until) = (self.segments()?, journal.expired_until);
+        let written = Journal::write(&journal.path, &self.partition, &segments, expired_until);
         // A failed rewrite may already have replaced the open file.
         if written.is_err() && !journal.is_in_place() {
             journal.file = None;
@@ -236,23 +253,36 @@ impl Catalog for LocalCatalog {
             let line = encode_entry(segment);
             journal.append(&line).map_err(TieredError::io("write", &journal.path))?;
         }
-        self.segments.lock().apply(segment.clone());
+        let mut segments = self.segments.lock();
+        journal.expired_until = journal.expired_until.max(expired_by(segment, &segments));
+        segments.apply(segment.clone());
         Ok(())
     }
 }
 
 impl Journal {
-    fn write(path: &Path, partition: &PartitionId, segments: &SegmentSet) -> Result<Self> {
-        let mut text = encode_line(&json!({ "version": 1, "partition": partition.dir() }));
+    fn write(
+        path: &Path,
+        partition: &PartitionId,
+        segments: &SegmentSet,
+        expired_until: Offset,
+    ) -> Result<Self> {
+        let mut header = json!({ "version": 1, "partition": partition.dir() });
+        if expired_until.get() > 0 {
+            header["expiredUntil"] = expired_until.get().into();
+        }
+        let mut text = encode_line(&header);
         text.extend(segments.iter().map(|segment| encode_entry(segment)));
         replace_file(&Io::new(), path, text.as_bytes())?;
         let file = Io::new().open(path, true).map_err(TieredError::io("open", path))?;
-        Ok(Self::over(path, file, text.len() as u64, segments.iter().len() + 1))
+        let lines = segments.iter().len() + 1;
+        Ok(Self { expired_until, ..Self::over(path, file, text.len() as u64, lines) })
     }
 
     fn over(path: &Path, file: File, bytes: u64, lines: usize) -> Self {
         let (path, file) = (path.into(), Some(file));
-        let mut journal = Self { path, file, bytes, lines, reserved: 0, is_deleted: false };
+        let (reserved, is_deleted, expired_until) = Default::default();
+        let mut journal = Self { path, file, bytes, lines, reserved, is_deleted, expired_until };
         journal.reserve();
         journal
     }
@@ -292,6 +322,17 @@ impl Journal {
         let open = self.file.as_ref().and_then(|file| file.metadata().ok());
         open.zip(fs::metadata(&self.path).ok())
             .is_some_and(|(open, named)| open.ino() == named.ino())
+    }
+}
+
+/// Returns the end of the uploaded segment whose deletion `change` starts, or else 0.
+fn expired_by(change: &RemoteSegment, before: &SegmentSet) -> Offset {
+    let was_uploaded =
+        before.get(change.key.id).is_some_and(|it| it.state == SegmentState::CopyFinished);
+    if was_uploaded && change.state == SegmentState::DeleteStarted {
+        change.next_offset()
+    } else {
+        Offset::default()
     }
 }
 

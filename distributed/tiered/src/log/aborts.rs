@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
-use alluvium_log_manager::{Offset, Position, Segment};
+use alluvium_log_manager::{MissingOffsets, Offset, Position, Segment};
 use alluvium_record_format::{Entry, ProducerId};
 use alluvium_recovery::{BatchContent, ProducerBatch, ProducerSnapshot};
 use alluvium_segment::{FileKind, WalkStep};
@@ -43,10 +43,14 @@ impl Transactions {
 }
 
 impl TieredLog {
-    /// Returns the transactions whose abort markers are in a sealed segment.
+    /// Returns the transactions whose abort markers are in the segment before `next`.
     ///
     /// The transaction index supplies only what the markers and the producer snapshot leave open.
-    pub(super) fn confirmed_aborts(&self, segment: &Segment) -> Result<Vec<AbortedTxn>> {
+    pub(super) fn confirmed_aborts(
+        &self,
+        segment: &Segment,
+        next: Offset,
+    ) -> Result<Vec<AbortedTxn>> {
         let (base, indexed) = (segment.base_offset(), segment.aborted());
         let listed = match &indexed {
             Ok(listed) => &listed[..],
@@ -74,9 +78,14 @@ impl TieredLog {
                 if may_be_older && !is_start_known && entry.is_none() {
                     undated = Some(last);
                 }
-                let next = Offset::new(last.get().saturating_add(1));
+                let after = Offset::new(last.get().saturating_add(1));
                 let bounds = open.values().copied().chain(entry.map(|it| it.last_stable_offset));
-                aborts.push(AbortedTxn::new(producer, first, last, bounds.fold(next, Offset::min)));
+                aborts.push(AbortedTxn::new(
+                    producer,
+                    first,
+                    last,
+                    bounds.fold(after, Offset::min),
+                ));
             }
             ControlFlow::Continue(())
         })?;
@@ -87,6 +96,9 @@ impl TieredLog {
                 index.display()
             );
             return Err(TieredError::inconsistent(self.log.name(), reason));
+        }
+        if !open.is_empty() {
+            self.refuse_loss_at(next)?;
         }
         if !is_intact {
             // Only the index knows the markers at and after the corruption.
@@ -125,6 +137,19 @@ impl TieredLog {
             }
         }
         Ok(aborts)
+    }
+
+    /// Fails if a store has lost the records directly before or after `offset`. Only local readers
+    /// can tell that a transaction's marker may be among them.
+    fn refuse_loss_at(&self, offset: Offset) -> Result<()> {
+        if !self.log.keeps_corruption() {
+            return Ok(());
+        }
+        let touches = |it: &MissingOffsets| (it.offsets.start..=it.offsets.end).contains(&offset);
+        self.log.missing_offsets()?.into_iter().find(touches).map_or(Ok(()), |missing| {
+            let reason = format!("a transaction may end among lost records: {missing}");
+            Err(TieredError::inconsistent(self.log.name(), reason))
+        })
     }
 
     fn transactions_at(&self, offset: Offset) -> Result<Option<Transactions>> {

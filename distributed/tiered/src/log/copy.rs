@@ -28,6 +28,20 @@ impl TieredLog {
         let Some((local, next)) = self.candidate()?.filter(|_| is_leader()) else {
             return Ok(false);
         };
+        match self.copy(&local, next, is_leader) {
+            // Retention has deleted the segment meanwhile.
+            Err(TieredError::Segment(_)) if next <= self.log.log_start_offset() => Ok(false),
+            copied => copied,
+        }
+    }
+
+    /// Uploads the segment before `next`. Returns false if it changed or leadership was lost.
+    fn copy(
+        &self,
+        local: &Arc<Segment>,
+        next: Offset,
+        is_leader: &dyn Fn() -> bool,
+    ) -> Result<bool> {
         // The bucket may have been replaced since the last check, as when a volume is unmounted.
         self.state.is_bucket_checked.store(false, Ordering::Relaxed);
         self.check_bucket()?;
@@ -40,8 +54,12 @@ impl TieredLog {
                 flushed => flushed?,
             }
         }
-        let (file, (mut segment, indexes)) = (local.log_file()?, self.describe(&local, next)?);
+        let (file, (mut segment, indexes)) = (local.log_file()?, self.describe(local, next)?);
         self.limit_attempts(&segment.key)?;
+        if next <= self.log.log_start_offset() {
+            // Retention may have deleted the indexes before they were read.
+            return Ok(false);
+        }
         self.catalog.record(&segment)?;
         self.bucket.upload(&segment, &file, &indexes, &mut drop)?;
 
@@ -50,7 +68,7 @@ impl TieredLog {
         current.size_bytes = local.size_bytes();
         current.set_epochs(&self.log.leader_epochs());
         let is_sealed =
-            |pair: &[Arc<Segment>]| Arc::ptr_eq(&pair[0], &local) && pair[1].base_offset() == next;
+            |pair: &[Arc<Segment>]| Arc::ptr_eq(&pair[0], local) && pair[1].base_offset() == next;
         if current != segment
             || !self.log.cleaning_view()?.segments.windows(2).any(is_sealed)
             || !is_leader()
@@ -124,7 +142,7 @@ impl TieredLog {
         if epochs.is_empty() {
             epochs.clone_from(&segment.epochs);
         }
-        let aborted = self.confirmed_aborts(local)?;
+        let aborted = self.confirmed_aborts(local, next)?;
         let aborted: Bytes = aborted.iter().flat_map(|txn| txn.to_bytes()).collect();
         let indexes = SegmentIndexes {
             offset: self.read_file(base, FileKind::OffsetIndex)?,

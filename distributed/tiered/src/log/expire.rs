@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use alluvium_log_manager::{Offset, Timestamp};
+use alluvium_log_manager::{CleaningView, Offset, Timestamp};
 
 use crate::{
     Lineage, ObjectKind, RemoteSegment, Result, SegmentKey, SegmentSet, SegmentState, TieredError,
@@ -41,7 +41,8 @@ impl TieredLog {
         self.check_bucket()?;
         let skipped = self.skip_deleted();
         let lineage = self.lineage()?;
-        self.raise_log_start(self.retained_from(&lineage)?)?;
+        let never_uploads = self.log.config().tiering().copy_disable;
+        self.raise_log_start(self.retained_from(&lineage, never_uploads)?)?;
         let segments = self.catalog.segments()?;
         // With only expired segments left, nothing else has identified the bucket.
         if !self.is_replicated && !self.state.is_bucket_checked.load(Ordering::Relaxed) {
@@ -63,20 +64,46 @@ impl TieredLog {
         skipped.map(|()| deleted)
     }
 
+    /// Advances the log start offset according to `retention.*`, also past sealed segments that
+    /// have not been uploaded. Sends no request, so it frees a full disk during an outage.
+    ///
+    /// Kafka waits for the upload instead. [`Log::delete_old_segments`] then deletes the local
+    /// segments, and [`expire`](Self::expire) the remote ones.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error of the log or the catalog.
+    ///
+    /// [`Log::delete_old_segments`]: alluvium_log_manager::Log::delete_old_segments
+    pub fn expire_without_upload(&self) -> Result<()> {
+        if !self.log.config().remote_storage() {
+            return Ok(());
+        }
+        self.raise_log_start(self.retained_from(&*self.lineage()?, true)?)
+    }
+
     /// Moves the log start offset past segments that are already deleted. Its checkpoint can lag
     /// after a crash or a leader change.
-    pub(super) fn skip_deleted(&self) -> Result<()> {
-        let (local, segments) = (self.log.local_log_start_offset(), self.catalog.segments()?);
-        let live = segments.iter().filter(|it| it.state <= SegmentState::CopyFinished);
-        let first = live.map(|it| it.key.start_offset).fold(local, Offset::min);
-        if self.is_replicated && first > self.log.log_start_offset() {
-            self.check_deleted(&segments, first)?;
+    fn skip_deleted(&self) -> Result<()> {
+        let (start, first) = (self.log.log_start_offset(), self.first_stored()?);
+        // Accepting a loss deletes nothing, and a higher log start offset would.
+        if first <= start || self.log.is_gap_accepted(start..first) {
+            return Ok(());
         }
+        self.bucket.check_available()?;
+        self.check_deleted(&self.catalog.segments()?, first)?;
         self.raise_log_start(first)
     }
 
-    /// Fails if the bucket has unlisted records from the log start offset to `first`. A shared
-    /// catalog that has lost segments looks like one whose segments were deleted.
+    /// Returns the first offset of the oldest segment in either tier.
+    pub(super) fn first_stored(&self) -> Result<Offset> {
+        let (local, segments) = (self.log.local_log_start_offset(), self.catalog.segments()?);
+        let live = segments.iter().filter(|it| it.state <= SegmentState::CopyFinished);
+        Ok(live.map(|it| it.key.start_offset).fold(local, Offset::min))
+    }
+
+    /// Fails if the bucket has unlisted records from the log start offset to `first`. A catalog
+    /// that has lost segments looks like one whose segments were deleted.
     fn check_deleted(&self, segments: &SegmentSet, first: Offset) -> Result<()> {
         let (start, mut newest) = (self.log.log_start_offset(), None);
         self.bucket.list(&self.partition.dir(), |object, _| {
@@ -100,7 +127,7 @@ impl TieredLog {
         Err(TieredError::inconsistent(self.log.name(), reason))
     }
 
-    fn raise_log_start(&self, offset: Offset) -> Result<()> {
+    pub(super) fn raise_log_start(&self, offset: Offset) -> Result<()> {
         if offset > self.log.log_start_offset() {
             // Uploaded records were committed, whatever a stale checkpoint says.
             self.log.increment_high_watermark(offset.min(self.log.local_log_start_offset()))?;
@@ -109,8 +136,9 @@ impl TieredLog {
         Ok(())
     }
 
-    /// Returns the first offset that `retention.ms` and `retention.bytes` keep.
-    fn retained_from(&self, lineage: &Lineage) -> Result<Offset> {
+    /// Returns the first offset that `retention.ms` and `retention.bytes` keep. Only with
+    /// `skips_upload` can it pass a segment that is not in the bucket.
+    fn retained_from(&self, lineage: &Lineage, skips_upload: bool) -> Result<Offset> {
         let view = self.log.cleaning_view()?;
         let (config, mut start) = (&view.config, view.log_start_offset);
         if !config.cleanup_policy().deletes() {
@@ -130,7 +158,7 @@ impl TieredLog {
         let ends = view.segments.iter().skip(1).map(|it| it.base_offset()).chain([Offset::MAX]);
         for (local, next) in view.segments.iter().zip(ends).filter(|(_, next)| *next > end) {
             total += u64::from(local.size_bytes());
-            if config.tiering().copy_disable {
+            if skips_upload {
                 candidates.push((next, local.size_bytes(), local.largest_timestamp()?));
             }
         }
@@ -138,12 +166,21 @@ impl TieredLog {
             total -= u64::from(size);
             let is_excess = config.retention_bytes().is_some_and(|limit| total >= limit);
             let is_old = config.retention_ms().is_some_and(|limit| self.age(newest) > Some(limit));
-            if end > view.high_watermark || !(is_excess || is_old) {
+            if end > view.high_watermark || !(is_excess || (is_old && self.is_old(&view, end)?)) {
                 break;
             }
             start = end;
         }
         Ok(start)
+    }
+
+    /// Confirms that the local segment before `end`, if there is one, has exceeded `retention.ms`.
+    /// Its time index has no checksum.
+    fn is_old(&self, view: &CleaningView, end: Offset) -> Result<bool> {
+        let mut pairs = view.segments.windows(2);
+        let Some([local, _]) = pairs.find(|it| it[1].base_offset() == end) else { return Ok(true) };
+        let newest = local.confirm_max_timestamp()?.filter(|it| it.timestamp.get() >= 0);
+        Ok(newest.is_none_or(|it| self.age(it.timestamp) > view.config.retention_ms()))
     }
 
     fn is_garbage(&self, segment: &RemoteSegment, lineage: &Lineage) -> bool {

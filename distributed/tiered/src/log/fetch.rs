@@ -150,17 +150,18 @@ impl TieredLog {
         rest: Range<Offset>,
         error: TieredError,
     ) -> Result<Option<Offset>> {
-        let lost = self.lost_at(lineage, rest.start, &error).filter(|_| rest.is_empty());
-        let Some(lost) = lost else { return Err(error) };
+        if !(rest.is_empty() && error.is_loss()) {
+            return Err(error);
+        }
         let before = lineage.spans().iter().find(|it| it.segment.next_offset() == rest.start);
         let indexes = before.and_then(|span| self.bucket.indexes(&span.segment).ok());
         let transactions = indexes.and_then(|it| Transactions::parse(&it.producer_snapshot));
         if transactions.is_some_and(|it| it.are_decided_below(rest.end)) {
-            Ok(None)
-        } else if self.log.is_gap_accepted(rest.start..lost.end) {
-            Ok(Some(lost.end))
-        } else {
-            Err(error)
+            return Ok(None);
         }
+        let lost = self.lost_at(lineage, rest.start, &error);
+        lost.filter(|it| self.log.is_gap_accepted(rest.start..it.end))
+            .map(|it| Some(it.end))
+            .ok_or(error)
     }
 }

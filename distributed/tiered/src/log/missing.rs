@@ -53,7 +53,8 @@ impl TieredLog {
     /// Fails unless the records at `offset` are lost or corrupt, and their loss has been accepted.
     /// A store's log reports a loss as [`ReadError::Missing`]. Other logs return `error`.
     pub fn skip_accepted(&self, offset: Offset, error: TieredError) -> Result<Offset, ReadError> {
-        let Some(lost) = self.lost_at(&*self.lineage()?, offset, &error) else {
+        let lineage = self.lineage()?;
+        let Some(lost) = self.lost_at(&lineage, offset, &error) else {
             let lost = self.log.missing_start().filter(|lost| lost.offsets.contains(&offset));
             return Err(lost.map_or_else(|| error.into(), ReadError::Missing));
         };
@@ -62,10 +63,12 @@ impl TieredLog {
             return Ok(next);
         }
         let mut missing = MissingOffsets::new(self.log.name(), lost);
-        match &error {
-            TieredError::Missing { object } => missing.object = Some(object.clone()),
-            TieredError::Gap { .. } => {}
-            _ => return Err(error.into()),
+        if let Some(span) = lineage.spans_from(offset).first() {
+            missing.object = self.lost_object(span).ok().flatten();
+            if missing.object.is_none() {
+                // A corrupt batch does not make the rest of its segment unreadable.
+                return Err(error.into());
+            }
         }
         self.remember(&missing);
         Err(if self.log.keeps_corruption() { ReadError::Missing(missing) } else { error.into() })
@@ -84,7 +87,11 @@ impl TieredLog {
             (TieredError::Gap { .. }, None) => self.hole_at(lineage, offset),
             (TieredError::Missing { object } | TieredError::Corrupt { object, .. }, Some(span)) => {
                 let key = &span.segment.key;
-                ObjectKind::ALL.iter().find(|it| self.bucket.object_url(key, **it) == *object)?;
+                let is_named = |kind: &ObjectKind| self.bucket.object_url(key, *kind) == *object;
+                // Without its indexes, a segment still has its records, and a backup copies them.
+                if ObjectKind::ALL.into_iter().find(is_named)? == ObjectKind::Indexes {
+                    self.lost_object(span).ok()??;
+                }
                 let start = key.start_offset.max(self.log.log_start_offset());
                 start..span.end.min(self.log.local_log_start_offset())
             }
@@ -121,20 +128,27 @@ impl TieredLog {
         if self.log.is_gap_accepted(offsets.clone()) {
             return Ok(None);
         }
-        let (key, last) = (&span.segment.key, Offset::new(offsets.end.get().saturating_sub(1)));
-        for kind in ObjectKind::ALL {
-            if !self.bucket.has_object(key, kind)? {
-                self.bucket.check_exists()?;
-                let mut missing = MissingOffsets::new(self.log.name(), offsets);
-                missing.object = Some(self.bucket.object_url(key, kind));
-                return Ok(Some(missing));
-            }
+        let last = Offset::new(offsets.end.get().saturating_sub(1));
+        if let Some(object) = self.lost_object(span)? {
+            let mut missing = MissingOffsets::new(self.log.name(), offsets);
+            missing.object = Some(object);
+            return Ok(Some(missing));
         }
         match self.has_batch_from(&span.segment, last) {
-            // The read that reaches the corruption reports it.
-            Ok(true) | Err(TieredError::Corrupt { .. }) => Ok(None),
             Ok(false) => self.find_in_bucket(last),
-            Err(error) => Err(error.into()),
+            Err(error) if !error.is_loss() => Err(error.into()),
+            // The read that reaches a corrupt batch or index reports it.
+            _ => Ok(None),
+        }
+    }
+
+    /// Returns the URL of the object whose loss or truncation makes all of a span unreadable.
+    fn lost_object(&self, span: &Span) -> Result<Option<String>> {
+        match self.bucket.check_complete(&span.segment) {
+            Err(TieredError::Missing { object } | TieredError::Corrupt { object, .. }) => {
+                Ok(Some(object))
+            }
+            checked => checked.map(|()| None),
         }
     }
 

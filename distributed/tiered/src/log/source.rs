@@ -66,7 +66,16 @@ impl RecordSource for TieredSource {
             return self.start_offset();
         }
         let local = self.local.offset_before(time)?;
-        Ok(self.tiered.find_remote(time)?.map_or(local, |found| found.offset))
+        match self.tiered.find_remote(time) {
+            // The reader searches from that segment on, and reports or skips the loss.
+            Err(error) if error.is_loss() => {
+                let (log, lineage) = (&self.tiered.log, self.tiered.lineage()?);
+                let span = lineage.spans().iter().find(|it| it.segment.max_timestamp >= time);
+                let start = span.map_or(local, |it| it.segment.key.start_offset.min(local));
+                Ok(start.max(log.log_start_offset()))
+            }
+            found => Ok(found?.map_or(local, |found| found.offset)),
+        }
     }
 
     fn missing_at(&mut self, mut offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {

@@ -55,7 +55,8 @@ impl TieredLog {
         forget_truncated(&log, &catalog)?;
         let tiered = Self::new(log, bucket, partition, Arc::clone(&catalog) as _, broker_id);
         let tiered = Self { is_replicated: false, ..tiered };
-        tiered.skip_deleted()?;
+        // The checkpoint of the log start offset can lag after a crash.
+        tiered.raise_log_start(tiered.first_stored()?.min(catalog.expired_until()))?;
         Ok((tiered, catalog))
     }
 }
@@ -75,7 +76,7 @@ fn create_catalog(log: &Log, path: &Path, topic_id: Option<Uuid>) -> Result<Loca
         .ok_or_else(|| TieredError::inconsistent(log.name(), "its name is not TOPIC-PARTITION"))?;
     let stored = PartitionMetadata::read(log.dir().io(), &log.dir().path())?;
     let topic_id = topic_id.or(stored.map(|it| it.topic_id)).unwrap_or_else(random_id);
-    LocalCatalog::create(path, PartitionId::new(name.topic, topic_id, name.partition))
+    LocalCatalog::create_at(path, PartitionId::new(name.topic, topic_id, name.partition), start)
 }
 
 /// Drops the segments past the log end, which would hide new records with the same offsets.
