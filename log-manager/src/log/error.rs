@@ -118,7 +118,7 @@ pub enum LogError {
     #[non_exhaustive]
     Missing {
         /// The first lost range.
-        source: crate::MissingOffsets,
+        source: Box<crate::MissingOffsets>,
     },
 }
 

@@ -318,7 +318,7 @@ impl Shared {
         }
         let from = compacted.max(self.log_start());
         let found = self.with_evidence(Offset::MAX, |it, scan| it.missing_from(scan, from))?;
-        found.into_iter().next().map_or(Ok(()), |source| Err(LogError::Missing { source }))
+        found.into_iter().next().map_or(Ok(()), |it| Err(LogError::Missing { source: it.into() }))
     }
 
     /// Makes `scan` count the rest of a segment that ends inside a batch as lost. Readers do not,
