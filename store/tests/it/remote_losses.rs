@@ -69,7 +69,7 @@ fn a_lost_object_is_reported_until_it_is_restored_or_accepted() {
         let saved: Vec<_> = objects.map(|path| (fs::read(&path).unwrap(), path)).collect();
         let lose = || saved.iter().for_each(|(_, path)| damage(path).unwrap());
         lose();
-        let (lost, kept) = (base..base + 7, Vec::from_iter((0..base).chain(base + 7..80)));
+        let (lost, kept) = (base..base + 7, (0..base).chain(base + 7..80).collect::<Vec<_>>());
         let store = disk.open("bucket").unwrap();
         let log = store.log("log").unwrap();
         assert_eq!(survey_log(&log), (kept.clone(), vec![(lost.start, lost.end)]));
@@ -134,7 +134,7 @@ fn a_lost_index_object_is_no_loss_of_records_and_exposes_no_aborted_one() {
 fn a_backup_keeps_the_outcome_of_a_transaction_whose_remote_marker_is_lost() {
     for (is_aborted, suffix) in [(true, ".log"), (false, ".log"), (false, "")] {
         let (disk, _) = with_remote_transactions(is_aborted);
-        objects_of(&disk, 7, suffix).iter().for_each(|path| fs::remove_file(path).unwrap());
+        objects_of(&disk, 7, suffix).iter().try_for_each(fs::remove_file).unwrap();
         let store = disk.open("bucket").unwrap();
         let log = store.log("log").unwrap();
         log.accept_missing(log.missing_offsets().unwrap().remove(0)).unwrap();

@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use alluvium_log_manager::{MissingOffsets, Offset, Position, Segment};
 use alluvium_record_format::{Entry, ProducerId};
-use alluvium_recovery::{BatchContent, ProducerBatch, ProducerSnapshot};
+use alluvium_recovery::{BatchContent, ProducerBatch, ProducerSnapshot, SnapshotEntry};
 use alluvium_segment::{FileKind, WalkStep};
 use alluvium_sparse_index::AbortedTxn;
 
@@ -31,7 +31,7 @@ impl Transactions {
         let open = snapshot.entries().map(|it| (it.producer_id(), it.current_txn_first_offset()));
         Some(Self {
             open: open.filter_map(|(producer, first)| Some((producer, first?))).collect(),
-            known: snapshot.entries().map(|it| it.producer_id()).collect(),
+            known: snapshot.entries().map(SnapshotEntry::producer_id).collect(),
         })
     }
 

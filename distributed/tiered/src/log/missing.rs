@@ -22,13 +22,12 @@ impl TieredLog {
         let (local, lineage) = (self.log.local_log_start_offset(), self.lineage()?);
         let (mut offset, mut found) = (self.log.log_start_offset(), Vec::new());
         while offset < local {
-            let (end, missing) = match lineage.spans_from(offset).first() {
-                Some(span) => (span.end, self.missing_in_span(span, offset..span.end.min(local))?),
-                None => {
-                    let end = self.hole_at(&lineage, offset).end;
-                    let first = Some(self.log.accepted_until(offset)).filter(|it| *it < end);
-                    (end, first.map(|first| MissingOffsets::new(self.log.name(), first..end)))
-                }
+            let (end, missing) = if let Some(span) = lineage.spans_from(offset).first() {
+                (span.end, self.missing_in_span(span, offset..span.end.min(local))?)
+            } else {
+                let end = self.hole_at(&lineage, offset).end;
+                let first = Some(self.log.accepted_until(offset)).filter(|it| *it < end);
+                (end, first.map(|first| MissingOffsets::new(self.log.name(), first..end)))
             };
             offset = missing.iter().fold(end, |end, it| end.max(it.offsets.end));
             found.extend(missing);
