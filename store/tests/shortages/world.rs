@@ -110,6 +110,10 @@ impl World {
         if ledger.raw().last_stable_offset() != ledger.raw().log_end_offset() {
             return Some("a transaction blocks readers".into());
         }
+        // The next reopen would load it.
+        if !self.logs.contains_key(SCRATCH) && self.dir.join("store/scratch-0").exists() {
+            return Some("a log that was not created has a directory".into());
+        }
         leftover(&self.dir.join("store")).map(|path| format!("{} remains", path.display()))
     }
 
