@@ -161,15 +161,18 @@ impl Shared {
         let path = dir.path().join(name.to_string());
         // These failures indicate a bad disk, unless they are shortages.
         self.forget(dir, partition, is_future).map_err(|source| dir.file_failed(source))?;
-        let is_made = match ownership::create_dir(&path) {
-            Ok(()) => true,
-            // Copied in by an operator, or left by a failed creation: recover its content.
-            Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => false,
-            Err(source) => {
-                return Err(dir.log_failed(partition, LogError::Directory { path, source }));
-            }
+        let failed =
+            |source| dir.log_failed(partition, LogError::Directory { path: path.clone(), source });
+        // An existing directory was copied in by an operator, or left by a failed creation.
+        let is_made = match std::fs::symlink_metadata(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
+            found => found.is_err(),
         };
-        let log = self.open_new(dir, partition, &path, topic_id, is_made).inspect_err(|error| {
+        let exists = !is_made && std::fs::metadata(&path).map_err(failed)?.is_dir();
+        let created = if exists { Ok(()) } else { ownership::create_dir(&path).map_err(failed) };
+        let opened = created.and_then(|()| self.open_new(dir, partition, &path, topic_id, is_made));
+        let log = opened.inspect_err(|error| {
+            // Even a failed `create_dir` can leave the directory.
             if is_made && dir.health().tolerates(error) {
                 self.unmake(Unmade {
                     dir: Arc::clone(dir),

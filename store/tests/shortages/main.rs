@@ -41,7 +41,9 @@ fn a_store_recovers_from_a_shortage_at_any_call_without_a_reopen() {
 
 fn run(injector: &Injector, kind: &str, seed: u64, options: fn(&str) -> Options) {
     // On a disk, the run would spend its time in fsync.
-    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let mut dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    // A failure keeps the files.
+    dir.disable_cleanup(true);
     let mut world =
         World::new(dir.path(), options(dir.path().join("bucket").to_str().unwrap()), seed);
     let mut faults = list_faults(injector, &mut world);
@@ -55,7 +57,7 @@ fn run(injector: &Injector, kind: &str, seed: u64, options: fn(&str) -> Options)
     let (mut injected, mut refused, started) = (0, 0, Instant::now());
     for &fault in &faults {
         let (name, step) = STEPS[fault.step];
-        let _context = OnPanic(format!("{kind} store, seed {seed}, {name}: {fault:?}"));
+        let _context = OnPanic(format!("{kind} store, seed {seed}, {name}: {fault:?}; {dir:?}"));
         injector.arm(fault.errno, fault.call, fault.persists);
         let result = step(&mut world);
         if fault.persists {
@@ -79,6 +81,8 @@ fn run(injector: &Injector, kind: &str, seed: u64, options: fn(&str) -> Options)
     );
     assert!(refused > faults.len() / 5, "only {refused} of {} faults failed a call", faults.len());
     check_background_work(&mut world);
+    drop(world);
+    dir.disable_cleanup(false);
 }
 
 /// Runs each step undisturbed, and returns a fault for each call that it or a background thread

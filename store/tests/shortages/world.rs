@@ -81,7 +81,8 @@ impl World {
         }
         let deadline = Instant::now() + Duration::from_mins(1);
         while let Some(problem) = self.problem() {
-            assert!(Instant::now() < deadline, "no recovery: {problem}");
+            let report = self.store().recovery_report();
+            assert!(Instant::now() < deadline, "no recovery: {problem}\n{report:?}");
             thread::sleep(Duration::from_millis(1));
         }
         compare(self.store(), &self.logs);
