@@ -135,7 +135,7 @@ pub(super) fn scratch() -> PathBuf {
 }
 
 fn sources() -> PathBuf {
-    workspace::root().join("examples/broker/clients")
+    workspace::root().join("broker/clients")
 }
 
 fn text(path: &Path) -> String {

@@ -130,7 +130,7 @@ fn offsets_written_by_kafka_are_served() {
     let disk = Disk::new();
     disk.write(
         SEGMENT,
-        include_bytes!("../../../../metadata/tests/golden/4.4.0/consumer_offsets.log"),
+        include_bytes!("../../../metadata/tests/golden/4.4.0/consumer_offsets.log"),
     );
     let (_broker, mut client) = start(&disk, &[]);
     let topic = client.call(7, &all_offsets("g1")).topics.remove(0);

@@ -11,8 +11,8 @@ use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, 
 
 use crate::client::{Client, TestBroker};
 
-const RULES: &str = include_str!("../../../../docs/alerts/rules.yml");
-const RELEASED: &str = include_str!("../../../../xtask/golden/alluvium-0.1.0/metrics.txt");
+const RULES: &str = include_str!("../../../docs/alerts/rules.yml");
+const RELEASED: &str = include_str!("../../../xtask/golden/alluvium-0.1.0/metrics.txt");
 
 /// A broker in its own process, so that its metrics are not mixed with those of other tests.
 struct Process {

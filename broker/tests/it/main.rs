@@ -1,7 +1,7 @@
 //! Integration tests that drive the broker over loopback with a minimal client.
 
 mod admin;
-#[path = "../../../../zerocopy-net/tests/it/calls.rs"]
+#[path = "../../../zerocopy-net/tests/it/calls.rs"]
 mod calls;
 mod client;
 mod cluster;

@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_record_from_kafka_is_encoded_identically() {
-        let dir = "../../cli/tests/golden/4.4.0/internal/data/__remote_log_metadata-0";
+        let dir = "../cli/tests/golden/4.4.0/internal/data/__remote_log_metadata-0";
         let log = std::fs::read(format!("{dir}/{:020}.log", 0)).unwrap();
         let batch = Batch::parse(&log, Position::new(0)).unwrap();
         let (mut decompressor, mut all) = (Decompressor::default(), HashMap::new());
