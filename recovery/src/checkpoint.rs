@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Offset;
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use crate::durable::{read_file, replace_file};
 use crate::text::{MAX_TEXT_BYTES, is_space, read_entries, write_entries};
@@ -67,10 +67,10 @@ impl CheckpointKind {
     #[must_use]
     pub const fn file_name(self) -> &'static str {
         match self {
-            Self::RecoveryPoint => "recovery-point-offset-checkpoint",
-            Self::LogStart => "log-start-offset-checkpoint",
-            Self::HighWatermark => "replication-offset-checkpoint",
-            Self::Cleaner => "cleaner-offset-checkpoint",
+            Self::RecoveryPoint => files::RECOVERY_POINTS,
+            Self::LogStart => files::LOG_STARTS,
+            Self::HighWatermark => files::HIGH_WATERMARKS,
+            Self::Cleaner => files::CLEANER_OFFSETS,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use crate::durable::{read_file, remove, replace_file, sync_directory, temporary_name};
 use crate::{FileAction, FileError};
@@ -38,7 +38,7 @@ pub struct CleanShutdown {
 
 impl CleanShutdown {
     /// The name of the file in a log directory.
-    pub const FILE_NAME: &'static str = ".kafka_cleanshutdown";
+    pub const FILE_NAME: &'static str = files::CLEAN_SHUTDOWN;
 
     /// Creates a marker.
     #[must_use]

@@ -156,7 +156,7 @@ pub(crate) fn temporary_name(path: &Path) -> PathBuf {
 }
 
 /// The suffix of a temporary file.
-pub(crate) const TEMPORARY: &str = ".tmp";
+pub(crate) const TEMPORARY: &str = alluvium_segment::files::TEMPORARY_SUFFIX;
 
 fn parent(path: &Path) -> &Path {
     match path.parent() {

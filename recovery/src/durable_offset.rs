@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use alluvium_record_format::{Offset, crc32c};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use crate::FileError;
 use crate::durable::{read_start, remove, write_file};
@@ -32,7 +32,7 @@ pub struct DurableOffset;
 
 impl DurableOffset {
     /// The name of the file in a partition directory.
-    pub const FILE_NAME: &'static str = "alluvium-durable-offset";
+    pub const FILE_NAME: &'static str = files::DURABLE_OFFSET;
 
     /// Returns the stored offset, or `None` if the file is missing or torn.
     ///

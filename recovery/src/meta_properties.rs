@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use alluvium_record_format::{Position, Uuid};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use crate::durable::{read_file, replace_file};
 use crate::{Damage, DamageKind, FileError, Properties};
@@ -50,7 +50,7 @@ pub struct MetaProperties {
 
 impl MetaProperties {
     /// The name of the file in a data directory.
-    pub const FILE_NAME: &'static str = "meta.properties";
+    pub const FILE_NAME: &'static str = files::META_PROPERTIES;
 
     /// Creates the properties of a `KRaft` node's directory.
     #[must_use]

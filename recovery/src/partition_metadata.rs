@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Uuid;
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use crate::durable::{read_file, replace_file};
 use crate::text::{Line, Lines};
@@ -34,7 +34,7 @@ pub struct PartitionMetadata {
 
 impl PartitionMetadata {
     /// The name of the file in a partition directory.
-    pub const FILE_NAME: &'static str = "partition.metadata";
+    pub const FILE_NAME: &'static str = files::PARTITION_METADATA;
 
     /// Creates version 0 metadata.
     #[must_use]

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::{fmt, fs};
 
 use alluvium_record_format::Offset;
+use alluvium_segment::files::QUARANTINE_PREFIX;
 
 use crate::{FileAction, FileError};
 
@@ -34,7 +35,7 @@ impl QuarantineName {
     /// Parses a file name. Returns `None` unless it is exactly a name that recovery writes.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        let mut fields = name.strip_prefix("quarantine-")?.strip_suffix(".bin")?.split('-');
+        let mut fields = name.strip_prefix(QUARANTINE_PREFIX)?.strip_suffix(".bin")?.split('-');
         let parsed = Self {
             base_offset: Offset::new(fields.next()?.parse().ok()?),
             position: fields.next()?.parse().ok()?,
@@ -47,7 +48,7 @@ impl QuarantineName {
 impl fmt::Display for QuarantineName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { base_offset, position, sequence } = self;
-        write!(f, "quarantine-{:020}-{position}-{sequence}.bin", base_offset.get())
+        write!(f, "{QUARANTINE_PREFIX}{:020}-{position}-{sequence}.bin", base_offset.get())
     }
 }
 

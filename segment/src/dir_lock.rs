@@ -13,10 +13,11 @@ use alluvium_platform::lock::{Holder, Lock, directory_holder, file_holder};
 use alluvium_sparse_index::MapPermit;
 use parking_lot::{Condvar, Mutex};
 
+use crate::files;
 use crate::io::Io;
 
 /// The name of the lock file in a log directory.
-pub const LOCK_FILE: &str = ".lock";
+pub const LOCK_FILE: &str = files::LOCK;
 
 /// An exclusive lock on a log directory, released when the last clone is dropped.
 ///

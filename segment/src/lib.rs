@@ -6,6 +6,7 @@ mod config;
 mod descriptors;
 mod dir_lock;
 mod error;
+pub mod files;
 mod headers;
 mod index_slot;
 mod io;

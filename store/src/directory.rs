@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use alluvium_segment::{DirLock, Io, LockError, PartitionDirName, PartitionDirState, ownership};
+use alluvium_segment::{
+    DirLock, Io, LockError, PartitionDirName, PartitionDirState, files, ownership,
+};
 
 use crate::error::{Error, ErrorKind, Result};
 
@@ -11,7 +13,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// the directory's lock.
 pub(crate) fn prepare(path: &Path) -> Result<(PathBuf, DirLock)> {
     let path = create_dir(path)?;
-    if path.join("meta.properties").exists() {
+    if path.join(files::META_PROPERTIES).exists() {
         // The store would expose unreplicated records and abort the broker's transactions.
         return Err(Error::invalid(format!(
             "{} belongs to a Kafka broker (it has meta.properties); use `read_partition`",

@@ -7,13 +7,11 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use alluvium_segment::ownership;
 use alluvium_segment::platform::file::{allocate, disk_space};
+use alluvium_segment::{files, ownership};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::error::Result;
-
-const FILE_NAME: &str = "alluvium-reserve";
 
 /// Covers the checkpoints, a config and a roll.
 const BASE_BYTES: u64 = 256 << 10;
@@ -90,7 +88,7 @@ impl Reserve {
     pub(crate) fn release(&self) {
         let _changing = self.changing.lock();
         // Without the space, the caller's operation reports the full disk.
-        drop(fs::remove_file(self.dir.join(FILE_NAME)));
+        drop(fs::remove_file(self.dir.join(files::RESERVE)));
         self.is_short.store(true, Ordering::Release);
     }
 
@@ -112,7 +110,7 @@ impl Reserve {
 
     /// Returns the space that the file holds.
     pub(crate) fn held_bytes(&self) -> u64 {
-        fs::metadata(self.dir.join(FILE_NAME)).map_or(0, |file| allocated_bytes(&file))
+        fs::metadata(self.dir.join(files::RESERVE)).map_or(0, |file| allocated_bytes(&file))
     }
 
     fn refill(&self) {
@@ -132,7 +130,7 @@ impl Reserve {
 
     /// Grows the file to the wanted size, in ever smaller steps if the disk refuses.
     fn grow(&self) -> io::Result<()> {
-        let file = ownership::open_or_create(&self.dir.join(FILE_NAME))?;
+        let file = ownership::open_or_create(&self.dir.join(files::RESERVE))?;
         let wanted = self.wanted_bytes.load(Ordering::Acquire);
         let mut held = allocated_bytes(&file.metadata()?) / BLOCK_BYTES * BLOCK_BYTES;
         let mut step = wanted;

@@ -6,11 +6,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use alluvium_recovery::{FileError, Properties, replace_file};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use super::{DiskError, Overrides};
-
-const FILE_NAME: &str = "alluvium-topics.properties";
 
 /// Config overrides by topic name.
 pub(super) type ByTopic = BTreeMap<String, Overrides>;
@@ -28,7 +26,10 @@ impl ConfigFile {
             let topics = file.map(|file| parse(&file).ok_or_else(malformed)).transpose()?;
             Ok((path, topics))
         };
-        dirs.iter().map(|dir| read(dir.join(FILE_NAME))).collect::<Result<_, _>>().map(Self)
+        dirs.iter()
+            .map(|dir| read(dir.join(files::BROKER_TOPICS)))
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 
     /// Iterates over the copies that exist.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::Clock;
 use alluvium_recovery::{FileError, Properties, replace_file};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 use parking_lot::Mutex;
 
 /// Allocates IDs in blocks. A block's end is persisted before any of its IDs is used.
@@ -24,7 +24,7 @@ impl ProducerIds {
     /// Resumes after the last persisted block. Without one, starts at the current time in
     /// milliseconds, which is above any ID that Kafka allocated for this directory.
     pub(crate) fn open(data_dir: &Path, clock: &dyn Clock) -> Result<Self, FileError> {
-        let path = data_dir.join(FILE_NAME);
+        let path = data_dir.join(files::PRODUCER_IDS);
         let known = Properties::read_optional(&Io::new(), &path)?.unwrap_or_default();
         let next = known.value(KEY).and_then(|text| text.parse().ok());
         let next = next.unwrap_or_else(|| clock.now().get().max(0));
@@ -47,7 +47,6 @@ impl ProducerIds {
     }
 }
 
-const FILE_NAME: &str = "alluvium-producer-ids.properties";
 const KEY: &str = "next";
 const BLOCK: i64 = 1000;
 

@@ -6,14 +6,11 @@ use std::sync::Arc;
 
 use alluvium_log_manager::Log;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 use alluvium_tiered::{LocalCatalog, PartitionId, Result, TieredLog};
 
 use super::{Disposal, Key, Mode, Tiering, until_stopped};
 use crate::store::Topic;
-
-/// The extension of a deleted partition's catalog, which stays until its objects are deleted.
-const DELETED: &str = "remote-delete";
 
 /// The catalog of a deleted partition, and its file.
 #[derive(Clone, Debug)]
@@ -42,7 +39,7 @@ impl Tiering {
     pub(crate) fn prepare_deletion(&self, key: Key) -> Result<Option<Deletion>> {
         let Some(entry) = self.entry(key) else { return Ok(None) };
         let Mode::Standalone(catalog) = &entry.mode else { return Ok(None) };
-        let name = format!("alluvium-{}-{}.{DELETED}", key.0, key.1);
+        let name = format!("alluvium-{}-{}.{}", key.0, key.1, files::DELETED_CATALOG_EXTENSION);
         let path = entry.log.log().dir().path().with_file_name(name);
         catalog.move_to(&path)?;
         Ok(Some(Deletion(Arc::clone(catalog), path)))
@@ -58,7 +55,7 @@ impl Tiering {
     pub(crate) fn resume_deletions(self: &Arc<Self>, dir: &Path) -> anyhow::Result<()> {
         for file in fs::read_dir(dir)? {
             let path = file?.path();
-            if path.extension().is_none_or(|it| it != DELETED) {
+            if path.extension().is_none_or(|it| it != files::DELETED_CATALOG_EXTENSION) {
                 continue;
             }
             let Some(catalog) = LocalCatalog::open_deleted(&path)? else { continue };

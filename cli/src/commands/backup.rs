@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_log_manager::repair::Partition;
-use alluvium_segment::PartitionDirState;
+use alluvium_segment::{PartitionDirState, files};
 use alluvium_tiered::archive::{ArchiveError, Backup, BackupSummary};
 use alluvium_tiered::object_store::memory::InMemory;
 use alluvium_tiered::{Bucket, TieredError};
@@ -138,7 +138,7 @@ fn select(args: &BackupArgs, console: &mut Console) -> Result<Vec<Partition>, Cl
     let is_local = args.url.starts_with("file://") || !args.url.contains("://");
     let is_inside = |it: &Partition| {
         let dir = it.location.log_dir();
-        target.starts_with(dir) && dir.join("meta.properties").exists()
+        target.starts_with(dir) && dir.join(files::META_PROPERTIES).exists()
     };
     if is_local && partitions.iter().any(is_inside) {
         let requirement = "must be outside the broker's log directory";

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use alluvium_log_manager::DirKind;
 use alluvium_log_manager::repair::Partition;
 use alluvium_record_format::{Offset, Timestamp, Uuid};
+use alluvium_segment::files;
 use alluvium_tiered::archive::{ArchivedLog, Restore, RestoreSummary};
 use clap::Args;
 use serde_json::json;
@@ -150,7 +151,7 @@ fn partition(
     let summary = restore.partition(&mut log, topic_id, &config, &mut |it| progress.advance(it));
     progress.finish();
     let RestoreSummary { downloaded_bytes, was_complete, .. } = summary?;
-    if topic_id.is_none() && args.dir.join("meta.properties").exists() {
+    if topic_id.is_none() && args.dir.join(files::META_PROPERTIES).exists() {
         console.note(&out, None, "no topic ID, which a KRaft broker needs; see --set-topic-id")?;
     }
     let (mut begin, mut end, mut bytes) =

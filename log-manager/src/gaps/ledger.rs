@@ -5,7 +5,7 @@ use std::path::Path;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, replace_file, stage_file};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use super::file::{self, Stored};
 
@@ -26,8 +26,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Every release loads a directory without a warning about a name that has `.checkpoint` in it.
-    pub(crate) const FILE_NAME: &'static str = "alluvium.checkpointed-gaps";
+    pub(crate) const FILE_NAME: &'static str = files::GAP_LEDGER;
 
     /// Reads the file in `dir`. A missing or corrupt file has no entries.
     pub(crate) fn read(io: &Io, dir: &Path) -> Result<Self, FileError> {

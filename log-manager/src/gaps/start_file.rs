@@ -5,7 +5,7 @@ use std::path::Path;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileAction, FileError};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use super::file::{self, Stored};
 
@@ -19,8 +19,7 @@ pub(crate) struct StartFile {
 }
 
 impl StartFile {
-    /// Every release loads a directory without a warning about a name that has `.checkpoint` in it.
-    pub(crate) const FILE_NAME: &'static str = "alluvium.checkpointed-start";
+    pub(crate) const FILE_NAME: &'static str = files::FIRST_SEGMENT;
 
     /// Returns whether `dir` has the file, as the logs of a store do.
     pub(crate) fn exists(dir: &Path) -> bool {

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, FileError};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use crate::{Checkpoints, PartitionPath};
 
@@ -50,7 +50,7 @@ pub struct LogState {
 
 impl LogState {
     /// The name of a standalone log's state file in its partition directory.
-    pub const FILE_NAME: &'static str = "alluvium-log-state";
+    pub const FILE_NAME: &'static str = files::LOG_STATE;
 
     /// Reads the state of a partition without changing anything.
     ///

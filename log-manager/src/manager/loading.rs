@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_recovery::{DurableOffset, LoadReport, MetaProperties, TopicPartition};
-use alluvium_segment::{PartitionDirName, PartitionDirState, validate_topic};
+use alluvium_segment::{PartitionDirName, PartitionDirState, files, validate_topic};
 
 use super::data_dir::DataDir;
 use super::options::OnProgress;
@@ -281,8 +281,7 @@ fn check_link(path: &Path, dirs: &[Arc<DataDir>]) -> Result<(), LogError> {
 
 /// Returns whether this is the metadata log or the remote index cache.
 pub(super) fn is_reserved_dir(name: &str) -> bool {
-    name == REMOTE_CACHE || name.starts_with(METADATA_LOG)
+    name == files::REMOTE_INDEX_CACHE || name.starts_with(METADATA_LOG)
 }
 
-const REMOTE_CACHE: &str = "remote-log-index-cache";
 const METADATA_LOG: &str = "__cluster_metadata-";

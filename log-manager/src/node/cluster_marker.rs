@@ -4,7 +4,7 @@ use std::path::Path;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, Properties, replace_file};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use super::MetadataLog;
 
@@ -19,7 +19,7 @@ pub struct ClusterMarker(i64);
 
 impl ClusterMarker {
     /// The name of the file in each log directory.
-    pub const FILE_NAME: &'static str = "alluvium-cluster.properties";
+    pub const FILE_NAME: &'static str = files::CLUSTER_MARKER;
 
     /// Creates a marker from the end offset of the metadata log before the broker registers.
     #[must_use]

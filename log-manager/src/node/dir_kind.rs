@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, FileAction, MetaProperties, PartitionMetadata};
-use alluvium_segment::{FileKind, PartitionDirName, SegmentFileName, Suffix};
+use alluvium_segment::{FileKind, PartitionDirName, SegmentFileName, Suffix, files};
 
 use super::partition_path::is_same_dir;
 use super::{NodeError, PartitionPath};
@@ -138,7 +138,7 @@ fn classify(path: &Path, depth: u32) -> Result<(DirKind, Vec<PathBuf>), NodeErro
 
 fn is_partition_file(name: &str) -> bool {
     SegmentFileName::parse(name).is_some()
-        || matches!(name, PartitionMetadata::FILE_NAME | "leader-epoch-checkpoint")
+        || matches!(name, PartitionMetadata::FILE_NAME | files::LEADER_EPOCHS)
 }
 
 fn has_segments(dir: &Path) -> bool {

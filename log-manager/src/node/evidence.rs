@@ -6,12 +6,9 @@ use std::path::{Path, PathBuf};
 use alluvium_recovery::{
     CheckpointKind, MetaProperties, MetaVersion, OffsetCheckpoint, Properties,
 };
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use super::{LogDir, NodeError, NodeKind};
-
-/// The example broker's topic configs, as `topic/key=value`.
-const BROKER_TOPICS_FILE: &str = "alluvium-topics.properties";
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
@@ -42,8 +39,8 @@ impl Evidence {
                 self.log_starts.insert(dir.into(), checkpoint);
             }
         }
-        self.has_remote_storage |= dir.join("remote-log-index-cache").exists();
-        let path = dir.join(BROKER_TOPICS_FILE);
+        self.has_remote_storage |= dir.join(files::REMOTE_INDEX_CACHE).exists();
+        let path = dir.join(files::BROKER_TOPICS);
         if !path.exists() {
             return Ok(());
         }

@@ -10,7 +10,7 @@ use alluvium_record_format::{
     Batch, BatchHeader, ControlRecord, Corruption, Decompressor, Entry, Offset, Position, Prefix,
 };
 use alluvium_recovery::{CleanShutdown, list_quarantine};
-use alluvium_segment::{BatchWalker, SegmentError};
+use alluvium_segment::{BatchWalker, SegmentError, files};
 
 use super::dir_kind::{names, segment_base};
 use super::error::with_causes;
@@ -36,7 +36,7 @@ pub struct MetadataLog {
 
 impl MetadataLog {
     /// The name of the metadata log's directory inside `metadata.log.dir`.
-    pub const DIR_NAME: &'static str = "__cluster_metadata-0";
+    pub const DIR_NAME: &'static str = files::METADATA_LOG;
 
     /// Reads the metadata log in `partition_dir` without locking or changing it.
     ///

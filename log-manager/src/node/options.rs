@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use alluvium_recovery::{MetaConflict, MetaProperties};
+use alluvium_segment::files;
 
 use super::evidence::{Evidence, formatted_by, identity};
 use super::partition_path::is_same_dir;
@@ -185,7 +186,7 @@ fn kind(server: &ServerProperties, dirs: &[LogDir]) -> NodeKind {
     let has_file = |name| dirs.iter().any(|dir| dir.path().join(name).symlink_metadata().is_ok());
     let formatted: Vec<_> = dirs.iter().filter_map(|dir| formatted_by(dir.path())).collect();
     if formatted.contains(&NodeKind::Kraft)
-        || has_file("bootstrap.checkpoint")
+        || has_file(files::BOOTSTRAP)
         || has_file(MetadataLog::DIR_NAME)
         || server.get("metadata.log.dir").is_some()
     {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use alluvium_recovery::{FileAction, TopicPartition};
-use alluvium_segment::{PartitionDir, PartitionDirName, PartitionDirState};
+use alluvium_segment::{PartitionDir, PartitionDirName, PartitionDirState, files};
 
 use super::NodeError;
 
@@ -32,9 +32,6 @@ pub struct PartitionPath {
 }
 
 impl PartitionPath {
-    /// The file in which `alluvium-tiered` lists the remote segments of an unreplicated log.
-    pub(crate) const CATALOG: &'static str = "alluvium-remote-segments";
-
     /// Resolves `path`, which need not exist yet.
     ///
     /// In a chain of symlinks, the first entry that is in a log directory counts. A shortcut to a
@@ -86,7 +83,7 @@ impl PartitionPath {
     /// Returns whether the partition has a catalog, which makes it tiered whatever its config says.
     /// Loading it as local would raise the log start offset, and so delete the remote segments.
     pub(crate) fn has_catalog(&self) -> bool {
-        self.path().join(Self::CATALOG).exists()
+        self.path().join(files::REMOTE_CATALOG).exists()
     }
 }
 

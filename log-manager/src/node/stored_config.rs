@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use alluvium_recovery::{FileError, Properties, replace_file};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use super::values::DELETION_KEYS;
 use super::{ConfigSource, NodeError};
@@ -32,7 +32,7 @@ pub struct StoredConfig;
 
 impl StoredConfig {
     /// The name of the file in a partition directory.
-    pub const FILE_NAME: &'static str = "alluvium-config.properties";
+    pub const FILE_NAME: &'static str = files::STORED_CONFIG;
 
     /// Reads the config of a partition, or returns `None` if it has no such file.
     ///

@@ -11,6 +11,7 @@ use alluvium_record_format::{
     LeaderEpoch, Offset, Position, Sequence, SimpleRecord, Timestamp, TimestampType, Uuid,
 };
 use alluvium_recovery::PartitionMetadata;
+use alluvium_segment::files::IMPORT_STAGING_TOPIC;
 use alluvium_segment::{DirLock, Io, LockError, ownership};
 
 use crate::repair::RepairError;
@@ -125,7 +126,8 @@ impl Import {
             return Err(RepairError::io("create", &out)(ErrorKind::AlreadyExists.into()).into());
         }
         let id = RandomState::new().hash_one(&out);
-        let staging = Staging(out.with_file_name(format!("alluvium-import-0.{id:032x}-delete")));
+        let staging =
+            Staging(out.with_file_name(format!("{IMPORT_STAGING_TOPIC}-0.{id:032x}-delete")));
         let dir = staging.0.join(STAGED);
         ownership::create_dir_all(&dir).map_err(RepairError::io("create", &dir))?;
         let options = Log::options().config(config).background(Arc::new(Inline::default()));

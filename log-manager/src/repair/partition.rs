@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
-use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
+use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix, files};
 
 use crate::repair::live::is_locked;
 use crate::repair::{LogFile, RepairError, Scanner, rechecks};
@@ -281,7 +281,7 @@ impl Partition {
 #[must_use]
 pub fn is_state_file(name: &str) -> bool {
     CheckpointKind::ALL.iter().any(|kind| kind.file_name() == name)
-        || matches!(name, "meta.properties" | "partition.metadata" | "leader-epoch-checkpoint")
+        || matches!(name, files::META_PROPERTIES | files::PARTITION_METADATA | files::LEADER_EPOCHS)
 }
 
 /// Returns the entry names of a directory.

@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use alluvium_record_format::{LeaderEpoch, Offset};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use crate::durable::read_file;
 use crate::text::{Line, MAX_TEXT_BYTES, read_entries, write_entries};
 use crate::{Damage, DamageKind, FileError};
 
 /// The name of the file in a partition directory.
-pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
+pub(crate) const FILE_NAME: &str = files::LEADER_EPOCHS;
 
 /// A leader epoch and the offset of its first record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

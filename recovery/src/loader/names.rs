@@ -1,6 +1,6 @@
 //! Recognizes the files in a partition directory that are not part of a segment.
 
-use alluvium_segment::SegmentFileName;
+use alluvium_segment::{SegmentFileName, files};
 
 use crate::QuarantineName;
 use crate::durable::TEMPORARY;
@@ -19,10 +19,10 @@ pub(super) fn is_known(name: &str) -> bool {
         crate::LeaderEpochCache::FILE_NAME,
         crate::PartitionMetadata::FILE_NAME,
         crate::DurableOffset::FILE_NAME,
-        "alluvium-log-state",
-        "alluvium-config.properties",
-        "alluvium-remote-segments",
+        files::LOG_STATE,
+        files::STORED_CONFIG,
+        files::REMOTE_CATALOG,
     ];
     // The metadata log also has a quorum state and snapshots.
-    known.contains(&name) || name == "quorum-state" || name.contains(".checkpoint")
+    known.contains(&name) || name == files::QUORUM_STATE || name.contains(".checkpoint")
 }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::PartitionDir;
 use crate::dir_lock::{DirLock, LOCK_FILE, LockHolder};
 use crate::error::{IoOp, SegmentError};
+use crate::files;
 use crate::names::PartitionDirName;
 
 impl PartitionDir {
@@ -116,7 +117,7 @@ fn resolve_parent(path: &Path) -> io::Result<PathBuf> {
 }
 
 /// Files that identify a log directory.
-const LOG_DIR_FILES: [&str; 3] = [LOCK_FILE, "meta.properties", "recovery-point-offset-checkpoint"];
+const LOG_DIR_FILES: [&str; 3] = [LOCK_FILE, files::META_PROPERTIES, files::RECOVERY_POINTS];
 
 /// Linux's limit on the length of a symlink chain.
 const MAX_SYMLINKS: usize = 40;

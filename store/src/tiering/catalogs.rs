@@ -8,15 +8,12 @@ use alluvium_log_manager::{
     Log as RawLog, LogConfig, ManagerError, Shortage, StoredConfig, TaskKind,
 };
 use alluvium_recovery::{TopicPartition, sync_directory};
-use alluvium_segment::{Io, PartitionDir, PartitionDirName, PartitionDirState};
+use alluvium_segment::{Io, PartitionDir, PartitionDirName, PartitionDirState, files};
 use alluvium_tiered::{Catalog, LocalCatalog, PartitionId, TieredError, TieredLog};
 use parking_lot::MutexGuard;
 
 use super::worker::Worker;
 use crate::error::{Error, Result};
-
-/// The extension of a deleted log's catalog, which stays in the store until its objects are gone.
-pub(super) const DELETED: &str = "remote-delete";
 
 /// Held while a log's config changes. On drop, removes a catalog that the log did not come to use.
 #[must_use]
@@ -267,5 +264,5 @@ fn catalog_path(log: &RawLog) -> PathBuf {
 }
 
 fn deleted_path(store: &Path, partition: &PartitionId) -> PathBuf {
-    store.join(format!("{}.{DELETED}", partition.topic_id))
+    store.join(format!("{}.{}", partition.topic_id, files::DELETED_CATALOG_EXTENSION))
 }

@@ -8,18 +8,14 @@ use std::{fs, io};
 
 use alluvium_log_manager::{Clock, LogError, LogManager, SystemClock, TaskKind};
 use alluvium_recovery::{TopicPartition, sync_directory};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 use alluvium_tiered::{
     Bucket, Catalog, LocalCatalog, SegmentSet, SegmentState, TieredError, TieredLog,
 };
 use parking_lot::Mutex;
 
-use super::catalogs::DELETED;
 use crate::error::{Error, ErrorKind, Result};
 use crate::units::signed;
-
-/// The file that identifies a directory bucket.
-const BUCKET_FILE: &str = "alluvium-bucket";
 
 /// The longest wait before a failed pass is retried, unless the maintenance interval is longer.
 const MAX_BACKOFF_MS: i64 = 30_000;
@@ -58,11 +54,11 @@ impl Worker {
         bucket: Bucket,
         period: Duration,
     ) -> Result<Self> {
-        bucket.remember_in(&path.join(BUCKET_FILE))?;
+        bucket.remember_in(&path.join(files::BUCKET_IDENTITY))?;
         let mut deleted = BTreeMap::new();
         for entry in fs::read_dir(path).map_err(Error::io("list", path))? {
             let path = entry?.path();
-            if path.extension().is_some_and(|it| it == DELETED)
+            if path.extension().is_some_and(|it| it == files::DELETED_CATALOG_EXTENSION)
                 && let Some(catalog) = LocalCatalog::open_deleted(&path)?
             {
                 bucket.expect_segments(&catalog.segments()?);

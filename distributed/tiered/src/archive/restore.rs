@@ -10,13 +10,10 @@ use alluvium_recovery::{
     CheckpointKind, LeaderEpochCache, OffsetCheckpoint, PartitionMetadata, TopicPartition,
     encode_epochs, replace_file, sync_directory,
 };
-use alluvium_segment::{DirLock, FileKind, Io, SegmentFileName, ownership};
+use alluvium_segment::{DirLock, FileKind, Io, SegmentFileName, files, ownership};
 
 use super::{ArchiveError, ArchivedLog, Extent, Result};
 use crate::TieredError;
-
-/// Named like a deleted partition, so that a broker removes it if the restore is abandoned.
-const STAGING: &str = "alluvium-restore-0.00000000000000000000000000000000-delete";
 
 /// Identifies a partition directory that an unfinished run has already moved into place.
 const RECEIPT: &str = "receipt";
@@ -71,7 +68,7 @@ impl Restore {
         progress: &mut dyn FnMut(u64),
     ) -> Result<RestoreSummary> {
         let (io, name) = (Io::new(), log.name());
-        let (out, work) = (self.dir.join(&name), self.dir.join(STAGING).join(&name));
+        let (out, work) = (self.dir.join(&name), self.dir.join(files::RESTORE_STAGING).join(&name));
         let (url, options) = (log.url(), describe_options(log, topic_id));
         let receipt =
             |dir: &Path| fs::symlink_metadata(dir).map(|it| format!("{} {url}\n", it.ino()));
@@ -124,7 +121,7 @@ impl Restore {
         if self.lock.is_some() {
             self.restored.iter().try_for_each(|work| remove_dir(work))?;
             // Fails if the restore of another partition is unfinished.
-            drop(fs::remove_dir(self.dir.join(STAGING)));
+            drop(fs::remove_dir(self.dir.join(files::RESTORE_STAGING)));
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use alluvium_log_manager::{Offset, Shortage};
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{replace_file, sync_directory};
-use alluvium_segment::Io;
 use alluvium_segment::platform::file::allocate;
+use alluvium_segment::{Io, files};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -50,7 +50,7 @@ struct Journal {
 
 impl LocalCatalog {
     /// The conventional name of the file in a partition directory.
-    pub const FILE_NAME: &'static str = "alluvium-remote-segments";
+    pub const FILE_NAME: &'static str = files::REMOTE_CATALOG;
 
     /// Loads a catalog, ignoring a torn last line. Returns `None` if the file does not exist.
     ///

@@ -7,11 +7,10 @@ use std::{fs, io};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, LeaderEpochCache, read_epochs, sync_directory};
-use alluvium_segment::{FileKind, Io, SegmentFileName, ownership};
+use alluvium_segment::{FileKind, Io, SegmentFileName, files, ownership};
 
 use crate::gaps::Ledger;
 use crate::repair::{Partition, RepairError};
-use crate::{PartitionPath, StoredConfig};
 
 /// Creates `out` with the owner, group and mode of `source`, so that the broker can use the copy.
 pub(super) fn create(source: &Path, out: &Path) -> Result<(), RepairError> {
@@ -32,7 +31,7 @@ pub(super) fn extend(out: &Path, gap: Range<Offset>) -> Result<(), RepairError> 
 pub(super) fn copy_state_files(partition: &Partition, out: &Path) -> Result<(), RepairError> {
     for file in partition.others.iter().filter(|file| file.path.is_file()) {
         let is_snapshot = file.path.extension().is_some_and(|suffix| suffix == "checkpoint");
-        let names = [StoredConfig::FILE_NAME, PartitionPath::CATALOG, "quorum-state"];
+        let names = [files::STORED_CONFIG, files::REMOTE_CATALOG, files::QUORUM_STATE];
         if is_snapshot || names.iter().any(|name| file.name == *name) {
             let to = out.join(&file.name);
             fs::copy(&file.path, &to)

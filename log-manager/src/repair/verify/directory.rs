@@ -9,7 +9,7 @@ use alluvium_recovery::{
     CheckpointKind, FileError, MetaProperties, OffsetCheckpoint, PartitionMetadata, TopicPartition,
     read_epochs, read_snapshot,
 };
-use alluvium_segment::{Io, SegmentFileName, Suffix};
+use alluvium_segment::{Io, SegmentFileName, Suffix, files};
 
 use super::finding::{FindingKind, Findings};
 use super::recheck::is_past_end;
@@ -72,7 +72,7 @@ fn meta_properties(dir: &Path, findings: &mut Findings) -> Result<(), RepairErro
     let detail =
         match or_report(MetaProperties::read(&Io::new(), dir), FindingKind::Metadata, findings)? {
             Some(Some(meta)) if meta.node_id.is_none() => "the file is empty or has no node ID",
-            Some(None) if dir.join("__cluster_metadata-0").is_dir() => "the file is missing",
+            Some(None) if dir.join(files::METADATA_LOG).is_dir() => "the file is missing",
             _ => return Ok(()),
         };
     findings.add(FindingKind::Metadata, &dir.join(MetaProperties::FILE_NAME), None, detail);
@@ -127,7 +127,7 @@ fn is_unwritten(log: &Path) -> bool {
 
 /// Checks that epochs and their start offsets increase and stay within the log.
 fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), RepairError> {
-    let path = dir.join("leader-epoch-checkpoint");
+    let path = dir.join(files::LEADER_EPOCHS);
     let entries = match read_epochs(&Io::new(), dir) {
         Ok(entries) => entries,
         // Planning has already reported the corruption.
@@ -220,13 +220,13 @@ pub(super) fn file(path: &Path, findings: &mut Findings) -> Result<(), RepairErr
     let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match name {
-        "meta.properties" => {
+        files::META_PROPERTIES => {
             meta_properties(dir, findings)?;
         }
-        "partition.metadata" => {
+        files::PARTITION_METADATA => {
             or_report(PartitionMetadata::read(&Io::new(), dir), FindingKind::Metadata, findings)?;
         }
-        "leader-epoch-checkpoint" => {
+        files::LEADER_EPOCHS => {
             or_report(read_epochs(&Io::new(), dir), FindingKind::EpochFile, findings)?;
             epochs(dir, Offset::MAX, findings)?;
         }

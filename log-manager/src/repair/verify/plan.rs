@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{EpochEntry, read_epochs};
-use alluvium_segment::{FileKind, Io, PartitionDirName, PartitionDirState, SegmentFileName};
+use alluvium_segment::{FileKind, Io, PartitionDirName, PartitionDirState, SegmentFileName, files};
 
 use super::finding::{FindingKind, Findings};
 use super::segment::SegmentJob;
@@ -99,7 +99,7 @@ impl Plan {
         for name in names {
             let child = path.join(&name);
             let text = name.to_str().unwrap_or_default();
-            if text == "bootstrap.checkpoint" {
+            if text == files::BOOTSTRAP {
                 let bytes = fs::metadata(&child).map_err(RepairError::io("stat", &child))?.len();
                 self.add_file(&child, bytes)?;
             }
@@ -108,7 +108,7 @@ impl Plan {
                 self.failures
                     .extend(fs::metadata(&child).map_err(RepairError::io("open", &child)).err());
             }
-            if !child.is_dir() || text == "remote-log-index-cache" {
+            if !child.is_dir() || text == files::REMOTE_INDEX_CACHE {
                 continue;
             }
             match PartitionDirName::parse(text) {

@@ -5,7 +5,7 @@ use alluvium_record_format::{
     Batch, BatchHeader, Codec, CorruptKind, Corruption, LegacyEntry, Position, Prefix, Sequence,
     TimestampType,
 };
-use alluvium_segment::{BatchWalker, Resync};
+use alluvium_segment::{BatchWalker, Resync, files};
 
 use super::decoder::Decoder;
 use super::record::{RecordLine, increment_sequence};
@@ -43,7 +43,7 @@ fn heading(file: &LogFile, console: &mut Console) -> Result<(), CliError> {
     let path = file.path();
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let number = name.split('.').next().unwrap_or_default();
-    if name == "bootstrap.checkpoint" {
+    if name == files::BOOTSTRAP {
         console.print(format_args!("KRaft bootstrap snapshot\n"));
     } else if name.ends_with(".checkpoint") {
         let id = number.split_once('-').and_then(|(offset, epoch)| {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, read_epochs};
-use alluvium_segment::Io;
+use alluvium_segment::{Io, files};
 
 use crate::console::Console;
 use crate::error::CliError;
@@ -16,7 +16,7 @@ pub(super) fn dump(path: &Path, console: &mut Console) -> Result<bool, CliError>
         let rows = OffsetCheckpoint::read(&io, kind, dir)
             .map(|file| file.iter().map(|(key, offset)| (key.to_string(), offset.get())).collect());
         (["partition", "offset"], rows)
-    } else if path.ends_with("leader-epoch-checkpoint") {
+    } else if path.ends_with(files::LEADER_EPOCHS) {
         let rows = read_epochs(&io, dir).map(|entries| {
             entries.iter().map(|it| (it.epoch.to_string(), it.start_offset.get())).collect()
         });

@@ -1,0 +1,68 @@
+//! The names of the files that Kafka and Alluvium keep on a disk.
+//!
+//! [`SegmentFileName`](crate::SegmentFileName) and [`PartitionDirName`](crate::PartitionDirName)
+//! build the names that contain an offset or a topic. Kafka ignores every `alluvium*` file.
+
+/// The lock of a log directory.
+pub const LOCK: &str = ".lock";
+/// The cluster, node and directory IDs of a log directory.
+pub const META_PROPERTIES: &str = "meta.properties";
+/// The clean-shutdown marker of a log directory.
+pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
+/// The recovery points of a log directory.
+pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+/// The log start offsets of a log directory.
+pub const LOG_STARTS: &str = "log-start-offset-checkpoint";
+/// The high watermarks of a log directory.
+pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+/// The first dirty offsets of a log directory.
+pub const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
+/// The records that `kafka-storage.sh format` leaves in a log directory.
+pub const BOOTSTRAP: &str = "bootstrap.checkpoint";
+/// The directory of the `KRaft` metadata log.
+pub const METADATA_LOG: &str = "__cluster_metadata-0";
+/// The directory in which Kafka caches the indexes of remote segments.
+pub const REMOTE_INDEX_CACHE: &str = "remote-log-index-cache";
+
+/// The topic ID of a partition.
+pub const PARTITION_METADATA: &str = "partition.metadata";
+/// The leader epochs of a partition.
+pub const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
+/// The election state of the metadata log.
+pub const QUORUM_STATE: &str = "quorum-state";
+
+/// The topic config of a partition.
+pub const STORED_CONFIG: &str = "alluvium-config.properties";
+/// The offsets of a partition that no log manager owns.
+pub const LOG_STATE: &str = "alluvium-log-state";
+/// The offset below which a partition was synced.
+pub const DURABLE_OFFSET: &str = "alluvium-durable-offset";
+/// The valid gaps of a partition. Every release ignores a name that has `.checkpoint` in it.
+pub const GAP_LEDGER: &str = "alluvium.checkpointed-gaps";
+/// The base offset of a partition's first segment.
+pub const FIRST_SEGMENT: &str = "alluvium.checkpointed-start";
+/// The remote segments of an unreplicated partition.
+pub const REMOTE_CATALOG: &str = "alluvium-remote-segments";
+/// The prefix of the marker of a segment with known corruption.
+pub const CORRUPT_PREFIX: &str = "alluvium-corrupt-";
+/// The prefix of a file with data that recovery removed.
+pub const QUARANTINE_PREFIX: &str = "quarantine-";
+
+/// The standalone broker's topic configs, in each log directory.
+pub const BROKER_TOPICS: &str = "alluvium-topics.properties";
+/// The standalone broker's next producer ID, in each log directory.
+pub const PRODUCER_IDS: &str = "alluvium-producer-ids.properties";
+/// Marks a log directory that a broker used in cluster mode.
+pub const CLUSTER_MARKER: &str = "alluvium-cluster.properties";
+/// The disk space that a store sets aside.
+pub const RESERVE: &str = "alluvium-reserve";
+/// The identity of a store's directory bucket.
+pub const BUCKET_IDENTITY: &str = "alluvium-bucket";
+/// The extension of a deleted log's catalog, which stays until its objects are deleted.
+pub const DELETED_CATALOG_EXTENSION: &str = "remote-delete";
+/// The directory in which a restore assembles a partition. Startup deletes a leftover.
+pub const RESTORE_STAGING: &str = "alluvium-restore-0.00000000000000000000000000000000-delete";
+/// The topic of the directory in which an import assembles a partition.
+pub const IMPORT_STAGING_TOPIC: &str = "alluvium-import";
+/// The suffix of a file that is about to replace another.
+pub const TEMPORARY_SUFFIX: &str = ".tmp";
