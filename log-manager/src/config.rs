@@ -18,7 +18,7 @@ use alluvium_segment::SegmentConfig;
 
 pub use broker::{BrokerConfig, BrokerConfigBuilder, UnknownKey};
 pub use error::{ConfigError, Expected};
-pub(crate) use properties::{is_log_synonym, topic_values};
+pub(crate) use properties::{is_log_synonym, is_static_only, topic_values};
 pub use tiering::TieringConfig;
 pub use value::{CleanupPolicy, CompressionType};
 
@@ -267,6 +267,11 @@ impl LogConfig {
         retention_bytes: Option<u64>,
     ) -> Self {
         Self(Arc::new(Settings { retention_bytes, retention_ms, cleanup_policy, ..*self.0 }))
+    }
+
+    /// Returns a copy with remote storage enabled, unless that would be invalid.
+    pub(crate) fn tiered(&self) -> Self {
+        self.to_builder().remote_storage(true).build().unwrap_or_else(|_| self.clone())
     }
 
     /// Returns whether the caller set the cleanup policy or a retention limit.

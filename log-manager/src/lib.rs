@@ -70,9 +70,9 @@ pub use manager::{
     ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber, StartProgress, StartReport, StopReport,
 };
 pub use node::{
-    Checkpoints, ClusterMarker, ConfigSource, ConfigValue, DirKind, LogDir, MetadataLog,
-    MetadataProblem, Node, NodeError, NodeKind, NodeOptions, PartitionPath, ServerProperties,
-    StoredConfig, TopicConfig, UnknownConfig,
+    BrokerTopics, Checkpoints, ClusterMarker, ConfigSource, ConfigValue, DirKind, LogDir,
+    MetadataLog, MetadataProblem, Node, NodeError, NodeKind, NodeOptions, PartitionPath,
+    ServerProperties, StoredConfig, TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig,
 };
 pub use notify::{Changed, LogVersion};
 pub use reader::{

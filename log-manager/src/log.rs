@@ -51,7 +51,6 @@ use crate::{Background, Changed, Clock, LogConfig, LogVersion, OffsetKeeper, Tas
 pub use append::{Appended, LeaderRequest};
 pub use close::Closed;
 pub use commit::Durability;
-pub(crate) use configure::{check_config_read, keep_tiering};
 pub use error::{AppendError, LogError};
 pub use health::{DirHealth, ShortagePolicy};
 pub(crate) use in_flight::InFlight;
@@ -235,7 +234,7 @@ impl Log {
 
     /// Returns the config that [`set_config`](Self::set_config) would put in effect.
     pub(crate) fn effective_config(&self, config: LogConfig) -> LogConfig {
-        if self.shared.is_tiered() { configure::tiered(config) } else { config }
+        if self.shared.is_tiered() { config.tiered() } else { config }
     }
 
     /// Returns what recovery found and repaired when the log was opened.

@@ -1,5 +1,6 @@
 //! The model of a Kafka node that every entry point shares: `docs/node.md`.
 
+mod broker_topics;
 mod cluster_marker;
 mod dir_kind;
 mod error;
@@ -11,11 +12,14 @@ mod partition_path;
 mod resolve;
 mod server_properties;
 mod stored_config;
+mod tiering;
 mod topic_config;
+mod topic_defaults;
 mod values;
 
 use std::path::Path;
 
+pub use broker_topics::BrokerTopics;
 pub use cluster_marker::ClusterMarker;
 pub use dir_kind::DirKind;
 pub use error::NodeError;
@@ -25,7 +29,9 @@ pub use options::NodeOptions;
 pub use partition_path::PartitionPath;
 pub use server_properties::ServerProperties;
 pub use stored_config::StoredConfig;
+pub use tiering::TieringEvidence;
 pub use topic_config::{TopicConfig, UnknownConfig};
+pub use topic_defaults::TopicDefaults;
 pub use values::{ConfigSource, ConfigValue};
 
 use crate::UnknownKey;
@@ -60,14 +66,15 @@ pub struct Node {
     metadata: Option<MetadataLog>,
     /// Whether a log directory has a [`ClusterMarker`].
     has_cluster_marker: bool,
-    /// The broker-level layers, merged.
-    defaults: values::Values,
+    /// The broker-level layers, and the node-level errors.
+    defaults: TopicDefaults,
+    /// Whether the caller supplied the topic defaults as the program that owns the disk.
+    has_own_defaults: bool,
     /// Whether the caller supplied the broker's static config, so that defaults are not a guess.
     has_static_config: bool,
     overrides: values::Values,
     evidence: evidence::Evidence,
     misspelled: Vec<UnknownKey>,
-    errors: Vec<NodeError>,
 }
 
 /// Where a node keeps its topic configs.
@@ -117,7 +124,7 @@ impl Node {
     /// one, every topic's config is [unknown](TopicConfig::unknown).
     #[must_use]
     pub fn errors(&self) -> &[NodeError] {
-        &self.errors
+        &self.defaults.errors
     }
 
     /// Returns the keys in `server.properties` that look like misspelled log settings.

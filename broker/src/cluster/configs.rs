@@ -1,6 +1,6 @@
-//! Effective topic configs: the topic's, then the broker's and the cluster's, then the static ones.
+//! Feeds the metadata image to the config resolver, and adds the settings of replication.
 
-use alluvium_log_manager::{BrokerConfig, CleanupPolicy, ConfigError, LogConfig};
+use alluvium_log_manager::{BrokerConfig, CleanupPolicy, ConfigError, LogConfig, TopicDefaults};
 use alluvium_metadata::{Configs, MetadataImage};
 
 use super::support::topic_refusal;
@@ -8,23 +8,15 @@ use crate::settings::Settings;
 use crate::tiered::with_broker_defaults;
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
-/// Log settings that Kafka reads only from `server.properties`.
-const STATIC_ONLY: [&str; 6] = [
-    "log.dir",
-    "log.dirs",
-    "log.retention.hours",
-    "log.retention.minutes",
-    "log.roll.hours",
-    "log.roll.jitter.hours",
-];
 
 /// The broker's defaults for topics.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug)]
 pub(crate) struct Defaults {
-    pub(crate) log: LogConfig,
+    layers: TopicDefaults,
     pub(crate) min_in_sync: u32,
     /// The dynamic configs that apply to this broker.
     pub(super) dynamic: Configs,
+    /// The invalid default for tiered topics, if there is one.
     invalid: Option<String>,
     has_tiering: bool,
 }
@@ -43,36 +35,31 @@ impl Defaults {
     pub(crate) fn new(settings: &Settings, image: &MetadataImage, node_id: i32) -> Self {
         let dynamic = dynamic(image, node_id);
         // Kafka's seven days would be a guess at the `server.properties` of the other brokers.
-        let unlimited = (!settings.has_retention_time()).then_some(("log.retention.ms", "-1"));
-        let overrides = pairs(&dynamic).filter(|(key, _)| !STATIC_ONLY.contains(key));
-        let merged = settings.static_config().iter().chain(unlimited).chain(overrides);
-        let (log, invalid) = match log_defaults(&merged.collect::<Vec<_>>()) {
-            Ok(log) => (log, None),
-            Err(error) => (settings.logs.log_defaults(), Some(error.to_string())),
-        };
+        let own = settings.logs.log_defaults();
+        let retention_ms = own.retention_ms().filter(|_| settings.has_retention_time());
+        let own = own.to_builder().retention_ms(retention_ms).build().unwrap_or(own);
+        let tiered =
+            with_broker_defaults(&own, settings.static_config().iter().chain(pairs(&dynamic)));
+        let invalid = tiered.as_ref().err().map(ToString::to_string);
+        let layers = TopicDefaults::new(&tiered.unwrap_or(own)).dynamic(image, Some(node_id));
         let min_in_sync = min_in_sync(&dynamic).unwrap_or(settings.min_in_sync_replicas);
-        Self { log, min_in_sync, dynamic, invalid, has_tiering: settings.tiered.is_some() }
+        Self { layers, min_in_sync, dynamic, invalid, has_tiering: settings.tiered.is_some() }
+    }
+
+    /// Returns the config of a topic without overrides.
+    pub(crate) fn log(&self) -> LogConfig {
+        self.layers.topic_config(&MetadataImage::default(), "").config().clone()
     }
 
     pub(super) fn topic(&self, image: &MetadataImage, name: &str) -> Effective {
-        let overrides = image.topic_configs(name);
-        let (mut builder, mut invalid) = (self.log.to_builder(), self.invalid.clone());
-        // An upgraded cluster keeps keys that Kafka has removed.
-        let is_known = |key| LogConfig::KEYS.contains(&key) || LogConfig::OTHER_KEYS.contains(&key);
-        for pair in pairs(overrides).filter(|(key, _)| is_known(*key)) {
-            match builder.clone().properties([pair]) {
-                Ok(next) => builder = next,
-                Err(error) => invalid = Some(error.to_string()),
-            }
+        let found = self.layers.topic_config(image, name);
+        let invalid = found.unknown().map(ToString::to_string).or_else(|| self.invalid.clone());
+        let refusal = topic_refusal(found.config()).filter(|_| !self.has_tiering);
+        let mut log = found.deletion_config();
+        if self.invalid.is_some() || refusal.is_some() {
+            log = log.to_builder().cleanup_policy(CleanupPolicy::NONE).build().unwrap_or(log);
         }
-        let built = builder.clone().build();
-        invalid = invalid.or(built.as_ref().err().map(ToString::to_string));
-        // Only the two compaction lags can conflict.
-        let kept = builder.cleanup_policy(CleanupPolicy::NONE).min_compaction_lag_ms(0).build();
-        let kept = kept.expect("every value was validated");
-        let refusal = topic_refusal(&kept).filter(|_| !self.has_tiering);
-        let log = built.ok().filter(|_| invalid.is_none() && refusal.is_none()).unwrap_or(kept);
-        let min_in_sync = min_in_sync(overrides).unwrap_or(self.min_in_sync);
+        let min_in_sync = min_in_sync(image.topic_configs(name)).unwrap_or(self.min_in_sync);
         Effective { log, min_in_sync, invalid, refusal }
     }
 }
@@ -86,7 +73,7 @@ pub(super) fn dynamic(image: &MetadataImage, node_id: i32) -> Configs {
 
 /// Validates a dynamic log setting. The controller leaves that to the forwarding broker.
 pub(crate) fn check_dynamic(key: &str, value: &str) -> Result<(), String> {
-    if STATIC_ONLY.contains(&key) {
+    if !TopicDefaults::is_dynamic(key) {
         return Err(format!("`{key}` cannot be updated dynamically"));
     }
     log_defaults(&[(key, value)]).map(drop).map_err(|error| error.to_string())

@@ -5,31 +5,24 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use alluvium_recovery::{FileError, Properties, replace_file};
-use alluvium_segment::{Io, files};
+use alluvium_log_manager::BrokerTopics;
+use alluvium_recovery::FileError;
+use alluvium_segment::Io;
 
 use super::{DiskError, Overrides};
 
 /// Config overrides by topic name.
 pub(super) type ByTopic = BTreeMap<String, Overrides>;
 
-/// The copies of the file, with the contents of those that exist.
+/// The log directories, each with the contents of its copy if that exists.
 #[derive(Debug)]
 pub(crate) struct ConfigFile(Vec<(PathBuf, Option<ByTopic>)>);
 
 impl ConfigFile {
     /// Reads the copy in each log directory.
     pub(crate) fn read(dirs: &[PathBuf]) -> Result<Self, DiskError> {
-        let read = |path: PathBuf| {
-            let file = Properties::read_optional(&Io::new(), &path)?;
-            let malformed = || DiskError::MalformedFile(path.clone());
-            let topics = file.map(|file| parse(&file).ok_or_else(malformed)).transpose()?;
-            Ok((path, topics))
-        };
-        dirs.iter()
-            .map(|dir| read(dir.join(files::BROKER_TOPICS)))
-            .collect::<Result<_, _>>()
-            .map(Self)
+        let read = |dir: &PathBuf| Ok((dir.clone(), BrokerTopics::read(&Io::new(), dir)?));
+        dirs.iter().map(read).collect::<Result<_, _>>().map(Self)
     }
 
     /// Iterates over the copies that exist.
@@ -43,8 +36,8 @@ impl ConfigFile {
             return Ok(());
         }
         let mut failure = None;
-        for (path, copy) in self.0.iter_mut().filter(|(_, copy)| copy.as_ref() != Some(topics)) {
-            match replace_file(&Io::new(), path, format(topics).as_bytes()) {
+        for (dir, copy) in self.0.iter_mut().filter(|(_, copy)| copy.as_ref() != Some(topics)) {
+            match BrokerTopics::write(&Io::new(), dir, topics) {
                 Ok(()) => *copy = Some(topics.clone()),
                 Err(source) => {
                     let error = &source as &dyn std::error::Error;
@@ -55,23 +48,4 @@ impl ConfigFile {
         }
         failure.filter(|_| self.copies().all(|copy| copy != topics)).map_or(Ok(()), Err)
     }
-}
-
-fn parse(properties: &Properties) -> Option<ByTopic> {
-    let mut topics = ByTopic::new();
-    for (name, value) in properties.iter() {
-        let (topic, key) = name.split_once('/')?;
-        topics.entry(topic.to_owned()).or_default().insert(key.to_owned(), value.to_owned());
-    }
-    Some(topics)
-}
-
-fn format(topics: &ByTopic) -> String {
-    let mut properties = Properties::new();
-    for (topic, overrides) in topics {
-        for (key, value) in overrides {
-            properties.set(&format!("{topic}/{key}"), value.clone());
-        }
-    }
-    properties.to_text()
 }

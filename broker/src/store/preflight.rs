@@ -15,8 +15,6 @@ pub(crate) enum DiskError {
     Node(#[from] NodeError),
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("{} is corrupt: every line must be `topic/key=value`", .0.display())]
-    MalformedFile(PathBuf),
     #[error("{0}")]
     InvalidConfig(String),
     #[error("topic `{0}` uses tiered storage in a Kafka cluster; start the broker with --cluster")]

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use alluvium_log_manager::{
-    ConfigError, ConfigSource, LogConfig, Node, NodeKind, TopicConfig, UnknownConfig,
+    ConfigError, ConfigSource, LogConfig, Node, NodeKind, TieringEvidence, TopicConfig,
+    UnknownConfig,
 };
 use alluvium_recovery::FileError;
-use alluvium_tiered::LocalCatalog;
 use parking_lot::{Mutex, RwLock};
 
 use super::config_file::{ByTopic, ConfigFile};
@@ -45,14 +45,12 @@ impl TopicConfigs {
         let mut stored: ByTopic = file.copies().flat_map(Clone::clone).collect();
         let mut effective = ByTopic::new();
         let mut uncertain = BTreeSet::new();
-        for (topic, config, has_catalog) in partition_configs(&node)? {
+        for (topic, config) in partition_configs(&node)? {
             let mut overrides = overrides_of(&config);
+            let TieringEvidence { stated_by, has_catalog, .. } = config.tiering();
             let is_stored = stored.get(&topic).is_some_and(|it| it.contains_key(REMOTE_STORAGE));
             let is_own = node.kind() == NodeKind::Standalone && (is_stored || has_catalog);
-            let is_stated = config.is_tiered()
-                && config
-                    .value(REMOTE_STORAGE)
-                    .is_some_and(|it| it.source != ConfigSource::Default);
+            let is_stated = stated_by.is_some();
             if config.is_tiered() && !is_own {
                 return Err(DiskError::Tiered(topic));
             }
@@ -197,19 +195,17 @@ pub(crate) fn config_with(
     defaults.to_builder().properties(pairs)?.build()
 }
 
-/// Returns the topic name and config of each partition on disk, except the metadata log, and
-/// whether it has a catalog of remote segments.
+/// Returns the topic name and config of each partition on disk, except the metadata log.
 fn partition_configs(
     node: &Node,
-) -> Result<impl Iterator<Item = (String, TopicConfig, bool)>, DiskError> {
+) -> Result<impl Iterator<Item = (String, TopicConfig)>, DiskError> {
     let mut partitions = Vec::new();
     for dir in node.log_dirs().iter().filter(|dir| dir.path().exists()) {
         partitions.extend(dir.partitions()?);
     }
     Ok(partitions.into_iter().filter_map(|partition| {
         let topic = partition.topic_partition()?.topic().to_owned();
-        let has_catalog = partition.path().join(LocalCatalog::FILE_NAME).exists();
-        (topic != CLUSTER_METADATA).then(|| (topic, node.config(&partition), has_catalog))
+        (topic != CLUSTER_METADATA).then(|| (topic, node.config(&partition)))
     }))
 }
 

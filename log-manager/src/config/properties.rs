@@ -32,6 +32,13 @@ pub(crate) fn is_log_synonym(key: &str) -> bool {
     Synonym::of(key).is_some_and(|synonym| matches!(SYNONYMS[synonym.row].1, Target::Log(_)))
 }
 
+/// Returns whether Kafka reads a log setting only from `server.properties`.
+///
+/// Source: `DynamicLogConfig.ReconfigurableConfigs` in Kafka.
+pub(crate) fn is_static_only(key: &str) -> bool {
+    Synonym::of(key).is_some_and(|synonym| synonym.rank > 0 || !is_log_synonym(key))
+}
+
 /// Translates broker and topic keys to validated topic values, lowest precedence first.
 pub(crate) fn topic_values(
     given: &BTreeMap<&str, &str>,

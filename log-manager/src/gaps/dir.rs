@@ -1,16 +1,14 @@
 //! Finds the losses in a partition directory that another process may own.
 
+use std::fs;
 use std::sync::OnceLock;
-use std::{fs, io};
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileAction, FileError, read_epochs};
 use alluvium_segment::{Io, SegmentFileName};
 
 use super::{Evidence, Ledger, MissingOffsets, Scan, StartEvidence, StartFile, flushed_offset};
-use crate::{
-    LogConfig, LogDir, LogError, LogState, Node, NodeError, PartitionPath, Shortage, TopicConfig,
-};
+use crate::{LogConfig, LogDir, LogError, LogState, Node, PartitionPath, TopicConfig};
 
 /// Reads the evidence afresh for each question. List the segments first: their owner updates the
 /// evidence before it changes them.
@@ -91,7 +89,7 @@ impl DirGaps {
             state,
             first,
             first_epoch,
-            is_tiered: partition.has_catalog(),
+            is_tiered: partition.has_catalog()?,
             leftovers,
         };
         let missing = evidence.decide(|| {
@@ -140,11 +138,7 @@ impl DirGaps {
         let node = node.map_err(|error| LogError::directory(log_dir, error))?;
         let config = node.config(&self.partition);
         // A config that could not be read must not make a compacted topic look incomplete.
-        let shortage = |error: &&NodeError| Shortage::of(*error).is_some();
-        if let Some(error) = node.errors().iter().chain(config.errors()).find(shortage) {
-            let source = io::Error::other(format!("{error}; try again"));
-            return Err(FileError::io(log_dir, FileAction::Read, source).into());
-        }
+        config.check_read(log_dir)?;
         Ok(self.config.get_or_init(|| summarize(&config)))
     }
 

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use alluvium_recovery::TopicPartition;
 
 use super::{LogManager, ManagerError, Shared, StartReport};
-use crate::log::{check_config_read, keep_tiering};
 use crate::{
     ConfigSource, Log, LogConfig, LogError, PartitionPath, Shortage, StoredConfig, TaskKind,
     UnknownConfig,
@@ -93,9 +92,9 @@ impl Shared {
             }
             Err(_) => self.node.topic_config(topic),
         };
-        check_config_read(&found, path)?;
+        found.check_read(path)?;
         if let Some(given) = self.topics.read().get(topic) {
-            return Ok(keep_tiering(given.clone(), &self.node, &found));
+            return Ok(found.replaced_by(given));
         }
         if let Some(reason) = found.unknown() {
             self.unknown_configs.insert(partition.clone(), reason.clone());

@@ -58,6 +58,20 @@ pub enum NodeError {
         /// The file.
         path: PathBuf,
     },
+    /// The standalone broker's topic configs have a key without a topic.
+    #[error("{} is corrupt: every line must be `topic/key=value`", path.display())]
+    #[non_exhaustive]
+    MalformedTopics {
+        /// The file.
+        path: PathBuf,
+    },
+    /// A log setting in `server.properties` has capitals, so Kafka ignores it.
+    #[error("Kafka ignores `{key}` in server.properties; write it in lowercase, or remove it")]
+    #[non_exhaustive]
+    KeyCase {
+        /// The key as written.
+        key: String,
+    },
     /// The directory that the caller named as `metadata.log.dir` has no metadata log.
     #[error("{} does not contain the metadata log `__cluster_metadata-0`", path.display())]
     #[non_exhaustive]

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use alluvium_recovery::{
-    CheckpointKind, MetaProperties, MetaVersion, OffsetCheckpoint, Properties,
-};
+use alluvium_recovery::{CheckpointKind, MetaProperties, MetaVersion, OffsetCheckpoint};
+use alluvium_segment::platform::Shortage;
 use alluvium_segment::{Io, files};
 
-use super::{LogDir, NodeError, NodeKind};
+use super::error::with_causes;
+use super::{BrokerTopics, LogDir, NodeError, NodeKind};
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
@@ -21,38 +21,56 @@ pub(super) struct Evidence {
     pub(super) log_starts: BTreeMap<PathBuf, OffsetCheckpoint>,
     /// Whether the node has run with tiered storage enabled.
     pub(super) has_remote_storage: bool,
-    /// The example broker's topic configs.
-    pub(super) broker_topics: BTreeMap<String, Vec<(String, String)>>,
+    /// The standalone broker's topic configs.
+    pub(super) broker_topics: BTreeMap<String, BTreeMap<String, String>>,
+    /// The failure to read a cleaner checkpoint, which may have listed any topic.
+    pub(super) unreadable_cleaner: Option<String>,
+    /// The log directories without `meta.properties`, and whether Kafka has left its traces there.
+    pub(super) unformatted: BTreeMap<PathBuf, bool>,
 }
 
 impl Evidence {
-    /// Adds what `dir` shows. Unreadable checkpoints are left for the loader to report.
+    /// Adds what `dir` shows. The loader reports unreadable checkpoints.
     pub(super) fn add(&mut self, dir: &LogDir) -> Result<(), NodeError> {
         let (io, dir) = (Io::new(), dir.path());
         for (kind, topics) in [
             (CheckpointKind::Cleaner, &mut self.compacted),
             (CheckpointKind::LogStart, &mut self.with_log_start),
         ] {
-            let checkpoint = OffsetCheckpoint::read(&io, kind, dir).unwrap_or_default();
+            let read = OffsetCheckpoint::read(&io, kind, dir);
+            if let Err(error) = &read
+                && kind == CheckpointKind::Cleaner
+                && error.damage().is_some()
+            {
+                self.unreadable_cleaner = Some(with_causes(error));
+            }
+            let checkpoint = match read {
+                Err(error) if Shortage::of(&error).is_some() => return Err(NodeError::file(error)),
+                read => read.unwrap_or_default(),
+            };
             topics.extend(checkpoint.iter().map(|(partition, _)| partition.topic().to_owned()));
             if kind == CheckpointKind::LogStart {
                 self.log_starts.insert(dir.into(), checkpoint);
             }
         }
         self.has_remote_storage |= dir.join(files::REMOTE_INDEX_CACHE).exists();
-        let path = dir.join(files::BROKER_TOPICS);
-        if !path.exists() {
-            return Ok(());
-        }
-        let topics = Properties::read_optional(&io, &path).map_err(NodeError::file)?;
-        for (name, value) in topics.unwrap_or_default().iter() {
-            if let Some((topic, key)) = name.split_once('/') {
-                let config = self.broker_topics.entry(topic.to_owned()).or_default();
-                config.push((key.to_owned(), value.to_owned()));
+        // An offline directory is skipped, because every directory has a copy of this file.
+        if dir.join(files::BROKER_TOPICS).exists() {
+            for (topic, config) in BrokerTopics::read(&io, dir)?.unwrap_or_default() {
+                self.broker_topics.entry(topic).or_default().extend(config);
             }
+        } else if !dir.join(files::META_PROPERTIES).exists() {
+            self.unformatted.insert(dir.into(), has_kafka_traces(dir));
         }
         Ok(())
     }
+}
+
+/// Returns whether a log directory has files that only Kafka leaves.
+fn has_kafka_traces(dir: &Path) -> bool {
+    // Kafka creates this checkpoint as an empty file, whereas Alluvium always writes the header.
+    let is_empty = dir.join(files::CLEANER_OFFSETS).metadata().is_ok_and(|it| it.len() == 0);
+    is_empty || dir.join(files::REMOTE_INDEX_CACHE).exists()
 }
 
 /// Reads `meta.properties` if it exists and is valid.

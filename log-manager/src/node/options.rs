@@ -1,6 +1,5 @@
 //! Discovers a node from a path and an optional `server.properties`.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use alluvium_recovery::{MetaConflict, MetaProperties};
@@ -11,9 +10,10 @@ use super::partition_path::is_same_dir;
 use super::values::Values;
 use super::{
     ClusterMarker, ConfigSource, LogDir, MetadataLog, Node, NodeError, NodeKind, ServerProperties,
+    TopicDefaults,
 };
+use crate::LogConfig;
 use crate::config::is_log_synonym;
-use crate::{BrokerConfig, LogConfig, UnknownKey};
 
 /// The inputs of a [`Node`] other than its path. See [`Node::options`].
 #[derive(Clone, Debug, Default)]
@@ -94,21 +94,20 @@ impl NodeOptions {
             metadata.filter(|log| marker.is_none_or(|it| it.accepts(log, node_id, is_chosen)));
         let is_kraft = metadata.is_some() || marker.is_some();
 
-        let (mut defaults, mut errors) = (Values::default(), Vec::new());
-        defaults.apply_config(ConfigSource::Default, &self.defaults.clone().unwrap_or_default());
-        let misspelled = apply_server(&server, &mut defaults, &mut errors);
-        if let Some(image) = metadata.as_ref().map(MetadataLog::image) {
-            errors.extend(defaults.apply(ConfigSource::DynamicCluster, image.cluster_configs()));
-            let own = node_id.into_iter().flat_map(|id| image.broker_configs(id));
-            errors.extend(defaults.apply(ConfigSource::DynamicBroker, own));
+        let kind = if is_kraft { NodeKind::Kraft } else { kind(&server, &log_dirs) };
+        let mut defaults = TopicDefaults::new(&self.defaults.clone().unwrap_or_default());
+        let misspelled = defaults.apply_server(&server, kind != NodeKind::Standalone);
+        if let Some(log) = &metadata {
+            defaults = defaults.dynamic(log.image(), node_id);
         }
         let remote = server.get("remote.log.storage.system.enable");
         let has_remote_storage = remote.is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let mut evidence = Evidence { has_remote_storage, ..Evidence::default() };
-        errors.extend(log_dirs.iter().filter_map(|dir| evidence.add(dir).err()));
+        defaults.errors.extend(log_dirs.iter().filter_map(|dir| evidence.add(dir).err()));
         Ok(Node {
             has_cluster_marker: marker.is_some(),
-            kind: if is_kraft { NodeKind::Kraft } else { kind(&server, &log_dirs) },
+            kind,
+            has_own_defaults: self.defaults.is_some(),
             has_static_config: self.server.is_some() || self.defaults.is_some(),
             id: node_id,
             log_dirs,
@@ -117,7 +116,6 @@ impl NodeOptions {
             overrides,
             evidence,
             misspelled,
-            errors,
         })
     }
 
@@ -153,32 +151,6 @@ impl NodeOptions {
         let given = log_dirs.iter().map(|dir| dir.path().to_path_buf());
         Ok(configured.chain(given).find_map(|dir| log_in(&dir)))
     }
-}
-
-/// Validates `server` as a broker does, applies its valid values, and returns misspelled keys.
-fn apply_server(
-    server: &ServerProperties,
-    values: &mut Values,
-    errors: &mut Vec<NodeError>,
-) -> Vec<UnknownKey> {
-    let origin = ConfigSource::ServerProperties;
-    let (topic, mut broker): (BTreeMap<_, _>, _) =
-        server.iter().partition(|(key, _)| LogConfig::is_topic_key(key));
-    let misspelled = loop {
-        match BrokerConfig::from_properties(broker.clone()) {
-            Ok((_, misspelled)) => break misspelled,
-            Err(source) => {
-                let count = broker.len();
-                broker.retain(|key, _| !source.is_about(key));
-                errors.push(NodeError::Config { origin, source });
-                if broker.len() == count {
-                    break Vec::new();
-                }
-            }
-        }
-    };
-    errors.extend(values.apply(origin, broker.into_iter().chain(topic)));
-    misspelled
 }
 
 /// Classifies a node whose metadata log was not found.

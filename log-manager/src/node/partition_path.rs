@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use alluvium_recovery::{FileAction, TopicPartition};
+use alluvium_recovery::{FileAction, FileError, TopicPartition};
 use alluvium_segment::{PartitionDir, PartitionDirName, PartitionDirState, files};
 
 use super::NodeError;
@@ -82,8 +82,16 @@ impl PartitionPath {
 
     /// Returns whether the partition has a catalog, which makes it tiered whatever its config says.
     /// Loading it as local would raise the log start offset, and so delete the remote segments.
-    pub(crate) fn has_catalog(&self) -> bool {
-        self.path().join(files::REMOTE_CATALOG).exists()
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if that cannot be determined.
+    pub fn has_catalog(&self) -> Result<bool, FileError> {
+        let path = self.path().join(files::REMOTE_CATALOG);
+        match path.try_exists() {
+            Err(error) if error.kind() == ErrorKind::NotADirectory => Ok(false),
+            found => found.map_err(|error| FileError::io(&path, FileAction::Open, error)),
+        }
     }
 }
 

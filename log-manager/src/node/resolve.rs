@@ -2,14 +2,18 @@
 
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, PartitionMetadata};
 use alluvium_segment::Io;
+use alluvium_segment::platform::Shortage;
 
 use super::dir_kind::{names, segment_base};
 use super::error::with_causes;
+use super::partition_path::is_same_dir;
 use super::values::{DELETION_KEYS, Values};
 use super::{
-    ConfigSource, Node, NodeError, NodeKind, PartitionPath, StoredConfig, TopicConfig,
-    UnknownConfig,
+    ConfigSource, Node, NodeError, NodeKind, PartitionPath, StoredConfig, TieringEvidence,
+    TopicConfig, TopicDefaults, UnknownConfig,
 };
+
+const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 impl Node {
     /// Returns the effective config of a partition. [`ConfigSource`] gives the precedence.
@@ -28,8 +32,7 @@ impl Node {
     }
 
     fn resolve(&self, topic: &str, partition: Option<&PartitionPath>) -> TopicConfig {
-        let mut values = self.defaults.clone();
-        let mut errors = values.apply(ConfigSource::InternalTopic, internal(topic).iter().copied());
+        let (mut values, mut errors) = self.defaults.for_topic(topic);
         let mut unknown = self.apply_metadata(topic, partition, &mut values, &mut errors);
         let in_metadata = self.metadata.is_some() && unknown.is_none();
 
@@ -40,33 +43,46 @@ impl Node {
         } else if is_stored && unknown == Some(UnknownConfig::NotInMetadataLog) {
             // Alluvium created this topic on a Kafka disk.
             unknown = None;
-        }
-        if !in_metadata && partition.is_some_and(|it| self.looks_tiered(it) && !it.has_catalog()) {
-            values.set(ConfigSource::Default, "remote.storage.enable", "true");
+        } else if !is_stored && unknown.is_none() && self.is_unformatted_kafka(partition) {
+            unknown = Some(UnknownConfig::Unformatted);
         }
         values.0.extend(self.overrides.0.clone());
-        let mut config = values.build(&mut errors);
-        if !config.remote_storage() && partition.is_some_and(PartitionPath::has_catalog) {
-            values.set(ConfigSource::Default, "remote.storage.enable", "true");
-            config = values.build(&mut errors);
-        }
-
-        let is_confirmed = in_metadata || is_stored;
-        let is_default_policy = values.source("cleanup.policy") > ConfigSource::InternalTopic;
-        let could_be_wrong =
-            !is_confirmed && is_default_policy && config.cleanup_policy().deletes();
-        let looks_compacted = could_be_wrong && self.evidence.compacted.contains(topic);
-        let invalid = self.errors.iter().chain(&errors).next();
-        let unknown = invalid
-            .map(|error| UnknownConfig::Invalid { reason: with_causes(error) })
-            .or(unknown)
-            .or(looks_compacted.then_some(UnknownConfig::LooksCompacted));
-        let assumed_from = if is_confirmed {
-            (!self.has_static_config).then_some(ConfigSource::Default)
-        } else {
-            Some(ConfigSource::DynamicBroker)
+        // A check that cannot be made counts as evidence, and its error makes the config unknown.
+        let mut checked =
+            |found: Result<bool, NodeError>| found.map_err(|it| errors.push(it)) != Ok(false);
+        let has_catalog =
+            partition.is_some_and(|it| checked(it.has_catalog().map_err(NodeError::file)));
+        let starts_below_local =
+            partition.is_some_and(|it| !in_metadata && checked(self.starts_below_local(it)));
+        let facts = Facts {
+            unknown,
+            is_confirmed: in_metadata || is_stored,
+            was_compacted: self.evidence.compacted.contains(topic),
+            may_have_been_compacted: self.evidence.unreadable_cleaner.clone(),
+            tiering: TieringEvidence { stated_by: None, has_catalog, starts_below_local },
         };
-        TopicConfig { config, values, unknown, looks_compacted, assumed_from, errors }
+        let mut config = self.defaults.conclude(values, errors, facts);
+        config.is_standalone = self.kind == NodeKind::Standalone;
+        if config.assumed_from.is_none() && !self.has_static_config {
+            config.assumed_from = Some(ConfigSource::Default);
+        }
+        config
+    }
+
+    /// Returns whether a partition is on a disk that looks like Kafka's, but has no identity.
+    ///
+    /// A program that supplies its own topic defaults may have assigned the topic ID itself.
+    fn is_unformatted_kafka(&self, partition: Option<&PartitionPath>) -> bool {
+        let Some(partition) = partition.filter(|_| self.kind == NodeKind::Standalone) else {
+            return false;
+        };
+        let mut dirs = self.evidence.unformatted.iter();
+        let Some((_, &has_traces)) = dirs.find(|(dir, _)| is_same_dir(dir, partition.log_dir()))
+        else {
+            return false;
+        };
+        let has_topic_id = || partition.path().join(PartitionMetadata::FILE_NAME).exists();
+        has_traces || (!self.has_own_defaults && has_topic_id())
     }
 
     /// Applies the topic's config from the metadata log, and returns any reason to doubt it.
@@ -110,7 +126,7 @@ impl Node {
         errors: &mut Vec<NodeError>,
     ) -> bool {
         let of_broker = self.evidence.broker_topics.get(topic);
-        errors.extend(values.apply(ConfigSource::Stored, of_broker.into_iter().flatten().cloned()));
+        errors.extend(values.apply(ConfigSource::Stored, of_broker.into_iter().flatten()));
         match partition.map(|partition| StoredConfig::read(&Io::new(), partition.path())) {
             Some(Ok(Some(config))) => {
                 values.apply_config(ConfigSource::Stored, &config);
@@ -123,16 +139,13 @@ impl Node {
     }
 
     /// Returns whether the checkpointed log start offset suggests segments in remote storage.
-    fn looks_tiered(&self, partition: &PartitionPath) -> bool {
-        let Some(key) = partition.topic_partition() else { return false };
-        if !self.evidence.with_log_start.contains(key.topic()) {
-            return false;
-        }
-        if self.evidence.has_remote_storage {
-            return true;
-        }
-        if self.kind == NodeKind::Standalone {
-            return false;
+    fn starts_below_local(&self, partition: &PartitionPath) -> Result<bool, NodeError> {
+        let key = partition.topic_partition();
+        let Some(key) = key.filter(|it| self.evidence.with_log_start.contains(it.topic())) else {
+            return Ok(false);
+        };
+        if self.evidence.has_remote_storage || self.kind == NodeKind::Standalone {
+            return Ok(self.evidence.has_remote_storage);
         }
         let log_start = match self.evidence.log_starts.get(partition.log_dir()) {
             Some(checkpoint) => checkpoint.offset(&key),
@@ -142,9 +155,75 @@ impl Node {
                     .and_then(|checkpoint| checkpoint.offset(&key))
             }
         };
-        let names = names(partition.path()).unwrap_or_default();
+        let names = match names(partition.path()) {
+            Err(NodeError::File { source }) if source.is_not_found() => Vec::new(),
+            names => names?,
+        };
         let local_start = names.iter().find_map(|name| segment_base(name));
-        log_start.zip(local_start).is_some_and(|(log_start, local)| log_start < local)
+        Ok(log_start.zip(local_start).is_some_and(|(log_start, local)| log_start < local))
+    }
+}
+
+/// What a disk shows about a topic, besides config values.
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) unknown: Option<UnknownConfig>,
+    /// Whether the topic's own config was found.
+    pub(super) is_confirmed: bool,
+    pub(super) was_compacted: bool,
+    /// The reason that `was_compacted` may be wrong.
+    pub(super) may_have_been_compacted: Option<String>,
+    pub(super) tiering: TieringEvidence,
+}
+
+impl TopicDefaults {
+    /// Returns the values that a topic has without a config of its own.
+    pub(super) fn for_topic(&self, topic: &str) -> (Values, Vec<NodeError>) {
+        let mut values = self.values.clone();
+        let errors = values.apply(ConfigSource::InternalTopic, internal(topic).iter().copied());
+        (values, errors)
+    }
+
+    /// Builds the config from all layers, and decides whether it is certain and tiered.
+    pub(super) fn conclude(
+        &self,
+        mut values: Values,
+        mut errors: Vec<NodeError>,
+        facts: Facts,
+    ) -> TopicConfig {
+        let mut config = values.build(&mut errors);
+        let source = values.source(REMOTE_STORAGE);
+        let stated_by = config.remote_storage().then_some(source);
+        let tiering = TieringEvidence { stated_by, ..facts.tiering };
+        // Only an explicit override can overrule the log start offset, and nothing the catalog.
+        let is_inferred =
+            tiering.has_catalog || (tiering.starts_below_local && source != ConfigSource::Override);
+        if is_inferred && stated_by.is_none() {
+            values.set(ConfigSource::Default, REMOTE_STORAGE, "true");
+            config = values.build(&mut errors);
+        }
+        let is_default_policy = values.source("cleanup.policy") > ConfigSource::InternalTopic;
+        let could_be_wrong =
+            !facts.is_confirmed && is_default_policy && config.cleanup_policy().deletes();
+        let looks_compacted = could_be_wrong && facts.was_compacted;
+        let all_errors = || self.errors.iter().chain(&errors);
+        let invalid = all_errors().next().map(|error| with_causes(error));
+        let unchecked = facts.may_have_been_compacted.filter(|_| could_be_wrong);
+        let unknown = (invalid.map(|reason| UnknownConfig::Invalid { reason }))
+            .or(facts.unknown)
+            .or(looks_compacted.then_some(UnknownConfig::LooksCompacted))
+            .or(unchecked.map(|reason| UnknownConfig::Invalid { reason }));
+        TopicConfig {
+            shortage: all_errors().find_map(|error| Shortage::of(error)),
+            assumed_from: (!facts.is_confirmed).then_some(ConfigSource::DynamicBroker),
+            is_standalone: false,
+            config,
+            values,
+            unknown,
+            looks_compacted,
+            tiering,
+            errors,
+        }
     }
 }
 

@@ -1,9 +1,13 @@
 //! The effective config of a topic, and whether it is certain enough to delete by.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use alluvium_recovery::{FileAction, FileError};
+use alluvium_segment::platform::Shortage;
 
 use super::values::{DELETION_KEYS, Values};
-use super::{ConfigSource, ConfigValue, NodeError};
+use super::{ConfigSource, ConfigValue, NodeError, TieringEvidence};
 use crate::{CleanupPolicy, LogConfig};
 
 /// The effective config of a topic, with the source of each value. See [`Node`](crate::Node).
@@ -15,7 +19,12 @@ pub struct TopicConfig {
     pub(super) looks_compacted: bool,
     /// Values from this source and from those of lower precedence are assumptions.
     pub(super) assumed_from: Option<ConfigSource>,
+    pub(super) tiering: TieringEvidence,
+    /// Whether only Alluvium keeps the node's topic configs.
+    pub(super) is_standalone: bool,
     pub(super) errors: Vec<NodeError>,
+    /// The shortage that kept a source from being read.
+    pub(super) shortage: Option<Shortage>,
 }
 
 impl TopicConfig {
@@ -53,6 +62,48 @@ impl TopicConfig {
         )
     }
 
+    /// Returns the config to open a log with, if the caller replaces the topic's config by `given`.
+    ///
+    /// A tiered partition stays tiered, unless an earlier caller stated that. Loading it as local
+    /// would raise the log start offset, and its remote segments would be deleted.
+    #[must_use]
+    pub fn replaced_by(&self, given: &LogConfig) -> LogConfig {
+        let TieringEvidence { stated_by, has_catalog, .. } = self.tiering;
+        let is_callers = self.is_standalone && stated_by == Some(ConfigSource::Stored);
+        if has_catalog || (self.is_tiered() && !is_callers) {
+            given.tiered()
+        } else {
+            given.clone()
+        }
+    }
+
+    /// Like [`replaced_by`](Self::replaced_by), but a `retention.ms` that `given` leaves at its
+    /// default is extended, so that it deletes nothing that the topic keeps.
+    #[must_use]
+    pub fn merged_with(&self, given: &LogConfig) -> LogConfig {
+        if given.has_explicit_retention() {
+            return self.replaced_by(given);
+        }
+        let topic = self.deletion_config();
+        let limit = topic.retention_ms().filter(|_| topic.cleanup_policy().deletes());
+        let longer = limit.zip(given.retention_ms()).map(|(topic, given)| topic.max(given));
+        self.replaced_by(&given.with_deletion(
+            given.cleanup_policy(),
+            longer,
+            given.retention_bytes(),
+        ))
+    }
+
+    /// Fails if a shortage kept a source from being read. Another attempt may find the config.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] for `dir`, with the shortage as its cause.
+    pub fn check_read(&self, dir: &Path) -> Result<(), FileError> {
+        let failed = |shortage| FileError::io(dir, FileAction::Read, io::Error::other(shortage));
+        self.shortage.map(failed).map_or(Ok(()), Err)
+    }
+
     /// Returns the reason that the topic's real config could not be determined.
     #[must_use]
     pub const fn unknown(&self) -> Option<&UnknownConfig> {
@@ -80,6 +131,12 @@ impl TopicConfig {
     #[must_use]
     pub fn is_tiered(&self) -> bool {
         self.config.remote_storage()
+    }
+
+    /// Returns the facts that [`is_tiered`](Self::is_tiered) is based on.
+    #[must_use]
+    pub const fn tiering(&self) -> TieringEvidence {
+        self.tiering
     }
 
     /// Returns the value of a topic key.
@@ -140,4 +197,9 @@ pub enum UnknownConfig {
     /// A [`ClusterMarker`](crate::ClusterMarker) shows that the disk has no current metadata log.
     #[error("this disk was used in cluster mode, so only the controllers have its topic configs")]
     InCluster,
+    /// The disk shows signs of Kafka, but has no `meta.properties` that leads to its metadata.
+    #[error(
+        "this disk looks like Kafka's but has no meta.properties, so its topic configs are elsewhere"
+    )]
+    Unformatted,
 }

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_log_manager::{
-    Log as RawLog, LogConfig, ManagerError, Shortage, StoredConfig, TaskKind,
+    ConfigSource, Log as RawLog, LogConfig, ManagerError, Node, NodeError, PartitionPath, Shortage,
+    TaskKind, TopicConfig,
 };
 use alluvium_recovery::{TopicPartition, sync_directory};
 use alluvium_segment::{Io, PartitionDir, PartitionDirName, PartitionDirState, files};
@@ -242,7 +243,9 @@ fn remove_unused(dir: &Path) -> Result<(), TieredError> {
     let (io, path) = (Io::new(), dir.join(LocalCatalog::FILE_NAME));
     let failed = |action, source| TieredError::Io { action, path: path.clone(), source };
     if path.try_exists().map_err(|source| failed("stat", source))?
-        && stored_config(dir)?.is_some_and(|it| !it.remote_storage())
+        && let config = topic_config(dir)?
+        && config.value("cleanup.policy").is_some_and(|it| it.source == ConfigSource::Stored)
+        && config.tiering().stated_by.is_none()
         && let Some(catalog) = LocalCatalog::open(&path)?
         && catalog.segments()?.is_empty()
     {
@@ -251,12 +254,12 @@ fn remove_unused(dir: &Path) -> Result<(), TieredError> {
     Ok(())
 }
 
-/// Returns the config in the partition directory `dir`, or `None` if it is missing or invalid.
-pub(super) fn stored_config(dir: &Path) -> Result<Option<LogConfig>, TieredError> {
-    match StoredConfig::read(&Io::new(), dir) {
-        Err(error) if Shortage::of(&error).is_some() => Err(TieredError::Catalog(error.into())),
-        stored => Ok(stored.ok().flatten()),
-    }
+/// Resolves the config of the partition in `dir` from its own files.
+pub(super) fn topic_config(dir: &Path) -> Result<TopicConfig, TieredError> {
+    let read = || Ok(Node::options().open_dirs(&[])?.config(&PartitionPath::resolve(dir)?));
+    let config = read().map_err(|error: NodeError| TieredError::Catalog(error.into()))?;
+    config.check_read(dir)?;
+    Ok(config)
 }
 
 fn catalog_path(log: &RawLog) -> PathBuf {

@@ -15,7 +15,7 @@ use alluvium_recovery::TopicPartition;
 use alluvium_tiered::{Bucket, Catalog, LocalCatalog, TieredError};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 
-use super::catalogs::{ConfigChange, Deletion, stored_config};
+use super::catalogs::{ConfigChange, Deletion, topic_config};
 use super::download::download;
 use super::worker::Worker;
 use crate::error::{Error, ErrorKind, Result};
@@ -162,7 +162,9 @@ impl Drop for Tiering {
 /// Refuses a log with remote segments whose stored config is lost or corrupt.
 fn check_config(log: &RawLog) -> Result<()> {
     let dir = log.dir().path();
-    if stored_config(&dir)?.is_none_or(|config| !config.remote_storage())
+    let tiering = topic_config(&dir)?.tiering();
+    if tiering.has_catalog
+        && tiering.stated_by.is_none()
         && let Some(catalog) = LocalCatalog::open(dir.join(LocalCatalog::FILE_NAME))?
         && !catalog.segments()?.is_empty()
     {

@@ -31,7 +31,7 @@ pub(in crate::api) fn describe(
         Resource::Topic => {
             image.topic(name).ok_or(ResponseError::UnknownTopicOrPartition)?;
             let defaults = Defaults::new(&node.settings, &image, cluster.node_id);
-            all = configs::entries(&defaults.log, defaults.min_in_sync, &Configs::new());
+            all = configs::entries(&defaults.log(), defaults.min_in_sync, &Configs::new());
             overlay(&mut all, image.topic_configs(name), Source::Topic);
         }
         Resource::Broker if name.is_empty() => {

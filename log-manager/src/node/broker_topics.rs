@@ -1,0 +1,53 @@
+//! The file in which the standalone broker keeps its topic configs.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use alluvium_recovery::{FileError, Properties, replace_file};
+use alluvium_segment::{Io, files};
+
+use super::NodeError;
+
+/// The overrides of each topic, by Kafka's keys.
+type ByTopic = BTreeMap<String, BTreeMap<String, String>>;
+
+/// Reads and writes `alluvium-topics.properties`, which has one `topic/key=value` line per override.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct BrokerTopics;
+
+impl BrokerTopics {
+    /// Reads the file in a log directory, or returns `None` if it has none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable, or has a key without a topic.
+    pub fn read(io: &Io, log_dir: &Path) -> Result<Option<ByTopic>, NodeError> {
+        let path = log_dir.join(files::BROKER_TOPICS);
+        let Some(file) = Properties::read_optional(io, &path).map_err(NodeError::file)? else {
+            return Ok(None);
+        };
+        let mut topics = ByTopic::new();
+        for (name, value) in file.iter() {
+            let malformed = || NodeError::MalformedTopics { path: path.clone() };
+            let (topic, key) = name.split_once('/').ok_or_else(malformed)?;
+            topics.entry(topic.into()).or_default().insert(key.into(), value.into());
+        }
+        Ok(Some(topics))
+    }
+
+    /// Replaces the file atomically and durably.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if the file cannot be written.
+    pub fn write(io: &Io, log_dir: &Path, topics: &ByTopic) -> Result<(), FileError> {
+        let mut file = Properties::new();
+        for (topic, overrides) in topics {
+            for (key, value) in overrides {
+                file.set(&format!("{topic}/{key}"), value.clone());
+            }
+        }
+        replace_file(io, &log_dir.join(files::BROKER_TOPICS), file.to_text().as_bytes())
+    }
+}
