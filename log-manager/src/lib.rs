@@ -1,30 +1,9 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
-mod append;
-mod background;
-mod checkpoint_keeper;
-mod clock;
-mod config;
-mod error_code;
-mod gaps;
 mod gate;
-#[cfg(feature = "repair")]
-pub mod inspect;
-mod keeper;
-mod log;
 mod manager;
 pub mod metrics;
-mod node;
-mod notify;
-mod reader;
-#[cfg(feature = "repair")]
-pub mod repair;
-mod retention;
-#[cfg(all(test, shuttle))]
-mod schedules;
-mod sync;
-mod task_board;
 
 // The lower crates, and their types that appear in this API.
 #[doc(no_inline)]
@@ -46,41 +25,35 @@ pub use alluvium_segment::{
     Segment, SegmentConfig, SegmentError, SegmentSlice, platform::Shortage, replace::Replacement,
 };
 
-pub use append::{
-    AppendOrigin, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError, ValidationError,
+#[doc(inline)]
+pub use alluvium_log::{
+    AbortFilter, AbortedTransaction, AppendError, Appended, Background, BatchMeta, BatchRecords,
+    Changed, CheckpointKeeper, Chunk, CleaningView, Clock, Closed, DirHealth, Durability,
+    FetchRequest, Fetched, FoundOffset, Inline, Isolation, LeaderRequest, Log, LogError,
+    LogOptions, LogPosition, LogSource, LogState, LogVersion, ManualClock, MissingOffsets,
+    OffsetKeeper, OffsetQuery, OwnedRecord, OwnedRecords, Place, ReadBatch, ReadError, ReadOptions,
+    RecordDecoder, RecordReader, RecordRef, RecordSource, RetentionFinding, RetentionPlan,
+    RetentionRule, RetentionState, RetentionVerdict, Scheduler, SegmentFate, ShortagePolicy,
+    SystemClock, Task, TaskBoard, TaskFailure, TaskKind, TaskQueue, TaskStatus,
 };
-pub use background::{Background, Inline, Scheduler, Task, TaskQueue};
-pub use checkpoint_keeper::CheckpointKeeper;
-pub use clock::{Clock, ManualClock, SystemClock};
-pub use config::{
-    BrokerConfig, BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigError, Expected,
-    LogConfig, LogConfigBuilder, TieringConfig, UnknownKey,
+#[doc(inline)]
+pub use alluvium_node::{
+    BrokerConfig, BrokerConfigBuilder, BrokerTopics, Checkpoints, CleanupPolicy, ClusterMarker,
+    CompressionType, ConfigError, ConfigSource, ConfigValue, DirKind, Expected, LogConfig,
+    LogConfigBuilder, LogDir, MetadataLog, MetadataProblem, Node, NodeError, NodeKind, NodeOptions,
+    PartitionPath, ServerProperties, StoredConfig, TieringConfig, TieringEvidence, TopicConfig,
+    TopicDefaults, UnknownConfig, UnknownKey,
 };
-pub use error_code::ErrorCode;
-pub use gaps::MissingOffsets;
+#[cfg(feature = "repair")]
+#[doc(inline)]
+pub use alluvium_repair::{self as repair, inspect};
+#[doc(inline)]
+pub use alluvium_validation::{
+    AppendOrigin, ErrorCode, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError,
+    ValidationError,
+};
 pub use gate::{CleaningGate, NoCleaner};
-pub use keeper::OffsetKeeper;
-pub use log::{
-    AbortedTransaction, AppendError, Appended, CleaningView, Closed, DirHealth, Durability,
-    Fetched, FoundOffset, Isolation, LeaderRequest, Log, LogError, LogOptions, LogPosition,
-    LogState, OffsetQuery, Place, ShortagePolicy,
-};
 pub use manager::{
     BrokerIdentity, DirReport, DirStop, LogManager, ManagerError, ManagerOptions, NewLog,
     ScrubDamage, ScrubDamageKind, ScrubTick, Scrubber, StartProgress, StartReport, StopReport,
 };
-pub use node::{
-    BrokerTopics, Checkpoints, ClusterMarker, ConfigSource, ConfigValue, DirKind, LogDir,
-    MetadataLog, MetadataProblem, Node, NodeError, NodeKind, NodeOptions, PartitionPath,
-    ServerProperties, StoredConfig, TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig,
-};
-pub use notify::{Changed, LogVersion};
-pub use reader::{
-    AbortFilter, BatchMeta, BatchRecords, Chunk, FetchRequest, LogSource, OwnedRecord,
-    OwnedRecords, ReadBatch, ReadError, ReadOptions, RecordDecoder, RecordReader, RecordRef,
-    RecordSource,
-};
-pub use retention::{
-    RetentionFinding, RetentionPlan, RetentionRule, RetentionState, RetentionVerdict, SegmentFate,
-};
-pub use task_board::{TaskBoard, TaskFailure, TaskKind, TaskStatus};

@@ -25,18 +25,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use alluvium_log::host::{HostedLog, InFlight, check_truncation};
+use alluvium_log::{Background, Clock, DirHealth, Log, LogError, TaskBoard};
+use alluvium_node::{BrokerConfig, LogConfig, Node, UnknownConfig};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, ProducerStateConfig, TopicPartition};
 use alluvium_segment::FilePool;
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 
+use crate::CleaningGate;
 use crate::gate::{CleanerPause, OwnedCleanerPause};
-use crate::log::{InFlight, check_truncation};
-use crate::{
-    Background, BrokerConfig, CleaningGate, Clock, DirHealth, Log, LogConfig, LogError, Node,
-    TaskBoard, UnknownConfig,
-};
 
 pub use create::NewLog;
 pub use error::ManagerError;

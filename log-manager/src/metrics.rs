@@ -20,23 +20,10 @@
 //! | `log_offline_count` | gauge | offline logs | `OfflineReplicaCount` |
 //! | `log_remaining_to_load` | gauge | logs left to load at startup | `remainingLogsToRecover` |
 
-use std::time::Duration;
+#[doc(inline)]
+pub use alluvium_log::metrics::{BYTES_IN, BYTES_OUT, FLUSH_SECONDS, ROLLS, SEGMENTS_DELETED};
+use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge};
 
-use metrics::{
-    Counter, Key, Level, Metadata, counter, describe_counter, describe_gauge, describe_histogram,
-    gauge, histogram,
-};
-
-/// Bytes appended. Kafka: `BytesInPerSec`.
-pub const BYTES_IN: &str = "log_bytes_in_total";
-/// Bytes returned by reads. Kafka: `BytesOutPerSec`.
-pub const BYTES_OUT: &str = "log_bytes_out_total";
-/// Flush duration in seconds. Kafka: `LogFlushRateAndTimeMs`.
-pub const FLUSH_SECONDS: &str = "log_flush_seconds";
-/// Number of segment rolls.
-pub const ROLLS: &str = "log_rolls_total";
-/// Number of segments deleted by retention.
-pub const SEGMENTS_DELETED: &str = "log_segments_deleted_total";
 /// Number of segments in all logs. Kafka: the sum of `NumLogSegments`.
 pub const SEGMENTS: &str = "log_segments";
 /// Total size of all logs. Kafka: the sum of `Size`.
@@ -86,35 +73,6 @@ pub fn describe_metrics() {
 const COUNTERS: &[&str] =
     &[BYTES_IN, BYTES_OUT, ROLLS, SEGMENTS_DELETED, SCRUBBED_BYTES, DAMAGES_FOUND, DISK_READ_BYTES];
 
-pub(crate) fn appended(bytes: usize) {
-    static NAME: Key = Key::from_static_name(BYTES_IN);
-    counter_of(&NAME).increment(u64::try_from(bytes).unwrap_or(u64::MAX));
-}
-
-pub(crate) fn bytes_read(bytes: u32) {
-    static NAME: Key = Key::from_static_name(BYTES_OUT);
-    counter_of(&NAME).increment(u64::from(bytes));
-}
-
-/// Like `counter!`, but avoids hashing the name on every append and read.
-fn counter_of(name: &'static Key) -> Counter {
-    static METADATA: Metadata<'static> =
-        Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
-    metrics::with_recorder(|recorder| recorder.register_counter(name, &METADATA))
-}
-
-pub(crate) fn flushed(took: Duration) {
-    histogram!(FLUSH_SECONDS).record(took.as_secs_f64());
-}
-
-pub(crate) fn rolled() {
-    counter!(ROLLS).increment(1);
-}
-
-pub(crate) fn segments_deleted(count: usize) {
-    counter!(SEGMENTS_DELETED).increment(u64::try_from(count).unwrap_or(u64::MAX));
-}
-
 pub(crate) fn scrubbed(bytes: u64) {
     counter!(SCRUBBED_BYTES).increment(bytes);
 }
@@ -125,7 +83,7 @@ pub(crate) fn damage_found() {
 
 /// Publishes the kernel's count of bytes read from storage.
 pub(crate) fn read_from_disk() {
-    if let Some(bytes) = alluvium_segment::platform::process::disk_read_bytes() {
+    if let Some(bytes) = alluvium_platform::process::disk_read_bytes() {
         counter!(DISK_READ_BYTES).absolute(bytes);
     }
 }
@@ -160,7 +118,7 @@ fn rounded(count: usize) -> f64 {
 mod tests {
     #[test]
     fn every_metric_is_documented() {
-        let source = include_str!("metrics.rs");
+        let source = concat!(include_str!("metrics.rs"), include_str!("../log/src/metrics.rs"));
         let quoted = |line: &'static str| line.split('"').nth(1);
         let names: Vec<&str> = source
             .lines()

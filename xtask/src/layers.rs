@@ -1,73 +1,37 @@
-//! `layers`: checks that dependencies point down and that manifests are complete.
+//! `layers`: checks that dependencies point down, that libraries stay small, and that manifests are complete.
 
 use anyhow::{Result, bail};
 
 use crate::workspace::{self, Package};
 
-/// Each crate, lowest first, with the workspace crates that it may depend on. No storage crate may
-/// depend on `zerocopy-net`.
-const MAY_USE: &[(&str, &[&str])] = &[
-    (RECORD_FORMAT, &[]),
-    (METADATA, &[RECORD_FORMAT]),
-    (PLATFORM, &[]),
-    (SPARSE_INDEX, &[PLATFORM, RECORD_FORMAT]),
-    (SEGMENT, &[PLATFORM, RECORD_FORMAT, SPARSE_INDEX]),
-    (ZEROCOPY_NET, &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT]),
-    (RECOVERY, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT]),
-    (LOG_MANAGER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY]),
-    (CLEANER, &[RECORD_FORMAT, METADATA, SPARSE_INDEX, SEGMENT, RECOVERY, LOG_MANAGER]),
-    (REPLICATION, &[PLATFORM, LOG_MANAGER]),
-    (TIERED, &[RECORD_FORMAT, SPARSE_INDEX, SEGMENT, RECOVERY, LOG_MANAGER]),
-    (STORE, &[RECORD_FORMAT, SEGMENT, RECOVERY, LOG_MANAGER, CLEANER, TIERED]),
-    (PROGRAM, LIBRARIES),
-    ("alluvium-broker", LIBRARIES),
-    ("xtask", ALL),
+/// Each library, lowest first, with the libraries directly below it. It may also use whatever those
+/// may use. The executables may use any library. No storage crate may use `zerocopy-net`.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("record-format", &[]),
+    ("platform", &[]),
+    ("metadata", &["record-format"]),
+    ("sparse-index", &["platform", "record-format"]),
+    ("segment", &["sparse-index"]),
+    ("zerocopy-net", &["segment"]),
+    ("recovery", &["metadata", "segment"]),
+    ("node", &["recovery"]),
+    ("validation", &["node"]),
+    ("log", &["validation"]),
+    ("repair", &["log"]),
+    ("log-manager", &["repair"]),
+    ("cleaner", &["log-manager"]),
+    ("replication", &["log-manager"]),
+    ("tiered", &["log-manager"]),
+    ("store", &["cleaner", "tiered"]),
 ];
 
-const RECORD_FORMAT: &str = "alluvium-record-format";
-const METADATA: &str = "alluvium-metadata";
-const PLATFORM: &str = "alluvium-platform";
-const SPARSE_INDEX: &str = "alluvium-sparse-index";
-const SEGMENT: &str = "alluvium-segment";
-const ZEROCOPY_NET: &str = "alluvium-zerocopy-net";
-const RECOVERY: &str = "alluvium-recovery";
-const LOG_MANAGER: &str = "alluvium-log-manager";
-const CLEANER: &str = "alluvium-cleaner";
-const TIERED: &str = "alluvium-tiered";
-const STORE: &str = "alluvium-store";
-
-const REPLICATION: &str = "alluvium-replication";
 /// The CLI. Its library target exists for tests and tools.
 const PROGRAM: &str = "alluvium";
 
-/// The crates that the executables may use.
-const LIBRARIES: &[&str] = &[
-    RECORD_FORMAT,
-    METADATA,
-    SPARSE_INDEX,
-    SEGMENT,
-    ZEROCOPY_NET,
-    RECOVERY,
-    LOG_MANAGER,
-    CLEANER,
-    REPLICATION,
-    TIERED,
-];
+const EXECUTABLES: [&str; 3] = [PROGRAM, "alluvium-broker", "xtask"];
 
-/// The crates that xtask may use.
-const ALL: &[&str] = &[
-    RECORD_FORMAT,
-    METADATA,
-    SPARSE_INDEX,
-    SEGMENT,
-    ZEROCOPY_NET,
-    RECOVERY,
-    LOG_MANAGER,
-    CLEANER,
-    STORE,
-    TIERED,
-    PROGRAM,
-];
+/// The limit on the lines under a library's `src`.
+const MAX_LINES: usize = 12_000;
 
 /// The limit on a library's required third-party dependencies.
 const MAX_EXTERNAL: usize = 10;
@@ -77,7 +41,7 @@ pub(crate) fn run() -> Result<()> {
     let packages = workspace::packages()?;
     let mut findings = Vec::new();
     for package in &packages {
-        check_dependencies(package, &mut findings);
+        check_dependencies(package, &mut findings)?;
         if package.is_published() {
             check_manifest(package, &mut findings);
         }
@@ -92,17 +56,35 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-fn check_dependencies(package: &Package, findings: &mut Vec<String>) {
+fn check_dependencies(package: &Package, findings: &mut Vec<String>) -> Result<()> {
     let name = &package.name;
-    let Some((_, may_use)) = MAY_USE.iter().find(|(of, _)| of == name) else {
+    if EXECUTABLES.contains(&name.as_str()) {
+        return Ok(());
+    }
+    let short = |name: &str| name.trim_start_matches("alluvium-").to_owned();
+    if LAYERS.iter().all(|(of, _)| *of != short(name)) {
         findings.push(format!("{name}: has no layer; give it one in xtask/src/layers.rs"));
-        return;
-    };
+    }
     for dependency in package.dependencies.iter().filter(|dependency| dependency.path.is_some()) {
-        if !may_use.contains(&dependency.name.as_str()) {
+        if !is_above(&short(name), &short(&dependency.name)) {
             findings.push(format!("{name}: must not depend on {}", dependency.name));
         }
     }
+    let (sources, mut lines) = (package.dir().join("src"), 0);
+    for path in workspace::files()?.iter().map(|path| workspace::root().join(path)) {
+        if path.starts_with(&sources) {
+            lines += std::fs::read_to_string(path)?.lines().count();
+        }
+    }
+    if lines > MAX_LINES {
+        findings.push(format!("{name}: {lines} lines exceed the limit of {MAX_LINES}; split it"));
+    }
+    Ok(())
+}
+
+fn is_above(upper: &str, lower: &str) -> bool {
+    let below = LAYERS.iter().filter(|(of, _)| *of == upper).flat_map(|(_, below)| *below);
+    below.into_iter().any(|next| *next == lower || is_above(next, lower))
 }
 
 fn check_manifest(package: &Package, findings: &mut Vec<String>) {

@@ -45,7 +45,7 @@ struct Checked {
 
 const INDEX: Checked = Checked { package: "alluvium-sparse-index", checker: "loom" };
 const SEGMENT: Checked = Checked { package: "alluvium-segment", checker: "loom" };
-const LOG: Checked = Checked { package: "alluvium-log-manager", checker: "shuttle" };
+const LOG: Checked = Checked { package: "alluvium-log", checker: "shuttle" };
 const CHECKED: [Checked; 3] = [INDEX, SEGMENT, LOG];
 
 impl Checked {

@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use alluvium_log::host::HostedLog;
+use alluvium_log::{Log, TaskKind};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use dashmap::DashMap;
 
 use super::data_dir::DataDir;
 use super::{LogManager, ManagerError, Shared};
-use crate::{Log, TaskKind};
 
 impl LogManager {
     /// Checkpoints the recovery points, log start offsets and high watermarks of all online logs.
     ///
     /// A directory that cannot be written goes offline, unless its
-    /// [`ShortagePolicy`](crate::ShortagePolicy) lets a later tick retry. Does nothing after
+    /// [`ShortagePolicy`](alluvium_log::ShortagePolicy) lets a later tick retry. Does nothing after
     /// shutdown.
     pub fn write_checkpoints(&self) {
         for dir in self.shared.dirs.iter().filter(|dir| dir.is_live()) {

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use alluvium_log::Log;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, TopicPartition};
 
 use super::data_dir::DataDir;
 use super::{LogManager, ManagerError, Shared};
-use crate::Log;
 
 impl LogManager {
     /// Returns a log's first dirty offset from the cleaner checkpoint, if it has an entry.

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use alluvium_log::host::{self, HostedLog};
+use alluvium_log::{Log, LogError, TaskKind};
+use alluvium_node::{ConfigSource, LogConfig, PartitionPath, StoredConfig, UnknownConfig};
+use alluvium_platform::Shortage;
 use alluvium_recovery::TopicPartition;
 
 use super::{LogManager, ManagerError, Shared, StartReport};
-use crate::{
-    ConfigSource, Log, LogConfig, LogError, PartitionPath, Shortage, StoredConfig, TaskKind,
-    UnknownConfig,
-};
 
 impl LogManager {
     /// Sets a topic's config for its existing and future logs.
@@ -88,7 +88,7 @@ impl Shared {
         let found = match PartitionPath::resolve(path) {
             Ok(path) => self.node.config(&path),
             Err(error) if Shortage::of(&error).is_some() => {
-                return Err(LogError::directory(path, error));
+                return Err(host::directory_error(path.into(), std::io::Error::other(error)));
             }
             Err(_) => self.node.topic_config(topic),
         };

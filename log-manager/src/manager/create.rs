@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use alluvium_log::{Log, LogError, LogOptions, host};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition, sync_directory};
 use alluvium_segment::{PartitionDirName, ownership};
@@ -13,7 +14,6 @@ use super::data_dir::{DataDir, ManagedKeeper};
 use super::loading::is_reserved_dir;
 use super::unmade::Unmade;
 use super::{LogManager, ManagerError, Shared};
-use crate::{Log, LogError, LogOptions};
 
 /// Options for [`LogManager::get_or_create`].
 #[derive(Clone, Debug, Default)]
@@ -162,7 +162,7 @@ impl Shared {
         // These failures indicate a bad disk, unless they are shortages.
         self.forget(dir, partition, is_future).map_err(|source| dir.file_failed(source))?;
         let failed =
-            |source| dir.log_failed(partition, LogError::Directory { path: path.clone(), source });
+            |source| dir.log_failed(partition, host::directory_error(path.clone(), source));
         // An existing directory was copied in by an operator, or left by a failed creation.
         let is_made = match std::fs::symlink_metadata(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
@@ -262,7 +262,7 @@ impl Shared {
             .keep_corruption(self.keeps_corruption)
             .health(dir.health().clone())
             .pool(Arc::clone(&self.pool));
-        options.is_managed = true;
+        host::set_managed(&mut options);
         Ok(match dir.lock() {
             Some(lock) => options.lock(lock),
             None => options,

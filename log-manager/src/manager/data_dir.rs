@@ -4,6 +4,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use alluvium_log::host::{self, HostedDir, HostedState};
+use alluvium_log::{DirHealth, LogError, LogState, OffsetKeeper};
+use alluvium_node::host::with_causes;
+use alluvium_platform::Shortage;
 use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::{
     CheckpointKind, FileAction, FileError, OffsetCheckpoint, TopicPartition, sync_directory,
@@ -12,8 +16,6 @@ use alluvium_segment::{DirLock, Io};
 use parking_lot::Mutex;
 
 use super::ManagerError;
-use crate::task_board::with_causes;
-use crate::{DirHealth, LogError, LogState, OffsetKeeper, Shortage};
 
 /// One log directory.
 #[derive(Debug)]
@@ -196,12 +198,12 @@ impl DataDir {
         is_clean: bool,
     ) -> Result<LogState, FileError> {
         let entry = |kind| self.checkpoint(kind)?.offset(partition);
-        let state = LogState::resolve(io, path, entry, is_clean)?;
+        let state = host::resolve_state(io, path, entry, is_clean)?;
         let file = path.join(LogState::FILE_NAME);
         if !file.exists() {
             return Ok(state);
         }
-        for kind in LogState::WRITE_ORDER {
+        for kind in host::CHECKPOINT_ORDER {
             let Some(checkpoint) = self.checkpoint(kind) else { continue };
             // An entry for log start offset 0 would make the partition look tiered.
             let offset = state.entry(kind).filter(|offset| offset.get() > 0);

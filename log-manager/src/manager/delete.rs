@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use alluvium_log::host::{self, HostedLog, backoff_ms};
+use alluvium_log::{LogError, TaskKind};
 use alluvium_recovery::{FileAction, FileError, TopicPartition, sync_directory};
 use alluvium_segment::{PartitionDirName, Segment};
 
 use super::data_dir::DataDir;
 use super::tasks::after;
 use super::{Hosted, LogManager, ManagerError, Shared};
-use crate::background::backoff_ms;
 use crate::gate::CleanerPause;
-use crate::{LogError, TaskKind};
 
 /// A partition directory scheduled for removal.
 #[derive(Debug)]
@@ -201,7 +201,7 @@ impl Shared {
         segments.iter().filter_map(Weak::upgrade).try_for_each(|it| it.delete_files())?;
         let removed = |result: io::Result<()>| match result {
             Err(source) if source.kind() != ErrorKind::NotFound => {
-                Err(LogError::Directory { path: path.clone(), source })
+                Err(host::directory_error(path.clone(), source))
             }
             _ => Ok(()),
         };

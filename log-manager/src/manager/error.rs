@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_log::LogError;
+use alluvium_node::NodeError;
 use alluvium_recovery::{FileError, MetaConflict};
 use alluvium_segment::{LockError, SegmentError};
-
-use crate::{ErrorCode, LogError, NodeError};
+use alluvium_validation::ErrorCode;
 
 /// An error from a log manager operation.
 #[derive(Debug, thiserror::Error)]

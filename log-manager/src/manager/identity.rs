@@ -4,13 +4,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_log::LogError;
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{MetaConflict, MetaProperties, MetaVersion, replace_file};
 use alluvium_segment::Io;
 
 use super::data_dir::DataDir;
 use super::{LogManager, ManagerError};
-use crate::LogError;
 
 /// The cluster and node that the log directories must belong to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub(super) fn check(
                 Some(identity) => new_properties(identity, path)?,
             },
             Err(source) => {
-                dir.fail(LogError::File { source });
+                dir.fail(LogError::from(source));
                 continue;
             }
         };
@@ -149,7 +149,7 @@ fn write(dir: &DataDir, io: &Io, properties: &MetaProperties) {
             id = properties.directory_id.map(tracing::field::display),
             "wrote meta.properties"
         ),
-        Err(source) => dir.fail(LogError::File { source }),
+        Err(source) => dir.fail(LogError::from(source)),
     }
 }
 

@@ -8,15 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use alluvium_log::{Log, LogError, host};
+use alluvium_node::LogDir;
+use alluvium_node::host::StartFile;
 use alluvium_recovery::{DurableOffset, LoadReport, MetaProperties, TopicPartition};
 use alluvium_segment::{PartitionDirName, PartitionDirState, files, validate_topic};
 
 use super::data_dir::DataDir;
 use super::options::OnProgress;
 use super::{DirReport, Hosted, ManagerError, Shared, StartProgress, StartReport, parallel};
-use crate::gaps::StartFile;
 use crate::gate::OwnedCleanerPause;
-use crate::{Log, LogDir, LogError};
 
 /// One log to load.
 #[derive(Debug)]
@@ -73,7 +74,7 @@ impl Shared {
         let jobs = match self.list(dir, report) {
             Ok(jobs) => jobs,
             Err(source) => {
-                dir.fail(LogError::Directory { path: dir.path().to_path_buf(), source });
+                dir.fail(host::directory_error(dir.path().to_path_buf(), source));
                 return Ok(());
             }
         };
@@ -199,7 +200,7 @@ impl Shared {
 
         let opened = check_link(path, &self.dirs).and_then(|()| {
             let is_stray = self.is_stray(partition, path);
-            let is_stray = is_stray.map_err(|source| LogError::File { source })?;
+            let is_stray = is_stray.map_err(|source| LogError::from(source))?;
             let options = self.log_options(dir, partition, path, dir.was_clean())?;
             let opened = options.open_with_progress(path, &mut |_| ControlFlow::Continue(()))?;
             Ok((opened, is_stray))
@@ -265,7 +266,7 @@ fn check_link(path: &Path, dirs: &[Arc<DataDir>]) -> Result<(), LogError> {
     }
     let reject = |reason| {
         let source = io::Error::new(ErrorKind::NotADirectory, reason);
-        Err(LogError::Directory { path: path.to_path_buf(), source })
+        Err(host::directory_error(path.to_path_buf(), source))
     };
     let Ok(target) = fs::canonicalize(path) else {
         return reject("the symlink's target is missing; check that its disk is mounted");

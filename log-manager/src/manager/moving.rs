@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use alluvium_log::Log;
+use alluvium_log::host::HostedLog;
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{
     FileAction, FileError, PartitionMetadata, TopicPartition, list_quarantine, sync_directory,
@@ -12,7 +14,6 @@ use alluvium_segment::{Io, PartitionDirName};
 use super::create::check_name;
 use super::delete::open_for_sync;
 use super::{Hosted, LogManager, ManagerError, Shared};
-use crate::Log;
 use crate::gate::CleanerPause;
 
 impl LogManager {

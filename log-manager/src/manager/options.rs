@@ -5,15 +5,14 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_log::{Background, Clock, ShortagePolicy, SystemClock};
+use alluvium_node::{BrokerConfig, LogConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::FilePool;
 
 use super::{BrokerIdentity, StartProgress};
-use crate::{
-    Background, BrokerConfig, CleaningGate, Clock, LogConfig, NoCleaner, ShortagePolicy,
-    SystemClock,
-};
+use crate::{CleaningGate, NoCleaner};
 
 /// Startup progress callback.
 pub(super) type OnProgress = Arc<dyn Fn(StartProgress) + Send + Sync>;
@@ -132,7 +131,7 @@ impl ManagerOptions {
         self
     }
 
-    /// Sets [`LogOptions::keep_corruption`](crate::LogOptions::keep_corruption) for every log.
+    /// Sets [`LogOptions::keep_corruption`](alluvium_log::LogOptions::keep_corruption) for every log.
     pub fn keep_corruption(mut self, keep: bool) -> Self {
         self.keeps_corruption = keep;
         self

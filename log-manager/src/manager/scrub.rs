@@ -7,15 +7,14 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use alluvium_log::Task;
 use alluvium_record_format::{Corruption, Offset, Position, Timestamp};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::SegmentError;
 use parking_lot::Mutex;
+use segment::SegmentScrub;
 
 use super::LogManager;
-use crate::Task;
-
-use segment::SegmentScrub;
 
 /// Rereads sealed segments at a limited rate, verifying batch checksums and index entries.
 ///

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use alluvium_log::host::{self, HostedDir};
+use alluvium_log::{DirHealth, LogError, ShortagePolicy, TaskBoard};
+use alluvium_node::{BrokerConfig, Node, UnknownConfig};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::{
     CleanShutdown, FileError, LoadReport, ProducerStateConfig, QuarantinedFile, TopicPartition,
@@ -17,9 +20,6 @@ use parking_lot::{Mutex, RwLock};
 use super::data_dir::DataDir;
 use super::tasks::Schedule;
 use super::{LogManager, ManagerError, ManagerOptions, Shared, identity};
-use crate::{
-    BrokerConfig, DirHealth, LogError, Node, ShortagePolicy, TaskBoard, UnknownConfig, background,
-};
 
 /// The result of startup.
 #[derive(Debug, Default)]
@@ -63,8 +63,8 @@ pub struct DirReport {
     pub bad_checkpoints: Vec<FileError>,
     /// Logs that retention and compaction skip, because their topic config is unknown.
     pub unknown_configs: Vec<(TopicPartition, UnknownConfig)>,
-    /// The lost offsets that loading revealed. See [`Log::missing_at_open`](crate::Log).
-    pub missing_offsets: Vec<crate::MissingOffsets>,
+    /// The lost offsets that loading revealed. See [`Log::missing_at_open`](alluvium_log::Log).
+    pub missing_offsets: Vec<alluvium_log::MissingOffsets>,
 }
 
 /// A startup progress event.
@@ -121,13 +121,13 @@ impl ManagerOptions {
     /// with the cause instead. `OtherBroker`, `DirsDiffer` and `Unformatted` are returned before
     /// any data is changed, as is `Node` for a partition or volume in `log.dirs`.
     pub fn start(self) -> Result<(LogManager, StartReport), ManagerError> {
-        crate::DirKind::check_log_dirs(&self.config.log_dirs())
+        alluvium_node::DirKind::check_log_dirs(&self.config.log_dirs())
             .map_err(|error| ManagerError::Node { source: Box::new(error) })?;
         let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
         let io = pool.io().clone();
         let mut dirs: Vec<Arc<DataDir>> = Vec::new();
         let tasks = TaskBoard::default();
-        let health = |path| DirHealth::sharing(path, self.shortage_policy, tasks.clone());
+        let health = |path| host::dir_health(path, self.shortage_policy, tasks.clone());
         for path in self.config.log_dirs() {
             let dir = open_dir(&path, &io, health)?;
             if dirs.iter().any(|other| other.path() == dir.path()) {
@@ -150,7 +150,7 @@ impl ManagerOptions {
                 schedule: Mutex::new(Schedule::new(&self.config, now)),
                 config: self.config,
                 clock: self.clock,
-                background: self.background.unwrap_or_else(background::process_default),
+                background: self.background.unwrap_or_else(alluvium_log::host::process_default),
                 pool,
                 tasks,
                 producers,
@@ -229,7 +229,7 @@ fn open_dir(
         Err(source) => {
             let dir = DataDir::new(health(path.to_path_buf()), None);
             let path = path.to_path_buf();
-            dir.fail(LogError::Directory { path, source });
+            dir.fail(host::directory_error(path, source));
             return Ok(dir);
         }
     };
@@ -238,7 +238,7 @@ fn open_dir(
         Err(source @ LockError::Held { .. }) => Err(ManagerError::Locked { source }),
         Err(source) => {
             let dir = DataDir::new(health(path), None);
-            dir.fail(LogError::Lock { source });
+            dir.fail(host::lock_error(source));
             Ok(dir)
         }
     }
@@ -248,7 +248,7 @@ fn open_dir(
 fn take_marker(dir: &DataDir, io: &Io) {
     match CleanShutdown::remove(io, dir.path()) {
         Ok(was_clean) => dir.set_was_clean(was_clean),
-        Err(source) => dir.fail(LogError::File { source }),
+        Err(source) => dir.fail(LogError::from(source)),
     }
 }
 

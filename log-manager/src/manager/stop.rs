@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use alluvium_log::{Log, LogError};
 use alluvium_recovery::{CleanShutdown, TopicPartition};
 use dashmap::DashMap;
 
 use super::data_dir::DataDir;
 use super::{LogManager, ManagerError, Shared, parallel};
-use crate::{Log, LogError};
 
 /// The result of shutdown.
 #[derive(Debug, Default)]

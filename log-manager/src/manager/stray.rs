@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use alluvium_log::{Log, LogError};
 use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition};
 use alluvium_segment::PartitionDirName;
 
 use super::data_dir::DataDir;
 use super::{LogManager, ManagerError, Shared};
 use crate::gate::CleanerPause;
-use crate::{Log, LogError};
 
 impl LogManager {
     /// Closes a log, renames its directory to `-stray` and returns the new name.
@@ -87,9 +87,9 @@ impl Shared {
     ) -> Option<String> {
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let name = name.to_stray(self.unique()).to_string();
-        let closed = log.close().and_then(|_closed| {
-            log.dir().rename(&name).map_err(|source| LogError::Segment { source })
-        });
+        let closed = log
+            .close()
+            .and_then(|_closed| log.dir().rename(&name).map_err(|source| LogError::from(source)));
         match closed {
             Ok(()) => {
                 tracing::warn!(dir = %log.dir().path().display(), "marked stray and renamed");

@@ -2,13 +2,14 @@
 
 use std::sync::{Arc, Weak};
 
+use alluvium_log::host::backoff_ms;
+use alluvium_log::{Log, LogError, Task};
+use alluvium_node::BrokerConfig;
 use alluvium_recovery::CheckpointKind;
 use dashmap::DashMap;
 use parking_lot::ReentrantMutex;
 
 use super::{Hosted, LogManager, Shared};
-use crate::background::backoff_ms;
-use crate::{BrokerConfig, Log, LogError, Task};
 
 /// The timers of the periodic tasks.
 #[derive(Debug)]

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
+use alluvium_log::LogError;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, FileError, LoadError, TopicPartition};
 use alluvium_segment::SegmentError;
@@ -12,7 +13,6 @@ use alluvium_sparse_index::IndexError;
 use super::data_dir::DataDir;
 use super::loading::Job;
 use super::{Hosted, Shared};
-use crate::LogError;
 
 /// A log that could not be loaded.
 #[derive(Debug)]
@@ -139,13 +139,12 @@ impl Shared {
 /// place of a file, or a permission error.
 fn is_log_error(error: &LogError) -> bool {
     match error {
-        LogError::Load { source: LoadError::File { source, .. } } | LogError::File { source } => {
-            is_file_error(source)
-        }
-        LogError::Load { source: LoadError::Segment { source, .. } }
-        | LogError::Segment { source } => is_segment_error(source),
-        LogError::Load { source: LoadError::Changed { .. } } => true,
-        LogError::Directory { path, source } => is_path_error(path, source),
+        LogError::Load { source: LoadError::File { source, .. }, .. }
+        | LogError::File { source, .. } => is_file_error(source),
+        LogError::Load { source: LoadError::Segment { source, .. }, .. }
+        | LogError::Segment { source, .. } => is_segment_error(source),
+        LogError::Load { source: LoadError::Changed { .. }, .. } => true,
+        LogError::Directory { path, source, .. } => is_path_error(path, source),
         _ => false,
     }
 }

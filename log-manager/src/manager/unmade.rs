@@ -4,12 +4,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use alluvium_log::TaskKind;
 use alluvium_recovery::{FileAction, FileError, TopicPartition};
 use alluvium_segment::PartitionDirName;
 
 use super::Shared;
 use super::data_dir::DataDir;
-use crate::TaskKind;
 
 /// A partition directory that this manager created and that never accepted a record.
 #[derive(Debug)]

@@ -65,21 +65,21 @@ pub(super) const WRITE_FAULTS: &[Fault] = &[
     Fault {
         name: "late-recovery-point",
         description: "a truncation runs before the checkpoint is lowered",
-        file: "log-manager/src/log/truncate.rs",
+        file: "log-manager/log/src/log/truncate.rs",
         old: "keeper.lower(offset)",
         new: "if $on { return Ok(()); } $old",
     },
     Fault {
         name: "forgotten-log-start",
         description: "retention deletes segments without persisting the log start",
-        file: "log-manager/src/log/retention.rs",
+        file: "log-manager/log/src/log/retention.rs",
         old: "let kept = keeper.keep_log_start(",
         new: "if $on { return Ok(true); } $old",
     },
     Fault {
         name: "unsynced-cut",
         description: "a truncation is not synced",
-        file: "log-manager/src/log/truncate.rs",
+        file: "log-manager/log/src/log/truncate.rs",
         old: "fn sync_truncation(&mut self, shared: &Shared) -> Result<(), LogError> {",
         new: "$old if $on { return Ok(()); }",
     },
@@ -93,7 +93,7 @@ pub(super) const WRITE_FAULTS: &[Fault] = &[
     Fault {
         name: "unsynced-snapshots",
         description: "the producer snapshot that a roll writes is not synced",
-        file: "log-manager/src/log/flush.rs",
+        file: "log-manager/log/src/log/flush.rs",
         old: "let offsets = std::mem::take(&mut writer.unsynced_snapshots);",
         new: "if $on { return Ok(false); } $old",
     },

@@ -97,7 +97,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "readers see data past the log end offset",
         checked: LOG,
-        file: "log-manager/src/log/read.rs",
+        file: "log-manager/log/src/log/read.rs",
         right: "let position = segments.end();",
         wrong: "let position = \
                 alluvium_record_format::Position::new(segments.active().size_bytes());",
@@ -107,7 +107,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "a waiter checks the version before registering",
         checked: LOG,
-        file: "log-manager/src/notify.rs",
+        file: "log-manager/log/src/notify.rs",
         right: "        self.waiter_count.fetch_add(1, Ordering::SeqCst);\n        let mut guard",
         wrong: "        let mut guard",
         found_by: "schedules::waiting::a_change_wakes_every_thread_that_waits_for_it",
@@ -115,7 +115,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "an fsync counts despite a concurrent truncation",
         checked: LOG,
-        file: "log-manager/src/log/truncate.rs",
+        file: "log-manager/log/src/log/truncate.rs",
         right: "shared.lower_flushed(offset);\n        self.truncate_epochs",
         wrong: "self.truncate_epochs",
         found_by: "schedules::commits::\
@@ -124,7 +124,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "close does not wait for background tasks",
         checked: LOG,
-        file: "log-manager/src/log/in_flight.rs",
+        file: "log-manager/log/src/log/in_flight.rs",
         right: "while state.running > 0 {",
         wrong: "while state.running > 1 {",
         found_by: "schedules::waiting::a_close_is_over_only_when_the_work_beside_it_is",
@@ -132,7 +132,7 @@ const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "a read does not retry after its segment is deleted",
         checked: LOG,
-        file: "log-manager/src/log/read.rs",
+        file: "log-manager/log/src/log/read.rs",
         right: "if !is_gone || Arc::ptr_eq",
         wrong: "if is_gone || Arc::ptr_eq",
         found_by: "schedules::readers::\

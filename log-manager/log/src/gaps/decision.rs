@@ -1,0 +1,205 @@
+//! Decides whether a gap is a loss. Readers, `verify`, `doctor` and backups all ask here.
+
+use std::ops::Range;
+
+use alluvium_node::{CleanupPolicy, LogConfig, PartitionPath};
+use alluvium_record_format::Offset;
+use alluvium_recovery::{
+    CheckpointKind, DurableOffset, FileError, MetaProperties, OffsetCheckpoint,
+};
+use alluvium_segment::{Io, SegmentFileName, Suffix};
+
+use super::{Ledger, MissingOffsets, Scan, StartFile};
+use crate::{LogError, LogState};
+
+/// What a partition's files say about its gaps.
+pub(crate) struct Evidence<'a> {
+    pub(crate) io: &'a Io,
+    pub(crate) partition: &'a PartitionPath,
+    pub(crate) ledger: &'a Ledger,
+    /// See [`flushed_offset`].
+    pub(crate) flushed: Offset,
+    /// Returns whether the topic is compacted and has no start file. Called last, because it may
+    /// read the metadata log.
+    pub(crate) compacts: &'a dyn Fn() -> Result<bool, LogError>,
+}
+
+impl Evidence<'_> {
+    /// Returns the loss in the gap that contains `offset`, if it ends after `offset`.
+    pub(crate) fn missing_at(
+        &self,
+        scan: &Scan<'_>,
+        offset: Offset,
+    ) -> Result<Option<MissingOffsets>, LogError> {
+        let Some(gap) = scan.gap_at(offset)? else { return Ok(None) };
+        self.decide(gap.clone(), offset, |ledger| scan.explains(&gap, ledger))
+    }
+
+    /// Appends the losses at the sorted `offsets` to `found`, each one once.
+    pub(crate) fn add_missing_at(
+        &self,
+        scan: &Scan<'_>,
+        offsets: &[Offset],
+        found: &mut Vec<MissingOffsets>,
+    ) -> Result<(), LogError> {
+        for &offset in offsets {
+            if found.last().is_none_or(|last| last.offsets.end <= offset) {
+                found.extend(self.missing_at(scan, offset)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns all losses between the segments that end after `start`.
+    pub(crate) fn missing_from(
+        &self,
+        scan: &Scan<'_>,
+        start: Offset,
+    ) -> Result<Vec<MissingOffsets>, LogError> {
+        let (mut found, mut done) = (Vec::new(), start);
+        for &base in &scan.bases {
+            let last = Offset::new(base.get().saturating_sub(1));
+            let Some(gap) = (base > done).then(|| scan.gap_at(last)).transpose()?.flatten() else {
+                continue;
+            };
+            let is_explained = |ledger: &Ledger| scan.explains(&gap, ledger);
+            while let Some(missing) = self.decide(gap.clone(), done, is_explained)? {
+                done = missing.offsets.end;
+                found.push(missing);
+            }
+            done = gap.end;
+        }
+        Ok(found)
+    }
+
+    /// Returns the first part of `gap` that ends after `offset` and has no valid explanation.
+    ///
+    /// `gap` must extend to the base offset of a segment.
+    pub(crate) fn decide(
+        &self,
+        gap: Range<Offset>,
+        offset: Offset,
+        is_explained: impl FnOnce(&Ledger) -> Result<bool, LogError>,
+    ) -> Result<Option<MissingOffsets>, LogError> {
+        let unaccepted = self.ledger.unaccepted(gap, offset);
+        let Some(gap) = unaccepted.filter(|gap| !self.ledger.explains(gap.clone())) else {
+            return Ok(None);
+        };
+        // Kafka and earlier releases compact without updating the ledger.
+        let mut ledger = self.ledger.clone();
+        let cleaned = read_cleaner_checkpoint(self.io, self.partition)?;
+        ledger.compacted_below = ledger.compacted_below.max(cleaned);
+        if ledger.explains(gap.clone()) || is_explained(&ledger)? || (self.compacts)()? {
+            return Ok(None);
+        }
+        Ok(Some(describe(self.partition, gap, self.flushed)))
+    }
+}
+
+/// What a partition's files say about the offsets below its first segment.
+pub(crate) struct StartEvidence<'a> {
+    pub(crate) partition: &'a PartitionPath,
+    pub(crate) ledger: &'a Ledger,
+    pub(crate) file: Option<StartFile>,
+    /// See [`flushed_offset`].
+    pub(crate) flushed: Offset,
+    pub(crate) state: LogState,
+    /// The base offset of the first segment.
+    pub(crate) first: Offset,
+    /// The start of the first leader epoch, which every program's retention advances.
+    pub(crate) first_epoch: Option<Offset>,
+    /// Whether the log start offset stays in place when local segments are deleted.
+    pub(crate) is_tiered: bool,
+    /// The files below the first segment, as they were before recovery.
+    pub(crate) leftovers: Vec<SegmentFileName>,
+}
+
+impl StartEvidence<'_> {
+    /// Returns the offsets that were lost before the first segment.
+    ///
+    /// `config` returns the topic config if it is known. For a tiered log, the result may be in
+    /// remote storage.
+    pub(crate) fn decide(
+        &self,
+        config: impl FnOnce() -> Result<Option<LogConfig>, LogError>,
+    ) -> Result<Option<MissingOffsets>, LogError> {
+        let checkpoint = self.state.log_start_offset;
+        if let Some(lost) = &self.ledger.lost_start
+            && (self.is_tiered || lost.end == self.first)
+            && checkpoint <= lost.end
+        {
+            let lost = self.ledger.unaccepted(lost.clone(), lost.start);
+            return Ok(lost.map(|lost| describe(self.partition, lost, Offset::MAX)));
+        }
+        let recorded = self.file.and_then(|file| file.start);
+        let Some(start) = recorded.max(self.first_epoch).map(|it| it.max(checkpoint)) else {
+            return Ok(None);
+        };
+        let Some(gap) = self.ledger.unaccepted(start..self.first, start) else { return Ok(None) };
+        let has = |suffix| self.leftovers.iter().any(|name| name.suffix == suffix);
+        let is_lost = match config()? {
+            Some(config) if config.remote_storage() => recorded == Some(checkpoint),
+            _ if recorded.is_some() => true,
+            // A deletion by offset can be interrupted before the leader epochs are written.
+            Some(config) if keeps_everything(&config) => self.state.clean || !has(Suffix::Deleted),
+            // The leader epochs are written after retention, so a crash can leave them stale.
+            Some(_) => self.state.clean && has(Suffix::None),
+            None => false,
+        };
+        Ok(is_lost.then(|| describe(self.partition, gap, self.flushed)))
+    }
+}
+
+/// Returns the offset below which a power failure cannot explain a gap.
+///
+/// A directory without any record of its flushes, such as a copy, counts as flushed.
+pub(crate) fn flushed_offset(
+    io: &Io,
+    partition: &PartitionPath,
+    state: LogState,
+) -> Result<Offset, FileError> {
+    if state.clean {
+        return Ok(Offset::MAX);
+    }
+    let durable = DurableOffset::read(io, partition.path())?;
+    let has = |name| partition.path().join(name).exists();
+    let has_owner =
+        || has(LogState::FILE_NAME) || partition.log_dir().join(MetaProperties::FILE_NAME).exists();
+    let is_known = durable.is_some()
+        || state.recovery_point.get() > 0
+        || StartFile::exists(partition.path())
+        || (state.high_watermark.is_some() && has_owner());
+    Ok(if is_known { state.recovery_point.max(durable.unwrap_or_default()) } else { Offset::MAX })
+}
+
+/// Returns a partition's first dirty offset, or 0 if it has none.
+pub(crate) fn read_cleaner_checkpoint(
+    io: &Io,
+    partition: &PartitionPath,
+) -> Result<Offset, FileError> {
+    match OffsetCheckpoint::read(io, CheckpointKind::Cleaner, partition.log_dir()) {
+        Err(error) if error.is_not_found() || error.damage().is_some() => Ok(Offset::default()),
+        read => {
+            let checkpoint = read?;
+            Ok(partition
+                .topic_partition()
+                .and_then(|it| checkpoint.offset(&it))
+                .unwrap_or_default())
+        }
+    }
+}
+
+fn keeps_everything(config: &LogConfig) -> bool {
+    config.cleanup_policy() == CleanupPolicy::DELETE
+        && config.retention_ms().is_none()
+        && config.retention_bytes().is_none()
+}
+
+pub(super) fn describe(
+    partition: &PartitionPath,
+    gap: Range<Offset>,
+    flushed: Offset,
+) -> MissingOffsets {
+    let name = partition.path().file_name().unwrap_or_default().to_string_lossy();
+    MissingOffsets { was_flushed: gap.start < flushed, ..MissingOffsets::new(&name, gap) }
+}

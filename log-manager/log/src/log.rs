@@ -1,0 +1,449 @@
+//! The log of one partition: a list of segments with one writer and lock-free readers.
+
+mod aborts;
+mod append;
+mod close;
+mod commit;
+mod configure;
+mod durable_offset;
+mod effects;
+mod epochs;
+mod error;
+mod flush;
+mod gap_state;
+mod group_commit;
+mod health;
+mod in_flight;
+mod layout;
+mod lookup;
+mod missing;
+mod open;
+mod options;
+mod pending_deletions;
+mod position;
+mod producers;
+mod read;
+mod replace;
+mod retention;
+mod retry;
+mod roll;
+mod segments;
+mod state;
+mod tiering;
+mod truncate;
+mod watermark;
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use alluvium_node::LogConfig;
+use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_recovery::{CompletedTxn, LeaderEpochCache, LoadReport, ProducerState, SnapshotDir};
+use alluvium_segment::{ActiveSegment, PartitionDir, SegmentError};
+use alluvium_sparse_index::AbortedTxn;
+
+use crate::notify::Notifier;
+use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
+use crate::{Background, Changed, Clock, LogVersion, OffsetKeeper, TaskKind};
+
+pub use append::{Appended, LeaderRequest};
+pub use close::Closed;
+pub use commit::Durability;
+pub use error::{AppendError, LogError};
+pub use health::{DirHealth, ShortagePolicy};
+pub use in_flight::InFlight;
+pub use lookup::{FoundOffset, OffsetQuery};
+pub use options::LogOptions;
+pub use position::{LogPosition, Place};
+pub use read::{AbortedTransaction, Fetched, Isolation};
+pub use replace::CleaningView;
+pub use state::LogState;
+pub use truncate::check_truncation;
+
+use close::DropGuard;
+use commit::Commits;
+use effects::Effects;
+use gap_state::Gaps;
+use layout::Layout;
+use pending_deletions::PendingDeletions;
+use retry::Retry;
+use segments::SegmentList;
+use state::StateStore;
+
+/// The log of one Kafka partition.
+///
+/// Clones are cheap and share the same log. Writers are serialized by a lock. Readers never block:
+/// they hold an immutable segment list and keep the files they read open, even if those are deleted
+/// concurrently. Flushes after a roll and file deletions run outside the writer lock, on the log's
+/// [`Background`] executor.
+///
+/// Dropping the last clone waits for running background tasks and saves the offsets, but does not
+/// flush. Call [`close`](Self::close) so that the next open can skip recovery.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log::{Isolation, LeaderRequest, Log};
+/// use alluvium_node::LogConfig;
+/// use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord};
+///
+/// let disk = tempfile::tempdir()?;
+/// let log = Log::open(disk.path().join("orders-0"), LogConfig::default())?;
+///
+/// let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+/// batch.append(&SimpleRecord::new().value(b"hello"))?;
+/// log.append_as_leader(&mut batch.finish()?.to_vec(), LeaderRequest::new(LeaderEpoch::new(0)))?;
+/// log.advance_high_watermark()?;
+///
+/// assert!(!log.read(Offset::new(0), 1 << 20, Isolation::HighWatermark, true)?.is_empty());
+/// log.close()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias = "UnifiedLog", alias = "LocalLog")]
+#[derive(Clone, Debug)]
+pub struct Log {
+    shared: Arc<Shared>,
+    _guard: Arc<DropGuard>,
+}
+
+/// State shared by readers and the writer.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    /// The directory name at the time the log was opened.
+    opened_as: String,
+    /// The new directory name of a promoted future replica.
+    renamed_to: OnceLock<String>,
+    dir: Arc<PartitionDir>,
+    config: ArcSwap<LogConfig>,
+    clock: Arc<dyn Clock>,
+    background: Arc<dyn Background>,
+    health: DirHealth,
+    lifecycle: AtomicU8,
+    /// Set after a failure that only recovery can repair. Makes the shutdown unclean.
+    needs_recovery: AtomicBool,
+    /// Whether the layout holds a change that a shortage interrupted.
+    is_interrupted: AtomicBool,
+    retry: Retry,
+    segments: ArcSwap<SegmentList>,
+    log_start: AtomicI64,
+    /// Upper bound for the checkpointed log start offset while a truncation is in progress.
+    log_start_limit: AtomicI64,
+    log_end: AtomicI64,
+    high_watermark: ArcSwap<LogPosition>,
+    first_unstable: ArcSwapOption<LogPosition>,
+    durability: Durability,
+    commits: Commits,
+    /// The offset below which everything is synced; `flush.messages` counts from here. Exceeds the
+    /// recovery point only while a transaction index entry is missing.
+    flushed: AtomicI64,
+    recovery_point: AtomicI64,
+    keeper: Option<Arc<dyn OffsetKeeper>>,
+    /// Set for a standalone log. Locked after the flush lock.
+    state: Option<Mutex<StateStore>>,
+    /// Whether the log stores its own config. In a managed log directory, the broker owns it.
+    stores_config: bool,
+    /// Whether recovery keeps corruption, and therefore needs a stored durable offset.
+    keeps_corruption: bool,
+    /// Whether the manager, instead of the last clone, waits for background tasks.
+    is_detached: AtomicBool,
+    load_report: LoadReport,
+    gaps: Gaps,
+    /// On the monotonic clock.
+    last_flush_ms: AtomicI64,
+    /// Whether a `flush.ms` timer is pending.
+    is_flush_scheduled: AtomicBool,
+    epochs: ArcSwap<LeaderEpochCache>,
+    layout: Mutex<Layout>,
+    writer: Mutex<Writer>,
+    /// The flush lock. Holds the paths of unsynced files written by recovery or a roll.
+    flushing: Mutex<Vec<PathBuf>>,
+    pending_deletions: PendingDeletions,
+    in_flight: Arc<InFlight>,
+    notifier: Arc<Notifier>,
+}
+
+/// State protected by the writer lock.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    /// `None` once the log is closed.
+    active: Option<ActiveSegment>,
+    /// The list visible to readers; see [`publish_segments`](Self::publish_segments).
+    segments: Arc<SegmentList>,
+    producers: ProducerState,
+    snapshots: SnapshotDir,
+    /// Offsets of producer snapshots that are not yet synced.
+    unsynced_snapshots: Vec<Offset>,
+    epochs: LeaderEpochCache,
+    /// Completed transactions whose index entry could not be written. They hold back the last
+    /// stable offset until recovery, even if producer state is reloaded from a snapshot.
+    unindexed: Vec<CompletedTxn>,
+    /// Index entries that a shortage deferred. They hold back the last stable offset until then.
+    deferred_aborts: VecDeque<AbortedTxn>,
+    /// The base offset of a roll that failed partway. The active segment accepts no more appends.
+    interrupted_roll: Option<Offset>,
+    /// Whether a shortage kept the last roll from writing its producer snapshot.
+    owes_snapshot: bool,
+    /// Whether a shortage interrupted a truncation. Appends must complete it first.
+    is_truncating: bool,
+    /// Whether a first unstable offset is currently published.
+    is_unstable_shown: bool,
+    /// Cached position lookup for the first unstable offset.
+    located_unstable: Option<(Offset, LogPosition)>,
+    jitter: Jitter,
+}
+
+impl Log {
+    /// Returns the partition directory's name, usually `topic-partition`.
+    ///
+    /// A future replica's name ends in `-future` until it is promoted.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.shared.name()
+    }
+
+    /// Returns the partition directory.
+    #[must_use]
+    pub fn dir(&self) -> &Arc<PartitionDir> {
+        &self.shared.dir
+    }
+
+    /// Returns the current config.
+    #[must_use]
+    pub fn config(&self) -> LogConfig {
+        LogConfig::clone(&self.shared.config.load())
+    }
+
+    /// Replaces the config.
+    ///
+    /// Rolling, retention and validation use it immediately. Index settings apply from the next
+    /// segment.
+    ///
+    /// A tiered log stays tiered while it is open.
+    pub fn set_config(&self, config: LogConfig) {
+        let config = self.effective_config(config);
+        let flush_ms = config.flush_ms();
+        let previous = self.shared.config.swap(Arc::new(config));
+        drop(self.shared.defer(TaskKind::Checkpoint, self.shared.store_config()));
+        if flush_ms < previous.flush_ms() {
+            // A pending timer would fire too late.
+            self.shared.is_flush_scheduled.store(false, Ordering::Release);
+            effects::schedule_flush(&self.shared);
+        }
+    }
+
+    /// Returns the config that [`set_config`](Self::set_config) would put in effect.
+    pub(crate) fn effective_config(&self, config: LogConfig) -> LogConfig {
+        if self.shared.is_tiered() { config.tiered() } else { config }
+    }
+
+    /// Returns what recovery found and repaired when the log was opened.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use alluvium_log::Log;
+    /// # use alluvium_node::LogConfig;
+    /// # let disk = tempfile::tempdir()?;
+    /// let log = Log::open(disk.path().join("orders-0"), LogConfig::default())?;
+    /// for file in log.load_report().quarantined() {
+    ///     eprintln!("recovery moved {} bytes to {}", file.bytes, file.name);
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn load_report(&self) -> &LoadReport {
+        &self.shared.load_report
+    }
+
+    /// Returns the first offset that can be read from this disk.
+    ///
+    /// Exceeds the [log start offset](Self::log_start_offset) if older segments are in remote
+    /// storage.
+    #[must_use]
+    pub fn local_log_start_offset(&self) -> Offset {
+        self.shared.local_log_start()
+    }
+
+    /// Returns the log start offset: the first offset that has not been deleted.
+    #[must_use]
+    pub fn log_start_offset(&self) -> Offset {
+        self.shared.log_start()
+    }
+
+    /// Returns the log start offset to checkpoint, allowing for a truncation in progress.
+    pub(crate) fn log_start_to_checkpoint(&self) -> Option<Offset> {
+        // Load the limit first: a truncation moves the log start offset before it lifts the limit.
+        let limit = self.shared.log_start_limit.load(Ordering::Acquire);
+        let start = self.shared.log_start().min(Offset::new(limit));
+        self.shared.needs_log_start_entry(start).then_some(start)
+    }
+
+    /// Returns the offset that the next appended record will get.
+    #[must_use]
+    pub fn log_end_offset(&self) -> Offset {
+        self.shared.log_end()
+    }
+
+    /// Returns the offset below which records and indexes are durable.
+    ///
+    /// Recovery after an unclean shutdown starts here.
+    #[must_use]
+    pub fn recovery_point(&self) -> Offset {
+        Offset::new(self.shared.recovery_point.load(Ordering::Acquire))
+    }
+
+    /// Returns the base offset and size in bytes of each segment, oldest first.
+    #[must_use]
+    pub fn segments(&self) -> Vec<(Offset, u32)> {
+        let segments = self.shared.segments.load();
+        let of = |segment: &Arc<_>| -> (Offset, u32) {
+            let segment: &alluvium_segment::Segment = segment;
+            (segment.base_offset(), segment.size_bytes())
+        };
+        segments.all().map(of).collect()
+    }
+
+    /// Returns the number of segments, including the active one.
+    #[must_use]
+    pub fn segment_count(&self) -> usize {
+        self.shared.segments.load().len()
+    }
+
+    /// Returns the total size of all segments, excluding indexes.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.shared.segments.load().size_bytes()
+    }
+
+    /// Returns the latest leader epoch, if any.
+    #[must_use]
+    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        self.shared.epochs.load().latest().map(|entry| entry.epoch)
+    }
+
+    /// Returns a counter that advances on append, truncation and close, and when the high watermark
+    /// or log start offset moves.
+    ///
+    /// To long-poll, take the version before reading and wait on it if the read is empty.
+    #[must_use]
+    pub fn version(&self) -> LogVersion {
+        self.shared.notifier.version()
+    }
+
+    /// Blocks until the log changes after `seen` or the deadline passes. Returns whether it
+    /// changed.
+    #[must_use]
+    pub fn wait_for_change(&self, seen: LogVersion, deadline: Option<Instant>) -> bool {
+        self.shared.notifier.wait(seen, deadline)
+    }
+
+    /// Returns a runtime-independent future that resolves once the log changes after `seen`.
+    pub fn changed(&self, seen: LogVersion) -> Changed {
+        Changed::new(Arc::clone(&self.shared.notifier), seen)
+    }
+
+    /// Renames a future replica on promotion. Must succeed at most once.
+    pub(crate) fn take_name(&self, name: String) -> Result<(), SegmentError> {
+        self.shared.dir.rename(&name)?;
+        self.shared.renamed_to.get_or_init(|| name);
+        Ok(())
+    }
+}
+
+impl Shared {
+    fn name(&self) -> &str {
+        self.renamed_to.get().unwrap_or(&self.opened_as)
+    }
+
+    fn log_start(&self) -> Offset {
+        Offset::new(self.log_start.load(Ordering::Acquire))
+    }
+
+    fn local_log_start(&self) -> Offset {
+        self.log_start().max(self.segments.load().first().base_offset())
+    }
+
+    fn is_tiered(&self) -> bool {
+        self.config.load().remote_storage()
+    }
+
+    /// Returns whether `start` needs a checkpoint entry, because the segments do not imply it.
+    fn needs_log_start_entry(&self, start: Offset) -> bool {
+        self.is_tiered() || start > self.segments.load().first().base_offset()
+    }
+
+    fn log_end(&self) -> Offset {
+        Offset::new(self.log_end.load(Ordering::Acquire))
+    }
+
+    /// Fails if the log is closed or its log directory is offline.
+    fn check_open(&self) -> Result<(), LogError> {
+        self.health.check()?;
+        if self.lifecycle.load(Ordering::Acquire) == OPEN {
+            return Ok(());
+        }
+        Err(LogError::Closed { path: self.dir.path() })
+    }
+
+    /// Takes the log directory offline after a disk failure or a partially applied change, and
+    /// returns the resulting `Offline` error.
+    fn disk_failed(&self, error: LogError) -> LogError {
+        let reason = Arc::new(error);
+        self.needs_recovery.store(true, Ordering::Release);
+        self.health.fail(&reason);
+        self.notifier.notify();
+        LogError::Offline { path: self.health.dir().to_path_buf(), source: reason }
+    }
+}
+
+impl Writer {
+    fn new(
+        active: ActiveSegment,
+        segments: Arc<SegmentList>,
+        (producers, snapshots, epochs): (ProducerState, SnapshotDir, LeaderEpochCache),
+        jitter: Jitter,
+    ) -> Self {
+        Self {
+            active: Some(active),
+            segments,
+            producers,
+            snapshots,
+            unsynced_snapshots: Vec::new(),
+            epochs,
+            unindexed: Vec::new(),
+            deferred_aborts: VecDeque::new(),
+            interrupted_roll: None,
+            owes_snapshot: false,
+            is_truncating: false,
+            is_unstable_shown: false,
+            located_unstable: None,
+            jitter,
+        }
+    }
+}
+
+/// Non-cryptographic random number generator for roll jitter.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Jitter(u64);
+
+impl Jitter {
+    fn new(seed: u64) -> Self {
+        Self(seed | 1)
+    }
+
+    /// Returns the next number (xorshift64*).
+    fn next(&mut self) -> u32 {
+        self.0 ^= self.0 >> 12;
+        self.0 ^= self.0 << 25;
+        self.0 ^= self.0 >> 27;
+        let [.., a, b, c, d] =
+            self.0.wrapping_mul(0x2545_f491_4f6c_dd1d).rotate_left(32).to_be_bytes();
+        u32::from_be_bytes([a, b, c, d])
+    }
+}
+
+const OPEN: u8 = 0;
+const CLOSED: u8 = 1;

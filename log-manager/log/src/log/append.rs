@@ -1,0 +1,428 @@
+//! Leader and follower appends.
+
+use std::io::ErrorKind;
+use std::sync::atomic::Ordering;
+
+use alluvium_node::LogConfig;
+use alluvium_platform::blocking;
+use alluvium_record_format::{Batch, Entries, Entry, LeaderEpoch, Offset, Position, Timestamp};
+use alluvium_recovery as recovery;
+use alluvium_recovery::{
+    AppendRequest, BatchPlace, PreparedAppend, ProducerBatch, VerificationGuard,
+};
+use alluvium_segment::SegmentError;
+use alluvium_validation::{
+    AppendOrigin, LeaderAppend, Prepared, ValidationError, analyze_replicated,
+};
+
+use super::effects::schedule_flush;
+use super::epochs::check_epoch;
+use super::{AppendError, Durability, Effects, Log, LogError, Shared, Writer};
+use crate::sync::MutexGuard;
+
+/// The leader epoch and origin of a leader append.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct LeaderRequest {
+    leader_epoch: LeaderEpoch,
+    origin: AppendOrigin,
+    transaction_version: Option<i16>,
+    verification_guard: Option<VerificationGuard>,
+}
+
+impl LeaderRequest {
+    /// Creates a request for a client append in `leader_epoch`.
+    pub const fn new(leader_epoch: LeaderEpoch) -> Self {
+        Self {
+            leader_epoch,
+            origin: AppendOrigin::Client,
+            transaction_version: None,
+            verification_guard: None,
+        }
+    }
+
+    /// Marks the append as a coordinator's, using the given transaction protocol version.
+    pub const fn coordinator(mut self, transaction_version: i16) -> Self {
+        self.origin = AppendOrigin::Coordinator;
+        self.transaction_version = Some(transaction_version);
+        self
+    }
+
+    /// Sets the guard returned by [`Log::start_verification`].
+    pub const fn verification_guard(mut self, guard: VerificationGuard) -> Self {
+        self.verification_guard = Some(guard);
+        self
+    }
+}
+
+/// The result of an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[doc(alias = "LogAppendInfo")]
+pub struct Appended {
+    /// The offset of the first record, or `None` if nothing was appended.
+    pub first_offset: Option<Offset>,
+    /// The offset of the last record, or `None` if nothing was appended.
+    pub last_offset: Option<Offset>,
+    /// The largest record timestamp.
+    pub max_timestamp: Option<Timestamp>,
+    /// The timestamp assigned under `LogAppendTime`. For a duplicate, the original's timestamp.
+    pub log_append_time: Option<Timestamp>,
+    /// Whether this was a retry of an earlier append, in which case nothing was written.
+    pub is_duplicate: bool,
+    /// The offset below which everything was durable when the append returned.
+    pub durable_offset: Offset,
+}
+
+impl Appended {
+    /// Returns the result for input without a complete batch.
+    fn nothing(shared: &Shared) -> Self {
+        Self {
+            first_offset: None,
+            last_offset: None,
+            max_timestamp: None,
+            log_append_time: None,
+            is_duplicate: false,
+            durable_offset: shared.commits.durable(),
+        }
+    }
+}
+
+impl Log {
+    /// Validates a batch from a client or coordinator, assigns offsets and appends it.
+    ///
+    /// `batches` is modified in place; see [`Prepared::check`]. Only producer checks run under the
+    /// writer lock. A retry of one of the producer's last five batches returns the original offsets
+    /// and writes nothing.
+    ///
+    /// The append is atomic for readers. A failed append changes no records, but as in Kafka it may
+    /// record the epoch and roll a segment. A trailing partial batch is ignored; without a complete
+    /// batch, `first_offset` is `None`.
+    ///
+    /// Source: `UnifiedLog.appendAsLeader` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first failed check, or [`AppendError::Log`] for an I/O failure or negative
+    /// epoch.
+    pub fn append_as_leader(
+        &self,
+        batches: &mut [u8],
+        request: LeaderRequest,
+    ) -> Result<Appended, AppendError> {
+        let shared = &*self.shared;
+        shared.check_open()?;
+        check_epoch(request.leader_epoch)?;
+        let config = shared.config.load();
+        let now = shared.clock.now();
+        let append = LeaderAppend::new(request.leader_epoch, now).origin(request.origin);
+        let Some(mut prepared) = Prepared::check(batches, &config, append)? else {
+            return Ok(Appended::nothing(shared));
+        };
+        let (max_timestamp, log_append_time) = (prepared.max_timestamp(), prepared.append_time());
+        let mut effects = Effects::default();
+        let mut writer = self.lock_for_append()?;
+        let next_offset = shared.log_end();
+        let last_offset = last_of(next_offset, prepared.offset_count().into())?;
+        let batch = prepared.assign(next_offset)?;
+        let incoming = Incoming {
+            bytes: batch.bytes(),
+            only: Some(batch),
+            first_offset: next_offset,
+            last_offset,
+            max_timestamp,
+            now,
+            producers: request.producers(),
+        };
+        let written = writer.append(shared, &config, &incoming, &mut effects);
+        drop(writer);
+        self.after_append(
+            written,
+            effects,
+            Appended {
+                first_offset: Some(next_offset),
+                last_offset: Some(last_offset),
+                max_timestamp,
+                log_append_time,
+                ..Appended::nothing(shared)
+            },
+        )
+    }
+
+    /// Appends batches fetched from the leader, preserving offsets, timestamps and checksums.
+    ///
+    /// Offset gaps are allowed. Stops before the first batch with an epoch above `leader_epoch`,
+    /// and ignores a trailing partial batch. A batch without an epoch continues the previous epoch.
+    /// Legacy message formats are rejected.
+    ///
+    /// Source: `UnifiedLog.appendAsFollower` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first failed check, or [`AppendError::Log`] for an I/O failure.
+    pub fn append_as_follower(
+        &self,
+        batches: &[u8],
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Appended, AppendError> {
+        self.append_given(batches, leader_epoch, AppendOrigin::Replication)
+    }
+
+    /// Appends a Raft leader's batches, preserving their offsets and epoch.
+    ///
+    /// Unlike a follower append, this enforces `max.message.bytes`.
+    ///
+    /// Source: `UnifiedLog.appendAsLeader` with `AppendOrigin.RAFT_LEADER` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// See [`append_as_follower`](Self::append_as_follower). Also rejects a negative epoch, a batch
+    /// from another epoch (`InvalidBatch::LeaderEpoch`) and an oversized batch (`BatchTooLarge`).
+    pub fn append_as_raft_leader(
+        &self,
+        batches: &[u8],
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Appended, AppendError> {
+        check_epoch(leader_epoch)?;
+        self.append_given(batches, leader_epoch, AppendOrigin::RaftLeader)
+    }
+
+    /// Appends batches with preassigned offsets.
+    fn append_given(
+        &self,
+        batches: &[u8],
+        leader_epoch: LeaderEpoch,
+        origin: AppendOrigin,
+    ) -> Result<Appended, AppendError> {
+        let shared = &*self.shared;
+        shared.check_open()?;
+        let config = shared.config.load();
+        let analysis =
+            analyze_replicated(batches, leader_epoch, origin, config.max_message_bytes())?;
+        let Some(first_offset) = analysis.first_offset else {
+            return Ok(Appended::nothing(shared));
+        };
+        let max_timestamp =
+            (analysis.max_timestamp != -1).then_some(Timestamp::new(analysis.max_timestamp));
+        let incoming = Incoming {
+            bytes: &batches[..analysis.valid_bytes],
+            only: None,
+            first_offset,
+            last_offset: analysis.last_offset,
+            max_timestamp,
+            now: shared.clock.now(),
+            producers: AppendRequest::new(origin),
+        };
+        let mut effects = Effects::default();
+        let mut writer = self.lock_for_append()?;
+        let log_end_offset = shared.log_end();
+        // A corrupt batch's last offset can be below its base offset.
+        if first_offset.min(analysis.last_offset_of_first) < log_end_offset {
+            let last_offset = analysis.last_offset;
+            return Err(AppendError::BelowLogEnd { first_offset, last_offset, log_end_offset });
+        }
+        if analysis.last_offset == Offset::MAX {
+            return Err(AppendError::OffsetsExhausted { first_offset });
+        }
+        shared.note_skipped(log_end_offset..first_offset);
+        let written = writer.append(shared, &config, &incoming, &mut effects);
+        drop(writer);
+        self.after_append(
+            written,
+            effects,
+            Appended {
+                first_offset: Some(first_offset),
+                last_offset: Some(analysis.last_offset),
+                max_timestamp,
+                ..Appended::nothing(shared)
+            },
+        )
+    }
+
+    /// Takes the writer lock, after any step whose failure must precede the write.
+    fn lock_for_append(&self) -> Result<MutexGuard<'_, Writer>, LogError> {
+        if self.shared.durability == Durability::GroupCommit {
+            self.prepare_commit()?;
+        }
+        self.shared.lock_untruncated()
+    }
+
+    fn after_append(
+        &self,
+        written: Result<Written, AppendError>,
+        effects: Effects,
+        appended: Appended,
+    ) -> Result<Appended, AppendError> {
+        let shared = &self.shared;
+        effects.run(shared);
+        let (bytes, flush_due) = match written {
+            Ok(Written::Duplicate(first)) => return self.acknowledge_duplicate(&first, appended),
+            Ok(Written::Bytes { bytes, flush_due }) => (bytes, flush_due),
+            Err(error) => {
+                // The batches may have been written before a later step failed.
+                shared.notifier.notify();
+                return Err(error);
+            }
+        };
+        crate::metrics::appended(bytes);
+        shared.notifier.notify();
+        if flush_due {
+            blocking::run(|| shared.flush_after_append())?;
+        } else {
+            schedule_flush(shared);
+        }
+        let durable_offset = match (shared.durability, appended.last_offset) {
+            (Durability::GroupCommit, Some(last)) => shared.commit(offset_after(last, 1))?,
+            _ => shared.commits.durable(),
+        };
+        Ok(Appended { durable_offset, ..appended })
+    }
+
+    /// Returns the original offsets for a duplicate append.
+    fn acknowledge_duplicate(
+        &self,
+        first: &recovery::BatchMetadata,
+        appended: Appended,
+    ) -> Result<Appended, AppendError> {
+        let durable_offset = match self.shared.durability {
+            Durability::GroupCommit => self.shared.commit(offset_after(first.last_offset, 1))?,
+            Durability::PageCache => self.shared.commits.durable(),
+        };
+        Ok(Appended {
+            first_offset: Some(first.first_offset()),
+            last_offset: Some(first.last_offset),
+            log_append_time: Some(first.timestamp),
+            is_duplicate: true,
+            durable_offset,
+            ..appended
+        })
+    }
+}
+
+impl LeaderRequest {
+    fn producers(&self) -> AppendRequest {
+        let request = AppendRequest::new(self.origin).with_guard(self.verification_guard);
+        match self.transaction_version {
+            Some(version) => request.with_transaction_version(version),
+            None => request,
+        }
+    }
+}
+
+/// Validated batches with assigned offsets, ready to write.
+pub(super) struct Incoming<'a> {
+    pub(super) bytes: &'a [u8],
+    /// The parsed batch, if `bytes` is known to hold exactly one.
+    pub(super) only: Option<Batch<'a>>,
+    pub(super) first_offset: Offset,
+    pub(super) last_offset: Offset,
+    pub(super) max_timestamp: Option<Timestamp>,
+    pub(super) now: Timestamp,
+    producers: AppendRequest,
+}
+
+/// The outcome of the locked part of an append.
+enum Written {
+    Bytes { bytes: usize, flush_due: bool },
+    Duplicate(recovery::BatchMetadata),
+}
+
+impl Writer {
+    /// Runs the part of an append that needs the writer lock.
+    ///
+    /// Source: `UnifiedLog.append` in Kafka.
+    fn append(
+        &mut self,
+        shared: &Shared,
+        config: &LogConfig,
+        incoming: &Incoming<'_>,
+        effects: &mut Effects,
+    ) -> Result<Written, AppendError> {
+        self.note_epochs(shared, incoming, effects);
+        let size_bytes = incoming.bytes.len() as u64;
+        let max_bytes = config.roll_bytes();
+        if size_bytes > u64::from(max_bytes) {
+            return Err(AppendError::LargerThanSegment { size_bytes, max_bytes });
+        }
+        self.roll_for(shared, config, incoming, effects)?;
+        if self.owes_snapshot {
+            self.take_roll_snapshot()?;
+        }
+        let prepared = match self.check_producers(incoming)? {
+            recovery::Prepared::Append(prepared) => prepared,
+            recovery::Prepared::Duplicate(first) => return Ok(Written::Duplicate(first)),
+            _ => PreparedAppend::default(),
+        };
+        self.write(shared, incoming)?;
+        let next_offset = offset_after(incoming.last_offset, 1);
+        let old_end = shared.log_end();
+        shared.log_end.store(next_offset.get(), Ordering::Release);
+        self.segments.publish_end();
+        // The high watermark cannot exceed the previous log end offset.
+        if next_offset <= old_end {
+            self.cap_high_watermark(shared);
+        }
+        self.finish_producers(shared, prepared, next_offset, effects)?;
+        let unflushed = next_offset.get().saturating_sub(shared.flushed.load(Ordering::Acquire));
+        let flush_due = u64::try_from(unflushed).unwrap_or(0) >= config.flush_messages();
+        Ok(Written::Bytes { bytes: incoming.bytes.len(), flush_due })
+    }
+
+    /// Checks sequences, epochs and transactions without changing state.
+    fn check_producers(
+        &mut self,
+        incoming: &Incoming<'_>,
+    ) -> Result<recovery::Prepared, AppendError> {
+        if incoming.only.is_some_and(|batch| batch.header().producer_id().is_none()) {
+            return Ok(recovery::Prepared::Append(PreparedAppend::default()));
+        }
+        let active = self.active();
+        let (segment_base, size) = (active.segment().base_offset(), active.segment().size_bytes());
+        let mut damage = None;
+        let batches = batches_of(incoming.bytes).filter_map(|batch| {
+            let read = ProducerBatch::read(&batch).unwrap_or_else(|source| {
+                damage.get_or_insert(source);
+                None
+            });
+            let position = Position::new(size.saturating_add(batch.position().get()));
+            read.map(|read| read.at(BatchPlace::new(segment_base, position)))
+        });
+        let prepared = self.producers.prepare(&incoming.producers, batches);
+        if let Some(source) = damage {
+            return Err(ValidationError::unreadable(source).into());
+        }
+        prepared.map_err(|source| AppendError::Producer { source })
+    }
+
+    /// Writes the batches and their index entries. A failed write is rolled back.
+    fn write(&mut self, shared: &Shared, incoming: &Incoming<'_>) -> Result<(), AppendError> {
+        let Err(source) = self.active_mut().append(incoming.bytes) else { return Ok(()) };
+        let is_disk = match &source {
+            SegmentError::CutFailed { .. } | SegmentError::InDoubt { .. } => true,
+            SegmentError::Io { source, .. } => source.kind() == ErrorKind::ReadOnlyFilesystem,
+            _ => false,
+        };
+        let error = LogError::Segment { source };
+        Err(if is_disk { shared.disk_failed(error) } else { error }.into())
+    }
+}
+
+/// Iterates over the v2 batches in validated bytes.
+pub(super) fn batches_of(bytes: &[u8]) -> impl Iterator<Item = Batch<'_>> {
+    Entries::new(bytes, Position::new(0)).filter_map(|entry| match entry {
+        Ok(Entry::Batch(batch)) => Some(batch),
+        _ => None,
+    })
+}
+
+/// Returns the last of `count` offsets from `first_offset`. Fails if the next offset overflows.
+fn last_of(first_offset: Offset, count: i64) -> Result<Offset, AppendError> {
+    let next = first_offset.get().checked_add(count);
+    let last = next.map(|next| Offset::new(next.saturating_sub(1)));
+    last.ok_or(AppendError::OffsetsExhausted { first_offset })
+}
+
+/// Returns `offset + count`, saturating.
+pub(super) fn offset_after(offset: Offset, count: i64) -> Offset {
+    Offset::new(offset.get().saturating_add(count))
+}

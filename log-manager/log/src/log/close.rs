@@ -1,0 +1,171 @@
+//! Closing and abandoning a log.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use alluvium_record_format::Offset;
+use alluvium_segment::{Segment, SegmentError, Suffix};
+
+use super::append::offset_after;
+use super::{CLOSED, InFlight, Log, LogError, Shared, Writer};
+use crate::trace;
+
+/// The final offsets of a closed log, for callers that keep their own checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Closed {
+    /// The offset below which everything is durable.
+    pub recovery_point: Offset,
+    /// The log start offset.
+    pub log_start_offset: Offset,
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// Whether the next open can skip recovery.
+    pub clean: bool,
+}
+
+impl Log {
+    /// Shuts the log down cleanly: trims the active segment, flushes, and writes a producer
+    /// snapshot.
+    ///
+    /// Slices already returned by reads stay valid; later operations fail. Files awaiting deletion
+    /// are deleted after the next open. Waits for running background tasks, so the directory lock
+    /// is released as soon as all clones and slices are dropped.
+    ///
+    /// Source: `UnifiedLog.close` after `prepareForClose` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service. If a write or sync fails, the
+    /// log is still closed and the next open recovers it. After a [`Shortage`](alluvium_platform::Shortage),
+    /// the call succeeds if the records are durable, and the result is not [`Closed::clean`].
+    pub fn close(&self) -> Result<Closed, LogError> {
+        // If this fails again, recovery completes the change.
+        drop(self.shared.finish_interrupted());
+        let shared = &*self.shared;
+        let sealed = {
+            let mut writer = shared.writer.lock();
+            shared.check_open()?;
+            shared.lifecycle.store(CLOSED, Ordering::Release);
+            writer.seal_for_close(shared)
+        };
+        shared.settle_layout();
+        shared.pending_deletions.release();
+        shared.in_flight.refuse_and_wait();
+        shared.notifier.notify();
+        // Checked only now, so that background tasks stop even if sealing failed.
+        let clean = match sealed.and_then(|()| shared.write_final_state()) {
+            Err(error) if shared.health.tolerates(&error) => {
+                shared.commit(shared.log_end())?;
+                let error: &dyn std::error::Error = &error;
+                trace::warn!(log = shared.name(), error, "the next open will recover the log");
+                false
+            }
+            clean => clean?,
+        };
+        Ok(Closed {
+            recovery_point: Offset::new(shared.recovery_point.load(Ordering::Acquire)),
+            log_start_offset: shared.log_start(),
+            high_watermark: shared.high_watermark.load().offset,
+            clean,
+        })
+    }
+}
+
+impl Log {
+    /// Closes the log without writing, trimming or syncing, in preparation for deleting it.
+    ///
+    /// Preallocated space stays allocated. Waits for segment renames in progress.
+    pub fn abandon(&self) {
+        self.abandon_at_once();
+        self.shared.settle_layout();
+    }
+
+    /// Renames the directory and abandons the log. If the rename fails, the log is unchanged.
+    ///
+    /// Returns the segments, whose open files keep their space while a clone of the log exists.
+    pub(crate) fn abandon_as(&self, name: &str) -> Result<Vec<Weak<Segment>>, SegmentError> {
+        let writer = self.shared.writer.lock();
+        self.shared.dir.rename(name)?;
+        self.shared.lifecycle.store(CLOSED, Ordering::Release);
+        drop(writer);
+        self.abandon();
+        Ok(self.shared.segments.load().all().map(Arc::downgrade).collect())
+    }
+
+    /// Makes the caller responsible for waiting for background tasks, so that dropping the log
+    /// does not block on a failed disk.
+    pub(crate) fn detach_tasks(&self) -> Arc<InFlight> {
+        self.shared.is_detached.store(true, Ordering::Release);
+        Arc::clone(&self.shared.in_flight)
+    }
+
+    /// Abandons a log on a failed disk without taking the layout lock. Its holder may be waiting
+    /// for a checkpoint, which in turn waits for locks that the caller holds.
+    pub(crate) fn abandon_at_once(&self) {
+        let shared = &*self.shared;
+        shared.lifecycle.store(CLOSED, Ordering::Release);
+        shared.needs_recovery.store(true, Ordering::Release);
+        drop(shared.writer.lock().active.take());
+        shared.pending_deletions.release();
+        shared.in_flight.refuse();
+        shared.notifier.notify();
+    }
+}
+
+impl Shared {
+    /// Flushes a sealed log and saves its state. Returns whether the next open can skip recovery.
+    fn write_final_state(&self) -> Result<bool, LogError> {
+        let end = self.log_end();
+        if self.is_interrupted.load(Ordering::Acquire) {
+            // The producer state may not match the segments.
+            return self.commit(end).map(|_| false);
+        }
+        self.flush(offset_after(end, 1), end)?;
+        {
+            let writer = &mut *self.writer.lock();
+            writer.producers.take_snapshot(&mut writer.snapshots, true)?;
+        }
+        // Kafka assumes that a cleanly closed log without a snapshot has no producers.
+        self.sync_names()?;
+        self.retire_durable_offset();
+        let clean = !self.needs_recovery.load(Ordering::Acquire);
+        self.save_closed_state(clean).map(|()| clean)
+    }
+}
+
+impl Writer {
+    fn seal_for_close(&mut self, shared: &Shared) -> Result<(), LogError> {
+        let Some(active) = self.active.take() else { return Ok(()) };
+        self.remove_unused_segment(shared)?;
+        if self.interrupted_roll == Some(active.segment().base_offset()) {
+            // The roll had renamed the empty segment in order to recreate it.
+            active.segment().rename(Suffix::None)?;
+        }
+        Ok(active.seal().map(drop)?)
+    }
+}
+
+/// Shared by the clones of a [`Log`] but not by its tasks. Ensures that no task still holds the
+/// directory once the last clone is dropped.
+pub(super) struct DropGuard(pub(super) Arc<Shared>);
+
+impl Drop for DropGuard {
+    fn drop(&mut self) {
+        if self.0.is_detached.load(Ordering::Acquire) {
+            return;
+        }
+        self.0.in_flight.refuse_and_wait();
+        // A panic may have interrupted a change.
+        if !std::thread::panicking() {
+            // A failure is logged when it takes the directory offline.
+            drop(self.0.save_state());
+        }
+    }
+}
+
+impl std::fmt::Debug for DropGuard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("DropGuard")
+    }
+}

@@ -1,0 +1,50 @@
+//! Stores the durable offset, so that recovery can tell corruption from a torn write.
+
+use alluvium_record_format::Offset;
+use alluvium_recovery::DurableOffset;
+
+use super::{LogError, Shared};
+use crate::trace;
+
+impl Shared {
+    /// Creates the file when the log is opened. An existing file may hold a higher offset.
+    pub(super) fn create_durable_offset(&self) {
+        let path = || self.dir.path().join(DurableOffset::FILE_NAME);
+        if self.keeps_corruption && matches!(path().try_exists(), Ok(false)) {
+            let _flushing = self.flushing.lock();
+            self.store_durable_offset();
+        }
+    }
+
+    /// Stores the durable offset after a sync. The caller holds the flush lock.
+    pub(super) fn store_durable_offset(&self) {
+        if !self.keeps_corruption {
+            return;
+        }
+        // A gap below the stored offset that is not in the ledger counts as a loss.
+        self.save_gaps();
+        if let Err(error) =
+            DurableOffset::write(self.dir.io(), &self.dir.path(), self.commits.durable())
+        {
+            // The previous offset is still a lower bound, and the next sync tries again.
+            trace::debug!(log = self.name(), %error, "cannot store the durable offset");
+        }
+    }
+
+    /// Deletes the stored durable offset ahead of a truncation to `offset`.
+    pub(super) fn lower_durable_offset(&self, offset: Offset) -> Result<(), LogError> {
+        if offset >= self.log_end() {
+            return Ok(());
+        }
+        DurableOffset::remove(self.dir.io(), &self.dir.path()).map_err(|error| self.failed(error))
+    }
+
+    /// Deletes the stored durable offset once the final producer snapshot records the log end.
+    /// Kafka and earlier releases would not lower it when they truncate the log.
+    pub(super) fn retire_durable_offset(&self) {
+        if self.keeps_corruption {
+            // If this fails, the file remains correct.
+            drop(self.dir.io().remove(&self.dir.path().join(DurableOffset::FILE_NAME)));
+        }
+    }
+}

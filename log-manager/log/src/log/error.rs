@@ -1,0 +1,273 @@
+//! Errors returned by a log.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_recovery::{FileError, LoadError, ProducerError};
+use alluvium_segment::{LockError, SegmentError};
+use alluvium_validation::{ErrorCode, ValidationError};
+
+/// An error from a log operation.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LogError {
+    /// The log is closed.
+    #[error("the log in {} is closed", path.display())]
+    #[non_exhaustive]
+    Closed {
+        /// The partition directory.
+        path: PathBuf,
+    },
+    /// The log directory is offline after a failure.
+    #[error("{} is offline", path.display())]
+    #[non_exhaustive]
+    Offline {
+        /// The log directory.
+        path: PathBuf,
+        /// The original failure.
+        source: Arc<LogError>,
+    },
+    /// A segment file is corrupt or inaccessible.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Segment {
+        /// The underlying error.
+        source: SegmentError,
+    },
+    /// A checkpoint, snapshot or metadata file is corrupt or inaccessible.
+    #[error(transparent)]
+    #[non_exhaustive]
+    File {
+        /// The underlying error.
+        source: FileError,
+    },
+    /// Loading or recovery failed.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Load {
+        /// The underlying error.
+        source: LoadError,
+    },
+    /// The partition directory cannot be used.
+    #[error("cannot use {} as a partition or log directory", path.display())]
+    #[non_exhaustive]
+    Directory {
+        /// The directory.
+        path: PathBuf,
+        /// The underlying error.
+        source: io::Error,
+    },
+    /// The log directory could not be locked.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Lock {
+        /// The underlying error.
+        source: LockError,
+    },
+    /// The offset is outside the log's current range.
+    #[error("offset {offset} is out of range ({min}..={max})")]
+    #[non_exhaustive]
+    OffsetOutOfRange {
+        /// The requested offset.
+        offset: Offset,
+        /// The smallest valid offset.
+        min: Offset,
+        /// The largest valid offset.
+        max: Offset,
+    },
+    /// The offset is an invalid argument, which indicates a bug in the caller.
+    #[error("offset {offset} is invalid; expected {min}..={max}")]
+    #[non_exhaustive]
+    IllegalOffset {
+        /// The requested offset.
+        offset: Offset,
+        /// The smallest valid offset.
+        min: Offset,
+        /// The largest valid offset.
+        max: Offset,
+    },
+    /// The leader epoch is negative.
+    #[error("leader epoch {epoch} is negative")]
+    #[non_exhaustive]
+    NegativeEpoch {
+        /// The rejected epoch.
+        epoch: LeaderEpoch,
+    },
+    /// A compact-only log does not support deleting records by offset.
+    #[error("records of a compacted log cannot be deleted by offset")]
+    NotDeletable,
+    /// The segments to replace are not consecutive sealed segments of the log.
+    #[error("the segments to replace in {} were changed concurrently", path.display())]
+    #[non_exhaustive]
+    SegmentsChanged {
+        /// The partition directory.
+        path: PathBuf,
+    },
+    /// A non-empty segment with this base offset already exists.
+    #[error("a segment with base offset {base} already exists")]
+    #[non_exhaustive]
+    SegmentExists {
+        /// The base offset.
+        base: Offset,
+    },
+    /// Compaction would hide lost records. Restore them, or accept the loss.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Missing {
+        /// The first lost range.
+        source: Box<crate::MissingOffsets>,
+    },
+}
+
+/// An error from an append.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AppendError {
+    /// The batches failed validation.
+    #[error("batch validation failed")]
+    #[non_exhaustive]
+    Refused {
+        /// The failed check.
+        source: ValidationError,
+    },
+    /// The batches are larger than a segment.
+    #[error("an append of {size_bytes} bytes exceeds the segment size of {max_bytes} bytes")]
+    #[non_exhaustive]
+    LargerThanSegment {
+        /// The size of the append.
+        size_bytes: u64,
+        /// The configured segment size.
+        max_bytes: u32,
+    },
+    /// The first batch has preassigned offsets below the log end offset.
+    #[error("append at offset {first_offset} is below the log end offset {log_end_offset}")]
+    #[non_exhaustive]
+    BelowLogEnd {
+        /// The first offset.
+        first_offset: Offset,
+        /// The last offset.
+        last_offset: Offset,
+        /// The log end offset.
+        log_end_offset: Offset,
+    },
+    /// The append would overflow the 64-bit offset range.
+    #[error("append at offset {first_offset} overflows the offset range")]
+    #[non_exhaustive]
+    OffsetsExhausted {
+        /// The first offset.
+        first_offset: Offset,
+    },
+    /// The producer's sequence, epoch or transaction state is invalid.
+    #[error("producer state validation failed")]
+    #[non_exhaustive]
+    Producer {
+        /// The underlying error.
+        source: ProducerError,
+    },
+    /// The log itself failed.
+    #[error(transparent)]
+    #[non_exhaustive]
+    Log {
+        /// The underlying error.
+        source: LogError,
+    },
+}
+
+impl LogError {
+    pub(crate) fn directory(
+        path: &Path,
+        cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+    ) -> Self {
+        Self::Directory { path: path.to_path_buf(), source: io::Error::other(cause) }
+    }
+
+    /// Returns whether the cause is a full disk or an exhausted quota.
+    #[must_use]
+    pub fn is_storage_full(&self) -> bool {
+        alluvium_platform::shortage::is_storage_full(self)
+    }
+
+    /// Returns whether the log directory is offline, so that every call fails until it is reopened.
+    #[must_use]
+    pub const fn must_reopen(&self) -> bool {
+        matches!(self, Self::Offline { .. })
+    }
+
+    /// Returns the Kafka protocol error code.
+    #[must_use]
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+            Self::NotDeletable => ErrorCode::PolicyViolation,
+            Self::Segment { source: SegmentError::Corrupt { .. } } => ErrorCode::CorruptMessage,
+            Self::Segment {
+                source:
+                    SegmentError::OffsetOverflow { .. }
+                    | SegmentError::OutOfOrder { .. }
+                    | SegmentError::TooLarge { .. },
+            }
+            | Self::IllegalOffset { .. }
+            | Self::NegativeEpoch { .. }
+            | Self::SegmentExists { .. }
+            | Self::SegmentsChanged { .. } => ErrorCode::UnknownServerError,
+            Self::Closed { .. }
+            | Self::Load { .. }
+            | Self::Directory { .. }
+            | Self::Lock { .. }
+            | Self::Offline { .. }
+            | Self::Segment { .. }
+            | Self::Missing { .. }
+            | Self::File { .. } => ErrorCode::KafkaStorageError,
+        }
+    }
+}
+
+impl AppendError {
+    /// Returns the Kafka protocol error code.
+    #[must_use]
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Refused { source } => source.code(),
+            Self::LargerThanSegment { .. } => ErrorCode::RecordListTooLarge,
+            Self::BelowLogEnd { .. } | Self::OffsetsExhausted { .. } => {
+                ErrorCode::UnknownServerError
+            }
+            Self::Producer { source } => match source {
+                ProducerError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
+                ProducerError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
+                ProducerError::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
+                ProducerError::TransactionCoordinatorFenced { .. } => {
+                    ErrorCode::TransactionCoordinatorFenced
+                }
+                _ => ErrorCode::UnknownServerError,
+            },
+            Self::Log { source } => source.code(),
+        }
+    }
+}
+
+impl From<LogError> for AppendError {
+    fn from(source: LogError) -> Self {
+        Self::Log { source }
+    }
+}
+
+impl From<ValidationError> for AppendError {
+    fn from(source: ValidationError) -> Self {
+        Self::Refused { source }
+    }
+}
+
+impl From<SegmentError> for LogError {
+    fn from(source: SegmentError) -> Self {
+        Self::Segment { source }
+    }
+}
+
+impl From<FileError> for LogError {
+    fn from(source: FileError) -> Self {
+        Self::File { source }
+    }
+}

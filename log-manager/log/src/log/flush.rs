@@ -1,0 +1,233 @@
+//! Flushing segments and advancing the recovery point.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use alluvium_record_format::Offset;
+use alluvium_recovery::SnapshotStore;
+use alluvium_segment::SegmentError;
+use tracing::Span;
+use tracing::field::Empty;
+
+use super::append::offset_after;
+use super::segments::bytes_of;
+use super::{Log, LogError, Shared, Writer};
+use crate::{TaskKind, trace};
+
+impl Log {
+    /// Flushes all records appended before the call and advances the recovery point.
+    ///
+    /// With `inclusive`, also syncs an empty active segment. Appends and reads continue
+    /// concurrently; flushes are serialized. After a failed transaction index write, the recovery
+    /// point stops advancing so that recovery rebuilds the entry.
+    ///
+    /// Source: `UnifiedLog.flush` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline` if the log is out of service. A failed sync takes the log
+    /// directory offline, because the data may be lost even if a later sync succeeds. After a
+    /// [`Shortage`](alluvium_platform::Shortage), the flush can be retried.
+    pub fn flush(&self, inclusive: bool) -> Result<(), LogError> {
+        self.shared.check_open()?;
+        let end = self.log_end_offset();
+        self.shared.flush(if inclusive { offset_after(end, 1) } else { end }, end)?;
+        self.shared.defer(TaskKind::Checkpoint, self.shared.save_state_if_due())
+    }
+}
+
+impl Log {
+    /// Flushes if `flush.ms` has elapsed since the last flush, and returns whether it had.
+    ///
+    /// Calling this is optional: an append also schedules a flush on the background executor.
+    ///
+    /// Source: `LogManager.flushDirtyLogs` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// See [`flush`](Self::flush).
+    pub fn flush_if_due(&self) -> Result<bool, LogError> {
+        let shared = &self.shared;
+        let now = shared.clock.monotonic_ms();
+        let waited = now.saturating_sub(shared.last_flush_ms.load(Ordering::Acquire));
+        // Use the absolute value, because a custom clock may step backwards.
+        let due = waited.unsigned_abs() >= shared.config.load().flush_ms();
+        if due {
+            self.flush(false)?;
+        }
+        Ok(due)
+    }
+}
+
+impl Shared {
+    /// Flushes everything below `offset`. After a shortage, still tries to make the batches
+    /// durable, which needs neither space nor a descriptor for each index.
+    pub(super) fn flush_or_commit(&self, offset: Offset) -> Result<(), LogError> {
+        let Err(error) = self.flush(offset, offset) else { return Ok(()) };
+        if self.health.tolerates(&error) {
+            self.commit(offset.min(self.log_end()))?;
+        }
+        Err(error)
+    }
+
+    /// Flushes for `flush.messages`. Succeeds once the batches are durable.
+    pub(super) fn flush_after_append(self: &Arc<Self>) -> Result<(), LogError> {
+        self.check_open()?;
+        let end = self.log_end();
+        self.defer(TaskKind::Flush, self.flush(end, end))?;
+        self.commit(end)?;
+        self.defer(TaskKind::Checkpoint, self.save_state_if_due())
+    }
+
+    /// Flushes everything appended before the call.
+    pub(super) fn flush_all(&self) -> Result<(), LogError> {
+        let end = self.log_end();
+        self.flush(end, end)
+    }
+
+    /// Makes the segments below `offset` durable, then moves the recovery point to
+    /// `new_recovery_point`.
+    pub(super) fn flush(&self, offset: Offset, new_recovery_point: Offset) -> Result<(), LogError> {
+        let mut unsynced = self.flushing.lock();
+        self.health.check()?;
+        self.save_gaps();
+        // Needed even without unflushed records: a snapshot may cover deleted segments.
+        self.sync_snapshots()?;
+        let before = Offset::new(self.flushed.load(Ordering::Acquire));
+        if offset <= before {
+            // The transaction that held back the recovery point may have been deleted.
+            self.raise_recovery_point(&self.writer.lock(), new_recovery_point.min(before));
+            return Ok(());
+        }
+        // Later appends may miss the syncs below. Earlier ones cannot be truncated, because
+        // truncation takes the flush lock.
+        let target = new_recovery_point.min(self.log_end());
+        self.writer.lock().index_deferred_aborts(self)?;
+        let started = Instant::now();
+        let span = self.flush_span(before, target).entered();
+        self.sync_files(&mut unsynced)?;
+        let segments = self.segments.load_full();
+        let dirty = segments.values(before, offset);
+        span.record("segments", dirty.clone().count()).record("bytes", bytes_of(dirty.clone()));
+        for segment in dirty {
+            match segment.flush() {
+                // A concurrently deleted segment needs no sync.
+                Ok(()) | Err(SegmentError::Gone { .. }) => {}
+                Err(source) => return Err(self.failed(source)),
+            }
+        }
+        self.sync_names()?;
+        self.write_epochs_locked()?;
+        let took = started.elapsed();
+        crate::metrics::flushed(took);
+        trace::debug!(log = self.name(), to = target.get(), ?took, "flushed");
+        self.raise_recovery_point(&self.writer.lock(), target);
+        self.flushed.fetch_max(target.get(), Ordering::AcqRel);
+        self.commits.raise(target);
+        self.store_durable_offset();
+        self.last_flush_ms.store(self.clock.monotonic_ms(), Ordering::Release);
+        Ok(())
+    }
+
+    /// Moves the recovery point up to `target`, below which everything is synced.
+    fn raise_recovery_point(&self, writer: &Writer, target: Offset) {
+        // Recovery must see unindexed transactions, so the recovery point stays below them. They
+        // are recorded under the writer lock, which is held here. Those below the log start offset
+        // no longer matter.
+        let start = self.log_start();
+        if writer.unindexed.iter().all(|txn| txn.last_offset < start)
+            && writer.deferred_aborts.iter().all(|txn| txn.last_offset >= target)
+        {
+            self.recovery_point.fetch_max(target.get(), Ordering::AcqRel);
+        }
+    }
+
+    fn flush_span(&self, from: Offset, to: Offset) -> Span {
+        let (from, to) = (from.get(), to.get());
+        trace::info_span!("flush", log = self.name(), from, to, segments = Empty, bytes = Empty)
+    }
+
+    /// Syncs producer snapshots, so that the records they cover can be deleted.
+    pub(super) fn sync_producer_state(&self) -> Result<(), LogError> {
+        let mut unsynced = self.flushing.lock();
+        self.health.check()?;
+        if self.sync_snapshots()? || !unsynced.is_empty() {
+            self.sync_files(&mut unsynced)?;
+            self.sync_names()?;
+        }
+        Ok(())
+    }
+
+    /// Fsyncs the directory before all older segments are deleted. If a crash left no segment, the
+    /// log would restart at offset 0.
+    pub(super) fn sync_new_segment_entry(&self) -> Result<(), LogError> {
+        let _guard = self.flushing.lock();
+        self.health.check()?;
+        self.sync_names()
+    }
+
+    /// Syncs the snapshots written by rolls. Returns whether there were any.
+    fn sync_snapshots(&self) -> Result<bool, LogError> {
+        let mut writer = self.writer.lock();
+        let offsets = std::mem::take(&mut writer.unsynced_snapshots);
+        let there = offsets.iter().filter(|offset| writer.snapshots.offsets().contains(offset));
+        let paths = there.map(|offset| writer.snapshots.path(*offset));
+        let mut snapshots: Vec<_> = paths.collect();
+        drop(writer);
+        if snapshots.is_empty() {
+            return Ok(false);
+        }
+        // Later calls find no pending snapshots and assume durable directory entries.
+        let synced = self.sync_files(&mut snapshots).and_then(|()| self.sync_names());
+        synced.inspect_err(|_| self.writer.lock().unsynced_snapshots.extend(offsets))?;
+        Ok(true)
+    }
+
+    /// Syncs and drains `files`, skipping any that were deleted.
+    pub(super) fn sync_files(&self, files: &mut Vec<PathBuf>) -> Result<(), LogError> {
+        let io = self.dir.io();
+        while let Some(path) = files.last() {
+            let name = path.file_name().unwrap_or_default();
+            let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
+            let synced = self.by_path(is_gone, |dir| {
+                let path = dir.join(name);
+                io.open(&path, true).and_then(|file| io.sync(&file, &|| path.clone()))
+            });
+            match synced {
+                Err(source) if source.kind() != ErrorKind::NotFound => {
+                    return Err(self.failed(LogError::Directory { path: path.clone(), source }));
+                }
+                _ => drop(files.pop()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs `work` on the directory's path, and retries if the directory was renamed concurrently.
+    /// A future replica keeps being written while it is promoted.
+    pub(super) fn by_path<E>(
+        &self,
+        is_gone: impl Fn(&E) -> bool,
+        work: impl Fn(&Path) -> Result<(), E>,
+    ) -> Result<(), E> {
+        loop {
+            let path = self.dir.path();
+            match work(&path) {
+                Err(error) if is_gone(&error) && self.dir.path() != path => {}
+                done => return done,
+            }
+        }
+    }
+
+    /// Fsyncs the partition directory if its entries changed.
+    pub(super) fn sync_names(&self) -> Result<(), LogError> {
+        match self.dir.sync_names() {
+            Ok(()) | Err(SegmentError::Gone { .. }) => Ok(()),
+            Err(SegmentError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(()),
+            Err(source) => Err(self.failed(source)),
+        }
+    }
+}

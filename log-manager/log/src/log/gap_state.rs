@@ -1,0 +1,194 @@
+//! Keeps the gap ledger and the start file of an open log current.
+//!
+//! A failed write fails only a compaction. The next flush repeats it.
+
+use std::fs;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use alluvium_node::PartitionPath;
+use alluvium_record_format::Offset;
+use alluvium_recovery::{FileError, read_epochs};
+use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
+
+use super::{LogOptions, LogState, Shared};
+use crate::gaps::{Ledger, StartFile, flushed_offset};
+use crate::sync::Mutex;
+use crate::{MissingOffsets, trace};
+
+/// The gap evidence of an open log.
+#[derive(Debug)]
+pub(super) struct Gaps {
+    /// Never held during I/O, so readers and the writer can take it.
+    pub(super) current: Mutex<Current>,
+    /// The content of the files. Held while they are written, and taken before `current`.
+    pub(super) saved: Mutex<Saved>,
+    /// The start of the first leader epoch before recovery, if the log has a start file.
+    pub(super) first_epoch: Option<Offset>,
+    /// The flushed offset before recovery.
+    pub(super) flushed: Offset,
+    pub(super) found_at_open: OnceLock<Vec<MissingOffsets>>,
+    pub(super) end_at_open: OnceLock<Offset>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Current {
+    pub(super) ledger: Ledger,
+    /// The offset that belongs in the start file, or `None` if the log has none.
+    pub(super) start: Option<Offset>,
+    /// The result of the last search of the whole log.
+    pub(super) known: Option<Arc<[MissingOffsets]>>,
+}
+
+impl Current {
+    /// Sets the start to that of the first segment, or of the loss before it.
+    pub(super) fn set_start(&mut self, first: Offset) {
+        let lost = self.ledger.lost_start.as_ref().filter(|lost| lost.end == first);
+        self.start = Some(lost.map_or(first, |lost| lost.start));
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Saved {
+    pub(super) ledger: Ledger,
+    pub(super) file: Option<StartFile>,
+}
+
+impl Gaps {
+    /// Reads the evidence. Call this before recovery, which can rebuild the leader epochs.
+    pub(super) fn read(
+        io: &Io,
+        partition: &PartitionPath,
+        state: LogState,
+        options: &LogOptions,
+    ) -> Result<Self, FileError> {
+        let dir = partition.path();
+        let (stored, file) = (Ledger::read(io, dir)?, StartFile::read(io, dir)?);
+        let mut ledger = stored.clone();
+        // A power failure can keep a swap file and lose the ledger that was renamed before it.
+        if let Some(end) = (!state.clean).then(|| swap_bound(dir)).flatten()
+            && ledger.compacted_below < end
+        {
+            ledger.compacted_below = end;
+            // If this fails, the end of the startup repeats it.
+            drop(ledger.write(io, dir));
+        }
+        let first_epoch = match file.map(|_| read_epochs(io, dir)) {
+            Some(Err(error)) if error.damage().is_some() => None,
+            read => read.transpose()?.and_then(|epochs| Some(epochs.first()?.start_offset)),
+        };
+        Ok(Self {
+            current: Mutex::new(Current { ledger, ..Current::default() }),
+            saved: Mutex::new(Saved { ledger: stored, file }),
+            first_epoch,
+            flushed: match flushed_offset(io, partition, state)? {
+                // Power can fail before a manager's first checkpoint. A store syncs before it.
+                Offset::MAX if options.is_managed && !(state.clean || options.keep_corruption) => {
+                    state.recovery_point
+                }
+                _ if options.is_full_scan => Offset::MAX,
+                flushed => flushed,
+            },
+            found_at_open: OnceLock::new(),
+            end_at_open: OnceLock::new(),
+        })
+    }
+}
+
+/// Returns the base offset of the active segment, if recovery has a swap to complete.
+fn swap_bound(dir: &Path) -> Option<Offset> {
+    let names = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.file_name());
+    let names = names.filter_map(|name| SegmentFileName::parse(name.to_str()?));
+    let logs: Vec<_> = names.filter(|name| name.kind == FileKind::Log).collect();
+    let active = logs.iter().map(|name| name.offset).max();
+    active.filter(|_| logs.iter().any(|name| name.suffix == Suffix::Swap))
+}
+
+impl Shared {
+    /// Records the offsets that a follower append skips. Performs no I/O.
+    pub(super) fn note_skipped(&self, offsets: Range<Offset>) {
+        if !offsets.is_empty() {
+            self.gaps.current.lock().ledger.accept(offsets);
+        }
+    }
+
+    /// Records that the segments below `end` may be compacted. The record is durable after the next
+    /// directory fsync, which a swap performs before it deletes a segment.
+    pub(super) fn note_compaction(&self, end: Offset) -> Result<(), FileError> {
+        let saved = self.gaps.saved.lock();
+        let mut current = self.gaps.current.lock();
+        current.ledger.compacted_below = current.ledger.compacted_below.max(end);
+        current.known = None;
+        let ledger = (saved.ledger.compacted_below < end).then(|| current.ledger.clone());
+        drop(current);
+        ledger.map_or(Ok(()), |ledger| ledger.stage(self.dir.io(), &self.dir.path()))
+    }
+
+    /// Durably records that the first `count` segments are about to be deleted.
+    pub(super) fn note_deletion(&self, count: usize) {
+        let next = self.segments.load().all().nth(count).map(|next| next.base_offset());
+        // Local retention does not move the log start offset of a tiered log.
+        self.gaps.current.lock().ledger.lost_start.take_if(|lost| lost.end != self.log_start());
+        self.raise_start(next.unwrap_or_default());
+    }
+
+    /// Durably allows the first segment to start at `offset`.
+    pub(super) fn raise_start(&self, offset: Offset) {
+        let mut current = self.gaps.current.lock();
+        current.start = current.start.map(|start| start.max(offset));
+        drop(current);
+        self.save_gaps();
+    }
+
+    /// Records a truncation, which leaves a valid gap if it ends inside a batch. The caller holds
+    /// the writer lock.
+    pub(super) fn note_truncation(&self) {
+        let (segments, end) = (self.segments.load(), self.log_end());
+        // If the segment is unreadable, its reads fail regardless.
+        let written = segments.active().next_offset().unwrap_or(end);
+        let first = segments.first().base_offset();
+        let current = &mut *self.gaps.current.lock();
+        current.ledger.truncate(end);
+        current.ledger.accept(written..end);
+        current.ledger.lost_start.take_if(|lost| lost.end != first);
+        current.known = None;
+        if current.start.is_some() {
+            current.set_start(first);
+        }
+    }
+
+    /// Writes the files that are out of date, and logs a failure.
+    pub(super) fn save_gaps(&self) {
+        if let Err(error) = self.try_save_gaps() {
+            let error: &dyn std::error::Error = &error;
+            trace::warn!(log = self.name(), error, "cannot record the log's gaps; will retry");
+        }
+    }
+
+    pub(super) fn try_save_gaps(&self) -> Result<(), FileError> {
+        let mut saved = self.gaps.saved.lock();
+        let current = self.gaps.current.lock();
+        let ledger = (current.ledger != saved.ledger).then(|| current.ledger.clone());
+        let stored = saved.file.and_then(|file| file.start);
+        let start = current.start.filter(|start| Some(*start) != stored);
+        drop(current);
+        let io = self.dir.io();
+        let start_saved = start.map_or(Ok(()), |start| {
+            // After a crash, only a start that is too low would report a loss.
+            let (is_raised, dir) = (stored.is_some_and(|old| old < start), self.dir.path());
+            let written = StartFile::write(io, &dir, start, is_raised);
+            if written.is_ok() {
+                saved.file = Some(StartFile::at(start));
+            } else if is_raised && StartFile::remove(io, &dir).is_ok() {
+                saved.file = None;
+            }
+            written
+        });
+        if let Some(ledger) = ledger {
+            ledger.write(io, &self.dir.path())?;
+            saved.ledger = ledger;
+        }
+        start_saved
+    }
+}

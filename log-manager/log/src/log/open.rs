@@ -1,0 +1,236 @@
+//! Opening a log: locking, loading and recovery.
+
+use std::hash::{BuildHasher, RandomState};
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use alluvium_node::{LogConfig, PartitionPath};
+use alluvium_recovery::{LoadConfig, LoadReport, LoadedLog, Progress, load, sync_directory};
+use alluvium_segment::{
+    ActiveSegment, Birth, DirLock, FilePool, PartitionDir, PartitionDirName, ownership,
+};
+
+use super::gap_state::Gaps;
+use super::pending_deletions::PendingDeletions;
+use super::state::{StateStore, is_managed};
+use super::{
+    Commits, DirHealth, DropGuard, Durability, Effects, Jitter, Log, LogError, LogOptions,
+    LogPosition, LogState, OPEN, Retry, SegmentList, Shared, Writer,
+};
+use crate::sync::{ArcSwap, ArcSwapOption, AtomicBool, AtomicI64, AtomicU8, Mutex};
+use crate::{TaskKind, background, trace};
+
+impl Log {
+    /// Returns a builder for opening a log.
+    pub fn options() -> LogOptions {
+        LogOptions::new()
+    }
+
+    /// Opens or creates the log in a partition directory, and recovers it if necessary.
+    ///
+    /// Restores the recovery point, log start offset and high watermark. A cleanly closed log is
+    /// not rescanned. [`load_report`](Self::load_report) lists any repairs and quarantined data.
+    ///
+    /// # Errors
+    ///
+    /// See [`LogOptions::open`].
+    pub fn open(dir: impl AsRef<Path>, config: LogConfig) -> Result<Self, LogError> {
+        Self::options().config(config).open(dir)
+    }
+}
+
+impl LogOptions {
+    /// Opens or creates the log in a partition directory, and recovers it if necessary.
+    ///
+    /// The parent log directory stays locked until all clones of the log and all slices read from
+    /// it are dropped. Standalone logs in one process share that lock. In a directory of Kafka or
+    /// a `LogManager`, the log reads and updates its checkpoint entries and
+    /// removes the clean-shutdown marker, unless it has an [`offset_keeper`](Self::offset_keeper).
+    ///
+    /// # Errors
+    ///
+    /// Returns `Lock` if a broker uses the log directory, and `Segment` if the log is already
+    /// open. Returns `Directory` if `dir` cannot be created, or would have an invalid partition
+    /// name in a broker's log directory. Returns `Load` if recovery fails, and `File` or `Offline`
+    /// if the offsets cannot be read or saved.
+    pub fn open(self, dir: impl AsRef<Path>) -> Result<Log, LogError> {
+        self.open_with_progress(dir, &mut |_| ControlFlow::Continue(())).map(|(log, _)| log)
+    }
+
+    /// Like [`open`](Self::open), but reports recovery progress and returns the load report.
+    ///
+    /// `progress` can cancel recovery safely; the next open resumes it.
+    ///
+    /// # Errors
+    ///
+    /// See [`open`](Self::open).
+    pub fn open_with_progress(
+        self,
+        dir: impl AsRef<Path>,
+        progress: &mut dyn FnMut(Progress) -> ControlFlow<()>,
+    ) -> Result<(Log, LoadReport), LogError> {
+        let dir = dir.as_ref();
+        let directory = |source| LogError::Directory { path: dir.to_path_buf(), source };
+        let is_new = !dir.exists();
+        if is_new && let Some(parent) = dir.parent().filter(|it| !it.as_os_str().is_empty()) {
+            ownership::create_dir_all(parent).map_err(directory)?;
+        }
+        let path = PartitionPath::resolve(dir).map_err(|error| LogError::directory(dir, error))?;
+        if is_new && is_managed(path.log_dir()) {
+            check_name(&path)?;
+        }
+        let pool = self.pool.clone().unwrap_or_else(FilePool::for_this_process);
+        let lock = match &self.lock {
+            Some(lock) => lock.clone(),
+            None => DirLock::acquire_shared(path.log_dir(), pool.io())
+                .map_err(|source| LogError::Lock { source })?,
+        };
+        if !dir.is_dir() {
+            ownership::create_dir_all(dir).map_err(directory)?;
+            // Flushing a log does not sync its own directory entry.
+            sync_directory(pool.io(), path.log_dir())?;
+        }
+        let partition = PartitionDir::open(path.path(), &lock, &pool)?;
+        let config = self.resolve_config(&path)?;
+        let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
+        let gaps = Gaps::read(pool.io(), &path, state, &self)?;
+        let loaded = load(&partition, &self.load_config(&config, state), progress)
+            .map_err(|source| LogError::Load { source })?;
+        let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
+        // New appends must not land below the stored recovery point.
+        if loaded.recovery_point < state.recovery_point
+            && let Some(keeper) = &self.keeper
+            && let Err(source) = keeper.lower(loaded.recovery_point)
+        {
+            if health.tolerates(&source) {
+                return Err(source.into());
+            }
+            health.fail(&Arc::new(LogError::File { source }));
+            health.check()?;
+        }
+        let stores_config =
+            self.config.is_some() && self.owns_state() && !is_managed(path.log_dir());
+        let opening = Opening { partition, config, health, state, store, stores_config, gaps };
+        let log = self.start(opening, loaded)?;
+        log.shared.find_missing_at_open(state)?;
+        if log.shared.durability == Durability::GroupCommit {
+            // After a shortage, the first append tries again.
+            let synced = log.shared.sync_files(&mut log.shared.flushing.lock());
+            log.shared.defer(TaskKind::Flush, synced)?;
+        }
+        log.shared.save_state_or_defer()?;
+        drop(log.shared.defer(TaskKind::Checkpoint, log.shared.store_config()));
+        log.shared.create_durable_offset();
+        let report = log.load_report().clone();
+        for file in report.quarantined() {
+            let (log, bytes, file) = (log.name(), file.bytes, file.name);
+            trace::warn!(log, %file, bytes, "recovery quarantined data; see `alluvium salvage`");
+        }
+        Ok((log, report))
+    }
+
+    fn load_config(&self, config: &LogConfig, state: LogState) -> LoadConfig {
+        let disk_full = std::io::Error::from(std::io::ErrorKind::StorageFull);
+        LoadConfig::new(self.clock.now())
+            .segment(config.segment())
+            .tiered(config.remote_storage())
+            .rebuild_indexes(self.rebuild_indexes)
+            .keep_corruption(self.keep_corruption)
+            .defer_writes(self.health.as_ref().is_none_or(|health| health.tolerates(&disk_full)))
+            .producers(self.producers)
+            .scan(self.scan)
+            .clean_shutdown(state.clean)
+            .recovery_point(state.recovery_point)
+            .log_start_offset(state.log_start_offset)
+    }
+
+    fn start(self, opening: Opening, loaded: LoadedLog) -> Result<Log, LogError> {
+        let Opening { partition, config, health, state, store, stores_config, gaps } = opening;
+        let (dir, now) = (partition.path(), self.clock.now());
+        let monotonic_ms = self.clock.monotonic_ms();
+        let mut jitter = Jitter::new(RandomState::new().hash_one(&dir));
+        let jitter_ms = config.roll_jitter_ms(jitter.next());
+        let birth = Birth::at(now).roll_jitter_ms(i64::try_from(jitter_ms).unwrap_or(0));
+        let segments = Arc::new(SegmentList::new(&loaded.segments));
+        let local_start = loaded.log_start_offset.max(segments.first().base_offset());
+        let last = Arc::clone(segments.active());
+        let active = ActiveSegment::reopen(last, config.segment(), birth)?;
+        let mut effects = Effects::default();
+        if loaded.epochs.is_dirty() {
+            effects.write_epochs();
+        }
+        let deleted = loaded.deleted.iter().map(|name| partition.file_path(*name)).collect();
+        effects.delete(config.file_delete_delay_ms(), Vec::new(), deleted);
+        let unsynced = loaded.unsynced.iter().map(|name| partition.file_path(*name)).collect();
+        let epochs = ArcSwap::from_pointee(loaded.epochs.clone());
+        let writer_state = (loaded.producers, loaded.snapshots, loaded.epochs);
+        let shared = Arc::new(Shared {
+            opened_as: dir.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            renamed_to: OnceLock::new(),
+            dir: partition,
+            config: ArcSwap::from_pointee(config),
+            clock: self.clock,
+            background: self.background.unwrap_or_else(background::process_default),
+            health,
+            lifecycle: AtomicU8::new(OPEN),
+            needs_recovery: AtomicBool::new(false),
+            is_interrupted: AtomicBool::new(false),
+            retry: Retry::default(),
+            segments: ArcSwap::new(Arc::clone(&segments)),
+            log_start: AtomicI64::new(loaded.log_start_offset.get()),
+            log_start_limit: AtomicI64::new(i64::MAX),
+            log_end: AtomicI64::new(loaded.log_end_offset.get()),
+            high_watermark: ArcSwap::from_pointee(LogPosition::offset_only(local_start)),
+            first_unstable: ArcSwapOption::empty(),
+            durability: self.durability,
+            commits: Commits::new(loaded.recovery_point),
+            flushed: AtomicI64::new(loaded.recovery_point.get()),
+            recovery_point: AtomicI64::new(loaded.recovery_point.get()),
+            keeper: self.keeper,
+            state: store.map(Mutex::new),
+            stores_config,
+            keeps_corruption: self.keep_corruption,
+            is_detached: AtomicBool::new(false),
+            load_report: loaded.report,
+            gaps,
+            last_flush_ms: AtomicI64::new(monotonic_ms),
+            is_flush_scheduled: AtomicBool::new(false),
+            epochs,
+            layout: Mutex::default(),
+            writer: Mutex::new(Writer::new(active, segments, writer_state, jitter)),
+            flushing: Mutex::new(unsynced),
+            pending_deletions: PendingDeletions::default(),
+            in_flight: Arc::default(),
+            notifier: Arc::default(),
+        });
+        let mut writer = shared.writer.lock();
+        match state.high_watermark {
+            Some(offset) => drop(writer.set_high_watermark(&shared, offset)),
+            None => writer.publish_first_unstable(&shared),
+        }
+        drop(writer);
+        effects.run(&shared);
+        Ok(Log { _guard: Arc::new(DropGuard(Arc::clone(&shared))), shared })
+    }
+}
+
+/// Everything that is resolved before a log starts, other than its loaded segments.
+struct Opening {
+    partition: Arc<PartitionDir>,
+    config: LogConfig,
+    health: DirHealth,
+    state: LogState,
+    store: Option<StateStore>,
+    stores_config: bool,
+    gaps: Gaps,
+}
+
+/// Rejects a directory name that Kafka would not accept in its log directory.
+fn check_name(partition: &PartitionPath) -> Result<(), LogError> {
+    let path = partition.path();
+    match partition.name().map(PartitionDirName::validate) {
+        Some(checked) => checked.map_err(|error| LogError::directory(path, error)),
+        None => Err(LogError::directory(path, "expected a valid `topic-partition` name")),
+    }
+}

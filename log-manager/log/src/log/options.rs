@@ -1,0 +1,219 @@
+//! Options for opening a log.
+
+use std::sync::Arc;
+
+use alluvium_node::LogConfig;
+use alluvium_record_format::Offset;
+use alluvium_recovery::{ProducerStateConfig, ScanConfig};
+use alluvium_segment::{DirLock, FilePool};
+
+use super::{DirHealth, Durability, LogState};
+use crate::{Background, Clock, Closed, OffsetKeeper, SystemClock};
+
+/// Options for opening a log, created by [`Log::options`](crate::Log::options).
+///
+/// By default the log persists its own offsets; see [`LogState`]. A caller that sets
+/// [`clean`](Self::clean), [`recovery_point`](Self::recovery_point),
+/// [`after_close`](Self::after_close) or an [`offset_keeper`](Self::offset_keeper) takes over that
+/// job: no state file is created, though an existing one is kept current. Values set here
+/// override stored ones.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log::{Durability, Log};
+///
+/// let disk = tempfile::tempdir()?;
+/// let log = Log::options().durability(Durability::GroupCommit).open(disk.path().join("wal-0"))?;
+/// assert!(log.close()?.clean);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug)]
+#[must_use]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
+pub struct LogOptions {
+    pub(super) config: Option<LogConfig>,
+    recovery_point: Option<Offset>,
+    /// Whether the recovery point is a request to scan everything, and not a record of flushes.
+    pub(super) is_full_scan: bool,
+    pub(super) keeper: Option<Arc<dyn OffsetKeeper>>,
+    log_start_offset: Option<Offset>,
+    pub(super) high_watermark: Option<Offset>,
+    clean: Option<bool>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) background: Option<Arc<dyn Background>>,
+    pub(super) producers: ProducerStateConfig,
+    pub(super) scan: ScanConfig,
+    pub(super) rebuild_indexes: bool,
+    pub(super) keep_corruption: bool,
+    /// Whether a log manager opens the log, so that a missing checkpoint entry means no flush.
+    pub(crate) is_managed: bool,
+    pub(super) durability: Durability,
+    pub(super) lock: Option<DirLock>,
+    pub(super) health: Option<DirHealth>,
+    pub(super) pool: Option<Arc<FilePool>>,
+}
+
+impl LogOptions {
+    pub(super) fn new() -> Self {
+        Self {
+            config: None,
+            rebuild_indexes: false,
+            keep_corruption: false,
+            is_managed: false,
+            recovery_point: None,
+            is_full_scan: false,
+            keeper: None,
+            log_start_offset: None,
+            high_watermark: None,
+            clean: None,
+            clock: Arc::new(SystemClock),
+            background: None,
+            producers: ProducerStateConfig::new(),
+            scan: ScanConfig::new(),
+            durability: Durability::PageCache,
+            lock: None,
+            health: None,
+            pool: None,
+        }
+    }
+
+    /// Returns whether the log, not the caller, is responsible for persisting its offsets.
+    pub(super) const fn owns_state(&self) -> bool {
+        self.keeper.is_none() && self.clean.is_none() && self.recovery_point.is_none()
+    }
+
+    /// Returns `stored` with the caller's values applied.
+    pub(super) fn override_state(&self, stored: LogState) -> LogState {
+        LogState {
+            recovery_point: self.recovery_point.unwrap_or(stored.recovery_point),
+            log_start_offset: self.log_start_offset.unwrap_or(stored.log_start_offset),
+            high_watermark: self.high_watermark.or(stored.high_watermark),
+            // An explicit recovery point is a request to recover from there.
+            clean: self.clean.unwrap_or(stored.clean && self.recovery_point.is_none()),
+        }
+    }
+
+    /// Sets the offsets and the clean flag from a state that the caller has read.
+    pub fn state(mut self, state: LogState) -> Self {
+        self.high_watermark = state.high_watermark;
+        (self.recovery_point, self.is_full_scan) = (Some(state.recovery_point), false);
+        self.clean(state.clean).log_start_offset(state.log_start_offset)
+    }
+
+    /// Scans every segment and rewrites wrong or missing indexes. Never truncates flushed segments.
+    pub fn rebuild_indexes(mut self, rebuild: bool) -> Self {
+        self.rebuild_indexes = rebuild;
+        self
+    }
+
+    /// Sets whether recovery leaves corruption in synced data in place. Defaults to `false`.
+    ///
+    /// Choose this for a log without replicas. Reading a corrupt batch fails, later records stay
+    /// readable, and no offset is reused. By default the log is truncated, as in Kafka.
+    pub fn keep_corruption(mut self, keep: bool) -> Self {
+        self.keep_corruption = keep;
+        self
+    }
+
+    /// Sets the log's config. Defaults to the one that the [`Node`](alluvium_node::Node) resolves.
+    pub fn config(mut self, config: LogConfig) -> Self {
+        self.config = Some(config);
+        self
+    }
+
+    /// Sets the offsets and the clean flag from the result of the previous close.
+    pub fn after_close(mut self, closed: &Closed) -> Self {
+        self.recovery_point = Some(closed.recovery_point);
+        self.log_start_offset = Some(closed.log_start_offset);
+        self.high_watermark = Some(closed.high_watermark);
+        self.clean = Some(closed.clean);
+        self
+    }
+
+    /// Sets whether the log was closed cleanly, in which case recovery is skipped.
+    pub fn clean(mut self, clean: bool) -> Self {
+        self.clean = Some(clean);
+        self
+    }
+
+    /// Sets the checkpointed recovery point, where recovery starts.
+    ///
+    /// A caller that stores the recovery point must also set an
+    /// [`offset_keeper`](Self::offset_keeper), or lower the stored value before each truncation.
+    pub fn recovery_point(mut self, offset: Offset) -> Self {
+        self.recovery_point = Some(offset);
+        self.is_full_scan = offset.get() == 0;
+        self
+    }
+
+    /// Sets the caller's store for the recovery point and log start offset.
+    ///
+    /// The log notifies it before truncating. A truncation survives a power failure only if the
+    /// next recovery starts at or below the truncation offset.
+    pub fn offset_keeper(mut self, keeper: Arc<dyn OffsetKeeper>) -> Self {
+        self.keeper = Some(keeper);
+        self
+    }
+
+    /// Sets the checkpointed log start offset. The first segment's base offset is used if it is
+    /// larger, unless the log is tiered.
+    pub fn log_start_offset(mut self, offset: Offset) -> Self {
+        self.log_start_offset = Some(offset);
+        self
+    }
+
+    /// Sets the checkpointed high watermark. It is clamped to the log's offset range.
+    pub fn high_watermark(mut self, offset: Offset) -> Self {
+        self.high_watermark = Some(offset);
+        self
+    }
+
+    /// Sets the clock. Defaults to the system clock.
+    pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
+        self.clock = clock;
+        self
+    }
+
+    /// Sets the executor for background tasks. Defaults to one thread shared by the process.
+    pub fn background(mut self, background: Arc<dyn Background>) -> Self {
+        self.background = Some(background);
+        self
+    }
+
+    /// Sets the producer state config.
+    pub fn producers(mut self, config: ProducerStateConfig) -> Self {
+        self.producers = config;
+        self
+    }
+
+    /// Sets how recovery scans segments, including the number of threads.
+    pub fn scan(mut self, scan: ScanConfig) -> Self {
+        self.scan = scan;
+        self
+    }
+
+    /// Sets when appends become durable.
+    pub fn durability(mut self, durability: Durability) -> Self {
+        self.durability = durability;
+        self
+    }
+
+    /// Uses a log directory lock that the caller already holds.
+    pub fn lock(mut self, lock: DirLock) -> Self {
+        self.lock = Some(lock);
+        self
+    }
+
+    /// Shares failure state with the other logs in the log directory.
+    pub fn health(mut self, health: DirHealth) -> Self {
+        self.health = Some(health);
+        self
+    }
+
+    /// Sets the pool of open files, which should be shared by all logs in the process.
+    pub fn pool(mut self, pool: Arc<FilePool>) -> Self {
+        self.pool = Some(pool);
+        self
+    }
+}

@@ -1,0 +1,413 @@
+//! Applying retention and advancing the log start offset.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use alluvium_node::LogConfig;
+use alluvium_record_format::Offset;
+use alluvium_recovery::SnapshotDir;
+use alluvium_segment::{Segment, Suffix};
+use tracing::field::Empty;
+
+use super::segments::bytes_of;
+use super::{Effects, Log, LogError, SegmentList, Shared, Writer};
+use crate::retention::{RetentionFinding, RetentionRule, RetentionState, RuleEvaluator};
+use crate::{RetentionPlan, TaskKind, trace};
+
+impl Log {
+    /// Deletes the oldest segments that retention no longer keeps, and returns their number.
+    ///
+    /// Only whole segments below the high watermark are deleted. Their files are unlinked after
+    /// `file.delete.delay.ms`, and reads in progress continue. A compact-only log loses only
+    /// segments below the log start offset.
+    ///
+    /// A tiered log also loses only segments below the log start offset, because the others may not
+    /// have been uploaded.
+    ///
+    /// The deletions are durable on return, and a crash never leaves a readable gap. This costs one
+    /// directory fsync per segment. If more than three segments are deleted and an
+    /// [`OffsetKeeper`](crate::OffsetKeeper) stores the log start offset first, one fsync covers
+    /// all.
+    ///
+    /// Appends continue concurrently. Truncation and compaction swaps wait for at most 500
+    /// segments, and a close waits for one.
+    ///
+    /// Source: `UnifiedLog.deleteOldSegments` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed`, or `Segment` if timestamps cannot be read. A failed rename takes the log
+    /// directory `Offline`, unless the cause is a [`Shortage`](alluvium_platform::Shortage) that the
+    /// [`ShortagePolicy`](crate::ShortagePolicy) retries. Segments already deleted stay deleted.
+    pub fn delete_old_segments(&self) -> Result<usize, LogError> {
+        let config = self.config();
+        self.apply_retention(RetentionRule::of(&config), &config, None)
+    }
+
+    /// Applies `rules`. With `uploaded`, deletes only below it and keeps the log start offset.
+    pub(super) fn apply_retention(
+        &self,
+        rules: &[RetentionRule],
+        config: &LogConfig,
+        uploaded: Option<Offset>,
+    ) -> Result<usize, LogError> {
+        let shared = &self.shared;
+        let mut effects = Effects::default();
+        let deleted = shared.delete_old_segments(rules, config, uploaded, &mut effects);
+        effects.run(shared);
+        match &deleted {
+            Ok(count) => self.tasks().succeeded(TaskKind::Retention, self.name(), *count as u64),
+            Err(error) => shared.record_failure(TaskKind::Retention, error),
+        }
+        if !matches!(deleted, Ok(0)) {
+            shared.notifier.notify();
+            shared.save_state_or_defer()?;
+        }
+        deleted
+    }
+
+    /// Unlinks the files of deleted segments now, without waiting for `file.delete.delay.ms`.
+    ///
+    /// Reads in progress continue, and keep their file's space until they finish.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline`, or the shortage that kept a file from being unlinked.
+    pub fn delete_pending_files(&self) -> Result<(), LogError> {
+        let shared = &self.shared;
+        let _running = shared.in_flight.begin();
+        shared.check_open()?;
+        let pending = shared.pending_deletions.all();
+        pending.iter().try_for_each(|files| shared.unlink(files)).inspect_err(|error| {
+            if shared.health.tolerates(error) {
+                shared.schedule_retry();
+            }
+        })
+    }
+
+    /// Returns what [`delete_old_segments`](Self::delete_old_segments) would do with each segment
+    /// and why, without changing anything.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Segment` if timestamps cannot be read.
+    pub fn retention_plan(&self) -> Result<RetentionPlan, LogError> {
+        let shared = &self.shared;
+        let segments = shared.segments.load_full();
+        let state = shared.retention_state(None);
+        Ok(RetentionPlan::new(&segments.to_vec(), &shared.config.load(), state)?)
+    }
+
+    /// Advances the log start offset to `offset`, and returns whether it moved.
+    ///
+    /// The next [`delete_old_segments`](Self::delete_old_segments) deletes segments entirely below
+    /// it. If a shortage prevents storing the new offset, that is retried in the background.
+    ///
+    /// Source: `UnifiedLog.maybeIncrementLogStartOffset` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OffsetOutOfRange` if `offset` exceeds the high watermark. Returns `Closed` or
+    /// `Offline` if the log is out of service.
+    pub fn increment_log_start_offset(&self, offset: Offset) -> Result<bool, LogError> {
+        let shared = &self.shared;
+        let mut effects = Effects::default();
+        let mut writer = shared.lock_untruncated()?;
+        let moved = writer.increment_log_start(shared, offset, &mut effects);
+        drop(writer);
+        effects.run(shared);
+        if matches!(moved, Ok(true)) {
+            shared.notifier.notify();
+            shared.save_state_or_defer()?;
+        }
+        moved
+    }
+
+    /// Deletes the records below `offset`, or below the high watermark if it is `None`. Returns the
+    /// new log start offset.
+    ///
+    /// Source: `DeleteRecords` in Kafka's protocol, `ReplicaManager.deleteRecordsOnLocalLog`.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotDeletable` for a compact-only log, and `OffsetOutOfRange` if `offset` is
+    /// negative or exceeds the high watermark. Returns `Closed` or `Offline` if the log is out of
+    /// service.
+    pub fn delete_records(&self, offset: Option<Offset>) -> Result<Offset, LogError> {
+        let policy = self.shared.config.load().cleanup_policy();
+        if policy.compacts() && !policy.deletes() {
+            return Err(LogError::NotDeletable);
+        }
+        let max = self.high_watermark();
+        let offset = offset.unwrap_or(max);
+        if offset.get() < 0 || offset > max {
+            let min = self.log_start_offset();
+            return Err(LogError::OffsetOutOfRange { offset, min, max });
+        }
+        self.increment_log_start_offset(offset)?;
+        Ok(self.log_start_offset())
+    }
+}
+
+impl Writer {
+    fn increment_log_start(
+        &mut self,
+        shared: &Shared,
+        offset: Offset,
+        effects: &mut Effects,
+    ) -> Result<bool, LogError> {
+        let (min, max) = (shared.log_start(), shared.high_watermark.load().offset);
+        if offset > max {
+            return Err(LogError::OffsetOutOfRange { offset, min, max });
+        }
+        if offset <= min {
+            return Ok(false);
+        }
+        trace::info!(
+            log = shared.name(),
+            from = min.get(),
+            to = offset.get(),
+            "incremented log start offset"
+        );
+        self.raise_log_start(shared, offset);
+        if self.epochs.truncate_from_start(offset) {
+            self.publish_epochs(shared);
+            effects.write_epochs();
+        }
+        self.producers.on_log_start(offset, self.newest_snapshot());
+        self.publish_first_unstable(shared);
+        Ok(true)
+    }
+
+    /// Advances the log start offset past the first `count` segments, unless they are uploaded.
+    /// Returns them with their snapshots.
+    fn expire_first(
+        &mut self,
+        count: usize,
+        is_uploaded: bool,
+        shared: &Shared,
+        effects: &mut Effects,
+    ) -> Result<Expired, LogError> {
+        let segments = Arc::clone(&self.segments);
+        let mut all = segments.all();
+        let going: Vec<_> = all.by_ref().take(count).cloned().collect();
+        let new_start = all.next().map_or(shared.log_end(), |next| next.base_offset());
+        if !is_uploaded && new_start > shared.log_start() {
+            self.increment_log_start(shared, new_start, effects)?;
+        }
+        let snapshots = self.snapshots.take(going.iter().map(|segment| segment.base_offset()));
+        self.unsynced_snapshots.retain(|offset| *offset >= new_start);
+        Ok(Expired { segments: going, snapshots })
+    }
+}
+
+/// Segments below the log start offset, and their producer snapshots.
+struct Expired {
+    segments: Vec<Arc<Segment>>,
+    snapshots: SnapshotDir,
+}
+
+impl Shared {
+    /// Applies each retention rule in chunks. The writer lock is held only to move the log start
+    /// offset, to publish the list, and to re-evaluate a deletion that includes the active segment.
+    fn delete_old_segments(
+        &self,
+        rules: &[RetentionRule],
+        config: &LogConfig,
+        uploaded: Option<Offset>,
+        effects: &mut Effects,
+    ) -> Result<usize, LogError> {
+        let (name, segments, bytes) = (self.name(), Empty, Empty);
+        let span = trace::info_span!("retention", log = name, segments, bytes).entered();
+        let (mut deleted, mut deleted_bytes) = (0, 0);
+        for &rule in rules {
+            loop {
+                // Released after each chunk, so that a waiting truncation can proceed.
+                let layout = self.lock_layout(effects)?;
+                let gone = self.delete_for(rule, config, uploaded, effects)?;
+                drop(layout);
+                deleted += gone.len();
+                deleted_bytes += bytes_of(&gone);
+                if gone.len() < DELETE_CHUNK {
+                    break;
+                }
+            }
+        }
+        if deleted > 0 {
+            span.record("segments", deleted).record("bytes", deleted_bytes);
+        }
+        Ok(deleted)
+    }
+
+    /// Deletes and returns up to [`DELETE_CHUNK`] segments that have expired under `rule`.
+    fn delete_for(
+        &self,
+        rule: RetentionRule,
+        config: &LogConfig,
+        uploaded: Option<Offset>,
+        effects: &mut Effects,
+    ) -> Result<Vec<Arc<Segment>>, LogError> {
+        self.check_open()?;
+        let (segments, judged_at) = (self.segments.load_full(), self.retention_state(uploaded));
+        let mut count = self.count_for(rule, config, &segments, judged_at)?;
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let mut rolled = None;
+        let mut writer = self.writer.lock();
+        self.check_open()?;
+        let watermark = self.high_watermark.load().offset;
+        if count == segments.len() || watermark < judged_at.high_watermark {
+            // Re-evaluate: a concurrent append or a lowered high watermark may retain more.
+            let segments = Arc::clone(&writer.segments);
+            count = self.count_for(rule, config, &segments, self.retention_state(uploaded))?;
+            if count == 0 {
+                return Ok(Vec::new());
+            }
+            if count == segments.len() {
+                match writer.roll(self, config, None, effects) {
+                    Ok(_) => rolled = Some(Ok(())),
+                    // Deleting the sealed segments frees the space for the next attempt.
+                    Err(error) if count > 1 && self.health.tolerates(&error) => {
+                        (count, rolled) = (count - 1, Some(Err(error)));
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        trace::info!(log = self.name(), count, ?rule, "deleting old segments");
+        let mut leaving = writer.expire_first(count, uploaded.is_some(), self, effects)?;
+        drop(writer);
+        let deletes_all = matches!(rolled, Some(Ok(())));
+        let mut snapshots = Vec::new();
+        let (count, removed) = match self.prepare_deletion(count, deletes_all, uploaded.is_some()) {
+            Ok(is_start_kept) => self.rename_all(&mut leaving, is_start_kept, &mut snapshots),
+            Err(error) => (0, Err(error)),
+        };
+        let mut gone = leaving.segments;
+        gone.truncate(count);
+        let mut writer = self.writer.lock();
+        // The next pass deletes what is left, because it is below the log start offset.
+        writer.snapshots.restore(leaving.snapshots);
+        // Publish even after a failed rename, so that the list matches the disk.
+        let list = writer.segments.without_first(gone.len());
+        writer.publish_segments(self, list);
+        drop(writer);
+        crate::metrics::segments_deleted(gone.len());
+        effects.delete(config.file_delete_delay_ms(), gone.clone(), snapshots);
+        removed.and(rolled.unwrap_or(Ok(()))).map(|()| gone)
+    }
+
+    /// Makes durable what must outlive `count` segments. Returns whether the log start offset is.
+    fn prepare_deletion(
+        &self,
+        count: usize,
+        deletes_all: bool,
+        is_uploaded: bool,
+    ) -> Result<bool, LogError> {
+        // From here on, only the snapshots record the producers of these segments.
+        self.sync_producer_state()?;
+        if deletes_all {
+            self.sync_new_segment_entry()?;
+        }
+        self.note_deletion(count);
+        if is_uploaded {
+            // Recovery cannot rebuild the epochs of remote segments.
+            return self.write_epochs().map(|()| false);
+        }
+        self.keep_log_start(count)
+    }
+
+    /// Counts the oldest segments that have expired under `rule`, up to one chunk.
+    pub(super) fn count_for(
+        &self,
+        rule: RetentionRule,
+        config: &LogConfig,
+        segments: &SegmentList,
+        state: RetentionState,
+    ) -> Result<usize, LogError> {
+        let mut count = 0;
+        for found in RuleEvaluator::new(rule, config, state, segments.all()).take(DELETE_CHUNK) {
+            let found = found?;
+            warn_of_future(self, found);
+            if !found.lets_go() {
+                break;
+            }
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// Marks segments as deleted, oldest first, and collects the paths of their snapshots. Returns
+    /// how many can leave the list.
+    fn rename_all(
+        &self,
+        leaving: &mut Expired,
+        is_start_kept: bool,
+        snapshots: &mut Vec<PathBuf>,
+    ) -> (usize, Result<(), LogError>) {
+        let mut gone = 0;
+        let removed = leaving.segments.iter().try_for_each(|oldest| {
+            // Stop early if a close is waiting.
+            self.check_open()?;
+            if gone > 0 && !is_start_kept {
+                // Order the renames on disk, so that a crash cannot leave a gap.
+                self.sync_names()?;
+            }
+            let renamed = self.mark_deleted(oldest, &mut leaving.snapshots, snapshots);
+            renamed.map_err(|error| self.failed(error))?;
+            gone += 1;
+            Ok(())
+        });
+        // Sync before publishing the list. Checkpoints then omit the log start offset, so a segment
+        // that reappeared after a crash would be readable.
+        match self.sync_names() {
+            Err(error) if self.health.tolerates(&error) => (0, Err(error)),
+            synced => (gone, removed.and(synced)),
+        }
+    }
+
+    /// Checkpoints the log start offset if that saves syncs, or if the segments do not imply it, as
+    /// in a tiered log. Returns whether it did.
+    fn keep_log_start(&self, count: usize) -> Result<bool, LogError> {
+        let is_needed = count > MAX_UNCHECKPOINTED_DELETES || self.is_tiered();
+        let Some(keeper) = self.keeper.as_ref().filter(|_| is_needed) else { return Ok(false) };
+        let kept = keeper.keep_log_start(self.log_start());
+        kept.map_err(|source| self.failed(source))
+    }
+
+    /// Adds the `.deleted` suffix to a segment's files and its producer snapshot.
+    pub(super) fn mark_deleted(
+        &self,
+        segment: &Segment,
+        from: &mut SnapshotDir,
+        renamed: &mut Vec<PathBuf>,
+    ) -> Result<(), LogError> {
+        segment.rename(Suffix::Deleted)?;
+        let snapshot = from.mark_deleted(segment.base_offset())?;
+        renamed.extend(snapshot.map(|name| self.dir.file_path(name)));
+        Ok(())
+    }
+
+    pub(super) fn retention_state(&self, uploaded: Option<Offset>) -> RetentionState {
+        RetentionState::new(self.log_start(), self.log_end(), self.clock.now())
+            .high_watermark(self.high_watermark.load().offset.min(uploaded.unwrap_or(Offset::MAX)))
+    }
+}
+
+/// Warns about a future timestamp, which blocks retention of its segment and all later ones.
+fn warn_of_future(shared: &Shared, found: RetentionFinding) {
+    if let RetentionFinding::Ages { largest, .. } = found
+        && found.is_from_the_future()
+    {
+        let timestamp = largest.get();
+        trace::warn!(log = shared.name(), timestamp, "a future timestamp blocks retention");
+    }
+}
+
+/// Above this many segments, checkpointing the log start offset (three syncs in total) is cheaper.
+const MAX_UNCHECKPOINTED_DELETES: usize = 3;
+
+/// Segments deleted per acquisition of the layout lock. Without a keeper, each costs a directory
+/// fsync: a few milliseconds on a hard disk.
+const DELETE_CHUNK: usize = 500;

@@ -1,0 +1,124 @@
+//! Determines the offsets that a log is opened with: `docs/format/log-state.md`.
+
+mod file;
+mod fingerprint;
+mod store;
+
+use std::path::Path;
+
+use alluvium_node::{Checkpoints, PartitionPath};
+use alluvium_record_format::Offset;
+use alluvium_recovery::{CheckpointKind, FileError};
+use alluvium_segment::{Io, files};
+use file::StateFile;
+use fingerprint::Comparison;
+
+use crate::trace;
+pub(super) use store::{StateStore, is_managed};
+
+/// The persisted offsets of a log that is not open.
+///
+/// Combines the log directory's checkpoints and clean-shutdown marker with the state file of a
+/// standalone [`Log`](crate::Log). The checkpoints win if they list the partition.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log::{Log, LogState};
+/// use alluvium_node::{LogConfig, LogDir, PartitionPath};
+/// use alluvium_segment::Io;
+///
+/// let (disk, io) = (tempfile::tempdir()?, Io::new());
+/// let partition = PartitionPath::resolve(&disk.path().join("orders-0"))?;
+/// Log::open(partition.path(), LogConfig::default())?.close()?;
+///
+/// let checkpoints = LogDir::new(partition.log_dir()).checkpoints(&io)?;
+/// assert!(LogState::read(&io, &partition, &checkpoints)?.clean);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogState {
+    /// The offset below which everything is durable, or 0 if unknown.
+    pub recovery_point: Offset,
+    /// The log start offset, or 0 if unknown.
+    pub log_start_offset: Offset,
+    /// The high watermark, if known.
+    pub high_watermark: Option<Offset>,
+    /// Whether the log was closed cleanly and needs no recovery.
+    pub clean: bool,
+}
+
+impl LogState {
+    /// The name of a standalone log's state file in its partition directory.
+    pub const FILE_NAME: &'static str = files::LOG_STATE;
+
+    /// Reads the state of a partition without changing anything.
+    ///
+    /// # Errors
+    ///
+    /// Returns I/O errors. A corrupt or stale state file is ignored with a warning.
+    pub fn read(
+        io: &Io,
+        partition: &PartitionPath,
+        checkpoints: &Checkpoints,
+    ) -> Result<Self, FileError> {
+        let key = store::checkpoint_key(partition);
+        let entry = |kind| checkpoints.offset(kind, key.as_ref()?);
+        let has_marker = key.is_some() && checkpoints.clean_shutdown().is_some();
+        Self::resolve(io, partition.path(), entry, has_marker)
+    }
+
+    /// Merges a partition's checkpoint entries with the state file in `dir`.
+    pub(crate) fn resolve(
+        io: &Io,
+        dir: &Path,
+        entry: impl Fn(CheckpointKind) -> Option<Offset>,
+        has_marker: bool,
+    ) -> Result<Self, FileError> {
+        let recovery_point = entry(CheckpointKind::RecoveryPoint);
+        let listed = Self {
+            recovery_point: recovery_point.unwrap_or_default(),
+            log_start_offset: entry(CheckpointKind::LogStart).unwrap_or_default(),
+            high_watermark: entry(CheckpointKind::HighWatermark),
+            clean: has_marker,
+        };
+        let Some(own) = Self::of_standalone(io, dir)? else { return Ok(listed) };
+        let log_start_offset = own.log_start_offset.max(listed.log_start_offset);
+        let high_watermark = listed.high_watermark.or(own.high_watermark);
+        // A standalone log keeps existing checkpoints current, so an entry that differs means
+        // that a broker has used the log since. A marker does not cover an unlisted log.
+        let is_current =
+            recovery_point.is_none_or(|offset| own.clean && offset == own.recovery_point);
+        Ok(if is_current { Self { log_start_offset, high_watermark, ..own } } else { listed })
+    }
+
+    /// Reads the state file, and discards whatever the segments contradict.
+    fn of_standalone(io: &Io, dir: &Path) -> Result<Option<Self>, FileError> {
+        let Some(file) = StateFile::read(io, dir)? else { return Ok(None) };
+        let Some(tail) = file.clean_tail else { return Ok(Some(file.state())) };
+        let valid_below = match tail.compare(io, dir)? {
+            Comparison::Unchanged => return Ok(Some(file.state())),
+            Comparison::Extended => Offset::MAX,
+            Comparison::Rewritten => tail.base_offset,
+            Comparison::Missing => Offset::new(0),
+        };
+        trace::warn!(dir = %dir.display(), "log changed after its clean shutdown; recovering");
+        Ok(Some(file.lowered(valid_below, valid_below).state()))
+    }
+
+    /// Returns the offset that belongs in a checkpoint.
+    pub(crate) const fn entry(&self, kind: CheckpointKind) -> Option<Offset> {
+        match kind {
+            CheckpointKind::RecoveryPoint => Some(self.recovery_point),
+            CheckpointKind::LogStart => Some(self.log_start_offset),
+            CheckpointKind::HighWatermark => self.high_watermark,
+            _ => None,
+        }
+    }
+
+    /// The order in which state is copied to checkpoints. The recovery point is last, because its
+    /// entry makes the checkpoints authoritative.
+    pub(crate) const WRITE_ORDER: [CheckpointKind; 3] =
+        [CheckpointKind::LogStart, CheckpointKind::HighWatermark, CheckpointKind::RecoveryPoint];
+}

@@ -1,0 +1,87 @@
+//! The operations that tiered storage needs from the local log.
+
+use alluvium_record_format::{Offset, Timestamp};
+use alluvium_recovery::EpochEntry;
+
+use super::truncate::Goal;
+use super::{Log, LogError};
+use crate::{RetentionRule, TaskKind};
+
+impl Log {
+    /// Returns the leader epoch history, oldest first.
+    #[must_use]
+    pub fn leader_epochs(&self) -> Vec<EpochEntry> {
+        self.shared.epochs.load().entries().to_vec()
+    }
+
+    /// Returns the time on the log's clock.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        self.shared.clock.now()
+    }
+
+    /// Applies `local.retention.*` to the segments below `uploaded`, and returns the number
+    /// deleted. The log start offset does not move. Does nothing unless the log is tiered.
+    ///
+    /// All local records below `uploaded` must be durable in remote storage. An expired active
+    /// segment is rolled, so that it can be uploaded.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`delete_old_segments`](Self::delete_old_segments).
+    pub fn delete_uploaded_segments(&self, uploaded: Offset) -> Result<usize, LogError> {
+        const RULES: &[RetentionRule] = &[RetentionRule::Size, RetentionRule::Time];
+        let (shared, config) = (&self.shared, self.config());
+        if !config.remote_storage() || config.tiering().copy_disable {
+            return Ok(0);
+        }
+        let local = config.with_local_retention();
+        let deleted = self.apply_retention(RULES, &local, Some(uploaded))?;
+        for &rule in RULES {
+            let (segments, state) = (shared.segments.load_full(), shared.retention_state(None));
+            if segments.len() == 1 && shared.count_for(rule, &local, &segments, state)? == 1 {
+                self.roll()?;
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Makes a tiered log local again. The log start offset advances past the remote-only records.
+    ///
+    /// The log reopens as tiered while its directory has an `alluvium-remote-segments` catalog.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`increment_log_start_offset`](Self::increment_log_start_offset).
+    pub fn disable_tiering(&self) -> Result<(), LogError> {
+        let config = self.config();
+        let local = config.to_builder().remote_storage(false).build().unwrap_or(config);
+        self.shared.config.store(local.into());
+        drop(self.shared.defer(TaskKind::Checkpoint, self.shared.store_config()));
+        let start = self.local_log_start_offset();
+        self.increment_high_watermark(start)?;
+        self.increment_log_start_offset(start).map(drop)
+    }
+
+    /// Deletes all local records and restarts the log at `offset`, with the leader epochs and the
+    /// producer snapshot of the remote segment that ends there.
+    ///
+    /// Both are durable before the new segment exists, so a crash never leaves a log at `offset`
+    /// without them. The caller must have validated the snapshot.
+    ///
+    /// Source: `TierStateMachine.buildRemoteLogAuxState` in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`truncate_fully_and_start_at`](Self::truncate_fully_and_start_at).
+    pub fn restart_from_remote(
+        &self,
+        offset: Offset,
+        log_start_offset: Offset,
+        epochs: &[EpochEntry],
+        producer_snapshot: &[u8],
+    ) -> Result<(), LogError> {
+        let goal = Goal::AfterRemote(epochs.to_vec(), producer_snapshot.to_vec());
+        self.truncate(log_start_offset..offset, goal).map(drop)
+    }
+}

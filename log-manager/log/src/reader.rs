@@ -1,0 +1,365 @@
+//! Reads the records of a partition, as a consumer sees them.
+
+mod abort_filter;
+mod batch;
+mod decoder;
+mod dir;
+mod error;
+mod log_source;
+mod markers;
+mod missing;
+mod options;
+mod owned;
+mod record;
+mod source;
+
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use alluvium_record_format::{
+    BatchHeader, CorruptKind, Corruption, Entry, Offset, Prefix, Timestamp,
+};
+
+use crate::Log;
+
+pub use abort_filter::AbortFilter;
+pub use batch::{BatchRecords, ReadBatch};
+pub use decoder::RecordDecoder;
+pub(crate) use dir::files::SegmentFile;
+pub use dir::files::last_match;
+pub use error::ReadError;
+pub use log_source::LogSource;
+pub use options::ReadOptions;
+pub use owned::OwnedRecords;
+pub use record::{BatchMeta, OwnedRecord, RecordRef};
+pub use source::{Chunk, FetchRequest, RecordSource};
+
+use batch::Selection;
+use dir::DirSource;
+pub(crate) use options::after;
+
+/// The size of the first fetch. It grows from here, so that a point read stays cheap.
+const FIRST_FETCH_BYTES: u32 = 16 << 10;
+
+/// Reads records in offset order from a [`Log`] or a partition directory.
+///
+/// The reader verifies CRCs, decompresses every codec and magic, and skips control records. At
+/// [`Isolation::TxnCommitted`](crate::Isolation) it also skips aborted transactions. It buffers one
+/// fetch and one decompressed batch, and keeps no file open between calls.
+///
+/// Reaching the end of the log is not final: the next call returns what was appended since. Rolls
+/// and compaction are transparent. If retention deletes unread records, the next fetch returns
+/// [`ReadError::OutOfRange`]. If records already read are truncated, it returns
+/// [`ReadError::Truncated`]. If a lost or truncated segment file has left a gap, it returns
+/// [`ReadError::Missing`].
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log::{Log, ReadOptions, RecordReader};
+/// use alluvium_node::LogConfig;
+///
+/// let disk = tempfile::tempdir()?;
+/// let dir = disk.path().join("orders-0");
+/// let log = Log::open(&dir, LogConfig::default())?;
+///
+/// // Owned records.
+/// for record in log.reader(ReadOptions::new()) {
+///     println!("{:?}", record?.value);
+/// }
+///
+/// // Borrowed records, from a directory that another process may own.
+/// let mut reader = RecordReader::open(&dir, ReadOptions::new())?;
+/// while let Some(batch) = reader.next_batch()? {
+///     for record in batch.records()? {
+///         println!("{:?}", record?.value);
+///     }
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+#[doc(alias = "CompletedFetch")]
+pub struct RecordReader {
+    source: Box<dyn RecordSource>,
+    options: ReadOptions,
+    decoder: RecordDecoder,
+    /// The next offset, or `None` for wherever the log starts.
+    position: Option<Offset>,
+    /// The end of the range, which is lowered when `until` is reached.
+    end: Offset,
+    /// The start time, until a record reaches it.
+    since: Option<Timestamp>,
+    /// The start time, until it has been looked up in the time index.
+    lookup: Option<Timestamp>,
+    chunk: Chunk,
+    /// The index of the next entry in the chunk.
+    cursor: usize,
+    fetch_bytes: u32,
+    /// The last entry read since the last seek.
+    meta: Option<BatchMeta>,
+    /// The header of that entry, which each fetch compares with the log to detect truncation.
+    anchor: Option<BatchHeader>,
+}
+
+impl Log {
+    /// Returns a reader over this log's records. See [`RecordReader`] for an example.
+    #[must_use]
+    pub fn reader(&self, options: ReadOptions) -> RecordReader {
+        RecordReader::new(LogSource::new(self.clone()), options)
+    }
+}
+
+impl RecordReader {
+    /// Creates a reader over any source. Performs no I/O.
+    pub fn new(source: impl RecordSource + 'static, options: ReadOptions) -> Self {
+        Self {
+            source: Box::new(source),
+            decoder: RecordDecoder::new(options.max_decompressed_bytes),
+            position: options.start,
+            end: options.end,
+            since: options.since,
+            lookup: options.since.max(options.times.map(|(first, _)| first)),
+            chunk: Chunk::default(),
+            cursor: 0,
+            fetch_bytes: FIRST_FETCH_BYTES,
+            meta: None,
+            anchor: None,
+            options,
+        }
+    }
+
+    /// Opens a partition directory read-only and without its lock. A broker may be running on it.
+    ///
+    /// The log start offset comes from the checkpoint, which can lag a running broker. An
+    /// incomplete last batch counts as the end of the log. A missing or stale offset index only
+    /// slows the reader down. The time index of a sealed segment is trusted.
+    ///
+    /// `read_committed` reads ahead for transaction markers, so it needs no transaction index. It
+    /// stops at the first batch in its range whose transaction is still open.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotAPartition` for any other directory, and `Node` or `File` if it is unreadable.
+    pub fn open(dir: impl AsRef<Path>, options: ReadOptions) -> Result<Self, ReadError> {
+        Ok(Self::new(DirSource::open(dir.as_ref(), &options)?, options))
+    }
+
+    /// Returns the next offset to read, or `None` while that is the unresolved log start offset.
+    #[must_use]
+    pub const fn position(&self) -> Option<Offset> {
+        self.position
+    }
+
+    /// Returns whether the end of the requested range has been reached.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.position.is_some_and(|position| position >= self.end)
+    }
+
+    /// Continues at `offset`, replacing the start offset and [`ReadOptions::since`].
+    pub fn seek(&mut self, offset: Offset) {
+        (self.since, self.lookup, self.meta, self.anchor) = (None, None, None, None);
+        (self.end, self.fetch_bytes) = (self.options.end, FIRST_FETCH_BYTES);
+        self.position = Some(offset);
+        self.chunk.bytes.clear();
+    }
+
+    /// Returns the next batch and advances past it, or `None` at the end of the range or the log.
+    ///
+    /// The batch may have no records in range, or none at all after compaction.
+    ///
+    /// # Errors
+    ///
+    /// Returns any [`ReadError`]. The reader stays before the failure, so the call can be retried.
+    pub fn next_batch(&mut self) -> Result<Option<ReadBatch<'_>>, ReadError> {
+        let Some((index, from)) = self.advance()? else { return Ok(None) };
+        self.batch(index, from)
+    }
+
+    /// Passes records to `visit` until it breaks or none are left. Returns the break value.
+    ///
+    /// The next call continues after the record that broke, and decodes its batch again.
+    ///
+    /// # Errors
+    ///
+    /// Returns any [`ReadError`]. The reader stays after the last record visited.
+    pub fn visit<B>(
+        &mut self,
+        mut visit: impl FnMut(RecordRef<'_>) -> ControlFlow<B>,
+    ) -> Result<Option<B>, ReadError> {
+        while let Some(next) = self.advance()? {
+            if let Some(value) = self.visit_batch(next, &mut visit)? {
+                return Ok(Some(value));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Visits the batch that `advance` found, and steps back into it if records are left.
+    fn visit_batch<B>(
+        &mut self,
+        (index, from): (usize, Offset),
+        mut visit: impl FnMut(RecordRef<'_>) -> ControlFlow<B>,
+    ) -> Result<Option<B>, ReadError> {
+        let Some(batch) = self.batch(index, from)? else { return Ok(None) };
+        let mut last = None;
+        let result = batch.visit(|record| {
+            last = Some(record.offset);
+            visit(record)
+        });
+        let next = Some(last.map_or(from, after));
+        if !matches!(result, Ok(None)) && next < self.position {
+            (self.position, self.cursor) = (next, index);
+        }
+        result
+    }
+
+    fn batch(&mut self, index: usize, from: Offset) -> Result<Option<ReadBatch<'_>>, ReadError> {
+        let entry = self.chunk.entry(index).map_err(ReadError::corrupt(&self.chunk.path))?;
+        let selection = Selection { from, end: self.end, times: self.options.times };
+        let (path, decoder) = (&*self.chunk.path, &mut self.decoder);
+        Ok(self.meta.as_ref().map(|meta| ReadBatch { entry, meta, path, selection, decoder }))
+    }
+
+    /// Advances past the next visible batch. Returns its chunk index and first wanted offset.
+    fn advance(&mut self) -> Result<Option<(usize, Offset)>, ReadError> {
+        while !self.is_finished() {
+            if self.cursor >= self.chunk.bytes.len() && !self.fetch()? {
+                break;
+            }
+            let index = self.cursor;
+            match self.take_entry() {
+                Ok(Some(from)) => {
+                    let checked = self.check_outcome();
+                    if checked.is_err() {
+                        (self.position, self.cursor) = (Some(from), index);
+                    }
+                    return checked.map(|()| Some((index, from)));
+                }
+                Ok(None) => {}
+                Err(corruption) => {
+                    // A chunk can end in a partial entry, so fetch again before reporting one.
+                    // A fetch would skip a batch whose offset is too low.
+                    let is_misplaced = matches!(corruption.kind(), CorruptKind::OutOfRange { .. });
+                    if !is_misplaced {
+                        self.cursor = self.chunk.bytes.len();
+                    }
+                    if index == 0 || is_misplaced {
+                        return Err(ReadError::corrupt(&self.chunk.path)(corruption));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Consumes the entry at the cursor. Returns its first wanted offset, unless it is skipped.
+    fn take_entry(&mut self) -> Result<Option<Offset>, Corruption> {
+        let Chunk { bytes, position, aborted, .. } = &mut self.chunk;
+        let rest = &bytes[self.cursor..];
+        let entry = Entry::parse(rest, position.saturating_add_len(self.cursor))?;
+        entry.verify_crc()?;
+        let meta = BatchMeta::of(&entry);
+        let mut from = self.position.unwrap_or_default();
+        // The CRC does not cover the offset, so check a jump against the following entry.
+        let overlaps_next = || {
+            let next = Prefix::parse(&rest[entry.bytes().len()..], entry.position());
+            next.is_ok_and(|next| (from..=meta.last_offset).contains(&next.offset()))
+        };
+        if meta.last_offset < from || (meta.base_offset > from && overlaps_next()) {
+            return Err(CorruptKind::out_of_range(meta.last_offset.get()).at(entry.position()));
+        }
+        let header = if let Entry::Batch(batch) = &entry { Some(batch.header()) } else { None };
+        let is_hidden = header
+            .is_some_and(|header| aborted.is_aborted(header) || header.base_offset() >= self.end)
+            || (meta.is_control && !self.options.control_records);
+        if !is_hidden {
+            if let Some(first) = self.decoder.find_time(&entry, &meta, from, self.since)? {
+                (from, self.since) = (first, None);
+            }
+            if let Some(end) = self.decoder.find_time(&entry, &meta, from, self.options.until)? {
+                self.end = self.end.min(end);
+            }
+        }
+        let is_early = self.since.is_some()
+            || self.options.times.is_some_and(|(first, _)| meta.is_before(first));
+        self.cursor += entry.bytes().len();
+        self.position = Some(after(meta.last_offset).min(self.end));
+        (self.meta, self.anchor) = (Some(meta), header.copied());
+        Ok((!is_hidden && !is_early && from < self.end).then_some(from))
+    }
+
+    /// Replaces the chunk. Returns whether it has data.
+    fn fetch(&mut self) -> Result<bool, ReadError> {
+        self.cursor = 0;
+        let fetched = self.fetch_from_start();
+        let result = match (self.check_anchor(), fetched) {
+            (Err(error @ ReadError::Truncated { .. }), _) | (Err(error), Ok(())) => Err(error),
+            (_, Err(ReadError::OutOfRange { offset, start }))
+                if offset >= start && self.meta.is_some() =>
+            {
+                Err(ReadError::Truncated { offset })
+            }
+            (_, fetched) => fetched,
+        };
+        if result.is_err() || self.is_finished() {
+            self.chunk.bytes.clear();
+        }
+        result.map(|()| !self.chunk.bytes.is_empty())
+    }
+
+    /// Resolves the start offset and start time if necessary, and fetches.
+    fn fetch_from_start(&mut self) -> Result<(), ReadError> {
+        let max_bytes = self.fetch_bytes.min(self.options.fetch_bytes);
+        self.fetch_bytes = max_bytes.saturating_mul(4);
+        let mut offset = self.position.map_or_else(|| self.source.start_offset(), Ok)?;
+        let requested = offset;
+        // The lookup must not hide that an explicit start offset has been deleted.
+        if let Some(time) = self.lookup
+            && offset >= self.source.start_offset()?
+        {
+            offset = offset.max(self.source.offset_before(time)?);
+        }
+        let mut is_looked_up = offset > requested;
+        let ReadOptions { isolation, uncached, .. } = self.options;
+        let fetched = loop {
+            self.chunk.aborted.clear();
+            let request = FetchRequest { offset, max_bytes, isolation, uncached };
+            match self.source.fetch(request, &mut self.chunk) {
+                Err(ReadError::OutOfRange { start, .. })
+                    if self.position.is_none() && start > offset =>
+                {
+                    // The start offset is that of a lost first segment, or retention has moved it.
+                    if !self.options.skip_missing
+                        && let Some(missing) = self.source.missing_at(offset)?
+                    {
+                        return Err(ReadError::Missing(missing));
+                    }
+                    (offset, is_looked_up) = (start, false);
+                }
+                fetched => break fetched,
+            }
+        };
+        self.check_fetch(offset, is_looked_up, fetched)?;
+        (self.position, self.lookup) = (Some(offset), None);
+        Ok(())
+    }
+
+    /// Fails if another batch has replaced the last one read.
+    fn check_anchor(&mut self) -> Result<(), ReadError> {
+        let Some(old) = &self.anchor else { return Ok(()) };
+        let Some(new) = self.source.header_at(old.last_offset())? else { return Ok(()) };
+        let identity = |batch: &BatchHeader| {
+            (batch.base_offset(), batch.last_offset(), batch.leader_epoch(), batch.producer_id())
+        };
+        // Compaction removes a batch, removes some of its records or sets its delete horizon.
+        let is_removed = new.base_offset() > old.last_offset();
+        let is_cleaned =
+            new.record_count() < old.record_count() || new.delete_horizon() != old.delete_horizon();
+        if is_removed || (identity(&new) == identity(old) && (new.crc() == old.crc() || is_cleaned))
+        {
+            return Ok(());
+        }
+        Err(ReadError::Truncated { offset: self.position.unwrap_or_default() })
+    }
+}

@@ -1,0 +1,117 @@
+//! Fetches batches from a partition directory that another process may be changing.
+
+pub(super) mod files;
+mod segments;
+
+use std::path::Path;
+
+use alluvium_node::{DirKind, PartitionPath};
+use alluvium_record_format::{BatchHeader, Entry, Offset, Timestamp};
+use segments::Segments;
+
+use super::error::ReadError;
+use super::markers::{Batches, Markers};
+use super::options::{ReadOptions, after};
+use super::source::{Chunk, FetchRequest, RecordSource};
+use crate::{Isolation, MissingOffsets};
+
+/// Applies the isolation level to the batches in a directory.
+#[derive(Debug)]
+pub(super) struct DirSource {
+    segments: Segments,
+    markers: Markers,
+    uses_checkpoint: bool,
+}
+
+impl Batches for Segments {
+    fn fetch(&mut self, offset: Offset, max: u32, chunk: &mut Chunk) -> Result<(), ReadError> {
+        Self::fetch(self, offset, max, chunk)
+    }
+
+    fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
+        Self::header_at(self, offset)
+    }
+
+    fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        Self::missing_at(self, offset)
+    }
+}
+
+impl DirSource {
+    pub(super) fn open(path: &Path, options: &ReadOptions) -> Result<Self, ReadError> {
+        if DirKind::of(path)? != DirKind::Partition {
+            return Err(ReadError::NotAPartition { path: path.into() });
+        }
+        let segments = Segments::open(PartitionPath::resolve(path)?, options.uncached)?;
+        let uses_checkpoint =
+            options.checkpointed_high_watermark && options.isolation != Isolation::LogEnd;
+        Ok(Self { segments, markers: Markers::default(), uses_checkpoint })
+    }
+
+    /// Returns the offset below which batches are visible.
+    fn bound(&self) -> Offset {
+        self.segments.high_watermark().filter(|_| self.uses_checkpoint).unwrap_or(Offset::MAX)
+    }
+
+    /// Truncates the chunk to its visible batches and lists the aborted ones.
+    fn isolate(&mut self, isolation: Isolation, chunk: &mut Chunk) -> Result<(), ReadError> {
+        let (bound, mut index) = (self.bound(), 0);
+        while let Ok(entry) = chunk.entry(index)
+            && entry.last_offset() < bound
+        {
+            let len = entry.bytes().len();
+            if let (Isolation::TxnCommitted, Entry::Batch(batch)) = (isolation, entry)
+                && let header = *batch.header()
+                && header.attributes().is_transactional()
+                && !(header.attributes().is_control() || header.is_empty())
+                && let Some(producer) = header.producer_id()
+            {
+                let last = header.last_offset();
+                match self.markers.is_aborted(&mut self.segments, producer, last..bound) {
+                    Ok(Some(true)) => chunk.aborted.insert(producer, header.base_offset()..=last),
+                    Ok(Some(false)) => {}
+                    Err(ReadError::Missing(lost)) if index == 0 => {
+                        let batch = header.base_offset()..after(last);
+                        return Err(ReadError::Missing(lost.undecided(batch)));
+                    }
+                    Err(error) if index == 0 => return Err(error),
+                    Ok(None) | Err(_) => break,
+                }
+            }
+            index += len;
+        }
+        chunk.bytes.truncate(index);
+        Ok(())
+    }
+}
+
+impl RecordSource for DirSource {
+    fn start_offset(&mut self) -> Result<Offset, ReadError> {
+        let lost = self.segments.missing_start()?.map(|missing| missing.offsets.start);
+        Ok(lost.unwrap_or_else(|| self.segments.start_offset()))
+    }
+
+    fn fetch(&mut self, request: FetchRequest, chunk: &mut Chunk) -> Result<(), ReadError> {
+        if self.uses_checkpoint {
+            self.segments.read_checkpoints()?;
+        }
+        self.segments.fetch(request.offset, request.max_bytes, chunk)?;
+        if self.uses_checkpoint || request.isolation == Isolation::TxnCommitted {
+            self.markers.revalidate(&mut self.segments, request.offset)?;
+            self.isolate(request.isolation, chunk)?;
+        }
+        Ok(())
+    }
+
+    fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
+        self.segments.header_at(offset)
+    }
+
+    fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError> {
+        self.segments.offset_before(time)
+    }
+
+    fn missing_at(&mut self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        self.segments.missing_at(offset)
+    }
+}

@@ -1,0 +1,108 @@
+//! Lists and opens segment files. Indexes are read with `pread`, because their owner may truncate
+//! them, which would make a memory map fault.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{DirEntryExt, FileExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use alluvium_record_format::{Offset, Timestamp};
+use alluvium_recovery::{FileAction, FileError};
+use alluvium_segment::{BatchWalker, FileKind, Io, SegmentFileName, Suffix};
+use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeIndex};
+
+/// A `.log` or `.log.swap` file in a directory listing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SegmentFile {
+    pub(super) base: Offset,
+    /// Whether this is a complete cleaned segment that is replacing its inputs.
+    pub(super) is_swap: bool,
+    /// Distinguishes a cleaned segment from the one that had its name.
+    inode: u64,
+}
+
+/// Lists the segments by base offset.
+pub(super) fn list(dir: &Path) -> Result<Vec<SegmentFile>, FileError> {
+    let failed = |error| FileError::io(dir, FileAction::Read, error);
+    let (mut files, mut first_cleaned) = (Vec::new(), Offset::MAX);
+    for entry in fs::read_dir(dir).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        let name = entry.file_name().to_str().and_then(SegmentFileName::parse);
+        let Some(name) = name.filter(|name| name.kind == FileKind::Log) else { continue };
+        let is_swap = name.suffix == Suffix::Swap;
+        if is_swap || name.suffix == Suffix::None {
+            files.push(SegmentFile { base: name.offset, is_swap, inode: entry.ino() });
+        } else if name.suffix == Suffix::Cleaned {
+            first_cleaned = first_cleaned.min(name.offset);
+        }
+    }
+    // As in recovery, a swap file after a `.cleaned` file belongs to an unfinished split.
+    files.retain(|file| !file.is_swap || file.base < first_cleaned);
+    files.sort_unstable();
+    Ok(files)
+}
+
+impl SegmentFile {
+    /// Names the `.log` file at `base` without listing the directory.
+    pub(crate) const fn at(base: Offset) -> Self {
+        Self { base, is_swap: false, inode: 0 }
+    }
+
+    /// Opens a header walker over the file at its current size.
+    pub(crate) fn walk(&self, dir: &Path) -> Result<BatchWalker, FileError> {
+        let path = self.path(dir, FileKind::Log);
+        let (file, len) = open(&path).map_err(|e| FileError::io(&path, FileAction::Open, e))?;
+        let io = alluvium_node::host::read_io(false);
+        Ok(BatchWalker::from_file(io, Arc::new(file), &path, 0..len).headers_only())
+    }
+
+    /// Returns the last offset index entry at or below `offset`, if the index is readable.
+    pub(crate) fn index_floor(&self, dir: &Path, offset: Offset) -> Option<OffsetEntry> {
+        let parse = |slot: &[u8; 8]| OffsetIndex::new(self.base, slot).entry(0);
+        let path = self.path(dir, FileKind::OffsetIndex);
+        Some(last_match(&path, |slot| parse(slot).filter(|entry| entry.offset <= offset))?.0)
+    }
+
+    /// Returns the offset of the last time index entry before `time`, and whether it ends the file.
+    pub(super) fn time_floor(&self, dir: &Path, time: Timestamp) -> Option<(Offset, bool)> {
+        let parse = |slot: &[u8; 12]| TimeIndex::new(self.base, slot).entry(0);
+        last_match(&self.path(dir, FileKind::TimeIndex), |slot| {
+            parse(slot).filter(|entry| entry.timestamp < time).map(|entry| entry.offset)
+        })
+    }
+
+    fn path(&self, dir: &Path, kind: FileKind) -> PathBuf {
+        let suffix = if self.is_swap { Suffix::Swap } else { Suffix::None };
+        dir.join(SegmentFileName::new(self.base, kind).with_suffix(suffix).to_string())
+    }
+}
+
+fn open(path: &Path) -> io::Result<(File, u64)> {
+    let file = Io::new().open(path, false)?;
+    let metadata = file.metadata()?;
+    if !metadata.is_file() || i32::try_from(metadata.len()).is_err() {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "not a regular file below 2 GiB"));
+    }
+    Ok((file, metadata.len()))
+}
+
+/// Binary-searches an index for the last slot that `matches`. Preallocated zeros never match.
+///
+/// Also returns whether that slot ends the file.
+pub fn last_match<const LEN: usize, T>(
+    path: &Path,
+    matches: impl Fn(&[u8; LEN]) -> Option<T>,
+) -> Option<(T, bool)> {
+    let (file, len) = open(path).ok()?;
+    let (mut low, mut high, mut found) = (0, len / LEN as u64, None);
+    while low < high {
+        let (middle, mut slot) = (low.midpoint(high), [0; LEN]);
+        let is_read = file.read_exact_at(&mut slot, middle * LEN as u64).is_ok();
+        match matches(&slot).filter(|_| is_read && slot != [0; LEN]) {
+            Some(entry) => (low, found) = (middle + 1, Some(entry)),
+            None => high = middle,
+        }
+    }
+    Some((found?, low * LEN as u64 == len))
+}

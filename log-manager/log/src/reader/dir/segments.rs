@@ -1,0 +1,302 @@
+//! Locates batches in segment files that may roll, vanish or be replaced at any time.
+//!
+//! A file that starts at or below an offset and has a batch at or after it is authoritative for
+//! that offset. Any other result is accepted only if the directory listing is the same before and
+//! after the search. Otherwise a compaction swap could hide records.
+
+use std::time::Duration;
+
+use alluvium_node::{LogDir, PartitionPath};
+use alluvium_record_format::{
+    BatchHeader, CorruptClass, CorruptKind, Corruption, Offset, Position, Prefix, Timestamp,
+};
+use alluvium_segment::{BatchWalker, EntryHead, Io, Resync, WalkStep};
+
+use super::files::{SegmentFile, list};
+use crate::gaps::DirGaps;
+use crate::reader::error::ReadError;
+use crate::reader::options::after;
+use crate::reader::source::Chunk;
+use crate::{LogState, MissingOffsets};
+
+/// The number of searches that concurrent renames may invalidate in a row.
+const MAX_ATTEMPTS: u32 = 100;
+
+/// The number of times that a failure is rechecked, in case a concurrent write caused it.
+const RECHECKS: u32 = 3;
+
+/// The number of remembered positions, enough for the reader and the marker scan.
+const HINTS: usize = 8;
+
+/// A read-only view of a partition's segment files.
+#[derive(Debug)]
+pub(super) struct Segments {
+    partition: PartitionPath,
+    uncached: bool,
+    files: Vec<SegmentFile>,
+    state: LogState,
+    /// Recently passed batches, which keep a scan linear when the offset index is missing.
+    hints: Vec<(SegmentFile, Offset, Position)>,
+    /// The file whose tail is known to be preallocated, so that polling does not rescan it.
+    preallocated: Option<SegmentFile>,
+    gaps: DirGaps,
+}
+
+/// A buffer for the batches found, and its size limit.
+type Output<'a> = Option<(&'a mut Chunk, u32)>;
+
+/// The result of a search for an offset.
+enum Found {
+    Batch(Option<BatchHeader>),
+    /// The data ends at this offset.
+    End(Offset),
+}
+
+impl Segments {
+    pub(super) fn open(partition: PartitionPath, uncached: bool) -> Result<Self, ReadError> {
+        let (files, state) = (list(partition.path())?, LogState::default());
+        let (hints, gaps) = (Vec::new(), DirGaps::new(partition.clone(), None));
+        let mut segments =
+            Self { partition, uncached, files, state, hints, preallocated: None, gaps };
+        segments.read_checkpoints()?;
+        // A listing can miss a file that is being renamed, which would raise the start offset.
+        for _ in 0..MAX_ATTEMPTS {
+            if segments.relist(1)? {
+                return Ok(segments);
+            }
+        }
+        Err(segments.unstable())
+    }
+
+    pub(super) fn read_checkpoints(&mut self) -> Result<(), ReadError> {
+        let io = Io::new();
+        let checkpoints = LogDir::new(self.partition.log_dir()).checkpoints(&io)?;
+        self.state = LogState::read(&io, &self.partition, &checkpoints)?;
+        Ok(())
+    }
+
+    pub(super) fn start_offset(&self) -> Offset {
+        self.files
+            .first()
+            .map(|file| file.base)
+            .unwrap_or_default()
+            .max(self.state.log_start_offset)
+    }
+
+    /// Returns the loss before the first segment.
+    pub(super) fn missing_start(&self) -> Result<Option<MissingOffsets>, ReadError> {
+        let Some(first) = self.files.first().filter(|it| !it.is_swap) else { return Ok(None) };
+        Ok(self.gaps.missing_start(first.base)?.filter(|missing| missing.was_flushed))
+    }
+
+    /// Returns the loss in the gap that contains `offset`.
+    pub(super) fn missing_at(&self, offset: Offset) -> Result<Option<MissingOffsets>, ReadError> {
+        if offset < self.start_offset() {
+            return Ok(self.missing_start()?.filter(|missing| missing.offsets.contains(&offset)));
+        }
+        if self.files.last().is_none_or(|last| offset >= last.base)
+            || self.files.iter().any(|file| file.is_swap)
+        {
+            return Ok(None);
+        }
+        let bases = self.files.iter().map(|file| file.base).collect();
+        Ok(self.gaps.missing_at(bases, offset)?.filter(|missing| missing.was_flushed))
+    }
+
+    pub(super) const fn high_watermark(&self) -> Option<Offset> {
+        self.state.high_watermark
+    }
+
+    /// Reads batches from `offset`. The first one has a valid CRC.
+    pub(super) fn fetch(
+        &mut self,
+        offset: Offset,
+        max_bytes: u32,
+        chunk: &mut Chunk,
+    ) -> Result<(), ReadError> {
+        if offset < self.start_offset() {
+            self.read_checkpoints()?;
+        }
+        let found = self.find(offset, &mut Some((&mut *chunk, max_bytes)))?;
+        let start = self.start_offset();
+        if offset < start || matches!(found, Found::End(end) if offset > end.max(start)) {
+            return Err(ReadError::OutOfRange { offset, start });
+        }
+        if matches!(found, Found::End(_)) {
+            chunk.bytes.clear();
+        }
+        Ok(())
+    }
+
+    pub(super) fn header_at(&mut self, offset: Offset) -> Result<Option<BatchHeader>, ReadError> {
+        Ok(if let Found::Batch(header) = self.find(offset, &mut None)? { header } else { None })
+    }
+
+    /// Returns an offset below which all records are older than `time`.
+    pub(super) fn offset_before(&mut self, time: Timestamp) -> Result<Offset, ReadError> {
+        let mut offset = self.start_offset();
+        for (index, file) in self.files.iter().enumerate() {
+            let floor = file.time_floor(self.partition.path(), time);
+            let next = self.files.get(index + 1).map_or(Offset::MAX, |next| next.base);
+            let floor = floor.filter(|(floor, _)| *floor < next);
+            offset = floor.map_or(file.base, |(floor, _)| floor);
+            // Only a sealed and trimmed time index ends with the segment's largest timestamp.
+            if file.is_swap || !floor.is_some_and(|(_, is_last)| is_last) {
+                break;
+            }
+        }
+        // After a crash, the index can point past the end of the log.
+        Ok(if let Found::End(end) = self.find(offset, &mut None)? {
+            offset.min(end)
+        } else {
+            offset
+        })
+    }
+
+    /// Finds the first batch that ends at or after `offset`.
+    fn find(&mut self, offset: Offset, out: &mut Output<'_>) -> Result<Found, ReadError> {
+        if let Some(index) = self.floor(offset)
+            && let Ok(found @ Found::Batch(_)) = self.find_in(index, offset, out)
+        {
+            return Ok(found);
+        }
+        let mut failures = 0;
+        for _ in 0..MAX_ATTEMPTS {
+            let mut found = Ok(Found::End(Offset::new(0)));
+            let mut index = self.floor(offset).unwrap_or(0);
+            while index < self.files.len() && matches!(found, Ok(Found::End(_))) {
+                found = self.find_in(index, offset, out);
+                index += 1;
+            }
+            // Files after the one with the batch do not matter, so frequent rolls are harmless.
+            let relevant = if matches!(found, Ok(Found::End(_))) { usize::MAX } else { index };
+            if !self.relist(relevant)? {
+                continue;
+            }
+            if found.is_ok() || failures == RECHECKS {
+                return found;
+            }
+            std::thread::sleep(Duration::from_millis(2 << failures));
+            failures += 1;
+        }
+        Err(self.unstable())
+    }
+
+    fn unstable(&self) -> ReadError {
+        ReadError::Unstable { path: self.partition.path().into() }
+    }
+
+    /// Lists the directory again. Returns whether the first `count` files are unchanged.
+    fn relist(&mut self, count: usize) -> Result<bool, ReadError> {
+        let old = std::mem::replace(&mut self.files, list(self.partition.path())?);
+        Ok(old.iter().take(count).eq(self.files.iter().take(count)))
+    }
+
+    /// Returns the first file to search. A swap file can cover the segments listed after it.
+    fn floor(&self, offset: Offset) -> Option<usize> {
+        let count = self.files.partition_point(|file| file.base <= offset);
+        self.files[..count].iter().rposition(|file| file.is_swap).or(count.checked_sub(1))
+    }
+
+    /// Searches one file.
+    fn find_in(
+        &mut self,
+        index: usize,
+        offset: Offset,
+        out: &mut Output<'_>,
+    ) -> Result<Found, ReadError> {
+        let file = self.files[index];
+        let mut walker = self.walk_near(file, offset)?;
+        let (mut end, mut passed) = (file.base, None);
+        let (at, step) = loop {
+            match (walker.position(), walker.step()?) {
+                // The CRC does not cover the offset. Passing such a batch would hide it.
+                (at, WalkStep::Entry(head)) if head.last_offset < end => {
+                    let source = CorruptKind::out_of_range(head.last_offset.get()).at(at);
+                    return Err(ReadError::corrupt(walker.path())(source));
+                }
+                (at, WalkStep::Entry(head)) if head.last_offset < offset => {
+                    end = after(head.last_offset);
+                    passed = Some((file, head.last_offset, at));
+                }
+                reached => break reached,
+            }
+        };
+        if let Some(hint) = passed {
+            self.hints.retain(|old| *old != hint);
+            self.hints.truncate(HINTS - 1);
+            self.hints.insert(0, hint);
+        }
+        let corruption = match step {
+            WalkStep::End => return Ok(Found::End(end)),
+            WalkStep::Corrupt(corruption) => corruption,
+            WalkStep::Entry(head) => match read(&mut walker, &head, out)? {
+                Ok(()) => return Ok(Found::Batch(head.header)),
+                Err(corruption) => corruption,
+            },
+        };
+        if index + 1 == self.files.len() && self.is_unwritten(file, &mut walker, at, corruption)? {
+            return Ok(Found::End(end));
+        }
+        Err(ReadError::corrupt(walker.path())(corruption))
+    }
+
+    /// Opens a walker at the closest known batch that does not end after `offset`.
+    fn walk_near(&self, file: SegmentFile, offset: Offset) -> Result<BatchWalker, ReadError> {
+        let walker = file.walk(self.partition.path())?;
+        let mut walker = if self.uncached { walker.uncached() } else { walker };
+        let hints = self.hints.iter().filter(|hint| hint.0 == file && hint.1 <= offset);
+        let hint = hints.map(|hint| (hint.1, hint.2)).max();
+        let entry = file.index_floor(self.partition.path(), offset);
+        let entry = entry.map(|entry| (entry.offset, entry.position));
+        // Either may be stale, so check it against the log.
+        for (last, position) in [hint.max(entry), hint.min(entry)].into_iter().flatten() {
+            walker.seek(position);
+            if let WalkStep::Entry(head) = walker.step()?
+                && (file.base..=last).contains(&head.last_offset)
+                && (head.last_offset == last || walker.check_crc(&head)?.is_ok())
+            {
+                walker.seek(position);
+                return Ok(walker);
+            }
+        }
+        walker.seek(Position::new(0));
+        Ok(walker)
+    }
+
+    /// Returns whether the invalid bytes at `at` are an unfinished append or preallocated space.
+    fn is_unwritten(
+        &mut self,
+        file: SegmentFile,
+        walker: &mut BatchWalker,
+        at: Position,
+        corruption: Corruption,
+    ) -> Result<bool, ReadError> {
+        if corruption.class() == CorruptClass::Incomplete {
+            // A corrupt length looks the same, but valid batches follow it.
+            return Ok(!matches!(walker.resync(at, Some(file.base))?, Resync::Entry(_)));
+        }
+        // The walker is after the invalid batch, or at the invalid header.
+        let rest = walker.position();
+        let next = walker.bytes(rest, Prefix::LEN)?;
+        if next.is_empty() || next.iter().any(|byte| *byte != 0) {
+            return Ok(false);
+        }
+        if self.preallocated != Some(file) && walker.resync(rest, None)? == Resync::Zeros {
+            self.preallocated = Some(file);
+        }
+        Ok(self.preallocated == Some(file))
+    }
+}
+
+/// Fills the output, if there is one, and verifies its first batch.
+fn read(
+    walker: &mut BatchWalker,
+    head: &EntryHead,
+    out: &mut Output<'_>,
+) -> Result<Result<(), Corruption>, ReadError> {
+    let Some((chunk, max_bytes)) = out else { return Ok(Ok(())) };
+    (chunk.path, chunk.position) = (walker.path().into(), head.position);
+    let read = walker.read_from(head, *max_bytes, &mut chunk.bytes)?;
+    Ok(read.and_then(|()| chunk.verified(0).map(drop)))
+}

@@ -1,0 +1,154 @@
+//! Selects the records that a reader returns.
+
+use std::ops::{Bound, RangeBounds};
+
+use alluvium_record_format::{Offset, Timestamp};
+
+use super::decoder::MAX_DECOMPRESSED_BYTES;
+use crate::Isolation;
+
+/// Options for a [`RecordReader`](crate::RecordReader). The default reads all data records.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_log::{Isolation, ReadOptions};
+/// use alluvium_record_format::Offset;
+///
+/// let options = ReadOptions::new().offsets(Offset::new(7)..).isolation(Isolation::TxnCommitted);
+/// ```
+#[derive(Clone, Debug)]
+#[must_use]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
+pub struct ReadOptions {
+    pub(super) start: Option<Offset>,
+    pub(super) end: Offset,
+    pub(super) since: Option<Timestamp>,
+    pub(super) until: Option<Timestamp>,
+    /// The first and last timestamp, both inclusive.
+    pub(super) times: Option<(Timestamp, Timestamp)>,
+    pub(super) isolation: Isolation,
+    pub(super) control_records: bool,
+    pub(super) uncached: bool,
+    pub(super) skip_missing: bool,
+    pub(super) checkpointed_high_watermark: bool,
+    pub(super) fetch_bytes: u32,
+    pub(super) max_decompressed_bytes: usize,
+}
+
+impl ReadOptions {
+    /// Creates the default options.
+    pub const fn new() -> Self {
+        Self {
+            start: None,
+            end: Offset::MAX,
+            since: None,
+            until: None,
+            times: None,
+            isolation: Isolation::LogEnd,
+            control_records: false,
+            uncached: false,
+            skip_missing: false,
+            checkpointed_high_watermark: false,
+            fetch_bytes: 1 << 20,
+            max_decompressed_bytes: MAX_DECOMPRESSED_BYTES,
+        }
+    }
+
+    /// Sets the offset range. An explicit start must be inside the log or at its end.
+    pub fn offsets(self, range: impl RangeBounds<Offset>) -> Self {
+        let start = match range.start_bound() {
+            Bound::Included(start) => Some(*start),
+            Bound::Excluded(start) => Some(after(*start)),
+            Bound::Unbounded => None,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(end) => after(*end),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => Offset::MAX,
+        };
+        Self { start, end, ..self }
+    }
+
+    /// Starts at the first record with a timestamp at or after `time`, using the time index.
+    pub const fn since(self, time: Timestamp) -> Self {
+        Self { since: Some(time), ..self }
+    }
+
+    /// Stops before the first record with a timestamp at or after `time`.
+    pub const fn until(self, time: Timestamp) -> Self {
+        Self { until: Some(time), ..self }
+    }
+
+    /// Returns only records with a timestamp in `range`.
+    ///
+    /// The time index finds the start. Timestamps can be out of order, so the reader then scans to
+    /// the end of the offset range. Add [`until`](Self::until) to stop earlier.
+    pub fn times(self, range: impl RangeBounds<Timestamp>) -> Self {
+        let inclusive = |bound: Bound<&Timestamp>, step, limit| match bound {
+            Bound::Included(time) => *time,
+            Bound::Excluded(time) => Timestamp::new(time.get().saturating_add(step)),
+            Bound::Unbounded => Timestamp::new(limit),
+        };
+        let (start, end) = (range.start_bound(), range.end_bound());
+        let times = (inclusive(start, 1, i64::MIN), inclusive(end, -1, i64::MAX));
+        let is_bounded = start != Bound::Unbounded || end != Bound::Unbounded;
+        Self { times: is_bounded.then_some(times), ..self }
+    }
+
+    /// Sets the isolation level. Defaults to [`Isolation::LogEnd`].
+    pub const fn isolation(self, isolation: Isolation) -> Self {
+        Self { isolation, ..self }
+    }
+
+    /// Also returns control records, such as transaction markers.
+    pub const fn control_records(self, control_records: bool) -> Self {
+        Self { control_records, ..self }
+    }
+
+    /// Skips the gaps that lost local segments have left, as a Kafka consumer does, instead of
+    /// returning [`ReadError::Missing`](crate::ReadError::Missing).
+    ///
+    /// A directory reader at [`Isolation::TxnCommitted`] still fails at a transaction whose marker
+    /// may be lost.
+    pub const fn skip_missing(self, skip_missing: bool) -> Self {
+        Self { skip_missing, ..self }
+    }
+
+    /// Reads batches without populating the page cache.
+    pub const fn uncached(self, uncached: bool) -> Self {
+        Self { uncached, ..self }
+    }
+
+    /// Takes a directory's high watermark from its checkpoint, if it has one.
+    ///
+    /// By default the log end offset is used, because the checkpoint lags acknowledged records.
+    /// Has no effect on an open log or at [`Isolation::LogEnd`].
+    pub const fn checkpointed_high_watermark(self, checkpointed_high_watermark: bool) -> Self {
+        Self { checkpointed_high_watermark, ..self }
+    }
+
+    /// Sets the size of the read buffer. A larger batch is still read whole. Defaults to 1 MiB.
+    pub const fn fetch_bytes(self, fetch_bytes: u32) -> Self {
+        Self { fetch_bytes, ..self }
+    }
+
+    /// Limits the decompressed size of a record. Defaults to 256 MiB.
+    ///
+    /// For [`ReadBatch::records`](crate::ReadBatch::records) and for magic 0 and 1, the limit
+    /// applies to the whole batch.
+    pub const fn max_decompressed_bytes(self, max_decompressed_bytes: usize) -> Self {
+        Self { max_decompressed_bytes, ..self }
+    }
+}
+
+impl Default for ReadOptions {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// Returns the next offset.
+pub(crate) const fn after(offset: Offset) -> Offset {
+    Offset::new(offset.get().saturating_add(1))
+}

@@ -1,0 +1,15 @@
+//! The items that `alluvium-log`, `alluvium-repair` and `alluvium-log-manager` share.
+//!
+//! This module is not part of the stable API, and `alluvium-log-manager` does not re-export it.
+
+#![expect(clippy::missing_errors_doc, clippy::must_use_candidate, reason = "internal")]
+
+mod checksummed;
+mod ledger;
+mod read_limit;
+mod start_file;
+
+pub use crate::node::with_causes;
+pub use ledger::Ledger;
+pub use read_limit::{read_io, set_max_read_rate};
+pub use start_file::StartFile;

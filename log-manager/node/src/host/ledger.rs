@@ -1,0 +1,154 @@
+//! The file that records the gaps of a log that are not a loss.
+
+use std::ops::Range;
+use std::path::Path;
+
+use alluvium_record_format::Offset;
+use alluvium_recovery::{FileError, replace_file, stage_file};
+use alluvium_segment::{Io, files};
+
+use super::checksummed::{self, Stored};
+
+const KEYS: [&str; 3] = ["compacted.below", "accepted", "lost.start"];
+
+/// Above this number, the two oldest ranges are merged.
+const MAX_RANGES: usize = 256;
+
+/// What is known about the gaps of one log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::partial_pub_fields, reason = "the ranges must stay sorted")]
+pub struct Ledger {
+    /// Compaction may have removed any record below this offset.
+    pub compacted_below: Offset,
+    /// Sorted, disjoint ranges in which gaps are valid.
+    accepted: Vec<Range<Offset>>,
+    /// The offsets that were lost before the first segment.
+    pub lost_start: Option<Range<Offset>>,
+}
+
+impl Ledger {
+    /// The name of the file in a partition directory.
+    pub const FILE_NAME: &'static str = files::GAP_LEDGER;
+
+    /// Reads the file in `dir`. A missing or corrupt file has no entries.
+    pub fn read(io: &Io, dir: &Path) -> Result<Self, FileError> {
+        let (path, mut ledger) = (dir.join(Self::FILE_NAME), Self::default());
+        match checksummed::read(io, &path, KEYS)? {
+            Stored::Absent => {}
+            Stored::Invalid => {
+                tracing::warn!(target: "alluvium_log_manager::node", path = %path.display(), "ignoring corrupt file")
+            }
+            Stored::Values([compacted_below, accepted, lost_start]) => {
+                ledger.compacted_below = Offset::new(compacted_below.parse().unwrap_or(0));
+                accepted.split(',').filter_map(parse_range).for_each(|range| ledger.accept(range));
+                ledger.lost_start = parse_range(&lost_start);
+            }
+        }
+        Ok(ledger)
+    }
+
+    /// Replaces the file atomically and durably.
+    pub fn write(&self, io: &Io, dir: &Path) -> Result<(), FileError> {
+        replace_file(io, &dir.join(Self::FILE_NAME), self.encode().as_bytes())
+    }
+
+    /// Like [`write`](Self::write), but leaves the directory fsync to the caller.
+    pub fn stage(&self, io: &Io, dir: &Path) -> Result<(), FileError> {
+        stage_file(io, &dir.join(Self::FILE_NAME), self.encode().as_bytes())
+    }
+
+    fn encode(&self) -> String {
+        let list = |ranges: &[Range<Offset>]| {
+            ranges
+                .iter()
+                .map(|it| format!("{}..{}", it.start, it.end))
+                .collect::<Vec<_>>()
+                .join(",")
+        };
+        let (accepted, lost_start) = (list(&self.accepted), list(self.lost_start.as_slice()));
+        checksummed::encode(KEYS, &[self.compacted_below.to_string(), accepted, lost_start])
+    }
+
+    /// Records that gaps in `range` are valid.
+    pub fn accept(&mut self, mut range: Range<Offset>) {
+        if range.is_empty() {
+            return;
+        }
+        let first = self.accepted.partition_point(|it| it.end < range.start);
+        let last = self.accepted.partition_point(|it| it.start <= range.end);
+        for touching in self.accepted.drain(first..last) {
+            range = range.start.min(touching.start)..range.end.max(touching.end);
+        }
+        self.accepted.insert(first, range);
+        if self.accepted.len() > MAX_RANGES {
+            let oldest = self.accepted.remove(0);
+            self.accepted[0].start = oldest.start;
+        }
+    }
+
+    /// Forgets the offsets at or after `end`, which new records will reuse.
+    pub fn truncate(&mut self, end: Offset) {
+        self.compacted_below = self.compacted_below.min(end);
+        self.accepted.retain_mut(|range| {
+            range.end = range.end.min(end);
+            !range.is_empty()
+        });
+        self.lost_start.take_if(|lost| lost.end > end);
+    }
+
+    /// Returns the first part of `gap` that is not accepted and ends after `offset`.
+    pub fn unaccepted(&self, gap: Range<Offset>, offset: Offset) -> Option<Range<Offset>> {
+        let starts = [gap.start].into_iter().chain(self.accepted.iter().map(|it| it.end));
+        let ends = self.accepted.iter().map(|it| it.start).chain([gap.end]);
+        let mut parts = starts.zip(ends).map(|(start, end)| start.max(gap.start)..end.min(gap.end));
+        parts.find(|part| !part.is_empty() && part.end > offset)
+    }
+
+    /// Returns whether compaction or an accepted range explains all of `gap`.
+    pub fn explains(&self, gap: Range<Offset>) -> bool {
+        gap.start < self.compacted_below || self.unaccepted(gap.clone(), gap.start).is_none()
+    }
+}
+
+fn parse_range(text: &str) -> Option<Range<Offset>> {
+    let (start, end) = text.split_once("..")?;
+    Some(Offset::new(start.parse().ok()?)..Offset::new(end.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn range(start: i64, end: i64) -> Range<Offset> {
+        Offset::new(start)..Offset::new(end)
+    }
+
+    #[test]
+    fn only_the_parts_outside_accepted_ranges_remain() {
+        let mut ledger = Ledger::default();
+        for (start, end) in [(30, 40), (10, 15), (15, 20), (12, 13)] {
+            ledger.accept(range(start, end));
+        }
+        assert_eq!(ledger.accepted, [range(10, 20), range(30, 40)]);
+        let part = |offset| ledger.unaccepted(range(5, 45), Offset::new(offset));
+        assert_eq!([part(5), part(10)], [Some(range(5, 10)), Some(range(20, 30))]);
+        assert_eq!([part(30), part(45)], [Some(range(40, 45)), None]);
+        ledger.truncate(Offset::new(15));
+        assert_eq!(ledger.accepted, [range(10, 15)]);
+    }
+
+    #[test]
+    fn a_full_ledger_keeps_every_gap_accepted_and_survives_a_round_trip() {
+        let (dir, mut ledger) = (tempfile::tempdir().unwrap(), Ledger::default());
+        let gaps = || (0..1000).map(|at| range(at * 10, at * 10 + 3));
+        gaps().for_each(|gap| ledger.accept(gap));
+        assert_eq!(ledger.accepted.len(), MAX_RANGES);
+        assert!(gaps().all(|gap| ledger.explains(gap)));
+        ledger.write(&Io::new(), dir.path()).unwrap();
+        assert_eq!(Ledger::read(&Io::new(), dir.path()).unwrap(), ledger);
+        let path = dir.path().join(Ledger::FILE_NAME);
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(&path, text.replace("9990", "9980")).unwrap();
+        assert_eq!(Ledger::read(&Io::new(), dir.path()).unwrap(), Ledger::default());
+    }
+}

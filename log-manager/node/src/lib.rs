@@ -1,0 +1,17 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod config;
+#[doc(hidden)]
+pub mod host;
+mod node;
+
+pub use config::{
+    BrokerConfig, BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigError, Expected,
+    LogConfig, LogConfigBuilder, TieringConfig, UnknownKey,
+};
+pub use node::{
+    BrokerTopics, Checkpoints, ClusterMarker, ConfigSource, ConfigValue, DirKind, LogDir,
+    MetadataLog, MetadataProblem, Node, NodeError, NodeKind, NodeOptions, PartitionPath,
+    ServerProperties, StoredConfig, TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig,
+};

@@ -1,0 +1,153 @@
+//! The model of a Kafka node that every entry point shares: `docs/node.md`.
+
+mod broker_topics;
+mod cluster_marker;
+mod dir_kind;
+mod error;
+mod evidence;
+mod log_dir;
+mod metadata_log;
+mod options;
+mod partition_path;
+mod resolve;
+mod server_properties;
+mod stored_config;
+mod tiering;
+mod topic_config;
+mod topic_defaults;
+mod values;
+
+use std::path::Path;
+
+pub use broker_topics::BrokerTopics;
+pub use cluster_marker::ClusterMarker;
+pub use dir_kind::DirKind;
+pub use error::{NodeError, with_causes};
+pub use log_dir::{Checkpoints, LogDir};
+pub use metadata_log::{MetadataLog, MetadataProblem};
+pub use options::NodeOptions;
+pub use partition_path::PartitionPath;
+pub use server_properties::ServerProperties;
+pub use stored_config::StoredConfig;
+pub use tiering::TieringEvidence;
+pub use topic_config::{TopicConfig, UnknownConfig};
+pub use topic_defaults::TopicDefaults;
+pub use values::{ConfigSource, ConfigValue};
+
+use crate::UnknownKey;
+
+/// A read-only view of a node: its log directories, metadata log and effective topic configs.
+///
+/// The view is read once and takes no lock. A caller that changes data should
+/// [lock](LogDir::lock) the log directory first.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_node::{ConfigSource, Node, ServerProperties};
+///
+/// let disk = tempfile::tempdir()?;
+/// std::fs::create_dir(disk.path().join("orders-0"))?;
+///
+/// let server = ServerProperties::from_iter([("log.retention.hours", "1")]);
+/// let node = Node::options().server_properties(server).open(disk.path())?;
+/// let orders = node.config(&node.partition(&disk.path().join("orders-0"))?);
+///
+/// assert_eq!(orders.deletion_config().retention_ms(), Some(3_600_000));
+/// assert_eq!(orders.value("retention.ms").unwrap().source, ConfigSource::ServerProperties);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+#[doc(alias = "MetaPropertiesEnsemble")]
+pub struct Node {
+    kind: NodeKind,
+    id: Option<i32>,
+    log_dirs: Vec<LogDir>,
+    metadata: Option<MetadataLog>,
+    /// Whether a log directory has a [`ClusterMarker`].
+    has_cluster_marker: bool,
+    /// The broker-level layers, and the node-level errors.
+    defaults: TopicDefaults,
+    /// Whether the caller supplied the topic defaults as the program that owns the disk.
+    has_own_defaults: bool,
+    /// Whether the caller supplied the broker's static config, so that defaults are not a guess.
+    has_static_config: bool,
+    overrides: values::Values,
+    evidence: evidence::Evidence,
+    misspelled: Vec<UnknownKey>,
+}
+
+/// Where a node keeps its topic configs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeKind {
+    /// In the `KRaft` metadata log.
+    Kraft,
+    /// In `ZooKeeper`, not on the disk.
+    ZooKeeper,
+    /// In Alluvium's own files. The directories are unformatted, or Alluvium formatted them.
+    Standalone,
+}
+
+impl Node {
+    /// Returns the options for reading a node.
+    pub fn options() -> NodeOptions {
+        NodeOptions::default()
+    }
+
+    /// Returns where the node keeps its topic configs.
+    #[must_use]
+    pub const fn kind(&self) -> NodeKind {
+        self.kind
+    }
+
+    /// Returns the node id from `meta.properties`, or else from `server.properties`.
+    #[must_use]
+    pub const fn node_id(&self) -> Option<i32> {
+        self.id
+    }
+
+    /// Returns the log directories of the given path, followed by the other entries of `log.dirs`
+    /// that exist and belong to the same node.
+    #[must_use]
+    pub fn log_dirs(&self) -> &[LogDir] {
+        &self.log_dirs
+    }
+
+    /// Returns the metadata log, if it was found and no [`ClusterMarker`] outdates it.
+    #[must_use]
+    pub const fn metadata_log(&self) -> Option<&MetadataLog> {
+        self.metadata.as_ref()
+    }
+
+    /// Returns the broker-level values and files that were skipped as invalid. While there is
+    /// one, every topic's config is [unknown](TopicConfig::unknown).
+    #[must_use]
+    pub fn errors(&self) -> &[NodeError] {
+        &self.defaults.errors
+    }
+
+    /// Returns the keys in `server.properties` that look like misspelled log settings.
+    #[must_use]
+    pub fn misspelled(&self) -> &[UnknownKey] {
+        &self.misspelled
+    }
+
+    /// Resolves a partition like [`PartitionPath::resolve`]. If `path` is the target of a symlink
+    /// in one of the node's log directories, returns that symlink.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NodeError::File`] if a parent directory is inaccessible.
+    pub fn partition(&self, path: &Path) -> Result<PartitionPath, NodeError> {
+        let partition = PartitionPath::resolve(path)?;
+        if dir_kind::has_log_dir_files(partition.log_dir()) {
+            return Ok(partition);
+        }
+        let is_same = partition_path::is_same_dir;
+        let others = self.log_dirs.iter().filter(|dir| !is_same(dir.path(), partition.log_dir()));
+        let mut listed = others.flat_map(|dir| dir.partitions().unwrap_or_default());
+        let link = listed.find(|link| is_same(link.path(), path));
+        Ok(link.unwrap_or(partition))
+    }
+}

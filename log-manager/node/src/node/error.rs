@@ -1,0 +1,107 @@
+//! Errors of the node model.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use alluvium_recovery::{FileAction, FileError};
+
+use super::ConfigSource;
+use crate::ConfigError;
+
+/// The reason that a node's layout or configuration could not be resolved.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    /// A file or directory is unreadable or corrupt.
+    #[error(transparent)]
+    #[non_exhaustive]
+    File {
+        /// The cause, with the path.
+        source: FileError,
+    },
+    /// The path contains no Kafka data.
+    #[error("{} is neither a partition directory nor a log directory", path.display())]
+    #[non_exhaustive]
+    NotKafka {
+        /// The path as given.
+        path: PathBuf,
+    },
+    /// A log directory, or a volume above one, was given as a partition.
+    #[error("{} is a log directory; open one of its partitions", log_dir.display())]
+    #[non_exhaustive]
+    NotAPartition {
+        /// The log directory.
+        log_dir: PathBuf,
+    },
+    /// A partition or a volume was given as a log directory.
+    #[error("{} is not a log directory; did you mean {}?", path.display(), log_dir.display())]
+    #[non_exhaustive]
+    NotALogDir {
+        /// The path as given.
+        path: PathBuf,
+        /// The log directory above or below it.
+        log_dir: PathBuf,
+    },
+    /// A config value is invalid.
+    #[error("invalid value in {origin}")]
+    #[non_exhaustive]
+    Config {
+        /// Where the value was set.
+        origin: ConfigSource,
+        /// The key, the value and what was expected.
+        source: ConfigError,
+    },
+    /// A stored config file is truncated, or lacks a key that controls deletion.
+    #[error("{} is incomplete; set the topic's config again to rewrite it", path.display())]
+    #[non_exhaustive]
+    IncompleteConfig {
+        /// The file.
+        path: PathBuf,
+    },
+    /// The standalone broker's topic configs have a key without a topic.
+    #[error("{} is corrupt: every line must be `topic/key=value`", path.display())]
+    #[non_exhaustive]
+    MalformedTopics {
+        /// The file.
+        path: PathBuf,
+    },
+    /// A log setting in `server.properties` has capitals, so Kafka ignores it.
+    #[error("Kafka ignores `{key}` in server.properties; write it in lowercase, or remove it")]
+    #[non_exhaustive]
+    KeyCase {
+        /// The key as written.
+        key: String,
+    },
+    /// The directory that the caller named as `metadata.log.dir` has no metadata log.
+    #[error("{} does not contain the metadata log `__cluster_metadata-0`", path.display())]
+    #[non_exhaustive]
+    NoMetadataLog {
+        /// The directory as given.
+        path: PathBuf,
+    },
+    /// Two directories have different cluster ids in their `meta.properties`.
+    #[error("{} and {} belong to different clusters", path.display(), other.display())]
+    #[non_exhaustive]
+    OtherCluster {
+        /// The log directory.
+        path: PathBuf,
+        /// The directory that was named together with it.
+        other: PathBuf,
+    },
+}
+
+impl NodeError {
+    pub(super) const fn file(source: FileError) -> Self {
+        Self::File { source }
+    }
+
+    pub(super) fn io(path: &Path, action: FileAction) -> impl Fn(io::Error) -> Self {
+        move |source| Self::file(FileError::io(path, action, source))
+    }
+}
+
+/// Formats an error and its causes on one line.
+pub fn with_causes(error: &dyn std::error::Error) -> String {
+    let chain = std::iter::successors(Some(error), |error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

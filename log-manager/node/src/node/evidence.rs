@@ -1,0 +1,91 @@
+//! Facts about a node and its topics that are on disk outside the metadata log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use alluvium_platform::Shortage;
+use alluvium_recovery::{CheckpointKind, MetaProperties, MetaVersion, OffsetCheckpoint};
+use alluvium_segment::{Io, files};
+
+use super::error::with_causes;
+use super::{BrokerTopics, LogDir, NodeError, NodeKind};
+
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    /// The topics that have an entry in a cleaner checkpoint.
+    pub(super) compacted: BTreeSet<String>,
+    /// The topics that have an entry in a log start checkpoint. Kafka always writes one for a
+    /// tiered partition, and otherwise only if the log starts inside a segment.
+    pub(super) with_log_start: BTreeSet<String>,
+    /// The log start checkpoint of each log directory.
+    pub(super) log_starts: BTreeMap<PathBuf, OffsetCheckpoint>,
+    /// Whether the node has run with tiered storage enabled.
+    pub(super) has_remote_storage: bool,
+    /// The standalone broker's topic configs.
+    pub(super) broker_topics: BTreeMap<String, BTreeMap<String, String>>,
+    /// The failure to read a cleaner checkpoint, which may have listed any topic.
+    pub(super) unreadable_cleaner: Option<String>,
+    /// The log directories without `meta.properties`, and whether Kafka has left its traces there.
+    pub(super) unformatted: BTreeMap<PathBuf, bool>,
+}
+
+impl Evidence {
+    /// Adds what `dir` shows. The loader reports unreadable checkpoints.
+    pub(super) fn add(&mut self, dir: &LogDir) -> Result<(), NodeError> {
+        let (io, dir) = (Io::new(), dir.path());
+        for (kind, topics) in [
+            (CheckpointKind::Cleaner, &mut self.compacted),
+            (CheckpointKind::LogStart, &mut self.with_log_start),
+        ] {
+            let read = OffsetCheckpoint::read(&io, kind, dir);
+            if let Err(error) = &read
+                && kind == CheckpointKind::Cleaner
+                && error.damage().is_some()
+            {
+                self.unreadable_cleaner = Some(with_causes(error));
+            }
+            let checkpoint = match read {
+                Err(error) if Shortage::of(&error).is_some() => return Err(NodeError::file(error)),
+                read => read.unwrap_or_default(),
+            };
+            topics.extend(checkpoint.iter().map(|(partition, _)| partition.topic().to_owned()));
+            if kind == CheckpointKind::LogStart {
+                self.log_starts.insert(dir.into(), checkpoint);
+            }
+        }
+        self.has_remote_storage |= dir.join(files::REMOTE_INDEX_CACHE).exists();
+        // An offline directory is skipped, because every directory has a copy of this file.
+        if dir.join(files::BROKER_TOPICS).exists() {
+            for (topic, config) in BrokerTopics::read(&io, dir)?.unwrap_or_default() {
+                self.broker_topics.entry(topic).or_default().extend(config);
+            }
+        } else if !dir.join(files::META_PROPERTIES).exists() {
+            self.unformatted.insert(dir.into(), has_kafka_traces(dir));
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a log directory has files that only Kafka leaves.
+fn has_kafka_traces(dir: &Path) -> bool {
+    // Kafka creates this checkpoint as an empty file, whereas Alluvium always writes the header.
+    let is_empty = dir.join(files::CLEANER_OFFSETS).metadata().is_ok_and(|it| it.len() == 0);
+    is_empty || dir.join(files::REMOTE_INDEX_CACHE).exists()
+}
+
+/// Reads `meta.properties` if it exists and is valid.
+pub(super) fn identity(dir: &Path) -> Option<MetaProperties> {
+    MetaProperties::read(&Io::new(), dir).ok().flatten()
+}
+
+/// Returns the kind of node that formatted `dir`, or `None` if it has no valid `meta.properties`.
+pub(super) fn formatted_by(dir: &Path) -> Option<NodeKind> {
+    let meta = identity(dir).filter(|meta| meta.node_id.is_some())?;
+    if meta.version == MetaVersion::V0 {
+        return Some(NodeKind::ZooKeeper);
+    }
+    // Kafka starts the file with a date comment; Alluvium writes exactly `to_text`.
+    let text = std::fs::read_to_string(dir.join(MetaProperties::FILE_NAME)).ok();
+    let is_ours = meta.directory_id.is_some() && text == Some(meta.to_text());
+    Some(if is_ours { NodeKind::Standalone } else { NodeKind::Kraft })
+}

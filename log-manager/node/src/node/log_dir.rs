@@ -1,0 +1,153 @@
+//! A log directory: its partitions, lock, owner and checkpoints.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use alluvium_record_format::Offset;
+use alluvium_recovery::{
+    CheckpointKind, CleanShutdown, FileAction, FileError, OffsetCheckpoint, TopicPartition,
+};
+use alluvium_segment::{DirLock, Io, LockError};
+
+use super::dir_kind::{log_dirs_in, names};
+use super::{DirKind, NodeError, PartitionPath};
+
+/// One entry of `log.dirs`. Holds only the path; each method reads the current state.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_node::LogDir;
+///
+/// let disk = tempfile::tempdir()?;
+/// std::fs::create_dir(disk.path().join("orders-0"))?;
+/// assert_eq!(LogDir::new(disk.path()).partitions()?.len(), 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogDir {
+    path: PathBuf,
+}
+
+impl LogDir {
+    /// Names a log directory without accessing it.
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        Self { path: path.into() }
+    }
+
+    /// Returns the log directories of a partition, a log directory or a volume: at least one.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NodeError::NotKafka`] if `path` is none of these, and [`NodeError::File`] if it
+    /// cannot be listed.
+    pub fn find(path: &Path) -> Result<Vec<Self>, NodeError> {
+        if DirKind::of(path)? == DirKind::Partition {
+            return Ok(vec![Self::new(PartitionPath::resolve(path)?.log_dir())]);
+        }
+        let dirs = log_dirs_in(path)?;
+        if dirs.is_empty() {
+            return Err(NodeError::NotKafka { path: path.to_path_buf() });
+        }
+        Ok(dirs.into_iter().map(Self::new).collect())
+    }
+
+    /// Returns the path.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Lists the current and future replicas by name, including the metadata log.
+    ///
+    /// A dangling symlink is listed too, so that the caller reports an unmounted disk.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NodeError::File`] if the directory cannot be listed.
+    pub fn partitions(&self) -> Result<Vec<PartitionPath>, NodeError> {
+        let entries = names(&self.path)?.into_iter();
+        let entries = entries.map(|name| PartitionPath::listed(self.path.join(name)));
+        let is_dir = |path: &Path| fs::metadata(path).map_or(path.is_symlink(), |it| it.is_dir());
+        Ok(entries.filter(|it| it.topic_partition().is_some() && is_dir(it.path())).collect())
+    }
+
+    /// Takes the lock that a running broker holds.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`LockError`] if the directory is in use or `.lock` cannot be created.
+    pub fn lock(&self) -> Result<DirLock, LockError> {
+        DirLock::acquire(&self.path)
+    }
+
+    /// Returns the user id and group id that own the directory.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NodeError::File`] if the directory is inaccessible.
+    pub fn owner(&self) -> Result<(u32, u32), NodeError> {
+        let dir = fs::metadata(&self.path).map_err(NodeError::io(&self.path, FileAction::Open))?;
+        Ok((dir.uid(), dir.gid()))
+    }
+
+    /// Reads the offset checkpoints and the clean-shutdown marker.
+    ///
+    /// Take the [lock](Self::lock) first if the result leads to a change: a broker rewrites these
+    /// files during shutdown.
+    ///
+    /// # Errors
+    ///
+    /// Returns I/O errors. A corrupt checkpoint counts as empty; see [`Checkpoints::take_errors`].
+    pub fn checkpoints(&self, io: &Io) -> Result<Checkpoints, FileError> {
+        let marker = CleanShutdown::read(io, &self.path)?;
+        let mut found = Checkpoints { marker, ..Checkpoints::default() };
+        for kind in CheckpointKind::ALL {
+            match OffsetCheckpoint::read(io, kind, &self.path) {
+                Ok(checkpoint) => found.files.push((kind, Some(checkpoint))),
+                Err(error) if error.is_not_found() => {}
+                Err(error) if error.damage().is_some() => {
+                    found.files.push((kind, None));
+                    found.errors.push(error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The offset checkpoints and the clean-shutdown marker of a log directory.
+#[derive(Debug, Default)]
+pub struct Checkpoints {
+    marker: Option<CleanShutdown>,
+    /// `None` marks a corrupt file.
+    files: Vec<(CheckpointKind, Option<OffsetCheckpoint>)>,
+    errors: Vec<FileError>,
+}
+
+impl Checkpoints {
+    /// Removes and returns one error for each corrupt checkpoint file.
+    pub fn take_errors(&mut self) -> Vec<FileError> {
+        std::mem::take(&mut self.errors)
+    }
+
+    /// Returns the checkpointed offset of `partition`.
+    #[must_use]
+    pub fn offset(&self, kind: CheckpointKind, partition: &TopicPartition) -> Option<Offset> {
+        self.files.iter().find(|(other, _)| *other == kind)?.1.as_ref()?.offset(partition)
+    }
+
+    /// Returns the marker if the last shutdown was clean.
+    #[must_use]
+    pub const fn clean_shutdown(&self) -> Option<CleanShutdown> {
+        self.marker
+    }
+
+    /// Returns whether a checkpoint file exists but cannot be parsed.
+    #[must_use]
+    pub fn is_corrupt(&self, kind: CheckpointKind) -> bool {
+        self.files.iter().any(|(other, file)| *other == kind && file.is_none())
+    }
+}

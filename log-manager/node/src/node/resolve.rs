@@ -1,0 +1,247 @@
+//! Combines a node's config sources into the effective config of one topic.
+
+use alluvium_platform::Shortage;
+use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, PartitionMetadata};
+use alluvium_segment::Io;
+
+use super::dir_kind::{names, segment_base};
+use super::error::with_causes;
+use super::partition_path::is_same_dir;
+use super::values::{DELETION_KEYS, Values};
+use super::{
+    ConfigSource, Node, NodeError, NodeKind, PartitionPath, StoredConfig, TieringEvidence,
+    TopicConfig, TopicDefaults, UnknownConfig,
+};
+
+const REMOTE_STORAGE: &str = "remote.storage.enable";
+
+impl Node {
+    /// Returns the effective config of a partition. [`ConfigSource`] gives the precedence.
+    #[must_use]
+    pub fn config(&self, partition: &PartitionPath) -> TopicConfig {
+        self.resolve(partition.name().map_or("", |name| &name.topic), Some(partition))
+    }
+
+    /// Returns the effective config of a topic without reading any partition directory.
+    ///
+    /// Prefer [`config`](Self::config) for an existing partition: it also reads the stored config
+    /// and checks the topic id.
+    #[must_use]
+    pub fn topic_config(&self, topic: &str) -> TopicConfig {
+        self.resolve(topic, None)
+    }
+
+    fn resolve(&self, topic: &str, partition: Option<&PartitionPath>) -> TopicConfig {
+        let (mut values, mut errors) = self.defaults.for_topic(topic);
+        let mut unknown = self.apply_metadata(topic, partition, &mut values, &mut errors);
+        let in_metadata = self.metadata.is_some() && unknown.is_none();
+
+        let kafka = values.clone();
+        let is_stored = self.apply_stored(topic, partition, &mut values, &mut errors);
+        if is_stored && in_metadata {
+            unknown = disagreement(kafka, values.clone());
+        } else if is_stored && unknown == Some(UnknownConfig::NotInMetadataLog) {
+            // Alluvium created this topic on a Kafka disk.
+            unknown = None;
+        } else if !is_stored && unknown.is_none() && self.is_unformatted_kafka(partition) {
+            unknown = Some(UnknownConfig::Unformatted);
+        }
+        values.0.extend(self.overrides.0.clone());
+        // A check that cannot be made counts as evidence, and its error makes the config unknown.
+        let mut checked =
+            |found: Result<bool, NodeError>| found.map_err(|it| errors.push(it)) != Ok(false);
+        let has_catalog =
+            partition.is_some_and(|it| checked(it.has_catalog().map_err(NodeError::file)));
+        let starts_below_local =
+            partition.is_some_and(|it| !in_metadata && checked(self.starts_below_local(it)));
+        let facts = Facts {
+            unknown,
+            is_confirmed: in_metadata || is_stored,
+            was_compacted: self.evidence.compacted.contains(topic),
+            may_have_been_compacted: self.evidence.unreadable_cleaner.clone(),
+            tiering: TieringEvidence { stated_by: None, has_catalog, starts_below_local },
+        };
+        let mut config = self.defaults.conclude(values, errors, facts);
+        config.is_standalone = self.kind == NodeKind::Standalone;
+        if config.assumed_from.is_none() && !self.has_static_config {
+            config.assumed_from = Some(ConfigSource::Default);
+        }
+        config
+    }
+
+    /// Returns whether a partition is on a disk that looks like Kafka's, but has no identity.
+    ///
+    /// A program that supplies its own topic defaults may have assigned the topic ID itself.
+    fn is_unformatted_kafka(&self, partition: Option<&PartitionPath>) -> bool {
+        let Some(partition) = partition.filter(|_| self.kind == NodeKind::Standalone) else {
+            return false;
+        };
+        let mut dirs = self.evidence.unformatted.iter();
+        let Some((_, &has_traces)) = dirs.find(|(dir, _)| is_same_dir(dir, partition.log_dir()))
+        else {
+            return false;
+        };
+        let has_topic_id = || partition.path().join(PartitionMetadata::FILE_NAME).exists();
+        has_traces || (!self.has_own_defaults && has_topic_id())
+    }
+
+    /// Applies the topic's config from the metadata log, and returns any reason to doubt it.
+    fn apply_metadata(
+        &self,
+        topic: &str,
+        partition: Option<&PartitionPath>,
+        values: &mut Values,
+        errors: &mut Vec<NodeError>,
+    ) -> Option<UnknownConfig> {
+        let Some(log) = &self.metadata else {
+            if self.has_cluster_marker {
+                return Some(UnknownConfig::InCluster);
+            }
+            return (self.kind == NodeKind::Kraft).then_some(UnknownConfig::NoMetadataLog);
+        };
+        let file = partition.map_or(Ok(None), |it| PartitionMetadata::read(&Io::new(), it.path()));
+        // Without its id, the partition could belong to an earlier topic of the same name.
+        let unreadable = file.as_ref().err().map(|error| with_causes(error));
+        let file = file.ok().flatten();
+        let found = log.image().topic(topic);
+        let is_known = found.is_some_and(|it| file.is_none_or(|file| file.topic_id == it.id()));
+        if is_known {
+            errors.extend(values.apply(ConfigSource::Topic, log.image().topic_configs(topic)));
+        }
+        if !log.problems().is_empty() {
+            return Some(UnknownConfig::UnreadableMetadataLog { path: log.path().into() });
+        }
+        if !is_known {
+            return Some(UnknownConfig::NotInMetadataLog);
+        }
+        unreadable.map(|reason| UnknownConfig::Invalid { reason })
+    }
+
+    /// Applies the configs that Alluvium stored, and returns whether there were any.
+    fn apply_stored(
+        &self,
+        topic: &str,
+        partition: Option<&PartitionPath>,
+        values: &mut Values,
+        errors: &mut Vec<NodeError>,
+    ) -> bool {
+        let of_broker = self.evidence.broker_topics.get(topic);
+        errors.extend(values.apply(ConfigSource::Stored, of_broker.into_iter().flatten()));
+        match partition.map(|partition| StoredConfig::read(&Io::new(), partition.path())) {
+            Some(Ok(Some(config))) => {
+                values.apply_config(ConfigSource::Stored, &config);
+                return true;
+            }
+            Some(Err(error)) => errors.push(error),
+            _ => {}
+        }
+        of_broker.is_some()
+    }
+
+    /// Returns whether the checkpointed log start offset suggests segments in remote storage.
+    fn starts_below_local(&self, partition: &PartitionPath) -> Result<bool, NodeError> {
+        let key = partition.topic_partition();
+        let Some(key) = key.filter(|it| self.evidence.with_log_start.contains(it.topic())) else {
+            return Ok(false);
+        };
+        if self.evidence.has_remote_storage || self.kind == NodeKind::Standalone {
+            return Ok(self.evidence.has_remote_storage);
+        }
+        let log_start = match self.evidence.log_starts.get(partition.log_dir()) {
+            Some(checkpoint) => checkpoint.offset(&key),
+            None => {
+                OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, partition.log_dir())
+                    .ok()
+                    .and_then(|checkpoint| checkpoint.offset(&key))
+            }
+        };
+        let names = match names(partition.path()) {
+            Err(NodeError::File { source }) if source.is_not_found() => Vec::new(),
+            names => names?,
+        };
+        let local_start = names.iter().find_map(|name| segment_base(name));
+        Ok(log_start.zip(local_start).is_some_and(|(log_start, local)| log_start < local))
+    }
+}
+
+/// What a disk shows about a topic, besides config values.
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) unknown: Option<UnknownConfig>,
+    /// Whether the topic's own config was found.
+    pub(super) is_confirmed: bool,
+    pub(super) was_compacted: bool,
+    /// The reason that `was_compacted` may be wrong.
+    pub(super) may_have_been_compacted: Option<String>,
+    pub(super) tiering: TieringEvidence,
+}
+
+impl TopicDefaults {
+    /// Returns the values that a topic has without a config of its own.
+    pub(super) fn for_topic(&self, topic: &str) -> (Values, Vec<NodeError>) {
+        let mut values = self.values.clone();
+        let errors = values.apply(ConfigSource::InternalTopic, internal(topic).iter().copied());
+        (values, errors)
+    }
+
+    /// Builds the config from all layers, and decides whether it is certain and tiered.
+    pub(super) fn conclude(
+        &self,
+        mut values: Values,
+        mut errors: Vec<NodeError>,
+        facts: Facts,
+    ) -> TopicConfig {
+        let mut config = values.build(&mut errors);
+        let source = values.source(REMOTE_STORAGE);
+        let stated_by = config.remote_storage().then_some(source);
+        let tiering = TieringEvidence { stated_by, ..facts.tiering };
+        // Only an explicit override can overrule the log start offset, and nothing the catalog.
+        let is_inferred =
+            tiering.has_catalog || (tiering.starts_below_local && source != ConfigSource::Override);
+        if is_inferred && stated_by.is_none() {
+            values.set(ConfigSource::Default, REMOTE_STORAGE, "true");
+            config = values.build(&mut errors);
+        }
+        let is_default_policy = values.source("cleanup.policy") > ConfigSource::InternalTopic;
+        let could_be_wrong =
+            !facts.is_confirmed && is_default_policy && config.cleanup_policy().deletes();
+        let looks_compacted = could_be_wrong && facts.was_compacted;
+        let all_errors = || self.errors.iter().chain(&errors);
+        let invalid = all_errors().next().map(|error| with_causes(error));
+        let unchecked = facts.may_have_been_compacted.filter(|_| could_be_wrong);
+        let unknown = (invalid.map(|reason| UnknownConfig::Invalid { reason }))
+            .or(facts.unknown)
+            .or(looks_compacted.then_some(UnknownConfig::LooksCompacted))
+            .or(unchecked.map(|reason| UnknownConfig::Invalid { reason }));
+        TopicConfig {
+            shortage: all_errors().find_map(|error| Shortage::of(error)),
+            assumed_from: (!facts.is_confirmed).then_some(ConfigSource::DynamicBroker),
+            is_standalone: false,
+            config,
+            values,
+            unknown,
+            looks_compacted,
+            tiering,
+            errors,
+        }
+    }
+}
+
+/// Compares the values that control deletion, after normalizing their text.
+fn disagreement(kafka: Values, stored: Values) -> Option<UnknownConfig> {
+    let [kafka, stored] = [kafka, stored].map(|mut it| it.build(&mut Vec::new()).to_properties());
+    let key = DELETION_KEYS.into_iter().find(|key| kafka.get(key) != stored.get(key))?;
+    Some(UnknownConfig::StoredConflict { key })
+}
+
+/// Returns the cleanup config with which Kafka creates an internal topic.
+fn internal(topic: &str) -> &'static [(&'static str, &'static str)] {
+    match topic {
+        "__consumer_offsets" | "__transaction_state" => &[("cleanup.policy", "compact")],
+        // Kafka trims these by offset, if at all, and never by age or size.
+        "__share_group_state" | "__remote_log_metadata" | "__cluster_metadata" => {
+            &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")]
+        }
+        _ => &[],
+    }
+}

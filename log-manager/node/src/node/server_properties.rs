@@ -1,0 +1,110 @@
+//! A broker's static configuration, `server.properties`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use alluvium_recovery::Properties;
+
+use super::NodeError;
+
+/// The keys and values of a `server.properties` file.
+///
+/// Values are trimmed, and of a repeated key the last value counts. `${env:NAME}` is replaced by
+/// the environment variable, as is a reference to any provider that the file declares as Kafka's
+/// `EnvVarConfigProvider`. Other references, and unset variables, stay as written.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_node::ServerProperties;
+///
+/// let properties = ServerProperties::from_iter([("log.dirs", "/disk1,/disk2 ")]);
+/// assert_eq!(properties.get("log.dirs"), Some("/disk1,/disk2"));
+/// ```
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct ServerProperties {
+    path: Option<PathBuf>,
+    values: BTreeMap<String, String>,
+}
+
+impl ServerProperties {
+    /// Reads a file or pipe in any encoding that [`Properties::read`] accepts.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NodeError::File`] if the file cannot be read or parsed.
+    pub fn read(path: &Path) -> Result<Self, NodeError> {
+        let properties = Properties::read(path).map_err(NodeError::file)?;
+        Ok(Self { path: Some(path.to_path_buf()), ..properties.iter().collect() })
+    }
+
+    /// Returns the file that the properties were read from.
+    #[must_use]
+    pub fn path(&self) -> Option<&Path> {
+        self.path.as_deref()
+    }
+
+    /// Returns the value of `key`.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.values.get(key).map(String::as_str)
+    }
+
+    /// Iterates over the keys and values, sorted by key.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
+    pub(super) fn log_dirs(&self) -> impl Iterator<Item = PathBuf> {
+        let list = self.get("log.dirs").or_else(|| self.get("log.dir")).unwrap_or_default();
+        list.split(',').filter_map(|dir| self.locate(dir.trim()))
+    }
+
+    pub(super) fn metadata_log_dir(&self) -> Option<PathBuf> {
+        self.locate(self.get("metadata.log.dir")?)
+    }
+
+    /// Finds an existing directory. The broker's working directory is unknown, so a relative path
+    /// is tried from ours, from the file's directory, and from the parent of that (`config/..`).
+    fn locate(&self, dir: &str) -> Option<PathBuf> {
+        let bases = self.path.iter().flat_map(|file| file.ancestors().skip(1).take(2));
+        let mut candidates = std::iter::once(Path::new("")).chain(bases).map(|base| base.join(dir));
+        candidates.find(|path| !dir.is_empty() && path.is_dir())
+    }
+
+    fn expand(&self, mut text: &str) -> String {
+        let mut expanded = String::new();
+        while let Some((before, rest)) = text.split_once("${")
+            && let Some((reference, after)) = rest.split_once('}')
+        {
+            expanded.push_str(before);
+            expanded += &self.variable(reference).unwrap_or_else(|| format!("${{{reference}}}"));
+            text = after;
+        }
+        expanded + text
+    }
+
+    fn variable(&self, reference: &str) -> Option<String> {
+        let (provider, name) = reference.split_once(':')?;
+        let class = self.get(&format!("config.providers.{provider}.class"));
+        let is_env = class.map_or(provider == "env", |it| it.ends_with(".EnvVarConfigProvider"));
+        std::env::var(name.trim_start_matches(':')).ok().filter(|_| is_env)
+    }
+}
+
+impl<K: AsRef<str>, V: AsRef<str>> FromIterator<(K, V)> for ServerProperties {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
+        let trim =
+            |(key, value): (K, V)| (key.as_ref().trim().into(), value.as_ref().trim().into());
+        let raw = Self { path: None, values: pairs.into_iter().map(trim).collect() };
+        let values = raw.iter().map(|(key, value)| (key.to_owned(), raw.expand(value))).collect();
+        Self { path: None, values }
+    }
+}
+
+/// Omits the values, which can include passwords.
+impl std::fmt::Debug for ServerProperties {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ServerProperties").field("path", &self.path).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,79 @@
+//! The topic config that Alluvium stores in a partition directory.
+
+use std::path::Path;
+
+use alluvium_recovery::{FileError, Properties, replace_file};
+use alluvium_segment::{Io, files};
+
+use super::values::DELETION_KEYS;
+use super::{ConfigSource, NodeError};
+use crate::LogConfig;
+
+/// Reads and writes `alluvium-config.properties`, which lets a log's config survive a restart.
+///
+/// The file lists every topic key, so a later change of defaults does not affect the log. Kafka
+/// ignores it.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_node::{LogConfig, StoredConfig};
+/// use alluvium_segment::Io;
+///
+/// let dir = tempfile::tempdir()?;
+/// let config = LogConfig::builder().retention_ms(None).build()?;
+/// StoredConfig::write(&Io::new(), dir.path(), &config)?;
+/// assert_eq!(StoredConfig::read(&Io::new(), dir.path())?, Some(config));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct StoredConfig;
+
+impl StoredConfig {
+    /// The name of the file in a partition directory.
+    pub const FILE_NAME: &'static str = files::STORED_CONFIG;
+
+    /// Reads the config of a partition, or returns `None` if it has no such file.
+    ///
+    /// Keys added by later releases are ignored.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is unreadable, truncated or has an invalid value. Defaults never replace
+    /// a missing value that controls deletion.
+    pub fn read(io: &Io, partition_dir: &Path) -> Result<Option<LogConfig>, NodeError> {
+        let path = partition_dir.join(Self::FILE_NAME);
+        let Some(stored) = Properties::read_optional(io, &path).map_err(NodeError::file)? else {
+            return Ok(None);
+        };
+        if DELETION_KEYS.iter().chain(&[LAST_KEY]).any(|key| stored.value(key).is_none()) {
+            return Err(NodeError::IncompleteConfig { path });
+        }
+        LogConfig::from_properties(stored.iter().filter(|(key, _)| LogConfig::is_topic_key(key)))
+            .map(Some)
+            .map_err(|source| NodeError::Config { origin: ConfigSource::Stored, source })
+    }
+
+    /// Replaces the file atomically and durably, unless it already holds `config`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FileError::Io`] if the file cannot be written.
+    pub fn write(io: &Io, partition_dir: &Path, config: &LogConfig) -> Result<(), FileError> {
+        match Self::read(io, partition_dir) {
+            Ok(Some(stored)) if stored == *config => return Ok(()),
+            Err(NodeError::File { source }) if source.damage().is_none() => return Err(source),
+            _ => {}
+        }
+        let mut properties = Properties::new();
+        for (key, value) in config.to_properties() {
+            properties.set(key, value);
+        }
+        properties.set(LAST_KEY, "1");
+        replace_file(io, &partition_dir.join(Self::FILE_NAME), properties.to_text().as_bytes())
+    }
+}
+
+/// Written last, so that a truncated file is detected.
+const LAST_KEY: &str = "version";

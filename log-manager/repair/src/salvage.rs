@@ -1,0 +1,295 @@
+//! Copies the valid batches of a corrupt partition into a new partition.
+
+mod neighbours;
+mod output;
+mod scan;
+mod sources;
+
+pub use self::scan::Loss;
+
+use std::path::{Path, PathBuf};
+
+use alluvium_log::{AppendError, Log, MissingOffsets};
+use alluvium_node::LogConfig;
+use alluvium_record_format::{
+    Batch, BatchMut, ControlRecord, Entry, LeaderEpoch, Offset, Position,
+};
+use alluvium_recovery::{CheckpointKind, DurableOffset, FileError, PartitionMetadata};
+use alluvium_segment::{DirLock, EntryHead, Io};
+
+use self::neighbours::{Place, SegmentBounds};
+use self::scan::{Piece, Scan};
+use crate::{FileInfo, LogFile, Partition, PayloadReader, RepairError};
+
+/// A planned copy of the valid batches of a partition. The source is never modified.
+///
+/// Offsets are preserved, so lost batches leave gaps. Leader epochs that contradict the adjacent
+/// batches are corrected, and indexes and producer state are rebuilt. Messages of magic 0 and 1 are
+/// reported as lost. The caller must keep writers away from the source.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_repair::{Partition, Salvage};
+/// use alluvium_node::{LogConfig, LogDir};
+///
+/// # let (corrupt, rescue) = (tempfile::tempdir()?, tempfile::tempdir()?);
+/// # std::fs::write(corrupt.path().join("00000000000000000000.log"), b"torn")?;
+/// let partition = Partition::read(corrupt.path())?;
+/// let (out, lock) = (rescue.path().join("orders-0"), LogDir::new(rescue.path()).lock()?);
+/// let salvage = Salvage::plan(&partition, false)?;
+/// let summary = salvage.run(&out, LogConfig::default(), lock, &mut |it| println!("{it:?}"))?;
+/// assert_eq!(summary.losses, 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Salvage<'a> {
+    partition: &'a Partition,
+    sources: Vec<(Offset, FileInfo)>,
+    skipped: Vec<PathBuf>,
+    missing: Vec<MissingOffsets>,
+    /// The offset below which the copy must not reuse offsets.
+    end: Offset,
+}
+
+/// A difference between the source and the copy.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum SalvageEvent<'a> {
+    /// A range of this file was not copied.
+    Lost(&'a Path, &'a Loss),
+    /// A batch of this file was copied with the given leader epoch instead of its own.
+    EpochCorrected(&'a Path, &'a EntryHead, Option<LeaderEpoch>),
+    /// `partition.metadata` or the leader epochs of remote segments could not be copied.
+    StateFile(FileError),
+    /// The source has no segment with these offsets. The copy accepts the gap.
+    Missing(&'a MissingOffsets),
+}
+
+/// The totals of a salvage.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct SalvageSummary {
+    /// Batches copied.
+    pub kept: u64,
+    /// Ranges not copied, plus one for an unreadable `partition.metadata`.
+    pub losses: u64,
+    /// Batches with a corrected leader epoch.
+    pub corrected: u64,
+    /// The log end offset of the copy.
+    pub end: Offset,
+}
+
+impl<'a> Salvage<'a> {
+    /// Selects the segments and the quarantine files that continue them, or only quarantine files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the partition is unreadable, or if `quarantine_only` selects no file.
+    pub fn plan(partition: &'a Partition, quarantine_only: bool) -> Result<Self, RepairError> {
+        let mut skipped = Vec::new();
+        let sources = sources::list(partition, quarantine_only, &mut skipped)?;
+        let missing = if quarantine_only { Vec::new() } else { partition.missing_offsets(None)? };
+        let mut end = missing.last().map(|last| last.offsets.end);
+        if partition.keeps_corruption() && !quarantine_only {
+            let durable = DurableOffset::read(&Io::new(), &partition.path).ok().flatten();
+            let flushed = partition.checkpoint(CheckpointKind::RecoveryPoint).ok().flatten();
+            end = end.max(durable).max(flushed);
+        }
+        Ok(Self { partition, sources, skipped, missing, end: end.unwrap_or_default() })
+    }
+
+    /// Returns the quarantine files that are left out because the log has reused their offsets.
+    #[must_use]
+    pub fn skipped(&self) -> &[PathBuf] {
+        &self.skipped
+    }
+
+    /// Creates the partition `out` in the directory that `lock` covers, and fills it.
+    ///
+    /// If that is a broker's log directory, remove its clean-shutdown marker first, so that the
+    /// broker recovers an interrupted copy.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `out` exists or on an I/O error, which may leave a partial copy.
+    pub fn run(
+        &self,
+        out: &Path,
+        config: LogConfig,
+        lock: DirLock,
+        listener: &mut dyn FnMut(SalvageEvent<'_>),
+    ) -> Result<SalvageSummary, RepairError> {
+        let (is_tiered, mut summary) = (config.remote_storage(), SalvageSummary::default());
+        output::create(&self.partition.path, out)?;
+        match PartitionMetadata::read(&Io::new(), &self.partition.path) {
+            Ok(None) => {}
+            Ok(Some(metadata)) => metadata.write(&Io::new(), out)?,
+            // Kafka starts without this file, but not with a corrupt one.
+            Err(error) => {
+                listener(SalvageEvent::StateFile(error));
+                summary.losses += 1;
+            }
+        }
+        // A higher log start offset would delete remote segments. A lower one is harmless.
+        let checkpoint = || self.partition.checkpoint(CheckpointKind::LogStart).ok().flatten();
+        let start = is_tiered.then(|| checkpoint().unwrap_or_default());
+        let log = Log::options().config(config).clean(false).lock(lock).open(out)?;
+        let payloads = PayloadReader::default();
+        let mut copier = Copier { listener, log, payloads, summary, epoch: None };
+        for (index, (base, file)) in self.sources.iter().enumerate() {
+            let file = LogFile::open(&file.path)?;
+            let next = self.sources[index..].iter().find(|(next, _)| next > base);
+            let near = SegmentBounds::new(*base, next.map(|(next, file)| (*next, file)))?;
+            if copier.summary.kept == 0 && base.get() > 0 {
+                copier.log.truncate_fully_and_start_at(*base, start.min(Some(*base)))?;
+            }
+            copier.segment(&file, &near)?;
+        }
+        for missing in &self.missing {
+            copier.summary.losses += 1;
+            (copier.listener)(SalvageEvent::Missing(missing));
+        }
+        copier.summary.end = copier.log.log_end_offset();
+        if self.partition.keeps_corruption() {
+            copier.log.track_start();
+        }
+        copier.log.close()?;
+        if self.end > copier.summary.end {
+            output::extend(out, copier.summary.end..self.end)?;
+            copier.summary.end = self.end;
+        }
+        if is_tiered && let Err(error) = output::keep_remote_epochs(self.partition, out) {
+            (copier.listener)(SalvageEvent::StateFile(error));
+        }
+        output::copy_state_files(self.partition, out)?;
+        Ok(copier.summary)
+    }
+}
+
+/// Appends the valid batches of each source file to the new log.
+struct Copier<'a> {
+    listener: &'a mut dyn FnMut(SalvageEvent<'_>),
+    log: Log,
+    payloads: PayloadReader,
+    summary: SalvageSummary,
+    /// The leader epoch of the last batch that was kept.
+    epoch: Option<LeaderEpoch>,
+}
+
+impl Copier<'_> {
+    fn segment(&mut self, file: &LogFile, near: &SegmentBounds) -> Result<(), RepairError> {
+        let places = near.places(file, self.epoch)?;
+        let mut places = places.iter().peekable();
+        let mut scan = Scan::new(file);
+        while let Some(piece) = scan.step()? {
+            let head = match piece {
+                Piece::Valid(head) => head,
+                Piece::Lost(lost) => {
+                    self.lose(file, &lost);
+                    continue;
+                }
+            };
+            let place = Place::at(&mut places, u64::from(head.position.get()));
+            let (base, last) = (head.base_offset, head.last_offset);
+            let reason = match (scan.walk().entry(&head)?, place) {
+                (Ok(Entry::Batch(batch)), Some(place)) if place.is_in_order => {
+                    self.batch(&batch, (file, &head), place.epoch)?
+                }
+                (Ok(Entry::Legacy(_)), _) => {
+                    Some("messages of magic 0 and 1 cannot be copied".to_owned())
+                }
+                (Ok(_), _) if near.holds(&head) => {
+                    Some(format!("offsets {base} to {last} conflict with adjacent batches"))
+                }
+                (Ok(_), _) => Some(format!("offsets {base} to {last} are outside the segment")),
+                (Err(corruption), _) => Some(corruption.kind().to_string()),
+            };
+            match reason {
+                None => self.summary.kept += 1,
+                Some(reason) => {
+                    let bytes = (u64::from(head.position.get()), u64::from(head.end().get()));
+                    let lost = Loss { bytes, offsets: Some((base, last)), reason };
+                    self.lose(file, &lost);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends a batch, or returns the reason for rejecting it.
+    fn batch(
+        &mut self,
+        batch: &Batch<'_>,
+        (file, head): (&LogFile, &EntryHead),
+        epoch: Option<LeaderEpoch>,
+    ) -> Result<Option<String>, RepairError> {
+        if let Some(content_fault) = self.content_fault(batch) {
+            return Ok(Some(content_fault));
+        }
+        let found = batch.header().leader_epoch();
+        let appended = if epoch == found && batch.header().leader_epoch_raw() >= -1 {
+            self.append(batch.bytes(), epoch)
+        } else {
+            let mut bytes = batch.bytes().to_vec();
+            if let Ok(mut batch) = BatchMut::parse(&mut bytes, Position::new(0)) {
+                batch.set_leader_epoch(epoch);
+            }
+            self.append(&bytes, epoch)
+        };
+        match appended {
+            Ok(()) => {
+                if batch.header().leader_epoch_raw() != epoch.map_or(-1, LeaderEpoch::get) {
+                    self.summary.corrected += 1;
+                    (self.listener)(SalvageEvent::EpochCorrected(file.path(), head, epoch));
+                }
+                self.epoch = epoch.or(self.epoch);
+                Ok(None)
+            }
+            Err(AppendError::Log { source, .. }) => Err(RepairError::Log(source)),
+            Err(refused) => Ok(Some(refused.to_string())),
+        }
+    }
+
+    fn append(&self, bytes: &[u8], epoch: Option<LeaderEpoch>) -> Result<(), AppendError> {
+        self.log.append_as_follower(bytes, epoch.unwrap_or(LeaderEpoch::new(0))).map(drop)
+    }
+
+    /// Returns the fault in a batch's content, if any.
+    fn content_fault(&mut self, batch: &Batch<'_>) -> Option<String> {
+        let bytes = batch.payload().len();
+        let checked = batch.verify_crc().and_then(|()| self.payloads.check(batch));
+        match checked.map(drop) {
+            Err(corruption) => Some(corruption.kind().to_string()),
+            Ok(()) if batch.header().record_count() == 0 && bytes > 0 => {
+                Some(format!("{bytes} payload bytes but 0 records"))
+            }
+            Ok(()) if batch.header().attributes().is_control() => self.control_fault(batch),
+            Ok(()) => None,
+        }
+    }
+
+    /// Returns the fault in a batch's control records, if any.
+    fn control_fault(&mut self, batch: &Batch<'_>) -> Option<String> {
+        let mut records = self.payloads.records(batch).ok()?;
+        while let Some(Ok(record)) = records.next_record() {
+            if let Err(kind) = ControlRecord::parse(record.key(), record.value()) {
+                return Some(kind.to_string());
+            }
+        }
+        None
+    }
+
+    fn lose(&mut self, file: &LogFile, loss: &Loss) {
+        self.summary.losses += 1;
+        let mut reason = loss.reason.clone();
+        let producers = self.log.active_producers().unwrap_or_default();
+        if let Some(first) = producers.iter().filter_map(|it| it.current_txn_first_offset).min() {
+            reason = format!(
+                "{reason}; if this ended the transaction at offset {first}, that transaction now \
+                 takes the outcome of its producer's next one"
+            );
+        }
+        (self.listener)(SalvageEvent::Lost(file.path(), &Loss { reason, ..*loss }));
+    }
+}

@@ -1,0 +1,70 @@
+//! Creates the output directory and carries over the state that batches cannot rebuild.
+
+use std::ops::Range;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::{fs, io};
+
+use alluvium_node::host::Ledger;
+use alluvium_record_format::Offset;
+use alluvium_recovery::{FileError, LeaderEpochCache, read_epochs, sync_directory};
+use alluvium_segment::{FileKind, Io, SegmentFileName, files, ownership};
+
+use crate::{Partition, RepairError};
+
+/// Creates `out` with the owner, group and mode of `source`, so that the broker can use the copy.
+pub(super) fn create(source: &Path, out: &Path) -> Result<(), RepairError> {
+    let created = fs::create_dir(out).and_then(|()| copy_ownership(source, out));
+    created.map_err(RepairError::io("create", out))
+}
+
+/// Ends the copy with an empty segment after `gap`, so that new records do not reuse its offsets.
+pub(super) fn extend(out: &Path, gap: Range<Offset>) -> Result<(), RepairError> {
+    let path = out.join(SegmentFileName::new(gap.end, FileKind::Log).to_string());
+    let mut ledger = Ledger::read(&Io::new(), out)?;
+    ledger.accept(gap);
+    ledger.write(&Io::new(), out)?;
+    ownership::open_or_create(&path).map(drop).map_err(RepairError::io("create", &path))
+}
+
+/// Copies the stored topic config and catalog, and a metadata log's snapshots and quorum state.
+pub(super) fn copy_state_files(partition: &Partition, out: &Path) -> Result<(), RepairError> {
+    for file in partition.others.iter().filter(|file| file.path.is_file()) {
+        let is_snapshot = file.path.extension().is_some_and(|suffix| suffix == "checkpoint");
+        let names = [files::STORED_CONFIG, files::REMOTE_CATALOG, files::QUORUM_STATE];
+        if is_snapshot || names.iter().any(|name| file.name == *name) {
+            let to = out.join(&file.name);
+            fs::copy(&file.path, &to)
+                .and_then(|_| copy_ownership(&file.path, &to))
+                .map_err(RepairError::io("copy", &file.path))?;
+        }
+    }
+    sync_directory(&Io::new(), out).map_err(RepairError::File)
+}
+
+/// Restores the leader epochs below the first local segment of a tiered partition. Kafka looks up
+/// remote segments by epoch, and deletes those whose epochs the leader no longer lists.
+pub(super) fn keep_remote_epochs(partition: &Partition, out: &Path) -> Result<(), FileError> {
+    let Some((first, _)) = partition.logs().next() else { return Ok(()) };
+    let io = Io::new();
+    let mut remote = read_epochs(&io, &partition.path)?;
+    remote.retain(|entry| entry.start_offset < first.base);
+    let mut epochs = LeaderEpochCache::default();
+    for entry in remote.into_iter().chain(read_epochs(&io, out)?) {
+        if epochs.latest().is_none_or(|latest| entry.epoch > latest.epoch) {
+            epochs.assign(entry.epoch, entry.start_offset);
+        }
+    }
+    epochs.flush(&io, out)
+}
+
+/// Gives `to` the owner, group and mode of `from`, but keeps a read-only source's copy writable.
+fn copy_ownership(from: &Path, to: &Path) -> io::Result<()> {
+    let file = fs::File::open(to)?;
+    ownership::copy(&fs::metadata(from)?, &file)?;
+    let mode = file.metadata()?.permissions().mode();
+    if mode & 0o200 == 0 {
+        file.set_permissions(fs::Permissions::from_mode(mode | 0o200))?;
+    }
+    file.sync_all()
+}

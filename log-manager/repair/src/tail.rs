@@ -1,0 +1,103 @@
+//! Finds the end of the written data in the files of an active segment.
+
+use std::path::Path;
+
+use alluvium_record_format::{CorruptClass, Offset, Position, Prefix};
+use alluvium_segment::{BatchWalker, FileKind, Resync, SegmentFileName, WalkStep};
+use alluvium_sparse_index::{OffsetIndex, TimeIndex};
+
+use crate::partition::list;
+use crate::{LogFile, RepairError};
+
+/// The run of zeros that identifies preallocated space.
+const LOOKAHEAD_BYTES: u64 = 256 << 10;
+
+/// Returns the size of a file without an unfinished append or preallocated space.
+pub(super) fn written_bytes(file: &LogFile) -> Result<u64, RepairError> {
+    let size = file.size_bytes();
+    let name = file.path().file_name().and_then(|name| SegmentFileName::parse(name.to_str()?));
+    let Some(name) = name else { return Ok(size) };
+    let written = match name.kind {
+        FileKind::Log => log_bytes(file)?,
+        FileKind::OffsetIndex => index_bytes(file, OffsetIndex::ENTRY_LEN)?,
+        FileKind::TimeIndex => index_bytes(file, TimeIndex::ENTRY_LEN)?,
+        _ => size,
+    };
+    // A segment that rolled after it was opened has changed in size.
+    let is_open =
+        || Ok::<_, RepairError>(is_active(file.path(), name.offset)? || file.is_resized());
+    Ok(if written < size && is_open()? { written } else { size })
+}
+
+fn is_active(path: &Path, base: Offset) -> Result<bool, RepairError> {
+    let names = list(&path.with_file_name("."))?;
+    let mut names = names.iter().filter_map(|name| SegmentFileName::parse(name.to_str()?));
+    Ok(!names.any(|it| it.offset > base && it == SegmentFileName::new(it.offset, FileKind::Log)))
+}
+
+/// Finds the start of the zero padding by binary search.
+fn index_bytes(index: &LogFile, entry_len: usize) -> Result<u64, RepairError> {
+    let len = entry_len as u64;
+    let is_zero = |slot| index.read_at(slot * len, entry_len).map(|it| it.iter().all(|b| *b == 0));
+    let (mut low, mut high) = (0, index.size_bytes() / len);
+    if high == 0 || !is_zero(high - 1)? {
+        return Ok(index.size_bytes());
+    }
+    while low < high {
+        let middle = low.midpoint(high);
+        if is_zero(middle)? {
+            high = middle;
+        } else {
+            low = middle + 1;
+        }
+    }
+    Ok(low * len)
+}
+
+/// Returns the position of the last indexed batch, or 0 if the index is unusable.
+fn last_indexed(log: &LogFile) -> Position {
+    let find = || {
+        let index = LogFile::open(&log.path().with_extension("index")).ok()?;
+        // The index may have grown since the log was opened, so consider its last 512 entries.
+        let from = index.size_bytes().saturating_sub(4096);
+        let bytes = index.read_at(from, usize::try_from(index.size_bytes() - from).ok()?).ok()?;
+        let entries = OffsetIndex::new(log.base_offset()?, &bytes);
+        let mut walker = log.walker(u64::MAX).headers_only();
+        let mut newest_first = (0..entries.len()).rev().filter_map(|slot| entries.entry(slot));
+        let position = newest_first.find(|entry| entry.position < walker.end())?.position;
+        is_valid_at(&mut walker, position).ok()?.then_some(position)
+    };
+    find().unwrap_or(Position::new(0))
+}
+
+fn is_valid_at(walker: &mut BatchWalker, at: Position) -> Result<bool, RepairError> {
+    walker.seek(at);
+    Ok(matches!(walker.step()?, WalkStep::Entry(head) if walker.check_crc(&head)?.is_ok()))
+}
+
+/// Returns the end of the last valid batch, or the file size if corruption follows that batch.
+fn log_bytes(log: &LogFile) -> Result<u64, RepairError> {
+    let mut walker = log.walker(u64::MAX);
+    walker.seek(last_indexed(log));
+    loop {
+        let at = walker.position();
+        let is_unfinished = match walker.step()? {
+            WalkStep::End => return Ok(log.size_bytes()),
+            WalkStep::Entry(head) if walker.check_crc(&head)?.is_ok() => continue,
+            WalkStep::Entry(head) => is_preallocated(log, head.end())?,
+            // A corrupt length looks incomplete too, but valid batches follow it.
+            WalkStep::Corrupt(fault) if fault.class() == CorruptClass::Incomplete => {
+                !matches!(walker.resync(at, None)?, Resync::Entry(_))
+            }
+            WalkStep::Corrupt(_) => is_preallocated(log, at.saturating_add_len(Prefix::LEN))?,
+        };
+        // The broker may have filled preallocated space since the walker buffered it.
+        let is_end = is_unfinished || is_valid_at(&mut log.walker(u64::MAX), at)?;
+        return Ok(if is_end { at.get().into() } else { log.size_bytes() });
+    }
+}
+
+fn is_preallocated(log: &LogFile, from: Position) -> Result<bool, RepairError> {
+    let mut walker = log.walker(u64::from(from.get()) + LOOKAHEAD_BYTES);
+    Ok(from < walker.end() && walker.resync(from, None)? == Resync::Zeros)
+}

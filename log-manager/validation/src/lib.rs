@@ -1,0 +1,11 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod append;
+mod error_code;
+
+pub use append::{
+    Analysis, AppendOrigin, InvalidBatch, InvalidRecord, LeaderAppend, Prepared, RecordError,
+    ValidationError, analyze_replicated,
+};
+pub use error_code::ErrorCode;
