@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use alluvium_segment::platform::file::DiskSpace;
+use alluvium_platform::file::DiskSpace;
 use alluvium_segment::replace::{FileStep, Replacement};
 use alluvium_segment::{FileKind, Segment, SegmentError, SegmentFileName};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use alluvium_segment::platform::file::DiskSpace;
+use alluvium_platform::file::DiskSpace;
 
 use crate::error::CleanError;
 use crate::host::CleanHost;

@@ -5,9 +5,9 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use alluvium_platform::Shortage;
 use alluvium_record_format::Position;
 use alluvium_segment::Io;
-use alluvium_segment::platform::Shortage;
 
 use crate::{Damage, DamageKind, FileAction, FileError};
 

@@ -68,7 +68,7 @@ impl FileError {
     /// Returns whether the disk or quota is full.
     #[must_use]
     pub fn is_storage_full(&self) -> bool {
-        alluvium_segment::platform::shortage::is_storage_full(self)
+        alluvium_platform::shortage::is_storage_full(self)
     }
 }
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::{fmt, io, iter};
 
 use alluvium_log_manager::{AppendError, ConfigError, LogError, ManagerError, ReadError, Shortage};
+use alluvium_platform::shortage::is_storage_full;
 use alluvium_record_format::BuildError;
 use alluvium_recovery::FileError;
-use alluvium_segment::platform::shortage::is_storage_full;
 use alluvium_segment::{LockError, NameError, SegmentError};
 
 /// The result of a store operation.

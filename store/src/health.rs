@@ -5,7 +5,7 @@ use std::path::Path;
 use std::{fmt, fs, io};
 
 use alluvium_log_manager::{TaskKind, TaskStatus};
-use alluvium_segment::platform::file::disk_space;
+use alluvium_platform::file::disk_space;
 
 use crate::error::Error;
 use crate::missing::{lost_active_segment, unreadable};

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use alluvium_segment::platform::file::{allocate, disk_space};
+use alluvium_platform::file::{allocate, disk_space};
 use alluvium_segment::{files, ownership};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 

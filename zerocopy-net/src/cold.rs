@@ -4,8 +4,8 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
+use alluvium_platform::cache::{page_bytes, read_may_block, stat, try_read_cached};
 use alluvium_segment::page_cache;
-use alluvium_segment::platform::cache::{page_bytes, read_may_block, stat, try_read_cached};
 
 use crate::buffers::Staged;
 use crate::file_slice::FileSlice;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use alluvium_segment::platform::socket::Errno;
+use alluvium_platform::socket::Errno;
 
 /// The way file data reaches a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

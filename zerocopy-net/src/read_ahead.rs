@@ -4,8 +4,8 @@ use std::fs::File;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
+use alluvium_platform::blocking;
 use alluvium_segment::page_cache;
-use alluvium_segment::platform::blocking;
 use tracing::debug;
 
 use crate::file_slice::FileSlice;

@@ -79,7 +79,7 @@ impl SocketSender {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            path: if alluvium_segment::platform::is_portable() {
+            path: if alluvium_platform::is_portable() {
                 SendPath::Copy(CopyReason::Unsupported)
             } else {
                 SendPath::ZeroCopy

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use alluvium_log_manager::{Log, LogError, Shortage, TaskKind};
+use alluvium_platform::file::{DiskSpace, disk_space};
 use alluvium_record_format::Timestamp;
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::platform::file::{DiskSpace, disk_space};
 use alluvium_segment::replace::Replacement;
 use alluvium_segment::{FileKind, Segment, SegmentError};
 

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_log_manager::{Log, Shortage, TaskKind};
+use alluvium_platform::file::disk_space;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::platform::file::disk_space;
 
 use super::Shared;
 use super::candidate::{Candidate, DirtyRange};

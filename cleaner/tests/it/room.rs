@@ -8,8 +8,8 @@ use alluvium_cleaner::{
     Progress, Replacement,
 };
 use alluvium_log_manager::Shortage;
+use alluvium_platform::file::disk_space;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, TxnOutcome};
-use alluvium_segment::platform::file::disk_space;
 
 use crate::support::{
     Fixture, NOW, RETENTION, aborted, batch, marker, offsets, options, options_at, transactional,

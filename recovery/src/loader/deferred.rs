@@ -1,6 +1,6 @@
 //! Postpones the writes that a full disk refuses: `docs/recovery.md#crashes-and-full-disks`.
 
-use alluvium_segment::platform::Shortage;
+use alluvium_platform::Shortage;
 use alluvium_segment::{FileKind, SegmentFileName};
 
 use super::directory::Directory;

@@ -192,7 +192,7 @@ fn the_lock_survives_reading_deleting_and_replacing_its_file() {
     }
     let dir = tempfile::tempdir().unwrap();
     let (lock, path) = (DirLock::acquire(dir.path()).unwrap(), dir.path().join(LOCK_FILE));
-    let is_portable = alluvium_segment::platform::is_portable();
+    let is_portable = alluvium_platform::is_portable();
     let us =
         if is_portable { LockHolder::Unknown } else { LockHolder::Process(std::process::id()) };
     let expected = format!("found Some({us:?}) Some({us:?})");
@@ -210,7 +210,7 @@ fn the_lock_survives_reading_deleting_and_replacing_its_file() {
 /// A duplicate shares the open file description, as a child's does between fork and exec.
 #[test]
 fn a_lock_is_released_although_its_descriptor_was_inherited() {
-    use alluvium_segment::platform::lock::Lock;
+    use alluvium_platform::lock::Lock;
     let dir = tempfile::tempdir().unwrap();
     let file = fs::File::create(dir.path().join(LOCK_FILE)).unwrap();
     let directory = fs::File::open(dir.path()).unwrap();
@@ -295,7 +295,7 @@ fn a_jvm_and_this_process_exclude_each_other() {
     java.end();
 
     let ours = DirLock::acquire(&dir).unwrap();
-    if !alluvium_segment::platform::is_portable() {
+    if !alluvium_platform::is_portable() {
         fs::read(dir.join(LOCK_FILE)).unwrap();
     }
     let java = Java::try_lock(&dir);

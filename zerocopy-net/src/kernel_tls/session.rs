@@ -5,8 +5,8 @@
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
 
-use alluvium_segment::platform::socket::Errno;
-use alluvium_segment::platform::tls::{receive, send_control, sent_records};
+use alluvium_platform::socket::Errno;
+use alluvium_platform::tls::{receive, send_control, sent_records};
 use alluvium_segment::socket_options::TlsDirection;
 use rustls::kernel::KernelConnection;
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};

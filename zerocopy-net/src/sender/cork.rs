@@ -2,7 +2,7 @@
 
 use std::os::fd::BorrowedFd;
 
-use alluvium_segment::platform::socket::set_cork;
+use alluvium_platform::socket::set_cork;
 
 /// Whether the socket is corked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

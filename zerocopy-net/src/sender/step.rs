@@ -4,7 +4,7 @@ use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
-use alluvium_segment::platform::socket::{Errno, send, send_file};
+use alluvium_platform::socket::{Errno, send, send_file};
 
 use super::{Limits, SocketSender, Step};
 use crate::error::SendError;

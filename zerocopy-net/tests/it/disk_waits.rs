@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use alluvium_segment::platform::blocking::with_handler;
+use alluvium_platform::blocking::with_handler;
 use alluvium_zerocopy_net::ReadAhead;
 
 use crate::fetches::{Partition, batch_of, read};

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Write};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
-use alluvium_segment::platform::tls::sent_records;
+use alluvium_platform::tls::sent_records;
 use alluvium_zerocopy_net::kernel_tls::{KernelTlsAcceptor, KernelTlsStream};
 use alluvium_zerocopy_net::{Response, SendError, SendPath, SocketSender};
 use rustls::crypto::ring::{cipher_suite as suites, default_provider};

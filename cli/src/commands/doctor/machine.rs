@@ -107,7 +107,7 @@ fn open_files(limits: &str) -> Option<u64> {
 
 impl Space {
     fn of(dir: &Path) -> Option<Self> {
-        let stat = alluvium_segment::platform::file::disk_space(dir).ok()?;
+        let stat = alluvium_platform::file::disk_space(dir).ok()?;
         Some(Self {
             total_bytes: stat.total_bytes,
             free_bytes: stat.free_bytes,

@@ -206,7 +206,7 @@ fn is_tail_repair(partition: &Partition, step: &Step) -> bool {
 fn is_nearly_full(dir: &Path) -> bool {
     const RESERVE_BYTES: u64 = 256 << 20;
     const RESERVE_INODES: u64 = 64;
-    alluvium_segment::platform::file::disk_space(dir).is_ok_and(|stat| {
+    alluvium_platform::file::disk_space(dir).is_ok_and(|stat| {
         stat.free_bytes < RESERVE_BYTES
             || (stat.total_files > 0 && stat.free_files < RESERVE_INODES)
     })

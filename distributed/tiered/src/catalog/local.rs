@@ -6,9 +6,9 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{Offset, Shortage};
+use alluvium_platform::file::allocate;
 use alluvium_record_format::crc32c;
 use alluvium_recovery::{replace_file, sync_directory};
-use alluvium_segment::platform::file::allocate;
 use alluvium_segment::{Io, files};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
