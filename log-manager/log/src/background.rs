@@ -55,6 +55,7 @@ pub trait Background: fmt::Debug + Send + Sync {
 }
 
 /// Returns the default executor: one thread per process, or [`Inline`] if it cannot be spawned.
+#[must_use]
 pub fn process_default() -> Arc<dyn Background> {
     static SCHEDULER: LazyLock<Arc<dyn Background>> = LazyLock::new(|| match Scheduler::start(1) {
         Ok(scheduler) => Arc::new(scheduler),

@@ -3,8 +3,6 @@
 //! This module is not part of the stable API, and `alluvium-log-manager` does not re-export it.
 //! Each method is documented on the private method of the same name.
 
-#![expect(clippy::missing_errors_doc, reason = "internal")]
-
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};

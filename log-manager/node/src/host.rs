@@ -2,7 +2,7 @@
 //!
 //! This module is not part of the stable API, and `alluvium-log-manager` does not re-export it.
 
-#![expect(clippy::missing_errors_doc, clippy::must_use_candidate, reason = "internal")]
+#![expect(clippy::must_use_candidate, reason = "internal")]
 
 mod checksummed;
 mod ledger;

@@ -200,7 +200,7 @@ impl Shared {
 
         let opened = check_link(path, &self.dirs).and_then(|()| {
             let is_stray = self.is_stray(partition, path);
-            let is_stray = is_stray.map_err(|source| LogError::from(source))?;
+            let is_stray = is_stray.map_err(LogError::from)?;
             let options = self.log_options(dir, partition, path, dir.was_clean())?;
             let opened = options.open_with_progress(path, &mut |_| ControlFlow::Continue(()))?;
             Ok((opened, is_stray))

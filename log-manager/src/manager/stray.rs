@@ -87,9 +87,8 @@ impl Shared {
     ) -> Option<String> {
         let name = PartitionDirName::new(partition.topic(), partition.partition());
         let name = name.to_stray(self.unique()).to_string();
-        let closed = log
-            .close()
-            .and_then(|_closed| log.dir().rename(&name).map_err(|source| LogError::from(source)));
+        let closed =
+            log.close().and_then(|_closed| log.dir().rename(&name).map_err(LogError::from));
         match closed {
             Ok(()) => {
                 tracing::warn!(dir = %log.dir().path().display(), "marked stray and renamed");

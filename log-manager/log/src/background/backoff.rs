@@ -4,6 +4,7 @@ const FIRST_MS: u64 = 10;
 const MAX_MS: u64 = 2_000;
 
 /// Returns the delay in milliseconds after `failures` consecutive failures.
+#[must_use]
 pub fn backoff_ms(failures: u32) -> u64 {
     FIRST_MS.saturating_mul(2_u64.saturating_pow(failures.saturating_sub(1))).min(MAX_MS)
 }

@@ -20,6 +20,7 @@ pub struct DirGaps {
     config: OnceLock<(LogConfig, bool)>,
 }
 
+#[expect(clippy::missing_errors_doc, reason = "each fails only if a file is unreadable")]
 impl DirGaps {
     /// Without `config`, the partition's node supplies it if it is needed.
     pub fn new(partition: PartitionPath, config: Option<&TopicConfig>) -> Self {

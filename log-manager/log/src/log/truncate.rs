@@ -122,6 +122,10 @@ pub(super) fn check_offset(offset: Offset, max: Offset) -> Result<(), LogError> 
 }
 
 /// Checks that a log can start at `start` and end at `offset`.
+///
+/// # Errors
+///
+/// Returns `IllegalOffset` if it cannot.
 pub fn check_truncation(offset: Offset, start: Offset) -> Result<(), LogError> {
     check_offset(offset, Offset::MAX)?;
     check_offset(start, offset)

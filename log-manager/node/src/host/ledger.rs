@@ -36,7 +36,7 @@ impl Ledger {
         match checksummed::read(io, &path, KEYS)? {
             Stored::Absent => {}
             Stored::Invalid => {
-                tracing::warn!(target: "alluvium_log_manager::node", path = %path.display(), "ignoring corrupt file")
+                tracing::warn!(target: "alluvium_log_manager::node", path = %path.display(), "ignoring corrupt file");
             }
             Stored::Values([compacted_below, accepted, lost_start]) => {
                 ledger.compacted_below = Offset::new(compacted_below.parse().unwrap_or(0));

@@ -57,6 +57,10 @@ pub(super) fn analyze_produced(
 /// A follower stops before the first batch with an epoch above `leader_epoch`. It ignores
 /// `max_message_bytes`, because it must accept whatever its leader accepted. A Raft leader's
 /// batches must have exactly `leader_epoch` and respect the size limit.
+///
+/// # Errors
+///
+/// Returns the first batch that is corrupt, too large or out of order.
 pub fn analyze_replicated(
     buffer: &[u8],
     leader_epoch: LeaderEpoch,
