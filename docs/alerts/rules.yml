@@ -1,4 +1,4 @@
-# Prometheus alert rules for Alluvium. See ../operations.md#alerts.
+# Prometheus alert rules for Alluvium. See ../reference/operations.md#alerts.
 groups:
   - name: logs
     rules:

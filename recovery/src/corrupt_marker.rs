@@ -1,4 +1,5 @@
-//! Empty files that name the segments with known corruption: `docs/recovery.md#keeping-corruption`.
+//! Empty files that name the segments with known corruption:
+//! `docs/internals/recovery.md#keeping-corruption`.
 
 use alluvium_record_format::Offset;
 use alluvium_segment::files;

@@ -1,4 +1,4 @@
-//! The file that records how much of a log is synced: `docs/recovery.md#durable-offset`.
+//! The file that records how much of a log is synced: `docs/internals/recovery.md#durable-offset`.
 
 use std::path::Path;
 

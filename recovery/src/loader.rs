@@ -1,4 +1,4 @@
-//! Loads and repairs a partition directory: `docs/recovery.md`.
+//! Loads and repairs a partition directory: `docs/internals/recovery.md`.
 
 mod apply;
 mod change;

@@ -1,4 +1,5 @@
-//! Files that hold the batches that recovery removed from a log: `docs/recovery.md#quarantine`.
+//! Files that hold the batches that recovery removed from a log:
+//! `docs/internals/recovery.md#quarantine`.
 
 use std::path::Path;
 use std::{fmt, fs};

@@ -59,7 +59,7 @@ pub(crate) fn run(flags: &flags::Bench) -> Result<()> {
     }
     if let Some(results) = &flags.report {
         let mut report = workspace::command(build_tool("report", "dev")?);
-        return workspace::run(report.arg(std::path::absolute(results)?).arg("docs"));
+        return workspace::run(report.arg(std::path::absolute(results)?).arg("docs/reference"));
     }
     if cfg!(debug_assertions) && !flags.smoke {
         let mut again = workspace::cargo();

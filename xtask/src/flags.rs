@@ -145,7 +145,7 @@ xflags::xflags! {
             optional --smoke
             /// Saves the results as JSON Lines here; default `target/xtask/bench.jsonl`.
             optional --out file: PathBuf
-            /// Measures nothing, and generates `docs/benchmarks.md` from saved results.
+            /// Measures nothing, and generates `docs/reference/benchmarks.md` from saved results.
             optional --report results: PathBuf
             /// Prints one JSON object per line instead of a table.
             optional --json

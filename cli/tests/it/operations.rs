@@ -1,4 +1,4 @@
-//! `docs/operations.md` and the alert rules against the code: pitfalls and metric names.
+//! `docs/reference/operations.md` and the alert rules against the code: pitfalls and metric names.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ fn workspace() -> &'static Path {
 }
 
 fn page() -> String {
-    fs::read_to_string(workspace().join("docs/operations.md")).unwrap()
+    fs::read_to_string(workspace().join("docs/reference/operations.md")).unwrap()
 }
 
 /// The part of the page below a heading of the second level.

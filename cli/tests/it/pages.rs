@@ -1,5 +1,5 @@
 //! Runs the examples in the command reference and the operator guides, and checks that the tests
-//! cited in `docs/kafka-facts.md` exist.
+//! cited in `docs/internals/kafka-facts.md` exist.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -75,7 +75,7 @@ fn follow_page(name: &str, dir: &Path) {
 
 #[test]
 fn every_example_prints_what_the_page_says() {
-    let page = page("cli.md") + &page("operations.md");
+    let page = page("reference/cli.md") + &page("reference/operations.md");
     let examples = examples(&page);
     assert!(examples.len() >= 17);
     for example in examples {
@@ -113,7 +113,7 @@ fn the_hanging_transaction_guide_finds_the_start_offset() {
 
 #[test]
 fn the_examples_on_internal_topics_print_what_the_pages_say() {
-    for name in ["dump-log.md", "inspection.md"] {
+    for name in ["reference/dump-log.md", "reference/inspection.md"] {
         follow_page(name, copy("internal").path());
     }
 }
@@ -127,7 +127,7 @@ fn the_stuck_cleaner_guide_compacts_the_backlog() {
 
 #[test]
 fn every_command_has_an_example() {
-    let page = page("cli.md");
+    let page = page("reference/cli.md");
     let headings = page.lines().filter_map(|line| line.strip_prefix("## "));
     let shown: BTreeSet<&str> =
         headings.flat_map(|heading| heading.split([' ', ',']).take(3)).collect();
@@ -138,8 +138,8 @@ fn every_command_has_an_example() {
 
 #[test]
 fn every_fact_names_tests_that_are_there() {
-    let page = page("kafka-facts.md");
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("docs");
+    let page = page("internals/kafka-facts.md");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("docs/internals");
     let facts: Vec<&str> = page.split("\n- ").skip(1).collect();
     assert!(!facts.is_empty());
     for fact in facts {

@@ -1,4 +1,4 @@
-//! The model of a Kafka node that every entry point shares: `docs/node.md`.
+//! The model of a Kafka node that every entry point shares: `docs/reference/node.md`.
 
 mod broker_topics;
 mod cluster_marker;

@@ -1,4 +1,5 @@
-//! Postpones the writes that a full disk refuses: `docs/recovery.md#crashes-and-full-disks`.
+//! Postpones the writes that a full disk refuses:
+//! `docs/internals/recovery.md#crashes-and-full-disks`.
 
 use alluvium_platform::Shortage;
 use alluvium_segment::{FileKind, SegmentFileName};

@@ -116,7 +116,7 @@ pub fn plan(
 /// the log are [quarantined](crate::list_quarantine). A load that is cancelled or crashes can be
 /// run again and produces the same log.
 ///
-/// Source: `LogLoader.load`, `UnifiedLog.create` in Kafka; `docs/recovery.md`.
+/// Source: `LogLoader.load`, `UnifiedLog.create` in Kafka; `docs/internals/recovery.md`.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! Validates `.swap` files before they replace anything: `docs/recovery.md#swap-files`.
+//! Validates `.swap` files before they replace anything: `docs/internals/recovery.md#swap-files`.
 
 use alluvium_record_format::{CorruptKind, Offset};
 use alluvium_segment::{FileKind, SegmentFileName, Suffix};

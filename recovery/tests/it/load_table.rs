@@ -1,7 +1,7 @@
 //! Directory states whose outcome was observed in Kafka 4.4.0.
 //!
 //! The log has four segments of three 172-byte batches (base offsets 0, 3, 6 and 9), or one segment
-//! of six. Deliberate differences from Kafka are in `docs/recovery.md`.
+//! of six. Deliberate differences from Kafka are in `docs/internals/recovery.md`.
 
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp,

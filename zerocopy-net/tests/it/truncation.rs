@@ -65,7 +65,7 @@ fn later_truncation_does_not_hide_an_earlier_one() {
     assert!(matches!(error, SendError::Truncated { .. }), "{error}");
 }
 
-/// Pins the kernel behaviour that `docs/serving.md` describes.
+/// Pins the kernel behaviour that `docs/internals/serving.md` describes.
 #[test]
 fn queued_bytes_past_the_truncation_change_unless_copied() {
     for mut sender in senders() {

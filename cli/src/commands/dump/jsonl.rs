@@ -1,4 +1,4 @@
-//! Formats records as JSON Lines. The format is documented in `docs/search.md`.
+//! Formats records as JSON Lines. The format is documented in `docs/reference/search.md`.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Parses one line of an export. The format is documented in `docs/search.md`.
+//! Parses one line of an export. The format is documented in `docs/reference/search.md`.
 
 use alluvium_log_manager::repair::ImportRecord;
 use alluvium_record_format::{
