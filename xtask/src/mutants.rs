@@ -29,10 +29,10 @@ const CASES: &str = "16";
 
 /// Name filters for slow tests that rarely catch a mutant first. The first pass skips them.
 const SLOW: [(&str, &[&str]); 3] = [
-    ("alluvium-record-format", &["limits::", "cuts::", "levels::", "pieces::"]),
+    ("alluvium-record-format", &["limits::", "truncated::", "levels::", "streaming_copy::"]),
     (
         "alluvium-segment",
-        &["a_java_machine", "any_changed_byte", "any_bytes_as", "many::", "_crash"],
+        &["a_java_machine", "any_changed_byte", "any_bytes_as", "many_segments::", "_crash"],
     ),
     ("alluvium-recovery", &["an_overflow", "an_interrupted_replacement"]),
 ];

@@ -32,7 +32,7 @@ const LINUX_ONLY: &[&str] = &[
     "preallocation::a_",
     "preallocation::recovery_",
     // `/proc/self/io`.
-    "watching::a_tick_updates_the_gauges",
+    "log_metrics::a_tick_updates_the_gauges",
 ];
 
 /// Name filters for slow tests of platform-independent logic, which the `test` stage covers.

@@ -1,21 +1,21 @@
 //! Integration tests for log compaction.
 
 mod broker;
-mod choosing;
 mod codec_thread;
 mod concurrency;
 mod crash;
+mod disk_space;
 mod extremes;
 mod faults;
 mod field_reports;
 mod invalid_batches;
+mod log_moves;
+mod log_selection;
 mod map;
 mod model;
-mod moving;
 mod observability;
 mod page_cache;
 mod prop_model;
-mod room;
 mod shortages;
 mod support;
 mod tombstones;

@@ -11,7 +11,7 @@ use alluvium_record_format::{
 
 use crate::batches::{NOW, at_offset, batch, batch_with, l3, marker, transactional};
 use crate::disk::{Disk, follow};
-use crate::replacing::{first_two, three_sealed};
+use crate::segment_replacement::{first_two, three_sealed};
 
 const FIRST: &str = "00000000000000000000.log";
 const NONE: [i64; 0] = [];

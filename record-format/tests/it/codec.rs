@@ -1,7 +1,6 @@
 //! Compressed payloads.
 
 mod corrupt_after_key;
-mod cuts;
 mod golden;
 mod gzip_members;
 mod levels;
@@ -11,5 +10,6 @@ mod malformed;
 mod prop_codec;
 mod streaming;
 mod support;
+mod truncated;
 mod xerial;
 mod zstd_frames;

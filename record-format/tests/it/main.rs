@@ -8,6 +8,7 @@ mod builder_rules;
 mod codec;
 mod control_records;
 mod dump;
+mod entry_iteration;
 mod golden_logs;
 mod golden_vectors;
 mod heap;
@@ -16,12 +17,11 @@ mod hex;
 mod legacy;
 mod malformed_records;
 mod memory;
-#[cfg(feature = "codecs")]
-mod pieces;
 mod prop_batches;
 #[cfg(feature = "codecs")]
 mod prop_corruption;
 mod record_reading;
 mod sequences;
+#[cfg(feature = "codecs")]
+mod streaming_copy;
 mod uuid;
-mod walking;

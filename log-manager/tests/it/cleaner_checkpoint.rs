@@ -11,7 +11,7 @@ use alluvium_segment::{IoCall, IoVerdict};
 use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
 use crate::disk::append;
-use crate::moving::with_copy;
+use crate::log_moves::with_copy;
 
 const CHECKPOINT: &str = "cleaner-offset-checkpoint";
 

@@ -15,7 +15,7 @@ use alluvium_segment::IoCall;
 
 use crate::batches::{NOW, batch, l3};
 use crate::disk::{Disk, append, bases, follow};
-use crate::replacing::{first_two, three_sealed};
+use crate::segment_replacement::{first_two, three_sealed};
 
 /// Blocks the system calls of one thread.
 struct Held {

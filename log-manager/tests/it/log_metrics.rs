@@ -249,7 +249,7 @@ fn nothing_is_left_to_load_after_startup_even_if_a_disk_fails() {
     if env::var_os(CHILD).is_some() {
         return watch_a_start();
     }
-    let test = "watching::nothing_is_left_to_load_after_startup_even_if_a_disk_fails";
+    let test = "log_metrics::nothing_is_left_to_load_after_startup_even_if_a_disk_fails";
     let child = Command::new(env::current_exe().unwrap())
         .args(["--exact", test, "--nocapture"])
         .env(CHILD, "1")
