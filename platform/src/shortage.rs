@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_is_no_shortage_but_keeps_its_kind_and_message() {
+    fn a_failed_sync_is_not_a_shortage_but_keeps_its_kind_and_message() {
         let (original, marked) = (io::Error::from(Errno::NOSPC), failed_sync(Errno::NOSPC.into()));
         assert_eq!((marked.kind(), marked.to_string()), (original.kind(), original.to_string()));
         assert!(is_storage_full(&marked));

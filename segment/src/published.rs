@@ -110,7 +110,7 @@ mod schedules {
     }
 
     #[test]
-    fn what_reads_learn_of_an_entry_is_not_believed_of_the_one_that_comes_in_its_place() {
+    fn a_verified_mark_does_not_apply_to_a_replacement_entry() {
         loom::model(|| {
             let indexed = Arc::new(Indexed::new());
             let reader = thread::spawn({
@@ -133,7 +133,7 @@ mod schedules {
     }
 
     #[test]
-    fn a_reader_sees_the_bytes_of_a_size_in_one_generation_or_finds_out() {
+    fn a_reader_sees_the_published_bytes_or_detects_a_new_generation() {
         loom::model(|| {
             let written =
                 Arc::new(Written { published: Published::new(0), bytes: AtomicU64::new(0) });

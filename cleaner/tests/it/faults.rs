@@ -33,7 +33,7 @@ fn is_new_log(call: &IoCall<'_>, name: &str) -> bool {
 
 /// The failure is a CRC mismatch in a sealed segment.
 #[test]
-fn a_damaged_log_is_marked_and_the_others_are_cleaned() {
+fn a_corrupt_log_is_marked_and_the_others_are_cleaned() {
     let broker = Broker::new(1);
     let bad = broker.dirty(0, 3);
     let good = broker.dirty(1, 2);

@@ -99,7 +99,7 @@ fn a_segment_whose_first_batch_overflows_moves_to_that_batch() {
 
 /// Rewriting a corrupt batch would hide the corruption under a new CRC.
 #[test]
-fn damage_in_sealed_data_ends_the_cleaning_and_keeps_the_files() {
+fn corruption_in_sealed_data_ends_the_cleaning_and_keeps_the_files() {
     let fixture = Fixture::new();
     fixture.sealed(0, &[batch(0, &[("a", Some("1"))]), batch(1, &[("a", Some("2"))])]);
     fixture.sealed(2, &[batch(2, &[("a", Some("3"))])]);

@@ -108,7 +108,7 @@ fn a_cleaner_that_does_not_work_leaves_retention_to_the_log_manager() {
 
 /// The segment that contains the high watermark is not cleanable.
 #[test]
-fn what_is_not_committed_replaces_nothing() {
+fn an_uncommitted_record_replaces_nothing() {
     let broker = Broker::new(1);
     let log = broker.dirty(0, 1);
     append(&log, &[("k", Some("1")), ("x", Some("1"))]);

@@ -61,7 +61,7 @@ fn every_command_continues_after_a_partition_that_cannot_be_read() {
 }
 
 #[test]
-fn producers_are_listed_behind_a_partition_that_cannot_be_read() {
+fn producers_are_listed_after_an_unreadable_partition() {
     let dir = copy("disk/clean");
     fs::create_dir(dir.path().join("a-0")).unwrap();
     symlink("/nowhere/0.log", dir.path().join("a-0/00000000000000000000.log")).unwrap();

@@ -42,7 +42,7 @@ fn newest(dir: &Path, partition: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_dry_run_changes_no_byte_and_says_why_the_range_is_what_it_is() {
+fn a_dry_run_changes_nothing_and_explains_the_range() {
     let dir = copy();
     let before = contents(dir.path());
     let run = compact(dir.path(), &["--dry-run", "--explain", "plain-0"]);
@@ -75,7 +75,7 @@ fn a_run_keeps_the_newest_record_of_every_key_and_moves_the_checkpoint() {
 }
 
 #[test]
-fn damage_exits_with_1_and_leaves_the_partition() {
+fn corruption_exits_with_1_and_leaves_the_partition() {
     let dir = copy();
     let log = dir.path().join("plain-0/00000000000000000000.log");
     let mut bytes = fs::read(&log).unwrap();
@@ -130,7 +130,7 @@ fn topic_config_comes_from_the_metadata_log_and_set_overrides_it() {
 }
 
 #[test]
-fn it_is_told_whether_a_broker_would_clean_by_ratio_or_by_age() {
+fn the_report_shows_whether_a_broker_would_clean_by_ratio_or_by_age() {
     let dir = copy();
     let explain = |args: &[&str]| {
         let all = [&["--dry-run", "--explain"][..], args, &["transactions-0"]].concat();
@@ -216,7 +216,7 @@ fn memory_beyond_all_bounds_and_a_time_before_1970_are_wrong_usage() {
 }
 
 #[test]
-fn what_cannot_be_written_again_is_damage_of_a_batch() {
+fn a_batch_that_cannot_be_rewritten_is_corrupt() {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     for time in [7, 8] {
         let record = SimpleRecord::new().timestamp(Timestamp::new(time)).key(b"k").value(b"v");
@@ -241,7 +241,7 @@ fn what_cannot_be_written_again_is_damage_of_a_batch() {
 }
 
 #[test]
-fn a_damaged_transaction_index_is_damage() {
+fn a_corrupt_transaction_index_is_reported_as_corruption() {
     let dir = copy();
     let index = dir.path().join("transactions-0/00000000000000000000.txnindex");
     fs::write(&index, [0xff; 34]).unwrap();

@@ -401,7 +401,7 @@ fn every_pitfall_has_a_case_here() {
 }
 
 #[test]
-fn what_is_ignored_is_not_found() {
+fn an_ignored_finding_is_not_reported() {
     let mut patient = Patient::healthy();
     patient.arg("--set", "flush.messages=1");
     patient.arg("--ignore", "flush-every-message");
@@ -411,7 +411,7 @@ fn what_is_ignored_is_not_found() {
 }
 
 #[test]
-fn a_finding_comes_with_its_cause_and_a_remedy_and_nothing_changes() {
+fn a_finding_has_a_cause_and_a_remedy_and_nothing_changes() {
     let mut patient = Patient::healthy();
     patient.mount("rw,relatime", "ext4 /dev/sda1 rw");
     let before = state(patient.dir.path());
@@ -459,7 +459,7 @@ fn a_checkpoint_below_the_start_of_a_log_that_is_only_compacted_is_found() {
 
 /// The corruption is reported and hides no finding.
 #[test]
-fn a_checkpoint_that_is_damaged_is_named_once_beside_the_findings() {
+fn a_corrupt_checkpoint_is_reported_once_with_the_findings() {
     let patient = Patient::healthy();
     patient.mount("rw,relatime", "ext4 /dev/sda1 rw");
     patient.write("disk/t-1/00000000000000000000.log", three_batches());
@@ -472,7 +472,7 @@ fn a_checkpoint_that_is_damaged_is_named_once_beside_the_findings() {
 }
 
 #[test]
-fn what_is_no_disk_of_kafkas_is_refused() {
+fn doctor_rejects_a_non_kafka_directory() {
     let dir = scratch(&[("x/y", b"")]);
     assert_eq!(run(dir.path(), &["doctor", "x"]).code, Some(2));
     assert_eq!(run(Path::new("/"), &["doctor", "/nowhere"]).code, Some(2));

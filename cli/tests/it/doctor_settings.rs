@@ -9,7 +9,7 @@ use crate::doctor::{Patient, says_of_broker, uncleaned};
 
 /// The corrupt batch may hold any config, so the absence of findings proves nothing.
 #[test]
-fn damage_of_the_metadata_log_is_named_where_nothing_else_is_found() {
+fn metadata_log_corruption_is_reported_without_other_findings() {
     let patient = Patient::healthy();
     let mut log = metadata(&["t"], &[("t", "flush.messages", "1")]);
     *log.last_mut().unwrap() ^= 1;
@@ -67,7 +67,7 @@ const CLUSTER: &str = "the broker's settings in the cluster";
 
 /// The subject tells the operator where to change the value.
 #[test]
-fn a_setting_of_the_cluster_is_not_told_of_the_file() {
+fn a_cluster_setting_is_not_attributed_to_the_config_file() {
     let patient = Patient::healthy();
     patient.setting("log.flush.interval.messages=1");
     let subjects = || -> Vec<String> {

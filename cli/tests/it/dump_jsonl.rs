@@ -61,7 +61,7 @@ fn the_view_continues_after_a_batch_with_a_wrong_checksum() {
 }
 
 #[test]
-fn a_batch_that_claims_an_offset_of_a_later_segment_hides_nothing_behind_it() {
+fn a_batch_with_an_offset_of_a_later_segment_hides_no_later_batch() {
     let mut log = three_batches();
     // Offset 3 becomes 65,539, which no checksum covers.
     log[118 + 5] = 1;

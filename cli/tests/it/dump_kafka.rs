@@ -48,7 +48,7 @@ fn a_dump_of_a_read_only_directory_works_and_changes_nothing() {
 
 /// A missing file is an error. An unknown file is reported and skipped.
 #[test]
-fn what_cannot_be_dumped_is_named_and_the_rest_is_dumped() {
+fn dump_reports_unreadable_input_and_continues() {
     let log = crate::disk::three_batches();
     let index = crate::disk::hex("0000000500000076");
     let dir = crate::disk::scratch(&[
@@ -77,7 +77,7 @@ fn what_cannot_be_dumped_is_named_and_the_rest_is_dumped() {
 }
 
 #[test]
-fn the_sanity_check_of_an_index_says_passed_or_names_the_byte() {
+fn the_index_sanity_check_passes_or_names_the_byte() {
     let index = "transactions-0/00000000000000000004.index";
     let args = ["dump", "--format", "kafka", "--index-sanity-check"];
     let passed = run(&clean(), &[&args[..], &[index]].concat());

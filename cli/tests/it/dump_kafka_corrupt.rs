@@ -15,7 +15,7 @@ fn batch_lines(run: &Run) -> usize {
 }
 
 #[test]
-fn zeros_behind_the_last_batch_are_counted() {
+fn zeros_after_the_last_batch_are_counted() {
     let run = dump(LOG, &[three_batches(), vec![0; 64]].concat());
     assert_eq!((run.code, batch_lines(&run)), (Some(1), 3));
     assert!(run.text().ends_with(&format!("Found 64 invalid bytes at the end of {LOG}\n")));
@@ -31,7 +31,7 @@ fn a_truncated_batch_is_counted_as_invalid_bytes() {
 }
 
 #[test]
-fn a_batch_with_a_wrong_checksum_is_shown_and_so_are_those_behind_it() {
+fn a_batch_with_a_bad_checksum_and_later_batches_are_shown() {
     let mut log = three_batches();
     log[118 + 116] ^= 1;
     let run = dump(LOG, &log);
@@ -44,7 +44,7 @@ fn a_batch_with_a_wrong_checksum_is_shown_and_so_are_those_behind_it() {
 }
 
 #[test]
-fn a_gap_is_reported_once_and_is_no_damage() {
+fn a_gap_is_reported_once_and_is_not_corruption() {
     let log = three_batches();
     let run = dump(LOG, &[&log[..118], &log[236..]].concat());
     assert_eq!(run.code, Some(0));
@@ -72,7 +72,7 @@ fn spare_bytes_of_a_transaction_index_are_named() {
 }
 
 #[test]
-fn an_empty_snapshot_is_damage() {
+fn an_empty_snapshot_is_corrupt() {
     let run = dump("00000000000000000009.snapshot", &[]);
     assert_eq!(run.code, Some(1));
     assert!(run.stderr.contains("snapshot: byte 0: the file ends early"), "{}", run.stderr);
@@ -126,7 +126,7 @@ fn an_index_entry_that_points_nowhere_is_named_and_the_rest_is_listed() {
 }
 
 #[test]
-fn an_entry_that_names_another_offset_is_a_mismatch_in_kafkas_words() {
+fn an_entry_with_a_wrong_offset_prints_the_kafka_mismatch_message() {
     let index = "00000000000000000000.index";
     let dir = scratch(&[(index, &hex("00000004 00000076")), (LOG, &three_batches())]);
     let run = run(dir.path(), &["dump", "--format", "kafka", index]);

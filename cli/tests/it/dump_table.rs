@@ -16,7 +16,7 @@ fn a_log_is_a_line_a_batch_with_its_records_indented() {
 }
 
 #[test]
-fn output_that_is_no_terminal_has_no_colour() {
+fn non_terminal_output_has_no_colour() {
     let run = run(&clean(), &["dump", "transactions-0"]);
     assert!(!run.stdout.contains(&0x1b));
     assert!(run.text().contains("endTxnMarker: ABORT"), "control records are read");

@@ -76,7 +76,7 @@ fn huge(base: i64, codec: Codec, in_key: bool) -> Vec<u8> {
 const HUGE: usize = 300 << 20;
 
 #[test]
-fn a_record_that_is_too_large_to_show_is_named_and_what_follows_is_shown() {
+fn an_oversized_record_is_reported_and_later_records_are_shown() {
     let mut log = huge(0, Codec::Zstd, true);
     let at = log.len();
     let mut next = BatchBuilder::new(BatchSettings::new(Offset::new(2)));

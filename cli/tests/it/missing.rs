@@ -158,7 +158,7 @@ fn a_long_run_of_segments_that_compaction_emptied_is_valid() {
 }
 
 #[test]
-fn a_truncation_inside_a_batch_is_told_from_a_lost_batch_without_the_ledger() {
+fn a_truncation_inside_a_batch_is_distinguished_from_a_lost_batch_without_the_ledger() {
     for is_truncated in [true, false] {
         let host = Host::new();
         let log = Log::open(host.path("s/t-0"), LogConfig::default()).unwrap();

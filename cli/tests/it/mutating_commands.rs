@@ -192,7 +192,7 @@ fn a_dry_run_detects_the_broker_with_read_access_to_the_lock() {
 }
 
 #[test]
-fn a_dry_run_says_where_it_cannot_tell_who_uses_the_disk_and_salvage_is_refused() {
+fn a_dry_run_reports_an_unknown_lock_state_and_salvage_is_refused() {
     let dir = disk();
     let lock = dir.path().join(".lock");
     fs::remove_file(&lock).unwrap();
@@ -227,7 +227,7 @@ const OBSTACLES: &[(&[&str], &str)] = &[
 ];
 
 #[test]
-fn a_command_that_stops_half_way_leaves_no_marker_of_a_clean_stop() {
+fn an_interrupted_command_leaves_no_clean_shutdown_marker() {
     for (args, obstacle) in OBSTACLES {
         let dir = disk();
         let marker = dir.path().join(MARKER);
@@ -266,7 +266,7 @@ fn every_command_that_changes_a_partition_is_stopped_half_way() {
 }
 
 #[test]
-fn a_copy_of_what_is_sound_is_made_in_a_log_directory_without_a_marker() {
+fn salvage_of_a_valid_partition_writes_without_the_clean_shutdown_marker() {
     let dir = disk();
     let marker = dir.path().join(MARKER);
     let kept = fs::read(&marker).unwrap();

@@ -60,7 +60,7 @@ fn logs(dir: &TempDir) -> Vec<u8> {
 }
 
 #[test]
-fn a_segment_that_is_no_regular_file_is_named_and_stops_every_change() {
+fn a_non_regular_segment_file_is_reported_and_stops_every_change() {
     for (what, make) in ODD {
         for name in ["t-0/00000000000000000009.log", "t-0/00000000000000000000.index"] {
             let dir = partition(name, make);

@@ -46,7 +46,7 @@ fn wrong_usage_exits_with_2() {
 }
 
 #[test]
-fn a_log_directory_is_refused_where_a_partition_is_asked_for() {
+fn a_log_directory_is_refused_where_a_partition_is_required() {
     let disk = crate::disk::scratch(&[("meta.properties", b""), ("t-0/partition.metadata", b"")]);
     let before = crate::disk::files(disk.path());
     for args in [

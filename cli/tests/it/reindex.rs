@@ -43,7 +43,7 @@ fn reindex_replaces_what_a_rebuild_would_not_give() {
 
 /// A rebuild stops at the first corrupt header.
 #[test]
-fn reindex_leaves_the_indexes_of_a_damaged_log_alone() {
+fn reindex_leaves_the_indexes_of_a_corrupt_log_alone() {
     let batch = |number: u8| {
         let mut batch = three_batches()[..118].to_vec();
         batch[7] = 3 * number;

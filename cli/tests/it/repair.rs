@@ -346,7 +346,7 @@ fn salvage_leaves_out_a_topic_id_that_kafka_cannot_read() {
 
 /// Zeros are skipped in blocks, and a header may span two blocks.
 #[test]
-fn salvage_finds_a_batch_behind_any_number_of_zeros() {
+fn salvage_finds_a_batch_after_any_number_of_zeros() {
     let batches = three_batches();
     for zeros in [1, 16, 60, 61, 65_475, 65_476, 65_519, 65_520, 65_536, 131_072, 200_000] {
         let log = [&batches[..118], &vec![0; zeros], &batches[118..]].concat();

@@ -68,7 +68,7 @@ fn the_strip_shows_where_the_pages_are_and_asking_brings_none() {
 }
 
 #[test]
-fn an_empty_log_and_what_is_no_disk_of_kafkas() {
+fn residency_accepts_an_empty_log_and_rejects_a_non_kafka_directory() {
     let dir = scratch(&[(LOG, b""), ("x/y", b"")]);
     let text = run(dir.path(), &["residency", "t-0"]);
     assert_eq!(text.code, Some(0), "{}", text.stderr);

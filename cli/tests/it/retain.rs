@@ -52,7 +52,7 @@ fn size_and_time_drop_whole_segments_from_the_oldest_on() {
 }
 
 #[test]
-fn every_segment_says_which_rule_keeps_it_and_since_when() {
+fn every_segment_shows_which_rule_keeps_it_and_since_when() {
     let args = ["retain", "--dry-run", "--explain", "--now", A_DAY_AFTER, "plain-0"];
     let explained = run(&clean(), &args);
     let text = explained.text();
@@ -157,7 +157,7 @@ fn a_compacted_partition_and_an_internal_one_lose_nothing_by_age() {
 }
 
 #[test]
-fn a_run_drops_what_the_dry_run_says_and_moves_the_log_start() {
+fn a_run_matches_its_dry_run_and_advances_the_log_start() {
     let dir = copy("disk/clean");
     let base = ["retain", "--json", "--now", A_DAY_AFTER, "--set", "retention.ms=86400000"];
     let wet = objects(&run(dir.path(), &[&base[..], &["plain-0"]].concat())).remove(0);
@@ -345,7 +345,7 @@ fn dynamic_broker_config_overrides_the_config_file() {
 
 /// The corrupt part may have disabled retention for the topic.
 #[test]
-fn nothing_is_changed_by_the_settings_of_a_damaged_metadata_log() {
+fn nothing_is_changed_by_the_settings_of_a_corrupt_metadata_log() {
     let settings = [("plain", "retention.ms", "1"), ("plain", "retention.bytes", "1")];
     let sound = metadata(&["plain"], &settings);
     let mut flipped = sound.clone();

@@ -86,7 +86,7 @@ fn an_open_transaction_is_shown() {
 }
 
 #[test]
-fn damage_is_counted_and_the_rest_measured() {
+fn corruption_is_counted_and_the_rest_measured() {
     let log = three_batches();
     let dir = scratch(&[("t-0/00000000000000000000.log", &log[..300])]);
     let run = run(dir.path(), &["stat", "t-0"]);
@@ -96,7 +96,7 @@ fn damage_is_counted_and_the_rest_measured() {
 }
 
 #[test]
-fn a_partition_that_the_cleaner_knows_shows_tombstones_and_how_dirty_it_is() {
+fn a_cleaned_partition_shows_tombstones_and_its_dirty_ratio() {
     let dir = copy("disk/clean");
     let stat = |args: &[&str]| objects(dir.path(), args).remove(0);
     let clean = stat(&["compacted-0"]);
@@ -129,7 +129,7 @@ fn a_partition_that_the_cleaner_knows_shows_tombstones_and_how_dirty_it_is() {
 
 /// Only the values from the corrupt file are missing.
 #[test]
-fn a_checkpoint_that_is_damaged_is_named_once_and_the_rest_is_counted() {
+fn a_corrupt_checkpoint_is_reported_once_and_the_rest_is_counted() {
     let log = three_batches();
     for name in [
         "cleaner-offset-checkpoint",

@@ -96,7 +96,7 @@ fn a_broken_batch_does_not_hide_the_next_one() {
 }
 
 #[test]
-fn tails_are_told_apart() {
+fn kinds_of_corrupt_tail_are_distinguished() {
     let log = three_batches();
     let tail = |log: &[u8]| {
         let found = damaged(&[(LOG, log), (INDEX, &[]), (TIME_INDEX, &[])]);
@@ -226,7 +226,7 @@ fn an_aborted_transaction_must_be_in_the_transaction_index() {
 }
 
 #[test]
-fn damaged_snapshots_are_named() {
+fn corrupt_snapshots_are_reported() {
     let log = three_batches();
     for bad in ["", "0001deadbeef00000000", "006348674bc700000000", "000148674bc70000000000"] {
         let snapshot = "t-0/00000000000000000009.snapshot";
@@ -381,7 +381,7 @@ fn a_batch_that_counts_no_record_of_those_that_it_holds_is_named() {
 }
 
 #[test]
-fn the_report_for_people_names_file_byte_and_what_to_do() {
+fn the_text_report_names_the_file_byte_and_remedy() {
     let dir = scratch(&[(LOG, &three_batches()[..300]), (INDEX, &[]), (TIME_INDEX, &[])]);
     let run = run(dir.path(), &["verify", "t-0"]);
     assert_eq!(run.code, Some(1));
@@ -401,7 +401,7 @@ fn the_help_explains_every_finding() {
 }
 
 #[test]
-fn what_is_not_kafkas_is_an_error() {
+fn verify_rejects_a_non_kafka_path() {
     let dir = scratch(&[("x/readme.txt", b"x")]);
     for path in ["x", "x/readme.txt", "missing"] {
         let run = run(dir.path(), &["verify", path]);
@@ -430,7 +430,7 @@ fn findings_come_in_the_same_order_on_any_number_of_threads() {
 
 /// A sparse file takes no room on the disk, whatever its length.
 #[test]
-fn an_index_that_is_longer_than_that_of_any_log_comes_to_an_end() {
+fn reading_an_impossibly_long_index_terminates() {
     let dir = scratch(&[(LOG, &three_batches()), (INDEX, &[]), (TIME_INDEX, &[])]);
     let index = fs::File::options().write(true).open(dir.path().join(INDEX)).unwrap();
     index.set_len(1 << 40).unwrap();
@@ -461,7 +461,7 @@ fn a_pipe_or_a_device_in_the_place_of_a_file_is_refused_by_name() {
 
 /// Neither has bytes to check, and neither has a wrong name.
 #[test]
-fn a_pipe_or_a_directory_with_the_name_of_a_segment_is_no_regular_file() {
+fn a_pipe_or_directory_with_a_segment_name_is_not_a_regular_file() {
     let dir = scratch(&[(LOG, &three_batches()), (INDEX, &[]), (TIME_INDEX, &[])]);
     let other = dir.path().join("t-0/00000000000000000009.log");
     let made = std::process::Command::new("mkfifo").arg(&other).status();

@@ -8,7 +8,7 @@ use super::fixture::{Fixture, append};
 use crate::{Durability, Log};
 
 #[test]
-fn every_writer_that_commits_comes_back_with_its_own_offset_durable() {
+fn every_commit_returns_with_its_own_offset_durable() {
     explore(|| {
         let Fixture { log, .. } = &Fixture::with(Durability::GroupCommit);
         thread::scope(|scope| {
@@ -54,7 +54,7 @@ fn truncated_offsets_are_never_reported_durable() {
 }
 
 #[test]
-fn the_recovery_point_never_goes_beyond_the_end_beside_a_truncation() {
+fn the_recovery_point_never_passes_the_log_end_during_a_truncation() {
     explore(|| {
         let Fixture { log, .. } = &Fixture::new();
         append(log, b"0");

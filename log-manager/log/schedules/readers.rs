@@ -35,7 +35,7 @@ fn append_numbered(log: &Log, count: i64) {
 }
 
 #[test]
-fn a_reader_beside_appends_and_rolls_sees_every_record_once_and_in_order() {
+fn a_reader_during_appends_and_rolls_sees_every_record_once_and_in_order() {
     explore(|| {
         let Fixture { log, tasks, .. } = &Fixture::new();
         thread::scope(|scope| {
@@ -64,7 +64,7 @@ fn a_reader_beside_appends_and_rolls_sees_every_record_once_and_in_order() {
 }
 
 #[test]
-fn a_reader_below_the_watermark_never_sees_what_a_truncation_takes_back() {
+fn a_reader_below_the_watermark_never_sees_truncated_records() {
     explore(|| {
         let Fixture { log, .. } = &Fixture::new();
         append(log, b"kept");
@@ -172,7 +172,7 @@ fn cleaned(log: &Log) -> Replacement {
 }
 
 #[test]
-fn a_reader_beside_a_replacement_sees_all_old_records_or_the_new_ones() {
+fn a_reader_during_a_replacement_sees_all_old_records_or_the_new_ones() {
     explore(|| {
         let Fixture { log, tasks, .. } = &Fixture::new();
         for _ in 0..2 {

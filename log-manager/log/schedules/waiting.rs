@@ -71,7 +71,7 @@ fn a_future_that_found_nothing_is_woken_by_the_change_after() {
 }
 
 #[test]
-fn a_close_is_over_only_when_the_work_beside_it_is() {
+fn close_returns_only_after_concurrent_work_ends() {
     explore(|| {
         let Fixture { log, tasks, root } = Fixture::new();
         append(&log, b"one");

@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_kafkas() {
+    fn defaults_match_kafka() {
         let config = LogConfig::default();
         assert_eq!(config.segment_bytes(), 1_073_741_824);
         assert_eq!(config.max_message_bytes(), 1_048_588);

@@ -119,7 +119,7 @@ fn a_log_that_is_new_deleted_or_set_aside_is_in_no_checkpoint() {
 }
 
 #[test]
-fn a_checkpoint_that_is_written_speaks_of_the_logs_of_its_directory_alone() {
+fn a_checkpoint_lists_only_the_logs_of_its_directory() {
     let cluster = Cluster::new(2);
     let (manager, log) = make(&cluster);
     let new = NewLog::new().is_new().dir(cluster.path("d2"));

@@ -93,7 +93,7 @@ fn directories_that_do_not_fit_together_are_refused_without_an_identity_too() {
 
 /// A file that cannot be read takes its directory offline and no other.
 #[test]
-fn a_damaged_file_takes_its_directory_offline() {
+fn a_corrupt_file_takes_its_directory_offline() {
     let bad = ["version=7\n", "version=1\ncluster.id=our-cluster\n"];
     for content in bad {
         let cluster = disks(&[Some(ONE), Some(content)]);
@@ -117,7 +117,7 @@ fn a_directory_without_an_id_gets_one_and_keeps_it() {
 }
 
 #[test]
-fn a_new_directory_is_formatted_where_that_is_asked_for_and_it_holds_no_partition() {
+fn a_new_directory_is_formatted_on_request_if_it_holds_no_partition() {
     let cluster = Cluster::new(2);
     let formatting = || cluster.options().identity(node(3).format_new_dirs());
     let (_, report) = formatting().start().unwrap();
@@ -178,7 +178,7 @@ fn startup_renames_a_stray_partition_intact() {
 
 /// An unreadable topic ID must not cause a log to be classified as stray.
 #[test]
-fn a_partition_whose_topic_cannot_be_told_is_not_loaded_and_keeps_its_name() {
+fn a_partition_of_an_unknown_topic_is_not_loaded_and_keeps_its_name() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     two_topics(&manager);

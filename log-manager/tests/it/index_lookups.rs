@@ -79,7 +79,7 @@ fn a_time_lookup_returns_the_first_record_at_or_after_it() {
 
 /// A follower trusts the header's maximum timestamp.
 #[test]
-fn a_follower_indexes_the_time_that_the_header_says() {
+fn a_follower_indexes_the_header_timestamp() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &hex(HEX_A));

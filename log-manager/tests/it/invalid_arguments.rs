@@ -57,7 +57,7 @@ fn a_log_that_would_start_above_its_end_is_refused() {
 }
 
 #[test]
-fn a_closed_log_says_so_whatever_the_offset() {
+fn a_closed_log_reports_closed_for_any_offset() {
     let disk = Disk::new();
     let log = disk.open_clean();
     log.close().unwrap();
@@ -69,7 +69,7 @@ fn a_closed_log_says_so_whatever_the_offset() {
 
 /// A rejected truncation must not leave the cleaner paused.
 #[test]
-fn a_truncation_below_0_through_the_manager_is_refused_and_the_next_one_is_made() {
+fn the_manager_refuses_a_negative_truncation_and_accepts_the_next() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
@@ -255,7 +255,7 @@ fn the_limit_on_batches_holds_for_a_raft_leader_and_not_for_a_follower() {
 }
 
 #[test]
-fn a_number_below_0_is_no_epoch_of_a_leader_and_nothing_has_changed() {
+fn a_negative_leader_epoch_is_rejected_and_nothing_changes() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3().concat());

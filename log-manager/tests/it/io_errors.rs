@@ -224,7 +224,7 @@ fn a_write_of_no_bytes_is_an_error() {
 
 /// A failure between removing the old segments and creating the new one leaves no active segment.
 #[test]
-fn a_truncation_that_stops_half_way_takes_the_directory_offline() {
+fn an_interrupted_truncation_takes_the_directory_offline() {
     for (operation, offset) in [("cut", 1), ("start again", 9)] {
         let disk = Disk::new();
         let log = disk.open_clean();

@@ -43,7 +43,7 @@ fn deletion_is_delayed_and_does_not_affect_readers() {
 
 /// The flush scheduled by a roll runs after the directory was renamed or removed.
 #[test]
-fn a_flush_of_a_log_that_was_deleted_is_no_disk_fault() {
+fn flushing_a_deleted_log_is_not_a_disk_fault() {
     for is_gone in [false, true] {
         let cluster = Cluster::new(1);
         let (manager, _) = cluster.start();

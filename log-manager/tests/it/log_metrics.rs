@@ -171,7 +171,7 @@ fn counters_track_log_activity() {
 }
 
 #[test]
-fn the_scrubber_counts_what_it_reads_and_each_damage() {
+fn the_scrubber_counts_what_it_reads_and_each_corruption() {
     let values = Values::default();
     metrics::with_local_recorder(&values, || {
         describe_metrics();

@@ -221,7 +221,7 @@ fn a_new_partition_falls_back_to_another_disk() {
 /// Kafka refuses to start if a directory is not named like a partition. The log manager reports it
 /// and leaves it unchanged.
 #[test]
-fn every_name_that_may_lie_in_a_log_directory_is_known() {
+fn every_valid_name_in_a_log_directory_is_recognized() {
     let cluster = Cluster::new(1);
     let id = "0123456789abcdef0123456789abcdef";
     let long = "x".repeat(249);
@@ -419,7 +419,7 @@ fn settings_of_a_topic_change_while_its_logs_are_in_use() {
 
 /// The change arrives after the log has read its configuration but before it is registered.
 #[test]
-fn settings_that_change_while_a_log_is_made_are_its_settings() {
+fn a_config_change_during_log_creation_is_applied() {
     let cluster = Cluster::new(1);
     let (manager, _) = cluster.start();
     let compacted = LogConfig::builder().cleanup_policy(CleanupPolicy::COMPACT).build().unwrap();

@@ -83,7 +83,7 @@ fn an_append_time_that_the_producer_set_counts_on_a_topic_of_create_times_alone(
 }
 
 #[test]
-fn plain_old_messages_come_together_and_wrappers_alone() {
+fn plain_legacy_messages_are_grouped_and_wrappers_are_not() {
     let plain =
         |entry: &LegacyEntry<'_>| entry.codec() == Some(alluvium_record_format::Codec::None);
     let two: Vec<u8> =
@@ -120,7 +120,7 @@ fn formats_do_not_mix_in_one_append() {
 }
 
 #[test]
-fn a_damaged_old_message_is_corrupt() {
+fn an_altered_legacy_message_is_corrupt() {
     let mut sent = entries(MAGIC_1).next().unwrap().bytes().to_vec();
     *sent.last_mut().unwrap() ^= 1;
     let refused = Prepared::check(&mut sent, &LogConfig::default(), append());
@@ -129,7 +129,7 @@ fn a_damaged_old_message_is_corrupt() {
 
 /// Conversion produces magic 2, which needs no further rewriting.
 #[test]
-fn what_was_converted_once_is_not_converted_again() {
+fn a_converted_message_is_not_converted_again() {
     let mut sent = entries(MAGIC_1).next().unwrap().bytes().to_vec();
     let config = LogConfig::default();
     let mut prepared = Prepared::check(&mut sent, &config, append()).unwrap().unwrap();

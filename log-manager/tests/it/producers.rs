@@ -225,7 +225,7 @@ fn an_index_entry_that_failed_makes_neither_each_append_nor_each_tick_sync() {
 }
 
 #[test]
-fn a_segment_whose_snapshot_cannot_be_written_is_made_durable_all_the_same() {
+fn a_segment_is_synced_even_if_its_snapshot_cannot_be_written() {
     let disk = Disk::new();
     let log = disk.open_clean();
     append(&log, &sequenced(7, 0, &[NOW.get()]));
@@ -335,7 +335,7 @@ fn the_snapshot_of_a_roll_is_durable_before_the_recovery_point_passes_it() {
 /// Recovery keeps files that are already correct, but they may never have been synced. Losing them
 /// to a later power failure would expose an aborted transaction.
 #[test]
-fn what_a_killed_process_has_written_is_synced_by_the_first_flush_of_the_next() {
+fn the_first_flush_after_a_kill_syncs_the_earlier_writes() {
     let disk = Disk::new();
     let log = disk.open_clean();
     append(&log, &transactional(1, 0));

@@ -222,7 +222,7 @@ fn a_compacted_log_applies_only_the_log_start_rule() {
 }
 
 #[test]
-fn a_plan_says_which_rule_drops_a_segment_and_what_keeps_the_others() {
+fn a_retention_plan_explains_each_deleted_and_kept_segment() {
     let disk = Disk::new();
     let log = disk.open_clean();
     for age in [500, 2000, 2000, 0] {

@@ -64,7 +64,7 @@ fn each_text_of_a_setting_is_taken_or_refused_as_by_kafka() {
 }
 
 #[test]
-fn each_default_is_kafkas() {
+fn each_default_matches_kafka() {
     for Row { kind, key, default, .. } in rows() {
         if default != "null" {
             let read = read(kind, key, default).unwrap();

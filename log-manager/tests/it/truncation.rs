@@ -105,7 +105,7 @@ fn a_stale_flush_does_not_mark_new_appends_durable() {
 
 /// Simulates a crash before each rename. The remaining segments must be contiguous.
 #[test]
-fn a_truncation_that_stops_half_way_leaves_no_hole() {
+fn an_interrupted_truncation_leaves_no_gap() {
     let segments = 6;
     for (is_all, stops) in [(false, 5), (true, 6)] {
         for left in 0..stops {

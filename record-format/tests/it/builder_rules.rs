@@ -213,7 +213,7 @@ fn the_size_of_a_record_is_known_before_it_is_built() {
 }
 
 #[test]
-fn a_build_can_write_the_codecs_that_it_says_are_enabled_and_no_others() {
+fn a_build_writes_exactly_its_enabled_codecs() {
     for codec in Codec::ALL {
         let mut builder = BatchBuilder::new(BASE.codec(codec));
         let is_written = builder.append(&at(1)).is_ok() && builder.finish().is_ok();

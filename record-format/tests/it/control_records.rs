@@ -41,7 +41,7 @@ fn an_unknown_type_is_passed_on_and_never_written() {
 }
 
 #[test]
-fn a_newer_version_is_read_as_the_one_we_know() {
+fn a_newer_version_is_read_as_the_known_one() {
     let marker = ControlRecord::EndTxn(EndTxnMarker::new(TxnOutcome::Abort, 9));
     assert_eq!(parse("0005 0000", "0007 00000009 aabb"), Ok(marker));
 }

@@ -37,7 +37,7 @@ fn an_idempotent_batch_is_built_as_kafka_builds_it() {
 }
 
 #[test]
-fn an_idempotent_batch_reads_back_what_was_put_in() {
+fn an_idempotent_batch_round_trips() {
     let bytes = idempotent();
     let batch = Batch::parse(&bytes, Position::new(0)).unwrap();
     batch.verify_crc().unwrap();

@@ -189,7 +189,7 @@ fn a_truncated_message_at_the_end_of_a_wrapper_is_omitted() {
 }
 
 #[test]
-fn what_is_too_short_for_a_message_in_a_wrapper_is_refused() {
+fn an_undersized_message_in_a_wrapper_is_refused() {
     for len in [17, 18, 40] {
         let bytes = wrapper(100, 0, &[inner(&[0, 1]), vec![0; len]].concat());
         assert_eq!(read(&bytes), Err(CorruptKind::LegacyWrapper), "{len} trailing zeros");
@@ -232,7 +232,7 @@ fn key_and_value_lengths_are_validated() {
 }
 
 #[test]
-fn a_damaged_message_is_seen_by_its_crc() {
+fn the_crc_detects_a_corrupt_message() {
     let mut bytes = MAGIC1.to_vec();
     let len = entries(MAGIC1).next().unwrap().bytes().len();
     for at in 16..len {

@@ -214,7 +214,7 @@ fn bytes_after_the_last_record_are_refused_where_they_begin() {
 }
 
 #[test]
-fn damage_is_placed_at_the_first_byte_of_its_record() {
+fn corruption_is_reported_at_the_first_byte_of_its_record() {
     let mut bytes = hex::three_batches();
     bytes.truncate(118);
     bytes[80] = 0x60; // the second record starts at byte 80

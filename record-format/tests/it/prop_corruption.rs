@@ -104,7 +104,7 @@ proptest! {
     }
 
     #[test]
-    fn any_damage_to_real_logs_is_read_without_a_panic(
+    fn any_corruption_of_real_logs_is_read_without_a_panic(
         log in 0..4_usize, damage in vec((any::<Index>(), any::<u8>()), 1..6), cut in any::<Index>(),
     ) {
         let mut bytes = [BATCHES, CONTROL, MAGIC0, MAGIC1][log].to_vec();

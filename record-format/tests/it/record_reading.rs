@@ -85,7 +85,7 @@ fn with_append_time_every_record_has_the_time_of_the_batch() {
 
 /// Some producers leave the maximum timestamp at -1.
 #[test]
-fn a_missing_max_timestamp_says_nothing_about_the_records() {
+fn a_missing_max_timestamp_implies_nothing_about_the_records() {
     let bytes = hex::bytes(
         "00000000000000000000003a000000000277e482af00000000000000000000000003e8ffffffffffffffff
          ffffffffffffffffffffffffffff0000000110000000026b027600",
@@ -156,7 +156,7 @@ fn attribute_bits_without_a_meaning_change_nothing() {
 
 /// Offset deltas can be out of order or out of range. Rejecting them is up to the caller.
 #[test]
-fn offset_deltas_come_as_they_are_stored() {
+fn offset_deltas_are_returned_as_stored() {
     let below = hex::bytes(
         "00000000000000000000003a00000000029e5a0a9000000000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000110000001026b027600",
@@ -343,7 +343,7 @@ fn size_hints_are_bounded_by_the_payload() {
 }
 
 #[test]
-fn headers_say_how_many_are_left() {
+fn headers_report_their_remaining_count() {
     let headers = [Header::new(b"a", Some(b"1")), Header::new(b"b", None)];
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     builder.append(&SimpleRecord::new().headers(&headers)).unwrap();

@@ -86,7 +86,7 @@ fn buffered(source: &[u8], settings: BatchSettings) -> Vec<u8> {
 }
 
 #[test]
-fn a_batch_of_pieces_holds_what_one_of_whole_records_holds() {
+fn a_streamed_batch_matches_one_built_from_whole_records() {
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     for codec in CODECS {
         let source = source(codec);
@@ -142,7 +142,7 @@ fn a_record_without_all_its_pieces_is_refused() {
 
 /// Copies a highly compressed 256 MiB record.
 #[test]
-fn a_record_that_is_copied_by_pieces_takes_no_memory_of_its_size() {
+fn a_streamed_record_copy_does_not_allocate_the_record_size() {
     for codec in [Codec::Gzip, Codec::Lz4, Codec::Zstd] {
         let settings = BatchSettings::new(Offset::new(0)).codec(codec);
         let mut builder = BatchBuilder::new(settings);

@@ -70,7 +70,7 @@ fn another_version_is_refused() {
 }
 
 #[test]
-fn a_line_that_is_no_entry_is_named_with_its_line_and_byte() {
+fn a_malformed_line_is_reported_with_its_line_and_byte() {
     for (text, line, byte) in [
         ("0\n2\n0 0\n5\n", 4, 8),
         ("0\n2\n0 0\n5 6 7\n", 4, 8),
@@ -90,7 +90,7 @@ fn a_line_that_is_no_entry_is_named_with_its_line_and_byte() {
 }
 
 #[test]
-fn bytes_that_are_no_text_are_corrupt() {
+fn non_text_bytes_are_corrupt() {
     let damage = OffsetCheckpoint::parse(b"0\n1\n\xff\xfe 0 0\n").unwrap_err();
     assert_eq!(damage.kind(), DamageKind::NotUtf8);
     let zeros = OffsetCheckpoint::parse(&[0; 4096]).unwrap_err();

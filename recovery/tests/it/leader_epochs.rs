@@ -44,7 +44,7 @@ fn truncation_at_or_past_the_end_still_trims_epochs() {
 }
 
 #[test]
-fn an_assignment_wipes_what_contradicts_it() {
+fn an_assignment_removes_conflicting_entries() {
     for (number, offset, left) in [
         (4, 400, vec![(0, 0), (2, 100), (4, 400)]),
         (2, 100, vec![(0, 0), (2, 100)]),
@@ -123,7 +123,7 @@ fn truncation_from_the_start_keeps_the_epoch_in_force() {
 }
 
 #[test]
-fn a_truncation_from_the_end_says_whether_an_epoch_was_removed() {
+fn a_truncation_from_the_end_reports_whether_an_epoch_was_removed() {
     for (end, left) in [
         (-1, vec![(2, 100), (4, 300)]),
         (100, vec![]),

@@ -213,7 +213,7 @@ fn names_that_only_look_like_segments_are_left_alone() {
 
 /// The indexes show that the directory has replaced a segment.
 #[test]
-fn a_log_that_is_a_directory_beside_its_indexes_fails_the_load_before_anything_is_changed() {
+fn a_log_file_that_is_a_directory_with_indexes_fails_the_load_before_any_change() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &l3(0));
     disk.segment_with_indexes(3, &l3(1));
@@ -387,7 +387,7 @@ fn a_sealed_segment_that_cannot_be_split_is_kept_and_reported() {
 
 /// Kafka empties such a segment.
 #[test]
-fn batches_that_come_twice_are_truncated_and_cost_nothing_before_them() {
+fn repeated_batches_are_truncated_and_earlier_ones_are_kept() {
     for twice in 0..2 {
         let disk = Disk::new();
         let valid = all_l3();

@@ -221,7 +221,7 @@ fn a_missing_index_of_a_sealed_segment() {
 }
 
 #[test]
-fn an_interrupted_load_says_so_and_can_be_run_again() {
+fn an_interrupted_load_is_reported_and_can_be_retried() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &all_l3()[..340]);
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));

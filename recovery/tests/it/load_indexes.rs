@@ -28,7 +28,7 @@ fn padded_truncated_and_misaligned_indexes_are_rebuilt() {
 
 /// Kafka assigns offset 0 again.
 #[test]
-fn an_index_entry_that_points_at_the_wrong_byte_is_no_more_than_a_hint() {
+fn an_index_entry_with_a_wrong_position_is_only_a_hint() {
     for entry in ["000000057fffffff", "0000000500000010", "0000000800000162", "0000000200000076"] {
         let disk = Disk::new();
         disk.segment_with_indexes(0, &all_l3());
@@ -42,7 +42,7 @@ fn an_index_entry_that_points_at_the_wrong_byte_is_no_more_than_a_hint() {
 
 /// Older brokers stored the last offset of an append with the position of its first batch.
 #[test]
-fn an_index_of_an_older_broker_is_no_reason_to_read_the_log() {
+fn an_index_of_an_older_broker_does_not_cause_a_log_scan() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &all_l3());
     disk.write("00000000000000000000.index", &bytes("0000000800000076"));
@@ -215,7 +215,7 @@ fn the_time_index_names_the_first_batch_that_reached_the_maximum() {
 
 /// Recovery produces the same index entries as appends do.
 #[test]
-fn index_entries_lie_more_than_the_interval_apart() {
+fn index_entries_are_more_than_the_interval_apart() {
     let disk = Disk::new();
     let log: Vec<u8> = (0..6).flat_map(|offset| at_offset(bytes(HEX_A), offset)).collect();
     disk.segment(0, &log);

@@ -9,7 +9,7 @@ use crate::directory::Disk;
 use crate::logs::{HEX_A, NOW, all_l3, at_offset, batches, bytes, clean, l3, unclean};
 
 #[test]
-fn an_empty_last_segment_that_begins_where_the_one_before_it_ends_is_no_overlap() {
+fn an_empty_last_segment_at_the_previous_end_offset_is_not_an_overlap() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &TestBatch::new(0, 1).bytes());
     disk.segment_with_indexes(1, b"");
@@ -114,7 +114,7 @@ fn a_segment_that_reaches_into_the_next_one_is_reported_where_the_log_ends_after
 
 /// A compacted log: no segment ends where the next one begins.
 #[test]
-fn gaps_between_segments_are_no_overlap() {
+fn gaps_between_segments_are_not_overlaps() {
     let disk = Disk::new();
     for base in (0..200).step_by(10) {
         disk.segment_with_indexes(base, &TestBatch::new(base, 1).bytes());

@@ -80,7 +80,7 @@ fn a_swap_that_cannot_be_confirmed_quarantines_the_segment_it_replaces() {
 }
 
 #[test]
-fn a_torn_swap_still_supplies_the_batches_whose_segment_is_gone() {
+fn a_torn_swap_still_supplies_the_batches_of_a_deleted_segment() {
     let disk = Disk::new();
     disk.write("00000000000000000000.log.deleted", &all_l3()[..236]);
     disk.segment_with_indexes(6, &l3(2));

@@ -97,7 +97,7 @@ fn the_sequence_after_a_straddling_batch_is_checked_from_zero() {
 }
 
 #[test]
-fn after_the_largest_sequence_comes_zero_and_nothing_else() {
+fn only_zero_follows_the_largest_sequence() {
     let mut log = Log::new();
     assert_eq!(log.send((9, 0, i32::MAX), 1), Appended(0));
     assert_eq!(log.send((9, 0, 1), 1), Refused(45));
@@ -120,7 +120,7 @@ fn a_retry_of_one_of_the_last_five_batches_is_answered_and_older_ones_are_refuse
 }
 
 #[test]
-fn a_batch_that_overlaps_an_earlier_one_is_no_duplicate() {
+fn an_overlapping_batch_is_not_a_duplicate() {
     let mut log = Log::new();
     assert_eq!(log.send((9, 0, 0), 3), Appended(0));
     assert_eq!(log.send((9, 0, 0), 2), Refused(45));

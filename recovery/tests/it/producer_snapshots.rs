@@ -64,7 +64,7 @@ fn a_snapshot_of_the_same_producers_has_the_same_bytes() {
 }
 
 #[test]
-fn a_restart_knows_the_last_batch_and_the_open_transaction() {
+fn a_restart_restores_the_last_batch_and_the_open_transaction() {
     let disk = Disk::new();
     let mut snapshots = SnapshotDir::open(disk.dir()).unwrap();
     let mut state = ProducerState::default();
@@ -201,7 +201,7 @@ impl IoHook for SyncBefore {
 
 /// The directory must be marked dirty after the change, or a concurrent fsync clears the mark.
 #[test]
-fn the_name_of_a_snapshot_that_a_sync_has_come_before_is_synced_by_the_next() {
+fn a_snapshot_change_after_a_directory_sync_is_covered_by_the_next_sync() {
     let hook = Arc::new(SyncBefore::default());
     let disk = Disk::with_io(Io::with_hook(Arc::clone(&hook) as Arc<dyn IoHook>));
     hook.dir.set(Arc::downgrade(disk.dir())).unwrap();

@@ -6,7 +6,7 @@ use alluvium_segment::{SegmentConfig, SegmentError};
 use crate::support::{Fixture, base_at, birth, every_batch, hex, moved, one, ranges, three};
 
 #[test]
-fn what_was_appended_is_read_back_from_every_offset() {
+fn appended_records_are_read_back_from_every_offset() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     assert_eq!(active.append(&three()).unwrap(), Position::new(0));
@@ -71,7 +71,7 @@ fn a_segment_has_one_writer_and_one_object() {
 }
 
 #[test]
-fn bytes_that_are_no_whole_batches_are_refused_before_a_byte_is_written() {
+fn incomplete_batches_are_refused_before_any_write() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     let whole = three();
@@ -109,7 +109,7 @@ fn the_index_entry_of_an_offset_is_the_one_at_or_below_it() {
 }
 
 #[test]
-fn offsets_in_a_range_of_bytes_lie_below_the_first_entry_after_it() {
+fn offsets_in_a_byte_range_are_below_the_first_entry_after_it() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     for batch in three().chunks(118) {

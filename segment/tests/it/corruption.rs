@@ -156,7 +156,7 @@ fn a_giant_index_for_a_small_log_costs_no_memory() {
 
 /// In a locked directory, an oversized index is rebuilt.
 #[test]
-fn a_giant_index_of_ours_is_rebuilt() {
+fn a_giant_index_in_a_writable_directory_is_rebuilt() {
     let fixture = Fixture::new();
     fixture.put(LOG, &three());
     let file = File::create(fixture.path(INDEX)).unwrap();

@@ -41,7 +41,7 @@ impl IoHook for Watched {
 
 /// A flush must not treat a new segment as durable while retention's directory sync is running.
 #[test]
-fn a_directory_sync_waits_for_the_one_that_is_under_way() {
+fn a_directory_sync_waits_for_the_one_in_progress() {
     let watched = Arc::new(Watched::default());
     let fixture = watched.fixture();
     let active = fixture.create(0, every_batch());
@@ -93,7 +93,7 @@ fn sync(dir: &Weak<PartitionDir>) {
 
 /// If a change were recorded before it was made, a sync in between would wrongly cover it.
 #[test]
-fn a_change_that_a_sync_has_come_before_is_synced_by_the_next() {
+fn a_change_after_a_directory_sync_is_covered_by_the_next_sync() {
     let watched = Arc::new(Watched::default());
     let fixture = watched.fixture();
     let mut active = fixture.create(0, every_batch());

@@ -202,7 +202,7 @@ fn a_segment_with_a_torn_tail_is_not_opened_for_writing() {
 
 /// In a read-only directory, a wrong index is bypassed and left unchanged.
 #[test]
-fn a_directory_that_is_not_ours_is_read_and_left_as_it_is() {
+fn a_read_only_directory_is_read_and_left_unchanged() {
     for index in ["", "00000005 7fffffff", "00000005 00000010", "00000008 00000162", "00000005"] {
         let fixture = Fixture::new();
         fixture.put(LOG, &three());

@@ -16,7 +16,7 @@ use alluvium_segment::{
 use crate::support::{Fixture, base_at, birth, every_batch, moved, one, three};
 
 #[test]
-fn a_second_lock_in_one_process_is_refused_until_the_first_is_gone() {
+fn a_second_lock_in_one_process_is_refused_until_the_first_is_released() {
     let dir = tempfile::tempdir().unwrap();
     let first = DirLock::acquire(dir.path()).unwrap();
     let clone = first.clone();

@@ -134,7 +134,7 @@ fn a_slice_stays_readable_after_its_segment_is_deleted() {
 }
 
 #[test]
-fn a_deleted_segment_says_that_it_is_gone() {
+fn a_deleted_segment_reports_its_deletion() {
     let fixture = Fixture::new();
     fixture.put("00000000000000000000.log", &three());
     let segment = fixture.open(0);

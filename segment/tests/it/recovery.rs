@@ -55,7 +55,7 @@ fn a_torn_tail_is_truncated_and_the_indexes_are_rebuilt() {
 
 /// Corruption in the middle of the file. The loader is responsible for later segments.
 #[test]
-fn everything_after_a_damaged_batch_is_truncated() {
+fn everything_after_a_corrupt_batch_is_truncated() {
     let mut log = three();
     log[234] ^= 1;
     let fixture = Fixture::new();
@@ -70,7 +70,7 @@ fn everything_after_a_damaged_batch_is_truncated() {
 
 /// The checksum does not cover the magic byte. Files and buffers must be judged alike.
 #[test]
-fn a_flipped_magic_byte_is_damage() {
+fn a_flipped_magic_byte_is_corruption() {
     for magic in [3, 0, 1, 0xff] {
         let mut log = three();
         log[118 + 16] = magic;
@@ -212,7 +212,7 @@ fn the_scan_stops_at_the_first_batch_with_decreasing_offsets() {
 }
 
 #[test]
-fn a_batch_below_the_base_offset_of_its_segment_is_damage() {
+fn a_batch_below_the_segment_base_offset_is_corrupt() {
     let fixture = Fixture::new();
     fixture.put("00000000000000000005.log", &three());
     let segment = fixture.open(5);

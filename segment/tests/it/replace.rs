@@ -312,7 +312,7 @@ fn a_segment_whose_first_batch_does_not_fit_is_renamed() {
 }
 
 #[test]
-fn a_damaged_segment_is_not_split() {
+fn a_corrupt_segment_is_not_split() {
     let fixture = Fixture::new();
     let mut log = [three()[..118].to_vec(), moved(&one(), FAR)].concat();
     log.pop();

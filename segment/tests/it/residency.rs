@@ -51,7 +51,7 @@ fn the_pages_that_were_read_and_no_others_are_in_memory() {
 }
 
 #[test]
-fn a_part_of_a_file_tells_of_its_own_pages() {
+fn residency_counts_only_the_requested_range() {
     let file = cold();
     for number in [3, 4, 9] {
         file.read_exact_at(&mut [0], number * page()).unwrap();
@@ -119,7 +119,7 @@ fn an_uncached_write_is_read_back_and_evicted_once_it_is_on_disk() {
 }
 
 #[test]
-fn a_segment_tells_of_its_log_and_of_each_file() {
+fn a_segment_reports_the_residency_of_each_file() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     active.append(&one()).unwrap();
@@ -141,7 +141,7 @@ fn an_empty_segment_has_no_pages() {
 }
 
 #[test]
-fn a_segment_whose_log_is_gone_says_so() {
+fn a_segment_reports_a_missing_log_file() {
     let fixture = Fixture::new();
     fixture.put("00000000000000000000.log", &one());
     let segment = fixture.open(0);

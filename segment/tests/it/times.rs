@@ -57,7 +57,7 @@ fn decreasing_timestamps_give_the_first_record_by_offset() {
 /// `LogAppendTime` uses the batch timestamp, and a missing maximum hides the batch's records. If
 /// every timestamp is -1, there is no index entry and the modification time applies.
 #[test]
-fn append_time_and_missing_times_are_as_the_header_says() {
+fn append_time_and_missing_timestamps_follow_the_header() {
     let append_time = "00000000000000000000003a0000000002fcfbdb4800080000000000000000000003e8\
         0000000000001388ffffffffffffffffffffffffffff0000000110000e00026b027600";
     let fixture = Fixture::new();
@@ -107,7 +107,7 @@ fn zeros(codec: Codec, len: usize) -> Vec<u8> {
 
 /// A decompression bomb is rejected at the limit and accepted under a higher one.
 #[test]
-fn a_record_above_the_ceiling_is_damage() {
+fn a_record_above_the_ceiling_is_corrupt() {
     let fixture = Fixture::new();
     fixture.put(LOG, &zeros(Codec::Zstd, 64 << 20));
     let segment = fixture.open(0);

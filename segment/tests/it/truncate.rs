@@ -46,7 +46,7 @@ fn a_truncation_removes_whole_batches() {
 }
 
 #[test]
-fn entries_after_the_truncation_are_gone() {
+fn truncation_removes_later_entries() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     active.append(&three()).unwrap();
@@ -78,7 +78,7 @@ fn an_emptied_segment_is_as_old_as_the_truncation() {
 }
 
 #[test]
-fn aborted_transactions_after_the_truncation_are_gone() {
+fn truncation_removes_later_aborted_transactions() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
     active.append(&three()).unwrap();

@@ -35,7 +35,7 @@ fn a_walk_gives_every_entry_of_a_long_log_from_any_of_them_on() {
 }
 
 #[test]
-fn a_walk_ends_where_an_entry_is_truncated_and_says_so() {
+fn a_walk_ends_at_a_truncated_entry_and_reports_it() {
     let fixture = Fixture::new();
     fixture.put(LOG, &three()[..300]);
     let mut walker = fixture.open(0).walk(Position::new(0)).unwrap();
@@ -48,7 +48,7 @@ fn a_walk_ends_where_an_entry_is_truncated_and_says_so() {
 }
 
 #[test]
-fn a_walk_fails_at_bytes_that_are_no_entry_and_ends_there() {
+fn a_walk_fails_and_ends_at_an_invalid_entry() {
     let fixture = Fixture::new();
     let mut log = three();
     log[118 + 16] = 3;

@@ -22,7 +22,7 @@ impl Drop for Ends<'_> {
 const ENTRIES: u32 = 20_000;
 
 #[test]
-fn a_reader_finds_every_entry_that_was_appended_before_it_looked() {
+fn a_reader_finds_every_entry_appended_before_its_lookup() {
     let dir = Dir::new();
     let (offsets, times) = (dir.offset_index(0, 1 << 20), dir.time_index(0, 1 << 20));
     let (appended, barrier) = (AtomicU32::new(0), Barrier::new(4));

@@ -73,7 +73,7 @@ fn number_of(number: i64) -> u32 {
 }
 
 #[test]
-fn reserved_slots_are_no_entries_and_end_where_the_file_does() {
+fn reserved_slots_are_not_entries_and_end_with_the_file() {
     let dir = Dir::new();
     let index = dir.offset_index(0, 16);
     index.reserve(100).unwrap();

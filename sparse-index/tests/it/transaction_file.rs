@@ -114,7 +114,7 @@ fn an_entry_that_ends_below_the_base_offset_is_corrupt() {
 }
 
 #[test]
-fn a_collection_takes_what_touches_the_range_and_ends_at_a_stable_offset_beyond_it() {
+fn collect_returns_overlapping_aborts_and_stops_at_a_later_stable_offset() {
     let dir = Dir::new();
     let index = open(&dir);
     for entry in [txn(1, 0, 10, 11), txn(2, 5, 20, 21), txn(3, 25, 30, 31), txn(4, 8, 40, 41)] {

@@ -90,7 +90,7 @@ fn a_last_entry_at_the_base_offset_and_at_the_first_timestamp_passes_the_check()
 }
 
 #[test]
-fn a_view_says_how_many_entries_there_are_and_how_many_an_iterator_has_left() {
+fn a_view_and_its_iterator_report_their_lengths() {
     let bytes = [1; 68];
     let offsets = OffsetIndex::new(Offset::new(0), &bytes[..24]);
     let times = TimeIndex::new(Offset::new(0), &bytes[..24]);

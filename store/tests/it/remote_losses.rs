@@ -119,7 +119,7 @@ fn a_corrupt_remote_batch_is_skipped_once_it_is_accepted() {
 }
 
 #[test]
-fn a_lost_index_object_is_no_loss_of_records_and_exposes_no_aborted_one() {
+fn a_lost_index_object_loses_no_record_and_exposes_no_aborted_one() {
     let (disk, committed) = with_remote_transactions(true);
     fs::remove_file(&objects_of(&disk, 7, ".indexes")[0]).unwrap();
     let store = disk.open("bucket").unwrap();

@@ -24,10 +24,10 @@ const LOOKUPS: &str = "published::schedules::\
     reads_are_consistent_across_truncation";
 
 const ENTRIES: &str = "published::schedules::\
-    what_reads_learn_of_an_entry_is_not_believed_of_the_one_that_comes_in_its_place";
+    a_verified_mark_does_not_apply_to_a_replacement_entry";
 
 const SIZES: &str = "published::schedules::\
-    a_reader_sees_the_bytes_of_a_size_in_one_generation_or_finds_out";
+    a_reader_sees_the_published_bytes_or_detects_a_new_generation";
 
 const MUTANTS: [Mutant; 13] = [
     Mutant {
@@ -102,7 +102,7 @@ const MUTANTS: [Mutant; 13] = [
         wrong: "let position = \
                 alluvium_record_format::Position::new(segments.active().size_bytes());",
         found_by: "schedules::readers::\
-                   a_reader_beside_appends_and_rolls_sees_every_record_once_and_in_order",
+                   a_reader_during_appends_and_rolls_sees_every_record_once_and_in_order",
     },
     Mutant {
         name: "a waiter checks the version before registering",
@@ -119,7 +119,7 @@ const MUTANTS: [Mutant; 13] = [
         right: "shared.lower_flushed(offset);\n        self.truncate_epochs",
         wrong: "self.truncate_epochs",
         found_by: "schedules::commits::\
-                   the_recovery_point_never_goes_beyond_the_end_beside_a_truncation",
+                   the_recovery_point_never_passes_the_log_end_during_a_truncation",
     },
     Mutant {
         name: "close does not wait for background tasks",
@@ -127,7 +127,7 @@ const MUTANTS: [Mutant; 13] = [
         file: "log-manager/log/src/log/in_flight.rs",
         right: "while state.running > 0 {",
         wrong: "while state.running > 1 {",
-        found_by: "schedules::waiting::a_close_is_over_only_when_the_work_beside_it_is",
+        found_by: "schedules::waiting::close_returns_only_after_concurrent_work_ends",
     },
     Mutant {
         name: "a read does not retry after its segment is deleted",
@@ -136,7 +136,7 @@ const MUTANTS: [Mutant; 13] = [
         right: "if !is_gone || Arc::ptr_eq",
         wrong: "if is_gone || Arc::ptr_eq",
         found_by: "schedules::readers::\
-                   a_reader_beside_a_replacement_sees_all_old_records_or_the_new_ones",
+                   a_reader_during_a_replacement_sees_all_old_records_or_the_new_ones",
     },
 ];
 

@@ -117,7 +117,7 @@ fn a_full_socket_blocks_and_continues_when_it_is_read() {
 }
 
 #[test]
-fn a_socket_that_is_gone_is_an_error() {
+fn a_closed_socket_is_an_error() {
     let file = file_of(&pattern(4_000_000));
     let (server, client) = tcp_pair();
     drop(client);

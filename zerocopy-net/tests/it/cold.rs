@@ -9,7 +9,7 @@ use crate::recorder::Counts;
 use crate::support::{cold_file_of, pattern, slice};
 
 #[test]
-fn a_cold_slice_is_read_off_the_runtime_and_a_warm_one_is_not_looked_at_twice() {
+fn a_cold_slice_is_read_off_the_runtime_and_a_warm_one_is_checked_once() {
     let counts = Counts::default();
     metrics::with_local_recorder(&counts, || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();

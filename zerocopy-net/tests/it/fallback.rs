@@ -91,7 +91,7 @@ fn a_wrapped_stream_is_copied_to_and_counted_once() {
 }
 
 #[test]
-fn bytes_are_counted_by_the_way_they_went() {
+fn bytes_are_counted_by_send_method() {
     let file = file_of(&pattern(10_000));
     let counts = Counts::default();
     let (server, client) = tcp_pair();

@@ -64,7 +64,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_arrives_is_what_the_response_was_made_of(
+    fn the_received_bytes_match_the_response(
         pieces in vec(piece(), 0..90),
         turns in vec((1..50_000_u64, any::<bool>()), 1..8),
         small_socket in any::<bool>(),

@@ -12,7 +12,7 @@ fn senders() -> [SocketSender; 2] {
 }
 
 #[test]
-fn a_slice_past_the_end_of_the_file_sends_what_is_there_and_fails() {
+fn a_slice_past_the_end_of_the_file_sends_the_existing_bytes_and_fails() {
     for mut sender in senders() {
         let (server, client) = tcp_pair();
         let received = reader(client);
@@ -51,7 +51,7 @@ fn a_file_truncated_during_the_send_fails_after_its_last_byte() {
 }
 
 #[test]
-fn nothing_is_sent_of_what_follows_a_short_file() {
+fn nothing_is_sent_after_a_short_file() {
     for mut sender in senders() {
         let (server, client) = tcp_pair();
         let received = reader(client);

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn work_that_comes_up_meanwhile_runs_in_the_same_tick() {
+    fn work_queued_during_a_tick_runs_in_the_same_tick() {
         let queue = Arc::new(TaskQueue::new(Arc::new(ManualClock::default())));
         let ran = Arc::new(AtomicUsize::new(0));
         let (again, count) = (Arc::clone(&queue), Arc::clone(&ran));

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn one_thread_works_once_for_each_call_and_gathers_nobody() {
+    fn a_single_thread_runs_one_round_per_call_without_gathering() {
         let log = Log::default();
         for _ in 0..100 {
             log.append(|| Ok(())).unwrap();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn all_who_come_while_a_round_runs_share_the_next() {
+    fn callers_that_arrive_during_a_round_share_the_next() {
         const COUNT: usize = 20;
         let log = Log::default();
         thread::scope(|scope| {
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_round_fails_its_leader_and_the_others_go_on() {
+    fn a_failed_round_fails_its_leader_and_the_others_continue() {
         let log = Log::default();
         assert_eq!(log.append(|| Err("a failure")), Err("a failure"));
         log.append(|| Ok(())).unwrap();
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_round_says_nothing_about_the_next() {
+    fn a_failed_round_does_not_affect_the_next() {
         let rounds = GroupCommit::default();
         let join = |result: Result<Duration, &'static str>| {
             let is_done = std::cell::Cell::new(false);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_in_the_work_ends_its_round_and_the_others_go_on() {
+    fn a_panic_ends_its_round_and_the_others_continue() {
         let log = &Log::default();
         let one_waits = || {
             while log.group.lock().waiting < 1 {
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_left_waiting_however_rounds_end() {
+    fn no_caller_is_left_waiting_however_rounds_end() {
         let log = Log::default();
         let failures = AtomicUsize::new(0);
         let append_many = |seed: usize| {
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_lowered_meanwhile_is_not_raised() {
+    fn a_concurrently_lowered_offset_is_not_raised() {
         let rounds = GroupCommit::default();
         let before = rounds.lower_count();
         rounds.unless_lowered(before, || {});

@@ -66,7 +66,7 @@ mod tests {
     use super::InFlight;
 
     #[test]
-    fn a_close_waits_for_what_runs_and_lets_nothing_begin() {
+    fn close_waits_for_running_work_and_rejects_new_work() {
         let in_flight = Arc::new(InFlight::default());
         let running = in_flight.begin().unwrap();
         let is_over = Arc::new(AtomicBool::new(false));

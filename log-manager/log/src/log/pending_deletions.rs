@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_come_after_the_close_are_not_kept() {
+    fn files_added_after_close_are_not_kept() {
         let pending_deletions = PendingDeletions::default();
         let files = Arc::new(DeletedFiles::new(Vec::new(), Vec::new()));
         pending_deletions.keep(&files);

@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn no_key_of_kafkas_counts_as_misspelled() {
+    fn no_kafka_key_counts_as_misspelled() {
         let properties = BrokerConfig::OTHER_KEYS.iter().map(|key| (*key, "x"));
         let (config, unknown) = BrokerConfig::from_properties(properties).unwrap();
         assert_eq!((config, unknown), (BrokerConfig::default(), Vec::new()));
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn every_misspelled_key_of_ours_comes_back() {
+    fn every_misspelled_key_is_reported() {
         for key in all_keys() {
             let misspelled = format!("{key}x");
             let (_, unknown) = BrokerConfig::from_properties([(misspelled.as_str(), "1")]).unwrap();

@@ -110,7 +110,7 @@ fn gzip_members_are_read_as_java_reads_them() {
 
 /// Java's 8 KiB buffer starts after the header. Input beyond the buffer is always examined.
 #[test]
-fn a_gzip_member_beyond_javas_buffer_is_looked_for() {
+fn a_gzip_member_past_the_java_buffer_is_detected() {
     let second = [header(0), body(b"two")].concat();
     // The last buffer ends two bytes after the first member's trailer.
     for buffers in 1..=3 {

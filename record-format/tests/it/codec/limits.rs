@@ -135,7 +135,7 @@ fn records_are_read_one_by_one_in_a_fraction_of_the_payload() {
 
 /// A record's declared length must not be used as an allocation size.
 #[test]
-fn a_record_that_claims_two_gibibytes_allocates_what_is_there() {
+fn a_record_that_claims_two_gibibytes_allocates_only_its_real_size() {
     let claim = [0xfe, 0xff, 0xff, 0xff, 0x0f, 0, 0, 0, 1];
     for codec in CODECS {
         let bytes = batch(codec, 1, &pack(codec, &claim));
