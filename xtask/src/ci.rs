@@ -55,7 +55,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         stages.skip("tiered", "needs Kafka and an S3 server: cargo xtask tiered");
         stages.skip("crash", "takes a minute: cargo xtask crash");
     }
-    stages.check_rows_in(&workspace::root().join("CONTRIBUTING.md"));
+    stages.check_rows_in(&workspace::root().join("docs/reference/ci.md"));
     stages.finish()
 }
 
