@@ -1,4 +1,4 @@
-//! `clients`: tests the example broker with real Kafka clients.
+//! `clients`: tests the broker with real Kafka clients.
 
 pub(crate) mod bench;
 pub(crate) mod broker;

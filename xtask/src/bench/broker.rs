@@ -1,4 +1,4 @@
-//! The example broker compared with a Kafka broker, using a client that needs almost no CPU.
+//! The broker compared with a Kafka broker, using a client that needs almost no CPU.
 
 pub(crate) mod client;
 

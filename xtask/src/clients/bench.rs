@@ -1,4 +1,4 @@
-//! `clients --bench`: compares the example broker with Kafka or with another build.
+//! `clients --bench`: compares the broker with Kafka or with another build.
 
 mod load;
 mod process;

@@ -1,4 +1,4 @@
-//! The example broker as a child process.
+//! The broker as a child process.
 
 use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};

@@ -73,7 +73,7 @@ fn dump_offsets(kafka: &Kafka, data: &Path) -> Result<Vec<(Value, Value)>> {
     records.map(|line| decode(line).with_context(|| format!("not decoded: {line}"))).collect()
 }
 
-/// Commits offsets on Kafka, then resumes from them on the example broker.
+/// Commits offsets on Kafka, then resumes from them on the broker.
 pub(super) fn resume_from_kafka(suite: Suite<'_>, kafka: &Kafka, binary: &Path) -> Result<()> {
     let work = install::scratch().join("from-kafka");
     workspace::empty_dir(&work)?;

@@ -1,4 +1,4 @@
-//! Kafka's command-line tools against the example broker.
+//! Kafka's command-line tools against the broker.
 
 use std::io::Write;
 use std::process::Stdio;

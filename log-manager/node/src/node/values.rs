@@ -21,7 +21,7 @@ pub(super) const DELETION_KEYS: [&str; 5] = [
 pub enum ConfigSource {
     /// The caller, through [`NodeOptions::set`](crate::NodeOptions::set).
     Override,
-    /// A file that Alluvium wrote: [`StoredConfig`](crate::StoredConfig), or the example broker's
+    /// A file that Alluvium wrote: [`StoredConfig`](crate::StoredConfig), or the broker's
     /// `alluvium-topics.properties`.
     Stored,
     /// The topic's config in the metadata log.

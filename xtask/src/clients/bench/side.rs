@@ -18,7 +18,7 @@ use crate::workspace;
 pub(crate) enum Side<'a> {
     Ours,
     Kafka,
-    /// Another build of the example broker.
+    /// Another build of the broker.
     Baseline(&'a Path),
 }
 
@@ -59,7 +59,7 @@ enum Process {
 }
 
 impl Harness {
-    /// Builds the example broker and finds Kafka's jars.
+    /// Builds the broker and finds Kafka's jars.
     pub(crate) fn ready(profile: &str) -> Result<Self> {
         let kafka = Kafka::ready()?;
         let binary = broker::build(profile)?;
