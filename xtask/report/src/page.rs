@@ -65,7 +65,7 @@ pub(crate) fn fill<'a>(old: &str, machine: &str, rows: &'a [Value]) -> Result<Pa
 
 fn cell(column: &str, row: &Value) -> String {
     let shown = |value: &Value| figure(number(value));
-    let (speed, target) = (number(&row["speed"]), number(&row["bar"]));
+    let speed = number(&row["speed"]);
     let (limit, quartiles) = (&row["counts"]["limit"], &row["speed_quartiles"]);
     match column {
         _ if row["error"].is_string() => "failed".to_owned(),
@@ -74,10 +74,6 @@ fn cell(column: &str, row: &Value) -> String {
         "Speed" => format!("{} ({}–{})", figure(speed), shown(&quartiles[0]), shown(&quartiles[1])),
         "Noise" => shown(&row["twin_against_itself"]),
         "Limit" => shown(limit),
-        "Target" if speed < target => format!("{} **missed**", figure(target)),
-        "Target" if row["reached"] == false => "**bound exceeded**".to_owned(),
-        "Target" if target > 0.0 => figure(target),
-        "Target" => String::new(),
         "Details" => {
             let labels = row["labels"].as_array().into_iter().flatten();
             let count =
@@ -95,13 +91,13 @@ mod tests {
 
     use super::fill;
 
-    const PAGE: &str = "| Benchmark | Work | Speed | Target |\n|---|\n| `a` | Append | 9 | |\n";
+    const PAGE: &str = "| Benchmark | Work | Speed | Limit |\n|---|\n| `a` | Append | 9 | |\n";
 
     #[test]
-    fn a_miss_is_marked() {
-        let rows = [json!({"bench": "a", "speed": 0.5, "bar": 2.0, "rounds": 1})];
+    fn the_column_headings_select_the_figures() {
+        let rows = [json!({"bench": "a", "speed": 0.5, "counts": {"limit": 2.0}, "rounds": 1})];
         let text = fill(PAGE, "", &rows).unwrap().text;
-        assert!(text.ends_with("| `a` | Append | 0.50 | 2.00 **missed** |\n"), "{text}");
+        assert!(text.ends_with("| `a` | Append | 0.50 | 2.00 |\n"), "{text}");
     }
 
     #[test]
