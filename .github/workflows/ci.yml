@@ -1,0 +1,41 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+env:
+  # Each crate is compiled once, so incremental state only costs time and disk space.
+  CARGO_INCREMENTAL: "0"
+
+jobs:
+  linux:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - name: Install the toolchain in rust-toolchain.toml
+        run: rustup toolchain install
+      - name: Test
+        run: cargo xtask ci
+
+  # The test suite requires Linux, so this job builds everything and runs one example.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - name: Install the toolchain in rust-toolchain.toml
+        run: rustup toolchain install
+      - name: Build
+        run: cargo build --locked --workspace --all-features
+      - name: Write, reopen and read a log
+        run: cargo run --locked -p alluvium-store --example quickstart
