@@ -109,7 +109,7 @@ xflags::xflags! {
             /// Skips the parts that need a broker, and uses the committed disk.
             optional --no-broker
             /// Runs one part: `lock`, `written`, `rounds`, `cleaning`, `salvaged`, `layouts`,
-            /// `brokers`, `dump-log` or `disk`. CONTRIBUTING.md describes them.
+            /// `brokers`, `dump-log` or `disk`. `docs/reference/ci.md` describes them.
             optional --only part: String
         }
         /// Measures startup time, memory and file descriptors with 10,000 partitions, and with
@@ -201,7 +201,7 @@ xflags::xflags! {
         cmd cluster {
             /// Runs no checks: prints the bootstrap address and serves until interrupted.
             optional --serve
-            /// Runs only these parts, separated by commas. CONTRIBUTING.md lists them. With
+            /// Runs only these parts, separated by commas. `docs/reference/ci.md` lists them. With
             /// `--bench`: runs the benchmarks whose name contains this text.
             optional --only parts: String
             /// Uses this `alluvium-broker` executable instead of building one.
