@@ -109,7 +109,7 @@ impl IndexFile {
         }
         let identity = identity_of(path, &file)?;
         let writer = Writer { path: path.to_path_buf(), identity, reserved: 0..0 };
-        let map = Map::in_memory(words.into_boxed_slice(), len);
+        let map = Map::in_memory(words, len);
         Ok(Self { map, entry_len, writer: Mutex::new(writer) })
     }
 

@@ -13,14 +13,14 @@
 use core::any::Any;
 use core::ffi::c_void;
 use core::fmt;
-use core::ptr::{self, NonNull};
 use core::slice;
 use core::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::fs::File;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, mmap_anonymous, munmap};
+use memmap2::{Advice, MmapOptions, MmapRaw};
+use rustix::mm::{MapFlags, ProtFlags, mmap, mmap_anonymous};
 use rustix::param::page_size;
 
 use crate::published::{Published, State};
@@ -58,9 +58,8 @@ impl fmt::Debug for MapPermit {
 
 /// A shared, writable file mapping and its valid length.
 pub(crate) struct Map {
-    /// The base address. Dangling if `reserved_bytes` is 0.
-    start: NonNull<u8>,
-    /// The fixed size of the region at `start`. A multiple of the page size for a mapping.
+    memory: Memory,
+    /// The fixed size of `memory`. A multiple of the page size for a mapping.
     reserved_bytes: usize,
     /// The file length, at most `reserved_bytes`.
     file_bytes: AtomicUsize,
@@ -68,21 +67,20 @@ pub(crate) struct Map {
     published: Published,
     /// The position from which anonymous pages replace the file's pages, if any.
     anonymous_from: Mutex<Option<usize>>,
-    /// `Some` for a file mapping, `None` for a heap buffer.
+    /// `None` for a read-only copy of the file. Must be dropped after `memory`.
     permit: Option<MapPermit>,
 }
 
-// SAFETY: `Map` owns the memory at `start` until it is dropped, and that memory is not tied to a
-// thread. All other fields are `Send`.
-unsafe impl Send for Map {}
-
-// SAFETY: `&Map` exposes the memory only as slices of atomics. All other fields are `Sync`.
-unsafe impl Sync for Map {}
+enum Memory {
+    /// Unmaps its whole range when dropped, including the pages that `MAP_FIXED` has replaced.
+    Mapped(MmapRaw),
+    Heap(Box<[AtomicU64]>),
+}
 
 impl Map {
     /// Maps `file`, whose length is `file_bytes`, with address space to grow to `max_bytes`.
     ///
-    /// Maps nothing if both are 0, because `mmap` rejects an empty range.
+    /// Maps nothing if both are 0, because `memmap2` would spend a mapping on the empty range.
     pub(crate) fn new(
         file: &File,
         file_bytes: usize,
@@ -90,18 +88,15 @@ impl Map {
         permit: MapPermit,
     ) -> io::Result<Self> {
         let reserved_bytes = round_up(file_bytes.max(max_bytes))?;
-        let start = if reserved_bytes == 0 {
-            NonNull::<AtomicU64>::dangling().cast()
-        } else {
-            // SAFETY: the address is null, so no existing mapping is replaced.
-            let start = unsafe { map_file(ptr::null_mut(), reserved_bytes, file, 0)? };
-            if max_bytes > 0 {
-                disable_readahead(start, reserved_bytes);
-            }
-            start
+        let memory = match reserved_bytes {
+            0 => Memory::Heap(Box::default()),
+            len => Memory::Mapped(MmapOptions::new().len(len).map_raw(file)?),
         };
+        if max_bytes > 0 {
+            memory.disable_readahead(0, reserved_bytes);
+        }
         Ok(Self {
-            start,
+            memory,
             reserved_bytes,
             file_bytes: AtomicUsize::new(file_bytes),
             published: Published::new(),
@@ -111,11 +106,10 @@ impl Map {
     }
 
     /// Wraps the first `bytes` of a heap buffer as a read-only index.
-    pub(crate) fn in_memory(words: Box<[u64]>, bytes: usize) -> Self {
+    pub(crate) fn in_memory(words: Vec<u64>, bytes: usize) -> Self {
         let reserved_bytes = words.len().saturating_mul(size_of::<u64>());
-        let start = NonNull::from(Box::leak(words)).cast();
         Self {
-            start,
+            memory: Memory::Heap(words.into_iter().map(AtomicU64::new).collect()),
             reserved_bytes,
             file_bytes: AtomicUsize::new(bytes.min(reserved_bytes)),
             published: Published::new(),
@@ -124,7 +118,7 @@ impl Map {
         }
     }
 
-    /// Returns whether this is a heap buffer rather than a file mapping.
+    /// Returns whether this is a read-only copy of the file.
     pub(crate) const fn is_in_memory(&self) -> bool {
         self.permit.is_none()
     }
@@ -199,18 +193,18 @@ impl Map {
     /// Returns the first `bytes` as 8-byte words.
     fn words64(&self, bytes: usize) -> &[AtomicU64] {
         let count = words_in(bytes.min(self.reserved_bytes), WORD64);
-        // SAFETY: `start` is page-aligned, comes from a `Box<[u64]>`, or is dangling and aligned
-        // with `count` 0. The words are within `reserved_bytes`, which stay readable and writable
-        // while `self` is borrowed. Only this process modifies them (`MapPermit::new`), through
-        // atomics of one width per map. Every bit pattern is a valid `AtomicU64`.
-        unsafe { slice::from_raw_parts(self.start.cast::<AtomicU64>().as_ptr(), count) }
+        // SAFETY: the memory is page-aligned or a slice of `AtomicU64`. The words are within
+        // `reserved_bytes`, which stay readable and writable while `self` is borrowed. Only this
+        // process modifies them (`MapPermit::new`), through atomics of one width per map. Every bit
+        // pattern is a valid `AtomicU64`.
+        unsafe { slice::from_raw_parts(self.memory.address(0).cast(), count) }
     }
 
     /// Returns the first `bytes` as 4-byte words.
     fn words32(&self, bytes: usize) -> &[AtomicU32] {
         let count = words_in(bytes.min(self.reserved_bytes), WORD32);
         // SAFETY: as in `words64`, with words of half the width.
-        unsafe { slice::from_raw_parts(self.start.cast::<AtomicU32>().as_ptr(), count) }
+        unsafe { slice::from_raw_parts(self.memory.address(0).cast(), count) }
     }
 
     /// Replaces the file pages that start at or after `byte` with anonymous zero pages, so that a
@@ -220,12 +214,12 @@ impl Map {
         let from = round_up(byte)?;
         let end = anonymous_from.unwrap_or(self.reserved_bytes);
         let Some(len) = end.checked_sub(from).filter(|len| *len > 0) else { return Ok(()) };
-        let at = self.page_at(from);
+        let at = self.memory.address(from);
         let flags = MapFlags::PRIVATE | MapFlags::FIXED | MapFlags::NORESERVE;
         // SAFETY: `from..from + len` is a page-aligned range inside this map's reservation.
         // `MAP_FIXED` replaces it atomically, so a concurrent access sees the old or the new page.
         // All references into it are to atomics, whose values may change at any time.
-        unsafe { mmap_anonymous(at, len, ProtFlags::READ | ProtFlags::WRITE, flags)? };
+        unsafe { mmap_anonymous(at, len, READ_WRITE, flags)? };
         *anonymous_from = Some(from);
         Ok(())
     }
@@ -235,37 +229,35 @@ impl Map {
         let mut anonymous_from = self.anonymous_from.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(from) = anonymous_from.filter(|from| *from < byte) else { return Ok(()) };
         if let Some(len) = self.reserved_bytes.checked_sub(from) {
-            // SAFETY: `from` is page-aligned, and the range ends where this map's reservation ends.
-            let start = unsafe { map_file(self.page_at(from), len, file, from)? };
-            disable_readahead(start, len);
+            let (at, offset) = (self.memory.address(from), u64::try_from(from).unwrap_or(u64::MAX));
+            // SAFETY: as in `map_anonymous_from`, for the range up to the end of the reservation.
+            // `MapPermit` rules out external writes and truncation.
+            unsafe { mmap(at, len, READ_WRITE, MapFlags::SHARED | MapFlags::FIXED, file, offset)? };
+            self.memory.disable_readahead(from, len);
         }
         *anonymous_from = None;
         Ok(())
     }
-
-    /// Returns the address of byte `from`.
-    const fn page_at(&self, from: usize) -> *mut c_void {
-        self.start.as_ptr().wrapping_add(from).cast()
-    }
 }
 
-impl Drop for Map {
-    fn drop(&mut self) {
-        if self.is_in_memory() {
-            let count = words_in(self.reserved_bytes, WORD64);
-            let words = ptr::slice_from_raw_parts_mut(self.start.cast::<u64>().as_ptr(), count);
-            // SAFETY: this is the slice that `in_memory` leaked, and `&mut self` proves that it is
-            // not borrowed.
-            drop(unsafe { Box::from_raw(words) });
-            return;
+impl Memory {
+    /// Returns the address of byte `at`.
+    #[inline]
+    fn address(&self, at: usize) -> *mut c_void {
+        let start = match self {
+            Self::Mapped(pages) => pages.as_mut_ptr(),
+            Self::Heap(words) => words.as_ptr().cast_mut().cast(),
+        };
+        start.wrapping_add(at).cast()
+    }
+
+    /// Disables readahead for an active index. Otherwise the first store spends milliseconds
+    /// filling the page cache with megabytes of zeros, which trimming later discards.
+    fn disable_readahead(&self, from: usize, len: usize) {
+        if let Self::Mapped(pages) = self {
+            // A failure affects only performance.
+            pages.advise_range(Advice::Random, from, len).unwrap_or_default();
         }
-        if self.reserved_bytes == 0 {
-            return;
-        }
-        // SAFETY: `new` mapped exactly this range, and none of it has been unmapped. `&mut self`
-        // proves that it is not borrowed.
-        let result = unsafe { munmap(self.start.as_ptr().cast(), self.reserved_bytes) };
-        debug_assert!(result.is_ok(), "munmap of an owned mapping failed");
     }
 }
 
@@ -312,36 +304,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// Maps `len` bytes of `file`, starting at `from`, at address `at`. If `at` is null, the kernel
-/// chooses the address.
-///
-/// # Safety
-///
-/// `at` must be null or point to `len` bytes of whole pages that the caller owns and references
-/// only as atomics.
-unsafe fn map_file(
-    at: *mut c_void,
-    len: usize,
-    file: &File,
-    from: usize,
-) -> io::Result<NonNull<u8>> {
-    let fixed = if at.is_null() { MapFlags::empty() } else { MapFlags::FIXED };
-    let offset = u64::try_from(from).unwrap_or(u64::MAX);
-    let protection = ProtFlags::READ | ProtFlags::WRITE;
-    // SAFETY: the kernel either chooses a free range or atomically replaces one that the caller
-    // owns and references only as atomics. `MapPermit` rules out external writes and truncation.
-    let start = unsafe { mmap(at, len, protection, MapFlags::SHARED | fixed, file, offset)? };
-    NonNull::new(start.cast()).ok_or_else(|| io::ErrorKind::OutOfMemory.into())
-}
-
-/// Disables readahead for an active index. Otherwise the first store spends milliseconds filling
-/// the page cache with megabytes of zeros, which trimming later discards.
-fn disable_readahead(start: NonNull<u8>, len: usize) {
-    // SAFETY: the range is a mapping owned by this module, and `MADV_RANDOM` does not modify it.
-    let advised = unsafe { madvise(start.as_ptr().cast(), len, Advice::Random) };
-    // A failure affects only performance.
-    advised.unwrap_or_default();
-}
+const READ_WRITE: ProtFlags = ProtFlags::READ.union(ProtFlags::WRITE);
 
 /// Returns the number of complete words of `1 << shift` bytes in `bytes`.
 const fn words_in(bytes: usize, shift: u32) -> usize {
