@@ -1,6 +1,9 @@
 //! Keyed 128-bit hashing of record keys.
 
 use std::fmt;
+use std::hash::Hasher;
+
+use siphasher::sip128::{Hasher128, SipHasher13, SipHasher24};
 
 /// A hasher with a secret seed, which prevents producers from choosing keys that collide.
 ///
@@ -13,8 +16,7 @@ use std::fmt;
 ///
 /// Source: "Strongly universal string hashing is fast" by Lemire and Kaser.
 pub(crate) struct KeyHasher {
-    k0: u64,
-    k1: u64,
+    long: SipHasher13,
     start: Factors,
     length: Factors,
     words: [Factors; KeyHasher::SHORT_BYTES / 8],
@@ -30,13 +32,11 @@ impl KeyHasher {
         let mut counter = 0_u64;
         let mut number = || {
             counter += 1;
-            let (low, high) = sip::<2, 4>(k0, k1, &counter.to_le_bytes());
-            u128::from(high) << 64 | u128::from(low)
+            SipHasher24::new_with_keys(k0, k1).hash(&counter.to_le_bytes()).as_u128()
         };
         let mut factors = || Factors(number(), number());
         Self {
-            k0,
-            k1,
+            long: SipHasher13::new_with_keys(k0, k1),
             start: factors(),
             length: factors(),
             words: std::array::from_fn(|_| factors()),
@@ -46,7 +46,7 @@ impl KeyHasher {
 
     /// Starts an incremental hash of a key longer than [`SHORT_BYTES`](Self::SHORT_BYTES).
     pub(crate) const fn begin(&self) -> LongHash {
-        LongHash { state: State::new(self.k0, self.k1), tail: [0; 8], len: 0 }
+        LongHash(self.long)
     }
 
     /// Maximum key length for the multilinear hash.
@@ -56,7 +56,7 @@ impl KeyHasher {
     #[inline]
     pub(crate) fn hash(&self, key: &[u8]) -> (u64, u64) {
         if key.len() > Self::SHORT_BYTES {
-            return sip::<1, 3>(self.k0, self.k1, key);
+            return self.long.hash(key).as_u64();
         }
         let mut sum = self.start;
         sum.add(&self.length, key.len() as u64);
@@ -95,122 +95,24 @@ fn last_word(key: &[u8]) -> u64 {
 
 /// Incremental hash state for a long key.
 #[derive(Clone, Copy)]
-pub(crate) struct LongHash {
-    state: State,
-    /// The trailing partial word, padded with zeros.
-    tail: [u8; 8],
-    len: usize,
-}
+pub(crate) struct LongHash(SipHasher13);
 
 impl LongHash {
     /// Hashes the next chunk of the key.
     pub(crate) fn update(&mut self, piece: &[u8]) {
-        let buffered = self.len % 8;
-        self.len = self.len.wrapping_add(piece.len());
-        let (head, rest) = piece.split_at(piece.len().min((8 - buffered) % 8));
-        self.tail[buffered..buffered + head.len()].copy_from_slice(head);
-        if buffered > 0 {
-            if buffered + head.len() < 8 {
-                return;
-            }
-            self.word(self.tail);
-        }
-        let (words, tail) = rest.as_chunks::<8>();
-        for word in words {
-            self.word(*word);
-        }
-        self.tail = [0; 8];
-        self.tail[..tail.len()].copy_from_slice(tail);
+        self.0.write(piece);
     }
 
     /// Returns the same value as [`KeyHasher::hash`] on the whole key.
     pub(crate) fn finish(self) -> (u64, u64) {
-        self.state.end::<1, 3>(self.tail, self.len)
-    }
-
-    const fn word(&mut self, word: [u8; 8]) {
-        self.state.word(u64::from_le_bytes(word), 1);
+        self.0.finish128().as_u64()
     }
 }
 
-#[derive(Clone, Copy)]
-struct State {
-    v0: u64,
-    v1: u64,
-    v2: u64,
-    v3: u64,
-}
-
-impl State {
-    const fn new(k0: u64, k1: u64) -> Self {
-        Self {
-            v0: k0 ^ 0x736f_6d65_7073_6575,
-            v1: k1 ^ 0x646f_7261_6e64_6f6d ^ 0xee,
-            v2: k0 ^ 0x6c79_6765_6e65_7261,
-            v3: k1 ^ 0x7465_6462_7974_6573,
-        }
-    }
-
-    /// Finalizes the hash of `len` bytes, where `tail` is the trailing partial word.
-    #[inline]
-    fn end<const WORD: usize, const END: usize>(mut self, tail: [u8; 8], len: usize) -> (u64, u64) {
-        let [low, ..] = len.to_le_bytes();
-        let [rest @ .., _] = tail;
-        let mut last = [0; 8];
-        last[..7].copy_from_slice(&rest);
-        last[7] = low;
-        self.word(u64::from_le_bytes(last), WORD);
-        self.v2 ^= 0xee;
-        self.rounds(END);
-        let first = self.output();
-        self.v1 ^= 0xdd;
-        self.rounds(END);
-        (first, self.output())
-    }
-
-    const fn rounds(&mut self, count: usize) {
-        let mut done = 0;
-        while done < count {
-            self.v0 = self.v0.wrapping_add(self.v1);
-            self.v2 = self.v2.wrapping_add(self.v3);
-            self.v1 = self.v1.rotate_left(13) ^ self.v0;
-            self.v3 = self.v3.rotate_left(16) ^ self.v2;
-            self.v0 = self.v0.rotate_left(32);
-            self.v2 = self.v2.wrapping_add(self.v1);
-            self.v0 = self.v0.wrapping_add(self.v3);
-            self.v1 = self.v1.rotate_left(17) ^ self.v2;
-            self.v3 = self.v3.rotate_left(21) ^ self.v0;
-            self.v2 = self.v2.rotate_left(32);
-            done += 1;
-        }
-    }
-
-    const fn word(&mut self, word: u64, rounds: usize) {
-        self.v3 ^= word;
-        self.rounds(rounds);
-        self.v0 ^= word;
-    }
-
-    const fn output(&self) -> u64 {
-        self.v0 ^ self.v1 ^ self.v2 ^ self.v3
-    }
-}
-
-#[inline]
-fn sip<const WORD: usize, const END: usize>(k0: u64, k1: u64, key: &[u8]) -> (u64, u64) {
-    let mut state = State::new(k0, k1);
-    let (words, tail) = key.as_chunks::<8>();
-    for word in words {
-        state.word(u64::from_le_bytes(*word), WORD);
-    }
-    let mut last = [0; 8];
-    last[..tail.len()].copy_from_slice(tail);
-    state.end::<WORD, END>(last, key.len())
-}
-
+/// Omits the state, which contains the secret seed.
 impl fmt::Debug for LongHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LongHash").field("len", &self.len).finish_non_exhaustive()
+        f.debug_struct("LongHash").finish_non_exhaustive()
     }
 }
 
@@ -218,17 +120,14 @@ impl fmt::Debug for LongHash {
 mod tests {
     use std::collections::HashSet;
 
-    use super::{KeyHasher, sip};
+    use super::{KeyHasher, SipHasher24};
 
     /// Vectors from the 128-bit SipHash-2-4 reference implementation, with key 00 01 .. 0f.
     #[test]
     fn the_rounds_are_those_of_the_reference_vectors() {
         let k0 = u64::from_le_bytes([0, 1, 2, 3, 4, 5, 6, 7]);
         let k1 = u64::from_le_bytes([8, 9, 10, 11, 12, 13, 14, 15]);
-        let bytes = |input: &[u8]| {
-            let (first, second) = sip::<2, 4>(k0, k1, input);
-            [first.to_le_bytes(), second.to_le_bytes()].concat()
-        };
+        let bytes = |input: &[u8]| SipHasher24::new_with_keys(k0, k1).hash(input).as_bytes();
         let empty = [
             0xa3, 0x81, 0x7f, 0x04, 0xba, 0x25, 0xa8, 0xe6, 0x6d, 0xf6, 0x72, 0x14, 0xc7, 0x55,
             0x02, 0x93,
