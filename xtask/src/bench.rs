@@ -61,6 +61,9 @@ pub(crate) fn run(flags: &flags::Bench) -> Result<()> {
         let mut report = workspace::command(build_tool("report", "dev")?);
         return workspace::run(report.arg(std::path::absolute(results)?).arg("docs/reference"));
     }
+    if flags.micro {
+        return run_criterion(flags);
+    }
     if cfg!(debug_assertions) && !flags.smoke {
         let mut again = workspace::cargo();
         again.args(["run", "--profile=bench", "--quiet", "--package", "xtask", "--"]);
@@ -84,6 +87,21 @@ pub(crate) fn run(flags: &flags::Bench) -> Result<()> {
         }
     }
     results.finish()
+}
+
+/// Runs every benchmark target that uses criterion. The other targets take different arguments.
+fn run_criterion(flags: &flags::Bench) -> Result<()> {
+    let mut cargo = workspace::cargo();
+    cargo.args(["bench", "--workspace", "--all-features"]);
+    for path in workspace::files()? {
+        if path.parent().is_some_and(|dir| dir.ends_with("benches"))
+            && std::fs::read_to_string(workspace::root().join(&path))?.contains("criterion_main!")
+        {
+            cargo.arg("--bench").args(path.file_stem());
+        }
+    }
+    cargo.args(if flags.smoke { &["--profile=dev", "--", "--test"][..] } else { &["--"] });
+    workspace::run(cargo.args(&flags.only))
 }
 
 type Run = fn(&Bench, &'static str) -> Result<Outcome>;

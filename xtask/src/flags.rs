@@ -139,6 +139,8 @@ xflags::xflags! {
             optional --vs-kafka
             /// Compares with commitlog, raft-engine, okaywal and kafka-protocol instead.
             optional --vs-peers
+            /// Runs the crates' criterion benchmarks instead. Takes only `--only` and `--smoke`.
+            optional --micro
             /// Runs everything: the baselines, Kafka's log, the other crates and both brokers.
             optional --all
             /// Runs one round on tiny inputs in a debug build. The figures are meaningless.

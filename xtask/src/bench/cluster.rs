@@ -41,6 +41,7 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
         smoke: flags.smoke,
         vs_kafka: false,
         vs_peers: false,
+        micro: false,
         all: false,
         report: None,
         json: false,
