@@ -10,7 +10,7 @@ use siphasher::sip128::{Hasher128, SipHasher13, SipHasher24};
 /// Keys of up to 64 bytes use a multilinear hash. Each 64-bit word and the key length are
 /// multiplied by secret 128-bit factors, and the upper half of the sum is kept. Two independent
 /// sets of factors give 128 bits. This hash is strongly universal: two distinct keys agree in `b`
-/// bits with probability `2^-b`. It is about five times faster than `SipHash`.
+/// bits with probability `2^-b`. It is faster than `SipHash` for short keys.
 ///
 /// Longer keys use `SipHash-1-3` with the reference implementation's 128-bit output.
 ///

@@ -174,7 +174,7 @@ xflags::xflags! {
             /// MiB to fetch; default 1024.
             optional --mib count: u64
         }
-        /// Tests the example broker with real Kafka clients: codecs, seeks, limits, admin calls,
+        /// Tests the broker with real Kafka clients: codecs, seeks, limits, admin calls,
         /// consumer groups, malformed frames and SIGKILL. Installs the clients under `target/`.
         cmd clients {
             /// Benchmarks the broker against Kafka instead. Release build.

@@ -1,4 +1,5 @@
-//! `layers`: checks that dependencies point down, that libraries stay small, and that manifests are complete.
+//! `layers`: checks that dependencies point down, that libraries stay small, and that manifests are
+//! complete.
 
 use anyhow::{Result, bail};
 

@@ -32,7 +32,13 @@ const SLOW: [(&str, &[&str]); 3] = [
     ("alluvium-record-format", &["limits::", "truncated::", "levels::", "streaming_copy::"]),
     (
         "alluvium-segment",
-        &["a_java_machine", "any_changed_byte", "any_bytes_as", "many_segments::", "_crash"],
+        &[
+            "a_jvm_and_this_process",
+            "any_changed_byte",
+            "any_bytes_as",
+            "many_segments::",
+            "_crash",
+        ],
     ),
     ("alluvium-recovery", &["an_overflow", "an_interrupted_replacement"]),
 ];

@@ -59,7 +59,8 @@ pub trait OffsetKeeper: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     ///
-    /// A [`Shortage`](alluvium_platform::Shortage) is retried. Any other error takes the log directory offline.
+    /// A [`Shortage`](alluvium_platform::Shortage) is retried. Any other error takes the log
+    /// directory offline.
     fn save_log_start(&self, offset: Offset) -> Result<(), FileError> {
         let _ = offset;
         Ok(())

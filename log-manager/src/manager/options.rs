@@ -131,7 +131,8 @@ impl ManagerOptions {
         self
     }
 
-    /// Sets [`LogOptions::keep_corruption`](alluvium_log::LogOptions::keep_corruption) for every log.
+    /// Sets [`LogOptions::keep_corruption`](alluvium_log::LogOptions::keep_corruption) for every
+    /// log.
     pub fn keep_corruption(mut self, keep: bool) -> Self {
         self.keeps_corruption = keep;
         self

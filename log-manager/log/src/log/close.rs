@@ -37,8 +37,9 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed` or `Offline` if the log is out of service. If a write or sync fails, the
-    /// log is still closed and the next open recovers it. After a [`Shortage`](alluvium_platform::Shortage),
-    /// the call succeeds if the records are durable, and the result is not [`Closed::clean`].
+    /// log is still closed and the next open recovers it. After a
+    /// [`Shortage`](alluvium_platform::Shortage), the call succeeds if the records are durable, and
+    /// the result is not [`Closed::clean`].
     pub fn close(&self) -> Result<Closed, LogError> {
         // If this fails again, recovery completes the change.
         drop(self.shared.finish_interrupted());

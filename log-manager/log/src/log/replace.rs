@@ -110,8 +110,8 @@ impl Log {
     /// both cases the new segments are deleted and the log is unchanged. Returns `Offline` if a
     /// rename or sync fails; the next startup resolves the swap.
     ///
-    /// After a [`Shortage`](alluvium_platform::Shortage), the log owns the new segments. It deletes them if the
-    /// swap had not started, and otherwise completes the swap once it can.
+    /// After a [`Shortage`](alluvium_platform::Shortage), the log owns the new segments. It deletes
+    /// them if the swap had not started, and otherwise completes the swap once it can.
     pub fn replace_segments(&self, replacement: Replacement) -> Result<(), LogError> {
         let shared = &self.shared;
         let (old, new) = (replacement.old_segments().len(), replacement.new_segments().len());

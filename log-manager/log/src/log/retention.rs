@@ -37,8 +37,9 @@ impl Log {
     /// # Errors
     ///
     /// Returns `Closed`, or `Segment` if timestamps cannot be read. A failed rename takes the log
-    /// directory `Offline`, unless the cause is a [`Shortage`](alluvium_platform::Shortage) that the
-    /// [`ShortagePolicy`](crate::ShortagePolicy) retries. Segments already deleted stay deleted.
+    /// directory `Offline`, unless the cause is a [`Shortage`](alluvium_platform::Shortage) that
+    /// the [`ShortagePolicy`](crate::ShortagePolicy) retries. Segments already deleted stay
+    /// deleted.
     pub fn delete_old_segments(&self) -> Result<usize, LogError> {
         let config = self.config();
         self.apply_retention(RetentionRule::of(&config), &config, None)

@@ -68,8 +68,9 @@ impl Log {
     /// Returns `IllegalOffset` if `offset` is negative, or `Closed`. An I/O failure takes the log
     /// directory `Offline`, and recovery repairs the partial truncation.
     ///
-    /// After a [`Shortage`](alluvium_platform::Shortage), the truncation has either not started, or completes
-    /// before the next append and in the background. Repeat the call to be sure of the outcome.
+    /// After a [`Shortage`](alluvium_platform::Shortage), the truncation has either not started, or
+    /// completes before the next append and in the background. Repeat the call to be sure of the
+    /// outcome.
     pub fn truncate_to(&self, offset: Offset) -> Result<bool, LogError> {
         self.truncate(offset..offset, Goal::Prefix)
     }

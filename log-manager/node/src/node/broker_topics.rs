@@ -11,7 +11,8 @@ use super::NodeError;
 /// The overrides of each topic, by Kafka's keys.
 type ByTopic = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Reads and writes `alluvium-topics.properties`, which has one `topic/key=value` line per override.
+/// Reads and writes `alluvium-topics.properties`, which has one `topic/key=value` line per
+/// override.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct BrokerTopics;
