@@ -30,10 +30,9 @@ use bytes::{Buf, BytesMut};
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Encodable, Request};
 
-pub(crate) use self::codes::{ApiError, chain};
-use crate::broker::Node;
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
 use crate::observe;
+use crate::state::Node;
 use crate::wire::{self, Reader};
 
 /// The supported version range of one API.

@@ -1,23 +1,19 @@
 //! The control plane of cluster mode: this broker as a member of a KRaft cluster.
 //!
-//! The observer publishes committed metadata images. The publisher makes the local logs match each
-//! image and hands them to the data plane. The lifecycle task keeps the registration alive.
+//! The observer publishes committed metadata images. The lifecycle task keeps the registration
+//! alive.
 
 mod auto_create;
-mod configs;
+pub(crate) mod configs;
 mod connection;
 mod controller;
 mod disk;
-mod handover;
 mod internal_topics;
 mod lifecycle;
-mod local_logs;
 mod membership;
 mod missing_logs;
 mod observer;
-mod offsets;
-mod plan;
-mod publisher;
+pub(crate) mod plan;
 mod replay;
 mod support;
 #[cfg(test)]
@@ -37,15 +33,16 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub(crate) use self::configs::{Defaults, check_dynamic};
-pub(crate) use self::connection::{CallError, Connection};
+pub(crate) use self::connection::{CallError, Connection, check};
 use self::controller::Controller;
+pub(crate) use self::disk::live_dirs;
 pub(crate) use self::internal_topics::{INTERNAL_TOPICS, TRANSACTIONS_TOPIC, java_brokers};
 pub(crate) use self::membership::Membership;
-pub(crate) use self::plan::has_online_dir;
+pub(crate) use self::observer::Metadata;
 pub(crate) use self::support::FEATURES;
-pub(crate) use crate::groups::OFFSETS_TOPIC;
 use crate::groups::partition_for;
 use crate::settings::ClusterSettings;
+use crate::topic::OFFSETS_TOPIC;
 
 const CLIENT_ID: &str = "alluvium-broker";
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -75,9 +72,9 @@ pub(crate) struct Cluster {
     broker_epoch: AtomicI64,
     /// The broker epoch of the last run, if that ended with a clean shutdown.
     previous_epoch: OnceLock<i64>,
-    metadata: watch::Receiver<observer::Metadata>,
+    pub(crate) metadata: watch::Receiver<Metadata>,
     /// The end offset of the metadata that the data plane has received.
-    applied_end: AtomicI64,
+    pub(crate) applied_end: AtomicI64,
     phase: watch::Sender<Phase>,
     failure: membership::Failure,
     /// The unused part of the current producer id block.
@@ -163,12 +160,12 @@ impl Cluster {
         self.failure.borrow().clone().unwrap_or_default()
     }
 
-    fn advance(&self, phase: Phase) {
+    pub(crate) fn advance(&self, phase: Phase) {
         self.phase.send_if_modified(|now| std::mem::replace(now, phase.max(*now)) < phase);
     }
 
     /// Returns the registration that this process made.
-    fn registration<'a>(&self, image: &'a MetadataImage) -> Option<&'a BrokerImage> {
+    pub(crate) fn registration<'a>(&self, image: &'a MetadataImage) -> Option<&'a BrokerImage> {
         image.broker(self.node_id).filter(|it| it.incarnation_id == self.incarnation_id)
     }
 
@@ -191,6 +188,6 @@ fn named<'a>(broker: &'a BrokerImage, listener: &str) -> Option<&'a BrokerEndpoi
     broker.endpoints.iter().find(|it| it.name.eq_ignore_ascii_case(listener))
 }
 
-const fn wire_id(id: Uuid) -> uuid::Uuid {
+pub(crate) const fn wire_id(id: Uuid) -> uuid::Uuid {
     uuid::Uuid::from_bytes(id.into_bytes())
 }

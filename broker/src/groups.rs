@@ -10,7 +10,6 @@ mod membership;
 mod partition;
 mod records;
 mod shard;
-mod standalone;
 #[cfg(test)]
 mod tests;
 
@@ -25,9 +24,6 @@ pub(crate) use membership::{Caller, Join};
 pub(crate) use partition::OffsetsLog;
 pub(crate) use records::{Commit, PartitionKey, partition_for};
 pub(crate) use shard::Shard;
-pub(crate) use standalone::{Standalone, offsets_topic};
-
-pub(crate) use crate::store::OFFSETS_TOPIC;
 
 /// The longest string that Kafka's record format can store.
 pub(crate) const MAX_STRING_BYTES: usize = 0x7fff;

@@ -2,15 +2,22 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod blocking;
 mod broker;
 mod cluster;
+mod error;
 mod groups;
+mod identity;
 mod net;
 mod observe;
+mod publisher;
 mod replicas;
+mod server;
 mod settings;
+mod state;
 mod store;
 mod tiered;
+mod topic;
 mod wire;
 
 pub use broker::{Broker, StartError};

@@ -1,27 +1,28 @@
-//! The network layer: connections, request framing, responses and resource limits.
+//! The network layer: sockets, request framing, responses and resource limits.
 
 mod budget;
-mod connection;
 mod frame;
-mod pipeline;
+mod peer;
 mod readers;
 mod reply;
-mod server;
 mod stream;
 #[cfg(feature = "tls")]
 mod tls;
 
-pub(crate) use budget::Budget;
-pub(crate) use connection::Peer;
-pub(crate) use frame::{Frame, Header};
+pub(crate) use budget::{Budget, Reservation};
+pub(crate) use frame::{Frame, FrameReader, Header, Timeouts};
+pub(crate) use peer::Peer;
+pub(crate) use readers::Readers;
 pub(crate) use reply::{Reply, ReplyBuilder};
-pub(crate) use server::{Server, bind, with_disk_handoff};
+pub(crate) use stream::Stream;
 #[cfg(feature = "tls")]
 pub(crate) use tls::{TlsAcceptor, TlsError, tls_acceptor};
 
 use std::io;
+use std::net::SocketAddr;
 
 use kafka_protocol::messages::ApiKey;
+use tokio::net::TcpSocket;
 
 use crate::wire::Malformed;
 
@@ -67,4 +68,12 @@ impl From<Malformed> for Disconnect {
     fn from(source: Malformed) -> Self {
         Self::Malformed { source }
     }
+}
+
+/// Binds a socket without listening, so that clients are refused until the logs are loaded.
+pub(crate) fn bind(addr: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(addr).map_err(|error| io::Error::new(error.kind(), format!("{addr}: {error}")))?;
+    Ok(socket)
 }

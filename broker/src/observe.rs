@@ -4,11 +4,7 @@ mod endpoint;
 mod partitions;
 mod recorder;
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
-
 use metrics::{counter, describe_counter, describe_gauge, gauge};
-use parking_lot::Mutex;
 
 pub(crate) use self::endpoint::Endpoint;
 
@@ -16,44 +12,6 @@ pub(crate) use self::endpoint::Endpoint;
 const IDLE: &str = "broker_request_handler_idle_percent";
 const REQUESTS: &str = "broker_requests_total";
 const CONNECTIONS: &str = "broker_connections";
-
-/// Tracks the time spent handling requests.
-#[derive(Debug)]
-pub(crate) struct Usage {
-    busy_ns: AtomicU64,
-    threads: u32,
-    last: Mutex<(Instant, u64)>,
-}
-
-impl Usage {
-    pub(crate) fn new() -> Self {
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        Self {
-            busy_ns: AtomicU64::new(0),
-            threads: u32::try_from(threads).unwrap_or(1),
-            last: Mutex::new((Instant::now(), 0)),
-        }
-    }
-
-    /// Runs `work` and counts its duration as busy time.
-    pub(crate) fn busy<T>(&self, work: impl FnOnce() -> T) -> T {
-        let began = Instant::now();
-        let done = work();
-        let took = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.busy_ns.fetch_add(took, Ordering::Relaxed);
-        done
-    }
-
-    /// Returns the handlers' idle fraction since the last call, from 0 to 1.
-    fn idle_since_last(&self) -> f64 {
-        let (now, busy) = (Instant::now(), self.busy_ns.load(Ordering::Relaxed));
-        let mut last = self.last.lock();
-        let (then, before) = std::mem::replace(&mut *last, (now, busy));
-        let spent = Duration::from_nanos(busy.saturating_sub(before)).as_secs_f64();
-        let all = now.duration_since(then).as_secs_f64() * f64::from(self.threads);
-        if all > 0.0 { (1.0 - spent / all).clamp(0.0, 1.0) } else { 1.0 }
-    }
-}
 
 /// An open connection, counted until it is dropped.
 #[derive(Debug)]

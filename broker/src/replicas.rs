@@ -32,15 +32,15 @@ use self::limits::Limits;
 pub(crate) use self::limits::Share;
 pub(crate) use self::partition::{Hosted, Partition, Watch};
 pub(crate) use self::read::{
-    Client, FetchPartition, Found, Read, diverging, next_session_epoch, visible_end,
+    Client, FetchPartition, Found, Read, Remote, diverging, next_session_epoch, visible_end,
 };
 use self::registry::Registry;
 pub(crate) use self::registry::{TopicRef, find};
 pub(crate) use self::settings::ReplicaSettings;
 use self::transactions::Coordinators;
 pub(crate) use self::transactions::Transaction;
-use crate::broker::Node;
-use crate::net::with_disk_handoff;
+use crate::blocking::with_disk_handoff;
+use crate::state::Node;
 
 /// The replicas on this broker. A standalone broker has none.
 #[doc(alias = "ReplicaManager")]

@@ -1,9 +1,11 @@
 //! Broker settings from command-line flags and a Kafka properties file.
 
 mod args;
+mod backends;
 mod cluster;
 mod groups;
 mod listeners;
+mod tiered;
 mod unsupported;
 
 use std::io;
@@ -14,10 +16,10 @@ use alluvium_log_manager::{BrokerConfig, ConfigError, LogConfig, ServerPropertie
 use alluvium_recovery::{Damage, FileError, Properties};
 
 pub use self::args::{Args, KernelTlsMode, ReadAheadMode};
-pub(crate) use self::cluster::{ClusterSettings, TopicTemplate};
+pub(crate) use self::cluster::ClusterSettings;
 pub(crate) use self::groups::GroupSettings;
 use self::listeners::{Listeners, host_and_port};
-use crate::tiered::TieredSettings;
+pub(crate) use self::tiered::{TieredSettings, with_broker_defaults};
 
 /// The broker's settings.
 ///
@@ -377,7 +379,7 @@ fn is_enabled(config: &ServerProperties, key: &'static str) -> Result<bool, Sett
         .map_err(|_other| SettingsError::value(key, text, "true or false"))
 }
 
-pub(crate) fn integer(
+fn integer(
     config: &ServerProperties,
     key: &'static str,
     default: u32,

@@ -2,7 +2,6 @@
 //!
 //! Bucket calls block, so they run on their own threads and never under a replica's locks.
 
-mod backends;
 mod clustered;
 mod leader;
 mod metadata_topic;
@@ -10,7 +9,6 @@ pub(crate) mod metrics;
 mod reads;
 mod rebuild;
 mod records;
-mod settings;
 mod standalone;
 mod tasks;
 
@@ -25,15 +23,10 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use self::clustered::TopicCatalog;
 use self::metadata_topic::MetadataTopic;
-pub(crate) use self::reads::{Remote, RemoteReads, Wanted};
-pub(crate) use self::settings::{TieredSettings, with_broker_defaults};
+pub(crate) use self::reads::{RemoteReads, Wanted};
 use crate::cluster::Cluster;
 use crate::replicas::Partition;
-
-/// The topic in which a cluster records its remote segments.
-pub(crate) const METADATA_TOPIC: &str = "__remote_log_metadata";
-/// The topic config that enables tiering.
-pub(crate) const REMOTE_STORAGE: &str = "remote.storage.enable";
+use crate::settings::TieredSettings;
 
 /// A topic ID and partition index.
 type Key = (Uuid, i32);

@@ -5,8 +5,8 @@ use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 
 use super::{SUPPORTED_APIS, codes, encode};
-use crate::broker::Node;
 use crate::net::{Disconnect, Header, Reply};
+use crate::state::Node;
 
 /// Lists the APIs. An unsupported request version gets a version 0 response, so that the client can
 /// retry with a lower version.

@@ -15,9 +15,9 @@ use kafka_protocol::messages::ApiKey;
 pub(super) use self::configs::describe as describe_config;
 pub(super) use self::versions::extend as extend_versions;
 use super::{SupportedApi, decode, describe_producers, encode, served, typed};
-use crate::broker::Node;
 use crate::cluster::Cluster;
 use crate::net::{Disconnect, Header, Peer, Reply};
+use crate::state::Node;
 
 /// The APIs that the broker itself serves only in cluster mode.
 const CLUSTER_APIS: &[SupportedApi] = &[

@@ -8,9 +8,9 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_response::CreatableTopicConfigs;
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::ApiError;
-use crate::broker::Node;
-use crate::store::Overrides;
+use crate::error::ApiError;
+use crate::state::Node;
+use crate::topic::Overrides;
 
 /// The source of a config value. Discriminants are Kafka's `ConfigSource` IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

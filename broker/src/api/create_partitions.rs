@@ -5,8 +5,9 @@ use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-use super::codes::{self, ApiError};
-use crate::broker::Node;
+use super::codes;
+use crate::error::ApiError;
+use crate::state::Node;
 
 pub(super) fn handle(node: &Node, request: &CreatePartitionsRequest) -> CreatePartitionsResponse {
     let results = request.topics.iter().map(|topic| {

@@ -7,9 +7,10 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, CreateTopicsResponse};
 
-use super::codes::{self, ApiError};
-use crate::broker::Node;
-use crate::store::{NewTopic, Overrides};
+use super::codes;
+use crate::error::ApiError;
+use crate::state::Node;
+use crate::topic::{NewTopic, Overrides};
 
 pub(super) fn handle(node: &Node, request: &CreateTopicsRequest) -> CreateTopicsResponse {
     let mut named: HashMap<&str, u32> = HashMap::new();

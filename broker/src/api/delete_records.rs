@@ -10,13 +10,14 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
-use super::codes::{self, ApiError};
+use super::codes;
 use super::replicated::deadline_after;
 use super::{decode, encode};
-use crate::broker::Node;
+use crate::error::ApiError;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::replicas::{self, Partition, TopicRef};
-use crate::store::is_internal;
+use crate::state::Node;
+use crate::topic::is_internal;
 
 pub(super) fn handle(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecordsResponse {
     let results = targets(request).map(|(name, index, offset)| {

@@ -9,8 +9,9 @@ use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, ApiError};
-use crate::broker::Node;
+use super::codes;
+use crate::error::ApiError;
+use crate::state::Node;
 
 pub(super) fn handle(
     node: &Node,

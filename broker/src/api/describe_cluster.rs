@@ -7,8 +7,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::codes;
 use super::metadata::{CLUSTER_OPERATIONS, NO_OPERATIONS};
-use crate::broker::Node;
 use crate::net::Peer;
+use crate::state::Node;
 
 pub(super) fn handle(
     node: &Node,

@@ -10,9 +10,10 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, ApiError};
+use super::codes;
 use super::configs::{self, ConfigEntry, Resource, Source};
-use crate::broker::Node;
+use crate::error::ApiError;
+use crate::state::Node;
 
 pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     // Deduplicate resources to bound the response size.

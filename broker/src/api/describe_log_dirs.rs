@@ -13,7 +13,7 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, 
 use kafka_protocol::protocol::StrBytes;
 
 use super::codes;
-use crate::broker::Node;
+use crate::state::Node;
 
 pub(super) fn handle(node: &Node, request: &DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     let wanted = wanted(request);

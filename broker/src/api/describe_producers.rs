@@ -9,9 +9,9 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
-use super::codes::ApiError;
-use crate::broker::Node;
+use crate::error::ApiError;
 use crate::replicas::{self, TopicRef};
+use crate::state::Node;
 
 pub(super) fn handle(node: &Node, request: &DescribeProducersRequest) -> DescribeProducersResponse {
     // Each partition is described once, which bounds the response by the broker's own state.

@@ -5,10 +5,10 @@ use alluvium_record_format::Uuid;
 use alluvium_replication::ReplicationError;
 use kafka_protocol::ResponseError;
 
-use super::codes::ApiError;
-use crate::broker::Node;
+use crate::error::ApiError;
 use crate::replicas::{self, TopicRef};
-use crate::store::leader_epoch;
+use crate::state::Node;
+use crate::topic::leader_epoch;
 
 /// A log that may answer offset queries.
 #[derive(Clone, Copy)]

@@ -18,13 +18,13 @@ use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep_until};
 
 use self::request::{Request, TopicKey};
-use super::codes::ApiError;
 use super::epoch;
-use crate::broker::Node;
+use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::replicas::{FetchPartition, Found, diverging, visible_end};
-use crate::store::Topic;
+use crate::state::Node;
 use crate::tiered::Wanted;
+use crate::topic::Topic;
 
 /// Reads the requested partitions, waiting up to `max_wait_ms` for `min_bytes` of data.
 ///

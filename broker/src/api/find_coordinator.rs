@@ -7,10 +7,10 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::ApiError;
-use crate::broker::Node;
+use crate::error::ApiError;
 use crate::groups::text;
 use crate::net::Peer;
+use crate::state::Node;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

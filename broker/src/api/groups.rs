@@ -10,10 +10,10 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, ConsumerGroupHeartbeatResponse};
 
 use super::{codes, decode, encode, find_coordinator};
-use crate::broker::Node;
 use crate::cluster::java_brokers;
 use crate::groups::Outcome;
 use crate::net::{Disconnect, Header, Peer, Reply};
+use crate::state::Node;
 
 pub(super) async fn handle(
     node: &Node,

@@ -9,10 +9,11 @@ use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, ApiError};
+use super::codes;
 use super::configs::{self, Resource};
-use crate::broker::Node;
-use crate::store::Overrides;
+use crate::error::ApiError;
+use crate::state::Node;
+use crate::topic::Overrides;
 
 pub(super) fn handle(
     node: &Node,

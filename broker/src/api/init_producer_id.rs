@@ -4,7 +4,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
 use super::codes;
-use crate::broker::Node;
+use crate::state::Node;
 
 pub(super) fn handle(node: &Node, request: &InitProducerIdRequest) -> InitProducerIdResponse {
     let refused = |error: ResponseError| {

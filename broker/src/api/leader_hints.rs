@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use kafka_protocol::ResponseError;
 
-use crate::broker::Node;
 use crate::replicas::TopicRef;
+use crate::state::Node;
 
 /// Looks up the leaders for one response and collects their endpoints.
 pub(super) struct LeaderHints<'a> {

@@ -17,14 +17,15 @@ use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::codes::{self, ApiError};
+use super::codes;
 use super::epoch::{self, Served};
 use super::fetch::MAX_WAIT;
 use super::{decode, encode, schema_version};
-use crate::broker::Node;
+use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
-use crate::store::leader_epoch;
+use crate::state::Node;
 use crate::tiered::Tiering;
+use crate::topic::leader_epoch;
 
 /// The result of a search in both tiers.
 type Searched = Result<Option<FoundOffset>, ApiError>;

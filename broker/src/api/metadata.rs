@@ -13,12 +13,13 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, ApiError};
+use super::codes;
 use super::{decode, encode};
-use crate::broker::Node;
-use crate::groups::{OFFSETS_TOPIC, offsets_topic};
+use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
-use crate::store::{NewTopic, Topic, TopicError, leader_epoch};
+use crate::state::Node;
+use crate::store::TopicError;
+use crate::topic::{NewTopic, OFFSETS_TOPIC, Topic, leader_epoch};
 
 /// Bit set of all cluster operations. There is no authorizer, so all are allowed.
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
@@ -158,7 +159,7 @@ fn find_or_create(node: &Node, name: &str, may_create: bool) -> Result<Arc<Topic
         return Ok(topic);
     }
     let new = if name == OFFSETS_TOPIC {
-        offsets_topic(&node.settings.groups)
+        node.settings.groups.offsets_topic()
     } else {
         NewTopic {
             name: name.to_owned(),

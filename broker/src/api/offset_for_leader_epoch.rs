@@ -8,9 +8,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-use super::codes;
-use super::epoch;
-use crate::broker::Node;
+use super::{codes, epoch};
+use crate::state::Node;
 
 pub(super) fn handle(
     node: &Node,

@@ -16,12 +16,13 @@ use kafka_protocol::messages::produce_response::{
 use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes::{self, ApiError, chain};
+use super::codes;
 use super::encode;
-use crate::broker::Node;
+use crate::error::{ApiError, chain};
 use crate::net::{Disconnect, Header, Reply};
 use crate::replicas::TopicRef;
-use crate::store::{Topic, is_internal, leader_epoch};
+use crate::state::Node;
+use crate::topic::{Topic, is_internal, leader_epoch};
 use crate::wire::{Malformed, Reader};
 
 /// Appends each partition's records in request order.

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 pub(crate) use super::fetch::session::Session;
 pub(crate) use super::produce::replicated::PendingProduce;
 use super::{delete_records, fetch, write_txn_markers};
-use crate::broker::Node;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::observe;
+use crate::state::Node;
 
 /// Returns whether [`handle`] serves this API.
 pub(crate) const fn handles(key: ApiKey) -> bool {

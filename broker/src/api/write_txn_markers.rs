@@ -10,10 +10,11 @@ use alluvium_replication::Acks;
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
-use super::codes::{self, ApiError, chain};
-use crate::broker::Node;
+use super::codes;
+use crate::error::{ApiError, chain};
 use crate::net::{Disconnect, Frame, Header, Peer, Reply, ReplyBuilder};
 use crate::replicas::{self, Commit, TopicRef};
+use crate::state::Node;
 use crate::wire::{Malformed, Reader, Writer};
 
 /// The appends by producer ID and topic. The coordinator expects one result per producer.

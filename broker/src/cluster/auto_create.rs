@@ -9,7 +9,8 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, TopicName};
 
 use super::internal_topics::is_active;
-use super::{CLIENT_ID, Cluster, Connection, INTERNAL_TOPICS, OFFSETS_TOPIC, java_brokers};
+use super::{CLIENT_ID, Cluster, Connection, INTERNAL_TOPICS, java_brokers};
+use crate::topic::OFFSETS_TOPIC;
 
 const MAX_IN_FLIGHT: usize = 1000;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +40,7 @@ impl Cluster {
     async fn create(&self, name: &str) -> anyhow::Result<()> {
         let has_java = java_brokers(&self.image()).next().is_some();
         let new = match (0..).zip(INTERNAL_TOPICS).find(|(_, internal)| *internal == name) {
-            None if name == crate::tiered::METADATA_TOPIC => {
+            None if name == crate::topic::METADATA_TOPIC => {
                 self.settings.remote_log_topic.as_ref().context("tiered storage is not enabled")?
             }
             None => &self.settings.new_topic,

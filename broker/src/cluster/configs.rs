@@ -4,8 +4,7 @@ use alluvium_log_manager::{BrokerConfig, CleanupPolicy, ConfigError, LogConfig, 
 use alluvium_metadata::{Configs, MetadataImage};
 
 use super::support::topic_refusal;
-use crate::settings::Settings;
-use crate::tiered::with_broker_defaults;
+use crate::settings::{Settings, with_broker_defaults};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -15,7 +14,7 @@ pub(crate) struct Defaults {
     layers: TopicDefaults,
     pub(crate) min_in_sync: u32,
     /// The dynamic configs that apply to this broker.
-    pub(super) dynamic: Configs,
+    pub(crate) dynamic: Configs,
     /// The invalid default for tiered topics, if there is one.
     invalid: Option<String>,
     has_tiering: bool,
@@ -23,12 +22,12 @@ pub(crate) struct Defaults {
 
 /// The config that a topic's replicas run with.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Effective {
-    pub(super) log: LogConfig,
-    pub(super) min_in_sync: u32,
+pub(crate) struct Effective {
+    pub(crate) log: LogConfig,
+    pub(crate) min_in_sync: u32,
     /// The invalid value that suspends retention and compaction.
-    pub(super) invalid: Option<String>,
-    pub(super) refusal: Option<&'static str>,
+    pub(crate) invalid: Option<String>,
+    pub(crate) refusal: Option<&'static str>,
 }
 
 impl Defaults {
@@ -51,7 +50,7 @@ impl Defaults {
         self.layers.topic_config(&MetadataImage::default(), "").config().clone()
     }
 
-    pub(super) fn topic(&self, image: &MetadataImage, name: &str) -> Effective {
+    pub(crate) fn topic(&self, image: &MetadataImage, name: &str) -> Effective {
         let found = self.layers.topic_config(image, name);
         let invalid = found.unknown().map(ToString::to_string).or_else(|| self.invalid.clone());
         let refusal = topic_refusal(found.config()).filter(|_| !self.has_tiering);
@@ -65,7 +64,7 @@ impl Defaults {
 }
 
 /// Returns the cluster-wide dynamic configs, overridden by this broker's.
-pub(super) fn dynamic(image: &MetadataImage, node_id: i32) -> Configs {
+pub(crate) fn dynamic(image: &MetadataImage, node_id: i32) -> Configs {
     let mut configs = image.cluster_configs().clone();
     configs.extend(image.broker_configs(node_id).clone());
     configs

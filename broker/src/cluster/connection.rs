@@ -31,7 +31,7 @@ pub(crate) enum CallError {
 }
 
 /// Converts the error code of a response.
-pub(super) fn check(code: i16) -> Result<(), CallError> {
+pub(crate) fn check(code: i16) -> Result<(), CallError> {
     ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(CallError::Rejected(error)))
 }
 

@@ -106,7 +106,7 @@ fn clean_epoch(dirs: &[PathBuf], registered: &[Uuid]) -> Option<i64> {
 }
 
 /// Returns the online log directories by directory id.
-pub(super) fn live_dirs(manager: &LogManager) -> BTreeMap<Uuid, PathBuf> {
+pub(crate) fn live_dirs(manager: &LogManager) -> BTreeMap<Uuid, PathBuf> {
     let dirs = manager.live_dirs().into_iter();
     dirs.filter_map(|dir| Some((manager.directory_id(&dir)?, dir))).collect()
 }

@@ -14,7 +14,8 @@ use kafka_protocol::messages::{
 use tokio::time::sleep;
 
 use super::connection::check;
-use super::{CallError, Cluster, OFFSETS_TOPIC, Phase};
+use super::{CallError, Cluster, Phase};
+use crate::topic::OFFSETS_TOPIC;
 
 pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The coordinator topics, indexed by the key type of `FindCoordinator`.

@@ -13,10 +13,11 @@ use tokio::time::timeout;
 
 use super::controller::Controller;
 use super::observer::Observer;
-use super::{Cluster, Phase, handover, internal_topics, lifecycle, publisher};
-use crate::broker::Node;
+use super::{Cluster, Phase, internal_topics, lifecycle};
+use crate::identity::random_uuid;
+use crate::publisher;
 use crate::settings::ClusterSettings;
-use crate::store::random_uuid;
+use crate::state::Node;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const FORWARD_TIMEOUT: Duration = Duration::from_mins(1);
@@ -117,7 +118,7 @@ impl Membership {
     /// Stops replicating, and returns the broker epoch for the clean-shutdown markers.
     pub(crate) async fn stop(mut self, node: &Arc<Node>) -> Option<i64> {
         self.tasks.shutdown().await;
-        handover::stop(node).await;
+        node.replicas.stop().await;
         let registered = Some(self.cluster.broker_epoch()).filter(|epoch| *epoch >= 0);
         registered.or(self.cluster.previous_epoch.get().copied())
     }

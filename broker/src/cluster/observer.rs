@@ -41,12 +41,12 @@ const ANY: i8 = 1;
 
 /// Committed metadata.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Metadata {
-    pub(super) image: Arc<MetadataImage>,
+pub(crate) struct Metadata {
+    pub(crate) image: Arc<MetadataImage>,
     /// The offset after the last record. It is 0 until the observer has caught up.
-    pub(super) end: i64,
+    pub(crate) end: i64,
     /// The topics whose removal the observer replayed while it caught up.
-    pub(super) removed: Arc<HashSet<Uuid>>,
+    pub(crate) removed: Arc<HashSet<Uuid>>,
 }
 
 /// The reason that a connection ended.

@@ -7,23 +7,23 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::TopicPartition;
 
 /// Kafka's `DirectoryId.UNASSIGNED`: the broker has not yet chosen a directory.
-pub(super) const UNASSIGNED: Uuid = Uuid::from_bytes(1_u128.to_be_bytes());
+pub(crate) const UNASSIGNED: Uuid = Uuid::from_bytes(1_u128.to_be_bytes());
 /// Kafka's `DirectoryId.LOST`: the controller treats the replica as offline.
-pub(super) const LOST: Uuid = Uuid::from_bytes(2_u128.to_be_bytes());
+pub(crate) const LOST: Uuid = Uuid::from_bytes(2_u128.to_be_bytes());
 /// Kafka's `DirectoryId.MIGRATING`: the replica predates directory assignment.
 pub(super) const MIGRATING: Uuid = Uuid::from_bytes([0; 16]);
 
 /// The identity of a log on disk.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Local {
-    pub(super) topic_id: Option<Uuid>,
+pub(crate) struct Local {
+    pub(crate) topic_id: Option<Uuid>,
     /// Whether this process has seen the replica assigned to this broker, or its topic deleted.
     /// Otherwise the metadata may be older than the log, as after restoring the controllers.
-    pub(super) was_known: bool,
+    pub(crate) was_known: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(crate) enum Fate {
     Keep,
     /// The topic was deleted, or the replica was reassigned.
     Delete,
@@ -31,7 +31,7 @@ pub(super) enum Fate {
     SetAside,
 }
 
-pub(super) fn fate(image: &MetadataImage, node_id: i32, name: &TopicPartition, log: Local) -> Fate {
+pub(crate) fn fate(image: &MetadataImage, node_id: i32, name: &TopicPartition, log: Local) -> Fate {
     let Some(topic) = log.topic_id.and_then(|id| image.topic_by_id(id)) else {
         return if log.was_known { Fate::Delete } else { Fate::SetAside };
     };
@@ -43,7 +43,7 @@ pub(super) fn fate(image: &MetadataImage, node_id: i32, name: &TopicPartition, l
 }
 
 /// Returns the topic id and state of a partition that has a replica on this broker.
-pub(super) fn assigned<'a>(
+pub(crate) fn assigned<'a>(
     image: &'a MetadataImage,
     node_id: i32,
     name: &TopicPartition,
@@ -54,7 +54,7 @@ pub(super) fn assigned<'a>(
 }
 
 /// Returns this broker's partitions, in either image, whose state or topic config differs.
-pub(super) fn changed(
+pub(crate) fn changed(
     old: &MetadataImage,
     new: &MetadataImage,
     node_id: i32,
@@ -79,7 +79,7 @@ pub(super) fn changed(
 }
 
 /// Returns the directory that the controller has recorded for a replica.
-pub(super) fn directory(state: &PartitionImage, node_id: i32) -> Uuid {
+pub(crate) fn directory(state: &PartitionImage, node_id: i32) -> Uuid {
     let mut replicas = state.replicas.iter().zip(&state.directories);
     replicas.find(|(id, _)| **id == node_id).map_or(MIGRATING, |(_, dir)| *dir)
 }

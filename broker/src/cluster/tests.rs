@@ -9,7 +9,8 @@ use bytes::Bytes;
 use clap::Parser;
 
 use super::replay::{End, Replay};
-use super::{Defaults, OFFSETS_TOPIC, internal_topics, membership, plan};
+use super::{Defaults, internal_topics, membership, plan};
+use crate::topic::OFFSETS_TOPIC;
 use crate::{Args, Settings, SettingsError};
 
 const ID: Uuid = Uuid::from_bytes([7; 16]);

@@ -81,7 +81,7 @@ impl Reservation {
     }
 
     /// Returns the number of reserved bytes.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
     }
 

@@ -29,11 +29,11 @@ impl Frame {
 
 /// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Timeouts {
+pub(crate) struct Timeouts {
     /// Maximum time between requests.
-    pub(super) idle: Duration,
+    pub(crate) idle: Duration,
     /// Maximum time to receive one request chunk, or to make progress on a response.
-    pub(super) stall: Duration,
+    pub(crate) stall: Duration,
 }
 
 /// A request header.
@@ -51,7 +51,7 @@ pub(crate) struct Header {
 /// If the client pipelines requests, the last read of a frame also takes the next length prefix,
 /// which saves a system call.
 #[derive(Debug, Default)]
-pub(super) struct FrameReader {
+pub(crate) struct FrameReader {
     /// The bytes of the next length prefix that have already been read.
     ahead: [u8; LENGTH_LEN],
     ahead_len: usize,
@@ -62,7 +62,7 @@ impl FrameReader {
     ///
     /// Memory is reserved as bytes arrive, not from the declared length. Each chunk has a timeout,
     /// so a slow client cannot hold memory indefinitely.
-    pub(super) async fn read<S: AsyncRead + Unpin>(
+    pub(crate) async fn read<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
         budget: &Budget,
@@ -94,7 +94,7 @@ impl FrameReader {
     }
 
     /// Waits until the next frame begins. This method is cancel safe.
-    pub(super) async fn begins<S: AsyncRead + Unpin>(
+    pub(crate) async fn begins<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
     ) -> Result<(), Disconnect> {
@@ -173,7 +173,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 impl Header {
     /// Parses a request header and checks that its API version is supported.
-    pub(super) fn parse(frame: &[u8]) -> Result<Self, Disconnect> {
+    pub(crate) fn parse(frame: &[u8]) -> Result<Self, Disconnect> {
         let mut reader = Reader::new(frame, false);
         let (key, version) = (reader.i16()?, reader.i16()?);
         let correlation_id = reader.i32()?;

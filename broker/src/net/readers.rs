@@ -20,7 +20,7 @@ pub(crate) struct Readers {
 }
 
 impl Readers {
-    pub(super) fn new(mode: ReadAheadMode) -> Self {
+    pub(crate) fn new(mode: ReadAheadMode) -> Self {
         Self { mode, by_log: Mutex::default() }
     }
 

@@ -7,7 +7,7 @@ use super::Header;
 
 /// A complete response, including its length prefix and header.
 #[derive(Debug)]
-pub(crate) struct Reply(pub(super) Response);
+pub(crate) struct Reply(pub(crate) Response);
 
 /// Builds a response. Slices are sent from the page cache without copying.
 #[derive(Debug)]

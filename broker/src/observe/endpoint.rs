@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::recorder::Attached;
 use super::{IDLE, partitions};
-use crate::broker::Node;
+use crate::state::Node;
 
 /// The interval at which process-wide gauges are copied to the exporter.
 const TICK: Duration = Duration::from_secs(1);

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Partition;
 use super::retries::{Original, find_original};
-use crate::api::ApiError;
+use crate::error::ApiError;
 
 /// An append that the ISR may not have replicated yet.
 #[derive(Clone, Debug)]

@@ -22,8 +22,8 @@ use self::response::Response;
 use self::session::Session;
 use super::partition::Key;
 use super::{Partition, ReplicaSettings, metrics};
-use crate::broker::Node;
 use crate::cluster::{Cluster, Connection};
+use crate::state::Node;
 use crate::tiered::Tiering;
 
 /// The first Fetch version that carries the follower's broker epoch.

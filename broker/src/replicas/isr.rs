@@ -14,9 +14,9 @@ use tokio::time::sleep;
 
 use super::partition::Key;
 use super::{Partition, metrics};
-use crate::api::chain;
-use crate::broker::Node;
 use crate::cluster::Cluster;
+use crate::error::chain;
+use crate::state::Node;
 
 /// Partitions per request. The controller commits a request as one batch of limited size.
 const MAX_BATCH: usize = 5000;

@@ -6,13 +6,13 @@ use alluvium_log_manager::{Fetched, Isolation, Log};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_replication::{FetchPosition, FollowerFetch, ReplicationError, Role};
 use alluvium_segment::SegmentSlice;
+use alluvium_tiered::RemoteFetch;
 use alluvium_zerocopy_net::FileSlice;
 use kafka_protocol::ResponseError;
 
 use super::Partition;
 use super::partition::epoch_of;
-use crate::api::ApiError;
-use crate::tiered::Remote;
+use crate::error::ApiError;
 
 /// The sender of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,14 @@ pub(crate) struct Read {
     pub(crate) is_first: bool,
     /// Whether the request has just arrived. After a wait, a follower's position may be outdated.
     pub(crate) is_arrival: bool,
+}
+
+/// The response to a fetch below the local log start offset.
+#[derive(Debug)]
+pub(crate) enum Remote {
+    Records(Box<RemoteFetch>, Isolation),
+    /// `OFFSET_MOVED_TO_TIERED_STORAGE`. Kafka sends the log's offsets with this error.
+    Moved,
 }
 
 /// A partition's offsets and fetched data.

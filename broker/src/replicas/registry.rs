@@ -9,7 +9,7 @@ use alluvium_recovery::TopicPartition;
 use kafka_protocol::ResponseError;
 
 use super::Partition;
-use crate::broker::Node;
+use crate::state::Node;
 
 /// A topic as a request names it.
 #[derive(Clone, Copy, Debug)]

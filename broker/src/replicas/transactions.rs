@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::api::{ApiError, chain};
-use crate::broker::Node;
 use crate::cluster::{CallError, Connection, TRANSACTIONS_TOPIC};
+use crate::error::{ApiError, chain};
+use crate::state::Node;
 
 const VERSION: i16 = 5;
 /// Concurrent requests per coordinator, each on its own connection.

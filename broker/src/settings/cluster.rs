@@ -7,7 +7,7 @@ use alluvium_log_manager::ServerProperties;
 
 use super::listeners::{Listener, Listeners, check_listener, client_listeners, host_and_port};
 use super::{Args, Settings, SettingsError, integer, is_enabled, list, positive};
-use crate::store::Overrides;
+use crate::topic::Overrides;
 
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 const VOTERS: &str = "controller.quorum.voters";
@@ -73,7 +73,7 @@ impl ClusterSettings {
         }
         let ms =
             |key, default| integer(config, key, default).map(|ms| Duration::from_millis(ms.into()));
-        let offsets = crate::groups::offsets_topic(&settings.groups);
+        let offsets = settings.groups.offsets_topic();
         Ok(Self {
             node_id,
             rack: given("broker.rack").map(str::to_owned),

@@ -7,6 +7,7 @@ use alluvium_log_manager::ServerProperties;
 use alluvium_record_format::Codec;
 
 use super::{SettingsError, integer};
+use crate::topic::{NewTopic, OFFSETS_TOPIC};
 
 /// Caps an interval, so that adding it to an `Instant` cannot overflow.
 const CENTURY_MS: u64 = 100 * 365 * 86_400_000;
@@ -42,6 +43,20 @@ impl GroupSettings {
     pub(crate) const MAX_GROUPS: &str = "alluvium.groups.max.count";
     pub(crate) const MAX_MEMORY: &str = "alluvium.groups.max.bytes";
     pub(super) const RETENTION: &str = "offsets.retention.minutes";
+
+    /// Returns the offsets topic as Kafka creates it.
+    pub(crate) fn offsets_topic(&self) -> NewTopic {
+        let overrides = [
+            ("cleanup.policy", "compact"),
+            ("compression.type", "producer"),
+            ("segment.bytes", &self.segment_bytes.to_string()),
+        ];
+        NewTopic {
+            name: OFFSETS_TOPIC.to_owned(),
+            partition_count: self.partition_count,
+            overrides: overrides.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        }
+    }
 
     pub(super) fn read(config: &ServerProperties) -> Result<Self, SettingsError> {
         let invalid =

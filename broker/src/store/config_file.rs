@@ -9,7 +9,8 @@ use alluvium_log_manager::BrokerTopics;
 use alluvium_recovery::FileError;
 use alluvium_segment::Io;
 
-use super::{DiskError, Overrides};
+use super::DiskError;
+use crate::topic::Overrides;
 
 /// Config overrides by topic name.
 pub(super) type ByTopic = BTreeMap<String, Overrides>;

@@ -64,7 +64,7 @@ pub(crate) fn inspect(settings: &mut Settings) -> Result<Node, DiskError> {
     }
     let node = options.open_dirs(&settings.logs.log_dirs())?;
     if let Some(error) = node.errors().first() {
-        return Err(DiskError::InvalidConfig(crate::api::chain(error)));
+        return Err(DiskError::InvalidConfig(crate::error::chain(error)));
     }
     let found = match (node.metadata_log(), node.kind()) {
         (Some(log), _) => check_metadata(&node, log, settings),

@@ -1,6 +1,6 @@
 //! The config overrides of every topic, resolved from the node model at startup.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use alluvium_log_manager::{
     ConfigError, ConfigSource, LogConfig, Node, NodeKind, TieringEvidence, TopicConfig,
@@ -11,11 +11,8 @@ use parking_lot::{Mutex, RwLock};
 
 use super::config_file::{ByTopic, ConfigFile};
 use super::{CLUSTER_METADATA, DiskError};
-use crate::settings::Settings;
-use crate::tiered::{REMOTE_STORAGE, with_broker_defaults};
-
-/// One topic's config overrides, by Kafka's keys.
-pub(crate) type Overrides = BTreeMap<String, String>;
+use crate::settings::{Settings, with_broker_defaults};
+use crate::topic::{Overrides, REMOTE_STORAGE};
 
 /// Overrides under which neither retention nor compaction deletes a record.
 const KEEP_EVERYTHING: [(&str, &str); 3] =

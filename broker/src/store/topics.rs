@@ -10,50 +10,10 @@ use alluvium_recovery::{FileError, PartitionMetadata, TopicPartition};
 use alluvium_segment::{Io, NameError, validate_topic};
 use parking_lot::{Mutex, RwLock};
 
-use super::{
-    CLUSTER_METADATA, IdentityError, OFFSETS_TOPIC, Overrides, TopicConfigs, config_with,
-    random_uuid,
-};
+use super::{CLUSTER_METADATA, TopicConfigs, config_with};
+use crate::identity::{IdentityError, random_uuid};
 use crate::tiered::Tiering;
-
-/// An immutable snapshot of a topic.
-#[derive(Clone, Debug)]
-pub(crate) struct Topic {
-    pub(crate) name: Arc<str>,
-    pub(crate) id: Uuid,
-    /// The logs by partition number. A missing or offline log is `None`.
-    pub(crate) logs: Vec<Option<Log>>,
-}
-
-impl Topic {
-    /// Returns whether only Kafka's coordinators may write to the topic.
-    pub(crate) fn is_internal(&self) -> bool {
-        is_internal(&self.name)
-    }
-
-    /// Returns a partition's log.
-    pub(crate) fn log(&self, partition: i32) -> Option<&Log> {
-        self.logs.get(usize::try_from(partition).ok()?)?.as_ref()
-    }
-
-    /// Iterates over the partition numbers and their logs.
-    pub(crate) fn partitions(&self) -> impl Iterator<Item = (i32, Option<&Log>)> {
-        (0..).zip(self.logs.iter().map(Option::as_ref))
-    }
-}
-
-/// Returns whether a topic belongs to a coordinator. Source: `Topic.isInternal` in Kafka.
-pub(crate) fn is_internal(name: &str) -> bool {
-    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
-}
-
-/// A topic to create.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct NewTopic {
-    pub(crate) name: String,
-    pub(crate) partition_count: u32,
-    pub(crate) overrides: Overrides,
-}
+use crate::topic::{NewTopic, OFFSETS_TOPIC, Overrides, Topic, is_internal};
 
 /// An error from a topic operation.
 #[derive(Debug, thiserror::Error)]
@@ -363,11 +323,6 @@ impl Registry {
         self.by_id.remove(&topic.id);
         Some(topic)
     }
-}
-
-/// Returns the partition's leader epoch, which is the latest epoch in its log.
-pub(crate) fn leader_epoch(log: &Log) -> LeaderEpoch {
-    log.latest_epoch().unwrap_or(LeaderEpoch::new(0))
 }
 
 /// Returns whether the partition number is within the limit. It sizes the topic's log vector.

@@ -10,10 +10,10 @@ use alluvium_tiered::{
 use tokio::runtime::Handle;
 
 use super::metadata_topic::MetadataTopic;
-use super::{Disposal, METADATA_TOPIC, Mode, REMOTE_STORAGE, Tiering, until_stopped};
-use crate::api::chain;
+use super::{Disposal, Mode, Tiering, until_stopped};
+use crate::error::chain;
 use crate::replicas::Partition;
-use crate::store::is_internal;
+use crate::topic::{METADATA_TOPIC, REMOTE_STORAGE, is_internal};
 
 impl Tiering {
     /// Starts, wakes or stops tiering after a replica's role or config has changed.

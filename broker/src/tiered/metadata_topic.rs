@@ -15,8 +15,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::leader::{EARLIEST, LATEST, LeaderClient};
-use super::{Key, METADATA_TOPIC, records};
+use super::{Key, records};
 use crate::cluster::Cluster;
+use crate::topic::METADATA_TOPIC;
 
 const MAX_BATCH_BYTES: usize = 64 << 20;
 /// How long a caller waits for the topic's creation or for a leader change.

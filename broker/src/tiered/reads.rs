@@ -17,9 +17,9 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::{Entry, Key, Mode, Tiering, metrics};
-use crate::api::{ApiError, chain};
-use crate::broker::Node;
-use crate::replicas::{Client, FetchPartition, Found, diverging, visible_end};
+use crate::error::{ApiError, chain};
+use crate::replicas::{Client, FetchPartition, Found, Remote, diverging, visible_end};
+use crate::state::Node;
 
 /// The limits for one read and for a response with remote records, which are held in memory.
 const MAX_READ_BYTES: u32 = 4 << 20;
@@ -30,14 +30,6 @@ const KEEP_SECONDS: u32 = 60;
 const ERROR_DELAY: Duration = Duration::from_millis(250);
 const LAST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
-
-/// The response to a fetch below the local log start offset.
-#[derive(Debug)]
-pub(crate) enum Remote {
-    Records(Box<RemoteFetch>, Isolation),
-    /// `OFFSET_MOVED_TO_TIERED_STORAGE`. Kafka sends the log's offsets with this error.
-    Moved,
-}
 
 /// One partition of a fetch.
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@ use alluvium_segment::{Io, files};
 use alluvium_tiered::{LocalCatalog, PartitionId, Result, TieredLog};
 
 use super::{Disposal, Key, Mode, Tiering, until_stopped};
-use crate::store::Topic;
+use crate::topic::Topic;
 
 /// The catalog of a deleted partition, and its file.
 #[derive(Clone, Debug)]

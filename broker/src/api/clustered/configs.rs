@@ -8,12 +8,12 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsResponse, alter_configs_response, incremental_alter_configs_response,
 };
 
-use crate::api::codes::ApiError;
 use crate::api::configs::{self, ConfigEntry, Resource, Source};
 use crate::api::{decode, encode};
-use crate::broker::Node;
 use crate::cluster::{Cluster, Defaults, check_dynamic};
+use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Reply};
+use crate::state::Node;
 
 /// Kafka's `ConfigType` ID for a key whose type the broker does not know.
 const UNKNOWN_TYPE: i8 = 0;

@@ -10,9 +10,10 @@ use kafka_protocol::messages::{
 use tokio::time::timeout;
 
 use super::metadata::View;
-use crate::api::codes::ApiError;
 use crate::api::find_coordinator::{entry, respond};
-use crate::cluster::{Cluster, INTERNAL_TOPICS, OFFSETS_TOPIC, java_brokers};
+use crate::cluster::{Cluster, INTERNAL_TOPICS, java_brokers};
+use crate::error::ApiError;
+use crate::topic::OFFSETS_TOPIC;
 
 /// The wait for a block of producer ids, after which the client retries.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -19,8 +19,9 @@ use kafka_protocol::messages::{
 
 use crate::api::describe_cluster;
 use crate::api::metadata::{Wanted, deduplicate, name_of, respond, wanted};
-use crate::broker::Node;
-use crate::cluster::{Cluster, INTERNAL_TOPICS, has_online_dir};
+use crate::cluster::plan::has_online_dir;
+use crate::cluster::{Cluster, INTERNAL_TOPICS};
+use crate::state::Node;
 
 /// The cluster as the clients of one listener see it.
 pub(super) struct View<'a> {

@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep_until};
 use super::request::{Request, TopicKey, WIDE};
 use super::session::{Session, Slot};
 use super::{at_least_0, is_on_older_segment, response};
-use crate::api::codes::ApiError;
 use crate::api::leader_hints::LeaderHints;
 use crate::api::replicated::deadline_after;
-use crate::broker::Node;
+use crate::error::ApiError;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::replicas::{self, Changes, Found, Read};
+use crate::state::Node;
 use crate::tiered::Wanted;
 
 /// How long a follower's fetch waits for records once it has new offsets to deliver. Responding at

@@ -5,10 +5,11 @@ use kafka_protocol::ResponseError;
 
 use super::request::{Request, TopicKey};
 use super::{Found, PartitionRead};
-use crate::api::codes::{self, ApiError};
+use crate::api::codes;
 use crate::api::leader_hints::LeaderHints;
+use crate::error::ApiError;
 use crate::net::{Header, Reply, ReplyBuilder};
-use crate::tiered::Remote;
+use crate::replicas::Remote;
 use crate::wire::Writer;
 
 /// Builds a response with a top-level error and no topics.

@@ -15,8 +15,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::{code, topic_id};
-use crate::broker::Node;
 use crate::groups::Coordinator;
+use crate::state::Node;
 
 /// Bit set of all group operations. There is no authorizer, so all are allowed.
 const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;

@@ -10,8 +10,8 @@ use kafka_protocol::messages::{
 
 use super::code;
 use crate::groups::{Caller, Coordinator, Deferred, Join, Outcome, Shard};
+use crate::identity::random_uuid;
 use crate::net::Peer;
-use crate::store::random_uuid;
 use crate::wire::{Malformed, Reader};
 
 /// Reads the client ID from a request header.

@@ -8,8 +8,8 @@ use kafka_protocol::messages::offset_commit_response::{
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use super::{code, codes, topic_id};
-use crate::broker::Node;
 use crate::groups::{Caller, Commit, Coordinator, MAX_STRING_BYTES, Outcome, PartitionKey};
+use crate::state::Node;
 
 pub(super) async fn handle(node: &Node, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let (mut commits, mut topics) = (Vec::new(), Vec::new());

@@ -11,8 +11,8 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
 use super::{code, topic_id};
-use crate::broker::Node;
 use crate::groups::{Commit, Outcome, PartitionKey, text};
+use crate::state::Node;
 
 type Offsets = BTreeMap<PartitionKey, Commit>;
 type Topics = Vec<OffsetFetchResponseTopics>;

@@ -21,12 +21,13 @@ use super::{
     Failure, FirstBatch, LARGE, Request, TopicData, accepted, check_records, check_topic,
     first_batch, record_errors, verify,
 };
-use crate::api::codes::{self, ApiError};
+use crate::api::codes;
 use crate::api::leader_hints::LeaderHints;
 use crate::api::replicated::deadline_after;
-use crate::broker::Node;
+use crate::error::ApiError;
 use crate::net::{Disconnect, Header, ReplyBuilder};
 use crate::replicas::{self, Commit, Partition, Share};
+use crate::state::Node;
 
 /// A produce request whose records are appended. It no longer holds them.
 #[doc(alias = "DelayedProduce")]

@@ -11,10 +11,10 @@ use kafka_protocol::ResponseError;
 
 use super::Request;
 use super::replicated::Write;
-use crate::api::codes::ApiError;
-use crate::broker::Node;
+use crate::error::ApiError;
 use crate::net::Header;
 use crate::replicas::{Partition, Transaction};
+use crate::state::Node;
 
 /// Gives each write that starts a transaction a verification guard or an error.
 pub(super) async fn transaction(

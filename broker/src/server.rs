@@ -1,22 +1,23 @@
 //! The accept loop and graceful connection shutdown.
 
-use std::future::poll_fn;
+mod connection;
+mod pipeline;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_platform::blocking;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::{JoinHandle, JoinSet, block_in_place};
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::Disconnect;
-use super::connection::serve;
-use super::stream::Stream;
-use crate::broker::Node;
+use self::connection::serve;
+use crate::blocking::with_disk_handoff;
+use crate::net::{Disconnect, Stream};
 use crate::observe::Open;
+use crate::state::Node;
 
 /// The listening socket and its connections.
 #[derive(Debug)]
@@ -41,14 +42,6 @@ impl Server {
         self.stop.send(true).ok();
         self.accepting.await.ok();
     }
-}
-
-/// Binds a socket without listening, so that clients are refused until the logs are loaded.
-pub(crate) fn bind(addr: SocketAddr) -> io::Result<TcpSocket> {
-    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(addr).map_err(|error| io::Error::new(error.kind(), format!("{addr}: {error}")))?;
-    Ok(socket)
 }
 
 async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Receiver<bool>) {
@@ -91,15 +84,6 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
     drain_connections(connections, SHUTDOWN_TIMEOUT).await;
 }
 
-/// Runs `task`. Before each of its disk waits, moves the thread's other tasks to another thread.
-pub(crate) fn with_disk_handoff<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
-    // An `async fn` would store the task twice: as its argument, and pinned.
-    let mut task = Box::pin(task);
-    poll_fn(move |context| {
-        blocking::with_handler(|wait| block_in_place(wait), || task.as_mut().poll(context))
-    })
-}
-
 /// Waits for connections to finish, then aborts the rest.
 ///
 /// A task in blocking code cannot be aborted. It is abandoned after a second timeout so that the
@@ -140,6 +124,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
+    use tokio::task::block_in_place;
+
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use alluvium_metadata::MetadataImage;
 use alluvium_recovery::TopicPartition;
 
-use crate::broker::Node;
 pub(crate) use crate::replicas::Hosted;
+use crate::state::Node;
 
 pub(super) fn apply(node: &Arc<Node>, image: &MetadataImage, changed: &[Hosted]) {
     node.replicas.apply(node, image, changed);
@@ -25,8 +25,4 @@ pub(super) fn remove(node: &Node, partitions: &[TopicPartition]) {
         }
         node.replicas.remove(partition);
     }
-}
-
-pub(super) async fn stop(node: &Node) {
-    node.replicas.stop().await;
 }

@@ -6,7 +6,8 @@ use alluvium_log_manager::{ConfigError, LogConfig, ServerProperties};
 use alluvium_tiered::{Bucket, BucketOptions, TieredError};
 
 use super::backends::Plugin;
-use crate::settings::{SettingsError, TopicTemplate, integer};
+use super::cluster::TopicTemplate;
+use super::{SettingsError, integer};
 
 pub(super) const ENABLE: &str = "remote.log.storage.system.enable";
 
@@ -25,11 +26,11 @@ const MAX_THREADS: usize = 64;
 pub(crate) struct TieredSettings {
     url: String,
     options: BucketOptions,
-    pub(super) task_interval: Duration,
-    pub(super) copier_threads: usize,
-    pub(super) follower_threads: usize,
-    pub(super) reader_threads: usize,
-    pub(super) max_pending_reads: usize,
+    pub(crate) task_interval: Duration,
+    pub(crate) copier_threads: usize,
+    pub(crate) follower_threads: usize,
+    pub(crate) reader_threads: usize,
+    pub(crate) max_pending_reads: usize,
     pub(crate) lookup_timeout: Duration,
     pub(crate) metadata_topic: TopicTemplate,
 }
@@ -87,7 +88,7 @@ fn metadata_topic(mut scope: Scope<'_>) -> Result<TopicTemplate, SettingsError> 
     let configs = [
         ("cleanup.policy", "delete".to_owned()),
         ("min.insync.replicas", scope.parse("min.isr", INTEGER)?.unwrap_or(2_u16).to_string()),
-        (super::REMOTE_STORAGE, "false".to_owned()),
+        (crate::topic::REMOTE_STORAGE, "false".to_owned()),
         ("retention.bytes", "-1".to_owned()),
         ("retention.ms", scope.parse("retention.ms", INTEGER)?.unwrap_or(-1_i64).to_string()),
     ];

@@ -6,11 +6,10 @@ use kafka_protocol::ResponseError;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 
-use super::{OFFSETS_TOPIC, OffsetsLog, Outcome, partition_for};
-use crate::api::chain;
-use crate::broker::Node;
-use crate::settings::GroupSettings;
-use crate::store::{NewTopic, Topic, leader_epoch};
+use crate::error::chain;
+use crate::groups::{OffsetsLog, Outcome, partition_for};
+use crate::state::Node;
+use crate::topic::{OFFSETS_TOPIC, Topic, leader_epoch};
 
 /// The records per partition that are checked against an unconfirmed partition count.
 const SAMPLED_RECORDS: usize = 100;
@@ -54,7 +53,7 @@ async fn load_all(node: &Node) -> Result<(), String> {
     if settings.replication_factor.is_some_and(|factor| factor > 1) {
         tracing::warn!("ignoring `offsets.topic.replication.factor`: this is the only broker");
     }
-    let create = || node.topics.create(&offsets_topic(settings));
+    let create = || node.topics.create(&settings.offsets_topic());
     let created = node.run_blocking(&node.admin_permits, create).await;
     let topic = created
         .or_else(|error| node.topics.by_name(OFFSETS_TOPIC).ok_or(error))
@@ -102,20 +101,6 @@ fn first_groups(log: &Log) -> impl Iterator<Item = String> {
     records.take(SAMPLED_RECORDS).filter_map(|record| {
         Coordinator::Group.decode(record.key.as_deref()?, None).ok()?.key.get("group").ok()
     })
-}
-
-/// Returns the offsets topic as Kafka creates it.
-pub(crate) fn offsets_topic(settings: &GroupSettings) -> NewTopic {
-    let overrides = [
-        ("cleanup.policy", "compact"),
-        ("compression.type", "producer"),
-        ("segment.bytes", &settings.segment_bytes.to_string()),
-    ];
-    NewTopic {
-        name: OFFSETS_TOPIC.to_owned(),
-        partition_count: settings.partition_count,
-        overrides: overrides.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
-    }
 }
 
 /// A log without followers, in which a batch is committed as soon as it is appended.

@@ -2,8 +2,8 @@
 
 use alluvium_tiered::{Bucket, BucketOptions};
 
-use super::settings::{ENABLE, Scope};
-use crate::settings::SettingsError;
+use super::SettingsError;
+use super::tiered::{ENABLE, Scope};
 
 const BACKEND: &str = "storage.backend.class";
 const PACKAGE: &str = "io.aiven.kafka.tieredstorage.storage.";

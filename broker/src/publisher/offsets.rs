@@ -13,10 +13,11 @@ use kafka_protocol::ResponseError;
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 
-use super::{OFFSETS_TOPIC, java_brokers};
-use crate::broker::Node;
+use crate::cluster::java_brokers;
 use crate::groups::{OffsetsLog, Outcome};
 use crate::replicas::Partition;
+use crate::state::Node;
+use crate::topic::OFFSETS_TOPIC;
 
 /// One wait for the high watermark. It is repeated, because a late commit must still be applied.
 const COMMIT_WAIT: Duration = Duration::from_mins(1);

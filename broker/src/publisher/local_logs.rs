@@ -10,14 +10,13 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::{PartitionMetadata, TopicPartition};
 use alluvium_segment::Io;
 
-use super::configs::{self, Effective};
 use super::handover::{self, Hosted};
-use super::observer::Metadata;
 use super::offsets::Offsets;
-use super::plan::{self, Fate, Local};
-use super::{Defaults, disk};
-use crate::api::chain;
-use crate::broker::Node;
+use crate::cluster::configs::{self, Effective};
+use crate::cluster::plan::{self, Fate, Local};
+use crate::cluster::{Defaults, Metadata, live_dirs};
+use crate::error::chain;
+use crate::state::Node;
 
 /// The time after which a pass stops creating logs, so that the leader changes in
 /// newer metadata do not wait for a large topic.
@@ -216,7 +215,7 @@ impl LocalLogs {
         if !self.logs.contains_key(name) {
             let (new, dir) =
                 (NewLog::new().topic_id(topic_id), plan::directory(state, self.node_id));
-            let new = match disk::live_dirs(manager).remove(&dir) {
+            let new = match live_dirs(manager).remove(&dir) {
                 Some(path) => new.is_new().dir(path),
                 None if dir == plan::UNASSIGNED => new.is_new(),
                 // Fails while a directory that may hold the log is offline.

@@ -1,6 +1,5 @@
 //! The connection loop, which handles and answers requests in order.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,14 +9,12 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::budget::Reservation;
-use super::frame::{Frame, FrameReader, Header, Timeouts};
 use super::pipeline::Pipeline;
-use super::readers::Readers;
-use super::stream::Stream;
-use super::{Disconnect, Reply};
 use crate::api::replicated::{self, PendingProduce, Session};
-use crate::broker::Node;
+use crate::net::{
+    Disconnect, Frame, FrameReader, Header, Peer, Readers, Reply, Reservation, Stream, Timeouts,
+};
+use crate::state::Node;
 use crate::tiered::RemoteReads;
 use crate::{api, observe};
 
@@ -27,28 +24,6 @@ const MAX_TURN_BYTES: usize = 512 << 10;
 
 /// How long closing waits for room in the send buffer.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The connection that a request arrived on.
-#[derive(Debug)]
-pub(crate) struct Peer<'a> {
-    pub(crate) stream: &'a Stream,
-    /// The local address that the client connected to.
-    pub(crate) local: SocketAddr,
-    pub(crate) stopping: watch::Receiver<bool>,
-    pub(crate) readers: &'a Readers,
-    pub(crate) remote: &'a RemoteReads,
-}
-
-impl Peer<'_> {
-    /// Waits until the client disconnects or the broker shuts down.
-    pub(crate) async fn gone(&self) -> Disconnect {
-        let mut stopping = self.stopping.clone();
-        tokio::select! {
-            () = self.stream.closed() => Disconnect::Gone,
-            _ = stopping.wait_for(|stopping| *stopping) => Disconnect::Stopping,
-        }
-    }
-}
 
 /// Serves a connection until either side closes it.
 pub(super) async fn serve(

@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 
 use alluvium_zerocopy_net::Response;
 
-use super::{Disconnect, Reply};
 use crate::api::replicated::PendingProduce;
-use crate::broker::Node;
 use crate::cluster::java_brokers;
+use crate::net::{Disconnect, Reply};
+use crate::state::Node;
 
 /// Waiting requests per connection. An idempotent producer sends at most five per partition.
 const MAX_DEPTH: usize = 64;

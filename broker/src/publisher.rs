@@ -1,5 +1,9 @@
 //! The task that applies each image to the local logs and reports their directories.
 
+mod handover;
+mod local_logs;
+mod offsets;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,10 +17,9 @@ use kafka_protocol::messages::assign_replicas_to_dirs_request::{
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
-use super::connection::check;
-use super::local_logs::{LocalLogs, Placements};
-use super::{CallError, Cluster, Phase, wire_id};
-use crate::broker::Node;
+use self::local_logs::{LocalLogs, Placements};
+use crate::cluster::{CallError, Cluster, Phase, check, wire_id};
+use crate::state::Node;
 
 /// The longest time between checks for failed log directories.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_PLACEMENTS: usize = 1000;
 
 #[doc(alias = "BrokerMetadataPublisher")]
-pub(super) async fn run(node: &Arc<Node>, cluster: &Cluster) -> anyhow::Result<()> {
+pub(crate) async fn run(node: &Arc<Node>, cluster: &Cluster) -> anyhow::Result<()> {
     let mut metadata = cluster.metadata.clone();
     let at_startup = metadata.borrow().clone();
     let mut logs = block_in_place(|| LocalLogs::new(Arc::clone(node), &at_startup));

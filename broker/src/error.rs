@@ -1,0 +1,60 @@
+//! The errors that clients receive, and error formatting for the log.
+
+use alluvium_log_manager::{AppendError, LogError};
+use alluvium_replication::ReplicationError;
+use kafka_protocol::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+
+/// The error code and message returned to a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ApiError {
+    pub(crate) code: i16,
+    pub(crate) message: Option<String>,
+}
+
+impl ApiError {
+    pub(crate) fn new(error: ResponseError, message: impl Into<String>) -> Self {
+        Self { code: error.code(), message: Some(message.into()) }
+    }
+
+    /// Returns the message as a protocol string.
+    pub(crate) fn text(&self) -> Option<StrBytes> {
+        self.message.clone().map(StrBytes::from_string)
+    }
+}
+
+impl From<ResponseError> for ApiError {
+    fn from(error: ResponseError) -> Self {
+        Self { code: error.code(), message: None }
+    }
+}
+
+impl From<&AppendError> for ApiError {
+    fn from(error: &AppendError) -> Self {
+        Self { code: error.code().code(), message: Some(chain(error)) }
+    }
+}
+
+impl From<&LogError> for ApiError {
+    fn from(error: &LogError) -> Self {
+        Self { code: error.code().code(), message: Some(chain(error)) }
+    }
+}
+
+impl From<ReplicationError> for ApiError {
+    fn from(error: ReplicationError) -> Self {
+        Self { code: error.code(), message: Some(chain(&error)) }
+    }
+}
+
+/// Formats an error and its chain of sources.
+pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        text.push_str(": ");
+        text.push_str(&error.to_string());
+        cause = error.source();
+    }
+    text
+}
