@@ -32,7 +32,7 @@ use kafka_protocol::protocol::{Encodable, Request};
 
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
 use crate::observe;
-use crate::state::Node;
+use crate::state::{Mode, Node};
 use crate::wire::{self, Reader};
 
 /// The supported version range of one API.
@@ -99,19 +99,29 @@ pub(crate) async fn handle(
     frame: &mut BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
     observe::requested(header.key);
-    if let Some(cluster) = &node.cluster
-        && let Some(reply) = Box::pin(clustered::handle(node, cluster, peer, header, frame)).await?
-    {
-        return Ok(Some(reply));
+    match (&node.mode, header.key) {
+        (Mode::Cluster { cluster, replicas }, _) => {
+            let handle = Box::pin(clustered::handle(node, replicas, cluster, peer, header, frame));
+            if let Some(reply) = handle.await? {
+                return Ok(Some(reply));
+            }
+        }
+        (Mode::Standalone(own), ApiKey::Fetch) => {
+            return fetch::handle(node, &own.topics, peer, header, frame).await.map(Some);
+        }
+        (Mode::Standalone(own), ApiKey::Produce) => {
+            return produce::handle(node, &own.topics, header, frame).await;
+        }
+        (Mode::Standalone(own), ApiKey::Metadata) => {
+            return metadata::handle(node, &own.topics, peer, header, frame).await.map(Some);
+        }
+        (Mode::Standalone(_), _) => {}
     }
     match header.key {
-        ApiKey::Fetch => fetch::handle(node, peer, header, frame).await.map(Some),
-        ApiKey::Produce => produce::handle(node, header, frame).await,
         ApiKey::ListOffsets => {
             Box::pin(list_offsets::handle(node, peer, header, frame)).await.map(Some)
         }
         ApiKey::ApiVersions => node.usage.busy(|| api_versions::handle(node, header)).map(Some),
-        ApiKey::Metadata => metadata::handle(node, peer, header, frame).await.map(Some),
         ApiKey::OffsetCommit
         | ApiKey::OffsetFetch
         | ApiKey::FindCoordinator
@@ -128,17 +138,17 @@ pub(crate) async fn handle(
         }
         key => {
             let permits = match key {
-                ApiKey::InitProducerId => &node.disk_permits,
+                ApiKey::InitProducerId => &node.permits.disk,
                 ApiKey::CreateTopics
                 | ApiKey::DeleteTopics
                 | ApiKey::DeleteRecords
                 | ApiKey::CreatePartitions
                 | ApiKey::DescribeLogDirs
-                | ApiKey::IncrementalAlterConfigs => &node.admin_permits,
-                _ => &node.request_permits,
+                | ApiKey::IncrementalAlterConfigs => &node.permits.admin,
+                _ => &node.permits.request,
             };
             let handle = || handle_blocking(node, peer, header, frame);
-            node.run_blocking(permits, handle).await.map(Some)
+            permits.run(handle).await.map(Some)
         }
     }
 }
@@ -150,25 +160,32 @@ fn handle_blocking(
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
-    let version = header.version;
-    match header.key {
-        ApiKey::CreateTopics => typed(header, frame, |q| create_topics::handle(node, &q)),
-        ApiKey::DeleteTopics => typed(header, frame, |q| delete_topics::handle(node, version, &q)),
-        ApiKey::DeleteRecords => typed(header, frame, |q| delete_records::handle(node, &q)),
-        ApiKey::InitProducerId => typed(header, frame, |q| init_producer_id::handle(node, &q)),
-        ApiKey::OffsetForLeaderEpoch => {
-            typed(header, frame, |q| offset_for_leader_epoch::handle(node, &q))
+    let (key, version) = (header.key, header.version);
+    macro_rules! serve {
+        ($module:ident, $($argument:expr),*) => {
+            typed(header, frame, |request| $module::handle($($argument,)* &request))
+        };
+    }
+    match (key, &node.mode) {
+        (ApiKey::OffsetForLeaderEpoch, _) => serve!(offset_for_leader_epoch, node),
+        (ApiKey::DescribeConfigs, _) => serve!(describe_configs, node),
+        (ApiKey::DescribeLogDirs, _) => serve!(describe_log_dirs, node),
+        (ApiKey::DescribeCluster, _) => serve!(describe_cluster, node, peer),
+        (ApiKey::CreateTopics, Mode::Standalone(own)) => serve!(create_topics, node, &own.topics),
+        (ApiKey::DeleteTopics, Mode::Standalone(own)) => {
+            serve!(delete_topics, node, &own.topics, version)
         }
-        ApiKey::DescribeConfigs => typed(header, frame, |q| describe_configs::handle(node, &q)),
-        ApiKey::DescribeLogDirs => typed(header, frame, |q| describe_log_dirs::handle(node, &q)),
-        ApiKey::CreatePartitions => typed(header, frame, |q| create_partitions::handle(node, &q)),
-        ApiKey::IncrementalAlterConfigs => {
-            typed(header, frame, |q| incremental_alter_configs::handle(node, &q))
+        (ApiKey::DeleteRecords, Mode::Standalone(own)) => serve!(delete_records, &own.topics),
+        (ApiKey::InitProducerId, Mode::Standalone(own)) => {
+            serve!(init_producer_id, &own.producer_ids)
         }
-        ApiKey::DescribeCluster => {
-            typed(header, frame, |q| describe_cluster::handle(node, peer, &q))
+        (ApiKey::CreatePartitions, Mode::Standalone(own)) => {
+            serve!(create_partitions, node, &own.topics)
         }
-        key => Err(Disconnect::Unsupported { key: key as i16, version }),
+        (ApiKey::IncrementalAlterConfigs, Mode::Standalone(own)) => {
+            serve!(incremental_alter_configs, node, &own.topics)
+        }
+        _ => Err(Disconnect::Unsupported { key: key as i16, version }),
     }
 }
 

@@ -1,12 +1,55 @@
 //! Runs and measures blocking work on the runtime's threads.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use alluvium_platform::blocking;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
+
+/// The default of `num.io.threads` in Kafka.
+const MIN_DISK_PERMITS: usize = 8;
+
+/// The limits on concurrent blocking work, by class of request.
+#[derive(Debug)]
+pub(crate) struct Permits {
+    /// Limits large or compressed appends to the number of CPUs.
+    pub(crate) append: Pool,
+    /// Limits producer requests that may wait for the disk, so that they hold no other permit.
+    pub(crate) disk: Pool,
+    /// Limits admin requests that wait for the disk to the number of CPUs.
+    pub(crate) admin: Pool,
+    /// Limits other requests to the number of CPUs.
+    pub(crate) request: Pool,
+}
+
+impl Permits {
+    pub(crate) fn new(usage: &Arc<Usage>) -> Self {
+        let pool = |size| Pool { permits: Semaphore::new(size), usage: Arc::clone(usage) };
+        let cpus = usage.threads as usize;
+        let disk = pool(cpus.max(MIN_DISK_PERMITS));
+        Self { append: pool(cpus), disk, admin: pool(cpus), request: pool(cpus) }
+    }
+}
+
+/// The permits of one class of request.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    permits: Semaphore,
+    usage: Arc<Usage>,
+}
+
+impl Pool {
+    /// Acquires a permit and runs blocking work without stalling other connections.
+    pub(crate) async fn run<T>(&self, work: impl FnOnce() -> T) -> T {
+        // The semaphore is never closed, so this cannot fail.
+        let _permit = self.permits.acquire().await.ok();
+        self.usage.busy(|| block_in_place(work))
+    }
+}
 
 /// Tracks the time spent handling requests.
 #[derive(Debug)]

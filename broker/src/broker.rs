@@ -8,24 +8,26 @@ use alluvium_log_manager::{
     ConfigError, LogManager, ManagerError, ManagerOptions, ShortagePolicy, StartReport, SystemClock,
 };
 use alluvium_recovery::FileError;
+use alluvium_tiered::Bucket;
 use tokio::net::TcpSocket;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::task::block_in_place;
 
-use crate::blocking::Usage;
+use crate::blocking::{Permits, Usage};
 use crate::cluster::{Cluster, Membership, Phase};
 use crate::groups::Coordinator;
 use crate::identity::{Identity, IdentityError};
 use crate::net::{Budget, bind};
-use crate::observe;
 use crate::replicas::{ReplicaSettings, Replicas};
 use crate::server::Server;
 use crate::settings::{Settings, SettingsError, TieredSettings};
-use crate::state::Node;
+use crate::state::{Mode, Node};
 use crate::store::{
-    ConfigFile, DiskError, ProducerIds, Standalone, TopicConfigs, TopicError, Topics, inspect,
+    ConfigFile, DiskError, OffsetsTopic, ProducerIds, Standalone, TopicConfigs, TopicError, Topics,
+    inspect,
 };
 use crate::tiered::Tiering;
+use crate::{observe, publisher};
 
 /// A running broker. It requires tokio's multi-threaded runtime.
 ///
@@ -124,11 +126,18 @@ impl Broker {
         if let Some(endpoint) = &metrics {
             endpoint.watch(&node);
         }
-        if let Some(membership) = &mut membership {
-            membership.join(&node);
-        } else {
-            node.start_maintenance().map_err(fail("start its cleaner", Reason::Threads))?;
-            node.offsets_topic.resume(&node).await;
+        match &node.mode {
+            Mode::Cluster { cluster, replicas } => {
+                let publisher =
+                    publisher::run(Arc::clone(&node), Arc::clone(cluster), Arc::clone(replicas));
+                if let Some(membership) = &mut membership {
+                    membership.join(node.manager.clone(), publisher);
+                }
+            }
+            Mode::Standalone(own) => {
+                node.start_maintenance().map_err(fail("start its cleaner", Reason::Threads))?;
+                own.resume_offsets(&node.groups, &node.permits.admin).await;
+            }
         }
         let servers = sockets.into_iter().map(|socket| Server::start(socket, Arc::clone(&node)));
         let servers: Vec<_> = servers.collect::<Result<_, _>>().map_err(socket_error("listen"))?;
@@ -139,7 +148,7 @@ impl Broker {
     ///
     /// Never completes if the broker has [`failed`](Self::failed) before that.
     pub async fn ready(&self) {
-        if let Some(cluster) = &self.node.cluster {
+        if let Some(cluster) = self.node.cluster() {
             cluster.reached(Phase::Running).await;
         }
     }
@@ -149,7 +158,7 @@ impl Broker {
     /// Either [every log directory is offline](Self::all_offline), or the broker cannot stay in its
     /// cluster. The caller should then [`stop`](Self::stop) it.
     pub async fn failed(&self) -> String {
-        let left = async { Some(self.node.cluster.as_ref()?.failed().await) };
+        let left = async { Some(self.node.cluster()?.failed().await) };
         tokio::select! {
             () = self.all_offline() => "every log directory is offline".to_owned(),
             Some(reason) = left => reason,
@@ -199,9 +208,11 @@ impl Broker {
         for server in self.servers {
             server.stop().await;
         }
-        let broker_epoch = match self.membership {
-            Some(membership) => membership.stop(&self.node).await,
-            None => None,
+        let broker_epoch = match (self.membership, &self.node.mode) {
+            (Some(membership), Mode::Cluster { replicas, .. }) => {
+                membership.stop(replicas.stop()).await
+            }
+            _ => None,
         };
         self.node.groups.stop().await;
         block_in_place(|| drop(self.metrics));
@@ -244,39 +255,27 @@ impl Node {
             .store_configs(false)
             .cleaning_gate(Arc::clone(&gate) as _)
             .when_all_offline(move || notifier.notify_one());
-        let Storage { identity, manager, report, mut topics, producer_ids } = match &cluster {
-            Some(cluster) => Storage::clustered(&mut settings, options, cluster)?,
-            None => Storage::standalone(&mut settings, options)?,
+        let Storage { identity, manager, tiering, mode } = match cluster {
+            Some(cluster) => {
+                Storage::clustered(&mut settings, options, bucket, cluster, replication)?
+            }
+            None => Storage::standalone(&mut settings, options, bucket)?,
         };
-        log_report(&report);
-        let tiering = bucket.map(|it| Tiering::new(it, identity.node_id, cluster.as_ref()));
-        if let Some(tiering) = tiering.as_ref().filter(|_| cluster.is_none()) {
-            topics
-                .start_tiering(tiering)
-                .map_err(fail("load its tiered topics", Reason::Tiering))?;
-        }
         let cleaner = LogCleaner::new(manager.clone(), gate, LogCleanerConfig::of(&settings.logs));
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        let usage = Arc::new(Usage::new());
         let budget = Budget::new(settings.max_in_flight_bytes);
         Ok(Self {
             groups: Coordinator::new(settings.groups.clone()),
-            offsets_topic: Standalone::new(&report),
-            replicas: Replicas::new(identity.node_id, replication),
+            permits: Permits::new(&usage),
             settings,
             identity,
-            cluster,
+            mode,
             manager,
             tiering,
             all_offline,
             cleaner,
-            topics,
-            producer_ids,
             budget,
-            usage: Usage::new(),
-            append_permits: Semaphore::new(threads),
-            disk_permits: Semaphore::new(threads.max(MIN_DISK_PERMITS)),
-            admin_permits: Semaphore::new(threads),
-            request_permits: Semaphore::new(threads),
+            usage,
             #[cfg(feature = "tls")]
             tls,
         })
@@ -287,15 +286,15 @@ impl Node {
 struct Storage {
     identity: Identity,
     manager: LogManager,
-    report: StartReport,
-    topics: Topics,
-    producer_ids: Option<ProducerIds>,
+    tiering: Option<Arc<Tiering>>,
+    mode: Mode,
 }
 
 impl Storage {
     fn standalone(
         settings: &mut Settings,
         mut options: ManagerOptions,
+        bucket: Option<(TieredSettings, Bucket)>,
     ) -> Result<Self, StartError> {
         let dirs = settings.logs.log_dirs();
         let disk_error = || fail("serve this disk", Reason::Disk);
@@ -327,24 +326,37 @@ impl Storage {
         options = options.shortage_policy(ShortagePolicy::Retry);
         let (manager, report) = options.start().map_err(fail("load the logs", Reason::Logs))?;
         configs.sync();
-        let topics = Topics::load(manager.clone(), configs)
+        let mut topics = Topics::load(manager.clone(), configs)
             .map_err(fail("load its topics", Reason::Topics))?;
-        Ok(Self { identity, manager, report, topics, producer_ids: Some(producer_ids) })
+        log_report(&report);
+        let tiering = bucket.map(|it| Tiering::new(it, identity.node_id, None));
+        if let Some(tiering) = &tiering {
+            topics
+                .start_tiering(tiering)
+                .map_err(fail("load its tiered topics", Reason::Tiering))?;
+        }
+        let own = Standalone { topics, producer_ids, offsets_topic: OffsetsTopic::new(&report) };
+        Ok(Self { identity, manager, tiering, mode: Mode::Standalone(Box::new(own)) })
     }
 
     fn clustered(
         settings: &mut Settings,
         options: ManagerOptions,
-        cluster: &Cluster,
+        bucket: Option<(TieredSettings, Bucket)>,
+        cluster: Arc<Cluster>,
+        replication: ReplicaSettings,
     ) -> Result<Self, StartError> {
         settings.distrust_default_offset_retention();
         let (manager, report) =
             cluster.load_logs(settings, options).map_err(fail("load the logs", Reason::Cluster))?;
-        let topics = Topics::empty(manager.clone(), settings)
-            .map_err(fail("apply its config", Reason::Disk))?;
+        log_report(&report);
+        let tiering = bucket.map(|it| Tiering::new(it, cluster.node_id, Some(&cluster)));
+        let remote = tiering.clone().map(|it| it as _);
+        let replicas =
+            Arc::new(Replicas::new(Arc::clone(&cluster), manager.clone(), remote, replication));
         let identity =
             Identity { cluster_id: cluster.cluster_id.clone(), node_id: cluster.node_id };
-        Ok(Self { identity, manager, report, topics, producer_ids: None })
+        Ok(Self { identity, manager, tiering, mode: Mode::Cluster { cluster, replicas } })
     }
 }
 
@@ -376,6 +388,3 @@ fn log_report(report: &StartReport) {
         }
     }
 }
-
-/// The default of `num.io.threads` in Kafka.
-const MIN_DISK_PERMITS: usize = 8;

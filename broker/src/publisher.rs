@@ -1,6 +1,5 @@
 //! The task that applies each image to the local logs and reports their directories.
 
-mod handover;
 mod local_logs;
 mod offsets;
 
@@ -19,6 +18,7 @@ use tokio::time::timeout;
 
 use self::local_logs::{LocalLogs, Placements};
 use crate::cluster::{CallError, Cluster, Phase, check, wire_id};
+use crate::replicas::Replicas;
 use crate::state::Node;
 
 /// The longest time between checks for failed log directories.
@@ -27,10 +27,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_PLACEMENTS: usize = 1000;
 
 #[doc(alias = "BrokerMetadataPublisher")]
-pub(crate) async fn run(node: &Arc<Node>, cluster: &Cluster) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    node: Arc<Node>,
+    cluster: Arc<Cluster>,
+    replicas: Arc<Replicas>,
+) -> anyhow::Result<()> {
     let mut metadata = cluster.metadata.clone();
     let at_startup = metadata.borrow().clone();
-    let mut logs = block_in_place(|| LocalLogs::new(Arc::clone(node), &at_startup));
+    let mut logs = block_in_place(|| LocalLogs::new(Arc::clone(&node), replicas, &at_startup));
     drop(at_startup);
     // A deposed controller can serve old metadata. An image with this registration is current.
     cluster.reached(Phase::Registered).await;
@@ -44,7 +48,7 @@ pub(crate) async fn run(node: &Arc<Node>, cluster: &Cluster) -> anyhow::Result<(
             block_in_place(|| logs.apply(&current.image));
         }
         cluster.applied_end.store(current.end, Ordering::Release);
-        if let Err(error) = report(cluster, &mut logs.placements).await {
+        if let Err(error) = report(&cluster, &mut logs.placements).await {
             tracing::warn!(%error, "cannot report the replicas' log directories; retrying");
         }
         if !logs.matches(&current.image) {

@@ -18,9 +18,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
+use alluvium_log_manager::LogManager;
 use alluvium_metadata::MetadataImage;
 use alluvium_recovery::TopicPartition;
-use alluvium_replication::{Broker, Cluster, ManagedLog, PartitionState, ReplicaConfig};
+use alluvium_replication::{Broker, FetchPosition, ManagedLog, PartitionState, ReplicaConfig};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
@@ -35,19 +36,28 @@ pub(crate) use self::read::{
     Client, FetchPartition, Found, Read, Remote, diverging, next_session_epoch, visible_end,
 };
 use self::registry::Registry;
-pub(crate) use self::registry::{TopicRef, find};
+pub(crate) use self::registry::TopicRef;
 pub(crate) use self::settings::ReplicaSettings;
 use self::transactions::Coordinators;
 pub(crate) use self::transactions::Transaction;
 use crate::blocking::with_disk_handoff;
-use crate::state::Node;
+use crate::cluster::Cluster;
 
-/// The replicas on this broker. A standalone broker has none.
+/// The tiered storage from which a follower rebuilds a replica.
+pub(crate) trait RemoteTier: std::fmt::Debug + Send + Sync {
+    /// Handles `OFFSET_MOVED_TO_TIERED_STORAGE` in the background, while the fetcher backs off.
+    fn offset_moved(&self, partition: &Partition, sent: FetchPosition);
+}
+
+/// The replicas on this broker.
 #[doc(alias = "ReplicaManager")]
 #[derive(Debug)]
 pub(crate) struct Replicas {
     pub(crate) settings: ReplicaSettings,
     pub(crate) limits: Limits,
+    cluster: Arc<Cluster>,
+    manager: LogManager,
+    tiering: Option<Arc<dyn RemoteTier>>,
     registry: RwLock<Registry>,
     members: Arc<Members>,
     proposals: Arc<Proposals>,
@@ -60,16 +70,24 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    pub(crate) fn new(node_id: i32, settings: ReplicaSettings) -> Self {
+    pub(crate) fn new(
+        cluster: Arc<Cluster>,
+        manager: LogManager,
+        tiering: Option<Arc<dyn RemoteTier>>,
+        settings: ReplicaSettings,
+    ) -> Self {
         Self {
             limits: Limits::new(settings.max_sessions, settings.budget_bytes),
             settings,
             registry: RwLock::default(),
             members: Arc::new(Members {
-                node_id,
+                node_id: cluster.node_id,
                 origin: Instant::now(),
                 brokers: RwLock::default(),
             }),
+            cluster,
+            manager,
+            tiering,
             proposals: Arc::default(),
             coordinators: Coordinators::default(),
             fetchers: Mutex::default(),
@@ -85,15 +103,15 @@ impl Replicas {
     }
 
     /// Applies broker registrations and the state of the changed partitions. Blocks on the disk.
-    pub(crate) fn apply(&self, node: &Arc<Node>, image: &MetadataImage, changed: &[Hosted]) {
+    pub(crate) fn apply(self: &Arc<Self>, image: &MetadataImage, changed: &[Hosted]) {
         self.started.call_once(|| {
-            self.spawn(node, isr::review_periodically(Arc::clone(node)));
-            self.spawn(node, isr::send_proposals(Arc::clone(node)));
+            self.spawn(isr::review_periodically(Arc::clone(self)));
+            self.spawn(isr::send_proposals(Arc::clone(self)));
         });
         let brokers_changed = self.members.update(image);
         let mut moved = Vec::new();
         for hosted in changed {
-            let partition = self.get_or_create(node, hosted);
+            let partition = self.get_or_create(hosted);
             let min_in_sync = usize::try_from(hosted.min_in_sync).unwrap_or(usize::MAX);
             let config = ReplicaConfig::default()
                 .min_in_sync_replicas(min_in_sync)
@@ -111,7 +129,7 @@ impl Replicas {
         for (leader, partition) in moved {
             let fetcher = fetchers.entry(leader).or_insert_with(|| {
                 let (sender, updates) = unbounded_channel();
-                self.spawn(node, fetcher::run(Arc::clone(node), leader, updates));
+                self.spawn(fetcher::run(Arc::clone(self), leader, updates));
                 sender
             });
             fetcher.send(partition).ok();
@@ -147,14 +165,14 @@ impl Replicas {
         (count % i32::MAX.unsigned_abs()).cast_signed() + 1
     }
 
-    fn get_or_create(&self, node: &Node, hosted: &Hosted) -> Arc<Partition> {
+    fn get_or_create(&self, hosted: &Hosted) -> Arc<Partition> {
         match self.partition(&hosted.partition) {
             Some(known) if known.topic_id == hosted.topic_id => return known,
             Some(_) => self.remove(&hosted.partition),
             None => {}
         }
         let log =
-            ManagedLog::new(node.manager.clone(), hosted.partition.clone(), hosted.log.clone());
+            ManagedLog::new(self.manager.clone(), hosted.partition.clone(), hosted.log.clone());
         let replica = alluvium_replication::Partition::new(log, Arc::clone(&self.members) as _);
         let partition = Arc::new(Partition::new(hosted, replica, Arc::clone(&self.proposals)));
         self.registry.write().insert(Arc::clone(&partition));
@@ -165,8 +183,8 @@ impl Replicas {
         self.registry.read().all()
     }
 
-    fn spawn(&self, node: &Node, task: impl Future<Output = ()> + Send + 'static) {
-        let Some(cluster) = node.cluster.clone() else { return };
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let cluster = Arc::clone(&self.cluster);
         self.tasks.lock().spawn(cluster.supervise(Box::pin(with_disk_handoff(task))));
     }
 }
@@ -193,7 +211,7 @@ impl Members {
     }
 }
 
-impl Cluster for Members {
+impl alluvium_replication::Cluster for Members {
     fn node_id(&self) -> i32 {
         self.node_id
     }

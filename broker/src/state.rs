@@ -5,17 +5,16 @@ use std::sync::Arc;
 
 use alluvium_cleaner::LogCleaner;
 use alluvium_log_manager::LogManager;
-use tokio::sync::{Notify, Semaphore};
-use tokio::task::block_in_place;
+use tokio::sync::Notify;
 
-use crate::blocking::Usage;
+use crate::blocking::{Permits, Usage};
 use crate::cluster::Cluster;
 use crate::groups::Coordinator;
 use crate::identity::Identity;
 use crate::net::Budget;
 use crate::replicas::Replicas;
 use crate::settings::Settings;
-use crate::store::{ProducerIds, Standalone, Topics};
+use crate::store::Standalone;
 use crate::tiered::Tiering;
 
 const TICK_MS: u64 = 500;
@@ -25,9 +24,7 @@ const TICK_MS: u64 = 500;
 pub(crate) struct Node {
     pub(crate) settings: Settings,
     pub(crate) identity: Identity,
-    /// `None` in standalone mode.
-    pub(crate) cluster: Option<Arc<Cluster>>,
-    pub(crate) replicas: Replicas,
+    pub(crate) mode: Mode,
     /// `None` unless tiered storage is enabled.
     pub(crate) tiering: Option<Arc<Tiering>>,
     pub(crate) manager: LogManager,
@@ -35,31 +32,30 @@ pub(crate) struct Node {
     pub(crate) all_offline: Arc<Notify>,
     /// Compacts topics in the background.
     pub(crate) cleaner: LogCleaner,
-    pub(crate) topics: Topics,
     pub(crate) groups: Coordinator,
-    pub(crate) offsets_topic: Standalone,
-    /// `None` in cluster mode, where the controller allocates them.
-    pub(crate) producer_ids: Option<ProducerIds>,
     pub(crate) budget: Budget,
-    pub(crate) usage: Usage,
-    /// Limits concurrent large or compressed appends to the number of CPUs.
-    pub(crate) append_permits: Semaphore,
-    /// Limits producer requests that may wait for the disk, so that they hold no other permit.
-    pub(crate) disk_permits: Semaphore,
-    /// Limits admin requests that wait for the disk to the number of CPUs.
-    pub(crate) admin_permits: Semaphore,
-    /// Limits other concurrent blocking requests to the number of CPUs.
-    pub(crate) request_permits: Semaphore,
+    pub(crate) usage: Arc<Usage>,
+    pub(crate) permits: Permits,
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<crate::net::TlsAcceptor>,
 }
 
+/// The state that only one of the two modes has.
+#[derive(Debug)]
+pub(crate) enum Mode {
+    /// A single node, which stores its own metadata.
+    Standalone(Box<Standalone>),
+    /// A member of a KRaft cluster.
+    Cluster { cluster: Arc<Cluster>, replicas: Arc<Replicas> },
+}
+
 impl Node {
-    /// Acquires a permit and runs blocking work without stalling other connections.
-    pub(crate) async fn run_blocking<T>(&self, permits: &Semaphore, work: impl FnOnce() -> T) -> T {
-        // The semaphore is never closed, so this cannot fail.
-        let _permit = permits.acquire().await.ok();
-        self.usage.busy(|| block_in_place(work))
+    /// Returns the cluster, or `None` in standalone mode.
+    pub(crate) const fn cluster(&self) -> Option<&Arc<Cluster>> {
+        match &self.mode {
+            Mode::Standalone(_) => None,
+            Mode::Cluster { cluster, .. } => Some(cluster),
+        }
     }
 
     /// Starts retention, compaction and checkpoints. Every log must have its real config.

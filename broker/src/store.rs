@@ -1,4 +1,4 @@
-//! Persistent broker state: topics, topic configs and producer IDs.
+//! A standalone broker's persistent state: topics, topic configs and producer IDs.
 
 mod config_file;
 mod offsets_topic;
@@ -8,11 +8,19 @@ mod topic_configs;
 mod topics;
 
 pub(crate) use config_file::ConfigFile;
-pub(crate) use offsets_topic::Standalone;
+pub(crate) use offsets_topic::OffsetsTopic;
 pub(crate) use preflight::{DiskError, inspect};
 pub(crate) use producer_ids::ProducerIds;
 pub(crate) use topic_configs::{TopicConfigs, config_with};
 pub(crate) use topics::{TopicError, Topics};
+
+/// The state that the controller keeps in cluster mode.
+#[derive(Debug)]
+pub(crate) struct Standalone {
+    pub(crate) topics: Topics,
+    pub(crate) producer_ids: ProducerIds,
+    pub(crate) offsets_topic: OffsetsTopic,
+}
 
 /// The topic name of the KRaft metadata log.
 const CLUSTER_METADATA: &str = "__cluster_metadata";

@@ -13,7 +13,7 @@ use crate::state::Node;
 pub(super) fn handle(node: &Node, header: &Header) -> Result<Reply, Disconnect> {
     let mut response = ApiVersionsResponse::default().with_api_keys(all());
     if super::supports(header.key, header.version) {
-        if let Some(cluster) = &node.cluster {
+        if let Some(cluster) = node.cluster() {
             super::clustered::extend_versions(cluster, header.version, &mut response);
         }
         return encode(header, header.version, &response.with_error_code(codes::NONE));

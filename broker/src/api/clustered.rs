@@ -17,6 +17,7 @@ pub(super) use self::versions::extend as extend_versions;
 use super::{SupportedApi, decode, describe_producers, encode, served, typed};
 use crate::cluster::Cluster;
 use crate::net::{Disconnect, Header, Peer, Reply};
+use crate::replicas::Replicas;
 use crate::state::Node;
 
 /// The APIs that the broker itself serves only in cluster mode.
@@ -39,6 +40,7 @@ pub(super) fn supports(key: ApiKey, version: i16) -> bool {
 /// Handles a request, or returns `None` if its handler is shared with standalone mode.
 pub(super) async fn handle(
     node: &Node,
+    replicas: &Replicas,
     cluster: &Arc<Cluster>,
     peer: &Peer<'_>,
     header: &Header,
@@ -49,16 +51,16 @@ pub(super) async fn handle(
     let reply = match header.key {
         ApiKey::Metadata => {
             let work = || typed(header, frame, |q| view().metadata(node, version, &q));
-            node.run_blocking(&node.request_permits, work).await
+            node.permits.request.run(work).await
         }
         ApiKey::DescribeCluster => typed(header, frame, |q| view().describe_cluster(&q)),
         ApiKey::FindCoordinator => {
             let work = || typed(header, frame, |q| coordinators::find(&view(), version, q));
-            node.run_blocking(&node.request_permits, work).await
+            node.permits.request.run(work).await
         }
         ApiKey::DescribeProducers => {
-            let work = || typed(header, frame, |q| describe_producers::handle(node, &q));
-            node.run_blocking(&node.admin_permits, work).await
+            let work = || typed(header, frame, |q| describe_producers::handle(replicas, &q));
+            node.permits.admin.run(work).await
         }
         ApiKey::InitProducerId => {
             let request = decode(header, frame)?;

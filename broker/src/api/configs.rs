@@ -10,6 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::error::ApiError;
 use crate::state::Node;
+use crate::store::Topics;
 use crate::topic::Overrides;
 
 /// The source of a config value. Discriminants are Kafka's `ConfigSource` IDs.
@@ -65,8 +66,8 @@ impl ConfigEntry {
 }
 
 /// Returns a topic's effective config, sorted by key.
-pub(super) fn of_topic(node: &Node, overrides: &Overrides) -> Vec<ConfigEntry> {
-    entries(node.topics.defaults(), node.settings.min_in_sync_replicas, overrides)
+pub(super) fn of_topic(node: &Node, topics: &Topics, overrides: &Overrides) -> Vec<ConfigEntry> {
+    entries(topics.defaults(), node.settings.min_in_sync_replicas, overrides)
 }
 
 pub(super) fn entries(
@@ -92,14 +93,18 @@ pub(super) fn entries(
 }
 
 /// Returns the config entries for a `CreateTopics` response.
-pub(super) fn created(node: &Node, overrides: &Overrides) -> Vec<CreatableTopicConfigs> {
+pub(super) fn created(
+    node: &Node,
+    topics: &Topics,
+    overrides: &Overrides,
+) -> Vec<CreatableTopicConfigs> {
     let of = |described: ConfigEntry| {
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_string(described.key.into()))
             .with_value(Some(StrBytes::from_string(described.value)))
             .with_config_source(described.source as i8)
     };
-    of_topic(node, overrides).into_iter().map(of).collect()
+    of_topic(node, topics, overrides).into_iter().map(of).collect()
 }
 
 /// Checks that a resource name is this broker's ID, or empty for the cluster default.
@@ -136,8 +141,13 @@ pub(super) fn of_broker(node: &Node) -> Vec<ConfigEntry> {
 }
 
 /// Returns the items of a list config, or `None` if `key` is not a list.
-pub(super) fn list(node: &Node, overrides: &Overrides, key: &str) -> Option<Vec<String>> {
-    let described = of_topic(node, overrides);
+pub(super) fn list(
+    node: &Node,
+    topics: &Topics,
+    overrides: &Overrides,
+    key: &str,
+) -> Option<Vec<String>> {
+    let described = of_topic(node, topics, overrides);
     let found =
         described.iter().find(|described| described.key == key && described.kind == LIST)?;
     let words = found.value.split(',').filter(|word| !word.is_empty());

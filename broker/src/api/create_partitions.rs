@@ -8,11 +8,16 @@ use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use super::codes;
 use crate::error::ApiError;
 use crate::state::Node;
+use crate::store::Topics;
 
-pub(super) fn handle(node: &Node, request: &CreatePartitionsRequest) -> CreatePartitionsResponse {
+pub(super) fn handle(
+    node: &Node,
+    topics: &Topics,
+    request: &CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
     let results = request.topics.iter().map(|topic| {
         let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
-        match grow(node, topic, request.validate_only) {
+        match grow(node, topics, topic, request.validate_only) {
             Ok(()) => result.with_error_code(codes::NONE).with_error_message(None),
             Err(api_error) => {
                 result.with_error_code(api_error.code).with_error_message(api_error.text())
@@ -22,9 +27,14 @@ pub(super) fn handle(node: &Node, request: &CreatePartitionsRequest) -> CreatePa
     CreatePartitionsResponse::default().with_results(results.collect())
 }
 
-fn grow(node: &Node, topic: &CreatePartitionsTopic, validate_only: bool) -> Result<(), ApiError> {
+fn grow(
+    node: &Node,
+    topics: &Topics,
+    topic: &CreatePartitionsTopic,
+    validate_only: bool,
+) -> Result<(), ApiError> {
     let name = topic.name.as_str();
-    let present = node.topics.check_grow(name, topic.count).map_err(|e| ApiError::from(&e))?;
+    let present = topics.check_grow(name, topic.count).map_err(|e| ApiError::from(&e))?;
     if let Some(assignments) = &topic.assignments {
         let added = usize::try_from(topic.count).unwrap_or(0).saturating_sub(present.logs.len());
         let mine = assignments.iter().all(
@@ -38,5 +48,5 @@ fn grow(node: &Node, topic: &CreatePartitionsTopic, validate_only: bool) -> Resu
     if validate_only {
         return Ok(());
     }
-    node.topics.grow(name, topic.count).map_err(|error| ApiError::from(&error))
+    topics.grow(name, topic.count).map_err(|error| ApiError::from(&error))
 }

@@ -10,9 +10,14 @@ use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, CreateTopicsRespon
 use super::codes;
 use crate::error::ApiError;
 use crate::state::Node;
+use crate::store::Topics;
 use crate::topic::{NewTopic, Overrides};
 
-pub(super) fn handle(node: &Node, request: &CreateTopicsRequest) -> CreateTopicsResponse {
+pub(super) fn handle(
+    node: &Node,
+    topics: &Topics,
+    request: &CreateTopicsRequest,
+) -> CreateTopicsResponse {
     let mut named: HashMap<&str, u32> = HashMap::new();
     for topic in &request.topics {
         *named.entry(topic.name.as_str()).or_default() += 1;
@@ -25,7 +30,7 @@ pub(super) fn handle(node: &Node, request: &CreateTopicsRequest) -> CreateTopics
         } else if twice {
             Err(ApiError::new(ResponseError::InvalidRequest, "duplicate topic name in the request"))
         } else {
-            create(node, topic, request.validate_only)
+            create(node, topics, topic, request.validate_only)
         };
         created.unwrap_or_else(|api_error| {
             result(topic)
@@ -44,6 +49,7 @@ fn result(topic: &CreatableTopic) -> CreatableTopicResult {
 
 fn create(
     node: &Node,
+    topics: &Topics,
     topic: &CreatableTopic,
     validate_only: bool,
 ) -> Result<CreatableTopicResult, ApiError> {
@@ -53,10 +59,10 @@ fn create(
         overrides: overrides(topic),
     };
     let id = if validate_only {
-        node.topics.check_new(&new).map_err(|error| ApiError::from(&error))?;
+        topics.check_new(&new).map_err(|error| ApiError::from(&error))?;
         uuid::Uuid::nil()
     } else {
-        let created = node.topics.create(&new);
+        let created = topics.create(&new);
         let created = created.map_err(|error| ApiError::from(&error))?;
         uuid::Uuid::from_bytes(created.id.into_bytes())
     };
@@ -65,7 +71,7 @@ fn create(
         .with_topic_id(id)
         .with_num_partitions(i32::try_from(new.partition_count).unwrap_or(i32::MAX))
         .with_replication_factor(1)
-        .with_configs(Some(super::configs::created(node, &new.overrides))))
+        .with_configs(Some(super::configs::created(node, topics, &new.overrides))))
 }
 
 fn partition_count(node: &Node, topic: &CreatableTopic) -> Result<u32, ApiError> {

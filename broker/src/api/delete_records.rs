@@ -10,18 +10,18 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
-use super::codes;
 use super::replicated::deadline_after;
-use super::{decode, encode};
+use super::{codes, decode, encode};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
-use crate::replicas::{self, Partition, TopicRef};
+use crate::replicas::{Partition, Replicas, TopicRef};
 use crate::state::Node;
+use crate::store::Topics;
 use crate::topic::is_internal;
 
-pub(super) fn handle(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub(super) fn handle(topics: &Topics, request: &DeleteRecordsRequest) -> DeleteRecordsResponse {
     let results = targets(request).map(|(name, index, offset)| {
-        let topic = node.topics.by_name(name);
+        let topic = topics.by_name(name);
         let log = topic.as_ref().and_then(|topic| topic.log(index));
         delete(name, log.ok_or(ResponseError::UnknownTopicOrPartition)?, offset)
     });
@@ -31,16 +31,18 @@ pub(super) fn handle(node: &Node, request: &DeleteRecordsRequest) -> DeleteRecor
 /// Deletes on the leader, and responds when every live follower has done the same.
 pub(super) async fn replicated(
     node: &Node,
+    replicas: &Replicas,
     peer: &Peer<'_>,
     header: &Header,
     mut frame: Frame,
 ) -> Result<Reply, Disconnect> {
     // A partition takes at least 12 bytes.
-    let share = node.replicas.limits.admit_wait(frame.bytes.len() / 12);
+    let share = replicas.limits.admit_wait(frame.bytes.len() / 12);
     let request: DeleteRecordsRequest = decode(header, &mut frame.bytes)?;
     let deadline = deadline_after(if share.is_some() { request.timeout_ms } else { 0 });
-    let delete_all = || targets(&request).map(|target| delete_on_leader(node, target)).collect();
-    let started: Vec<_> = node.run_blocking(&node.admin_permits, delete_all).await;
+    let delete_all =
+        || targets(&request).map(|target| delete_on_leader(replicas, target)).collect();
+    let started: Vec<_> = node.permits.admin.run(delete_all).await;
     drop(frame);
     let mut results = Vec::new();
     for deletion in started {
@@ -57,10 +59,10 @@ pub(super) async fn replicated(
 
 /// Returns the partition and the offset that its low watermark must reach.
 fn delete_on_leader(
-    node: &Node,
+    replicas: &Replicas,
     (topic, index, offset): (&str, i32, i64),
 ) -> Result<(Arc<Partition>, Offset), ApiError> {
-    let partition = replicas::find(node, TopicRef::Name(topic), index)?;
+    let partition = replicas.find(TopicRef::Name(topic), index)?;
     let start = delete(topic, partition.leader(-1)?.log(), offset)?;
     partition.publish();
     Ok((partition, if offset == -1 { start } else { Offset::new(offset) }))

@@ -12,9 +12,11 @@ use kafka_protocol::protocol::StrBytes;
 use super::codes;
 use crate::error::ApiError;
 use crate::state::Node;
+use crate::store::Topics;
 
 pub(super) fn handle(
     node: &Node,
+    topics: &Topics,
     version: i16,
     request: &DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
@@ -24,10 +26,9 @@ pub(super) fn handle(
         .map(|name| DeleteTopicState::default().with_name(Some(name.clone())));
     let wanted = request.topics.iter().cloned().chain(by_name);
     let results = wanted.map(|wanted| {
-        let (name, deleted) = match resolve(node, version, &wanted) {
+        let (name, deleted) = match resolve(node, topics, version, &wanted) {
             Ok(name) => {
-                let deleted =
-                    node.topics.delete(&name).map(|id| node.groups.topic_deleted(&name, id));
+                let deleted = topics.delete(&name).map(|id| node.groups.topic_deleted(&name, id));
                 (Some(name), deleted.map_err(|error| ApiError::from(&error)))
             }
             Err(api_error) => {
@@ -47,7 +48,12 @@ pub(super) fn handle(
     DeleteTopicsResponse::default().with_responses(results.collect())
 }
 
-fn resolve(node: &Node, version: i16, wanted: &DeleteTopicState) -> Result<Arc<str>, ApiError> {
+fn resolve(
+    node: &Node,
+    topics: &Topics,
+    version: i16,
+    wanted: &DeleteTopicState,
+) -> Result<Arc<str>, ApiError> {
     if !node.settings.delete_topics {
         // The specific error code exists since version 3.
         let error = if version < 3 {
@@ -60,6 +66,6 @@ fn resolve(node: &Node, version: i16, wanted: &DeleteTopicState) -> Result<Arc<s
     if let Some(name) = &wanted.name {
         return Ok(Arc::from(name.as_str()));
     }
-    let found = node.topics.by_id(Uuid::from_bytes(wanted.topic_id.into_bytes()));
+    let found = topics.by_id(Uuid::from_bytes(wanted.topic_id.into_bytes()));
     found.map(|topic| Arc::clone(&topic.name)).ok_or(ResponseError::UnknownTopicId.into())
 }

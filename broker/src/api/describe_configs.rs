@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::codes;
 use super::configs::{self, ConfigEntry, Resource, Source};
 use crate::error::ApiError;
-use crate::state::Node;
+use crate::state::{Mode, Node};
 
 pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     // Deduplicate resources to bound the response size.
@@ -42,20 +42,21 @@ pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeC
 
 fn describe(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<ConfigEntry>, ApiError> {
     let name = resource.resource_name.as_str();
-    let kind = Resource::from_kafka(resource.resource_type);
-    if let (Some(cluster), Some(kind)) = (&node.cluster, kind) {
-        return super::clustered::describe_config(node, cluster, kind, name);
-    }
-    match kind {
-        Some(Resource::Topic) => match node.topics.by_name(name) {
-            Some(_) => Ok(configs::of_topic(node, &node.topics.overrides(name))),
+    let Some(kind) = Resource::from_kafka(resource.resource_type) else {
+        return Err(ApiError::new(ResponseError::InvalidRequest, "unsupported resource type"));
+    };
+    match (&node.mode, kind) {
+        (Mode::Cluster { cluster, .. }, _) => {
+            super::clustered::describe_config(node, cluster, kind, name)
+        }
+        (Mode::Standalone(own), Resource::Topic) => match own.topics.by_name(name) {
+            Some(_) => Ok(configs::of_topic(node, &own.topics, &own.topics.overrides(name))),
             None => Err(ResponseError::UnknownTopicOrPartition.into()),
         },
-        Some(Resource::Broker) => {
+        (Mode::Standalone(_), Resource::Broker) => {
             configs::check_broker(node, name)?;
             Ok(configs::of_broker(node))
         }
-        None => Err(ApiError::new(ResponseError::InvalidRequest, "unsupported resource type")),
     }
 }
 

@@ -10,15 +10,17 @@ use kafka_protocol::messages::describe_producers_response::{
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
 use crate::error::ApiError;
-use crate::replicas::{self, TopicRef};
-use crate::state::Node;
+use crate::replicas::{Replicas, TopicRef};
 
-pub(super) fn handle(node: &Node, request: &DescribeProducersRequest) -> DescribeProducersResponse {
+pub(super) fn handle(
+    replicas: &Replicas,
+    request: &DescribeProducersRequest,
+) -> DescribeProducersResponse {
     // Each partition is described once, which bounds the response by the broker's own state.
     let mut seen = HashSet::new();
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().filter_map(|&index| {
-            let producers = match replicas::find(node, TopicRef::Name(&topic.name), index) {
+            let producers = match replicas.find(TopicRef::Name(&topic.name), index) {
                 Ok(found) if !seen.insert((found.topic_id, index)) => return None,
                 Ok(found) => found.log.active_producers().map_err(|error| ApiError::from(&error)),
                 Err(error) => Err(error.into()),

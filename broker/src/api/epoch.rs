@@ -6,8 +6,8 @@ use alluvium_replication::ReplicationError;
 use kafka_protocol::ResponseError;
 
 use crate::error::ApiError;
-use crate::replicas::{self, TopicRef};
-use crate::state::Node;
+use crate::replicas::TopicRef;
+use crate::state::{Mode, Node};
 use crate::topic::leader_epoch;
 
 /// A log that may answer offset queries.
@@ -28,13 +28,16 @@ pub(super) fn query<T>(
     replica_id: i32,
     query: impl FnOnce(Served<'_>) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
-    if node.cluster.is_none() {
-        let topic = node.topics.by_name(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
-        let log = topic.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
-        check(log, known)?;
-        return query(Served { log, topic_id: topic.id, is_settled: true });
-    }
-    let partition = replicas::find(node, TopicRef::Name(topic), index)?;
+    let replicas = match &node.mode {
+        Mode::Cluster { replicas, .. } => replicas,
+        Mode::Standalone(own) => {
+            let topic = own.topics.by_name(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+            let log = topic.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
+            check(log, known)?;
+            return query(Served { log, topic_id: topic.id, is_settled: true });
+        }
+    };
+    let partition = replicas.find(TopicRef::Name(topic), index)?;
     let (log, topic_id) = (&partition.log, partition.topic_id);
     match partition.leader(known) {
         Ok(leader) => {

@@ -23,6 +23,7 @@ use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::replicas::{FetchPartition, Found, diverging, visible_end};
 use crate::state::Node;
+use crate::store::Topics;
 use crate::tiered::Wanted;
 use crate::topic::Topic;
 
@@ -31,6 +32,7 @@ use crate::topic::Topic;
 /// A fetch of many partitions runs as blocking work so that it does not stall other connections.
 pub(super) async fn handle(
     node: &Node,
+    topics: &Topics,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
@@ -42,7 +44,7 @@ pub(super) async fn handle(
     }
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
     let deadline = Instant::now() + wait;
-    let job = Job::new(node, peer, &request);
+    let job = Job::new(node, topics, peer, &request);
     loop {
         let waits: Vec<_> = job.logs().map(|log| log.changed(log.version())).collect();
         let attempt = || {
@@ -59,7 +61,7 @@ pub(super) async fn handle(
             })
         };
         let reply = if request.is_wide() {
-            node.run_blocking(&node.request_permits, attempt).await
+            node.permits.request.run(attempt).await
         } else {
             node.usage.busy(attempt)
         };
@@ -110,11 +112,11 @@ struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    fn new(node: &'a Node, peer: &'a Peer<'a>, request: &'a Request) -> Self {
+    fn new(node: &'a Node, topics: &'a Topics, peer: &'a Peer<'a>, request: &'a Request) -> Self {
         let find = |topic: &request::FetchTopic| match &topic.key {
-            TopicKey::Id(id) => node.topics.by_id(*id).ok_or(ResponseError::UnknownTopicId),
+            TopicKey::Id(id) => topics.by_id(*id).ok_or(ResponseError::UnknownTopicId),
             TopicKey::Name(name) => {
-                node.topics.by_name(name).ok_or(ResponseError::UnknownTopicOrPartition)
+                topics.by_name(name).ok_or(ResponseError::UnknownTopicOrPartition)
             }
         };
         let isolation = match (request.replica_id, request.isolation_level) {
@@ -208,7 +210,7 @@ impl<'a> Job<'a> {
             let used = (self.max_bytes - limit).max(u32::from(!is_first));
             let (client, response) = (self.request.client(), (used, self.max_bytes));
             let wanted = Wanted { topic_id: topic.id, log, at: requested, client, response };
-            self.peer.remote.fetch(self.node, wanted, ApiError::from(&error))
+            self.peer.remote.fetch(self.node.tiering.as_ref(), wanted, ApiError::from(&error))
         })
     }
 }

@@ -11,17 +11,19 @@ use crate::error::ApiError;
 use crate::groups::text;
 use crate::net::Peer;
 use crate::state::Node;
+use crate::store::Standalone;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
 pub(super) async fn handle(
     node: &Node,
+    standalone: &Standalone,
     peer: &Peer<'_>,
     version: i16,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let opened = open(node, request.key_type).await;
+    let opened = open(node, standalone, request.key_type).await;
     let (host, port) = node.advertised(peer.local);
     let own = Coordinator::default()
         .with_node_id(BrokerId(node.identity.node_id))
@@ -59,10 +61,10 @@ pub(super) fn respond(version: i16, mut entries: Vec<Coordinator>) -> FindCoordi
     }
 }
 
-async fn open(node: &Node, key_type: i8) -> Result<(), ApiError> {
+async fn open(node: &Node, standalone: &Standalone, key_type: i8) -> Result<(), ApiError> {
     match key_type {
         GROUP => {
-            let opened = node.offsets_topic.open(node).await;
+            let opened = standalone.open_offsets(&node.groups, &node.permits.admin).await;
             opened.map_err(|reason| ApiError::new(ResponseError::CoordinatorNotAvailable, reason))
         }
         // librdkafka retries every error here except an authorization failure.

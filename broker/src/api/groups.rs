@@ -13,7 +13,7 @@ use super::{codes, decode, encode, find_coordinator};
 use crate::cluster::java_brokers;
 use crate::groups::Outcome;
 use crate::net::{Disconnect, Header, Peer, Reply};
-use crate::state::Node;
+use crate::state::{Mode, Node};
 
 pub(super) async fn handle(
     node: &Node,
@@ -28,8 +28,10 @@ pub(super) async fn handle(
             encode(header, version, &$handler($($argument,)* request).await)
         }};
     }
+    if let (ApiKey::FindCoordinator, Mode::Standalone(own)) = (header.key, &node.mode) {
+        return serve!(find_coordinator::handle, node, own, peer, version);
+    }
     match header.key {
-        ApiKey::FindCoordinator => serve!(find_coordinator::handle, node, peer, version),
         ApiKey::JoinGroup => {
             let client_id = membership::client_id(frame)?;
             serve!(membership::join, groups, peer, version, &client_id)
@@ -51,7 +53,7 @@ pub(super) async fn handle(
 /// Rejects a KIP-848 client. The API is advertised because librdkafka otherwise retries forever.
 fn reject_consumer_protocol(node: &Node) -> ConsumerGroupHeartbeatResponse {
     // A Java broker takes over the group, so the client only has to look it up again.
-    let error = match &node.cluster {
+    let error = match node.cluster() {
         Some(it) if java_brokers(&it.image()).next().is_some() => ResponseError::NotCoordinator,
         _ => ResponseError::UnsupportedVersion,
     };
@@ -66,12 +68,16 @@ fn code<T>(outcome: &Outcome<T>) -> i16 {
 
 /// Returns the topic's ID if the partition exists.
 fn topic_id(node: &Node, topic: &str, partition: i32) -> Outcome<alluvium_record_format::Uuid> {
-    if let Some(cluster) = &node.cluster {
-        let id =
-            cluster.image().topic(topic).and_then(|it| it.partition(partition).map(|_| it.id()));
-        return id.ok_or(ResponseError::UnknownTopicOrPartition);
-    }
-    let topic = node.topics.by_name(topic);
-    let topic = topic.filter(|it| usize::try_from(partition).is_ok_and(|n| n < it.logs.len()));
-    topic.map(|topic| topic.id).ok_or(ResponseError::UnknownTopicOrPartition)
+    let id = match &node.mode {
+        Mode::Cluster { cluster, .. } => {
+            cluster.image().topic(topic).and_then(|it| it.partition(partition).map(|_| it.id()))
+        }
+        Mode::Standalone(own) => {
+            let topic = own.topics.by_name(topic);
+            topic
+                .filter(|it| usize::try_from(partition).is_ok_and(|n| n < it.logs.len()))
+                .map(|it| it.id)
+        }
+    };
+    id.ok_or(ResponseError::UnknownTopicOrPartition)
 }

@@ -13,17 +13,19 @@ use super::codes;
 use super::configs::{self, Resource};
 use crate::error::ApiError;
 use crate::state::Node;
+use crate::store::Topics;
 use crate::topic::Overrides;
 
 pub(super) fn handle(
     node: &Node,
+    topics: &Topics,
     request: &IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let responses = request.resources.iter().map(|resource| {
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match alter(node, resource, request.validate_only) {
+        match alter(node, topics, resource, request.validate_only) {
             Ok(()) => response.with_error_code(codes::NONE),
             Err(api_error) => {
                 response.with_error_code(api_error.code).with_error_message(api_error.text())
@@ -35,6 +37,7 @@ pub(super) fn handle(
 
 fn alter(
     node: &Node,
+    topics: &Topics,
     resource: &AlterConfigsResource,
     validate_only: bool,
 ) -> Result<(), ApiError> {
@@ -43,21 +46,26 @@ fn alter(
         return Err(ApiError::new(ResponseError::InvalidRequest, message));
     }
     let name = resource.resource_name.as_str();
-    if node.topics.by_name(name).is_none() {
+    if topics.by_name(name).is_none() {
         return Err(ResponseError::UnknownTopicOrPartition.into());
     }
-    let mut overrides = node.topics.overrides(name);
+    let mut overrides = topics.overrides(name);
     for change in &resource.configs {
-        apply(node, &mut overrides, change)?;
+        apply(node, topics, &mut overrides, change)?;
     }
-    node.topics.check_alter(name, &overrides).map_err(|error| ApiError::from(&error))?;
+    topics.check_alter(name, &overrides).map_err(|error| ApiError::from(&error))?;
     if validate_only {
         return Ok(());
     }
-    node.topics.alter(name, overrides).map_err(|error| ApiError::from(&error))
+    topics.alter(name, overrides).map_err(|error| ApiError::from(&error))
 }
 
-fn apply(node: &Node, overrides: &mut Overrides, change: &AlterableConfig) -> Result<(), ApiError> {
+fn apply(
+    node: &Node,
+    topics: &Topics,
+    overrides: &mut Overrides,
+    change: &AlterableConfig,
+) -> Result<(), ApiError> {
     let key = change.name.as_str();
     let value = change.value.as_ref().map(StrBytes::as_str);
     match (change.config_operation, value) {
@@ -68,7 +76,7 @@ fn apply(node: &Node, overrides: &mut Overrides, change: &AlterableConfig) -> Re
             overrides.remove(key);
         }
         (APPEND | SUBTRACT, Some(value)) => {
-            let present = configs::list(node, overrides, key);
+            let present = configs::list(node, topics, overrides, key);
             let Some(mut words) = present else {
                 let message = format!("`{key}` is not a list, so APPEND and SUBTRACT do not apply");
                 return Err(ApiError::new(ResponseError::InvalidConfig, message));

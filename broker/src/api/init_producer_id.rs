@@ -4,18 +4,18 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
 use super::codes;
-use crate::state::Node;
+use crate::store::ProducerIds;
 
-pub(super) fn handle(node: &Node, request: &InitProducerIdRequest) -> InitProducerIdResponse {
+pub(super) fn handle(ids: &ProducerIds, request: &InitProducerIdRequest) -> InitProducerIdResponse {
     let refused = |error: ResponseError| {
         InitProducerIdResponse::default()
             .with_error_code(error.code())
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1)
     };
-    let (Some(ids), None) = (&node.producer_ids, &request.transactional_id) else {
+    if request.transactional_id.is_some() {
         return refused(ResponseError::UnsupportedVersion);
-    };
+    }
     match ids.allocate() {
         Ok(id) => InitProducerIdResponse::default()
             .with_error_code(codes::NONE)

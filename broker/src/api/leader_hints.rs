@@ -37,7 +37,7 @@ impl<'a> LeaderHints<'a> {
     ) -> Option<(i32, i32)> {
         let stale = [ResponseError::NotLeaderOrFollower, ResponseError::FencedLeaderEpoch];
         stale.iter().find(|error| error.code() == code)?;
-        let cluster = self.node.cluster.as_ref()?;
+        let cluster = self.node.cluster()?;
         let image = cluster.image();
         let partition = topic.in_image(&image)?.partition(index)?;
         let leader = partition.leader?;

@@ -17,10 +17,9 @@ use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::codes;
 use super::epoch::{self, Served};
 use super::fetch::MAX_WAIT;
-use super::{decode, encode, schema_version};
+use super::{codes, decode, encode, schema_version};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::state::Node;
@@ -50,7 +49,7 @@ pub(super) async fn handle(
     let respond = || {
         encode(header, schema_version(header), &respond(node, header.version, &request, searched))
     };
-    node.run_blocking(&node.request_permits, respond).await
+    node.permits.request.run(respond).await
 }
 
 /// Searches the tiered partitions concurrently, without holding a permit or a leader's lock. Stores

@@ -13,12 +13,11 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes;
-use super::{decode, encode};
+use super::{codes, decode, encode};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::state::Node;
-use crate::store::TopicError;
+use crate::store::{TopicError, Topics};
 use crate::topic::{NewTopic, OFFSETS_TOPIC, Topic, leader_epoch};
 
 /// Bit set of all cluster operations. There is no authorizer, so all are allowed.
@@ -32,29 +31,30 @@ pub(super) const NO_OPERATIONS: i32 = i32::MIN;
 /// so that its disk wait does not delay other Metadata requests.
 pub(super) async fn handle(
     node: &Node,
+    topics: &Topics,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
     let respond = |request: &MetadataRequest| {
-        encode(header, header.version, &describe(node, peer, header.version, request))
+        encode(header, header.version, &describe(node, topics, peer, header.version, request))
     };
     // A queued request keeps only its frame, because the decoded form can be much larger.
     let from_memory = || {
         let request = decode(header, &mut frame.clone())?;
-        (!creates_topic(node, &request)).then(|| respond(&request)).transpose()
+        (!creates_topic(node, topics, &request)).then(|| respond(&request)).transpose()
     };
-    if let Some(reply) = node.run_blocking(&node.request_permits, from_memory).await? {
+    if let Some(reply) = node.permits.request.run(from_memory).await? {
         return Ok(reply);
     }
-    node.run_blocking(&node.admin_permits, || respond(&decode(header, frame)?)).await
+    node.permits.admin.run(|| respond(&decode(header, frame)?)).await
 }
 
-fn creates_topic(node: &Node, request: &MetadataRequest) -> bool {
+fn creates_topic(node: &Node, topics: &Topics, request: &MetadataRequest) -> bool {
     let mut names = request.topics.iter().flatten().filter_map(name_of);
     request.allow_auto_topic_creation
         && node.settings.auto_create_topics
-        && names.any(|name| node.topics.by_name(name).is_none())
+        && names.any(|name| topics.by_name(name).is_none())
 }
 
 /// Returns the topic's name, or `None` if it is requested by ID. The Java client sends an empty
@@ -65,6 +65,7 @@ pub(super) fn name_of(topic: &MetadataRequestTopic) -> Option<&TopicName> {
 
 fn describe(
     node: &Node,
+    topics: &Topics,
     peer: &Peer<'_>,
     version: i16,
     request: &MetadataRequest,
@@ -76,9 +77,9 @@ fn describe(
         .with_port(port)
         .with_rack(None);
     let topics = match wanted(version, request) {
-        Wanted::All => node.topics.all().iter().map(|topic| found(node, topic)).collect(),
-        Wanted::These(topics) => deduplicate(topics)
-            .map(|topic| look_up(node, topic, request.allow_auto_topic_creation))
+        Wanted::All => topics.all().iter().map(|topic| found(node, topic)).collect(),
+        Wanted::These(wanted) => deduplicate(wanted)
+            .map(|topic| look_up(node, topics, topic, request.allow_auto_topic_creation))
             .collect::<Vec<_>>(),
     };
     respond(node, version, request, topics)
@@ -135,10 +136,15 @@ pub(super) fn deduplicate(
     topics.iter().filter(move |topic| seen.insert((name_of(topic), topic.topic_id)))
 }
 
-fn look_up(node: &Node, wanted: &MetadataRequestTopic, may_create: bool) -> MetadataResponseTopic {
+fn look_up(
+    node: &Node,
+    topics: &Topics,
+    wanted: &MetadataRequestTopic,
+    may_create: bool,
+) -> MetadataResponseTopic {
     let Some(name) = name_of(wanted) else {
         let id = Uuid::from_bytes(wanted.topic_id.into_bytes());
-        return match node.topics.by_id(id) {
+        return match topics.by_id(id) {
             Some(topic) => found(node, &topic),
             None => MetadataResponseTopic::default()
                 .with_name(None)
@@ -146,7 +152,7 @@ fn look_up(node: &Node, wanted: &MetadataRequestTopic, may_create: bool) -> Meta
                 .with_error_code(ResponseError::UnknownTopicId.code()),
         };
     };
-    match find_or_create(node, name.as_str(), may_create) {
+    match find_or_create(node, topics, name.as_str(), may_create) {
         Ok(topic) => found(node, &topic),
         Err(api_error) => MetadataResponseTopic::default()
             .with_name(Some(name.clone()))
@@ -154,8 +160,13 @@ fn look_up(node: &Node, wanted: &MetadataRequestTopic, may_create: bool) -> Meta
     }
 }
 
-fn find_or_create(node: &Node, name: &str, may_create: bool) -> Result<Arc<Topic>, ApiError> {
-    if let Some(topic) = node.topics.by_name(name) {
+fn find_or_create(
+    node: &Node,
+    topics: &Topics,
+    name: &str,
+    may_create: bool,
+) -> Result<Arc<Topic>, ApiError> {
+    if let Some(topic) = topics.by_name(name) {
         return Ok(topic);
     }
     let new = if name == OFFSETS_TOPIC {
@@ -168,15 +179,15 @@ fn find_or_create(node: &Node, name: &str, may_create: bool) -> Result<Arc<Topic
         }
     };
     if !(may_create && node.settings.auto_create_topics) {
-        return Err(match node.topics.check_new(&new) {
+        return Err(match topics.check_new(&new) {
             Err(error @ TopicError::Name { .. }) => ApiError::from(&error),
             _ => ResponseError::UnknownTopicOrPartition.into(),
         });
     }
-    match node.topics.create(&new) {
+    match topics.create(&new) {
         Ok(topic) => Ok(topic),
         Err(TopicError::Exists { .. }) => {
-            node.topics.by_name(name).ok_or_else(|| ResponseError::LeaderNotAvailable.into())
+            topics.by_name(name).ok_or_else(|| ResponseError::LeaderNotAvailable.into())
         }
         Err(error) => Err(ApiError::from(&error)),
     }

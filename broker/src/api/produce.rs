@@ -16,12 +16,12 @@ use kafka_protocol::messages::produce_response::{
 use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::codes;
-use super::encode;
+use super::{codes, encode};
 use crate::error::{ApiError, chain};
 use crate::net::{Disconnect, Header, Reply};
 use crate::replicas::TopicRef;
 use crate::state::Node;
+use crate::store::Topics;
 use crate::topic::{Topic, is_internal, leader_epoch};
 use crate::wire::{Malformed, Reader};
 
@@ -31,23 +31,25 @@ use crate::wire::{Malformed, Reader};
 /// it does not stall other connections. Other requests avoid the thread handoff.
 pub(super) async fn handle(
     node: &Node,
+    topics: &Topics,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
     let request = Request::read(header, frame)?;
-    if request.may_block(node, frame) {
-        let append = || append_all(node, header, &request, frame);
-        node.run_blocking(&node.disk_permits, append).await
+    if request.may_block(topics, frame) {
+        let append = || append_all(node, topics, header, &request, frame);
+        node.permits.disk.run(append).await
     } else if frame.len() > LARGE || request.is_compressed(frame) {
-        let append = || append_all(node, header, &request, frame);
-        node.run_blocking(&node.append_permits, append).await
+        let append = || append_all(node, topics, header, &request, frame);
+        node.permits.append.run(append).await
     } else {
-        node.usage.busy(|| append_all(node, header, &request, frame))
+        node.usage.busy(|| append_all(node, topics, header, &request, frame))
     }
 }
 
 fn append_all(
     node: &Node,
+    topics: &Topics,
     header: &Header,
     request: &Request,
     frame: &mut BytesMut,
@@ -55,11 +57,11 @@ fn append_all(
     let mut first_error = codes::NONE;
     let mut responses = Vec::with_capacity(request.topics.len());
     for data in &request.topics {
-        let topic = data.find(node);
+        let topic = data.find(topics);
         let mut results = Vec::with_capacity(data.partitions.len());
         for partition in &data.partitions {
             let records = partition.records.clone().and_then(|range| frame.get_mut(range));
-            let job = Job { node, header, request, topic: topic.as_ref() };
+            let job = Job { node, topics, header, request, topic: topic.as_ref() };
             let result = job.append(data, partition.index, records.unwrap_or_default());
             if first_error == codes::NONE {
                 first_error = result.error_code;
@@ -116,9 +118,9 @@ impl Request {
     }
 
     /// Returns whether any append may fsync, roll a segment or wait for a stalled writer.
-    fn may_block(&self, node: &Node, frame: &[u8]) -> bool {
+    fn may_block(&self, topics: &Topics, frame: &[u8]) -> bool {
         self.topics.iter().any(|data| {
-            let Ok(topic) = data.find(node) else { return false };
+            let Ok(topic) = data.find(topics) else { return false };
             let mut appends = data.partitions.iter().filter_map(|partition| {
                 let records = frame.get(partition.records.clone()?)?;
                 let batch = BatchHeader::parse(records, Position::new(0)).ok()?;
@@ -160,11 +162,11 @@ impl TopicData {
     }
 
     /// Looks up the topic by ID or name.
-    fn find(&self, node: &Node) -> Result<Arc<Topic>, ResponseError> {
+    fn find(&self, topics: &Topics) -> Result<Arc<Topic>, ResponseError> {
         if self.id == Uuid::default() {
-            node.topics.by_name(&self.name).ok_or(ResponseError::UnknownTopicOrPartition)
+            topics.by_name(&self.name).ok_or(ResponseError::UnknownTopicOrPartition)
         } else {
-            node.topics.by_id(self.id).ok_or(ResponseError::UnknownTopicId)
+            topics.by_id(self.id).ok_or(ResponseError::UnknownTopicId)
         }
     }
 
@@ -184,6 +186,7 @@ impl TopicData {
 #[derive(Clone, Copy)]
 struct Job<'a> {
     node: &'a Node,
+    topics: &'a Topics,
     header: &'a Header,
     request: &'a Request,
     topic: Result<&'a Arc<Topic>, &'a ResponseError>,
@@ -219,7 +222,7 @@ impl Job<'_> {
             return Err(ApiError::new(ResponseError::InvalidTxnState, message));
         }
         check_topic(&topic.name)?;
-        let Node { topics, settings, .. } = self.node;
+        let (topics, settings) = (self.topics, &self.node.settings);
         if self.request.acks == -1
             && topics.min_in_sync(&topic.name).unwrap_or(settings.min_in_sync_replicas) > 1
         {

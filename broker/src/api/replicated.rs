@@ -12,6 +12,7 @@ pub(crate) use super::produce::replicated::PendingProduce;
 use super::{delete_records, fetch, write_txn_markers};
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::observe;
+use crate::replicas::Replicas;
 use crate::state::Node;
 
 /// Returns whether [`handle`] serves this API.
@@ -22,6 +23,7 @@ pub(crate) const fn handles(key: ApiKey) -> bool {
 /// Handles a request. `session` is the connection's fetch session.
 pub(crate) async fn handle(
     node: &Node,
+    replicas: &Replicas,
     peer: &Peer<'_>,
     header: &Header,
     frame: Frame,
@@ -29,9 +31,15 @@ pub(crate) async fn handle(
 ) -> Result<Reply, Disconnect> {
     observe::requested(header.key);
     match header.key {
-        ApiKey::Fetch => fetch::replicated::handle(node, peer, header, frame, session).await,
-        ApiKey::DeleteRecords => delete_records::replicated(node, peer, header, frame).await,
-        ApiKey::WriteTxnMarkers => write_txn_markers::handle(node, peer, header, frame).await,
+        ApiKey::Fetch => {
+            fetch::replicated::handle(node, replicas, peer, header, frame, session).await
+        }
+        ApiKey::DeleteRecords => {
+            delete_records::replicated(node, replicas, peer, header, frame).await
+        }
+        ApiKey::WriteTxnMarkers => {
+            write_txn_markers::handle(node, replicas, peer, header, frame).await
+        }
         key => Err(Disconnect::Unsupported { key: key as i16, version: header.version }),
     }
 }

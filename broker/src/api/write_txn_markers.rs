@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::codes;
 use crate::error::{ApiError, chain};
 use crate::net::{Disconnect, Frame, Header, Peer, Reply, ReplyBuilder};
-use crate::replicas::{self, Commit, TopicRef};
+use crate::replicas::{Commit, Replicas, TopicRef};
 use crate::state::Node;
 use crate::wire::{Malformed, Reader, Writer};
 
@@ -23,6 +23,7 @@ type Appends = BTreeMap<i64, BTreeMap<String, Vec<(i32, Result<Commit, ApiError>
 /// Appends the markers and responds when they are committed.
 pub(super) async fn handle(
     node: &Node,
+    replicas: &Replicas,
     peer: &Peer<'_>,
     header: &Header,
     frame: Frame,
@@ -33,15 +34,15 @@ pub(super) async fn handle(
         for (topic, indexes) in &marker.topics {
             let results = topics.entry((*topic).to_owned()).or_default();
             for &index in indexes {
-                results.push((index, node.usage.busy(|| marker.append(node, topic, index))));
+                results.push((index, node.usage.busy(|| marker.append(replicas, topic, index))));
                 tokio::task::consume_budget().await;
             }
             count += indexes.len();
         }
     }
-    let share = node.replicas.limits.admit_wait(count.max(frame.bytes.len() / 64));
+    let share = replicas.limits.admit_wait(count.max(frame.bytes.len() / 64));
     frame.release(&node.budget);
-    let wait = share.as_ref().map(|_| node.replicas.settings.request_timeout).unwrap_or_default();
+    let wait = share.as_ref().map(|_| replicas.settings.request_timeout).unwrap_or_default();
     tokio::select! {
         reply = respond(header, appends, Instant::now() + wait) => Ok(reply),
         reason = peer.gone() => Err(reason),
@@ -104,8 +105,8 @@ fn read<'a>(header: &Header, frame: &'a [u8]) -> Result<Vec<Marker<'a>>, Malform
 }
 
 impl Marker<'_> {
-    fn append(&self, node: &Node, topic: &str, index: i32) -> Result<Commit, ApiError> {
-        let partition = replicas::find(node, TopicRef::Name(topic), index)?;
+    fn append(&self, replicas: &Replicas, topic: &str, index: i32) -> Result<Commit, ApiError> {
+        let partition = replicas.find(TopicRef::Name(topic), index)?;
         let invalid = |error| ApiError::new(ResponseError::InvalidRequest, chain(&error));
         let producer_id = ProducerId::new(self.producer_id);
         let mut builder = BatchBuilder::new(BatchSettings::end_txn(

@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use alluvium_log_manager::LogManager;
 use anyhow::{Context, bail};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
@@ -15,9 +16,7 @@ use super::controller::Controller;
 use super::observer::Observer;
 use super::{Cluster, Phase, internal_topics, lifecycle};
 use crate::identity::random_uuid;
-use crate::publisher;
 use crate::settings::ClusterSettings;
-use crate::state::Node;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const FORWARD_TIMEOUT: Duration = Duration::from_mins(1);
@@ -91,15 +90,17 @@ impl Membership {
         Ok(Self { cluster, control, _control_thread: guard, heartbeats, tasks })
     }
 
-    /// Starts registering and applying metadata.
-    pub(crate) fn join(&mut self, node: &Arc<Node>) {
+    /// Starts registering, and runs `publisher`, which applies the metadata.
+    pub(crate) fn join(
+        &mut self,
+        manager: LogManager,
+        publisher: impl Future<Output = anyhow::Result<()>> + Send + 'static,
+    ) {
         let failure = || self.cluster.failure.clone();
-        let (cluster, manager) = (Arc::clone(&self.cluster), node.manager.clone());
+        let cluster = Arc::clone(&self.cluster);
         let heartbeats = async move { lifecycle::run(&cluster, &manager).await };
         self.heartbeats.spawn_on(supervise(failure(), heartbeats), &self.control);
-        let (cluster, node) = (Arc::clone(&self.cluster), Arc::clone(node));
-        self.tasks
-            .spawn(supervise(failure(), async move { publisher::run(&node, &cluster).await }));
+        self.tasks.spawn(supervise(failure(), publisher));
         let cluster = Arc::clone(&self.cluster);
         self.tasks.spawn(supervise(failure(), async move { internal_topics::run(&cluster).await }));
     }
@@ -115,10 +116,11 @@ impl Membership {
         self.heartbeats.shutdown().await;
     }
 
-    /// Stops replicating, and returns the broker epoch for the clean-shutdown markers.
-    pub(crate) async fn stop(mut self, node: &Arc<Node>) -> Option<i64> {
+    /// Stops the publisher, then awaits `stop_replicas`. Returns the broker epoch for the
+    /// clean-shutdown markers.
+    pub(crate) async fn stop(mut self, stop_replicas: impl Future<Output = ()>) -> Option<i64> {
         self.tasks.shutdown().await;
-        node.replicas.stop().await;
+        stop_replicas.await;
         let registered = Some(self.cluster.broker_epoch()).filter(|epoch| *epoch >= 0);
         registered.or(self.cluster.previous_epoch.get().copied())
     }

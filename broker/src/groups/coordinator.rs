@@ -57,6 +57,10 @@ impl Coordinator {
         }
     }
 
+    pub(crate) fn settings(&self) -> &GroupSettings {
+        &self.limits.settings
+    }
+
     /// Loads partition `index` of `count` in the background, replacing any earlier load.
     pub(crate) fn load(&self, index: i32, count: i32, log: impl OffsetsLog) {
         self.unload(index);

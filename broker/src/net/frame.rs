@@ -173,14 +173,17 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 impl Header {
     /// Parses a request header and checks that its API version is supported.
-    pub(crate) fn parse(frame: &[u8]) -> Result<Self, Disconnect> {
+    pub(crate) fn parse(
+        frame: &[u8],
+        supports: fn(ApiKey, i16) -> bool,
+    ) -> Result<Self, Disconnect> {
         let mut reader = Reader::new(frame, false);
         let (key, version) = (reader.i16()?, reader.i16()?);
         let correlation_id = reader.i32()?;
         let unsupported = Disconnect::Unsupported { key, version };
         let Ok(key) = ApiKey::try_from(key) else { return Err(unsupported) };
         // Every `ApiVersions` version gets a response, so that clients can negotiate.
-        let served = key == ApiKey::ApiVersions || crate::api::supports(key, version);
+        let served = key == ApiKey::ApiVersions || supports(key, version);
         if !served {
             return Err(unsupported);
         }
@@ -279,7 +282,8 @@ mod tests {
 
     #[test]
     fn an_unknown_key_is_not_served() {
-        let refused = Header::parse(&[0x7f, 0, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).unwrap_err();
+        let refused =
+            Header::parse(&[0x7f, 0, 0, 0, 0, 0, 0, 1, 0xff, 0xff], |_, _| true).unwrap_err();
         assert!(matches!(refused, Disconnect::Unsupported { key: 0x7f00, version: 0 }));
     }
 }

@@ -10,12 +10,12 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::{PartitionMetadata, TopicPartition};
 use alluvium_segment::Io;
 
-use super::handover::{self, Hosted};
 use super::offsets::Offsets;
 use crate::cluster::configs::{self, Effective};
 use crate::cluster::plan::{self, Fate, Local};
 use crate::cluster::{Defaults, Metadata, live_dirs};
 use crate::error::chain;
+use crate::replicas::{Hosted, Replicas};
 use crate::state::Node;
 
 /// The time after which a pass stops creating logs, so that the leader changes in
@@ -30,6 +30,7 @@ pub(super) type Placements = BTreeMap<(Uuid, i32), Uuid>;
 #[derive(Debug)]
 pub(super) struct LocalLogs {
     node: Arc<Node>,
+    replicas: Arc<Replicas>,
     node_id: i32,
     image: Arc<MetadataImage>,
     defaults: Defaults,
@@ -46,7 +47,7 @@ pub(super) struct LocalLogs {
 
 impl LocalLogs {
     /// Reads the topic id of every loaded log.
-    pub(super) fn new(node: Arc<Node>, at_startup: &Metadata) -> Self {
+    pub(super) fn new(node: Arc<Node>, replicas: Arc<Replicas>, at_startup: &Metadata) -> Self {
         let (mut logs, mut unidentified) = (HashMap::new(), HashMap::new());
         let (node_id, image) = (node.identity.node_id, Arc::default());
         for name in node.manager.partitions() {
@@ -70,6 +71,7 @@ impl LocalLogs {
             offsets: Offsets::default(),
             placements: Placements::new(),
             node,
+            replicas,
             node_id,
             image,
             logs,
@@ -97,8 +99,10 @@ impl LocalLogs {
                 }
             }
         }
-        handover::remove(&self.node, &obsolete);
-        handover::apply(&self.node, image, &kept);
+        for name in &obsolete {
+            self.stop_replica(name);
+        }
+        self.update_replicas(image, &kept);
 
         let with = |fate| slow.iter().filter(move |it| it.1 == Some(fate)).map(|it| &it.0);
         self.delete(&with(Fate::Delete).take(DELETIONS_PER_PASS).collect::<Vec<_>>());
@@ -114,9 +118,25 @@ impl LocalLogs {
             created.extend(self.host(image, name));
         }
         if !created.is_empty() {
-            handover::apply(&self.node, image, &created);
+            self.update_replicas(image, &created);
         }
-        self.offsets.apply(&self.node, image);
+        self.offsets.apply(&self.node, &self.replicas, image);
+    }
+
+    fn update_replicas(&self, image: &MetadataImage, changed: &[Hosted]) {
+        self.replicas.apply(image, changed);
+        if let Some(tiering) = &self.node.tiering {
+            let replicas = changed.iter().filter_map(|it| self.replicas.partition(&it.partition));
+            replicas.for_each(|replica| tiering.update(image, replica));
+        }
+    }
+
+    fn stop_replica(&self, name: &TopicPartition) {
+        if let (Some(tiering), Some(replica)) = (&self.node.tiering, self.replicas.partition(name))
+        {
+            tiering.remove(&replica);
+        }
+        self.replicas.remove(name);
     }
 
     /// Adopts `image`, and marks the partitions that it affects as pending.
@@ -186,7 +206,7 @@ impl LocalLogs {
                 if plan::has_online_dir(image, state, self.node_id) {
                     self.placements.insert(key, plan::LOST);
                 }
-                handover::remove(&self.node, &[partition]);
+                self.stop_replica(&partition);
                 None
             }
         }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::cluster::java_brokers;
 use crate::groups::{OffsetsLog, Outcome};
-use crate::replicas::Partition;
+use crate::replicas::{Partition, Replicas};
 use crate::state::Node;
 use crate::topic::OFFSETS_TOPIC;
 
@@ -32,13 +32,14 @@ pub(super) struct Offsets {
 
 impl Offsets {
     /// Loads and unloads partitions. The data plane must already have received `image`.
-    pub(super) fn apply(&mut self, node: &Node, image: &Arc<MetadataImage>) {
+    pub(super) fn apply(&mut self, node: &Node, replicas: &Replicas, image: &Arc<MetadataImage>) {
         let mut previous = std::mem::take(&mut self.loaded);
         if let (Some(topic), None) = (image.topic(OFFSETS_TOPIC), java_brokers(image).next()) {
             let count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
             let led = topic.partitions().filter(|it| it.1.leader == Some(node.identity.node_id));
             for (index, state) in led {
-                let Some(log) = ReplicatedLog::find(node, index, state.leader_epoch) else {
+                let Some(log) = ReplicatedLog::find(node, replicas, index, state.leader_epoch)
+                else {
                     continue;
                 };
                 let term = (topic.id(), count, state.leader_epoch);
@@ -68,9 +69,9 @@ struct ReplicatedLog {
 }
 
 impl ReplicatedLog {
-    fn find(node: &Node, index: i32, epoch: LeaderEpoch) -> Option<Self> {
+    fn find(node: &Node, replicas: &Replicas, index: i32, epoch: LeaderEpoch) -> Option<Self> {
         let name = TopicPartition::new(OFFSETS_TOPIC, index);
-        let partition = node.replicas.partition(&name)?;
+        let partition = replicas.partition(&name)?;
         Some(Self { partition, log: node.manager.log(&name).ok()?, epoch })
     }
 }

@@ -21,10 +21,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use self::response::Response;
 use self::session::Session;
 use super::partition::Key;
-use super::{Partition, ReplicaSettings, metrics};
+use super::{Partition, RemoteTier, ReplicaSettings, Replicas, metrics};
 use crate::cluster::{Cluster, Connection};
-use crate::state::Node;
-use crate::tiered::Tiering;
 
 /// The first Fetch version that carries the follower's broker epoch.
 const VERSION: i16 = 15;
@@ -34,13 +32,17 @@ const NEW_PARTITION_WAIT: Duration = Duration::from_millis(50);
 const MAX_TURN_BYTES: usize = 1 << 20;
 
 /// Replicates from `leader`. `updates` delivers the partitions that it gained or lost.
-pub(super) async fn run(node: Arc<Node>, leader: i32, updates: UnboundedReceiver<Arc<Partition>>) {
-    let Some(cluster) = &node.cluster else { return };
-    let settings = node.replicas.settings;
+pub(super) async fn run(
+    replicas: Arc<Replicas>,
+    leader: i32,
+    updates: UnboundedReceiver<Arc<Partition>>,
+) {
+    let Replicas { cluster, manager, tiering, .. } = &*replicas;
+    let settings = replicas.settings;
     let session = Session::new(leader, settings);
     let mut fetcher = Fetcher {
         cluster,
-        tiering: node.tiering.as_deref(),
+        tiering: tiering.as_deref(),
         leader,
         settings,
         updates,
@@ -53,9 +55,9 @@ pub(super) async fn run(node: Arc<Node>, leader: i32, updates: UnboundedReceiver
     loop {
         fetcher.take_updates();
         // One more fetch for a replica on a failed disk could return it to the ISR.
-        let offline_now = node.manager.offline_dirs().len();
+        let offline_now = manager.offline_dirs().len();
         if std::mem::replace(&mut offline_dirs, offline_now) != offline_now {
-            block_in_place(|| fetcher.session.retain(|it| node.manager.log(&it.name).is_ok()));
+            block_in_place(|| fetcher.session.retain(|it| manager.log(&it.name).is_ok()));
         }
         if !fetcher.session.has_work() {
             let retry = fetcher.session.next_retry();
@@ -79,7 +81,7 @@ pub(super) async fn run(node: Arc<Node>, leader: i32, updates: UnboundedReceiver
 
 struct Fetcher<'a> {
     cluster: &'a Cluster,
-    tiering: Option<&'a Tiering>,
+    tiering: Option<&'a dyn RemoteTier>,
     leader: i32,
     settings: ReplicaSettings,
     updates: UnboundedReceiver<Arc<Partition>>,

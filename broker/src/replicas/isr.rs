@@ -13,10 +13,9 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::partition::Key;
-use super::{Partition, metrics};
+use super::{Partition, Replicas, metrics};
 use crate::cluster::Cluster;
 use crate::error::chain;
-use crate::state::Node;
 
 /// Partitions per request. The controller commits a request as one batch of limited size.
 const MAX_BATCH: usize = 5000;
@@ -57,22 +56,21 @@ impl Proposals {
 }
 
 /// Checks every partition for lagging followers and refreshes the gauges.
-pub(super) async fn review_periodically(node: Arc<Node>) {
+pub(super) async fn review_periodically(replicas: Arc<Replicas>) {
     loop {
         let mut census = metrics::Census::default();
-        for partition in node.replicas.all() {
+        for partition in replicas.all() {
             partition.review();
             census.count(&partition);
         }
         census.publish();
-        sleep(node.replicas.settings.review_interval()).await;
+        sleep(replicas.settings.review_interval()).await;
     }
 }
 
 /// Sends the queued proposals, one request at a time. Later proposals form the next batch.
-pub(super) async fn send_proposals(node: Arc<Node>) {
-    let Some(cluster) = &node.cluster else { return };
-    let proposals = &node.replicas.proposals;
+pub(super) async fn send_proposals(replicas: Arc<Replicas>) {
+    let Replicas { cluster, proposals, .. } = &*replicas;
     loop {
         let batch = proposals.take();
         if batch.is_empty() {

@@ -8,8 +8,7 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::TopicPartition;
 use kafka_protocol::ResponseError;
 
-use super::Partition;
-use crate::state::Node;
+use super::{Partition, Replicas};
 
 /// A topic as a request names it.
 #[derive(Clone, Copy, Debug)]
@@ -27,21 +26,25 @@ impl TopicRef<'_> {
     }
 }
 
-/// Returns a local replica, or the error that tells the client whether it exists elsewhere.
-pub(crate) fn find(
-    node: &Node,
-    topic: TopicRef<'_>,
-    index: i32,
-) -> Result<Arc<Partition>, ResponseError> {
-    if let Some(partition) = node.replicas.registry.read().get(topic, index) {
-        return Ok(partition);
+impl Replicas {
+    /// Returns a local replica, or the error that tells the client whether it exists elsewhere.
+    pub(crate) fn find(
+        &self,
+        topic: TopicRef<'_>,
+        index: i32,
+    ) -> Result<Arc<Partition>, ResponseError> {
+        if let Some(partition) = self.registry.read().get(topic, index) {
+            return Ok(partition);
+        }
+        let image = self.cluster.image();
+        Err(match (topic.in_image(&image), topic) {
+            (Some(known), _) if known.partition(index).is_some() => {
+                ResponseError::NotLeaderOrFollower
+            }
+            (None, TopicRef::Id(_)) => ResponseError::UnknownTopicId,
+            _ => ResponseError::UnknownTopicOrPartition,
+        })
     }
-    let image = node.cluster.as_ref().map(|cluster| cluster.image());
-    Err(match (image.as_ref().and_then(|image| topic.in_image(image)), topic) {
-        (Some(known), _) if known.partition(index).is_some() => ResponseError::NotLeaderOrFollower,
-        (None, TopicRef::Id(_)) => ResponseError::UnknownTopicId,
-        _ => ResponseError::UnknownTopicOrPartition,
-    })
 }
 
 #[derive(Debug, Default)]

@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::Replicas;
 use crate::cluster::{CallError, Connection, TRANSACTIONS_TOPIC};
 use crate::error::{ApiError, chain};
-use crate::state::Node;
 
 const VERSION: i16 = 5;
 /// Concurrent requests per coordinator, each on its own connection.
@@ -46,13 +46,13 @@ impl Transaction<'_> {
     /// Asks the coordinator whether each partition may start this transaction.
     pub(crate) async fn confirm(
         &self,
-        node: &Node,
+        replicas: &Replicas,
         partitions: &[&TopicPartition],
     ) -> Vec<Result<(), ApiError>> {
         let request = self.request(partitions);
         let deadline = Instant::now() + RETRY_TIME;
         loop {
-            let codes = match self.call(node, &request).await {
+            let codes = match self.call(replicas, &request).await {
                 Ok(response) => codes(&response, partitions),
                 Err(reason) => return vec![Err(Self::retry_later(&reason)); partitions.len()],
             };
@@ -95,14 +95,13 @@ impl Transaction<'_> {
 
     async fn call(
         &self,
-        node: &Node,
+        replicas: &Replicas,
         request: &AddPartitionsToTxnRequest,
     ) -> Result<AddPartitionsToTxnResponse, String> {
-        let address = node.cluster.as_ref().and_then(|cluster| {
-            cluster.inter_broker_address(cluster.coordinator(TRANSACTIONS_TOPIC, self.id)?)
-        });
+        let coordinator = replicas.cluster.coordinator(TRANSACTIONS_TOPIC, self.id);
+        let address = coordinator.and_then(|id| replicas.cluster.inter_broker_address(id));
         let address = address.ok_or("the coordinator is not available")?;
-        let pool = node.replicas.coordinators.pool(&address);
+        let pool = replicas.coordinators.pool(&address);
         let response = timeout(CALL_TIMEOUT, pool.call(&address, request)).await;
         response
             .map_err(|_elapsed| "the coordinator did not respond")?

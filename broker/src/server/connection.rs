@@ -14,7 +14,7 @@ use crate::api::replicated::{self, PendingProduce, Session};
 use crate::net::{
     Disconnect, Frame, FrameReader, Header, Peer, Readers, Reply, Reservation, Stream, Timeouts,
 };
-use crate::state::Node;
+use crate::state::{Mode, Node};
 use crate::tiered::RemoteReads;
 use crate::{api, observe};
 
@@ -73,13 +73,13 @@ async fn serve_requests(
         };
         let Some(frame) = next else { break };
         turn_bytes = turn_bytes.saturating_add(frame.bytes.len());
-        let header = Header::parse(&frame.bytes)?;
-        while header.key != ApiKey::Produce && !pipeline.is_empty() {
-            let _share = node
-                .replicas
-                .limits
-                .admit_frame(frame.share.len())
-                .ok_or(Disconnect::MemoryTimeout)?;
+        let header = Header::parse(&frame.bytes, api::supports)?;
+        while let Mode::Cluster { replicas, .. } = &node.mode
+            && header.key != ApiKey::Produce
+            && !pipeline.is_empty()
+        {
+            let _share =
+                replicas.limits.admit_frame(frame.share.len()).ok_or(Disconnect::MemoryTimeout)?;
             tokio::select! {
                 biased;
                 () = pipeline.settle_first() => {}
@@ -113,17 +113,18 @@ async fn dispatch(
     pipeline: &mut Pipeline,
     session: &mut Option<Session>,
 ) -> Result<(Option<Reply>, Option<Reservation>), Disconnect> {
-    match &node.cluster {
-        Some(cluster) if cluster.has_failed() => Err(Disconnect::Stopping),
-        Some(_) if header.key == ApiKey::Produce => {
+    match &node.mode {
+        Mode::Cluster { cluster, .. } if cluster.has_failed() => Err(Disconnect::Stopping),
+        Mode::Cluster { replicas, .. } if header.key == ApiKey::Produce => {
             observe::requested(header.key);
-            pipeline.push(PendingProduce::start(node, header, &mut frame.bytes).await?);
+            pipeline.push(PendingProduce::start(node, replicas, header, &mut frame.bytes).await?);
             frame.release(&node.budget);
             Ok((None, None))
         }
-        Some(_) if replicated::handles(header.key) => {
-            Ok((Some(replicated::handle(node, peer, header, frame, session).await?), None))
-        }
+        Mode::Cluster { replicas, .. } if replicated::handles(header.key) => Ok((
+            Some(replicated::handle(node, replicas, peer, header, frame, session).await?),
+            None,
+        )),
         _ => {
             let reply = api::handle(node, peer, header, &mut frame.bytes).await?;
             node.budget.recycle(frame.bytes);

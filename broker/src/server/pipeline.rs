@@ -33,7 +33,7 @@ impl Pipeline {
     pub(super) fn has_room(&self, node: &Node) -> bool {
         // A restarted Java broker deduplicates only a producer's last batch, so it must not
         // replicate several that the producer may still retry.
-        node.cluster.as_ref().is_some_and(|it| java_brokers(&it.image()).next().is_none())
+        node.cluster().is_some_and(|it| java_brokers(&it.image()).next().is_none())
             && self.0.len() < MAX_DEPTH
             && !self.0.back().is_some_and(PendingProduce::is_over_quota)
     }

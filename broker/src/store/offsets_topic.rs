@@ -1,14 +1,15 @@
 //! The offsets topic of a single node, which leads every partition and is its only replica.
 
 use alluvium_log_manager::{LeaderRequest, Log, ReadOptions, StartReport};
-use alluvium_metadata::Coordinator;
 use kafka_protocol::ResponseError;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 
+use super::{Standalone, Topics};
+use crate::blocking::Pool;
 use crate::error::chain;
-use crate::groups::{OffsetsLog, Outcome, partition_for};
-use crate::state::Node;
+use crate::groups::{Coordinator, OffsetsLog, Outcome, partition_for};
+use crate::settings::GroupSettings;
 use crate::topic::{OFFSETS_TOPIC, Topic, leader_epoch};
 
 /// The records per partition that are checked against an unconfirmed partition count.
@@ -16,52 +17,59 @@ const SAMPLED_RECORDS: usize = 100;
 
 /// Creates `__consumer_offsets` on first use and loads it into the coordinator.
 #[derive(Debug)]
-pub(crate) struct Standalone {
+pub(crate) struct OffsetsTopic {
     /// Whether partitions may be missing. A wrong partition count would hide committed offsets.
     is_incomplete: bool,
     opened: OnceCell<()>,
 }
 
-impl Standalone {
+impl OffsetsTopic {
     pub(crate) fn new(report: &StartReport) -> Self {
         let is_incomplete = report.dirs.iter().any(|dir| {
             dir.failure.is_some() || dir.not_loaded.iter().any(|it| it.0.topic() == OFFSETS_TOPIC)
         });
         Self { is_incomplete, opened: OnceCell::new() }
     }
+}
 
-    /// Starts loading the topic if it exists.
-    pub(crate) async fn resume(&self, node: &Node) {
-        if node.topics.by_name(OFFSETS_TOPIC).is_some()
-            && let Err(reason) = self.open(node).await
+impl Standalone {
+    /// Starts loading the offsets topic if it exists.
+    pub(crate) async fn resume_offsets(&self, groups: &Coordinator, admin: &Pool) {
+        if self.topics.by_name(OFFSETS_TOPIC).is_some()
+            && let Err(reason) = self.open_offsets(groups, admin).await
         {
             tracing::error!(reason, "consumer groups are unavailable");
         }
     }
 
-    /// Creates the topic if necessary and starts loading it, once. Returns the reason on failure.
-    pub(crate) async fn open(&self, node: &Node) -> Result<(), String> {
-        if self.is_incomplete {
+    /// Creates the offsets topic if necessary and starts loading it, once.
+    pub(crate) async fn open_offsets(
+        &self,
+        groups: &Coordinator,
+        admin: &Pool,
+    ) -> Result<(), String> {
+        if self.offsets_topic.is_incomplete {
             return Err(format!("a log directory or a partition of {OFFSETS_TOPIC} is offline"));
         }
-        self.opened.get_or_try_init(|| load_all(node)).await.copied()
+        let load = || load_all(&self.topics, groups, admin);
+        self.offsets_topic.opened.get_or_try_init(load).await.copied()
     }
 }
 
-async fn load_all(node: &Node) -> Result<(), String> {
-    let settings = &node.settings.groups;
+async fn load_all(topics: &Topics, groups: &Coordinator, admin: &Pool) -> Result<(), String> {
+    let settings = groups.settings();
     if settings.replication_factor.is_some_and(|factor| factor > 1) {
         tracing::warn!("ignoring `offsets.topic.replication.factor`: this is the only broker");
     }
-    let create = || node.topics.create(&settings.offsets_topic());
-    let created = node.run_blocking(&node.admin_permits, create).await;
+    let create = || topics.create(&settings.offsets_topic());
+    let created = admin.run(create).await;
     let topic = created
-        .or_else(|error| node.topics.by_name(OFFSETS_TOPIC).ok_or(error))
+        .or_else(|error| topics.by_name(OFFSETS_TOPIC).ok_or(error))
         .map_err(|error| format!("cannot create {OFFSETS_TOPIC}: {}", chain(&error)))?;
-    let count = node.run_blocking(&node.admin_permits, || partition_count(node, &topic)).await?;
+    let count = admin.run(|| partition_count(topics, &topic, settings)).await?;
     for index in 0..count {
         if let Some(log) = topic.log(index) {
-            node.groups.load(index, count, LocalLog(log.clone()));
+            groups.load(index, count, LocalLog(log.clone()));
         } else {
             tracing::error!("{OFFSETS_TOPIC}-{index} is missing, so its groups are unavailable");
         }
@@ -73,10 +81,14 @@ async fn load_all(node: &Node) -> Result<(), String> {
 ///
 /// The directories give too low a count if the last ones are missing. Every group would then hash
 /// to another partition and appear to have no offsets.
-fn partition_count(node: &Node, topic: &Topic) -> Result<i32, String> {
-    let recorded = node.topics.kafka_partition_count(topic.id);
+fn partition_count(
+    topics: &Topics,
+    topic: &Topic,
+    settings: &GroupSettings,
+) -> Result<i32, String> {
+    let recorded = topics.kafka_partition_count(topic.id);
     let count = i32::try_from(recorded.unwrap_or(topic.logs.len())).unwrap_or(i32::MAX);
-    if recorded.is_some() || u32::try_from(count) == Ok(node.settings.groups.partition_count) {
+    if recorded.is_some() || u32::try_from(count) == Ok(settings.partition_count) {
         return Ok(count);
     }
     for (index, log) in topic.partitions() {
@@ -99,7 +111,8 @@ fn partition_count(node: &Node, topic: &Topic) -> Result<i32, String> {
 fn first_groups(log: &Log) -> impl Iterator<Item = String> {
     let records = log.reader(ReadOptions::new()).into_iter().map_while(Result::ok);
     records.take(SAMPLED_RECORDS).filter_map(|record| {
-        Coordinator::Group.decode(record.key.as_deref()?, None).ok()?.key.get("group").ok()
+        let key = record.key.as_deref()?;
+        alluvium_metadata::Coordinator::Group.decode(key, None).ok()?.key.get("group").ok()
     })
 }
 

@@ -93,22 +93,6 @@ impl Topics {
         Ok(Self { manager, configs, known, tiering: None, change_lock: Mutex::new(()) })
     }
 
-    /// Returns a registry without topics, for cluster mode, where the metadata image has them.
-    pub(crate) fn empty(
-        manager: LogManager,
-        settings: &crate::Settings,
-    ) -> Result<Self, super::DiskError> {
-        let no_disk = alluvium_log_manager::Node::options().open_dirs(&[])?;
-        let configs = TopicConfigs::resolve(no_disk, super::ConfigFile::read(&[])?, settings)?;
-        Ok(Self {
-            manager,
-            configs,
-            known: RwLock::default(),
-            tiering: None,
-            change_lock: Mutex::new(()),
-        })
-    }
-
     /// Opens the catalogs of the tiered topics, and allows clients to enable tiering.
     pub(crate) fn start_tiering(&mut self, tiering: &Arc<Tiering>) -> anyhow::Result<()> {
         self.tiering = Some(Arc::clone(tiering));

@@ -19,7 +19,6 @@ use tokio::time::sleep;
 use super::{Entry, Key, Mode, Tiering, metrics};
 use crate::error::{ApiError, chain};
 use crate::replicas::{Client, FetchPartition, Found, Remote, diverging, visible_end};
-use crate::state::Node;
 
 /// The limits for one read and for a response with remote records, which are held in memory.
 const MAX_READ_BYTES: u32 = 4 << 20;
@@ -72,7 +71,7 @@ impl RemoteReads {
     /// result has no records until the remote read has finished.
     pub(crate) fn fetch(
         &self,
-        node: &Node,
+        tiering: Option<&Arc<Tiering>>,
         wanted: Wanted<'_>,
         error: ApiError,
     ) -> Result<Found, ApiError> {
@@ -83,7 +82,7 @@ impl RemoteReads {
             && (log.log_start_offset()..log.local_log_start_offset()).contains(&offset)
             && log.config().remote_storage()
             && diverging(log, at) == Ok(None);
-        let Some(tiering) = node.tiering.as_ref().filter(|_| is_remote) else { return Err(error) };
+        let Some(tiering) = tiering.filter(|_| is_remote) else { return Err(error) };
         let (mut found, isolation) = (Found::new(log, None, None), client.isolation());
         if client.is_follower() {
             found.remote = Some(Remote::Moved);

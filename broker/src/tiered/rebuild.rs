@@ -7,17 +7,18 @@ use alluvium_replication::FetchPosition;
 
 use super::leader::{EARLIEST, EARLIEST_LOCAL, LeaderClient};
 use super::{Entry, Mode, Tiering};
-use crate::replicas::Partition;
+use crate::replicas::{Partition, RemoteTier};
 
-impl Tiering {
-    /// Handles `OFFSET_MOVED_TO_TIERED_STORAGE` in the background, while the fetcher backs off.
-    pub(crate) fn offset_moved(&self, partition: &Partition, sent: FetchPosition) {
+impl RemoteTier for Tiering {
+    fn offset_moved(&self, partition: &Partition, sent: FetchPosition) {
         if let Some(entry) = self.entry(partition.key()) {
             *entry.moved.lock() = Some(sent);
             entry.wake.notify_one();
         }
     }
+}
 
+impl Tiering {
     /// Source: `TierStateMachine` in Kafka.
     pub(super) async fn rebuild(&self, entry: &Entry, sent: FetchPosition) -> anyhow::Result<()> {
         let (Some(metadata), Mode::Replica(partition, _)) = (&self.metadata, &entry.mode) else {

@@ -13,7 +13,7 @@ use crate::api::leader_hints::LeaderHints;
 use crate::api::replicated::deadline_after;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
-use crate::replicas::{self, Changes, Found, Read};
+use crate::replicas::{Changes, Found, Read, Replicas};
 use crate::state::Node;
 use crate::tiered::Wanted;
 
@@ -24,6 +24,7 @@ const OFFSETS_LINGER: Duration = Duration::from_millis(10);
 /// Reads the partitions that changed, waiting up to `max_wait_ms` for `min_bytes` of data.
 pub(crate) async fn handle(
     node: &Node,
+    replicas: &Replicas,
     peer: &Peer<'_>,
     header: &Header,
     frame: Frame,
@@ -31,19 +32,19 @@ pub(crate) async fn handle(
 ) -> Result<Reply, Disconnect> {
     let mut request = Request::read(header, &frame.bytes)?;
     frame.release(&node.budget);
-    let mut session = match session_for(node, &request, cached) {
+    let mut session = match session_for(replicas, &request, cached) {
         Ok(session) => session,
         Err(error) => return Ok(response::refused(header, error.code())),
     };
     (request.topics, request.forgotten) = Default::default();
-    let share =
-        node.replicas.limits.admit_wait(if session.id == 0 { session.slots.len() } else { 0 });
+    let share = replicas.limits.admit_wait(if session.id == 0 { session.slots.len() } else { 0 });
     let deadline = deadline_after(if share.is_some() { request.max_wait_ms } else { 0 });
-    let mut job = Job { node, peer, header, request: &request, deadline, is_arrival: true };
+    let mut job =
+        Job { node, replicas, peer, header, request: &request, deadline, is_arrival: true };
     loop {
         session.collect_changes();
         let reply = if session.queue.len() > 10 * WIDE {
-            node.run_blocking(&node.request_permits, || job.attempt(&mut session)).await
+            node.permits.request.run(|| job.attempt(&mut session)).await
         } else {
             node.usage.busy(|| job.attempt(&mut session))
         };
@@ -65,7 +66,7 @@ pub(crate) async fn handle(
 }
 
 fn session_for(
-    node: &Node,
+    replicas: &Replicas,
     request: &Request,
     cached: &mut Option<Session>,
 ) -> Result<Session, ResponseError> {
@@ -80,13 +81,14 @@ fn session_for(
     }
     if request.is_full() {
         cached.take_if(|old| old.id == request.session_id || request.session_epoch == 0);
-        return Ok(Session::open(&node.replicas, request));
+        return Ok(Session::open(replicas, request));
     }
-    cached.take().ok_or(ResponseError::FetchSessionIdNotFound)?.resume(&node.replicas, request)
+    cached.take().ok_or(ResponseError::FetchSessionIdNotFound)?.resume(replicas, request)
 }
 
 struct Job<'a> {
     node: &'a Node,
+    replicas: &'a Replicas,
     peer: &'a Peer<'a>,
     header: &'a Header,
     request: &'a Request,
@@ -162,8 +164,7 @@ impl Job<'_> {
         let watch = match &mut slot.watch {
             Some(watch) => watch,
             unresolved => {
-                let partition =
-                    replicas::find(self.node, slot.topic.as_ref(), slot.position.partition)?;
+                let partition = self.replicas.find(slot.topic.as_ref(), slot.position.partition)?;
                 unresolved.insert(partition.watch(changes, at, client))
             }
         };
@@ -178,7 +179,11 @@ impl Job<'_> {
         let found = watch.partition.fetch(&slot.position, read).or_else(|error| {
             let (topic_id, log) = (watch.partition.topic_id, &watch.partition.log);
             let (at, response) = (&slot.position, (pass.bytes, max_bytes));
-            self.peer.remote.fetch(self.node, Wanted { topic_id, log, at, client, response }, error)
+            self.peer.remote.fetch(
+                self.node.tiering.as_ref(),
+                Wanted { topic_id, log, at, client, response },
+                error,
+            )
         })?;
         pass.is_final |= found.diverging.is_some() || found.remote.is_some();
         pass.bytes = pass.bytes.saturating_add(found.size());

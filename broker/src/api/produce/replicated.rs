@@ -26,7 +26,7 @@ use crate::api::leader_hints::LeaderHints;
 use crate::api::replicated::deadline_after;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, ReplyBuilder};
-use crate::replicas::{self, Commit, Partition, Share};
+use crate::replicas::{Commit, Partition, Replicas, Share};
 use crate::state::Node;
 
 /// A produce request whose records are appended. It no longer holds them.
@@ -55,15 +55,16 @@ impl PendingProduce {
     /// Appends the request's records. Returns `None` if the client expects no response.
     pub(crate) async fn start(
         node: &Node,
+        replicas: &Replicas,
         header: &Header,
         frame: &mut [u8],
     ) -> Result<Option<Self>, Disconnect> {
         let request = Request::read(header, frame)?;
-        let mut writes = plan(node, header, &request, frame);
-        verify::transaction(node, header, &request, frame, &mut writes).await;
+        let mut writes = plan(replicas, header, &request, frame);
+        verify::transaction(node, replicas, header, &request, frame, &mut writes).await;
         // Unknown topic names are kept for the response, so long ones count too.
         let names: usize = request.topics.iter().map(|topic| topic.name.len() + 64).sum();
-        let share = node.replicas.limits.admit_wait(writes.len() + names / 256);
+        let share = replicas.limits.admit_wait(writes.len() + names / 256);
         let mut pending = Self {
             header: *header,
             topics: request.topics,
@@ -79,7 +80,7 @@ impl PendingProduce {
             .fold(0, usize::saturating_add);
         let append = || writes.into_iter().for_each(|write| pending.append(write, acks, frame));
         if cost > 4 * LARGE {
-            node.run_blocking(&node.append_permits, append).await;
+            node.permits.append.run(append).await;
         } else {
             node.usage.busy(append);
         }
@@ -167,12 +168,12 @@ impl PendingProduce {
 }
 
 /// Resolves the partitions and runs the checks that precede an append.
-fn plan(node: &Node, header: &Header, request: &Request, frame: &[u8]) -> Vec<Write> {
+fn plan(replicas: &Replicas, header: &Header, request: &Request, frame: &[u8]) -> Vec<Write> {
     let check = |topic: &TopicData, index, records: &[u8]| {
         if !matches!(request.acks, -1..=1) {
             return Err(ApiError::from(ResponseError::InvalidRequiredAcks));
         }
-        let partition = replicas::find(node, topic.as_ref(), index)?;
+        let partition = replicas.find(topic.as_ref(), index)?;
         check_topic(partition.name.topic())?;
         check_records(header.version, records)?;
         Ok(partition)

@@ -13,12 +13,13 @@ use super::Request;
 use super::replicated::Write;
 use crate::error::ApiError;
 use crate::net::Header;
-use crate::replicas::{Partition, Transaction};
+use crate::replicas::{Partition, Replicas, Transaction};
 use crate::state::Node;
 
 /// Gives each write that starts a transaction a verification guard or an error.
 pub(super) async fn transaction(
     node: &Node,
+    replicas: &Replicas,
     header: &Header,
     request: &Request,
     frame: &[u8],
@@ -54,8 +55,8 @@ pub(super) async fn transaction(
     }
     let Some(transaction) = transaction.filter(|_| !unconfirmed.is_empty()) else { return };
     let names: Vec<_> = unconfirmed.iter().map(|(_, partition, _)| &partition.name).collect();
-    let results = match node.replicas.limits.admit_frame(frame.len()) {
-        Some(_share) => Box::pin(transaction.confirm(node, &names)).await,
+    let results = match replicas.limits.admit_frame(frame.len()) {
+        Some(_share) => Box::pin(transaction.confirm(replicas, &names)).await,
         None => vec![Err(Transaction::retry_later("too many requests are waiting")); names.len()],
     };
     for ((at, _, guard), result) in unconfirmed.into_iter().zip(results) {
