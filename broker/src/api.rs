@@ -32,7 +32,7 @@ use kafka_protocol::protocol::{Encodable, Request};
 
 use crate::net::{Disconnect, Header, Peer, Reply, ReplyBuilder};
 use crate::observe;
-use crate::state::{Mode, Node};
+use crate::state::{BrokerState, Mode};
 use crate::wire::{self, Reader};
 
 /// The supported version range of one API.
@@ -93,35 +93,35 @@ pub(crate) fn supports(key: ApiKey, version: i16) -> bool {
 
 /// Handles a request. Returns `None` if the client expects no response (`acks=0`).
 pub(crate) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
     observe::requested(header.key);
-    match (&node.mode, header.key) {
+    match (&state.mode, header.key) {
         (Mode::Cluster { cluster, replicas }, _) => {
-            let handle = Box::pin(clustered::handle(node, replicas, cluster, peer, header, frame));
+            let handle = Box::pin(clustered::handle(state, replicas, cluster, peer, header, frame));
             if let Some(reply) = handle.await? {
                 return Ok(Some(reply));
             }
         }
         (Mode::Standalone(own), ApiKey::Fetch) => {
-            return fetch::handle(node, &own.topics, peer, header, frame).await.map(Some);
+            return fetch::handle(state, &own.topics, peer, header, frame).await.map(Some);
         }
         (Mode::Standalone(own), ApiKey::Produce) => {
-            return produce::handle(node, &own.topics, header, frame).await;
+            return produce::handle(state, &own.topics, header, frame).await;
         }
         (Mode::Standalone(own), ApiKey::Metadata) => {
-            return metadata::handle(node, &own.topics, peer, header, frame).await.map(Some);
+            return metadata::handle(state, &own.topics, peer, header, frame).await.map(Some);
         }
         (Mode::Standalone(_), _) => {}
     }
     match header.key {
         ApiKey::ListOffsets => {
-            Box::pin(list_offsets::handle(node, peer, header, frame)).await.map(Some)
+            Box::pin(list_offsets::handle(state, peer, header, frame)).await.map(Some)
         }
-        ApiKey::ApiVersions => node.usage.busy(|| api_versions::handle(node, header)).map(Some),
+        ApiKey::ApiVersions => state.usage.busy(|| api_versions::handle(state, header)).map(Some),
         ApiKey::OffsetCommit
         | ApiKey::OffsetFetch
         | ApiKey::FindCoordinator
@@ -134,20 +134,20 @@ pub(crate) async fn handle(
         | ApiKey::DeleteGroups
         | ApiKey::ConsumerGroupHeartbeat
         | ApiKey::OffsetDelete => {
-            Box::pin(groups::handle(node, peer, header, frame)).await.map(Some)
+            Box::pin(groups::handle(state, peer, header, frame)).await.map(Some)
         }
         key => {
             let permits = match key {
-                ApiKey::InitProducerId => &node.permits.disk,
+                ApiKey::InitProducerId => &state.permits.disk,
                 ApiKey::CreateTopics
                 | ApiKey::DeleteTopics
                 | ApiKey::DeleteRecords
                 | ApiKey::CreatePartitions
                 | ApiKey::DescribeLogDirs
-                | ApiKey::IncrementalAlterConfigs => &node.permits.admin,
-                _ => &node.permits.request,
+                | ApiKey::IncrementalAlterConfigs => &state.permits.admin,
+                _ => &state.permits.request,
             };
-            let handle = || handle_blocking(node, peer, header, frame);
+            let handle = || handle_blocking(state, peer, header, frame);
             permits.run(handle).await.map(Some)
         }
     }
@@ -155,7 +155,7 @@ pub(crate) async fn handle(
 
 /// Handles a request that carries no records but may block on disk I/O.
 fn handle_blocking(
-    node: &Node,
+    state: &BrokerState,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
@@ -166,24 +166,24 @@ fn handle_blocking(
             typed(header, frame, |request| $module::handle($($argument,)* &request))
         };
     }
-    match (key, &node.mode) {
-        (ApiKey::OffsetForLeaderEpoch, _) => serve!(offset_for_leader_epoch, node),
-        (ApiKey::DescribeConfigs, _) => serve!(describe_configs, node),
-        (ApiKey::DescribeLogDirs, _) => serve!(describe_log_dirs, node),
-        (ApiKey::DescribeCluster, _) => serve!(describe_cluster, node, peer),
-        (ApiKey::CreateTopics, Mode::Standalone(own)) => serve!(create_topics, node, &own.topics),
+    match (key, &state.mode) {
+        (ApiKey::OffsetForLeaderEpoch, _) => serve!(offset_for_leader_epoch, state),
+        (ApiKey::DescribeConfigs, _) => serve!(describe_configs, state),
+        (ApiKey::DescribeLogDirs, _) => serve!(describe_log_dirs, state),
+        (ApiKey::DescribeCluster, _) => serve!(describe_cluster, state, peer),
+        (ApiKey::CreateTopics, Mode::Standalone(own)) => serve!(create_topics, state, &own.topics),
         (ApiKey::DeleteTopics, Mode::Standalone(own)) => {
-            serve!(delete_topics, node, &own.topics, version)
+            serve!(delete_topics, state, &own.topics, version)
         }
         (ApiKey::DeleteRecords, Mode::Standalone(own)) => serve!(delete_records, &own.topics),
         (ApiKey::InitProducerId, Mode::Standalone(own)) => {
             serve!(init_producer_id, &own.producer_ids)
         }
         (ApiKey::CreatePartitions, Mode::Standalone(own)) => {
-            serve!(create_partitions, node, &own.topics)
+            serve!(create_partitions, state, &own.topics)
         }
         (ApiKey::IncrementalAlterConfigs, Mode::Standalone(own)) => {
-            serve!(incremental_alter_configs, node, &own.topics)
+            serve!(incremental_alter_configs, state, &own.topics)
         }
         _ => Err(Disconnect::Unsupported { key: key as i16, version }),
     }

@@ -21,7 +21,7 @@ use crate::net::{Budget, bind};
 use crate::replicas::{ReplicaSettings, Replicas};
 use crate::server::Server;
 use crate::settings::{Settings, SettingsError, TieredSettings};
-use crate::state::{Mode, Node};
+use crate::state::{BrokerState, Mode};
 use crate::store::{
     ConfigFile, DiskError, OffsetsTopic, ProducerIds, Standalone, TopicConfigs, TopicError, Topics,
     inspect,
@@ -50,7 +50,7 @@ use crate::{observe, publisher};
 #[doc(alias = "BrokerServer")]
 #[derive(Debug)]
 pub struct Broker {
-    node: Arc<Node>,
+    state: Arc<BrokerState>,
     addr: SocketAddr,
     /// One per listener.
     servers: Vec<Server>,
@@ -122,33 +122,33 @@ impl Broker {
             membership = Some(observed.map_err(fail("join the cluster", Reason::Cluster))?);
         }
         let cluster = membership.as_ref().map(|it| Arc::clone(&it.cluster));
-        let node = Arc::new(block_in_place(|| Node::load(settings, cluster))?);
+        let state = Arc::new(block_in_place(|| BrokerState::load(settings, cluster))?);
         if let Some(endpoint) = &metrics {
-            endpoint.watch(&node);
+            endpoint.watch(&state);
         }
-        match &node.mode {
+        match &state.mode {
             Mode::Cluster { cluster, replicas } => {
                 let publisher =
-                    publisher::run(Arc::clone(&node), Arc::clone(cluster), Arc::clone(replicas));
+                    publisher::run(Arc::clone(&state), Arc::clone(cluster), Arc::clone(replicas));
                 if let Some(membership) = &mut membership {
-                    membership.join(node.manager.clone(), publisher);
+                    membership.join(state.manager.clone(), publisher);
                 }
             }
             Mode::Standalone(own) => {
-                node.start_maintenance().map_err(fail("start its cleaner", Reason::Threads))?;
-                own.resume_offsets(&node.groups, &node.permits.admin).await;
+                state.start_maintenance().map_err(fail("start its cleaner", Reason::Threads))?;
+                own.resume_offsets(&state.groups, &state.permits.admin).await;
             }
         }
-        let servers = sockets.into_iter().map(|socket| Server::start(socket, Arc::clone(&node)));
+        let servers = sockets.into_iter().map(|socket| Server::start(socket, Arc::clone(&state)));
         let servers: Vec<_> = servers.collect::<Result<_, _>>().map_err(socket_error("listen"))?;
-        Ok(Self { node, addr: servers[0].addr, servers, membership, metrics })
+        Ok(Self { state, addr: servers[0].addr, servers, membership, metrics })
     }
 
     /// Waits until the controller has unfenced the broker. A standalone broker is ready at once.
     ///
     /// Never completes if the broker has [`failed`](Self::failed) before that.
     pub async fn ready(&self) {
-        if let Some(cluster) = self.node.cluster() {
+        if let Some(cluster) = self.state.cluster() {
             cluster.reached(Phase::Running).await;
         }
     }
@@ -158,7 +158,7 @@ impl Broker {
     /// Either [every log directory is offline](Self::all_offline), or the broker cannot stay in its
     /// cluster. The caller should then [`stop`](Self::stop) it.
     pub async fn failed(&self) -> String {
-        let left = async { Some(self.node.cluster()?.failed().await) };
+        let left = async { Some(self.state.cluster()?.failed().await) };
         tokio::select! {
             () = self.all_offline() => "every log directory is offline".to_owned(),
             Some(reason) = left => reason,
@@ -180,14 +180,14 @@ impl Broker {
     /// Returns the cluster ID.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
-        &self.node.identity.cluster_id
+        &self.state.identity.cluster_id
     }
 
     /// Waits until every log directory is offline.
     ///
     /// The caller should then exit, as Kafka does, so that the broker does not appear healthy.
     pub async fn all_offline(&self) {
-        self.node.all_offline.notified().await;
+        self.state.all_offline.notified().await;
     }
 
     /// Closes all connections and logs and writes the clean-shutdown markers.
@@ -202,23 +202,23 @@ impl Broker {
         if let Some(membership) = &mut self.membership {
             membership.leave().await;
         }
-        if let Some(tiering) = &self.node.tiering {
+        if let Some(tiering) = &self.state.tiering {
             tiering.stop().await;
         }
         for server in self.servers {
             server.stop().await;
         }
-        let broker_epoch = match (self.membership, &self.node.mode) {
+        let broker_epoch = match (self.membership, &self.state.mode) {
             (Some(membership), Mode::Cluster { replicas, .. }) => {
                 membership.stop(replicas.stop()).await
             }
             _ => None,
         };
-        self.node.groups.stop().await;
+        self.state.groups.stop().await;
         block_in_place(|| drop(self.metrics));
         let stop = || {
-            self.node.cleaner.stop();
-            self.node.manager.stop(broker_epoch)
+            self.state.cleaner.stop();
+            self.state.manager.stop(broker_epoch)
         };
         let stopped =
             tokio::task::block_in_place(stop).map_err(fail("close the logs", Reason::Logs))?;
@@ -232,7 +232,7 @@ impl Broker {
     }
 }
 
-impl Node {
+impl BrokerState {
     fn load(mut settings: Settings, cluster: Option<Arc<Cluster>>) -> Result<Self, StartError> {
         #[cfg(feature = "tls")]
         let tls = match &settings.tls {

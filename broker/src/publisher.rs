@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use self::local_logs::{LocalLogs, Placements};
 use crate::cluster::{CallError, Cluster, Phase, check, wire_id};
 use crate::replicas::Replicas;
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// The longest time between checks for failed log directories.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,13 +28,13 @@ const MAX_PLACEMENTS: usize = 1000;
 
 #[doc(alias = "BrokerMetadataPublisher")]
 pub(crate) async fn run(
-    node: Arc<Node>,
+    broker: Arc<BrokerState>,
     cluster: Arc<Cluster>,
     replicas: Arc<Replicas>,
 ) -> anyhow::Result<()> {
     let mut metadata = cluster.metadata.clone();
     let at_startup = metadata.borrow().clone();
-    let mut logs = block_in_place(|| LocalLogs::new(Arc::clone(&node), replicas, &at_startup));
+    let mut logs = block_in_place(|| LocalLogs::new(Arc::clone(&broker), replicas, &at_startup));
     drop(at_startup);
     // A deposed controller can serve old metadata. An image with this registration is current.
     cluster.reached(Phase::Registered).await;
@@ -57,7 +57,7 @@ pub(crate) async fn run(
         }
         if !is_recovered && logs.placements.is_empty() {
             is_recovered = true;
-            node.start_maintenance().context("cannot start the cleaner")?;
+            broker.start_maintenance().context("cannot start the cleaner")?;
             cluster.advance(Phase::Recovered);
         }
         if !own.fenced {

@@ -17,7 +17,7 @@ use self::connection::serve;
 use crate::blocking::with_disk_handoff;
 use crate::net::{Disconnect, Stream};
 use crate::observe::Open;
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// The listening socket and its connections.
 #[derive(Debug)]
@@ -29,11 +29,11 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts accepting connections.
-    pub(crate) fn start(socket: TcpSocket, node: Arc<Node>) -> io::Result<Self> {
+    pub(crate) fn start(socket: TcpSocket, state: Arc<BrokerState>) -> io::Result<Self> {
         let listener = socket.listen(BACKLOG)?;
         let addr = listener.local_addr()?;
         let (stop, stopping) = watch::channel(false);
-        let accepting = tokio::spawn(accept(node, listener, stopping));
+        let accepting = tokio::spawn(accept(state, listener, stopping));
         Ok(Self { addr, stop, accepting })
     }
 
@@ -44,8 +44,12 @@ impl Server {
     }
 }
 
-async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Receiver<bool>) {
-    let max = usize::try_from(node.settings.max_connections).unwrap_or(usize::MAX);
+async fn accept(
+    state: Arc<BrokerState>,
+    listener: TcpListener,
+    mut stopping: watch::Receiver<bool>,
+) {
+    let max = usize::try_from(state.settings.max_connections).unwrap_or(usize::MAX);
     let slots = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
     let mut connections = JoinSet::new();
     loop {
@@ -67,10 +71,10 @@ async fn accept(node: Arc<Node>, listener: TcpListener, mut stopping: watch::Rec
             tracing::warn!(%peer, max, "connection limit reached");
             continue;
         };
-        let (node, stopping) = (Arc::clone(&node), stopping.clone());
+        let (state, stopping) = (Arc::clone(&state), stopping.clone());
         connections.spawn(async move {
             let open = Open::count();
-            match with_disk_handoff(run_connection(node, socket, stopping)).await {
+            match with_disk_handoff(run_connection(state, socket, stopping)).await {
                 Ok(()) | Err(Disconnect::Gone | Disconnect::Stopping) => {}
                 Err(reason) => {
                     let error = &reason as &dyn std::error::Error;
@@ -100,21 +104,21 @@ async fn drain_connections(mut connections: JoinSet<()>, limit: Duration) {
 }
 
 async fn run_connection(
-    node: Arc<Node>,
+    state: Arc<BrokerState>,
     socket: TcpStream,
     stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
     socket.set_nodelay(true).map_err(|source| Disconnect::Socket { source })?;
     #[cfg(feature = "tls")]
-    if let Some(acceptor) = &node.tls {
-        let limit = Duration::from_millis(node.settings.stall_ms);
+    if let Some(acceptor) = &state.tls {
+        let limit = Duration::from_millis(state.settings.stall_ms);
         let accepted = timeout(limit, acceptor.accept(socket)).await;
         let stream = accepted
             .map_err(|_elapsed| Disconnect::Stalled)?
             .map_err(|source| Disconnect::Tls { source })?;
-        return serve(node, stream, stopping).await;
+        return serve(state, stream, stopping).await;
     }
-    serve(node, Stream::Plain(socket), stopping).await
+    serve(state, Stream::Plain(socket), stopping).await
 }
 
 /// Length of the accept queue.

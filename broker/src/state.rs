@@ -21,7 +21,7 @@ const TICK_MS: u64 = 500;
 
 /// State shared by all connections.
 #[derive(Debug)]
-pub(crate) struct Node {
+pub(crate) struct BrokerState {
     pub(crate) settings: Settings,
     pub(crate) identity: Identity,
     pub(crate) mode: Mode,
@@ -49,7 +49,7 @@ pub(crate) enum Mode {
     Cluster { cluster: Arc<Cluster>, replicas: Arc<Replicas> },
 }
 
-impl Node {
+impl BrokerState {
     /// Returns the cluster, or `None` in standalone mode.
     pub(crate) const fn cluster(&self) -> Option<&Arc<Cluster>> {
         match &self.mode {

@@ -6,14 +6,14 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 
 use super::{SUPPORTED_APIS, codes, encode};
 use crate::net::{Disconnect, Header, Reply};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// Lists the APIs. An unsupported request version gets a version 0 response, so that the client can
 /// retry with a lower version.
-pub(super) fn handle(node: &Node, header: &Header) -> Result<Reply, Disconnect> {
+pub(super) fn handle(state: &BrokerState, header: &Header) -> Result<Reply, Disconnect> {
     let mut response = ApiVersionsResponse::default().with_api_keys(all());
     if super::supports(header.key, header.version) {
-        if let Some(cluster) = node.cluster() {
+        if let Some(cluster) = state.cluster() {
             super::clustered::extend_versions(cluster, header.version, &mut response);
         }
         return encode(header, header.version, &response.with_error_code(codes::NONE));

@@ -18,7 +18,7 @@ use super::{SupportedApi, decode, describe_producers, encode, served, typed};
 use crate::cluster::Cluster;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::replicas::Replicas;
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// The APIs that the broker itself serves only in cluster mode.
 const CLUSTER_APIS: &[SupportedApi] = &[
@@ -39,7 +39,7 @@ pub(super) fn supports(key: ApiKey, version: i16) -> bool {
 
 /// Handles a request, or returns `None` if its handler is shared with standalone mode.
 pub(super) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     replicas: &Replicas,
     cluster: &Arc<Cluster>,
     peer: &Peer<'_>,
@@ -50,17 +50,17 @@ pub(super) async fn handle(
     let view = || metadata::View { cluster, image: cluster.image(), local };
     let reply = match header.key {
         ApiKey::Metadata => {
-            let work = || typed(header, frame, |q| view().metadata(node, version, &q));
-            node.permits.request.run(work).await
+            let work = || typed(header, frame, |q| view().metadata(state, version, &q));
+            state.permits.request.run(work).await
         }
         ApiKey::DescribeCluster => typed(header, frame, |q| view().describe_cluster(&q)),
         ApiKey::FindCoordinator => {
             let work = || typed(header, frame, |q| coordinators::find(&view(), version, q));
-            node.permits.request.run(work).await
+            state.permits.request.run(work).await
         }
         ApiKey::DescribeProducers => {
             let work = || typed(header, frame, |q| describe_producers::handle(replicas, &q));
-            node.permits.admin.run(work).await
+            state.permits.admin.run(work).await
         }
         ApiKey::InitProducerId => {
             let request = decode(header, frame)?;

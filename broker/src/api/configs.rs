@@ -9,7 +9,7 @@ use kafka_protocol::messages::create_topics_response::CreatableTopicConfigs;
 use kafka_protocol::protocol::StrBytes;
 
 use crate::error::ApiError;
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::Topics;
 use crate::topic::Overrides;
 
@@ -66,8 +66,12 @@ impl ConfigEntry {
 }
 
 /// Returns a topic's effective config, sorted by key.
-pub(super) fn of_topic(node: &Node, topics: &Topics, overrides: &Overrides) -> Vec<ConfigEntry> {
-    entries(topics.defaults(), node.settings.min_in_sync_replicas, overrides)
+pub(super) fn of_topic(
+    state: &BrokerState,
+    topics: &Topics,
+    overrides: &Overrides,
+) -> Vec<ConfigEntry> {
+    entries(topics.defaults(), state.settings.min_in_sync_replicas, overrides)
 }
 
 pub(super) fn entries(
@@ -94,7 +98,7 @@ pub(super) fn entries(
 
 /// Returns the config entries for a `CreateTopics` response.
 pub(super) fn created(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     overrides: &Overrides,
 ) -> Vec<CreatableTopicConfigs> {
@@ -104,20 +108,20 @@ pub(super) fn created(
             .with_value(Some(StrBytes::from_string(described.value)))
             .with_config_source(described.source as i8)
     };
-    of_topic(node, topics, overrides).into_iter().map(of).collect()
+    of_topic(state, topics, overrides).into_iter().map(of).collect()
 }
 
 /// Checks that a resource name is this broker's ID, or empty for the cluster default.
-pub(super) fn check_broker(node: &Node, name: &str) -> Result<(), ApiError> {
-    if name.is_empty() || name == node.identity.node_id.to_string() {
+pub(super) fn check_broker(state: &BrokerState, name: &str) -> Result<(), ApiError> {
+    if name.is_empty() || name == state.identity.node_id.to_string() {
         return Ok(());
     }
     Err(ApiError::new(ResponseError::InvalidRequest, format!("unknown broker ID `{name}`")))
 }
 
 /// Returns the broker config, sorted by key.
-pub(super) fn of_broker(node: &Node) -> Vec<ConfigEntry> {
-    let settings = &node.settings;
+pub(super) fn of_broker(state: &BrokerState) -> Vec<ConfigEntry> {
+    let settings = &state.settings;
     let dirs: Vec<_> =
         settings.logs.log_dirs().iter().map(|dir| dir.to_string_lossy().into_owned()).collect();
     let described = |key: &'static str, kind, value| ConfigEntry {
@@ -133,7 +137,7 @@ pub(super) fn of_broker(node: &Node) -> Vec<ConfigEntry> {
         described("log.dirs", STRING, dirs.join(",")),
         described("max.connections", INT, settings.max_connections.to_string()),
         described("min.insync.replicas", INT, settings.min_in_sync_replicas.to_string()),
-        described("node.id", INT, node.identity.node_id.to_string()),
+        described("node.id", INT, state.identity.node_id.to_string()),
         described("num.partitions", INT, settings.partition_count.to_string()),
         described("queued.max.request.bytes", LONG, settings.max_in_flight_bytes.to_string()),
         described("socket.request.max.bytes", INT, settings.max_request_bytes.to_string()),
@@ -142,12 +146,12 @@ pub(super) fn of_broker(node: &Node) -> Vec<ConfigEntry> {
 
 /// Returns the items of a list config, or `None` if `key` is not a list.
 pub(super) fn list(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     overrides: &Overrides,
     key: &str,
 ) -> Option<Vec<String>> {
-    let described = of_topic(node, topics, overrides);
+    let described = of_topic(state, topics, overrides);
     let found =
         described.iter().find(|described| described.key == key && described.kind == LIST)?;
     let words = found.value.split(',').filter(|word| !word.is_empty());

@@ -7,17 +7,17 @@ use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 
 use super::codes;
 use crate::error::ApiError;
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::Topics;
 
 pub(super) fn handle(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     request: &CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let results = request.topics.iter().map(|topic| {
         let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
-        match grow(node, topics, topic, request.validate_only) {
+        match grow(state, topics, topic, request.validate_only) {
             Ok(()) => result.with_error_code(codes::NONE).with_error_message(None),
             Err(api_error) => {
                 result.with_error_code(api_error.code).with_error_message(api_error.text())
@@ -28,7 +28,7 @@ pub(super) fn handle(
 }
 
 fn grow(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     topic: &CreatePartitionsTopic,
     validate_only: bool,
@@ -38,7 +38,7 @@ fn grow(
     if let Some(assignments) = &topic.assignments {
         let added = usize::try_from(topic.count).unwrap_or(0).saturating_sub(present.logs.len());
         let mine = assignments.iter().all(
-            |assigned| matches!(&assigned.broker_ids[..], [id] if id.0 == node.identity.node_id),
+            |assigned| matches!(&assigned.broker_ids[..], [id] if id.0 == state.identity.node_id),
         );
         if assignments.len() != added || !mine {
             let message = "each new partition must have exactly one replica, on this broker";

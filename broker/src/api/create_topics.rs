@@ -9,12 +9,12 @@ use kafka_protocol::messages::{BrokerId, CreateTopicsRequest, CreateTopicsRespon
 
 use super::codes;
 use crate::error::ApiError;
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::Topics;
 use crate::topic::{NewTopic, Overrides};
 
 pub(super) fn handle(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     request: &CreateTopicsRequest,
 ) -> CreateTopicsResponse {
@@ -30,7 +30,7 @@ pub(super) fn handle(
         } else if twice {
             Err(ApiError::new(ResponseError::InvalidRequest, "duplicate topic name in the request"))
         } else {
-            create(node, topics, topic, request.validate_only)
+            create(state, topics, topic, request.validate_only)
         };
         created.unwrap_or_else(|api_error| {
             result(topic)
@@ -48,14 +48,14 @@ fn result(topic: &CreatableTopic) -> CreatableTopicResult {
 }
 
 fn create(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     topic: &CreatableTopic,
     validate_only: bool,
 ) -> Result<CreatableTopicResult, ApiError> {
     let new = NewTopic {
         name: topic.name.to_string(),
-        partition_count: partition_count(node, topic)?,
+        partition_count: partition_count(state, topic)?,
         overrides: overrides(topic),
     };
     let id = if validate_only {
@@ -71,17 +71,17 @@ fn create(
         .with_topic_id(id)
         .with_num_partitions(i32::try_from(new.partition_count).unwrap_or(i32::MAX))
         .with_replication_factor(1)
-        .with_configs(Some(super::configs::created(node, topics, &new.overrides))))
+        .with_configs(Some(super::configs::created(state, topics, &new.overrides))))
 }
 
-fn partition_count(node: &Node, topic: &CreatableTopic) -> Result<u32, ApiError> {
+fn partition_count(state: &BrokerState, topic: &CreatableTopic) -> Result<u32, ApiError> {
     if topic.assignments.is_empty() {
         if !matches!(topic.replication_factor, 1 | -1) {
             let message = "the replication factor must be 1: the cluster has one broker";
             return Err(ApiError::new(ResponseError::InvalidReplicationFactor, message));
         }
         return match topic.num_partitions {
-            -1 => Ok(node.settings.partition_count),
+            -1 => Ok(state.settings.partition_count),
             count => u32::try_from(count).map_err(|_negative| {
                 ApiError::new(
                     ResponseError::InvalidPartitions,
@@ -97,7 +97,7 @@ fn partition_count(node: &Node, topic: &CreatableTopic) -> Result<u32, ApiError>
         return refuse("partitions must be numbered consecutively from 0");
     }
     let mine =
-        |broker_ids: &[BrokerId]| matches!(broker_ids, [id] if id.0 == node.identity.node_id);
+        |broker_ids: &[BrokerId]| matches!(broker_ids, [id] if id.0 == state.identity.node_id);
     if !topic.assignments.iter().all(|assignment| mine(&assignment.broker_ids)) {
         return refuse("each partition must have exactly one replica, on this broker");
     }

@@ -15,7 +15,7 @@ use super::{codes, decode, encode};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::replicas::{Partition, Replicas, TopicRef};
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::Topics;
 use crate::topic::is_internal;
 
@@ -30,7 +30,7 @@ pub(super) fn handle(topics: &Topics, request: &DeleteRecordsRequest) -> DeleteR
 
 /// Deletes on the leader, and responds when every live follower has done the same.
 pub(super) async fn replicated(
-    node: &Node,
+    state: &BrokerState,
     replicas: &Replicas,
     peer: &Peer<'_>,
     header: &Header,
@@ -42,7 +42,7 @@ pub(super) async fn replicated(
     let deadline = deadline_after(if share.is_some() { request.timeout_ms } else { 0 });
     let delete_all =
         || targets(&request).map(|target| delete_on_leader(replicas, target)).collect();
-    let started: Vec<_> = node.permits.admin.run(delete_all).await;
+    let started: Vec<_> = state.permits.admin.run(delete_all).await;
     drop(frame);
     let mut results = Vec::new();
     for deletion in started {

@@ -11,11 +11,11 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::codes;
 use crate::error::ApiError;
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::Topics;
 
 pub(super) fn handle(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     version: i16,
     request: &DeleteTopicsRequest,
@@ -26,9 +26,9 @@ pub(super) fn handle(
         .map(|name| DeleteTopicState::default().with_name(Some(name.clone())));
     let wanted = request.topics.iter().cloned().chain(by_name);
     let results = wanted.map(|wanted| {
-        let (name, deleted) = match resolve(node, topics, version, &wanted) {
+        let (name, deleted) = match resolve(state, topics, version, &wanted) {
             Ok(name) => {
-                let deleted = topics.delete(&name).map(|id| node.groups.topic_deleted(&name, id));
+                let deleted = topics.delete(&name).map(|id| state.groups.topic_deleted(&name, id));
                 (Some(name), deleted.map_err(|error| ApiError::from(&error)))
             }
             Err(api_error) => {
@@ -49,12 +49,12 @@ pub(super) fn handle(
 }
 
 fn resolve(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     version: i16,
     wanted: &DeleteTopicState,
 ) -> Result<Arc<str>, ApiError> {
-    if !node.settings.delete_topics {
+    if !state.settings.delete_topics {
         // The specific error code exists since version 3.
         let error = if version < 3 {
             ResponseError::InvalidRequest

@@ -8,21 +8,21 @@ use kafka_protocol::protocol::StrBytes;
 use super::codes;
 use super::metadata::{CLUSTER_OPERATIONS, NO_OPERATIONS};
 use crate::net::Peer;
-use crate::state::Node;
+use crate::state::BrokerState;
 
 pub(super) fn handle(
-    node: &Node,
+    state: &BrokerState,
     peer: &Peer<'_>,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let (host, port) = node.advertised(peer.local);
-    let id = BrokerId(node.identity.node_id);
+    let (host, port) = state.advertised(peer.local);
+    let id = BrokerId(state.identity.node_id);
     let broker = DescribeClusterBroker::default()
         .with_broker_id(id)
         .with_host(StrBytes::from_string(host))
         .with_port(port)
         .with_rack(None);
-    respond(request, &node.identity.cluster_id, id, vec![broker])
+    respond(request, &state.identity.cluster_id, id, vec![broker])
 }
 
 pub(super) fn respond(

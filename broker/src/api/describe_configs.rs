@@ -13,9 +13,12 @@ use kafka_protocol::protocol::StrBytes;
 use super::codes;
 use super::configs::{self, ConfigEntry, Resource, Source};
 use crate::error::ApiError;
-use crate::state::{Mode, Node};
+use crate::state::{BrokerState, Mode};
 
-pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
+pub(super) fn handle(
+    state: &BrokerState,
+    request: &DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
     // Deduplicate resources to bound the response size.
     let mut seen = HashSet::new();
     let mut is_new = |resource: &&DescribeConfigsResource| {
@@ -26,7 +29,7 @@ pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeC
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match describe(node, resource) {
+        match describe(state, resource) {
             Ok(all) => result.with_error_code(codes::NONE).with_configs(shown(
                 all,
                 resource,
@@ -40,22 +43,25 @@ pub(super) fn handle(node: &Node, request: &DescribeConfigsRequest) -> DescribeC
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-fn describe(node: &Node, resource: &DescribeConfigsResource) -> Result<Vec<ConfigEntry>, ApiError> {
+fn describe(
+    state: &BrokerState,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<ConfigEntry>, ApiError> {
     let name = resource.resource_name.as_str();
     let Some(kind) = Resource::from_kafka(resource.resource_type) else {
         return Err(ApiError::new(ResponseError::InvalidRequest, "unsupported resource type"));
     };
-    match (&node.mode, kind) {
+    match (&state.mode, kind) {
         (Mode::Cluster { cluster, .. }, _) => {
-            super::clustered::describe_config(node, cluster, kind, name)
+            super::clustered::describe_config(state, cluster, kind, name)
         }
         (Mode::Standalone(own), Resource::Topic) => match own.topics.by_name(name) {
-            Some(_) => Ok(configs::of_topic(node, &own.topics, &own.topics.overrides(name))),
+            Some(_) => Ok(configs::of_topic(state, &own.topics, &own.topics.overrides(name))),
             None => Err(ResponseError::UnknownTopicOrPartition.into()),
         },
         (Mode::Standalone(_), Resource::Broker) => {
-            configs::check_broker(node, name)?;
-            Ok(configs::of_broker(node))
+            configs::check_broker(state, name)?;
+            Ok(configs::of_broker(state))
         }
     }
 }

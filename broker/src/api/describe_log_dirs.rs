@@ -13,17 +13,20 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, 
 use kafka_protocol::protocol::StrBytes;
 
 use super::codes;
-use crate::state::Node;
+use crate::state::BrokerState;
 
-pub(super) fn handle(node: &Node, request: &DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+pub(super) fn handle(
+    state: &BrokerState,
+    request: &DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
     let wanted = wanted(request);
-    let mut results: Vec<_> = node
+    let mut results: Vec<_> = state
         .manager
         .live_dirs()
         .iter()
-        .map(|dir| describe(node, dir, &wanted).with_error_code(codes::NONE))
+        .map(|dir| describe(state, dir, &wanted).with_error_code(codes::NONE))
         .collect();
-    for (dir, _reason) in node.manager.offline_dirs() {
+    for (dir, _reason) in state.manager.offline_dirs() {
         let result = DescribeLogDirsResult::default()
             .with_log_dir(text(&dir))
             .with_error_code(ResponseError::KafkaStorageError.code());
@@ -32,14 +35,14 @@ pub(super) fn handle(node: &Node, request: &DescribeLogDirsRequest) -> DescribeL
     DescribeLogDirsResponse::default().with_error_code(codes::NONE).with_results(results)
 }
 
-fn describe(node: &Node, dir: &Path, wanted: &Wanted<'_>) -> DescribeLogDirsResult {
+fn describe(state: &BrokerState, dir: &Path, wanted: &Wanted<'_>) -> DescribeLogDirsResult {
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    let mut partitions = node.manager.partitions();
+    let mut partitions = state.manager.partitions();
     partitions.sort();
     for partition in &partitions {
         let (topic, index) = (partition.topic(), partition.partition());
         if wanted.as_ref().is_none_or(|wanted| wanted.contains(&(topic, index)))
-            && let Ok(log) = node.manager.log(partition)
+            && let Ok(log) = state.manager.log(partition)
             && log.dir().path().parent() == Some(dir)
         {
             topics.entry(topic.to_owned()).or_default().push(partition_of(index, &log));

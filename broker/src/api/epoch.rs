@@ -7,7 +7,7 @@ use kafka_protocol::ResponseError;
 
 use crate::error::ApiError;
 use crate::replicas::TopicRef;
-use crate::state::{Mode, Node};
+use crate::state::{BrokerState, Mode};
 use crate::topic::leader_epoch;
 
 /// A log that may answer offset queries.
@@ -22,13 +22,13 @@ pub(super) struct Served<'a> {
 /// Runs `query` on a partition that this broker leads in the client's epoch. As in Kafka, a
 /// debugging client (replica ID -2) may also query a follower.
 pub(super) fn query<T>(
-    node: &Node,
+    state: &BrokerState,
     (topic, index): (&str, i32),
     known: i32,
     replica_id: i32,
     query: impl FnOnce(Served<'_>) -> Result<T, ApiError>,
 ) -> Result<T, ApiError> {
-    let replicas = match &node.mode {
+    let replicas = match &state.mode {
         Mode::Cluster { replicas, .. } => replicas,
         Mode::Standalone(own) => {
             let topic = own.topics.by_name(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;

@@ -22,7 +22,7 @@ use super::epoch;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::replicas::{FetchPartition, Found, diverging, visible_end};
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::Topics;
 use crate::tiered::Wanted;
 use crate::topic::Topic;
@@ -31,7 +31,7 @@ use crate::topic::Topic;
 ///
 /// A fetch of many partitions runs as blocking work so that it does not stall other connections.
 pub(super) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     peer: &Peer<'_>,
     header: &Header,
@@ -44,7 +44,7 @@ pub(super) async fn handle(
     }
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
     let deadline = Instant::now() + wait;
-    let job = Job::new(node, topics, peer, &request);
+    let job = Job::new(state, topics, peer, &request);
     loop {
         let waits: Vec<_> = job.logs().map(|log| log.changed(log.version())).collect();
         let attempt = || {
@@ -61,16 +61,16 @@ pub(super) async fn handle(
             })
         };
         let reply = if request.is_wide() {
-            node.permits.request.run(attempt).await
+            state.permits.request.run(attempt).await
         } else {
-            node.usage.busy(attempt)
+            state.usage.busy(attempt)
         };
         if let Some(reply) = reply {
             return Ok(reply);
         }
         tokio::select! {
             () = any_of(waits) => {}
-            () = peer.remote.finished.notified(), if node.tiering.is_some() => {}
+            () = peer.remote.finished.notified(), if state.tiering.is_some() => {}
             () = sleep_until(deadline) => {}
             reason = peer.gone() => return Err(reason),
         }
@@ -101,7 +101,7 @@ struct Reads {
 }
 
 struct Job<'a> {
-    node: &'a Node,
+    state: &'a BrokerState,
     peer: &'a Peer<'a>,
     request: &'a Request,
     /// One entry per topic, in request order.
@@ -112,7 +112,12 @@ struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    fn new(node: &'a Node, topics: &'a Topics, peer: &'a Peer<'a>, request: &'a Request) -> Self {
+    fn new(
+        state: &'a BrokerState,
+        topics: &'a Topics,
+        peer: &'a Peer<'a>,
+        request: &'a Request,
+    ) -> Self {
         let find = |topic: &request::FetchTopic| match &topic.key {
             TopicKey::Id(id) => topics.by_id(*id).ok_or(ResponseError::UnknownTopicId),
             TopicKey::Name(name) => {
@@ -125,12 +130,12 @@ impl<'a> Job<'a> {
             _ => Isolation::LogEnd,
         };
         Self {
-            node,
+            state,
             peer,
             request,
             topics: request.topics.iter().map(find).collect(),
             isolation,
-            max_bytes: at_least_0(request.max_bytes).min(node.settings.max_fetch_bytes),
+            max_bytes: at_least_0(request.max_bytes).min(state.settings.max_fetch_bytes),
             min_bytes: u64::from(at_least_0(request.min_bytes)),
         }
     }
@@ -210,7 +215,7 @@ impl<'a> Job<'a> {
             let used = (self.max_bytes - limit).max(u32::from(!is_first));
             let (client, response) = (self.request.client(), (used, self.max_bytes));
             let wanted = Wanted { topic_id: topic.id, log, at: requested, client, response };
-            self.peer.remote.fetch(self.node.tiering.as_ref(), wanted, ApiError::from(&error))
+            self.peer.remote.fetch(self.state.tiering.as_ref(), wanted, ApiError::from(&error))
         })
     }
 }

@@ -10,29 +10,30 @@ use kafka_protocol::protocol::StrBytes;
 use crate::error::ApiError;
 use crate::groups::text;
 use crate::net::Peer;
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::Standalone;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
 pub(super) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     standalone: &Standalone,
     peer: &Peer<'_>,
     version: i16,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let opened = open(node, standalone, request.key_type).await;
-    let (host, port) = node.advertised(peer.local);
+    let opened = open(state, standalone, request.key_type).await;
+    let (host, port) = state.advertised(peer.local);
     let own = Coordinator::default()
-        .with_node_id(BrokerId(node.identity.node_id))
+        .with_node_id(BrokerId(state.identity.node_id))
         .with_host(text(&host))
         .with_port(port);
     let keys = if version >= 4 { request.coordinator_keys } else { vec![request.key] };
-    let (mut entries, deadline) = (Vec::new(), node.groups.deadline());
+    let (mut entries, deadline) = (Vec::new(), state.groups.deadline());
     for key in keys {
-        let found = if opened.is_ok() { check(node, &key, deadline).await } else { opened.clone() };
+        let found =
+            if opened.is_ok() { check(state, &key, deadline).await } else { opened.clone() };
         entries.push(entry(key, found.map(|()| own.clone())));
     }
     respond(version, entries)
@@ -61,10 +62,10 @@ pub(super) fn respond(version: i16, mut entries: Vec<Coordinator>) -> FindCoordi
     }
 }
 
-async fn open(node: &Node, standalone: &Standalone, key_type: i8) -> Result<(), ApiError> {
+async fn open(state: &BrokerState, standalone: &Standalone, key_type: i8) -> Result<(), ApiError> {
     match key_type {
         GROUP => {
-            let opened = standalone.open_offsets(&node.groups, &node.permits.admin).await;
+            let opened = standalone.open_offsets(&state.groups, &state.permits.admin).await;
             opened.map_err(|reason| ApiError::new(ResponseError::CoordinatorNotAvailable, reason))
         }
         // librdkafka retries every error here except an authorization failure.
@@ -79,8 +80,8 @@ async fn open(node: &Node, standalone: &Standalone, key_type: i8) -> Result<(), 
     }
 }
 
-async fn check(node: &Node, group: &str, deadline: Instant) -> Result<(), ApiError> {
-    match node.groups.with(group, deadline, |_, _| Ok(())).await {
+async fn check(state: &BrokerState, group: &str, deadline: Instant) -> Result<(), ApiError> {
+    match state.groups.with(group, deadline, |_, _| Ok(())).await {
         Ok(()) | Err(ResponseError::CoordinatorLoadInProgress) => Ok(()),
         Err(error @ ResponseError::InvalidGroupId) => Err(error.into()),
         Err(_) => Err(ApiError::new(

@@ -13,23 +13,23 @@ use super::{codes, decode, encode, find_coordinator};
 use crate::cluster::java_brokers;
 use crate::groups::Outcome;
 use crate::net::{Disconnect, Header, Peer, Reply};
-use crate::state::{Mode, Node};
+use crate::state::{BrokerState, Mode};
 
 pub(super) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
-    let (groups, version) = (&node.groups, header.version);
+    let (groups, version) = (&state.groups, header.version);
     macro_rules! serve {
         ($handler:path, $($argument:expr),*) => {{
             let request = decode(header, frame)?;
             encode(header, version, &$handler($($argument,)* request).await)
         }};
     }
-    if let (ApiKey::FindCoordinator, Mode::Standalone(own)) = (header.key, &node.mode) {
-        return serve!(find_coordinator::handle, node, own, peer, version);
+    if let (ApiKey::FindCoordinator, Mode::Standalone(own)) = (header.key, &state.mode) {
+        return serve!(find_coordinator::handle, state, own, peer, version);
     }
     match header.key {
         ApiKey::JoinGroup => {
@@ -39,21 +39,21 @@ pub(super) async fn handle(
         ApiKey::SyncGroup => serve!(membership::sync, groups, peer),
         ApiKey::Heartbeat => serve!(membership::heartbeat, groups),
         ApiKey::LeaveGroup => serve!(membership::leave, groups, version),
-        ApiKey::OffsetCommit => serve!(offset_commit::handle, node),
-        ApiKey::OffsetFetch => serve!(offset_fetch::handle, node, version),
+        ApiKey::OffsetCommit => serve!(offset_commit::handle, state),
+        ApiKey::OffsetFetch => serve!(offset_fetch::handle, state, version),
         ApiKey::ListGroups => serve!(admin::list, groups),
         ApiKey::DescribeGroups => serve!(admin::describe, groups, version),
         ApiKey::DeleteGroups => serve!(admin::delete, groups),
-        ApiKey::OffsetDelete => serve!(admin::delete_offsets, node),
-        ApiKey::ConsumerGroupHeartbeat => encode(header, version, &reject_consumer_protocol(node)),
+        ApiKey::OffsetDelete => serve!(admin::delete_offsets, state),
+        ApiKey::ConsumerGroupHeartbeat => encode(header, version, &reject_consumer_protocol(state)),
         key => Err(Disconnect::Unsupported { key: key as i16, version }),
     }
 }
 
 /// Rejects a KIP-848 client. The API is advertised because librdkafka otherwise retries forever.
-fn reject_consumer_protocol(node: &Node) -> ConsumerGroupHeartbeatResponse {
+fn reject_consumer_protocol(state: &BrokerState) -> ConsumerGroupHeartbeatResponse {
     // A Java broker takes over the group, so the client only has to look it up again.
-    let error = match node.cluster() {
+    let error = match state.cluster() {
         Some(it) if java_brokers(&it.image()).next().is_some() => ResponseError::NotCoordinator,
         _ => ResponseError::UnsupportedVersion,
     };
@@ -67,8 +67,12 @@ fn code<T>(outcome: &Outcome<T>) -> i16 {
 }
 
 /// Returns the topic's ID if the partition exists.
-fn topic_id(node: &Node, topic: &str, partition: i32) -> Outcome<alluvium_record_format::Uuid> {
-    let id = match &node.mode {
+fn topic_id(
+    state: &BrokerState,
+    topic: &str,
+    partition: i32,
+) -> Outcome<alluvium_record_format::Uuid> {
+    let id = match &state.mode {
         Mode::Cluster { cluster, .. } => {
             cluster.image().topic(topic).and_then(|it| it.partition(partition).map(|_| it.id()))
         }

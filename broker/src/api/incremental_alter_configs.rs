@@ -12,12 +12,12 @@ use kafka_protocol::protocol::StrBytes;
 use super::codes;
 use super::configs::{self, Resource};
 use crate::error::ApiError;
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::Topics;
 use crate::topic::Overrides;
 
 pub(super) fn handle(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     request: &IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
@@ -25,7 +25,7 @@ pub(super) fn handle(
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match alter(node, topics, resource, request.validate_only) {
+        match alter(state, topics, resource, request.validate_only) {
             Ok(()) => response.with_error_code(codes::NONE),
             Err(api_error) => {
                 response.with_error_code(api_error.code).with_error_message(api_error.text())
@@ -36,7 +36,7 @@ pub(super) fn handle(
 }
 
 fn alter(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     resource: &AlterConfigsResource,
     validate_only: bool,
@@ -51,7 +51,7 @@ fn alter(
     }
     let mut overrides = topics.overrides(name);
     for change in &resource.configs {
-        apply(node, topics, &mut overrides, change)?;
+        apply(state, topics, &mut overrides, change)?;
     }
     topics.check_alter(name, &overrides).map_err(|error| ApiError::from(&error))?;
     if validate_only {
@@ -61,7 +61,7 @@ fn alter(
 }
 
 fn apply(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     overrides: &mut Overrides,
     change: &AlterableConfig,
@@ -76,7 +76,7 @@ fn apply(
             overrides.remove(key);
         }
         (APPEND | SUBTRACT, Some(value)) => {
-            let present = configs::list(node, topics, overrides, key);
+            let present = configs::list(state, topics, overrides, key);
             let Some(mut words) = present else {
                 let message = format!("`{key}` is not a list, so APPEND and SUBTRACT do not apply");
                 return Err(ApiError::new(ResponseError::InvalidConfig, message));

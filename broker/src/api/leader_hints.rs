@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use kafka_protocol::ResponseError;
 
 use crate::replicas::TopicRef;
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// Looks up the leaders for one response and collects their endpoints.
 pub(super) struct LeaderHints<'a> {
-    node: &'a Node,
+    state: &'a BrokerState,
     /// The address that the client connected to, which selects the listener.
     local: SocketAddr,
     pub(super) endpoints: BTreeMap<i32, Endpoint>,
@@ -24,8 +24,8 @@ pub(super) struct Endpoint {
 }
 
 impl<'a> LeaderHints<'a> {
-    pub(super) const fn new(node: &'a Node, local: SocketAddr) -> Self {
-        Self { node, local, endpoints: BTreeMap::new() }
+    pub(super) const fn new(state: &'a BrokerState, local: SocketAddr) -> Self {
+        Self { state, local, endpoints: BTreeMap::new() }
     }
 
     /// Returns the leader's ID and epoch if `code` tells the client that its metadata is stale.
@@ -37,7 +37,7 @@ impl<'a> LeaderHints<'a> {
     ) -> Option<(i32, i32)> {
         let stale = [ResponseError::NotLeaderOrFollower, ResponseError::FencedLeaderEpoch];
         stale.iter().find(|error| error.code() == code)?;
-        let cluster = self.node.cluster()?;
+        let cluster = self.state.cluster()?;
         let image = cluster.image();
         let partition = topic.in_image(&image)?.partition(index)?;
         let leader = partition.leader?;

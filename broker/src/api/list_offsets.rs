@@ -22,7 +22,7 @@ use super::fetch::MAX_WAIT;
 use super::{codes, decode, encode, schema_version};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::tiered::Tiering;
 use crate::topic::leader_epoch;
 
@@ -30,32 +30,32 @@ use crate::topic::leader_epoch;
 type Searched = Result<Option<FoundOffset>, ApiError>;
 
 pub(super) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
     let request: ListOffsetsRequest = decode(header, frame)?;
     let mut searched = HashMap::new();
-    if let Some(tiering) = &node.tiering {
+    if let Some(tiering) = &state.tiering {
         let limit = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
         let limit = limit.map_or(tiering.settings.lookup_timeout, Duration::from_millis);
-        let search = search_tiered(node, tiering, &request, &mut searched);
+        let search = search_tiered(state, tiering, &request, &mut searched);
         tokio::select! {
             _ = timeout(limit.min(MAX_WAIT), search) => {}
             reason = peer.gone() => return Err(reason),
         }
     }
     let respond = || {
-        encode(header, schema_version(header), &respond(node, header.version, &request, searched))
+        encode(header, schema_version(header), &respond(state, header.version, &request, searched))
     };
-    node.permits.request.run(respond).await
+    state.permits.request.run(respond).await
 }
 
 /// Searches the tiered partitions concurrently, without holding a permit or a leader's lock. Stores
 /// each result under the partition's position in the request.
 async fn search_tiered(
-    node: &Node,
+    state: &BrokerState,
     tiering: &Arc<Tiering>,
     request: &ListOffsetsRequest,
     searched: &mut HashMap<usize, Searched>,
@@ -67,7 +67,7 @@ async fn search_tiered(
         let tiered = |it: Served<'_>| {
             Ok(Tiering::affects(it.log, timestamp).then_some((it.topic_id, index)))
         };
-        let found = epoch::query(node, (&topic.name, index), -1, request.replica_id.0, tiered);
+        let found = epoch::query(state, (&topic.name, index), -1, request.replica_id.0, tiered);
         let Ok(Some(key)) = found else { continue };
         if keys.insert(key) {
             let tiering = Arc::clone(tiering);
@@ -82,7 +82,7 @@ async fn search_tiered(
 }
 
 fn respond(
-    node: &Node,
+    state: &BrokerState,
     version: i16,
     request: &ListOffsetsRequest,
     mut searched: HashMap<usize, Searched>,
@@ -93,7 +93,7 @@ fn respond(
         let partitions = topic.partitions.iter().zip(&mut searched).map(|(partition, searched)| {
             let name = (topic.name.as_str(), partition.partition_index);
             let found = epoch::query(
-                node,
+                state,
                 name,
                 partition.current_leader_epoch,
                 request.replica_id.0,

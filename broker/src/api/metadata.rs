@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::{codes, decode, encode};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::{TopicError, Topics};
 use crate::topic::{NewTopic, OFFSETS_TOPIC, Topic, leader_epoch};
 
@@ -30,30 +30,30 @@ pub(super) const NO_OPERATIONS: i32 = i32::MIN;
 /// Describes the requested topics. A request that creates a topic queues with the admin requests,
 /// so that its disk wait does not delay other Metadata requests.
 pub(super) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     peer: &Peer<'_>,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
     let respond = |request: &MetadataRequest| {
-        encode(header, header.version, &describe(node, topics, peer, header.version, request))
+        encode(header, header.version, &describe(state, topics, peer, header.version, request))
     };
     // A queued request keeps only its frame, because the decoded form can be much larger.
     let from_memory = || {
         let request = decode(header, &mut frame.clone())?;
-        (!creates_topic(node, topics, &request)).then(|| respond(&request)).transpose()
+        (!creates_topic(state, topics, &request)).then(|| respond(&request)).transpose()
     };
-    if let Some(reply) = node.permits.request.run(from_memory).await? {
+    if let Some(reply) = state.permits.request.run(from_memory).await? {
         return Ok(reply);
     }
-    node.permits.admin.run(|| respond(&decode(header, frame)?)).await
+    state.permits.admin.run(|| respond(&decode(header, frame)?)).await
 }
 
-fn creates_topic(node: &Node, topics: &Topics, request: &MetadataRequest) -> bool {
+fn creates_topic(state: &BrokerState, topics: &Topics, request: &MetadataRequest) -> bool {
     let mut names = request.topics.iter().flatten().filter_map(name_of);
     request.allow_auto_topic_creation
-        && node.settings.auto_create_topics
+        && state.settings.auto_create_topics
         && names.any(|name| topics.by_name(name).is_none())
 }
 
@@ -64,32 +64,32 @@ pub(super) fn name_of(topic: &MetadataRequestTopic) -> Option<&TopicName> {
 }
 
 fn describe(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     peer: &Peer<'_>,
     version: i16,
     request: &MetadataRequest,
 ) -> MetadataResponse {
-    let (host, port) = node.advertised(peer.local);
+    let (host, port) = state.advertised(peer.local);
     let broker = MetadataResponseBroker::default()
-        .with_node_id(BrokerId(node.identity.node_id))
+        .with_node_id(BrokerId(state.identity.node_id))
         .with_host(StrBytes::from_string(host))
         .with_port(port)
         .with_rack(None);
     let topics = match wanted(version, request) {
-        Wanted::All => topics.all().iter().map(|topic| found(node, topic)).collect(),
+        Wanted::All => topics.all().iter().map(|topic| found(state, topic)).collect(),
         Wanted::These(wanted) => deduplicate(wanted)
-            .map(|topic| look_up(node, topics, topic, request.allow_auto_topic_creation))
+            .map(|topic| look_up(state, topics, topic, request.allow_auto_topic_creation))
             .collect::<Vec<_>>(),
     };
-    respond(node, version, request, topics)
+    respond(state, version, request, topics)
         .with_controller_id(broker.node_id)
         .with_brokers(vec![broker])
 }
 
 /// Builds a response without its brokers.
 pub(super) fn respond(
-    node: &Node,
+    state: &BrokerState,
     version: i16,
     request: &MetadataRequest,
     mut topics: Vec<MetadataResponseTopic>,
@@ -109,7 +109,7 @@ pub(super) fn respond(
         NO_OPERATIONS
     };
     MetadataResponse::default()
-        .with_cluster_id(Some(StrBytes::from_string(node.identity.cluster_id.clone())))
+        .with_cluster_id(Some(StrBytes::from_string(state.identity.cluster_id.clone())))
         .with_topics(topics)
         .with_cluster_authorized_operations(cluster_operations)
 }
@@ -137,7 +137,7 @@ pub(super) fn deduplicate(
 }
 
 fn look_up(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     wanted: &MetadataRequestTopic,
     may_create: bool,
@@ -145,15 +145,15 @@ fn look_up(
     let Some(name) = name_of(wanted) else {
         let id = Uuid::from_bytes(wanted.topic_id.into_bytes());
         return match topics.by_id(id) {
-            Some(topic) => found(node, &topic),
+            Some(topic) => found(state, &topic),
             None => MetadataResponseTopic::default()
                 .with_name(None)
                 .with_topic_id(wanted.topic_id)
                 .with_error_code(ResponseError::UnknownTopicId.code()),
         };
     };
-    match find_or_create(node, topics, name.as_str(), may_create) {
-        Ok(topic) => found(node, &topic),
+    match find_or_create(state, topics, name.as_str(), may_create) {
+        Ok(topic) => found(state, &topic),
         Err(api_error) => MetadataResponseTopic::default()
             .with_name(Some(name.clone()))
             .with_error_code(api_error.code),
@@ -161,7 +161,7 @@ fn look_up(
 }
 
 fn find_or_create(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     name: &str,
     may_create: bool,
@@ -170,15 +170,15 @@ fn find_or_create(
         return Ok(topic);
     }
     let new = if name == OFFSETS_TOPIC {
-        node.settings.groups.offsets_topic()
+        state.settings.groups.offsets_topic()
     } else {
         NewTopic {
             name: name.to_owned(),
-            partition_count: node.settings.partition_count,
+            partition_count: state.settings.partition_count,
             ..NewTopic::default()
         }
     };
-    if !(may_create && node.settings.auto_create_topics) {
+    if !(may_create && state.settings.auto_create_topics) {
         return Err(match topics.check_new(&new) {
             Err(error @ TopicError::Name { .. }) => ApiError::from(&error),
             _ => ResponseError::UnknownTopicOrPartition.into(),
@@ -193,8 +193,8 @@ fn find_or_create(
     }
 }
 
-fn found(node: &Node, topic: &Topic) -> MetadataResponseTopic {
-    let id = BrokerId(node.identity.node_id);
+fn found(state: &BrokerState, topic: &Topic) -> MetadataResponseTopic {
+    let id = BrokerId(state.identity.node_id);
     let partition = |(index, log): (i32, Option<&alluvium_log_manager::Log>)| {
         let described = MetadataResponsePartition::default()
             .with_partition_index(index)

@@ -9,16 +9,16 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 use super::{codes, epoch};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 pub(super) fn handle(
-    node: &Node,
+    state: &BrokerState,
     request: &OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let name = (topic.topic.as_str(), partition.partition);
-            let found = epoch::query(node, name, partition.current_leader_epoch, -1, |served| {
+            let found = epoch::query(state, name, partition.current_leader_epoch, -1, |served| {
                 Ok(end_of(served.log, partition))
             });
             let (code, (epoch, end)) = match found {

@@ -20,7 +20,7 @@ use super::{codes, encode};
 use crate::error::{ApiError, chain};
 use crate::net::{Disconnect, Header, Reply};
 use crate::replicas::TopicRef;
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::store::Topics;
 use crate::topic::{Topic, is_internal, leader_epoch};
 use crate::wire::{Malformed, Reader};
@@ -30,25 +30,25 @@ use crate::wire::{Malformed, Reader};
 /// A request that may wait for the disk, or is large or compressed, runs as blocking work so that
 /// it does not stall other connections. Other requests avoid the thread handoff.
 pub(super) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     header: &Header,
     frame: &mut BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
     let request = Request::read(header, frame)?;
     if request.may_block(topics, frame) {
-        let append = || append_all(node, topics, header, &request, frame);
-        node.permits.disk.run(append).await
+        let append = || append_all(state, topics, header, &request, frame);
+        state.permits.disk.run(append).await
     } else if frame.len() > LARGE || request.is_compressed(frame) {
-        let append = || append_all(node, topics, header, &request, frame);
-        node.permits.append.run(append).await
+        let append = || append_all(state, topics, header, &request, frame);
+        state.permits.append.run(append).await
     } else {
-        node.usage.busy(|| append_all(node, topics, header, &request, frame))
+        state.usage.busy(|| append_all(state, topics, header, &request, frame))
     }
 }
 
 fn append_all(
-    node: &Node,
+    state: &BrokerState,
     topics: &Topics,
     header: &Header,
     request: &Request,
@@ -61,7 +61,7 @@ fn append_all(
         let mut results = Vec::with_capacity(data.partitions.len());
         for partition in &data.partitions {
             let records = partition.records.clone().and_then(|range| frame.get_mut(range));
-            let job = Job { node, topics, header, request, topic: topic.as_ref() };
+            let job = Job { state, topics, header, request, topic: topic.as_ref() };
             let result = job.append(data, partition.index, records.unwrap_or_default());
             if first_error == codes::NONE {
                 first_error = result.error_code;
@@ -185,7 +185,7 @@ impl TopicData {
 /// The request context of one append.
 #[derive(Clone, Copy)]
 struct Job<'a> {
-    node: &'a Node,
+    state: &'a BrokerState,
     topics: &'a Topics,
     header: &'a Header,
     request: &'a Request,
@@ -201,7 +201,7 @@ impl Job<'_> {
                 tracing::debug!(
                     topic = data.name,
                     index,
-                    node = self.node.identity.node_id,
+                    node = self.state.identity.node_id,
                     error = ?failure.api_error,
                     "append rejected"
                 );
@@ -222,7 +222,7 @@ impl Job<'_> {
             return Err(ApiError::new(ResponseError::InvalidTxnState, message));
         }
         check_topic(&topic.name)?;
-        let (topics, settings) = (self.topics, &self.node.settings);
+        let (topics, settings) = (self.topics, &self.state.settings);
         if self.request.acks == -1
             && topics.min_in_sync(&topic.name).unwrap_or(settings.min_in_sync_replicas) > 1
         {

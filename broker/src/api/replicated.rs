@@ -13,7 +13,7 @@ use super::{delete_records, fetch, write_txn_markers};
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::observe;
 use crate::replicas::Replicas;
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// Returns whether [`handle`] serves this API.
 pub(crate) const fn handles(key: ApiKey) -> bool {
@@ -22,7 +22,7 @@ pub(crate) const fn handles(key: ApiKey) -> bool {
 
 /// Handles a request. `session` is the connection's fetch session.
 pub(crate) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     replicas: &Replicas,
     peer: &Peer<'_>,
     header: &Header,
@@ -32,13 +32,13 @@ pub(crate) async fn handle(
     observe::requested(header.key);
     match header.key {
         ApiKey::Fetch => {
-            fetch::replicated::handle(node, replicas, peer, header, frame, session).await
+            fetch::replicated::handle(state, replicas, peer, header, frame, session).await
         }
         ApiKey::DeleteRecords => {
-            delete_records::replicated(node, replicas, peer, header, frame).await
+            delete_records::replicated(state, replicas, peer, header, frame).await
         }
         ApiKey::WriteTxnMarkers => {
-            write_txn_markers::handle(node, replicas, peer, header, frame).await
+            write_txn_markers::handle(state, replicas, peer, header, frame).await
         }
         key => Err(Disconnect::Unsupported { key: key as i16, version: header.version }),
     }

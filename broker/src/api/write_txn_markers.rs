@@ -14,7 +14,7 @@ use super::codes;
 use crate::error::{ApiError, chain};
 use crate::net::{Disconnect, Frame, Header, Peer, Reply, ReplyBuilder};
 use crate::replicas::{Commit, Replicas, TopicRef};
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::wire::{Malformed, Reader, Writer};
 
 /// The appends by producer ID and topic. The coordinator expects one result per producer.
@@ -22,7 +22,7 @@ type Appends = BTreeMap<i64, BTreeMap<String, Vec<(i32, Result<Commit, ApiError>
 
 /// Appends the markers and responds when they are committed.
 pub(super) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     replicas: &Replicas,
     peer: &Peer<'_>,
     header: &Header,
@@ -34,14 +34,14 @@ pub(super) async fn handle(
         for (topic, indexes) in &marker.topics {
             let results = topics.entry((*topic).to_owned()).or_default();
             for &index in indexes {
-                results.push((index, node.usage.busy(|| marker.append(replicas, topic, index))));
+                results.push((index, state.usage.busy(|| marker.append(replicas, topic, index))));
                 tokio::task::consume_budget().await;
             }
             count += indexes.len();
         }
     }
     let share = replicas.limits.admit_wait(count.max(frame.bytes.len() / 64));
-    frame.release(&node.budget);
+    frame.release(&state.budget);
     let wait = share.as_ref().map(|_| replicas.settings.request_timeout).unwrap_or_default();
     tokio::select! {
         reply = respond(header, appends, Instant::now() + wait) => Ok(reply),

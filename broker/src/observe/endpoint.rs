@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::recorder::Attached;
 use super::{IDLE, partitions};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// The interval at which process-wide gauges are copied to the exporter.
 const TICK: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub(crate) struct Endpoint {
 #[derive(Debug)]
 struct Sampler {
     exporter: Attached,
-    node: OnceLock<Weak<Node>>,
+    state: OnceLock<Weak<BrokerState>>,
     stop: Notify,
 }
 
@@ -65,7 +65,7 @@ impl Endpoint {
         let exporter = Attached::new(recorder);
         super::describe();
 
-        let sampler = Arc::new(Sampler { exporter, node: OnceLock::new(), stop: Notify::new() });
+        let sampler = Arc::new(Sampler { exporter, state: OnceLock::new(), stop: Notify::new() });
         let shared = Arc::clone(&sampler);
         let serve = move || runtime.block_on(shared.run(tick));
         let thread = thread::Builder::new().name("metrics".into()).spawn(serve)?;
@@ -73,10 +73,10 @@ impl Endpoint {
         Ok(Self { addr, sampler, thread: Some(thread) })
     }
 
-    /// Starts sampling the loaded node.
-    pub(crate) fn watch(&self, node: &Arc<Node>) {
-        self.sampler.node.get_or_init(|| Arc::downgrade(node));
-        self.sampler.sample_node();
+    /// Starts sampling the loaded broker.
+    pub(crate) fn watch(&self, state: &Arc<BrokerState>) {
+        self.sampler.state.get_or_init(|| Arc::downgrade(state));
+        self.sampler.sample_state();
         self.sampler.exporter.copy_gauges();
     }
 }
@@ -99,15 +99,15 @@ impl Sampler {
                     return;
                 }
             }
-            self.sample_node();
+            self.sample_state();
         }
     }
 
-    fn sample_node(&self) {
-        let Some(node) = self.node.get().and_then(Weak::upgrade) else { return };
-        gauge!(IDLE).set(node.usage.idle_since_last());
-        if node.settings.partition_metrics {
-            self.exporter.record(|| partitions::sample(&node.manager));
+    fn sample_state(&self) {
+        let Some(state) = self.state.get().and_then(Weak::upgrade) else { return };
+        gauge!(IDLE).set(state.usage.idle_since_last());
+        if state.settings.partition_metrics {
+            self.exporter.record(|| partitions::sample(&state.manager));
         }
     }
 }

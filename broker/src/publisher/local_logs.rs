@@ -16,7 +16,7 @@ use crate::cluster::plan::{self, Fate, Local};
 use crate::cluster::{Defaults, Metadata, live_dirs};
 use crate::error::chain;
 use crate::replicas::{Hosted, Replicas};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// The time after which a pass stops creating logs, so that the leader changes in
 /// newer metadata do not wait for a large topic.
@@ -29,7 +29,7 @@ pub(super) type Placements = BTreeMap<(Uuid, i32), Uuid>;
 
 #[derive(Debug)]
 pub(super) struct LocalLogs {
-    node: Arc<Node>,
+    broker: Arc<BrokerState>,
     replicas: Arc<Replicas>,
     node_id: i32,
     image: Arc<MetadataImage>,
@@ -47,11 +47,15 @@ pub(super) struct LocalLogs {
 
 impl LocalLogs {
     /// Reads the topic id of every loaded log.
-    pub(super) fn new(node: Arc<Node>, replicas: Arc<Replicas>, at_startup: &Metadata) -> Self {
+    pub(super) fn new(
+        broker: Arc<BrokerState>,
+        replicas: Arc<Replicas>,
+        at_startup: &Metadata,
+    ) -> Self {
         let (mut logs, mut unidentified) = (HashMap::new(), HashMap::new());
-        let (node_id, image) = (node.identity.node_id, Arc::default());
-        for name in node.manager.partitions() {
-            let Ok(log) = node.manager.log(&name) else { continue };
+        let (node_id, image) = (broker.identity.node_id, Arc::default());
+        for name in broker.manager.partitions() {
+            let Ok(log) = broker.manager.log(&name) else { continue };
             match PartitionMetadata::read(&Io::new(), &log.dir().path()) {
                 Ok(file) => {
                     let topic_id = file.map(|it| it.topic_id);
@@ -64,13 +68,13 @@ impl LocalLogs {
             }
         }
         Self {
-            defaults: Defaults::new(&node.settings, &image, node_id),
+            defaults: Defaults::new(&broker.settings, &image, node_id),
             pending: logs.keys().cloned().collect(),
             configs: HashMap::new(),
             offline_dirs: 0,
             offsets: Offsets::default(),
             placements: Placements::new(),
-            node,
+            broker,
             replicas,
             node_id,
             image,
@@ -83,7 +87,7 @@ impl LocalLogs {
     pub(super) fn matches(&self, image: &Arc<MetadataImage>) -> bool {
         self.pending.is_empty()
             && Arc::ptr_eq(&self.image, image)
-            && self.offline_dirs == self.node.manager.offline_dirs().len()
+            && self.offline_dirs == self.broker.manager.offline_dirs().len()
     }
 
     /// Applies all state changes, and as much disk work as fits in one pass.
@@ -120,19 +124,20 @@ impl LocalLogs {
         if !created.is_empty() {
             self.update_replicas(image, &created);
         }
-        self.offsets.apply(&self.node, &self.replicas, image);
+        self.offsets.apply(&self.broker, &self.replicas, image);
     }
 
     fn update_replicas(&self, image: &MetadataImage, changed: &[Hosted]) {
         self.replicas.apply(image, changed);
-        if let Some(tiering) = &self.node.tiering {
+        if let Some(tiering) = &self.broker.tiering {
             let replicas = changed.iter().filter_map(|it| self.replicas.partition(&it.partition));
             replicas.for_each(|replica| tiering.update(image, replica));
         }
     }
 
     fn stop_replica(&self, name: &TopicPartition) {
-        if let (Some(tiering), Some(replica)) = (&self.node.tiering, self.replicas.partition(name))
+        if let (Some(tiering), Some(replica)) =
+            (&self.broker.tiering, self.replicas.partition(name))
         {
             tiering.remove(&replica);
         }
@@ -150,13 +155,13 @@ impl LocalLogs {
             }
         }
         if configs::dynamic(image, self.node_id) != self.defaults.dynamic {
-            self.defaults = Defaults::new(&self.node.settings, image, self.node_id);
+            self.defaults = Defaults::new(&self.broker.settings, image, self.node_id);
             let keys: Vec<_> = self.defaults.dynamic.keys().collect();
             tracing::info!(?keys, "dynamic broker configs changed; only topic defaults apply");
             self.configs.clear();
             self.pending.extend(self.logs.keys().cloned());
         }
-        let offline_dirs = self.node.manager.offline_dirs().len();
+        let offline_dirs = self.broker.manager.offline_dirs().len();
         if std::mem::replace(&mut self.offline_dirs, offline_dirs) != offline_dirs {
             self.pending.extend(self.logs.keys().cloned());
         }
@@ -169,7 +174,7 @@ impl LocalLogs {
         for partition in partitions {
             self.logs.remove(partition);
         }
-        if let Err(error) = self.node.manager.delete_all(partitions.iter().copied()) {
+        if let Err(error) = self.broker.manager.delete_all(partitions.iter().copied()) {
             tracing::error!(error = chain(&error), "cannot delete a log");
         }
     }
@@ -178,7 +183,7 @@ impl LocalLogs {
         for partition in partitions {
             self.logs.remove(partition);
         }
-        if let Err(error) = self.node.manager.set_aside_all(partitions.iter().copied()) {
+        if let Err(error) = self.broker.manager.set_aside_all(partitions.iter().copied()) {
             tracing::error!(error = chain(&error), "cannot set a stray log aside");
         }
     }
@@ -218,7 +223,7 @@ impl LocalLogs {
             if let Some(reason) = &config.invalid {
                 tracing::error!(topic, "retention and compaction are suspended: {reason}");
             }
-            self.node.manager.set_topic_config(topic, config.log.clone());
+            self.broker.manager.set_topic_config(topic, config.log.clone());
             config
         });
         config.clone()
@@ -231,7 +236,7 @@ impl LocalLogs {
         topic_id: Uuid,
         state: &PartitionImage,
     ) -> Result<(Log, Option<Uuid>), ManagerError> {
-        let manager = &self.node.manager;
+        let manager = &self.broker.manager;
         if !self.logs.contains_key(name) {
             let (new, dir) =
                 (NewLog::new().topic_id(topic_id), plan::directory(state, self.node_id));

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::cluster::java_brokers;
 use crate::groups::{OffsetsLog, Outcome};
 use crate::replicas::{Partition, Replicas};
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::topic::OFFSETS_TOPIC;
 
 /// One wait for the high watermark. It is repeated, because a late commit must still be applied.
@@ -32,31 +32,36 @@ pub(super) struct Offsets {
 
 impl Offsets {
     /// Loads and unloads partitions. The data plane must already have received `image`.
-    pub(super) fn apply(&mut self, node: &Node, replicas: &Replicas, image: &Arc<MetadataImage>) {
+    pub(super) fn apply(
+        &mut self,
+        broker: &BrokerState,
+        replicas: &Replicas,
+        image: &Arc<MetadataImage>,
+    ) {
         let mut previous = std::mem::take(&mut self.loaded);
         if let (Some(topic), None) = (image.topic(OFFSETS_TOPIC), java_brokers(image).next()) {
             let count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
-            let led = topic.partitions().filter(|it| it.1.leader == Some(node.identity.node_id));
+            let led = topic.partitions().filter(|it| it.1.leader == Some(broker.identity.node_id));
             for (index, state) in led {
-                let Some(log) = ReplicatedLog::find(node, replicas, index, state.leader_epoch)
+                let Some(log) = ReplicatedLog::find(broker, replicas, index, state.leader_epoch)
                 else {
                     continue;
                 };
                 let term = (topic.id(), count, state.leader_epoch);
                 if previous.remove(&index) != Some(term) {
-                    node.groups.load(index, count, log);
+                    broker.groups.load(index, count, log);
                 }
                 self.loaded.insert(index, term);
             }
         }
         for index in previous.into_keys() {
-            node.groups.unload(index);
+            broker.groups.unload(index);
         }
         // After loading, because a reload discards queued deletions.
         let Some(old) = self.image.replace(Arc::clone(image)) else { return };
         for id in image.changed_topics(&old) {
             if let (Some(deleted), None) = (old.topic_by_id(id), image.topic_by_id(id)) {
-                node.groups.topic_deleted(deleted.name(), id);
+                broker.groups.topic_deleted(deleted.name(), id);
             }
         }
     }
@@ -69,10 +74,15 @@ struct ReplicatedLog {
 }
 
 impl ReplicatedLog {
-    fn find(node: &Node, replicas: &Replicas, index: i32, epoch: LeaderEpoch) -> Option<Self> {
+    fn find(
+        broker: &BrokerState,
+        replicas: &Replicas,
+        index: i32,
+        epoch: LeaderEpoch,
+    ) -> Option<Self> {
         let name = TopicPartition::new(OFFSETS_TOPIC, index);
         let partition = replicas.partition(&name)?;
-        Some(Self { partition, log: node.manager.log(&name).ok()?, epoch })
+        Some(Self { partition, log: broker.manager.log(&name).ok()?, epoch })
     }
 }
 

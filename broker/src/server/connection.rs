@@ -14,7 +14,7 @@ use crate::api::replicated::{self, PendingProduce, Session};
 use crate::net::{
     Disconnect, Frame, FrameReader, Header, Peer, Readers, Reply, Reservation, Stream, Timeouts,
 };
-use crate::state::{Mode, Node};
+use crate::state::{BrokerState, Mode};
 use crate::tiered::RemoteReads;
 use crate::{api, observe};
 
@@ -27,29 +27,29 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves a connection until either side closes it.
 pub(super) async fn serve(
-    node: Arc<Node>,
+    state: Arc<BrokerState>,
     mut stream: Stream,
     stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
-    let result = serve_requests(node, &mut stream, stopping).await;
+    let result = serve_requests(state, &mut stream, stopping).await;
     // Sends the TLS `close_notify`. The client may be gone, so a failure is harmless.
     timeout(CLOSE_TIMEOUT, stream.shutdown()).await.ok();
     result
 }
 
 async fn serve_requests(
-    node: Arc<Node>,
+    state: Arc<BrokerState>,
     stream: &mut Stream,
     stopping: watch::Receiver<bool>,
 ) -> Result<(), Disconnect> {
     let local = stream.socket().local_addr().map_err(|source| Disconnect::Socket { source })?;
     let (mut reader, mut sender) = (FrameReader::default(), SocketSender::new());
-    let (readers, remote) = (&Readers::new(node.settings.read_ahead), &RemoteReads::default());
+    let (readers, remote) = (&Readers::new(state.settings.read_ahead), &RemoteReads::default());
     let timeouts = Timeouts {
-        idle: Duration::from_millis(node.settings.max_idle_ms),
-        stall: Duration::from_millis(node.settings.stall_ms),
+        idle: Duration::from_millis(state.settings.max_idle_ms),
+        stall: Duration::from_millis(state.settings.stall_ms),
     };
-    let max_bytes = node.settings.max_request_bytes;
+    let max_bytes = state.settings.max_request_bytes;
     let mut turn_bytes = 0_usize;
     let (mut pipeline, mut session) = (Pipeline::default(), None);
     let mut stop = stopping.clone();
@@ -59,22 +59,22 @@ async fn serve_requests(
                 biased;
                 () = pipeline.settle_first() => {}
                 _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
-                begun = reader.begins(stream), if pipeline.has_room(&node) => {
+                begun = reader.begins(stream), if pipeline.has_room(&state) => {
                     begun?;
                     break;
                 }
             }
-            send(stream, &mut sender, pipeline.take_settled(&node, local).await?, timeouts.stall)
+            send(stream, &mut sender, pipeline.take_settled(&state, local).await?, timeouts.stall)
                 .await?;
         }
         let next = tokio::select! {
-            next = reader.read(stream, &node.budget, max_bytes, &timeouts) => next?,
+            next = reader.read(stream, &state.budget, max_bytes, &timeouts) => next?,
             _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
         };
         let Some(frame) = next else { break };
         turn_bytes = turn_bytes.saturating_add(frame.bytes.len());
         let header = Header::parse(&frame.bytes, api::supports)?;
-        while let Mode::Cluster { replicas, .. } = &node.mode
+        while let Mode::Cluster { replicas, .. } = &state.mode
             && header.key != ApiKey::Produce
             && !pipeline.is_empty()
         {
@@ -85,12 +85,12 @@ async fn serve_requests(
                 () = pipeline.settle_first() => {}
                 _ = stop.wait_for(|stopping| *stopping) => return Ok(()),
             }
-            send(stream, &mut sender, pipeline.take_settled(&node, local).await?, timeouts.stall)
+            send(stream, &mut sender, pipeline.take_settled(&state, local).await?, timeouts.stall)
                 .await?;
         }
         let peer = Peer { stream, local, stopping: stopping.clone(), readers, remote };
         let (reply, share) =
-            dispatch(&node, &peer, &header, frame, &mut pipeline, &mut session).await?;
+            dispatch(&state, &peer, &header, frame, &mut pipeline, &mut session).await?;
         if let Some(reply) = reply {
             send(stream, &mut sender, reply, timeouts.stall).await?;
         }
@@ -106,28 +106,28 @@ async fn serve_requests(
 
 /// Handles a request. Returns the response to send now, and any reservation that it still holds.
 async fn dispatch(
-    node: &Node,
+    state: &BrokerState,
     peer: &Peer<'_>,
     header: &Header,
     mut frame: Frame,
     pipeline: &mut Pipeline,
     session: &mut Option<Session>,
 ) -> Result<(Option<Reply>, Option<Reservation>), Disconnect> {
-    match &node.mode {
+    match &state.mode {
         Mode::Cluster { cluster, .. } if cluster.has_failed() => Err(Disconnect::Stopping),
         Mode::Cluster { replicas, .. } if header.key == ApiKey::Produce => {
             observe::requested(header.key);
-            pipeline.push(PendingProduce::start(node, replicas, header, &mut frame.bytes).await?);
-            frame.release(&node.budget);
+            pipeline.push(PendingProduce::start(state, replicas, header, &mut frame.bytes).await?);
+            frame.release(&state.budget);
             Ok((None, None))
         }
         Mode::Cluster { replicas, .. } if replicated::handles(header.key) => Ok((
-            Some(replicated::handle(node, replicas, peer, header, frame, session).await?),
+            Some(replicated::handle(state, replicas, peer, header, frame, session).await?),
             None,
         )),
         _ => {
-            let reply = api::handle(node, peer, header, &mut frame.bytes).await?;
-            node.budget.recycle(frame.bytes);
+            let reply = api::handle(state, peer, header, &mut frame.bytes).await?;
+            state.budget.recycle(frame.bytes);
             Ok((reply, Some(frame.share)))
         }
     }

@@ -12,7 +12,7 @@ use alluvium_zerocopy_net::Response;
 use crate::api::replicated::PendingProduce;
 use crate::cluster::java_brokers;
 use crate::net::{Disconnect, Reply};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// Waiting requests per connection. An idempotent producer sends at most five per partition.
 const MAX_DEPTH: usize = 64;
@@ -30,10 +30,10 @@ impl Pipeline {
     }
 
     /// Returns whether the connection may append another request before the earlier ones commit.
-    pub(super) fn has_room(&self, node: &Node) -> bool {
+    pub(super) fn has_room(&self, state: &BrokerState) -> bool {
         // A restarted Java broker deduplicates only a producer's last batch, so it must not
         // replicate several that the producer may still retry.
-        node.cluster().is_some_and(|it| java_brokers(&it.image()).next().is_none())
+        state.cluster().is_some_and(|it| java_brokers(&it.image()).next().is_none())
             && self.0.len() < MAX_DEPTH
             && !self.0.back().is_some_and(PendingProduce::is_over_quota)
     }
@@ -49,7 +49,7 @@ impl Pipeline {
     /// Removes the leading requests that can be answered, and returns their responses as one write.
     pub(super) async fn take_settled(
         &mut self,
-        node: &Node,
+        state: &BrokerState,
         local: SocketAddr,
     ) -> Result<Reply, Disconnect> {
         let mut responses = Response::new();
@@ -60,7 +60,7 @@ impl Pipeline {
                 () = ready(()) => return Ok(Reply(responses)),
             }
             if let Some(settled) = self.0.pop_front() {
-                responses.push_bytes(settled.respond(node, local)?);
+                responses.push_bytes(settled.respond(state, local)?);
             }
         }
     }

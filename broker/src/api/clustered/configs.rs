@@ -13,7 +13,7 @@ use crate::api::{decode, encode};
 use crate::cluster::{Cluster, Defaults, check_dynamic};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Reply};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// Kafka's `ConfigType` ID for a key whose type the broker does not know.
 const UNKNOWN_TYPE: i8 = 0;
@@ -21,7 +21,7 @@ const UNKNOWN_TYPE: i8 = 0;
 const DELETE: i8 = 1;
 
 pub(in crate::api) fn describe(
-    node: &Node,
+    state: &BrokerState,
     cluster: &Cluster,
     resource: Resource,
     name: &str,
@@ -30,7 +30,7 @@ pub(in crate::api) fn describe(
     match resource {
         Resource::Topic => {
             image.topic(name).ok_or(ResponseError::UnknownTopicOrPartition)?;
-            let defaults = Defaults::new(&node.settings, &image, cluster.node_id);
+            let defaults = Defaults::new(&state.settings, &image, cluster.node_id);
             all = configs::entries(&defaults.log(), defaults.min_in_sync, &Configs::new());
             overlay(&mut all, image.topic_configs(name), Source::Topic);
         }
@@ -38,8 +38,8 @@ pub(in crate::api) fn describe(
             overlay(&mut all, image.cluster_configs(), Source::DynamicCluster);
         }
         Resource::Broker => {
-            configs::check_broker(node, name)?;
-            all = configs::of_broker(node);
+            configs::check_broker(state, name)?;
+            all = configs::of_broker(state);
             overlay(&mut all, image.cluster_configs(), Source::DynamicCluster);
             overlay(&mut all, image.broker_configs(cluster.node_id), Source::DynamicBroker);
         }

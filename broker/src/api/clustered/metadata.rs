@@ -21,7 +21,7 @@ use crate::api::describe_cluster;
 use crate::api::metadata::{Wanted, deduplicate, name_of, respond, wanted};
 use crate::cluster::plan::has_online_dir;
 use crate::cluster::{Cluster, INTERNAL_TOPICS};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// The cluster as the clients of one listener see it.
 pub(super) struct View<'a> {
@@ -33,11 +33,11 @@ pub(super) struct View<'a> {
 impl View<'_> {
     pub(super) fn metadata(
         &self,
-        node: &Node,
+        state: &BrokerState,
         version: i16,
         request: &MetadataRequest,
     ) -> MetadataResponse {
-        let may_create = request.allow_auto_topic_creation && node.settings.auto_create_topics;
+        let may_create = request.allow_auto_topic_creation && state.settings.auto_create_topics;
         let topics = match wanted(version, request) {
             Wanted::All => self.image.topics().map(|topic| self.topic(topic)).collect(),
             Wanted::These(all) => deduplicate(all).map(|it| self.look_up(it, may_create)).collect(),
@@ -49,7 +49,7 @@ impl View<'_> {
                 .with_port(endpoint.port.into())
                 .with_rack(broker.rack.clone().map(Into::into))
         });
-        respond(node, version, request, topics)
+        respond(state, version, request, topics)
             .with_brokers(brokers.collect())
             .with_controller_id(self.admin_broker())
     }

@@ -14,7 +14,7 @@ use crate::api::replicated::deadline_after;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
 use crate::replicas::{Changes, Found, Read, Replicas};
-use crate::state::Node;
+use crate::state::BrokerState;
 use crate::tiered::Wanted;
 
 /// How long a follower's fetch waits for records once it has new offsets to deliver. Responding at
@@ -23,7 +23,7 @@ const OFFSETS_LINGER: Duration = Duration::from_millis(10);
 
 /// Reads the partitions that changed, waiting up to `max_wait_ms` for `min_bytes` of data.
 pub(crate) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     replicas: &Replicas,
     peer: &Peer<'_>,
     header: &Header,
@@ -31,7 +31,7 @@ pub(crate) async fn handle(
     cached: &mut Option<Session>,
 ) -> Result<Reply, Disconnect> {
     let mut request = Request::read(header, &frame.bytes)?;
-    frame.release(&node.budget);
+    frame.release(&state.budget);
     let mut session = match session_for(replicas, &request, cached) {
         Ok(session) => session,
         Err(error) => return Ok(response::refused(header, error.code())),
@@ -40,13 +40,13 @@ pub(crate) async fn handle(
     let share = replicas.limits.admit_wait(if session.id == 0 { session.slots.len() } else { 0 });
     let deadline = deadline_after(if share.is_some() { request.max_wait_ms } else { 0 });
     let mut job =
-        Job { node, replicas, peer, header, request: &request, deadline, is_arrival: true };
+        Job { state, replicas, peer, header, request: &request, deadline, is_arrival: true };
     loop {
         session.collect_changes();
         let reply = if session.queue.len() > 10 * WIDE {
-            node.permits.request.run(|| job.attempt(&mut session)).await
+            state.permits.request.run(|| job.attempt(&mut session)).await
         } else {
-            node.usage.busy(|| job.attempt(&mut session))
+            state.usage.busy(|| job.attempt(&mut session))
         };
         if let Some(reply) = reply {
             if session.id != 0 {
@@ -58,7 +58,7 @@ pub(crate) async fn handle(
         tokio::select! {
             biased;
             () = session.changes.any() => {}
-            () = peer.remote.finished.notified(), if node.tiering.is_some() => {}
+            () = peer.remote.finished.notified(), if state.tiering.is_some() => {}
             () = sleep_until(job.deadline) => {}
             reason = peer.gone() => return Err(reason),
         }
@@ -87,7 +87,7 @@ fn session_for(
 }
 
 struct Job<'a> {
-    node: &'a Node,
+    state: &'a BrokerState,
     replicas: &'a Replicas,
     peer: &'a Peer<'a>,
     header: &'a Header,
@@ -168,7 +168,7 @@ impl Job<'_> {
                 unresolved.insert(partition.watch(changes, at, client))
             }
         };
-        let max_bytes = at_least_0(self.request.max_bytes).min(self.node.settings.max_fetch_bytes);
+        let max_bytes = at_least_0(self.request.max_bytes).min(self.state.settings.max_fetch_bytes);
         let read = Read {
             client,
             max_bytes: at_least_0(slot.position.max_bytes)
@@ -180,7 +180,7 @@ impl Job<'_> {
             let (topic_id, log) = (watch.partition.topic_id, &watch.partition.log);
             let (at, response) = (&slot.position, (pass.bytes, max_bytes));
             self.peer.remote.fetch(
-                self.node.tiering.as_ref(),
+                self.state.tiering.as_ref(),
                 Wanted { topic_id, log, at, client, response },
                 error,
             )
@@ -221,7 +221,7 @@ impl Job<'_> {
             self.header,
             session.id,
             &entries,
-            LeaderHints::new(self.node, self.peer.local),
+            LeaderHints::new(self.state, self.peer.local),
         )
     }
 }

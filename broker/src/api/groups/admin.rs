@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{code, topic_id};
 use crate::groups::Coordinator;
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// Bit set of all group operations. There is no authorizer, so all are allowed.
 const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
@@ -74,17 +74,17 @@ pub(super) async fn delete(
 }
 
 pub(super) async fn delete_offsets(
-    node: &Node,
+    state: &BrokerState,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
-    let key = |topic: &str, index| topic_id(node, topic, index).map(|_| (topic.to_owned(), index));
+    let key = |topic: &str, index| topic_id(state, topic, index).map(|_| (topic.to_owned(), index));
     let mut keys = BTreeSet::new();
     for topic in &request.topics {
         keys.extend(topic.partitions.iter().flat_map(|it| key(&topic.name, it.partition_index)));
     }
-    let (id, deadline) = (&request.group_id, node.groups.deadline());
+    let (id, deadline) = (&request.group_id, state.groups.deadline());
     let write =
-        node.groups.with(id, deadline, |shard, _| shard.delete_offsets(id, &mut keys)).await;
+        state.groups.with(id, deadline, |shard, _| shard.delete_offsets(id, &mut keys)).await;
     if let Err(error) = Coordinator::committed(write, deadline).await {
         return OffsetDeleteResponse::default().with_error_code(error.code());
     }

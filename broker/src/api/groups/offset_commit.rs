@@ -9,14 +9,17 @@ use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use super::{code, codes, topic_id};
 use crate::groups::{Caller, Commit, Coordinator, MAX_STRING_BYTES, Outcome, PartitionKey};
-use crate::state::Node;
+use crate::state::BrokerState;
 
-pub(super) async fn handle(node: &Node, request: OffsetCommitRequest) -> OffsetCommitResponse {
+pub(super) async fn handle(
+    state: &BrokerState,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
     let (mut commits, mut topics) = (Vec::new(), Vec::new());
     for topic in &request.topics {
         let mut response = OffsetCommitResponseTopic::default().with_name(topic.name.clone());
         for partition in &topic.partitions {
-            let (index, commit) = (partition.partition_index, check(node, &topic.name, partition));
+            let (index, commit) = (partition.partition_index, check(state, &topic.name, partition));
             let result = OffsetCommitResponsePartition::default().with_partition_index(index);
             response.partitions.push(result.with_error_code(code(&commit)));
             commits.extend(commit.map(|commit| ((topic.name.to_string(), index), commit)));
@@ -24,7 +27,7 @@ pub(super) async fn handle(node: &Node, request: OffsetCommitRequest) -> OffsetC
         topics.push(response);
     }
     if !commits.is_empty() {
-        let stored = store(&node.groups, request, commits).await;
+        let stored = store(&state.groups, request, commits).await;
         let results = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         for result in results.filter(|it| it.error_code == codes::NONE) {
             result.error_code = code(&stored);
@@ -33,12 +36,16 @@ pub(super) async fn handle(node: &Node, request: OffsetCommitRequest) -> OffsetC
     OffsetCommitResponse::default().with_topics(topics)
 }
 
-fn check(node: &Node, topic: &str, partition: &OffsetCommitRequestPartition) -> Outcome<Commit> {
-    let topic_id = topic_id(node, topic, partition.partition_index)?;
+fn check(
+    state: &BrokerState,
+    topic: &str,
+    partition: &OffsetCommitRequestPartition,
+) -> Outcome<Commit> {
+    let topic_id = topic_id(state, topic, partition.partition_index)?;
     let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
     // Kafka compares the setting with the length of a Java string.
     if metadata.len() > MAX_STRING_BYTES
-        || metadata.encode_utf16().count() > node.settings.groups.max_offset_metadata_bytes
+        || metadata.encode_utf16().count() > state.settings.groups.max_offset_metadata_bytes
     {
         return Err(ResponseError::OffsetMetadataTooLarge);
     }

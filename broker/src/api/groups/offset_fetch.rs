@@ -12,24 +12,24 @@ use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
 use super::{code, topic_id};
 use crate::groups::{Commit, Outcome, PartitionKey, text};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 type Offsets = BTreeMap<PartitionKey, Commit>;
 type Topics = Vec<OffsetFetchResponseTopics>;
 
 /// Answers each group and partition once, so that repeats cannot multiply the response size.
 pub(super) async fn handle(
-    node: &Node,
+    state: &BrokerState,
     version: i16,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     if version < 8 {
-        return single_group(node, version, request).await;
+        return single_group(state, version, request).await;
     }
-    let (mut groups, mut seen, deadline) = (Vec::new(), HashSet::new(), node.groups.deadline());
+    let (mut groups, mut seen, deadline) = (Vec::new(), HashSet::new(), state.groups.deadline());
     for group in &request.groups {
         if seen.insert(&group.group_id) {
-            let topics = fetch(node, &group.group_id, group.topics.as_deref(), deadline).await;
+            let topics = fetch(state, &group.group_id, group.topics.as_deref(), deadline).await;
             let group = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
             groups
                 .push(group.with_error_code(code(&topics)).with_topics(topics.unwrap_or_default()));
@@ -39,7 +39,7 @@ pub(super) async fn handle(
 }
 
 async fn single_group(
-    node: &Node,
+    state: &BrokerState,
     version: i16,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
@@ -51,11 +51,11 @@ async fn single_group(
         });
         topics.collect()
     });
-    let found = fetch(node, &request.group_id, wanted.as_deref(), node.groups.deadline()).await;
+    let found = fetch(state, &request.group_id, wanted.as_deref(), state.groups.deadline()).await;
     let error_code = code(&found);
     // Version 1 reports errors only per partition.
     let failed = wanted.filter(|_| version < 2).unwrap_or_default();
-    let topics = found.unwrap_or_else(|_| select(node, &Offsets::new(), &failed));
+    let topics = found.unwrap_or_else(|_| select(state, &Offsets::new(), &failed));
     let topics = topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|it| {
             OffsetFetchResponsePartition::default()
@@ -73,27 +73,27 @@ async fn single_group(
 }
 
 async fn fetch(
-    node: &Node,
+    state: &BrokerState,
     group: &str,
     wanted: Option<&[OffsetFetchRequestTopics]>,
     deadline: Instant,
 ) -> Outcome<Topics> {
-    let found = node.groups.with(group, deadline, |shard, _| {
+    let found = state.groups.with(group, deadline, |shard, _| {
         let none = Offsets::new();
         let offsets = shard.offsets(group).unwrap_or(&none);
-        Ok(wanted.map_or_else(|| all(node, offsets), |wanted| select(node, offsets, wanted)))
+        Ok(wanted.map_or_else(|| all(state, offsets), |wanted| select(state, offsets, wanted)))
     });
     found.await
 }
 
-fn select(node: &Node, offsets: &Offsets, wanted: &[OffsetFetchRequestTopics]) -> Topics {
+fn select(state: &BrokerState, offsets: &Offsets, wanted: &[OffsetFetchRequestTopics]) -> Topics {
     let mut seen = BTreeMap::<_, HashSet<_>>::new();
     let topics = wanted.iter().map(|topic| {
         let (seen, mut key) = (seen.entry(&topic.name).or_default(), (topic.name.to_string(), 0));
         let indexes = topic.partition_indexes.iter().filter(|index| seen.insert(**index));
         let partitions = indexes.map(|&index| {
             key.1 = index;
-            partition(index, offsets.get(&key).filter(|commit| is_current(node, &key, commit)))
+            partition(index, offsets.get(&key).filter(|commit| is_current(state, &key, commit)))
         });
         OffsetFetchResponseTopics::default()
             .with_name(topic.name.clone())
@@ -102,9 +102,9 @@ fn select(node: &Node, offsets: &Offsets, wanted: &[OffsetFetchRequestTopics]) -
     topics.collect()
 }
 
-fn all(node: &Node, offsets: &Offsets) -> Topics {
+fn all(state: &BrokerState, offsets: &Offsets) -> Topics {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
-    for (key, commit) in offsets.iter().filter(|(key, commit)| is_current(node, key, commit)) {
+    for (key, commit) in offsets.iter().filter(|(key, commit)| is_current(state, key, commit)) {
         topics.entry(&key.0).or_default().push(partition(key.1, Some(commit)));
     }
     let topics = topics.into_iter().map(|(name, partitions)| {
@@ -116,8 +116,8 @@ fn all(node: &Node, offsets: &Offsets) -> Topics {
 }
 
 /// Returns false for an offset in an earlier topic of the same name.
-fn is_current(node: &Node, key: &PartitionKey, commit: &Commit) -> bool {
-    commit.topic_id.zip(topic_id(node, &key.0, key.1).ok()).is_none_or(|(old, new)| old == new)
+fn is_current(state: &BrokerState, key: &PartitionKey, commit: &Commit) -> bool {
+    commit.topic_id.zip(topic_id(state, &key.0, key.1).ok()).is_none_or(|(old, new)| old == new)
 }
 
 fn partition(index: i32, commit: Option<&Commit>) -> OffsetFetchResponsePartitions {

@@ -27,7 +27,7 @@ use crate::api::replicated::deadline_after;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, ReplyBuilder};
 use crate::replicas::{Commit, Partition, Replicas, Share};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// A produce request whose records are appended. It no longer holds them.
 #[doc(alias = "DelayedProduce")]
@@ -54,14 +54,14 @@ pub(super) struct Write {
 impl PendingProduce {
     /// Appends the request's records. Returns `None` if the client expects no response.
     pub(crate) async fn start(
-        node: &Node,
+        state: &BrokerState,
         replicas: &Replicas,
         header: &Header,
         frame: &mut [u8],
     ) -> Result<Option<Self>, Disconnect> {
         let request = Request::read(header, frame)?;
         let mut writes = plan(replicas, header, &request, frame);
-        verify::transaction(node, replicas, header, &request, frame, &mut writes).await;
+        verify::transaction(state, replicas, header, &request, frame, &mut writes).await;
         // Unknown topic names are kept for the response, so long ones count too.
         let names: usize = request.topics.iter().map(|topic| topic.name.len() + 64).sum();
         let share = replicas.limits.admit_wait(writes.len() + names / 256);
@@ -80,9 +80,9 @@ impl PendingProduce {
             .fold(0, usize::saturating_add);
         let append = || writes.into_iter().for_each(|write| pending.append(write, acks, frame));
         if cost > 4 * LARGE {
-            node.permits.append.run(append).await;
+            state.permits.append.run(append).await;
         } else {
-            node.usage.busy(append);
+            state.usage.busy(append);
         }
         if request.acks != 0 {
             return Ok(Some(pending));
@@ -133,9 +133,13 @@ impl PendingProduce {
     }
 
     /// Encodes the response frame of a settled request.
-    pub(crate) fn respond(self, node: &Node, local: SocketAddr) -> Result<BytesMut, Disconnect> {
+    pub(crate) fn respond(
+        self,
+        state: &BrokerState,
+        local: SocketAddr,
+    ) -> Result<BytesMut, Disconnect> {
         let Header { key, version, .. } = self.header;
-        let mut hints = LeaderHints::new(node, local);
+        let mut hints = LeaderHints::new(state, local);
         let mut results = self.results.into_iter();
         let topics = self.topics.iter().map(|topic| {
             let mut results: Vec<_> = results.by_ref().take(topic.partitions.len()).collect();

@@ -14,11 +14,11 @@ use super::replicated::Write;
 use crate::error::ApiError;
 use crate::net::Header;
 use crate::replicas::{Partition, Replicas, Transaction};
-use crate::state::Node;
+use crate::state::BrokerState;
 
 /// Gives each write that starts a transaction a verification guard or an error.
 pub(super) async fn transaction(
-    node: &Node,
+    state: &BrokerState,
     replicas: &Replicas,
     header: &Header,
     request: &Request,
@@ -47,7 +47,7 @@ pub(super) async fn transaction(
             producer,
             produce_version: header.version,
         });
-        match start(node, transaction, partition, batch) {
+        match start(state, transaction, partition, batch) {
             Ok(None) => {}
             Ok(Some(guard)) => unconfirmed.push((at, Arc::clone(partition), guard)),
             Err(error) => write.target = Err(error),
@@ -69,7 +69,7 @@ pub(super) async fn transaction(
 
 /// Returns a guard if the coordinator must confirm the batch.
 fn start(
-    node: &Node,
+    state: &BrokerState,
     transaction: &Transaction<'_>,
     partition: &Partition,
     batch: &BatchHeader,
@@ -83,7 +83,7 @@ fn start(
         VerificationRequest::new(id, epoch, batch.base_sequence().unwrap_or(Sequence::new(0)));
     if transaction.is_version_2() {
         request = request.with_epoch_bump();
-    } else if !node.settings.logs.transaction_verification() {
+    } else if !state.settings.logs.transaction_verification() {
         return Ok(None);
     }
     partition.leader(-1)?.log().start_verification(&request).map_err(|error| ApiError::from(&error))
