@@ -13,6 +13,7 @@ mod group_storage;
 mod groups;
 mod hostile;
 mod kafka_disk;
+mod layers;
 mod list_offsets;
 mod metadata;
 mod metrics;
