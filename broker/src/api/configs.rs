@@ -1,9 +1,9 @@
 //! Topic and broker configs in protocol form: key, value, type and source.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use alluvium_log_manager::{BrokerConfig, CleanupPolicy, CompressionType, LogConfig};
-use alluvium_record_format::{Codec, TimestampType};
+use alluvium_log_manager::{BrokerConfig, LogConfig};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_response::CreatableTopicConfigs;
 use kafka_protocol::protocol::StrBytes;
@@ -81,19 +81,13 @@ pub(super) fn entries(
 ) -> Vec<ConfigEntry> {
     let own = crate::store::config_with(defaults, overrides);
     let config = own.as_ref().unwrap_or(defaults);
-    let of = |(key, kind, value): (&'static str, i8, String)| {
+    let of = |(key, value): (&'static str, String)| {
         let source = if overrides.contains_key(key) { Source::Topic } else { Source::Default };
-        ConfigEntry { key: key.into(), value, source, kind }
+        ConfigEntry { key: key.into(), value, source, kind: kind(key) }
     };
-    let min_in_sync = overrides.get("min.insync.replicas").cloned();
-    let min_in_sync = (
-        "min.insync.replicas",
-        INT,
-        min_in_sync.unwrap_or_else(|| default_min_in_sync.to_string()),
-    );
-    let mut all: Vec<_> = values(config).into_iter().chain([min_in_sync]).map(of).collect();
-    all.sort_by(|one, other| one.key.cmp(&other.key));
-    all
+    let (mut all, key) = (values(config), "min.insync.replicas");
+    all.insert(key, overrides.get(key).cloned().unwrap_or_else(|| default_min_in_sync.to_string()));
+    all.into_iter().map(of).collect()
 }
 
 /// Returns the config entries for a `CreateTopics` response.
@@ -158,72 +152,36 @@ pub(super) fn list(
     Some(words.map(str::to_owned).collect())
 }
 
-/// Returns the key, type and value of each log config.
-fn values(config: &LogConfig) -> Vec<(&'static str, i8, String)> {
-    let or_minus_1 = |value: Option<u64>| value.map_or_else(|| "-1".to_owned(), |v| v.to_string());
-    vec![
-        ("cleanup.policy", LIST, policy(config.cleanup_policy())),
-        ("compression.gzip.level", INT, config.compression_gzip_level().to_string()),
-        ("compression.lz4.level", INT, config.compression_lz4_level().to_string()),
-        ("compression.type", STRING, compression(config.compression_type()).to_owned()),
-        ("compression.zstd.level", INT, config.compression_zstd_level().to_string()),
-        ("delete.retention.ms", LONG, config.delete_retention_ms().to_string()),
-        ("file.delete.delay.ms", LONG, config.file_delete_delay_ms().to_string()),
-        ("flush.messages", LONG, config.flush_messages().to_string()),
-        ("flush.ms", LONG, config.flush_ms().to_string()),
-        ("index.interval.bytes", INT, config.index_interval_bytes().to_string()),
-        ("local.retention.bytes", LONG, config.tiering().local_retention_bytes.to_string()),
-        ("local.retention.ms", LONG, config.tiering().local_retention_ms.to_string()),
-        ("max.compaction.lag.ms", LONG, config.max_compaction_lag_ms().to_string()),
-        ("max.message.bytes", INT, config.max_message_bytes().to_string()),
-        (
-            "message.timestamp.after.max.ms",
-            LONG,
-            config.message_timestamp_after_max_ms().to_string(),
-        ),
-        (
-            "message.timestamp.before.max.ms",
-            LONG,
-            config.message_timestamp_before_max_ms().to_string(),
-        ),
-        ("message.timestamp.type", STRING, time(config.message_timestamp_type()).to_owned()),
-        ("min.cleanable.dirty.ratio", DOUBLE, config.min_cleanable_dirty_ratio().to_string()),
-        ("min.compaction.lag.ms", LONG, config.min_compaction_lag_ms().to_string()),
-        ("preallocate", BOOLEAN, config.preallocate().to_string()),
-        ("remote.copy.lag.bytes", LONG, config.tiering().copy_lag_bytes.to_string()),
-        ("remote.copy.lag.ms", LONG, config.tiering().copy_lag_ms.to_string()),
-        ("remote.log.copy.disable", BOOLEAN, config.tiering().copy_disable.to_string()),
-        ("remote.log.delete.on.disable", BOOLEAN, config.tiering().delete_on_disable.to_string()),
-        ("remote.storage.enable", BOOLEAN, config.remote_storage().to_string()),
-        ("retention.bytes", LONG, or_minus_1(config.retention_bytes())),
-        ("retention.ms", LONG, or_minus_1(config.retention_ms())),
-        ("segment.bytes", INT, config.segment_bytes().to_string()),
-        ("segment.index.bytes", INT, config.segment_index_bytes().to_string()),
-        ("segment.jitter.ms", LONG, config.segment_jitter_ms().to_string()),
-        ("segment.ms", LONG, config.segment_ms().to_string()),
-    ]
+/// Returns the key and value of each log config.
+fn values(config: &LogConfig) -> BTreeMap<&'static str, String> {
+    let (mut values, tiering) = (config.to_properties(), config.tiering());
+    values.retain(|key, _| !UNDESCRIBED.contains(key));
+    // `to_properties` omits these at their defaults.
+    values.extend([
+        ("local.retention.bytes", tiering.local_retention_bytes.to_string()),
+        ("local.retention.ms", tiering.local_retention_ms.to_string()),
+        ("remote.copy.lag.bytes", tiering.copy_lag_bytes.to_string()),
+        ("remote.copy.lag.ms", tiering.copy_lag_ms.to_string()),
+        ("remote.log.copy.disable", tiering.copy_disable.to_string()),
+        ("remote.log.delete.on.disable", tiering.delete_on_disable.to_string()),
+    ]);
+    values
 }
 
-fn policy(policy: CleanupPolicy) -> String {
-    let words = [(policy.compacts(), "compact"), (policy.deletes(), "delete")];
-    let words: Vec<_> = words.iter().filter(|(is_on, _)| *is_on).map(|(_, word)| *word).collect();
-    words.join(",")
-}
-
-const fn compression(kind: CompressionType) -> &'static str {
-    match kind {
-        CompressionType::Codec(Codec::None) => "uncompressed",
-        CompressionType::Codec(codec) => codec.name(),
-        _ => "producer",
+/// Returns the type of a topic key.
+fn kind(key: &str) -> i8 {
+    match key.rsplit('.').next().unwrap_or(key) {
+        "policy" => LIST,
+        "type" => STRING,
+        "ratio" => DOUBLE,
+        "enable" | "disable" | "preallocate" => BOOLEAN,
+        "ms" | "messages" => LONG,
+        "bytes" if key.contains("retention") || key.contains("lag") => LONG,
+        _ => INT,
     }
 }
 
-const fn time(kind: TimestampType) -> &'static str {
-    match kind {
-        TimestampType::LogAppendTime => "LogAppendTime",
-        _ => "CreateTime",
-    }
-}
+const UNDESCRIBED: [&str; 2] = ["internal.segment.bytes", "max.decompressed.message.bytes"];
 
 const BOOLEAN: i8 = 1;
 const STRING: i8 = 2;
@@ -251,5 +209,7 @@ mod tests {
         assert_eq!(config, expected);
         let from_topic = all.iter().filter(|described| described.source == Source::Topic);
         assert_eq!(from_topic.count(), 4);
+        let count = |kind| all.iter().filter(|described| described.kind == kind).count();
+        assert_eq!([BOOLEAN, STRING, INT, LONG, DOUBLE, LIST].map(count), [4, 2, 8, 16, 1, 1]);
     }
 }
