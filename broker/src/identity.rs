@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_start_finds_the_same_cluster_and_a_new_disk_joins_it() {
+    fn identity_survives_a_restart_and_formats_a_new_directory() {
         let disk = tempfile::tempdir().unwrap();
         let one = disk.path().join("one");
         let two = disk.path().join("two");
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_of_another_node_is_refused() {
+    fn directory_with_another_node_id_is_rejected() {
         let disk = tempfile::tempdir().unwrap();
         let dirs = [disk.path().to_path_buf()];
         Identity::establish(&dirs, Some(7), None).unwrap();

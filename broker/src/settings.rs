@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_alone_is_enough() {
+    fn only_the_log_directory_is_required() {
         let settings = read(&[]).unwrap();
         assert_eq!(settings.logs.log_dirs(), [PathBuf::from("/d")]);
         assert_eq!(settings.listen.to_string(), "127.0.0.1:9092");
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_a_server_properties_are_read() {
+    fn server_properties_keys_are_applied() {
         let settings = read(&[
             "listeners=PLAINTEXT://:19092,CONTROLLER://:9093",
             "advertised.listeners=PLAINTEXT://example.org:29092",

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_frame_is_read_whole() {
+    async fn complete_frame_is_read() {
         let frame = read(&[0, 0, 0, 2, 7, 8, 9]).await.unwrap().unwrap();
         assert_eq!(&frame.bytes[..], [7, 8]);
         assert!(read(&[]).await.unwrap().is_none());
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_length_that_is_negative_or_huge_is_refused() {
+    async fn negative_or_oversized_frame_length_is_rejected() {
         for length in [i32::MAX, -1, i32::MIN, (1 << 20) + 1] {
             let refused = read(&length.to_be_bytes()).await.unwrap_err();
             assert!(matches!(refused, Disconnect::FrameSize { .. }), "{length}");
@@ -275,13 +275,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn half_a_frame_ends_the_connection() {
+    async fn truncated_frame_closes_the_connection() {
         assert!(matches!(read(&[0, 0, 0, 9, 1]).await.unwrap_err(), Disconnect::Gone));
         assert!(matches!(read(&[0, 0]).await.unwrap_err(), Disconnect::Socket { .. }));
     }
 
     #[test]
-    fn an_unknown_key_is_not_served() {
+    fn unknown_api_key_is_rejected() {
         let refused =
             Header::parse(&[0x7f, 0, 0, 0, 0, 0, 0, 1, 0xff, 0xff], |_, _| true).unwrap_err();
         assert!(matches!(refused, Disconnect::Unsupported { key: 0x7f00, version: 0 }));

@@ -386,7 +386,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_could_leave_the_directory_are_refused() {
+    fn invalid_topic_names_are_rejected() {
         for bad in ["", ".", "..", "a/b", "../x", "a b", "ä", "a\0b", &"x".repeat(250)] {
             assert!(check_name(bad).is_err(), "{bad}");
         }
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_has_at_least_one_partition_and_not_millions() {
+    fn partition_count_is_bounded() {
         assert!(
             check_count(0).is_err() && check_count(-1).is_err() && check_count(10_001).is_err()
         );

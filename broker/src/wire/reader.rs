@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_beyond_the_frame_is_refused_before_anything_is_allocated() {
+    fn length_past_the_frame_is_rejected_before_allocation() {
         let long = [0x7f, 0xff, 0xff, 0xff, 1, 2];
         assert_eq!(Reader::new(&long, false).bytes(), Err(Malformed { at: 0 }));
         assert_eq!(Reader::new(&long, false).count(), Err(Malformed { at: 0 }));

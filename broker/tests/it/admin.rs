@@ -81,7 +81,7 @@ fn duplicate_topic_in_a_request_is_not_created() {
 }
 
 #[test]
-fn a_deleted_topic_is_gone_and_its_name_is_free() {
+fn deleted_topic_can_be_recreated() {
     let (disk, _broker, mut client) = started();
     client.append("t", &["a"]);
     let id = client.metadata("t").topic_id;
@@ -102,7 +102,7 @@ fn a_deleted_topic_is_gone_and_its_name_is_free() {
 }
 
 #[test]
-fn a_topic_grows_and_never_shrinks() {
+fn partition_count_can_only_increase() {
     let (_disk, _broker, mut client) = started();
     for (version, count, code) in [(0, 3, 0), (1, 3, 37), (2, 2, 37), (3, 5, 0), (3, 100_000, 37)] {
         let topic = CreatePartitionsTopic::default()
@@ -197,7 +197,7 @@ fn valid_config_changes_apply_immediately_and_invalid_ones_fail() {
 }
 
 #[test]
-fn every_version_describes_settings_of_topic_and_broker() {
+fn every_version_describes_topic_and_broker_configs() {
     let (_disk, _broker, mut client) = started();
     for version in 1..=4 {
         for (kind, resource_name, code) in

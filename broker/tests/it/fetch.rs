@@ -43,7 +43,7 @@ fn every_version_reads_what_was_written() {
 }
 
 #[test]
-fn the_first_batch_is_whole_whatever_the_limits_and_the_next_partition_gets_nothing() {
+fn only_the_first_batch_may_exceed_the_fetch_limits() {
     let (_disk, _broker, mut client) = started();
     client.append("t", &["a", "b", "c"]);
     let whole = batch(&["a", "b", "c"]).len();
@@ -86,7 +86,7 @@ fn a_fetch_of_many_partitions_reads_all_of_them_up_to_its_limit() {
 }
 
 #[test]
-fn a_fetch_at_the_end_waits_until_a_record_comes() {
+fn fetch_at_the_log_end_waits_for_an_append() {
     let (_disk, broker, mut client) = started();
     let mut waiting = broker.client();
     let request = fetch("t", 0).with_max_wait_ms(15_000);
@@ -156,7 +156,7 @@ fn unknown_session_is_rejected_and_a_new_one_declined() {
 }
 
 #[test]
-fn read_committed_names_aborted_transactions_even_if_there_are_none() {
+fn read_committed_returns_an_empty_aborted_transaction_list() {
     let (_disk, _broker, mut client) = started();
     client.append("t", &["a"]);
     let mut request = fetch("t", 0);

@@ -116,7 +116,7 @@ fn trickled_frame_times_out() {
 
 /// The decoders allocate from declared counts, so counts must be validated first.
 #[test]
-fn counts_of_billions_are_refused_without_an_allocation() {
+fn huge_array_counts_are_rejected_without_allocation() {
     let (_disk, broker) = started();
     let huge = i32::MAX.to_be_bytes();
     // The varint of 2^32 - 1.
@@ -207,7 +207,7 @@ fn exceeding_the_topic_limit_rejects_every_topic() {
 
 /// Truncates each request at every position and corrupts every byte.
 #[test]
-fn requests_with_any_byte_changed_or_missing_leave_the_broker_alive() {
+fn broker_survives_mutated_and_truncated_requests() {
     let (_disk, broker) = started();
     let mut maker = broker.client();
     let frames = [

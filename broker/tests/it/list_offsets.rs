@@ -65,7 +65,7 @@ fn sentinel_from_a_later_version_is_rejected() {
 }
 
 #[test]
-fn an_empty_log_has_bounds_and_no_times() {
+fn empty_log_has_start_and_end_offsets_but_no_timestamps() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();

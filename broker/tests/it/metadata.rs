@@ -12,7 +12,7 @@ use crate::client::{TestBroker, name};
 
 /// An unsupported version gets a version 0 response, and the connection stays open.
 #[test]
-fn a_version_of_api_versions_that_is_too_high_gets_a_body_of_version_0() {
+fn unsupported_api_versions_request_gets_a_version_0_response() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();
@@ -53,7 +53,7 @@ fn minimum_versions_match_kafka() {
 }
 
 #[test]
-fn every_version_of_metadata_names_the_topic_and_a_controller_that_is_a_broker() {
+fn every_metadata_version_lists_the_topic_and_a_broker_as_controller() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();

@@ -17,7 +17,7 @@ fn started() -> (tempfile::TempDir, TestBroker, Client) {
 }
 
 #[test]
-fn every_version_appends_and_offsets_rise_without_gap() {
+fn every_produce_version_assigns_consecutive_offsets() {
     let (_disk, _broker, mut client) = started();
     let id = client.metadata("t").topic_id;
     for (version, offset) in (3..=13).zip((0..).step_by(2)) {
@@ -67,7 +67,7 @@ fn corrupt_batches_get_kafkas_error_codes() {
 }
 
 #[test]
-fn a_wrong_count_is_refused_although_the_checksum_is_right() {
+fn wrong_record_count_is_rejected_despite_a_valid_crc() {
     let (_disk, _broker, mut client) = started();
     let mut bytes = BytesMut::from(&batch(&["a", "b", "c"])[..]);
     bytes[57..61].copy_from_slice(&2_i32.to_be_bytes());
@@ -77,7 +77,7 @@ fn a_wrong_count_is_refused_although_the_checksum_is_right() {
 }
 
 #[test]
-fn a_record_without_key_is_refused_on_a_compacted_topic_and_named() {
+fn compacted_topic_rejects_and_reports_a_record_without_a_key() {
     let (_disk, _broker, mut client) = started();
     let policy = CreatableTopicConfig::default()
         .with_name(StrBytes::from_static_str("cleanup.policy"))
@@ -127,7 +127,7 @@ fn duplicate_batch_returns_its_original_offset() {
 }
 
 #[test]
-fn every_codec_is_kept_as_it_came_and_zstd_needs_version_7() {
+fn producer_codec_is_preserved_and_zstd_requires_version_7() {
     let (_disk, _broker, mut client) = started();
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let sent = batch_in(codec, &["aaaaaaaaaaaaaaaaaaaaaaaa", "b"]);
@@ -181,7 +181,7 @@ fn slow_decompression_does_not_block_other_connections() {
 
 /// Sends more requests than there are append permits.
 #[test]
-fn many_compressed_appends_at_once_are_all_answered() {
+fn concurrent_compressed_appends_all_complete() {
     let (_disk, broker, _client) = started();
     let threads: Vec<_> = std::iter::repeat_with(|| broker.client())
         .take(16)

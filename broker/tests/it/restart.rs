@@ -21,7 +21,7 @@ fn batch_of_producer() -> Bytes {
 }
 
 #[test]
-fn a_stopped_broker_leaves_a_clean_marker_and_all_its_records() {
+fn shutdown_writes_the_clean_shutdown_marker_and_keeps_all_records() {
     let disk = tempfile::tempdir().unwrap();
     let broker = TestBroker::start(disk.path());
     let mut client = broker.client();
