@@ -5,6 +5,8 @@ mod api;
 mod blocking;
 mod broker;
 mod cluster;
+#[cfg(test)]
+mod entry_points;
 mod error;
 mod groups;
 mod identity;
