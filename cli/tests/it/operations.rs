@@ -40,7 +40,7 @@ fn every_pitfall_of_the_doctor_has_an_entry_and_every_entry_a_pitfall() {
 /// Names that the crates give their metrics: constants in modules called `metrics`.
 fn emitted() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for folder in ["log-manager", "cleaner", "zerocopy-net"] {
+    for folder in ["log-manager", "log-manager/log", "cleaner", "zerocopy-net"] {
         for file in sources(&workspace().join(folder).join("src")) {
             if file.file_name().unwrap() != "metrics.rs" {
                 continue;
