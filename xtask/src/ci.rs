@@ -22,6 +22,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
     }
     if flags.full {
         stages.run("lint", "cargo xtask lint", lint::run);
+        stages.run("docs", "cargo xtask docs", docs::run);
         let few = flags::Schedules { count: None, seed: None, mutants: false };
         stages.run("schedules", "cargo xtask schedules", || schedules::run(&few));
         stages.run("features", "cargo xtask features", features::run);
@@ -46,6 +47,7 @@ pub(crate) fn run(flags: &flags::Ci) -> Result<()> {
         fault_stages(&mut stages);
     } else {
         stages.skip("lint", "needs its own build: cargo xtask lint");
+        stages.skip("docs", "needs its own build: cargo xtask docs");
         stages.skip("schedules", "needs its own build: cargo xtask schedules");
         stages.skip("semver", "builds three commits: cargo xtask ci --full");
         stages.skip("oracle", "needs a real Kafka: cargo xtask ci --full");
@@ -177,5 +179,4 @@ fn build_and_test(stages: &mut Stages, full: bool) {
     stages.run("replay", "cargo xtask replay", || replay::run(&[]));
     let compaction = || replay_compaction::run(&[]);
     stages.run("compaction", "cargo xtask replay-compaction", compaction);
-    stages.run("docs", "cargo xtask docs", docs::run);
 }
