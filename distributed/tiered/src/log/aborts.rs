@@ -36,7 +36,7 @@ impl Transactions {
     }
 
     /// Returns whether every transaction that started below `end` has ended. An empty snapshot
-    /// proves nothing, because it can stand in for a lost one.
+    /// proves nothing, because it may replace a lost one.
     pub(super) fn are_decided_below(&self, end: Offset) -> bool {
         !self.known.is_empty() && self.open.values().all(|first| *first >= end)
     }
