@@ -6,10 +6,8 @@
 
 mod checksummed;
 mod ledger;
-mod read_limit;
 mod start_file;
 
 pub use crate::node::with_causes;
 pub use ledger::Ledger;
-pub use read_limit::{read_io, set_max_read_rate};
 pub use start_file::StartFile;

@@ -5,6 +5,7 @@ mod config;
 #[doc(hidden)]
 pub mod host;
 mod node;
+mod read_limit;
 
 pub use config::{
     BrokerConfig, BrokerConfigBuilder, CleanupPolicy, CompressionType, ConfigError, Expected,
@@ -15,3 +16,4 @@ pub use node::{
     MetadataLog, MetadataProblem, Node, NodeError, NodeKind, NodeOptions, PartitionPath,
     ServerProperties, StoredConfig, TieringEvidence, TopicConfig, TopicDefaults, UnknownConfig,
 };
+pub use read_limit::{read_io, set_max_read_rate};

@@ -53,7 +53,7 @@ impl SegmentFile {
     pub(crate) fn walk(&self, dir: &Path) -> Result<BatchWalker, FileError> {
         let path = self.path(dir, FileKind::Log);
         let (file, len) = open(&path).map_err(|e| FileError::io(&path, FileAction::Open, e))?;
-        let io = alluvium_node::host::read_io(false);
+        let io = alluvium_node::read_io(false);
         Ok(BatchWalker::from_file(io, Arc::new(file), &path, 0..len).headers_only())
     }
 
