@@ -120,6 +120,19 @@ mod tests {
     }
 
     #[test]
+    fn a_constant_is_compared_by_the_value_that_it_names() {
+        let upper = |value: &str| {
+            format!(
+                "pub const A: &str = {value}; pub struct S; impl S {{ pub const B: &str = {value}; }}"
+            )
+        };
+        let old = surface("", &upper("\"a\""));
+        let lower = "pub const SAME: &str = \"a\"; pub const OTHER: &str = \"b\";";
+        assert_eq!(surface(lower, &upper("lower::SAME")).breaking_changes_since(&old), [""; 0]);
+        assert_eq!(surface(lower, &upper("lower::OTHER")).breaking_changes_since(&old).len(), 2);
+    }
+
+    #[test]
     fn removals_changes_and_required_additions_are_breaking() {
         let old = surface(
             "",

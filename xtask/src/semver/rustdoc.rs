@@ -44,6 +44,12 @@ impl Crate {
         self.paths.get(&id.as_u64()?)
     }
 
+    /// Returns the value of the constant whose path ends with `names`.
+    pub(super) fn constant(&self, names: &[String]) -> Option<&Value> {
+        let mut matching = self.paths.iter().filter(|(_, it)| it.path.ends_with(names));
+        matching.find_map(|(id, _)| self.index.get(id)?.inner.get("constant")?.get("const"))
+    }
+
     /// Returns the item at `definition`, which comes from another crate's output.
     pub(super) fn item_at(&self, definition: &Definition) -> Option<&Item> {
         let mut matching = self.paths.iter().filter(|(_, own)| *own == definition);

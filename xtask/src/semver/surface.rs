@@ -153,6 +153,11 @@ impl Surface {
         if is_ignored || inner["is_negative"] == true || !inner["blanket_impl"].is_null() {
             return;
         }
+        // `From<A> for B` is listed under `A` only if one crate has both. `B` always lists it.
+        let target = scope.type_name(&inner["for"]["resolved_path"]["id"]);
+        if target.is_some_and(|it| !it.contains("::") && !path.ends_with(&format!("::{it}"))) {
+            return;
+        }
         let entry = Entry { signature: scope.signature(&inner["generics"]), is_required: false };
         self.items.insert(format!("{path}: {} (impl)", scope.signature(implemented)), entry);
     }
@@ -177,7 +182,7 @@ impl<'a> Scope<'a> {
                     "tuple" if is_id_list(member) => None,
                     "path" => self.type_name(&value["id"]).or_else(|| Some(member.to_string())),
                     "inputs" => Some(self.parameters(member)),
-                    _ => Some(format!("{key}:{}", self.signature(member))),
+                    _ => Some(format!("{key}:{}", self.signature(self.evaluate(key, member)))),
                 };
                 format!("{{{}}}", members.iter().filter_map(render).collect::<Vec<_>>().join(","))
             }
@@ -187,6 +192,24 @@ impl<'a> Scope<'a> {
             }
             plain => plain.to_string(),
         }
+    }
+
+    /// Replaces a constant's expression by the value of the constant that it names, if it does.
+    fn evaluate<'v>(self, key: &str, member: &'v Value) -> &'v Value
+    where
+        'a: 'v,
+    {
+        let named = |expression: &Value| {
+            let path = expression.as_str().filter(|it| it.contains("::"))?;
+            let names: Vec<_> = path.split("::").map(String::from).collect();
+            self.all.values().find_map(|it| it.constant(&names))
+        };
+        match key {
+            "const" => named(&member["expr"]),
+            "value" => named(member).map(|it| &it["expr"]),
+            _ => None,
+        }
+        .unwrap_or(member)
     }
 
     /// Renders `[name, type]` pairs, or the bare types of an `Fn` bound.
