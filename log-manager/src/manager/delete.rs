@@ -100,7 +100,11 @@ pub(super) fn open_for_sync(dir: &DataDir) -> Result<Option<File>, ManagerError>
     }
 }
 
+/// Empties a partition directory. The target of a symlink is left alone.
 fn remove_files_in(dir: &Path) -> io::Result<()> {
+    if fs::symlink_metadata(dir)?.is_symlink() {
+        return Ok(());
+    }
     let mut files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
     files.try_for_each(|path| if path.is_dir() { Ok(()) } else { fs::remove_file(path) })
 }

@@ -85,3 +85,15 @@ fn reopening_removes_the_files_of_a_deleted_log() {
     let dirs: Vec<_> = paths.filter(|path| path.is_dir()).collect();
     assert_eq!(dirs, [dir.path().join("kept-delete-0")]);
 }
+
+#[test]
+fn deleting_a_symlinked_log_leaves_its_target() {
+    let (dir, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    std::os::unix::fs::symlink(target.path(), dir.path().join("log-0")).unwrap();
+    let notes = target.path().join("notes.txt");
+    std::fs::write(&notes, "keep").unwrap();
+    let store = alluvium_store::Store::open(&dir).unwrap();
+    assert_eq!(store.log_names(), ["log"]);
+    store.delete_log("log").unwrap();
+    assert!(notes.exists());
+}
