@@ -3,9 +3,8 @@
 use std::fs;
 
 use anyhow::{Result, bail, ensure};
-
-use crate::tools::Tool;
-use crate::workspace;
+use xtask::tools::Tool;
+use xtask::workspace;
 
 const RULES: &str = "docs/alerts/rules.yml";
 const TESTS: &str = "docs/alerts/tests.yml";

@@ -6,8 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
-
-use crate::workspace;
+use xtask::workspace;
 
 /// A queue of xtask subcommands that run one after another.
 #[derive(Debug)]
@@ -15,15 +14,13 @@ pub(crate) struct Background(Receiver<io::Result<Output>>);
 
 impl Background {
     /// Starts the tasks. Each is a subcommand with its arguments, separated by spaces.
-    pub(crate) fn start(tasks: Vec<String>) -> Result<Self> {
-        // Later builds replace the running executable.
-        let dir = tempfile::tempdir_in(workspace::target())?;
-        std::fs::hard_link(std::env::current_exe()?, dir.path().join("xtask"))?;
+    pub(crate) fn start(tasks: Vec<&'static str>) -> Result<Self> {
+        let runner = std::env::current_exe()?;
         let (sender, outputs) = channel();
         thread::spawn(move || {
             tasks.iter().try_for_each(|task| {
                 let mut nice = workspace::command("nice");
-                nice.args(["-n", "19"]).arg(dir.path().join("xtask"));
+                nice.args(["-n", "19"]).arg(&runner);
                 sender.send(nice.args(task.split(' ')).output())
             })
         });

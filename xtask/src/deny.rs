@@ -1,9 +1,8 @@
 //! `deny`: checks the licences and sources of all dependencies.
 
 use anyhow::{Result, bail};
-
-use crate::tools::Tool;
-use crate::workspace;
+use xtask::tools::Tool;
+use xtask::workspace;
 
 /// Runs `cargo deny` with `deny.toml`. Advisories are optional because they need network access.
 pub(crate) fn run(advisories: bool) -> Result<()> {

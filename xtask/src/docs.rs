@@ -1,8 +1,7 @@
 //! `docs`: builds the documentation and fails on warnings.
 
 use anyhow::Result;
-
-use crate::workspace;
+use xtask::workspace;
 
 /// Runs rustdoc over our own crates.
 pub(crate) fn run() -> Result<()> {

@@ -1,9 +1,8 @@
 //! `features`: checks that each feature builds alone, and record-format without `std`.
 
 use anyhow::{Result, bail};
-
-use crate::tools::Tool;
-use crate::workspace;
+use xtask::tools::Tool;
+use xtask::workspace;
 
 /// Checks every crate with no features, its defaults and each single feature, using `cargo hack`.
 /// `lint` covers all features together.
@@ -12,7 +11,10 @@ pub(crate) fn run() -> Result<()> {
         bail!("{reason}");
     }
     let mut hack = workspace::cargo();
-    hack.args(["hack", "check", "--workspace", "--exclude", "xtask", "--each-feature"]);
+    hack.args(["hack", "check", "--workspace", "--each-feature"]);
+    hack.args(
+        ["xtask", "xtask-rig", "xtask-checks", "xtask-bench"].map(|it| format!("--exclude={it}")),
+    );
     // The other crates only forward the cloud features, and each would recompile the HTTP client.
     hack.args(["--exclude-features", "cloud,s3,gcs,azure"]);
     workspace::run(hack.args(["--exclude-all-features", "--quiet"]))?;

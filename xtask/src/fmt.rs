@@ -1,9 +1,8 @@
 //! `fmt`: formats Rust and TOML files and checks spelling.
 
 use anyhow::Result;
-
-use crate::tools::Tool;
-use crate::workspace;
+use xtask::tools::Tool;
+use xtask::workspace;
 
 /// Formats the repository. With `check`, only reports differences.
 pub(crate) fn run(check: bool) -> Result<()> {

@@ -4,8 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Result, bail};
-
-use crate::workspace;
+use xtask::workspace;
 
 /// The line limit for a Rust file.
 const MAX_LINES: usize = 500;

@@ -6,8 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-
-use crate::workspace::{self, command};
+use xtask::workspace::{self, command};
 
 /// Debian suites, and the value of `ALLUVIUM_KTLS` that tells the tests what their kernel supports.
 const KERNELS: [(&str, &str); 2] = [("trixie-backports", "key-update"), ("bookworm", "fixed-key")];
@@ -41,13 +40,8 @@ fn build_tests() -> Result<Vec<PathBuf>> {
     let mut cargo = workspace::cargo();
     cargo.args(["test", "-p", "alluvium-zerocopy-net", "-p", "alluvium-broker", "--all-features"]);
     cargo.args(["--test", "it", "--no-run", "--message-format", "json-render-diagnostics"]);
-    let mut tests = Vec::new();
-    for line in String::from_utf8(workspace::output(&mut cargo)?)?.lines() {
-        let message: serde_json::Value = serde_json::from_str(line)?;
-        if message["target"]["name"] == "it" {
-            tests.extend(message["executable"].as_str().map(PathBuf::from));
-        }
-    }
+    let tests: Vec<_> =
+        workspace::test_executables(&mut cargo)?.into_iter().map(|it| it.1).collect();
     ensure!(tests.len() == 2, "expected two test executables, found {tests:?}");
     Ok(tests)
 }

@@ -2,8 +2,8 @@
 //! complete.
 
 use anyhow::{Result, bail};
-
-use crate::workspace::{self, Package};
+use serde_json::Value;
+use xtask::workspace::{self, Package};
 
 /// Each library, lowest first, with the libraries directly below it. It may also use whatever those
 /// may use. The executables may use any library. No storage crate may use `zerocopy-net`.
@@ -24,12 +24,15 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("replication", &["log-manager"]),
     ("tiered", &["log-manager"]),
     ("store", &["cleaner", "tiered"]),
+    ("xtask", &[]),
+    ("xtask-rig", &["xtask"]),
 ];
 
 /// The CLI. Its library target exists for tests and tools.
 const PROGRAM: &str = "alluvium";
 
-const EXECUTABLES: [&str; 3] = [PROGRAM, "alluvium-broker", "xtask"];
+/// The crates that may use any library. The runner and the rig in `xtask` use none.
+const EXECUTABLES: [&str; 4] = [PROGRAM, "alluvium-broker", "xtask-bench", "xtask-checks"];
 
 /// The limit on the lines under a library's `src`.
 const MAX_LINES: usize = 12_000;
@@ -43,7 +46,7 @@ pub(crate) fn run() -> Result<()> {
     let mut findings = Vec::new();
     for package in &packages {
         check_dependencies(package, &mut findings)?;
-        if package.is_published() {
+        if package.is_published {
             check_manifest(package, &mut findings);
         }
     }
@@ -66,12 +69,13 @@ fn check_dependencies(package: &Package, findings: &mut Vec<String>) -> Result<(
     if LAYERS.iter().all(|(of, _)| *of != short(name)) {
         findings.push(format!("{name}: has no layer; give it one in xtask/src/layers.rs"));
     }
-    for dependency in package.dependencies.iter().filter(|dependency| dependency.path.is_some()) {
-        if !is_above(&short(name), &short(&dependency.name)) {
-            findings.push(format!("{name}: must not depend on {}", dependency.name));
+    let ours = list(package, "dependencies").iter().filter(|it| !it["path"].is_null());
+    for dependency in ours.filter_map(|it| it["name"].as_str()) {
+        if !is_above(&short(name), &short(dependency)) {
+            findings.push(format!("{name}: must not depend on {dependency}"));
         }
     }
-    let (sources, mut lines) = (package.dir().join("src"), 0);
+    let (sources, mut lines) = (package.dir.join("src"), 0);
     for path in workspace::files()?.iter().map(|path| workspace::root().join(path)) {
         if path.starts_with(&sources) {
             lines += std::fs::read_to_string(path)?.lines().count();
@@ -83,37 +87,40 @@ fn check_dependencies(package: &Package, findings: &mut Vec<String>) -> Result<(
     Ok(())
 }
 
+fn list<'a>(package: &'a Package, key: &str) -> &'a [Value] {
+    package.json[key].as_array().map_or(&[], Vec::as_slice)
+}
+
 fn is_above(upper: &str, lower: &str) -> bool {
     let below = LAYERS.iter().filter(|(of, _)| *of == upper).flat_map(|(_, below)| *below);
     below.into_iter().any(|next| *next == lower || is_above(next, lower))
 }
 
 fn check_manifest(package: &Package, findings: &mut Vec<String>) {
-    let name = &package.name;
-    let text = std::fs::read_to_string(&package.manifest_path).unwrap_or_default();
+    let Package { name, json, .. } = package;
+    let text = std::fs::read_to_string(package.dir.join("Cargo.toml")).unwrap_or_default();
     let mut demand = |met: bool, what: &str| {
         if !met {
             findings.push(format!("{name}: {what}"));
         }
     };
     demand(
-        package.description.as_ref().is_some_and(|text| text.ends_with('.')),
+        json["description"].as_str().is_some_and(|text| text.ends_with('.')),
         "description: one sentence",
     );
-    demand(package.readme.as_deref() == Some("README.md"), "readme = \"README.md\"");
-    demand(package.license.is_some(), "license.workspace = true");
-    demand(package.rust_version.is_some(), "rust-version.workspace = true");
-    demand((1..=5).contains(&package.keywords.len()), "keywords: one to five");
-    demand((1..=5).contains(&package.categories.len()), "categories: one to five");
+    demand(json["readme"] == "README.md", "readme = \"README.md\"");
+    demand(json["license"].is_string(), "license.workspace = true");
+    demand(json["rust_version"].is_string(), "rust-version.workspace = true");
+    demand((1..=5).contains(&list(package, "keywords").len()), "keywords: one to five");
+    demand((1..=5).contains(&list(package, "categories").len()), "categories: one to five");
     demand(text.lines().any(|line| line.starts_with("include = ")), "include = [...]");
     demand(text.contains("[lints]\nworkspace = true"), "[lints] workspace = true");
     demand(text.contains("[package.metadata.docs.rs]"), "[package.metadata.docs.rs] all-features");
-    demand(package.dir().join("README.md").is_file(), "has no README.md");
-    demand(package.dir().join("CHANGELOG.md").is_file(), "has no CHANGELOG.md");
-    let external = package.dependencies.iter().filter(|dependency| {
-        dependency.path.is_none() && !dependency.optional && dependency.kind.is_none()
-    });
-    let count = external.count();
+    demand(package.dir.join("README.md").is_file(), "has no README.md");
+    demand(package.dir.join("CHANGELOG.md").is_file(), "has no CHANGELOG.md");
+    let is_external =
+        |it: &&Value| it["path"].is_null() && it["optional"] == false && it["kind"].is_null();
+    let count = list(package, "dependencies").iter().filter(is_external).count();
     let is_library = package.name != PROGRAM;
     demand(
         !is_library || count <= MAX_EXTERNAL,

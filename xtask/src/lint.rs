@@ -1,8 +1,7 @@
 //! `lint`: runs clippy on all targets and fails on warnings.
 
 use anyhow::Result;
-
-use crate::workspace;
+use xtask::workspace;
 
 /// Runs clippy.
 pub(crate) fn run() -> Result<()> {

@@ -10,9 +10,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-
-use crate::tools::Tool;
-use crate::{flags, workspace};
+use xtask::tools::Tool;
+use xtask::{flags, workspace};
 
 /// The crates to mutate.
 const CRATES: [&str; 4] =

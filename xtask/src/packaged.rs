@@ -9,15 +9,14 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-
-use crate::workspace::{self, Package};
+use xtask::workspace::{self, Package};
 
 /// Runs the packages' doctests and the outside project, then verifies its log with the CLI.
 pub(crate) fn run() -> Result<()> {
     let home = workspace::scratch().join("packaged");
     workspace::empty_dir(&home)?;
     let mut packages = workspace::packages()?;
-    packages.retain(Package::is_published);
+    packages.retain(|package| package.is_published);
     unpack(&packages, &home)?;
     write_workspace(&packages, &home)?;
     // `--examples` enables the same dependency features as the doctests.

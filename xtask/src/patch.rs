@@ -1,5 +1,8 @@
 //! Source patches that turn a copy of the workspace into a mutant.
 
+pub mod durability;
+pub mod replication;
+
 use std::fs;
 use std::path::Path;
 
@@ -9,16 +12,16 @@ use crate::workspace;
 
 /// A text replacement in one source file.
 #[derive(Debug)]
-pub(crate) struct Patch {
-    pub(crate) file: &'static str,
+pub struct Patch {
+    pub file: &'static str,
     /// The text to replace, which must occur exactly once.
-    pub(crate) old: &'static str,
-    pub(crate) new: String,
+    pub old: &'static str,
+    pub new: String,
 }
 
 impl Patch {
     /// Patches the file under `tree` and returns its previous content.
-    pub(crate) fn apply(&self, tree: &Path) -> Result<String> {
+    pub fn apply(&self, tree: &Path) -> Result<String> {
         let text = self.read_matching(tree)?;
         fs::write(tree.join(self.file), text.replace(self.old, &self.new))?;
         Ok(text)
@@ -35,7 +38,7 @@ impl Patch {
 }
 
 /// Checks that every patch applies to the workspace, without changing or building anything.
-pub(crate) fn check(patches: &[Patch]) -> Result<()> {
+pub fn check(patches: &[Patch]) -> Result<()> {
     let errors = patches.iter().filter_map(|patch| patch.read_matching(workspace::root()).err());
     let stale: Vec<_> = errors.map(|error| format!("{error:#}")).collect();
     ensure!(stale.is_empty(), "update these patches in xtask/src:\n{}", stale.join("\n"));
@@ -44,7 +47,7 @@ pub(crate) fn check(patches: &[Patch]) -> Result<()> {
 }
 
 /// Copies all files that git does not ignore into an emptied `tree`.
-pub(crate) fn copy_sources(tree: &Path) -> Result<()> {
+pub fn copy_sources(tree: &Path) -> Result<()> {
     workspace::empty_dir(tree)?;
     for path in workspace::files()? {
         let from = workspace::root().join(&path);

@@ -1,15 +1,12 @@
 //! `fallbacks` and `macos`: check the code that runs on systems other than Linux.
 
 use std::env;
-use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use serde::Deserialize;
-
-use crate::workspace;
+use xtask::workspace;
 
 /// Crate directories whose tests do not depend on the platform, or test only the tooling.
-const UNAFFECTED: [&str; 3] = ["record-format", "metadata", "xtask"];
+const UNAFFECTED: [&str; 6] = ["record-format", "metadata", "xtask", "rig", "checks", "bench"];
 
 /// Name filters for the tests that assert an effect which only the Linux calls have.
 const LINUX_ONLY: &[&str] = &[
@@ -42,14 +39,18 @@ const SLOW: &[&str] = &["crash::after_a_crash_at_any_step", "memory::"];
 pub(crate) fn fallbacks() -> Result<()> {
     println!("fallbacks: skipping the Linux-only tests {LINUX_ONLY:?} and the slow tests {SLOW:?}");
     let mut failed = Vec::new();
-    for test in test_executables()? {
-        let dir = test.manifest_path.parent().context("a manifest has no directory")?;
+    // A subset of the workspace would select other features and be recompiled.
+    let mut build = workspace::cargo();
+    build.args(["test", "--workspace", "--all-features", "--tests", "--no-run", "--quiet"]);
+    build.args(["--message-format", "json-render-diagnostics"]);
+    for (manifest, executable) in workspace::test_executables(&mut build)? {
+        let dir = manifest.parent().context("a manifest has no directory")?;
         let name = workspace::name(dir);
         if UNAFFECTED.contains(&name.as_str()) {
             continue;
         }
         println!("fallbacks: {name}");
-        let mut command = workspace::command(&test.executable);
+        let mut command = workspace::command(executable);
         command.current_dir(dir).env("ALLUVIUM_PORTABLE", "1").arg("--quiet");
         command.args(LINUX_ONLY.iter().chain(SLOW).flat_map(|filter| ["--skip", filter]));
         if !command.status().with_context(|| format!("cannot start the tests of {name}"))?.success()
@@ -59,31 +60,6 @@ pub(crate) fn fallbacks() -> Result<()> {
     }
     ensure!(failed.is_empty(), "tests fail with ALLUVIUM_PORTABLE=1 in {}", failed.join(", "));
     Ok(())
-}
-
-/// An executable in cargo's JSON output.
-#[derive(Deserialize)]
-struct Artifact {
-    manifest_path: PathBuf,
-    executable: PathBuf,
-    profile: Profile,
-}
-
-#[derive(Deserialize)]
-struct Profile {
-    test: bool,
-}
-
-/// Builds the whole workspace's tests. A subset would select other features and be recompiled.
-fn test_executables() -> Result<Vec<Artifact>> {
-    let mut build = workspace::cargo();
-    build.args(["test", "--workspace", "--all-features", "--tests", "--no-run", "--quiet"]);
-    let out = workspace::output(build.args(["--message-format", "json-render-diagnostics"]))?;
-    let lines = out.split(|byte| *byte == b'\n');
-    let artifacts = lines.filter_map(|line| serde_json::from_slice::<Artifact>(line).ok());
-    let tests: Vec<_> = artifacts.filter(|artifact| artifact.profile.test).collect();
-    ensure!(!tests.is_empty(), "cargo reported no test executables");
-    Ok(tests)
 }
 
 const MACOS: &str = "aarch64-apple-darwin";

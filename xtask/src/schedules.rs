@@ -12,9 +12,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use serde::Deserialize;
-
-use crate::{flags, workspace};
+use xtask::{flags, workspace};
 
 /// The default number of schedules per test.
 const SCHEDULES: u64 = 1000;
@@ -56,9 +54,7 @@ impl Checked {
         build.args(["rustc", "--quiet", "--package", self.package, "--lib", "--profile", "test"]);
         build.args(["--message-format", "json-render-diagnostics"]);
         build.args(["--", "--cfg", self.checker]);
-        let out = workspace::output(&mut build)?;
-        let program = out.split(|byte| *byte == b'\n').find_map(executable);
-        program.with_context(|| format!("cargo built no tests of {}", self.package))
+        Ok(workspace::test_executables(&mut build)?.remove(0).1)
     }
 
     /// Returns whether the named test fails. A crash or another test's failure does not count.
@@ -83,15 +79,6 @@ fn command(program: &Path, count: u64, seed: u64) -> Command {
     command.arg("schedules::").arg("--quiet");
     command.env("SCHEDULES", count.to_string()).env("SCHEDULES_SEED", seed.to_string());
     command
-}
-
-/// Returns the executable that a cargo JSON message names.
-fn executable(line: &[u8]) -> Option<PathBuf> {
-    #[derive(Deserialize)]
-    struct Line {
-        executable: Option<PathBuf>,
-    }
-    serde_json::from_slice::<Line>(line).ok()?.executable
 }
 
 #[cfg(test)]

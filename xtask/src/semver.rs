@@ -6,14 +6,14 @@
 mod rustdoc;
 mod surface;
 
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use xtask::release::RELEASES;
+use xtask::{flags, patch, workspace};
 
 use self::rustdoc::Crates;
 use self::surface::Surface;
-use crate::{compat, flags, workspace};
 
 /// Prints each breaking change, and fails if there is one.
 pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
@@ -22,7 +22,7 @@ pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
     let (tree, target) = (home.join("tree"), home.join("target"));
     let mut commits: Vec<&str> = flags.baselines.iter().map(String::as_str).collect();
     if commits.is_empty() {
-        commits.extend(compat::RELEASES.iter().map(|release| release.commit));
+        commits.extend(RELEASES.iter().map(|release| release.commit));
     }
     let mut baselines = Vec::new();
     for commit in &commits {
@@ -31,7 +31,7 @@ pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
         })?;
         baselines.push((commit, rustdoc::generate(&tree, &target)?));
     }
-    copy_working_tree(&tree)?;
+    patch::copy_sources(&tree)?;
     let new = rustdoc::generate(&tree, &target)?;
     let only = flags.package.as_ref().map(|name| name.replace('-', "_"));
     let is_wanted = |name: &&String| only.as_ref().is_none_or(|only| only == *name);
@@ -59,18 +59,6 @@ fn check_out(commit: &str, home: &Path, tree: &Path) -> Result<()> {
     workspace::run(&mut tar)
 }
 
-fn copy_working_tree(tree: &Path) -> Result<()> {
-    workspace::empty_dir(tree)?;
-    for path in workspace::files()? {
-        let (from, to) = (workspace::root().join(&path), tree.join(&path));
-        if let Some(dir) = to.parent() {
-            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        }
-        fs::copy(&from, &to).with_context(|| format!("cannot copy {}", from.display()))?;
-    }
-    Ok(())
-}
-
 /// Prints how one crate differs, and returns the number of breaking changes.
 fn compare(name: &str, old: &Crates, new: &Crates) -> usize {
     let (old, new) = (Surface::of(old, name), Surface::of(new, name));
@@ -84,6 +72,8 @@ fn compare(name: &str, old: &Crates, new: &Crates) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// Returns the API of crate `upper`, which depends on crate `lower`.

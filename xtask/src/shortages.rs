@@ -1,8 +1,7 @@
 //! `shortages`: fails the system calls of a running store for lack of space, descriptors or memory.
 
 use anyhow::Result;
-
-use crate::{flags, workspace};
+use xtask::{flags, workspace};
 
 /// The number of faults per kind of store.
 const DEFAULT_FAULTS: u64 = 600;

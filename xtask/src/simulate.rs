@@ -1,14 +1,11 @@
 //! `simulate`: runs the replication simulation at length, or against mutants.
 
-pub(crate) mod mutants;
-
 use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-
-use self::mutants::MUTANTS;
-use crate::{flags, patch, workspace};
+use xtask::patch::replication::MUTANTS;
+use xtask::{flags, patch, workspace};
 
 const SCHEDULES: u64 = 100_000;
 /// At lower levels, the tests reuse unoptimized generic code from their dependencies.

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use anyhow::{Context, Result, bail};
-
-use crate::workspace;
+use xtask::workspace;
 
 const PAGES: &str = "docs/format/";
 

@@ -1,8 +1,7 @@
 //! `strace`: checks the system calls that serve a 1 GiB fetch.
 
 use anyhow::Result;
-
-use crate::workspace;
+use xtask::workspace;
 
 /// The default fetch volume in MiB.
 const MIB: u64 = 1024;

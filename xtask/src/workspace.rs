@@ -6,32 +6,38 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, bail};
-use serde::Deserialize;
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
 
 /// Returns the repository root.
-pub(crate) fn root() -> &'static Path {
+pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the repository root")
 }
 
 /// Returns cargo's target directory.
-pub(crate) fn target() -> PathBuf {
+pub fn target() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
 /// Returns the directory for task output.
-pub(crate) fn scratch() -> PathBuf {
+pub fn scratch() -> PathBuf {
     target().join("xtask")
 }
 
 /// Returns a command for the cargo that started this process.
-pub(crate) fn cargo() -> Command {
-    command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+pub fn cargo() -> Command {
+    let mut cargo = command(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // `cargo run` sets these. Build scripts that watch them would rerun after a plain `cargo test`.
+    let is_set_by_run = |name: &str| name.starts_with("CARGO_PKG_") || name == "CARGO_MANIFEST_DIR";
+    for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_set_by_run)) {
+        cargo.env_remove(name);
+    }
+    cargo
 }
 
 /// Returns a cargo command for a copy of our crates in `dir`, reusing the compiled third-party
 /// crates. Executables are written to `dir/target`.
-pub(crate) fn cargo_in_copy(dir: &Path) -> Command {
+pub fn cargo_in_copy(dir: &Path) -> Command {
     let mut cargo = cargo();
     cargo.current_dir(dir).env("CARGO_TARGET_DIR", dir.join("target"));
     cargo.env("CARGO_BUILD_BUILD_DIR", root().join(target()));
@@ -41,35 +47,62 @@ pub(crate) fn cargo_in_copy(dir: &Path) -> Command {
 }
 
 /// Builds an executable with the dev profile and returns its path.
-///
-/// The features match the `test` stage, so nothing is recompiled after it. `--examples` adds the
-/// features that dev-dependencies enable.
-pub(crate) fn build_executable(name: &str) -> Result<PathBuf> {
-    let mut build = cargo();
-    build.args(["build", "--quiet", "--workspace", "--all-features", "--examples", "--bin", name]);
-    run(&mut build)?;
-    Ok(target().join("debug").join(name))
+pub fn build_executable(name: &str) -> Result<PathBuf> {
+    build_as_tested(cargo(), name).map(|()| target().join("debug").join(name))
+}
+
+/// Like [`build_executable`], from a copy of our crates in `dir`.
+pub fn build_in_copy(dir: &Path, name: &str) -> Result<PathBuf> {
+    build_as_tested(cargo_in_copy(dir), name).map(|()| dir.join("target/debug").join(name))
+}
+
+/// Selects the features of the `test` stage, so that no dependency is compiled twice. The example
+/// adds the features that dev-dependencies enable.
+fn build_as_tested(mut cargo: Command, name: &str) -> Result<()> {
+    cargo.args(["build", "--quiet", "--workspace", "--all-features", "--example", "quickstart"]);
+    run(cargo.args(["--bin", name]))
+}
+
+/// Builds a package's executable with the `dev`, `release` or `bench` profile.
+pub fn build_with(profile: &str, package: &str) -> Result<PathBuf> {
+    if profile == "dev" {
+        return build_executable(package);
+    }
+    run(cargo().args(["build", "--quiet", "--package", package, "--profile", profile]))?;
+    Ok(target().join("release").join(package))
+}
+
+/// Runs a cargo command that builds tests, and returns their manifests and executables.
+pub fn test_executables(cargo: &mut Command) -> Result<Vec<(PathBuf, PathBuf)>> {
+    let out = String::from_utf8(output(cargo)?)?;
+    let test = |line: &str| {
+        let message = line.parse::<Value>().ok().filter(|it| it["profile"]["test"] == true)?;
+        Some((message["manifest_path"].as_str()?.into(), message["executable"].as_str()?.into()))
+    };
+    let tests: Vec<_> = out.lines().filter_map(test).collect();
+    ensure!(!tests.is_empty(), "`{}` built no tests", shown(cargo));
+    Ok(tests)
 }
 
 /// The `links` keys of the dependencies that compile C code.
 const C_LIBRARIES: [&str; 2] = ["zstd", "ring_core_0_17_14_"];
 
 /// Disables the build scripts that compile C code for `triple`. The command must not link.
-pub(crate) fn skip_c_libraries(cargo: &mut Command, triple: &str) {
+pub fn skip_c_libraries(cargo: &mut Command, triple: &str) {
     for library in C_LIBRARIES {
         cargo.arg("--config").arg(format!("target.{triple}.{library}.rustc-link-lib=[]"));
     }
 }
 
 /// Returns a command that runs in the repository root.
-pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
+pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root()).stdin(Stdio::null());
     command
 }
 
 /// Runs a command with inherited output. The error includes the command line.
-pub(crate) fn run(command: &mut Command) -> Result<()> {
+pub fn run(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("cannot start `{}`", shown(command)))?;
     if !status.success() {
         bail!("`{}` failed ({status})", shown(command));
@@ -78,7 +111,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 }
 
 /// Runs a command and returns its stdout.
-pub(crate) fn output(command: &mut Command) -> Result<Vec<u8>> {
+pub fn output(command: &mut Command) -> Result<Vec<u8>> {
     let shown = shown(command);
     let out = command
         .stderr(Stdio::inherit())
@@ -92,7 +125,7 @@ pub(crate) fn output(command: &mut Command) -> Result<Vec<u8>> {
 
 /// Returns whether a program can be started. The exit code is ignored, because not every program
 /// accepts `--version`.
-pub(crate) fn has(program: &str) -> bool {
+pub fn has(program: &str) -> bool {
     Command::new(program)
         .arg("--version")
         .stdin(Stdio::null())
@@ -103,14 +136,14 @@ pub(crate) fn has(program: &str) -> bool {
 }
 
 /// Formats a command line for display.
-pub(crate) fn shown(command: &Command) -> String {
+pub fn shown(command: &Command) -> String {
     let program = Path::new(command.get_program()).file_name().unwrap_or_default();
     let words = std::iter::once(program).chain(command.get_args());
     words.map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns all tracked and unignored files, relative to the root.
-pub(crate) fn files() -> Result<Vec<PathBuf>> {
+pub fn files() -> Result<Vec<PathBuf>> {
     let mut git = command("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
     let out = String::from_utf8(output(&mut git)?).context("a file name is not UTF-8")?;
@@ -119,7 +152,7 @@ pub(crate) fn files() -> Result<Vec<PathBuf>> {
 }
 
 /// Returns a directory's entries, sorted by name.
-pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
+pub fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     let read = fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))?;
     let mut paths = Vec::new();
     for entry in read {
@@ -130,14 +163,14 @@ pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Returns the `.log` files of a partition directory in offset order.
-pub(crate) fn segments(dir: &Path) -> Result<Vec<PathBuf>> {
+pub fn segments(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = entries(dir)?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     Ok(paths)
 }
 
 /// Creates a directory, or empties it if it exists.
-pub(crate) fn empty_dir(dir: &Path) -> Result<()> {
+pub fn empty_dir(dir: &Path) -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))?;
     }
@@ -145,62 +178,40 @@ pub(crate) fn empty_dir(dir: &Path) -> Result<()> {
 }
 
 /// Returns the last component of a path.
-pub(crate) fn name(path: &Path) -> String {
+pub fn name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Returns the members of this workspace.
-pub(crate) fn packages() -> Result<Vec<Package>> {
+pub fn packages() -> Result<Vec<Package>> {
     packages_in(root())
 }
 
 /// Returns the members of the workspace in `dir`.
-pub(crate) fn packages_in(dir: &Path) -> Result<Vec<Package>> {
-    #[derive(Deserialize)]
-    struct Metadata {
-        packages: Vec<Package>,
-    }
+pub fn packages_in(dir: &Path) -> Result<Vec<Package>> {
     let mut cargo = cargo();
     cargo.current_dir(dir).args(["metadata", "--format-version", "1", "--no-deps"]);
-    let out = output(&mut cargo)?;
-    let metadata: Metadata =
-        serde_json::from_slice(&out).context("cannot read the output of cargo metadata")?;
-    Ok(metadata.packages)
+    let metadata: Value = serde_json::from_slice(&output(&mut cargo)?)?;
+    let package = |json: &Value| {
+        Some(Package {
+            name: json["name"].as_str()?.into(),
+            version: json["version"].as_str()?.into(),
+            dir: Path::new(json["manifest_path"].as_str()?).parent()?.into(),
+            is_published: json["publish"].as_array().is_none_or(|to| !to.is_empty()),
+            json: json.clone(),
+        })
+    };
+    let packages = metadata["packages"].as_array().and_then(|it| it.iter().map(package).collect());
+    packages.context("cannot read the output of cargo metadata")
 }
 
 /// One crate of the workspace.
-#[derive(Debug, Deserialize)]
-pub(crate) struct Package {
-    pub(crate) name: String,
-    pub(crate) version: String,
-    pub(crate) manifest_path: PathBuf,
-    pub(crate) publish: Option<Vec<String>>,
-    pub(crate) description: Option<String>,
-    pub(crate) readme: Option<String>,
-    pub(crate) license: Option<String>,
-    pub(crate) rust_version: Option<String>,
-    pub(crate) keywords: Vec<String>,
-    pub(crate) categories: Vec<String>,
-    pub(crate) dependencies: Vec<Dependency>,
-}
-
-impl Package {
-    /// Returns the crate's directory.
-    pub(crate) fn dir(&self) -> &Path {
-        self.manifest_path.parent().unwrap_or(&self.manifest_path)
-    }
-
-    /// Returns whether the crate is published to a registry.
-    pub(crate) fn is_published(&self) -> bool {
-        self.publish.as_ref().is_none_or(|to| !to.is_empty())
-    }
-}
-
-/// One line of a `[dependencies]` table.
-#[derive(Debug, Deserialize)]
-pub(crate) struct Dependency {
-    pub(crate) name: String,
-    pub(crate) kind: Option<String>,
-    pub(crate) optional: bool,
-    pub(crate) path: Option<PathBuf>,
+#[derive(Debug)]
+pub struct Package {
+    pub name: String,
+    pub version: String,
+    pub dir: PathBuf,
+    pub is_published: bool,
+    /// The crate's entry in the output of `cargo metadata`.
+    pub json: Value,
 }

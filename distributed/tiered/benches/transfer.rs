@@ -4,7 +4,7 @@
 
 #![expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 
-#[path = "../../../xtask/src/bench/corpus.rs"]
+#[path = "../../../xtask/bench/src/corpus.rs"]
 mod corpus;
 #[expect(dead_code, reason = "the benchmark injects only delays")]
 #[path = "../tests/it/faulty_store.rs"]

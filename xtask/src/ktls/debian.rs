@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
-
-use crate::workspace::{self, command};
+use xtask::workspace::{self, command};
 
 /// Returns the path of a statically linked `busybox`.
 pub(super) fn busybox(dir: &Path) -> Result<PathBuf> {

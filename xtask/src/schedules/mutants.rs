@@ -4,10 +4,10 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use xtask::patch::{Patch, copy_sources};
+use xtask::workspace;
 
 use super::{Checked, INDEX, LOG, SEGMENT};
-use crate::patch::{Patch, copy_sources};
-use crate::workspace;
 
 /// A text replacement in one source file.
 struct Mutant {

@@ -1,59 +1,50 @@
 //! Generates and reads rustdoc's JSON output.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use serde::Deserialize;
 use serde_json::Value;
-
-use crate::workspace;
+use xtask::workspace;
 
 /// The published libraries of a workspace, by crate name.
 pub(super) type Crates = BTreeMap<String, Crate>;
 
-#[derive(Debug, Deserialize)]
-pub(super) struct Crate {
-    pub(super) root: Value,
-    index: HashMap<u64, Item>,
-    paths: HashMap<u64, Definition>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Item {
-    pub(super) name: Option<String>,
-    pub(super) visibility: Value,
-    pub(super) attrs: Value,
-    pub(super) inner: Value,
-}
-
-/// Where an item is defined. The path starts with the crate name and may include private modules.
-#[derive(Debug, Deserialize, PartialEq, Eq)]
-pub(super) struct Definition {
-    pub(super) path: Vec<String>,
-    kind: String,
-}
+/// One crate's output.
+#[derive(Debug)]
+pub(super) struct Crate(Value);
 
 impl Crate {
-    pub(super) fn item(&self, id: &Value) -> Option<&Item> {
-        self.index.get(&id.as_u64()?)
+    pub(super) fn root(&self) -> Option<&Value> {
+        self.item(&self.0["root"])
     }
 
-    pub(super) fn definition(&self, id: &Value) -> Option<&Definition> {
-        self.paths.get(&id.as_u64()?)
+    pub(super) fn item(&self, id: &Value) -> Option<&Value> {
+        self.0["index"].get(id.to_string())
+    }
+
+    /// Returns where an item is defined: the crate name, and a path that may be private.
+    pub(super) fn path(&self, id: &Value) -> Option<Vec<&str>> {
+        self.0["paths"][id.to_string()]["path"].as_array()?.iter().map(Value::as_str).collect()
     }
 
     /// Returns the value of the constant whose path ends with `names`.
-    pub(super) fn constant(&self, names: &[String]) -> Option<&Value> {
-        let mut matching = self.paths.iter().filter(|(_, it)| it.path.ends_with(names));
-        matching.find_map(|(id, _)| self.index.get(id)?.inner.get("constant")?.get("const"))
+    pub(super) fn constant(&self, names: &[Value]) -> Option<&Value> {
+        let mut items =
+            self.defined(|it| it["path"].as_array().is_some_and(|it| it.ends_with(names)));
+        items.find_map(|item| item["inner"]["constant"].get("const"))
     }
 
-    /// Returns the item at `definition`, which comes from another crate's output.
-    pub(super) fn item_at(&self, definition: &Definition) -> Option<&Item> {
-        let mut matching = self.paths.iter().filter(|(_, own)| *own == definition);
-        matching.find_map(|(id, _)| self.index.get(id))
+    /// Returns the item that `other` knows as `id`.
+    pub(super) fn item_for(&self, other: &Self, id: &Value) -> Option<&Value> {
+        let theirs = &other.0["paths"][id.to_string()];
+        self.defined(|it| it["path"] == theirs["path"] && it["kind"] == theirs["kind"]).next()
+    }
+
+    fn defined(&self, is_match: impl Fn(&Value) -> bool) -> impl Iterator<Item = &Value> {
+        let paths = self.0["paths"].as_object().into_iter().flatten();
+        paths.filter(move |(_, it)| is_match(it)).filter_map(|(id, _)| self.0["index"].get(id))
     }
 }
 
@@ -61,7 +52,7 @@ impl Crate {
 pub(super) fn generate(root: &Path, target: &Path) -> Result<Crates> {
     let mut packages = workspace::packages_in(root)?;
     // The library target of the CLI is documented as unstable.
-    packages.retain(|package| package.is_published() && package.name != "alluvium");
+    packages.retain(|package| package.is_published && package.name != "alluvium");
     let mut doc = workspace::cargo();
     doc.current_dir(root).env("CARGO_TARGET_DIR", target);
     doc.env("RUSTC_BOOTSTRAP", "1");
@@ -76,7 +67,7 @@ pub(super) fn generate(root: &Path, target: &Path) -> Result<Crates> {
         let path = target.join("doc").join(format!("{name}.json"));
         let context = || format!("cannot read {}", path.display());
         let json = fs::read(&path).with_context(context)?;
-        crates.insert(name, serde_json::from_slice(&json).with_context(context)?);
+        crates.insert(name, Crate(serde_json::from_slice(&json).with_context(context)?));
     }
     Ok(crates)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::rustdoc::{Crate, Crates, Item};
+use super::rustdoc::{Crate, Crates};
 
 /// JSON keys left out of a signature: unstable IDs, and parts that get an entry of their own.
 const OMITTED_KEYS: [&str; 9] = [
@@ -47,7 +47,7 @@ impl Surface {
     pub(super) fn of(all: &Crates, name: &str) -> Self {
         let mut surface = Self::default();
         if let Some(current) = all.get(name)
-            && let Some(root) = current.item(&current.root)
+            && let Some(root) = current.root()
         {
             surface.visit(Scope { all, current }, root, name, false);
         }
@@ -82,8 +82,8 @@ impl Surface {
     }
 
     /// Records the item that callers reach as `path`, and its members.
-    fn visit(&mut self, scope: Scope<'_>, item: &Item, path: &str, is_required: bool) {
-        let Some((kind, inner)) = item.inner.as_object().and_then(|inner| inner.iter().next())
+    fn visit(&mut self, scope: Scope<'_>, item: &Value, path: &str, is_required: bool) {
+        let Some((kind, inner)) = item["inner"].as_object().and_then(|inner| inner.iter().next())
         else {
             return;
         };
@@ -99,7 +99,7 @@ impl Surface {
         let layout = &inner["kind"];
         let (plain, tuple) = (&layout["plain"], &layout["tuple"]);
         let is_exhaustive = matches!(kind.as_str(), "struct" | "enum" | "variant" | "trait")
-            && !item.attrs.to_string().contains("non_exhaustive")
+            && !item["attrs"].to_string().contains("non_exhaustive")
             && plain["has_stripped_fields"] != true
             && !tuple.as_array().is_some_and(|ids| ids.contains(&Value::Null));
         // An item may gain these properties but not lose them.
@@ -120,11 +120,11 @@ impl Surface {
     fn visit_all(&mut self, scope: Scope<'_>, ids: &Value, path: &str, is_required: bool) {
         for item in ids.as_array().into_iter().flatten().filter_map(|id| scope.current.item(id)) {
             // Impl blocks and the members of traits and enums have the visibility `default`.
-            if !matches!(item.visibility.as_str(), Some("public" | "default")) {
+            if !matches!(item["visibility"].as_str(), Some("public" | "default")) {
                 continue;
             }
-            match &item.name {
-                Some(name) if item.inner.get("use").is_none() => {
+            match item["name"].as_str() {
+                Some(name) if item["inner"].get("use").is_none() => {
                     self.visit(scope, item, &format!("{path}::{name}"), is_required);
                 }
                 _ => self.visit(scope, item, path, is_required),
@@ -164,13 +164,12 @@ impl Surface {
 }
 
 impl<'a> Scope<'a> {
-    fn resolve(self, id: &Value) -> Option<(Self, &'a Item)> {
+    fn resolve(self, id: &Value) -> Option<(Self, &'a Value)> {
         if let Some(item) = self.current.item(id) {
             return Some((self, item));
         }
-        let definition = self.current.definition(id)?;
-        let current = self.all.get(definition.path.first()?)?;
-        Some((Self { current, ..self }, current.item_at(definition)?))
+        let current = self.all.get(*self.current.path(id)?.first()?)?;
+        Some((Self { current, ..self }, current.item_for(self.current, id)?))
     }
 
     /// Renders `value` without parameter names and independently of how types were imported.
@@ -201,7 +200,7 @@ impl<'a> Scope<'a> {
     {
         let named = |expression: &Value| {
             let path = expression.as_str().filter(|it| it.contains("::"))?;
-            let names: Vec<_> = path.split("::").map(String::from).collect();
+            let names: Vec<_> = path.split("::").map(Value::from).collect();
             self.all.values().find_map(|it| it.constant(&names))
         };
         match key {
@@ -222,9 +221,9 @@ impl<'a> Scope<'a> {
 
     /// Returns the full path of a third-party type, or the bare name of ours, which may move.
     fn type_name(self, id: &Value) -> Option<String> {
-        let path = &self.current.definition(id)?.path;
-        let is_ours = self.all.contains_key(path.first()?);
-        if is_ours { path.last().cloned() } else { Some(path.join("::")) }
+        let path = self.current.path(id)?;
+        let is_ours = self.all.contains_key(*path.first()?);
+        if is_ours { path.last().map(ToString::to_string) } else { Some(path.join("::")) }
     }
 }
 

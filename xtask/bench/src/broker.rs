@@ -1,0 +1,127 @@
+//! The broker compared with a Kafka broker, using a client that needs almost no CPU.
+
+pub(crate) mod client;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use xtask::workspace;
+use xtask_rig::procfs::{cpu_seconds, resident_kib};
+
+use self::client::{Client, bare_server};
+use super::contest::{Contest, Turn};
+use super::pair::{Bench, Outcome};
+use super::results::{Results, RunWith};
+use super::units::{mib, quantile_us, seconds};
+use crate::clients::{Harness, Running, Side};
+
+const BENCHES: &[(&str, RunWith<Brokers>)] = &[
+    ("broker-produce", produce),
+    ("broker-produce-cpu", cpu),
+    ("broker-produce-p99", latency),
+    ("broker-fetch", fetch),
+    ("broker-memory", |brokers, name| {
+        let [ours, kafka] = brokers.running.each_ref().map(|(it, _)| resident_kib(it.pid()));
+        Ok(Outcome::costs(name, "MiB", ours? / 1024.0, kafka? / 1024.0))
+    }),
+    ("broker-startup", |brokers, name| {
+        Ok(Outcome::costs(name, "ms", brokers.running[0].1, brokers.running[1].1))
+    }),
+];
+
+/// Runs the selected comparisons.
+pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
+    results.measure_with(|| Brokers::start(bench), BENCHES)
+}
+
+/// The clients and the brokers with their startup times, both indexed by [`Turn`].
+struct Brokers {
+    clients: [Client; 3],
+    running: [(Running, f64); 2],
+    bench: Bench,
+    /// Produce requests per turn.
+    requests: u32,
+}
+
+impl Brokers {
+    fn start(bench: &Bench) -> Result<Self> {
+        let harness = Harness::ready(if bench.is_smoke() { "dev" } else { "bench" })?;
+        let running = [harness.start(Side::Ours)?, harness.start(Side::Kafka)?];
+        let [ours, kafka] = running.each_ref().map(|(it, _)| Client::connect(&it.bootstrap()));
+        let bare = Client::connect(&bare_server(tempfile::tempfile_in(workspace::scratch())?)?)?;
+        let (clients, requests) = ([ours?, kafka?, bare], bench.size(2_000));
+        let mut brokers = Self { clients, running, bench: bench.clone(), requests };
+        // Kafka's JIT compiler needs tens of thousands of requests.
+        brokers.saturate(Turn::Baseline, 30 * requests)?;
+        brokers.saturate(Turn::Ours, 4 * requests)?;
+        Ok(brokers)
+    }
+
+    /// Produces without pauses and returns the seconds.
+    fn saturate(&mut self, turn: Turn, requests: u32) -> Result<f64> {
+        seconds(|| (0..requests).try_for_each(|_| self.clients[turn as usize].produce()))
+    }
+
+    /// Writes back dirty pages, so that earlier load does not disturb a measurement.
+    fn settle(&self) {
+        if !self.bench.is_smoke() {
+            rustix::fs::sync();
+        }
+    }
+
+    fn mib_per_turn(&self) -> f64 {
+        self.clients[0].batch_mib * f64::from(self.requests)
+    }
+}
+
+fn produce(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
+    brokers.settle();
+    let contest = Contest::rate(&brokers.bench, name, brokers.mib_per_turn(), "MiB/s");
+    contest.rounds(0, 5).with_limit().run(|turn| brokers.saturate(turn, brokers.requests))
+}
+
+fn cpu(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
+    let mut measure = |turn: Turn| {
+        let pid = brokers.running[turn as usize].0.pid();
+        let before = cpu_seconds(pid)?;
+        brokers.saturate(turn, 5 * brokers.requests)?;
+        anyhow::Ok((cpu_seconds(pid)? - before) * 1024.0 / (5.0 * brokers.mib_per_turn()))
+    };
+    Ok(Outcome::costs(name, "s/GiB", measure(Turn::Ours)?, measure(Turn::Baseline)?))
+}
+
+/// Produces on a fixed schedule at half of the slower broker's rate.
+fn latency(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
+    let requests = brokers.requests;
+    brokers.settle();
+    let slower =
+        brokers.saturate(Turn::Ours, requests)?.max(brokers.saturate(Turn::Baseline, requests)?);
+    let interval = Duration::from_secs_f64(2.0 * slower) / requests;
+    let contest = Contest::cost(&brokers.bench, name, "us p99").target(2.0).rounds(0, 5);
+    let outcome = contest.with_limit().run(|turn| {
+        let (start, mut latencies) = (Instant::now(), Vec::new());
+        for number in 0..requests {
+            // A request that an earlier response delayed counts from its scheduled time.
+            let mut due = start + interval * number;
+            if let Some(wait) = due.checked_duration_since(Instant::now()) {
+                thread::sleep(wait);
+                due = Instant::now();
+            }
+            brokers.clients[turn as usize].produce()?;
+            latencies.push(due.elapsed().as_secs_f64());
+        }
+        Ok(quantile_us(&mut latencies, 990))
+    })?;
+    Ok(outcome.count(("requests_per_s", "requests/s"), 1.0 / interval.as_secs_f64()))
+}
+
+fn fetch(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
+    // 2,000 records are a little more than one response.
+    let fetches: i64 = brokers.bench.size(100);
+    Contest::rate(&brokers.bench, name, 1.0, "MiB/s").rounds(40, 9).run(|turn| {
+        let (client, start) = (&mut brokers.clients[turn as usize], Instant::now());
+        let bytes = (0..fetches).map(|it| client.fetch(it * 2_000)).sum::<Result<usize>>()?;
+        Ok(start.elapsed().as_secs_f64() / mib(bytes))
+    })
+}

@@ -1,0 +1,146 @@
+//! Three Alluvium brokers compared with three Java brokers, at replication factor 3 and `acks=all`.
+
+mod producer;
+mod side;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use xtask::{flags, workspace};
+use xtask_rig::cluster::{Kind, Programs};
+use xtask_rig::kafka::SHIPPED_OPTIONS;
+
+use self::side::Side;
+use super::contest::{Contest, Turn};
+use super::pair::{Bench, Outcome};
+use super::results::{Results, RunWith};
+
+const BENCHES: &[(&str, RunWith<Clusters>)] = &[
+    ("cluster-produce", produce),
+    ("cluster-produce-cpu", cpu),
+    ("cluster-memory", memory),
+    ("cluster-idle-300", |it, name| idle(it, name, 300)),
+    ("cluster-failover-300", |it, name| failover(it, name, 300)),
+    ("cluster-idle-3000", |it, name| idle(it, name, 3_000)),
+    ("cluster-failover-3000", |it, name| failover(it, name, 3_000)),
+];
+
+/// Runs the selected comparisons. The client only makes system calls, so its profile is irrelevant.
+pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
+    let only = flags.only.as_deref().unwrap_or_default();
+    ensure!(BENCHES.iter().any(|it| it.0.contains(only)), "no benchmark name contains `{only}`");
+    let (bench, profile) =
+        if flags.smoke { (Bench::smoke(), "dev") } else { (Bench::new(0), "bench") };
+    let broker = flags
+        .broker
+        .clone()
+        .map_or_else(|| workspace::build_with(profile, "alluvium-broker"), Ok)?;
+    let mut programs = Programs::ready(Some(&broker))?;
+    programs.jvm_options = &SHIPPED_OPTIONS;
+    let flags = flags::Bench {
+        out: flags.out.clone().or_else(|| Some(workspace::scratch().join("cluster.jsonl"))),
+        only: flags.only.clone(),
+        smoke: flags.smoke,
+        vs_kafka: false,
+        vs_peers: false,
+        micro: false,
+        all: false,
+        report: None,
+        json: false,
+        strict: false,
+        slices: None,
+    };
+    let mut results = Results::create(&flags)?;
+    results.measure_with(|| Clusters::start(&programs, &bench), BENCHES)?;
+    results.finish()
+}
+
+/// Both clusters, indexed by [`Turn`]. One is idle while the other is measured.
+struct Clusters {
+    sides: [Side; 2],
+    bench: Bench,
+    /// Produce requests per connection and turn.
+    requests: u32,
+}
+
+impl Clusters {
+    fn start(programs: &Programs, bench: &Bench) -> Result<Self> {
+        let mut sides =
+            [Side::start(programs, Kind::Alluvium)?, Side::start(programs, Kind::Java)?];
+        let requests = bench.size(512);
+        // The JIT compilers of three JVMs need a long warm-up.
+        for (side, millis) in sides.iter_mut().zip([1_000, 70_000]) {
+            let start = Instant::now();
+            while start.elapsed() < Duration::from_millis(bench.size(millis)) {
+                side.saturate(requests)?;
+            }
+        }
+        Ok(Self { sides, bench: bench.clone(), requests })
+    }
+
+    /// Writes back dirty pages, so that earlier load does not disturb a measurement.
+    fn settled(&mut self, turn: Turn) -> &mut Side {
+        if !self.bench.is_smoke() {
+            rustix::fs::sync();
+        }
+        &mut self.sides[turn as usize]
+    }
+
+    fn grow(&mut self, partitions: i32) -> Result<()> {
+        self.sides.iter_mut().try_for_each(|it| it.grow(self.bench.size(partitions)))
+    }
+}
+
+fn produce(clusters: &mut Clusters, name: &'static str) -> Result<Outcome> {
+    let requests = clusters.requests;
+    Contest::rate(&clusters.bench, name, 1.0, "MiB/s").target(1.5).rounds(0, 5).run(|turn| {
+        let (side, start) = (clusters.settled(turn), Instant::now());
+        let mib = side.saturate(requests)?;
+        Ok(start.elapsed().as_secs_f64() / mib)
+    })
+}
+
+fn cpu(clusters: &mut Clusters, name: &'static str) -> Result<Outcome> {
+    let requests = 4 * clusters.requests;
+    let mut measure = |turn| {
+        let side = clusters.settled(turn);
+        let before = side.cpu()?;
+        let gib = side.saturate(requests)? / 1024.0;
+        anyhow::Ok(side.cpu()?.since(before, gib))
+    };
+    let (ours, kafka) = (measure(Turn::Ours)?, measure(Turn::Baseline)?);
+    Ok(Outcome::costs(name, "s/GiB", ours.brokers, kafka.brokers)
+        .target(3.0)
+        .count(("client", "s/GiB in the client"), ours.client)
+        .count(("jit", "s/GiB more in Kafka's JIT compiler"), kafka.jit))
+}
+
+fn memory(clusters: &mut Clusters, name: &'static str) -> Result<Outcome> {
+    let [ours, kafka] = clusters.sides.each_ref().map(Side::resident_mib);
+    Ok(Outcome::costs(name, "MiB", ours?, kafka?).target(10.0))
+}
+
+fn idle(clusters: &mut Clusters, name: &'static str, partitions: i32) -> Result<Outcome> {
+    clusters.grow(partitions)?;
+    let period = Duration::from_secs(if clusters.bench.is_smoke() { 1 } else { 10 });
+    thread::sleep(period / 3);
+    let [ours, kafka] = &clusters.sides;
+    let before = [ours.cpu()?, kafka.cpu()?];
+    thread::sleep(period);
+    let percent = |side: &Side, before| {
+        anyhow::Ok(100.0 * side.cpu()?.since(before, period.as_secs_f64()).brokers)
+    };
+    Ok(Outcome::costs(name, "% of a core", percent(ours, before[0])?, percent(kafka, before[1])?)
+        .count(("resident_mib", "MiB resident"), ours.resident_mib()?)
+        .count(("kafka_resident_mib", "MiB for Kafka"), kafka.resident_mib()?))
+}
+
+fn failover(clusters: &mut Clusters, name: &'static str, partitions: i32) -> Result<Outcome> {
+    clusters.grow(partitions)?;
+    let ours = clusters.settled(Turn::Ours).fail_over()?;
+    let kafka = clusters.settled(Turn::Baseline).fail_over()?;
+    Ok(Outcome::costs(name, "s", ours.total.as_secs_f64(), kafka.total.as_secs_f64())
+        .count(("after_fencing_s", "s after fencing"), ours.after_fencing.as_secs_f64())
+        .count(("kafka_after_fencing_s", "s for Kafka"), kafka.after_fencing.as_secs_f64()))
+}

@@ -1,0 +1,187 @@
+//! Compaction of a log with five records per key. Baseline: copying its files. Both sides fsync.
+//!
+//! Deleting the old files is not timed, because a log also defers that for its readers.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::Arc;
+
+use alluvium_cleaner::{CleanOptions, CleanReport, Cleaner, CleanerConfig, LeaveOld};
+use alluvium_record_format::{BatchBuilder, BatchSettings, Codec, Offset, Timestamp};
+use alluvium_segment::{
+    ActiveSegment, Birth, FileKind, PartitionDir, Segment, SegmentConfig, SegmentFileName,
+};
+use anyhow::{Context, Result, ensure};
+use xtask::workspace;
+
+use super::Run;
+use super::batches::{BATCH_BYTES, codec_of, encode};
+use super::corpus::Corpus;
+use super::crc_pass::{LOG, corrupt};
+use super::log_dir::LogDir;
+use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
+use super::random::Random;
+
+/// This module's benchmarks.
+pub(super) const BENCHES: &[(&str, Run)] = &[("compact-1GiB", run), ("compact-1GiB-zstd", run)];
+
+const SEGMENT_BYTES: u32 = 128 << 20;
+
+/// The uncompressed size of about five records.
+const BYTES_PER_KEY: u64 = 2_800;
+
+/// Returns the log's uncompressed size. Compressed logs are smaller, because they take longer.
+pub(super) const fn log_bytes(codec: Codec) -> u64 {
+    match codec {
+        Codec::None => 1 << 30,
+        Codec::Zstd => 128 << 20,
+        _ => 64 << 20,
+    }
+}
+
+fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
+    let codec = codec_of(name);
+    let bytes = bench.size(log_bytes(codec));
+    let target = if codec == Codec::None { Target(0.35) } else { Target::NONE };
+    let dir = LogDir::new("compact")?;
+    check_validation(&dir)?;
+    let bytes = fill(&dir, "source-0", bytes, codec)?;
+    let peak = peak_mib(&dir)?;
+    let mut ours = Ours { dir: &dir, cleaner: Cleaner::new(CleanerConfig::new()) };
+    let mut baseline = Baseline { dir: &dir };
+    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
+    let mib = bytes as f64 / f64::from(1 << 20);
+    let outcome = bench.fewer(167).sides(name, (mib, "MiB/s"), target, &mut ours, &mut baseline)?;
+    Ok(outcome.at_most(("MiB of memory at most", "MiB peak memory"), peak, 128.0 + 16.0 + 1.0))
+}
+
+struct Ours<'a> {
+    dir: &'a LogDir,
+    cleaner: Cleaner,
+}
+
+impl Slice for Ours<'_> {
+    fn prepare(&mut self) -> Result<()> {
+        link(self.dir.path(), "source-0", "ours-0")
+    }
+
+    fn run(&mut self) -> Result<u64> {
+        let report = clean(self.dir, "ours-0", &mut self.cleaner)?;
+        ensure!(!report.is_map_full, "the map is full");
+        Ok(report.counts.records_written)
+    }
+}
+
+struct Baseline<'a> {
+    dir: &'a LogDir,
+}
+
+impl Slice for Baseline<'_> {
+    fn prepare(&mut self) -> Result<()> {
+        workspace::empty_dir(&self.dir.path().join("baseline-0"))
+    }
+
+    fn run(&mut self) -> Result<u64> {
+        let mut bytes = 0;
+        for path in workspace::entries(&self.dir.path().join("source-0"))? {
+            let target = self.dir.path().join("baseline-0").join(workspace::name(&path));
+            bytes += fs::copy(&path, &target).context("cannot copy")?;
+            File::open(&target).and_then(|file| file.sync_all()).context("cannot sync")?;
+        }
+        Ok(bytes)
+    }
+}
+
+/// Checks that validation is active: a corrupt byte must fail the compaction.
+fn check_validation(dir: &LogDir) -> Result<()> {
+    fill(dir, "proof-0", 1 << 20, Codec::None)?;
+    corrupt(&dir.path().join("proof-0").join(LOG))?;
+    let mut cleaner = Cleaner::new(CleanerConfig::new().map_bytes(1 << 20));
+    ensure_rejected("the cleaner", &clean(dir, "proof-0", &mut cleaner))
+}
+
+/// Returns the peak memory that one compaction adds, including the offset map.
+fn peak_mib(dir: &LogDir) -> Result<f64> {
+    link(dir.path(), "source-0", "ours-0")?;
+    let before = status_mib("VmRSS")?;
+    fs::write("/proc/self/clear_refs", "5").context("cannot reset peak RSS")?;
+    clean(dir, "ours-0", &mut Cleaner::new(CleanerConfig::new()))?;
+    Ok(status_mib("VmHWM")? - before)
+}
+
+fn status_mib(field: &str) -> Result<f64> {
+    let status = fs::read_to_string("/proc/self/status").context("cannot read the status")?;
+    let line = status.lines().find(|line| line.starts_with(field)).context("no such field")?;
+    let kib: f64 = line.split_whitespace().nth(1).context("no number")?.parse()?;
+    Ok(kib / 1024.0)
+}
+
+/// Compacts every segment except the last.
+pub(super) fn clean(dir: &LogDir, partition: &str, cleaner: &mut Cleaner) -> Result<CleanReport> {
+    let segments = open(&dir.partition(partition)?)?;
+    let end = segments.last().context("no segment")?.base_offset();
+    let options = CleanOptions::new(Offset::new(0), end, Timestamp::new(1_800_000_000_000))
+        .segment_bytes(SEGMENT_BYTES)
+        .high_watermark(end);
+    Ok(cleaner.clean(&segments, &options, &mut LeaveOld)?)
+}
+
+fn open(dir: &Arc<PartitionDir>) -> Result<Vec<Arc<Segment>>> {
+    let mut bases: Vec<Offset> = workspace::entries(&dir.path())?
+        .iter()
+        .filter_map(|path| SegmentFileName::parse(&workspace::name(path)))
+        .filter(|name| name.kind == FileKind::Log)
+        .map(|name| name.offset)
+        .collect();
+    bases.sort();
+    let open = |base| Ok(Segment::open(dir, base, SegmentConfig::new())?);
+    bases.into_iter().map(open).collect()
+}
+
+/// Clones a partition. The `.log` files are hard-linked, since compaction never modifies them.
+pub(super) fn link(dir: &Path, from: &str, to: &str) -> Result<()> {
+    let target = dir.join(to);
+    workspace::empty_dir(&target)?;
+    for path in workspace::entries(&dir.join(from))? {
+        let to = target.join(workspace::name(&path));
+        if path.extension().is_some_and(|extension| extension == "log") {
+            fs::hard_link(&path, &to).context("cannot link a log")?;
+        } else {
+            fs::copy(&path, &to).context("cannot copy an index")?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes sealed segments followed by an empty one, and returns their uncompressed size.
+pub(super) fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> Result<u64> {
+    workspace::empty_dir(&dir.path().join(partition))?;
+    let partition = dir.partition(partition)?;
+    let create =
+        |base| ActiveSegment::create(&partition, base, SegmentConfig::new(), Birth::default());
+    let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+    let mut active = create(Offset::new(0))?;
+    let mut random = Random::new(5);
+    let mut corpus = Corpus::default();
+    let mut pool: Vec<_> = (0..256).map(|_| corpus.batch(BATCH_BYTES)).collect();
+    let mut done = 0;
+    while done < bytes {
+        let next = active.next_offset();
+        builder.reset(BatchSettings::new(next).codec(codec));
+        pool.rotate_left(1);
+        for event in &mut pool[0] {
+            event.key = format!("user-{}", random.below(bytes / BYTES_PER_KEY));
+        }
+        encode(&mut builder, &pool[0])?;
+        done += builder.size_bytes() as u64;
+        let batch = builder.finish()?;
+        if active.segment().size_bytes() as usize + batch.len() > SEGMENT_BYTES as usize {
+            std::mem::replace(&mut active, create(next)?).seal()?.flush()?;
+        }
+        active.append(batch)?;
+    }
+    let end = active.next_offset();
+    active.seal()?.flush()?;
+    drop(create(end)?.seal()?);
+    Ok(done)
+}

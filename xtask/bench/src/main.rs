@@ -1,0 +1,134 @@
+//! The benchmarks, and the other tasks that report figures. `cargo xtask` builds and starts this.
+//!
+//! `bench` measures each operation against a minimal baseline in the same process.
+#![forbid(unsafe_code)]
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool")]
+
+mod allocations;
+mod append;
+mod batches;
+mod broker;
+mod clients;
+mod cluster;
+#[cfg(target_os = "linux")]
+mod cold;
+mod commit;
+mod compact;
+mod compressed;
+mod contest;
+mod corpus;
+mod crc_pass;
+mod demo;
+mod growing;
+mod io_count;
+mod iterate;
+mod leader;
+mod limit;
+mod log_dir;
+mod lookup;
+mod many;
+mod outcome;
+mod pair;
+mod random;
+mod read;
+mod recover;
+mod results;
+mod rolls;
+mod scale;
+mod search;
+#[cfg(target_os = "linux")]
+mod serve;
+mod store;
+mod tail;
+mod tuning;
+mod units;
+mod verify;
+mod vs_kafka;
+mod vs_peers;
+mod walk;
+mod workers;
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use xtask::flags::{self, XtaskCmd as Cmd};
+use xtask::workspace;
+
+use self::pair::{Bench, Outcome};
+use self::results::Results;
+
+fn main() -> std::process::ExitCode {
+    xtask::main(|command| match command {
+        Cmd::Bench(flags) => run(&flags),
+        Cmd::Clients(flags) => clients::run(flags.quick, flags.baseline.as_deref()),
+        Cmd::Cluster(flags) => cluster::run(&flags),
+        Cmd::Demo(flags) => demo::run(&flags),
+        Cmd::ManyPartitions(flags) => many::run(&flags),
+        _ => anyhow::bail!("this task is not a benchmark; run it with `cargo xtask`"),
+    })
+}
+
+/// Fails after the last benchmark if any failed or, with `--strict`, missed its target.
+fn run(flags: &flags::Bench) -> Result<()> {
+    if let Some(result) = search::run_as_cli() {
+        return result;
+    }
+    if let Some(results) = &flags.report {
+        let mut report = workspace::command(build_tool("report", "dev")?);
+        return workspace::run(report.arg(std::path::absolute(results)?).arg("docs/reference"));
+    }
+    let bench = if flags.smoke { Bench::smoke() } else { Bench::new(flags.slices.unwrap_or(0)) };
+    let mut results = Results::create(flags)?;
+    if flags.all || flags.vs_kafka {
+        vs_kafka::run(&bench, &mut results)?;
+    }
+    if flags.all || flags.vs_peers {
+        vs_peers::run(&bench, &mut results)?;
+    }
+    if flags.all {
+        broker::run(&bench, &mut results)?;
+    }
+    if flags.all || !(flags.vs_kafka || flags.vs_peers) {
+        for (name, run) in GROUPS.iter().copied().flatten() {
+            results.measure(name, || run(&bench, name))?;
+        }
+    }
+    results.finish()
+}
+
+type Run = fn(&Bench, &'static str) -> Result<Outcome>;
+
+/// The benchmarks of each module, lowest layer first.
+const GROUPS: &[&[(&str, Run)]] = &[
+    walk::BENCHES,
+    iterate::BENCHES,
+    lookup::BENCHES,
+    append::BENCHES,
+    verify::BENCHES,
+    leader::BENCHES,
+    read::BENCHES,
+    commit::BENCHES,
+    recover::BENCHES,
+    rolls::BENCHES,
+    compact::BENCHES,
+    #[cfg(target_os = "linux")]
+    serve::BENCHES,
+    store::BENCHES,
+    compressed::BENCHES,
+    #[cfg(target_os = "linux")]
+    cold::BENCHES,
+    tail::BENCHES,
+    tuning::BENCHES,
+    search::BENCHES,
+    // Last, because deleting many files slows down inode allocation on ext4.
+    scale::BENCHES,
+];
+
+/// Builds the separate workspace `xtask/NAME` and returns its executable.
+fn build_tool(name: &str, profile: &str) -> Result<PathBuf> {
+    let (mut cargo, target) = (workspace::cargo(), workspace::target().join(name));
+    cargo.args(["build", "--quiet", "--profile", profile, "--target-dir"]).arg(&target);
+    workspace::run(cargo.arg("--manifest-path").arg(format!("xtask/{name}/Cargo.toml")))?;
+    let dir = if profile == "dev" { "debug" } else { profile };
+    Ok(target.join(dir).join(format!("alluvium-{name}")))
+}

@@ -1,0 +1,114 @@
+//! Offset and timestamp lookups of existing records, in the same random order on both sides.
+//!
+//! A pass looks up one record of every batch. Each turn opens the log and times the last of
+//! `PASSES` passes, so one pass measures first lookups and two measure repeated lookups.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+
+use alluvium_log_manager::{Isolation, Log, OffsetQuery};
+use alluvium_record_format::{BatchHeader, Offset, Position, Timestamp};
+use anyhow::{Context, Result, ensure};
+
+use super::Harness;
+use crate::batches::{BATCH_BYTES, Batches};
+use crate::compact::link;
+use crate::contest::{Contest, Turn};
+use crate::corpus::FIRST_TIMESTAMP;
+use crate::crc_pass::LOG;
+use crate::outcome::Outcome;
+use crate::random::Random;
+use crate::units::seconds;
+
+/// Batches in the log (64 MiB).
+const BATCHES: usize = 4_096;
+
+/// One kind of lookup.
+struct Lookup {
+    command: &'static str,
+    ours: fn(&Log, i64) -> Result<()>,
+    /// The size of the limit's single `pread`.
+    read_bytes: usize,
+    target: f64,
+}
+
+pub(super) fn by_offset<const PASSES: usize>(
+    harness: &mut Harness,
+    name: &'static str,
+) -> Result<Outcome> {
+    let ours = |log: &Log, offset| {
+        let found = log.read(Offset::new(offset), 4_096, Isolation::LogEnd, true)?;
+        ensure!(!found.is_empty(), "nothing at {offset}");
+        Ok(())
+    };
+    let target = if PASSES == 1 { 0.0 } else { 5.0 };
+    run(
+        harness,
+        name,
+        PASSES,
+        &Lookup { command: "read", ours, read_bytes: BatchHeader::LEN, target },
+    )
+}
+
+pub(super) fn by_time<const PASSES: usize>(
+    harness: &mut Harness,
+    name: &'static str,
+) -> Result<Outcome> {
+    let ours = |log: &Log, offset| {
+        let query = OffsetQuery::AtOrAfter(Timestamp::new(FIRST_TIMESTAMP + offset));
+        let found = log.offset_for(query)?.context("no such time")?.offset.get();
+        ensure!(found == offset, "found offset {found} instead of {offset}");
+        Ok(())
+    };
+    // On average, the record is in the middle of its batch.
+    run(
+        harness,
+        name,
+        PASSES,
+        &Lookup { command: "times", ours, read_bytes: BATCH_BYTES / 2, target: 4.0 },
+    )
+}
+
+fn run(
+    harness: &mut Harness,
+    name: &'static str,
+    passes: usize,
+    lookup: &Lookup,
+) -> Result<Outcome> {
+    let batches = Batches::build(harness.bench.size(BATCHES), BATCH_BYTES)?;
+    let path = harness.dir.closed_log("ours-0", &batches, 1)?;
+    link(harness.dir.path(), "ours-0", "kafka-0")?;
+    let queries = queries(&batches)?;
+    let input = queries.iter().flat_map(|&(offset, _)| [offset, FIRST_TIMESTAMP + offset]);
+    harness.set_input(&input.flat_map(i64::to_be_bytes).collect::<Vec<_>>())?;
+    // Warm up the JIT compiler.
+    harness.kafka(lookup.command, 20)?;
+    let (file, mut buffer) = (File::open(path.join(LOG))?, vec![0; lookup.read_bytes]);
+    let contest = Contest::rate(&harness.bench, name, batches.count() / 1e3, "k/s");
+    contest.target(lookup.target).rounds(3, 9).with_limit().run(|turn| match turn {
+        Turn::Ours => {
+            harness.dir.wait_for("ours-0")?;
+            let log = harness.dir.options().open(&path)?;
+            let pass = || queries.iter().try_for_each(|&(offset, _)| (lookup.ours)(&log, offset));
+            (1..passes).try_for_each(|_| pass())?;
+            seconds(pass)
+        }
+        Turn::Baseline => harness.kafka(lookup.command, passes),
+        Turn::Limit => seconds(|| {
+            Ok(queries.iter().try_for_each(|&(_, at)| file.read_exact_at(&mut buffer, at))?)
+        }),
+    })
+}
+
+/// Returns a random offset and the file position of each batch, shuffled.
+fn queries(batches: &Batches) -> Result<Vec<(i64, u64)>> {
+    let (mut random, mut queries, mut position) = (Random::new(3), Vec::new(), 0);
+    for batch in batches.iter() {
+        let header = BatchHeader::parse(batch, Position::new(0))?;
+        let delta = i64::try_from(random.below(header.record_count().try_into()?))?;
+        queries.push((header.base_offset().get() + delta, position));
+        position += header.size_bytes();
+    }
+    random.shuffle(&mut queries);
+    Ok(queries)
+}

@@ -1,0 +1,165 @@
+//! Selects the checks and runs them on two shared clusters.
+
+mod admin;
+mod availability;
+mod clients;
+mod coordinators;
+mod movement;
+mod refusals;
+
+use std::path::Path;
+use std::thread;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use xtask_rig::tally::Tally;
+
+use super::{CONTROLLER, Cluster, Kind, MIXED, Programs, TEST_PROPERTIES};
+
+/// A claim and the function that checks it.
+type Check = (&'static str, fn(&mut Cluster) -> Result<()>);
+
+/// A name for `--only` and its checks.
+type Part = (&'static str, &'static [Check]);
+
+/// The part that runs the client suite before its checks.
+const CLIENTS: &str = "clients";
+
+/// The parts that run with a Java broker. `disks` is last because it replaces that broker.
+const MIXED_PARTS: &[Part] = &[
+    ("replication", movement::REPLICATION),
+    ("coordinators", coordinators::ON_JAVA),
+    ("admin", admin::CHECKS),
+    ("availability", availability::CHECKS),
+    (CLIENTS, &[("the client suite's topics have byte-identical replicas", clients::compare)]),
+    ("disks", movement::DISKS),
+];
+
+/// The parts that run on three Alluvium brokers. `refusals` leaves the cluster unusable.
+const NATIVE_PARTS: &[Part] = &[("native", coordinators::NATIVE), ("refusals", refusals::CHECKS)];
+
+/// Three partitions with replication factor 3, each led by another broker.
+const SPREAD: &[&[i32]] = &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
+
+/// [`SPREAD`] with every leadership passed to the next broker.
+const ROTATED: &[&[i32]] = &[&[2, 3, 1], &[3, 1, 2], &[1, 2, 3]];
+
+/// The load in records per second and partition.
+const RATE: u32 = 500;
+
+/// Runs the parts listed in `only`, or all, and prints `N passed, M failed`.
+pub(crate) fn run(broker: Option<&Path>, only: Option<&str>) -> Result<()> {
+    let known: Vec<_> = MIXED_PARTS.iter().chain(NATIVE_PARTS).map(|it| it.0).collect();
+    let selected = only.map_or_else(|| known.clone(), |it| it.split(',').map(str::trim).collect());
+    for name in &selected {
+        ensure!(known.contains(name), "unknown part `{name}`; the parts are {}", known.join(", "));
+    }
+    let programs = Programs::ready(broker)?;
+    let run_cluster = |name, brokers: [Kind; 3], controller: &str, parts: &[Part]| {
+        let mut tally = Tally::default();
+        let parts: Vec<_> = parts.iter().filter(|it| selected.contains(&it.0)).collect();
+        if !parts.is_empty() {
+            let finished = define(&programs, name, &brokers, controller).and_then(|mut cluster| {
+                parts.iter().try_for_each(|part| run_part(&mut cluster, part, &mut tally))
+            });
+            tally.check(&format!("the {name} cluster is available for every check"), finished);
+        }
+        tally
+    };
+    // The clusters run concurrently, because much of their time is spent waiting for timeouts.
+    thread::scope(|scope| {
+        let native = scope.spawn(|| {
+            run_cluster(
+                "native",
+                [Kind::Alluvium; 3],
+                refusals::CONTROLLER_PROPERTIES,
+                NATIVE_PARTS,
+            )
+        });
+        let mixed = run_cluster("mixed", MIXED, availability::CONTROLLER_PROPERTIES, MIXED_PARTS);
+        mixed.merge(&native.join().expect("no check panics")).finish()
+    })
+}
+
+fn define(programs: &Programs, name: &str, brokers: &[Kind], controller: &str) -> Result<Cluster> {
+    let mut cluster = Cluster::new(programs, name, 1, brokers, TEST_PROPERTIES)?;
+    // A controller drops heartbeats that have been queued for longer than its own interval.
+    cluster.node(CONTROLLER).properties =
+        format!("broker.heartbeat.interval.ms=2000\n{controller}");
+    println!("starting {brokers:?} in {}", cluster.dir.display());
+    Ok(cluster)
+}
+
+fn run_part(cluster: &mut Cluster, (part, checks): &Part, tally: &mut Tally) -> Result<()> {
+    if *part == CLIENTS {
+        restore(cluster)?;
+        clients::run(cluster, tally)?;
+    }
+    for (claim, check) in *checks {
+        restore(cluster)?;
+        let start = Instant::now();
+        let result = check(cluster);
+        let result = check_processes(cluster).and(result);
+        if result.is_ok() {
+            println!("ok {:>5.1} s  {part}: {claim}", start.elapsed().as_secs_f64());
+        }
+        tally.check(&format!("{part}: {claim}"), result);
+    }
+    Ok(())
+}
+
+/// Closes the previous check's clients, removes its additional brokers and starts the other nodes.
+fn restore(cluster: &mut Cluster) -> Result<()> {
+    cluster.nodes.retain(|id, _| matches!(*id, 1..=3 | CONTROLLER));
+    for node in cluster.nodes.values_mut().filter(|it| !it.is_up()) {
+        node.kill()?;
+    }
+    cluster.driver.run("reset")?;
+    cluster.start_all()
+}
+
+/// Fails if a node has panicked or exited unexpectedly.
+fn check_processes(cluster: &mut Cluster) -> Result<()> {
+    cluster.nodes.values_mut().filter(|it| it.is_up()).try_for_each(|node| {
+        node.check_alive()?;
+        ensure!(!node.output().contains("panicked at"), "a panic is in {}", node.log.display());
+        Ok(())
+    })
+}
+
+/// Adds records to every partition, verifies the topic and returns its record count.
+fn write(cluster: &mut Cluster, topic: &str) -> Result<i64> {
+    cluster.driver.start_load(topic, RATE)?;
+    // A new load sends its first record alone.
+    (0..2).try_for_each(|_| cluster.driver.await_progress(topic))?;
+    cluster.driver.verify_load(topic)
+}
+
+/// One record for partition 0, sent to a chosen broker without retries.
+#[derive(Clone, Copy)]
+struct Probe<'a> {
+    broker: i32,
+    topic: &'a str,
+    acks: i16,
+    bytes: usize,
+}
+
+impl<'a> Probe<'a> {
+    const fn new(broker: i32, topic: &'a str) -> Self {
+        Self { broker, topic, acks: -1, bytes: 2_000 }
+    }
+
+    /// Sends the record and checks the name of the response's error code.
+    fn expect(self, cluster: &mut Cluster, expected: &str) -> Result<()> {
+        let Self { broker, topic, acks, bytes } = self;
+        let port = cluster.node(broker).port.number();
+        let found = cluster.driver.run(&format!("produce {port} {topic} {acks} {bytes}"))?;
+        ensure!(found == expected, "broker {broker} answered {found} instead of {expected}");
+        Ok(())
+    }
+
+    /// Repeats the record until the response has the expected error code.
+    fn until(self, cluster: &mut Cluster, expected: &str) -> Result<()> {
+        super::eventually(&format!("a write to {}", self.topic), || self.expect(cluster, expected))
+    }
+}

@@ -1,0 +1,101 @@
+//! The sequence of faults, which depends only on the seed.
+
+use std::time::Duration;
+use std::{fmt, iter};
+
+use xtask_rig::rng::Rng;
+
+use super::links::Breakage;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Kill,
+    Pause,
+    LoseTail,
+    /// Breaks the broker's links to all other nodes. Clients still reach it.
+    Isolate,
+    BreakPeerLink,
+    BreakControllerLinks,
+    KillController,
+    PauseController,
+    /// Kills the broker while the controllers elect a new leader.
+    KillDuringFailover,
+}
+
+impl Action {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Kill => "SIGKILL",
+            Self::Pause => "SIGSTOP",
+            Self::LoseTail => "SIGKILL with a lost tail",
+            Self::Isolate => "broken links to all nodes",
+            Self::BreakPeerLink => "broken link to one broker",
+            Self::BreakControllerLinks => "broken links to the controllers",
+            Self::KillController => "SIGKILL of the active controller",
+            Self::PauseController => "SIGSTOP of the active controller",
+            Self::KillDuringFailover => "SIGKILL during a controller failover",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fault {
+    pub(super) action: Action,
+    pub(super) broker: i32,
+    /// The other two brokers. A single broken link leads to the first.
+    pub(super) peers: [i32; 2],
+    /// Whether the broker leads a third of the partitions, or none.
+    pub(super) leads: bool,
+    pub(super) breakage: Breakage,
+    /// Ends the fault after this time, racing with its detection, instead of after the failover.
+    pub(super) duration: Option<Duration>,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.action.name())?;
+        if !matches!(self.action, Action::KillController | Action::PauseController) {
+            let role = if self.leads { "leader" } else { "follower" };
+            write!(formatter, ", {role} {}", self.broker)?;
+        }
+        self.duration.map_or(Ok(()), |duration| write!(formatter, ", for {duration:?}"))
+    }
+}
+
+/// Each action, and whether its broker leads. The short campaign takes the first entries.
+const ROUND: [(Action, bool); 16] = [
+    (Action::Isolate, true),
+    (Action::LoseTail, true),
+    (Action::Pause, true),
+    (Action::Kill, false),
+    (Action::PauseController, true),
+    (Action::Kill, true),
+    (Action::Pause, false),
+    (Action::BreakPeerLink, true),
+    (Action::BreakControllerLinks, true),
+    (Action::KillController, true),
+    (Action::KillDuringFailover, true),
+    (Action::LoseTail, false),
+    (Action::Isolate, false),
+    (Action::BreakPeerLink, false),
+    (Action::LoseTail, true),
+    (Action::Kill, true),
+];
+
+/// Returns endless rounds of faults. The first is in order and targets only our brokers.
+pub(super) fn faults(seed: u64) -> impl Iterator<Item = Fault> {
+    let (mut rng, mut left, mut is_first) = (Rng::new(seed), ROUND.to_vec(), true);
+    iter::repeat_with(move || {
+        if left.is_empty() {
+            (left, is_first) = (ROUND.to_vec(), false);
+        }
+        let (action, leads) = left.remove(if is_first { 0 } else { rng.index(left.len()) });
+        let broker = if !is_first && rng.one_in(5) { 1 } else { [2, 3][rng.index(2)] };
+        let mut peers = [broker % 3 + 1, (broker + 1) % 3 + 1];
+        peers.rotate_left(rng.index(2));
+        let breakage = if rng.one_in(2) { Breakage::Stall } else { Breakage::Close };
+        let is_brief = !is_first && rng.one_in(4);
+        let duration = is_brief.then(|| Duration::from_millis(200 + rng.below(1800)));
+        Fault { action, broker, peers, leads, breakage, duration }
+    })
+}

@@ -1,0 +1,97 @@
+//! `compat`: checks that the data and names of each release still work.
+//!
+//! A fixture holds directories that a release wrote, each with the release's own description of
+//! its contents. The check opens the directories and compares the descriptions.
+
+mod broker;
+mod cli;
+mod logs;
+mod names;
+mod store_workload;
+mod stores;
+mod workload;
+
+use std::fs;
+use std::path::{self, Path, PathBuf};
+
+use anyhow::{Context, Result};
+use xtask::release::{RELEASES, Release};
+use xtask::{flags, workspace};
+use xtask_rig::tally::{Tally, same_text};
+
+use crate::conformance::Alluvium;
+use crate::golden::pack;
+
+/// Runs the checks, or writes a new fixture with `--write`.
+pub(crate) fn run(flags: &flags::Compat) -> Result<()> {
+    let executable = |name| match &flags.bin_dir {
+        Some(dir) => Ok(path::absolute(dir.join(name))?),
+        None => workspace::build_executable(name),
+    };
+    let alluvium = Alluvium::at(executable("alluvium")?);
+    let work = path::absolute(workspace::scratch().join("compat"))?;
+    if let Some(fixture) = &flags.write {
+        return write(&work, fixture, &alluvium, &executable("alluvium-broker")?);
+    }
+    let broker: Option<PathBuf> =
+        (!flags.no_broker).then(|| executable("alluvium-broker")).transpose()?;
+    let mut total = Tally::default();
+    for release in &RELEASES {
+        println!("format {}, written by {}", release.format, release.commit);
+        let tally = check(release, &work.join(release.commit), &alluvium, broker.as_deref())?;
+        total = total.merge(&tally);
+    }
+    total.finish()
+}
+
+fn check(
+    release: &Release,
+    work: &Path,
+    alluvium: &Alluvium,
+    broker: Option<&Path>,
+) -> Result<Tally> {
+    let fixture = workspace::root().join("xtask/golden").join(release.fixture);
+    pack::unpack(&fixture.join("data.tar.zst"), work)?;
+    let mut tally = Tally::default();
+    names::check(&fixture, &mut tally)?;
+    logs::check(work, release.format, alluvium, &mut tally);
+    tally.check("broker, verify", cli::verify(alluvium, &work.join("broker")));
+    if release.format >= 2 {
+        stores::check(work, alluvium, &mut tally);
+        tally.check("group offsets", broker::check_stored_offsets(work, alluvium));
+    }
+    if let Some(broker) = broker {
+        tally.check("broker", broker::check(work, broker));
+        tally.check("broker flags", names::check_broker_flags(&fixture, broker));
+    } else {
+        tally.skip("broker", "--no-broker was given");
+    }
+    Ok(tally)
+}
+
+fn write(work: &Path, fixture: &Path, alluvium: &Alluvium, broker: &Path) -> Result<()> {
+    // A released fixture must never be replaced by the output of newer code.
+    fs::create_dir(fixture).with_context(|| format!("cannot create {}", fixture.display()))?;
+    workspace::empty_dir(work)?;
+    logs::write(work, alluvium)?;
+    store_workload::write(work, alluvium)?;
+    stores::record_all(work, alluvium)?;
+    broker::write(work, broker, alluvium)?;
+    names::write(fixture, broker)?;
+    pack::pack(work, &fixture.join("data.tar.zst"))
+}
+
+fn read(path: &Path) -> Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Stores the description of `dir` next to it.
+fn record(dir: &Path, description: &str) -> Result<()> {
+    let path = dir.with_extension("txt");
+    fs::write(&path, description).with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Compares a description of `dir` with the stored one.
+fn compare(dir: &Path, description: &str) -> Result<()> {
+    same_text(description.as_bytes(), read(&dir.with_extension("txt"))?.as_bytes())
+}

@@ -1,0 +1,326 @@
+//! `crash`: derives the disk states that a power loss can leave from a system call trace, and
+//! checks that each one recovers.
+
+mod checker;
+mod clients;
+mod crash_points;
+mod disk;
+mod history;
+mod invariants;
+mod kafka_loader;
+mod known_differences;
+mod logs;
+mod marks;
+mod mutants;
+mod nested;
+mod power_cut;
+mod producers;
+mod trace;
+mod workload;
+
+use std::env;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+
+pub(crate) use self::checker::check_disk;
+use self::crash_points::CrashPoints;
+use self::disk::{Disk, State};
+pub(crate) use self::history::History;
+use self::kafka_loader::KafkaLoader;
+pub(crate) use self::marks::MARKS;
+use self::trace::Event;
+
+use xtask::patch::durability;
+use xtask::workspace;
+use xtask::{flags, tools};
+use xtask_rig::rng::Rng;
+
+/// The number of states sampled in each pass over a trace.
+const STATES_PER_PASS: u64 = 64;
+
+/// A deadline that is never reached.
+const FOREVER: Duration = Duration::from_hours(24);
+
+/// One state in this many also gets a second power loss during its recovery.
+const NESTED: u64 = 100;
+
+/// Explores crash states, or acts as one of the traced child processes.
+///
+/// A failing state is saved in a directory that the error names.
+pub(crate) fn run(flags: &flags::Crash) -> Result<()> {
+    let seed = flags.seed.unwrap_or(1);
+    if let Some(dir) = &flags.workload {
+        let run = if flags.goes_on { workload::run_with_faults } else { workload::run };
+        return run(dir, seed);
+    }
+    if let Some(dir) = &flags.recover {
+        return nested::recover(dir);
+    }
+    if let Some(reason) = tools::missing_for_tracing() {
+        bail!("{reason}");
+    }
+    let budget = Duration::from_secs(flags.budget.unwrap_or(60));
+    if flags.mutants {
+        return mutants::explore(seed);
+    }
+    let mut kafka_loader = flags.kafka.map(KafkaLoader::start).transpose()?;
+    let start = Instant::now();
+    let (mut total, mut record) = (Total::default(), 0);
+    while start.elapsed() < budget
+        || kafka_loader.as_ref().is_some_and(|kafka_loader| !kafka_loader.is_done())
+    {
+        // Each trace gets a quarter of the budget.
+        let events = recorded(seed + record)?;
+        record += 1;
+        total.events += events.len();
+        let end = Instant::now() + (budget / 4).max(Duration::from_secs(5));
+        let mut explorer = Explorer::new(&events, seed + record)?;
+        explorer.is_nested = true;
+        explorer.kafka_loader = kafka_loader.take();
+        let outcome = explorer.until(end);
+        total.states += explorer.states;
+        total.nested += explorer.nested;
+        kafka_loader = explorer.kafka_loader.take();
+        if let Some(failure) = outcome? {
+            return Err(explorer.keep(failure));
+        }
+    }
+    println!(
+        "crash: recovered {} states from {} events in {record} traces, and {} more after a power \
+         loss during recovery, in {:.1} s; seed {seed}",
+        total.states,
+        total.events,
+        total.nested,
+        start.elapsed().as_secs_f64()
+    );
+    kafka_loader.map_or(Ok(()), KafkaLoader::finish)
+}
+
+#[derive(Debug, Default)]
+struct Total {
+    events: usize,
+    states: u64,
+    nested: u64,
+}
+
+/// Runs the workload under strace and parses the trace.
+fn recorded(seed: u64) -> Result<Vec<Event>> {
+    let program = env::current_exe().context("cannot find this program")?;
+    recorded_by(&program, seed, None)
+}
+
+/// Like [`recorded`], with another executable and an optional mutant enabled.
+fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Event>> {
+    let dir = tmpfs().join(format!("alluvium-crash-{}", std::process::id()));
+    workspace::empty_dir(&dir)?;
+    let (root, record) = (dir.join("disk"), dir.join("record"));
+    for part in ["a", "b"] {
+        fs::create_dir_all(root.join(part)).context("cannot create a log directory")?;
+    }
+    let mut strace = strace(&record);
+    strace.arg(program).args(["crash", "--seed", &seed.to_string(), "--workload"]).arg(&root);
+    if let Some(mutant) = mutant {
+        strace.env(durability::VARIABLE, mutant);
+    }
+    workspace::run(&mut strace)?;
+    let text = fs::read_to_string(&record).context("cannot read the trace")?;
+    let mut events: Vec<_> =
+        ["a", "b"].map(|part| Event::Mkdir { path: part.into() }).into_iter().collect();
+    events.push(Event::Sync { path: PathBuf::new() });
+    events.extend(trace::read(&text, &root, MARKS)?);
+    fs::remove_dir_all(&dir).context("cannot remove the trace")?;
+    Ok(events)
+}
+
+/// Returns an `strace` command that records file modifications with their data.
+fn strace(record: &Path) -> Command {
+    let mut strace = workspace::command("strace");
+    strace.args(["-f", "-y", "-xx", "-s", "1000000", "-e", trace::CALLS, "-o"]).arg(record);
+    strace
+}
+
+/// Returns a tmpfs directory if there is one. Durability is modelled, so real fsyncs only cost
+/// time.
+pub(crate) fn tmpfs() -> PathBuf {
+    let shared = PathBuf::from("/dev/shm");
+    if shared.is_dir() { shared } else { env::temp_dir() }
+}
+
+/// A state that did not recover correctly.
+struct Failure {
+    at: usize,
+    state: State,
+    history: History,
+    error: anyhow::Error,
+}
+
+/// Samples crash states from one trace.
+struct Explorer<'a> {
+    events: &'a [Event],
+    rng: Rng,
+    seed: u64,
+    scratch: PathBuf,
+    states: u64,
+    /// The number of states checked after a second power loss.
+    nested: u64,
+    /// Whether to interrupt some recoveries with a second power loss.
+    is_nested: bool,
+    kafka_loader: Option<KafkaLoader>,
+    crash_points: CrashPoints,
+}
+
+impl<'a> Explorer<'a> {
+    fn new(events: &'a [Event], seed: u64) -> Result<Self> {
+        let scratch = tmpfs().join(format!("alluvium-state-{}", std::process::id()));
+        workspace::empty_dir(&scratch)?;
+        let rng = Rng::new(seed);
+        let (states, nested, is_nested, kafka_loader) = (0, 0, false, None);
+        let crash_points = CrashPoints::of(events);
+        Ok(Self {
+            events,
+            rng,
+            seed,
+            scratch,
+            states,
+            nested,
+            is_nested,
+            kafka_loader,
+            crash_points,
+        })
+    }
+
+    /// Repeats passes over the trace until a failure or the deadline.
+    fn until(&mut self, end: Instant) -> Result<Option<Failure>> {
+        while Instant::now() < end {
+            if let Some(failure) = self.round(end)? {
+                return Ok(Some(failure));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Repeats passes until a failure or until at least `states` states are checked.
+    fn check_at_least(&mut self, states: u64) -> Result<Option<Failure>> {
+        let end = Instant::now() + FOREVER;
+        while self.states < states {
+            if let Some(failure) = self.round(end)? {
+                return Ok(Some(failure));
+            }
+        }
+        Ok(None)
+    }
+
+    fn round(&mut self, end: Instant) -> Result<Option<Failure>> {
+        let (mut disk, mut history) = (Disk::new(), History::default());
+        for (at, event) in self.events.iter().enumerate() {
+            disk.apply(event).with_context(|| format!("event {at}: {event:.200?}"))?;
+            if let Event::Mark(mark) = event {
+                history.take(mark)?;
+            }
+            for _ in 0..self.crash_points.samples(at, STATES_PER_PASS, &mut self.rng) {
+                let state = disk.after_power_cut(&mut self.rng);
+                self.states += 1;
+                if let Some((state, error)) = self.failed_state(state, &history)? {
+                    return Ok(Some(Failure { at, state, history, error }));
+                }
+            }
+            if Instant::now() >= end {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs all checkers on a state. Returns the failing state, which may be a nested one.
+    fn failed_state(
+        &mut self,
+        state: State,
+        history: &History,
+    ) -> Result<Option<nested::FailedState>> {
+        if let Err(error) = self.check_state(&state, history) {
+            return Ok(Some((state, error)));
+        }
+        // Startup may refuse a partition that is in two log directories.
+        if history.is_moving() {
+            return Ok(None);
+        }
+        if let Some(kafka_loader) = &mut self.kafka_loader
+            && let Err(error) = kafka_loader.check(&state, &self.scratch)
+        {
+            return Ok(Some((state, error)));
+        }
+        if !self.is_nested || !self.rng.one_in(NESTED) {
+            return Ok(None);
+        }
+        let scratch = self.scratch.join("disk");
+        let check_state =
+            |state: &State, history: &History| checker::check(state, history, &scratch);
+        let (states, failed_state) = nested::explore(&state, history, &mut self.rng, check_state)?;
+        self.nested += states;
+        Ok(failed_state)
+    }
+
+    fn check_state(&self, state: &State, history: &History) -> Result<()> {
+        checker::check(state, history, &self.scratch.join("disk"))
+    }
+
+    /// Minimizes and saves a failing state.
+    fn keep(&self, failure: Failure) -> anyhow::Error {
+        let Failure { at, state, history, error } = failure;
+        let small = self.reduced(state, &history);
+        let kept = workspace::scratch().join(format!("crash-{}-{at}", self.seed));
+        let story: Vec<_> =
+            self.events[..=at].iter().map(|event| format!("{event:.200?}\n")).collect();
+        let written = workspace::empty_dir(&kept)
+            .and_then(|()| small.write(&kept))
+            .and_then(|()| Ok(fs::write(kept.join("record.txt"), story.concat())?));
+        let around = self.events[at.saturating_sub(4)..=at].iter();
+        let around: Vec<_> = around.map(|event| format!("{event:.160?}")).collect();
+        let place = match written {
+            Ok(()) => format!("kept in {}", kept.display()),
+            Err(error) => format!("not kept: {error:#}"),
+        };
+        error.context(format!(
+            "after event {at} of the trace explored with seed {}: {}\n{place}",
+            self.seed,
+            around.join("\n")
+        ))
+    }
+
+    /// Removes the partitions, then the index files, that the failure does not depend on.
+    fn reduced(&self, mut state: State, history: &History) -> State {
+        let parts = state.dirs.iter().filter(|dir| dir.components().count() == 2);
+        // Removing any other file could produce the same error for a different reason.
+        let is_index = |path: &&PathBuf| path.extension().is_some_and(|end| end == "index");
+        let files = state.files.keys().filter(is_index);
+        let parts: Vec<PathBuf> = parts.chain(files).cloned().collect();
+        let text = |error: &anyhow::Error| error.root_cause().to_string();
+        let Err(wanted) = self.check_state(&state, history).map_err(|error| text(&error)) else {
+            return state;
+        };
+        for part in parts {
+            let mut smaller = state.clone();
+            smaller.files.retain(|path, _| !path.starts_with(&part));
+            smaller.dirs.retain(|dir| !dir.starts_with(&part));
+            if self.check_state(&smaller, history).is_err_and(|error| text(&error) == wanted) {
+                state = smaller;
+            }
+        }
+        state
+    }
+}
+
+impl Drop for Explorer<'_> {
+    fn drop(&mut self) {
+        remove(&self.scratch);
+    }
+}
+
+fn remove(dir: &Path) {
+    // Best effort: the next run with this process ID clears any leftovers.
+    drop(fs::remove_dir_all(dir));
+}

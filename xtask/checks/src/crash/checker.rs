@@ -1,0 +1,158 @@
+//! Checks recovery against the model, and checks that a second startup changes nothing.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use alluvium_log_manager::{LeaderRequest, Log, ManagerError, ManualClock};
+use alluvium_record_format::{Codec, LeaderEpoch, Timestamp};
+use alluvium_recovery::TopicPartition;
+use anyhow::{Context, Result, ensure};
+use xtask::workspace;
+
+use super::disk::State;
+use super::history::History;
+use super::invariants;
+use super::logs::{Logs, topic_config};
+use super::producers::Producer;
+use super::workload::{NOW, TOPICS};
+use crate::proof::{Found, read_all, read_contents, stamped_batch};
+
+/// The stamp of the checker's own append, above any that the workload uses.
+const APPENDED: u64 = 1 << 40;
+
+/// One state in this many also gets a clean shutdown and a third startup.
+const STOPPED: usize = 3;
+
+/// Writes `state` into `dir`, recovers it and checks all invariants.
+pub(super) fn check(state: &State, history: &History, dir: &Path) -> Result<()> {
+    workspace::empty_dir(dir)?;
+    state.write(dir)?;
+    check_disk(dir, history)
+}
+
+/// Recovers the logs in `dir` and checks all invariants.
+pub(crate) fn check_disk(dir: &Path, history: &History) -> Result<()> {
+    let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
+    let logs = match Logs::start_with(dir, &clock, &[]) {
+        Ok(started) => started,
+        // As in Kafka, the operator must resolve a partition that is in two log directories.
+        Err(error) if history.is_moving() && is_same_partition(&error) => return Ok(()),
+        Err(error) => return Err(error.context("first startup")),
+    };
+    let first = contents(&logs, history, true).context("after the first startup")?;
+    drop(logs);
+    let files = log_files(dir)?;
+
+    // A second unclean startup must find nothing to repair.
+    let mut logs = Logs::start(dir, &clock).context("second startup")?;
+    let mut second = contents(&logs, history, false).context("after the second startup")?;
+    ensure!(
+        is_same(&first, &second),
+        "the second startup changed the records: {first:?} {second:?}"
+    );
+    ensure!(files == log_files(dir)?, "the second startup modified a segment");
+    if files.values().map(Vec::len).sum::<usize>() % STOPPED == 0 {
+        logs.stop().context("first shutdown")?;
+        drop(logs);
+        logs = Logs::start(dir, &clock).context("third startup")?;
+        second = contents(&logs, history, false).context("after the third startup")?;
+        ensure!(is_same(&first, &second), "a clean restart changed the records: {second:?}");
+    }
+    for (name, content) in second {
+        let log = logs.get_or_create(topic_of(&name))?;
+        invariants::check_producer_appends(&log, &content.producers, APPENDED + 1..APPENDED + 100)
+            .and_then(|()| append_and_read(&log))
+            .with_context(|| format!("cannot append to {name}"))?;
+    }
+    logs.stop().context("final shutdown")
+}
+
+fn is_same_partition(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(ManagerError::SamePartition { .. }))
+}
+
+/// The contents of a recovered log.
+#[derive(Debug)]
+struct Content {
+    start: i64,
+    records: Vec<Found>,
+    /// The producers whose next sequence number the log must know.
+    producers: BTreeMap<i64, Producer>,
+}
+
+type Contents = BTreeMap<String, Content>;
+
+fn is_same(one: &Contents, other: &Contents) -> bool {
+    let same = |(one, other): ((&String, &Content), (&String, &Content))| {
+        let (name, one, other) = (one.0 == other.0, one.1, other.1);
+        name && (one.start, &one.records) == (other.start, &other.records)
+    };
+    one.len() == other.len() && one.iter().zip(other).all(same)
+}
+
+fn contents(logs: &Logs, history: &History, check_records: bool) -> Result<Contents> {
+    let mut contents = BTreeMap::new();
+    for name in TOPICS {
+        let partition = TopicPartition::new(name, 0);
+        let model = history.log(&partition.to_string());
+        let Some(log) = logs.get(name) else {
+            if let Some(model) = model {
+                model.check(0, 0, &[]).with_context(|| format!("{partition} is missing"))?;
+            }
+            continue;
+        };
+        let found = read_contents(&log, false).with_context(|| partition.to_string())?;
+        let (start, end) = (log.log_start_offset().get(), log.log_end_offset().get());
+        // The config must be durable before the first record, or default retention could delete it.
+        let has_config = log.config().to_properties() == topic_config(None)?.to_properties();
+        ensure!(end == 0 || has_config, "{partition} lost its config: {:?}", log.config());
+        let mut producers = BTreeMap::new();
+        if let Some(model) = model {
+            if check_records {
+                model.check(start, end, &found.records).with_context(|| partition.to_string())?;
+            }
+            producers =
+                invariants::check(&log, model, &found).with_context(|| partition.to_string())?;
+        }
+        let content = Content { start, records: found.records, producers };
+        contents.insert(partition.to_string(), content);
+    }
+    Ok(contents)
+}
+
+fn topic_of(name: &str) -> &str {
+    name.trim_end_matches("-0")
+}
+
+fn append_and_read(log: &Log) -> Result<()> {
+    let mut batch = stamped_batch(APPENDED, 1, 10, Codec::None, NOW)?;
+    let end = log.log_end_offset().get();
+    let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::new(0));
+    let appended = log.append_as_leader(&mut batch, LeaderRequest::new(epoch))?;
+    ensure!(appended.first_offset.is_some_and(|offset| offset.get() == end), "wrong offset");
+    let last = read_all(log, false)?.last().copied();
+    ensure!(last == Some(Found { offset: end, stamp: APPENDED }), "read back {last:?}");
+    Ok(())
+}
+
+/// Returns the contents of every live `.log` file.
+fn log_files(root: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let mut files = BTreeMap::new();
+    for dir in ["a", "b"] {
+        let dir = root.join(dir);
+        if !dir.exists() {
+            continue;
+        }
+        for partition in workspace::entries(&dir)?.into_iter().filter(|path| path.is_dir()) {
+            for path in workspace::entries(&partition)? {
+                if path.extension().is_some_and(|extension| extension == "log") {
+                    let bytes = fs::read(&path).context("cannot read a segment")?;
+                    files.insert(path, bytes);
+                }
+            }
+        }
+    }
+    Ok(files)
+}

@@ -1,0 +1,86 @@
+//! Simulates a second power loss during recovery.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use alluvium_log_manager::ManualClock;
+use alluvium_record_format::Timestamp;
+use anyhow::{Context, Result};
+use xtask::workspace;
+use xtask_rig::rng::Rng;
+
+use super::disk::{Disk, State};
+use super::history::History;
+use super::logs::Logs;
+use super::marks::{MARKS, Marks};
+use super::trace::{self, Event};
+use super::workload::{NOW, TOPICS};
+use super::{strace, tmpfs};
+
+/// The number of crash points sampled per recovery.
+const CUTS: u64 = 24;
+
+/// A failing state and its error.
+pub(super) type FailedState = (State, anyhow::Error);
+
+/// Traces the recovery of `state` in a child process and checks crash states of that trace. Returns
+/// the number of states and the first failure.
+pub(super) fn explore(
+    state: &State,
+    history: &History,
+    rng: &mut Rng,
+    check_state: impl Fn(&State, &History) -> Result<()>,
+) -> Result<(u64, Option<FailedState>)> {
+    let events = recorded(state)?;
+    let mut states = 0;
+    // Each sample has its own crash point.
+    let mut crash_points: Vec<usize> = (0..CUTS).map(|_| rng.index(events.len() + 1)).collect();
+    crash_points.sort_unstable();
+    let mut disk = Disk::holding(state);
+    let mut done = 0;
+    for point in crash_points {
+        for event in &events[done..point] {
+            disk.apply(event).with_context(|| format!("during recovery: {event:.200?}"))?;
+        }
+        done = point;
+        let left = disk.after_power_cut(rng);
+        states += 1;
+        if let Err(error) = check_state(&left, history) {
+            let error = error.context(format!("power loss after {point} events of recovery"));
+            return Ok((states, Some((left, error))));
+        }
+    }
+    Ok((states, None))
+}
+
+fn recorded(state: &State) -> Result<Vec<Event>> {
+    let dir = tmpfs().join(format!("alluvium-recovery-{}", std::process::id()));
+    workspace::empty_dir(&dir)?;
+    let (root, record) = (dir.join("disk"), dir.join("record"));
+    fs::create_dir_all(&root).context("cannot create a directory")?;
+    state.write(&root)?;
+    let program = std::env::current_exe().context("cannot find this program")?;
+    let mut strace = strace(&record);
+    workspace::run(strace.arg(program).args(["crash", "--recover"]).arg(&root))?;
+    let text = fs::read_to_string(&record).context("cannot read the trace")?;
+    let events = trace::read(&text, &root, MARKS)?;
+    fs::remove_dir_all(&dir).context("cannot remove the trace")?;
+    Ok(events)
+}
+
+/// Runs the traced child: recovers the logs, flushes them and writes the checkpoints.
+pub(super) fn recover(root: &Path) -> Result<()> {
+    let clock = Arc::new(ManualClock::new(Timestamp::new(NOW + 60_000)));
+    let logs = Logs::start(root, &clock)?;
+    let mut marks = Marks::new(root)?;
+    marks.report_indexes()?;
+    logs.tasks.run_due();
+    for name in TOPICS {
+        if let Some(log) = logs.get(name) {
+            log.flush(true)?;
+        }
+    }
+    logs.checkpoint()?;
+    marks.report_indexes()
+}

@@ -1,0 +1,94 @@
+//! `golden`: regenerates the committed fixtures with a real Kafka.
+
+mod check;
+mod disk;
+mod legacy;
+pub(crate) mod pack;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+
+pub(crate) use self::disk::make as make_disk;
+use xtask::workspace;
+use xtask_rig::kafka::{self, Kafka};
+
+/// The seed of the committed disk.
+const SEED: u64 = 1;
+
+/// The archives that `conformance` reads, without `.tar.zst`.
+const DISKS: [&str; 2] = ["disk", "legacy"];
+
+/// All sets.
+const SETS: [&str; 4] = ["disk", "legacy", "traces", "compaction"];
+
+/// The table of config values that Kafka accepts and rejects.
+const SETTINGS: &str = "log-manager/tests/golden/4.4.0/settings.tsv";
+
+/// Regenerates and replaces all fixtures. With `check`, compares their deterministic parts instead.
+pub(crate) fn run(check: bool) -> Result<()> {
+    let kafka = Kafka::ready()?;
+    let work = workspace::scratch().join("golden");
+    workspace::empty_dir(&work)?;
+    driven(&kafka, "harness.Traces", &work.join("traces"))?;
+    driven(&kafka, "harness.Cleanings", &work.join("compaction"))?;
+    legacy::make(&kafka, &work.join("legacy"))?;
+    disk::make(&kafka, SEED, &work)?;
+    println!("golden: harness.Settings");
+    let (settings, answers) = (workspace::root().join(SETTINGS), work.join("settings.tsv"));
+    workspace::run(kafka.java("harness.Settings").arg(&settings).arg(&answers))?;
+    if check {
+        return check::compare(&work);
+    }
+    fs::copy(&answers, &settings)
+        .with_context(|| format!("cannot write {}", settings.display()))?;
+    for set in SETS {
+        let file = packed(set);
+        pack::pack(&work.join(set), &file)?;
+        let bytes = fs::metadata(&file).with_context(|| format!("no {}", file.display()))?.len();
+        println!("golden: {} is {} KiB", file.display(), bytes / 1024);
+    }
+    Ok(())
+}
+
+/// Generates a fixture with a harness class that needs no broker.
+fn driven(kafka: &Kafka, main: &str, out: &Path) -> Result<()> {
+    println!("golden: {main}");
+    workspace::run(kafka.java(main).arg(SEED.to_string()).arg(out))
+}
+
+/// Unpacks the fixtures for `conformance` and returns their directories.
+pub(crate) fn unpacked() -> Result<Vec<PathBuf>> {
+    let dir = workspace::scratch().join("golden-unpacked");
+    let unpack = |set: &str| {
+        let to = dir.join(set);
+        pack::unpack(&packed(set), &to)?;
+        Ok(to)
+    };
+    DISKS.into_iter().map(unpack).collect()
+}
+
+/// Unpacks the fixtures for `replay` and returns their directories.
+pub(crate) fn traces() -> Result<Vec<PathBuf>> {
+    let dir = workspace::scratch().join("golden-unpacked").join("traces");
+    pack::unpack(&packed("traces"), &dir)?;
+    let mut traces = Vec::new();
+    for entry in fs::read_dir(&dir).with_context(|| format!("cannot list {}", dir.display()))? {
+        traces.push(entry?.path());
+    }
+    traces.sort();
+    Ok(traces)
+}
+
+/// Unpacks the fixtures for `replay-compaction` and returns their directory.
+pub(crate) fn compaction() -> Result<PathBuf> {
+    let dir = workspace::scratch().join("golden-unpacked").join("compaction");
+    pack::unpack(&packed("compaction"), &dir)?;
+    Ok(dir)
+}
+
+fn packed(set: &str) -> PathBuf {
+    let dir = workspace::root().join("xtask/golden").join(kafka::VERSION);
+    dir.join(Path::new(set).with_extension("tar.zst"))
+}

@@ -1,0 +1,224 @@
+//! `inject`: fails each system call of a workload once and checks that no acknowledged record is
+//! lost.
+
+use std::env;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use xtask::{flags, workspace};
+use xtask_rig::rng::Rng;
+
+use crate::crash::{History, MARKS, check_disk, tmpfs};
+
+/// The system calls to fail.
+const CALLS: [&str; 7] =
+    ["pwrite64", "fdatasync", "fsync", "ftruncate", "fallocate", "rename", "openat"];
+const ERRORS: [&str; 3] = ["ENOSPC", "EIO", "EINTR"];
+
+/// Printed when the workload starts. Earlier failures happen in process startup.
+pub(crate) const BEGUN: &str = "begun";
+
+/// Printed before an error that the workload handled.
+pub(crate) const REFUSED: &str = "refused: ";
+
+/// Injects the faults in seeded random order. Fails on a panic, a fatal signal or a lost record.
+pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
+    if let Some(reason) = xtask::tools::missing_for_tracing() {
+        bail!("{reason}");
+    }
+    let seed = flags.seed.unwrap_or(1);
+    let disk = tmpfs().join(format!("alluvium-inject-{}", std::process::id()));
+    let mut faults = faults(seed, &disk)?;
+    let count = faults.len();
+    shuffle(&mut faults, &mut Rng::new(seed));
+    // The few other faults run first, so that a time budget does not skip them.
+    faults.sort_by_key(|fault| matches!(fault, Fault::Call { .. }));
+    let start = Instant::now();
+    let budget = flags.budget.map(Duration::from_secs);
+    let mut total = Total::default();
+    for fault in &faults {
+        if budget.is_some_and(|budget| start.elapsed() >= budget) {
+            break;
+        }
+        one(fault, seed, &disk, &mut total).with_context(|| {
+            format!("{fault:?} with seed {seed}; files kept in {}", disk.display())
+        })?;
+    }
+    println!(
+        "inject: {} of {count} faults: {} returned an error, {} had no effect, {} preceded the \
+         workload; no acknowledged record was lost, in {:.1} s; seed {seed}",
+        total.runs,
+        total.refused,
+        total.harmless,
+        total.early,
+        start.elapsed().as_secs_f64()
+    );
+    fs::remove_dir_all(&disk).with_context(|| format!("cannot remove {}", disk.display()))
+}
+
+#[derive(Debug, Default)]
+struct Total {
+    runs: usize,
+    refused: usize,
+    harmless: usize,
+    early: usize,
+}
+
+/// A fault to inject.
+#[derive(Clone, Debug)]
+enum Fault {
+    /// The nth such call on a thread fails.
+    Call { name: &'static str, error: &'static str, number: usize },
+    /// The nth `mmap` of this file fails.
+    Map { file: PathBuf, number: usize },
+    /// A file size limit, in 512-byte blocks, causes short writes.
+    Limit { blocks: usize },
+    /// The file system has only this many 4 KiB pages.
+    Full { pages: usize },
+}
+
+fn faults(seed: u64, disk: &Path) -> Result<Vec<Fault>> {
+    let record = disk.with_extension("record");
+    prepare(disk)?;
+    let mut strace = workspace::command("strace");
+    strace.args(["-f", "-qq", "-e", &format!("trace={}", CALLS.join(",")), "-o"]).arg(&record);
+    workspace::run(workload(&mut strace, seed, disk)?.stdout(Stdio::null()))?;
+    let text = fs::read_to_string(&record).context("cannot read the trace")?;
+    fs::remove_file(&record).context("cannot remove the trace")?;
+    let mut faults = Vec::new();
+    for name in CALLS {
+        let begin = format!(" {name}(");
+        let count = text.lines().filter(|line| line.contains(&begin)).count();
+        for error in ERRORS {
+            faults.extend((1..=count).map(|number| Fault::Call { name, error, number }));
+        }
+    }
+    for name in ["index", "timeindex"] {
+        let file = disk.join("a/plain-0").join(format!("{:020}.{name}", 0));
+        faults.extend((1..=3).map(|number| Fault::Map { file: file.clone(), number }));
+    }
+    faults.extend((0..8).map(|blocks| Fault::Limit { blocks }));
+    if can_mount(disk) {
+        faults.extend((4..=100).step_by(4).map(|pages| Fault::Full { pages }));
+    } else {
+        println!("  skipped the full-disk faults: cannot mount a tmpfs");
+    }
+    Ok(faults)
+}
+
+fn shuffle(faults: &mut [Fault], rng: &mut Rng) {
+    for last in (1..faults.len()).rev() {
+        faults.swap(last, rng.index(last + 1));
+    }
+}
+
+fn prepare(disk: &Path) -> Result<()> {
+    workspace::empty_dir(disk)?;
+    for part in ["a", "b"] {
+        fs::create_dir_all(disk.join(part)).context("cannot create a log directory")?;
+    }
+    Ok(())
+}
+
+fn workload<'c>(command: &'c mut Command, seed: u64, disk: &Path) -> Result<&'c mut Command> {
+    let program = env::current_exe().context("cannot find this program")?;
+    command.arg(program).args(["crash", "--seed", &seed.to_string(), "--goes-on", "--workload"]);
+    Ok(command.arg(disk))
+}
+
+fn one(fault: &Fault, seed: u64, disk: &Path, total: &mut Total) -> Result<()> {
+    prepare(disk)?;
+    let mut command = match fault {
+        Fault::Call { name, error, number } => {
+            let mut strace = quiet_strace();
+            strace.args(["-e", &format!("trace={name}")]);
+            strace.args(["-e", &format!("inject={name}:error={error}:when={number}")]);
+            strace
+        }
+        Fault::Map { file, number } => {
+            let mut strace = quiet_strace();
+            strace.args(["-e", "trace=mmap", "-P"]).arg(file);
+            strace.args(["-e", &format!("inject=mmap:error=ENOMEM:when={number}")]);
+            strace
+        }
+        Fault::Limit { blocks } => {
+            let mut shell = workspace::command("sh");
+            // An ignored signal stays ignored across `exec`.
+            shell.args(["-c", &format!("trap '' XFSZ; ulimit -f {blocks}; exec \"$0\" \"$@\"")]);
+            shell
+        }
+        Fault::Full { .. } => workspace::command("env"),
+    };
+    let full = match fault {
+        Fault::Full { pages } => Some(Mounted::new(disk, *pages)?),
+        _ => None,
+    };
+    let out = workload(&mut command, seed, disk)?.output().context("cannot start the workload")?;
+    let (stdout, stderr) =
+        (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+    total.runs += 1;
+    if !stdout.contains(BEGUN) {
+        total.early += 1;
+    } else if stdout.contains(REFUSED) {
+        total.refused += 1;
+    } else {
+        total.harmless += 1;
+    }
+    let is_over = out.status.success() || (!stdout.contains(BEGUN) && out.status.code().is_some());
+    let is_valid = is_over && !stderr.contains("panicked");
+    ensure!(is_valid, "{}: {stdout}{stderr}", out.status);
+    // Recovery needs free space.
+    full.as_ref().map_or(Ok(()), Mounted::extend)?;
+    let Ok(marks) = fs::read_to_string(disk.join(MARKS)) else { return Ok(()) };
+    let mut history = History::default();
+    // On a full disk the last mark may be incomplete.
+    for mark in marks.split_inclusive('\n').filter_map(|mark| mark.strip_suffix('\n')) {
+        history.take(mark).with_context(|| mark.to_owned())?;
+    }
+    // Without a power loss, every acknowledged record is in the page cache.
+    history.keep_all();
+    check_disk(disk, &history).with_context(|| stdout.into_owned())
+}
+
+/// Returns a silent `strace` with a seccomp filter. Without the filter it stops at every system
+/// call, which takes four times as long.
+fn quiet_strace() -> Command {
+    let mut strace = workspace::command("strace");
+    strace.args(["-f", "--seccomp-bpf", "-qq", "-o", "/dev/null"]);
+    strace
+}
+
+/// A small tmpfs, unmounted on drop.
+struct Mounted<'a>(&'a Path);
+
+impl<'a> Mounted<'a> {
+    fn new(disk: &'a Path, pages: usize) -> Result<Self> {
+        let size = format!("size={}k", pages * 4);
+        let mut mount = workspace::command("mount");
+        workspace::run(mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(disk))?;
+        let mounted = Self(disk);
+        for part in ["a", "b"] {
+            fs::create_dir(disk.join(part)).context("cannot create a log directory")?;
+        }
+        Ok(mounted)
+    }
+
+    fn extend(&self) -> Result<()> {
+        let mut mount = workspace::command("mount");
+        workspace::run(mount.args(["-o", "remount,size=64m"]).arg(self.0))
+    }
+}
+
+impl Drop for Mounted<'_> {
+    fn drop(&mut self) {
+        // A failure surfaces when the next run clears the directory.
+        drop(workspace::run(workspace::command("umount").arg(self.0)));
+    }
+}
+
+fn can_mount(disk: &Path) -> bool {
+    workspace::has("mount") && Mounted::new(disk, 16).is_ok()
+}

@@ -1,0 +1,112 @@
+//! `power-cut`: shuts down real ext4 and XFS file systems under a busy `Store`, and checks each
+//! recovery against a model.
+//!
+//! The `crash` task explores every disk state that the crash model allows. This task checks the
+//! store, its background threads and the kernel together.
+
+mod child;
+mod counts;
+mod disk;
+mod event;
+mod model;
+mod records;
+mod round;
+mod writer;
+
+use std::env;
+use std::fs;
+use std::time::{Duration, Instant};
+
+use alluvium_store::Durability;
+use anyhow::{Context, Result, bail, ensure};
+use xtask::tools::{FILE_SYSTEMS, missing_for_power_cuts};
+use xtask::{flags, workspace};
+use xtask_rig::rng::Rng;
+
+use self::counts::Counts;
+use self::disk::Disk;
+use self::round::Subject;
+
+/// The default time budget in seconds.
+const BUDGET: u64 = 45;
+
+/// The seconds past the budget after which the run counts as hung.
+const GRACE: u64 = 300;
+
+/// The number of power cuts before switching to an empty store, which keeps the checks short.
+const CUTS_PER_STORE: u64 = 10;
+
+/// The number of power cuts after which a run gives up on work that has not happened yet.
+const MAX_CUTS_WITHOUT_COVERAGE: u64 = 30;
+
+/// Runs both durability modes on both file systems, in a private mount namespace.
+pub(crate) fn run(flags: &flags::PowerCut) -> Result<()> {
+    let (seed, budget) = (flags.seed.unwrap_or(1), flags.budget.unwrap_or(BUDGET));
+    if let Some(mount_point) = &flags.write_in {
+        let durability = if flags.buffered { Durability::Buffered } else { Durability::Synced };
+        return child::run(mount_point, durability, flags.create, seed);
+    }
+    if !flags.in_namespace {
+        return run_in_namespace(seed, budget);
+    }
+    let modes = [Durability::Synced, Durability::Buffered];
+    let share = Duration::from_secs(budget) / u32::try_from(FILE_SYSTEMS.len() * modes.len())?;
+    let mut rng = Rng::new(seed);
+    for file_system in FILE_SYSTEMS {
+        for durability in modes {
+            let name = format!("{file_system}, {durability:?}");
+            let disk = Disk::format(&workspace::scratch().join("power-cut"), file_system)?;
+            let counts = cut_repeatedly(&disk, durability, share, &mut rng)
+                .with_context(|| format!("{name}, seed {seed}"))
+                .with_context(|| format!("file system image kept in {}", disk.image().display()))?;
+            println!("{name}: {counts}");
+            fs::remove_file(disk.image())?;
+        }
+    }
+    println!("power-cut: every recovery matches the model; seed {seed}");
+    Ok(())
+}
+
+/// Starts this program again. However the child exits, the kernel then unmounts its file system
+/// and detaches its loop device.
+fn run_in_namespace(seed: u64, budget: u64) -> Result<()> {
+    if let Some(reason) = missing_for_power_cuts() {
+        bail!("power-cut {reason}");
+    }
+    let mut command = workspace::command("timeout");
+    command.args(["--foreground", "--verbose", &budget.saturating_add(GRACE).to_string()]);
+    command.args(["unshare", "--mount", "--propagation", "private"]);
+    command.arg(env::current_exe().context("cannot find this program")?);
+    command.args(["power-cut", "--in-namespace", "--seed", &seed.to_string()]);
+    workspace::run(command.args(["--budget", &budget.to_string()]))
+}
+
+/// Cuts the power until the budget is spent and every kind of work has occurred.
+fn cut_repeatedly(
+    disk: &Disk,
+    durability: Durability,
+    budget: Duration,
+    rng: &mut Rng,
+) -> Result<Counts> {
+    let (start, mut counts) = (Instant::now(), Counts::default());
+    let is_finished = |counts: &Counts| {
+        let is_covered = counts.not_covered(durability).is_empty();
+        start.elapsed() >= budget && (is_covered || counts.cuts >= MAX_CUTS_WITHOUT_COVERAGE)
+    };
+    while !is_finished(&counts) {
+        let (mut subject, last_cut) = (Subject::new(durability), counts.cuts + CUTS_PER_STORE);
+        while counts.cuts < last_cut && !is_finished(&counts) {
+            let result = subject.run_until_cut(disk, rng, &mut counts);
+            result.with_context(|| format!("after {} power cuts", counts.cuts))?;
+        }
+        let result = subject.finish(disk, &mut counts);
+        result.with_context(|| format!("after {} power cuts", counts.cuts))?;
+    }
+    let absent = counts.not_covered(durability);
+    ensure!(
+        absent.is_empty(),
+        "the run proves nothing, because it had no {}",
+        absent.join(", no ")
+    );
+    Ok(counts)
+}

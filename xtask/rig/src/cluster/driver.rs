@@ -1,0 +1,67 @@
+//! Kafka's Java clients in one long-lived JVM: `xtask/java/src/harness/ClusterDriver.java`.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use crate::kafka::{Client, Kafka};
+use crate::port::Port;
+
+/// Runs admin calls, single requests and verified load against one cluster.
+#[derive(Debug)]
+pub struct Driver(Client);
+
+impl Driver {
+    pub(super) fn start(kafka: &Kafka, bootstrap: &str) -> Result<Self> {
+        Client::start_class(kafka, "harness.ClusterDriver", bootstrap).map(Self)
+    }
+
+    /// Runs a command of `ClusterDriver.java`, split at spaces, and returns its result.
+    pub fn run(&mut self, command: &str) -> Result<String> {
+        Ok(self.0.run(&command.split_whitespace().collect::<Vec<_>>())?.concat())
+    }
+
+    /// Runs a command that returns a number.
+    pub fn number(&mut self, command: &str) -> Result<i64> {
+        self.run(command)?.parse().with_context(|| format!("`{command}` returned no number"))
+    }
+
+    /// Starts or resumes idempotent `acks=all` load, and a consumer that follows it.
+    ///
+    /// `rate` is in records per second and partition. The load must be the topic's only producer.
+    pub fn start_load(&mut self, topic: &str, rate: u32) -> Result<()> {
+        self.run(&format!("load {topic} {rate}")).map(drop)
+    }
+
+    /// Waits until a new record is acknowledged and consumed on every partition. Fails as soon as
+    /// the load has seen a violation.
+    pub fn await_progress(&mut self, topic: &str) -> Result<()> {
+        self.run(&format!("progress {topic}")).map(drop)
+    }
+
+    /// Suspends the load, reads the whole topic and returns its record count.
+    ///
+    /// Fails with the word `violation` if a record was lost, duplicated or reordered, or if the
+    /// consumer saw a record that was later truncated.
+    pub fn verify_load(&mut self, topic: &str) -> Result<i64> {
+        self.number(&format!("verify {topic}"))
+    }
+
+    pub(super) fn call(
+        &mut self,
+        to: &Port,
+        api: &str,
+        version: i16,
+        body: &Value,
+    ) -> Result<Value> {
+        let (port, version) = (to.number().to_string(), version.to_string());
+        let response = self.0.run(&["call", api, &port, &version, &body.to_string()])?;
+        Ok(serde_json::from_str(&response.concat())?)
+    }
+
+    pub(super) fn format(&mut self, config: &Path, is_sole_controller: bool) -> Result<()> {
+        let flag = if is_sole_controller { "--standalone" } else { "--ignore-formatted" };
+        self.0.run(&["format", &config.to_string_lossy(), flag]).map(drop)
+    }
+}

@@ -1,0 +1,171 @@
+//! A cluster of KRaft controllers and brokers of either implementation on loopback.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{self, Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use xtask::workspace;
+
+use super::driver::Driver;
+use super::node::{Kind, Node};
+use crate::example_broker::ExampleBroker;
+use crate::kafka::{JVM_OPTIONS, Kafka};
+
+/// The node ID of the first controller. Further controllers follow it.
+pub const CONTROLLER: i32 = 101;
+
+/// Short delays and small internal topics. Leaders change only on request or after a failure.
+pub const TEST_PROPERTIES: &str = "broker.heartbeat.interval.ms=250
+broker.session.timeout.ms=4000
+replica.fetch.backoff.ms=100
+auto.leader.rebalance.enable=false
+default.replication.factor=3
+group.initial.rebalance.delay.ms=0
+group.consumer.heartbeat.interval.ms=200
+group.consumer.min.heartbeat.interval.ms=200
+offsets.topic.num.partitions=3
+transaction.state.log.num.partitions=3
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+log.cleaner.dedupe.buffer.size=4194304
+log.initial.task.delay.ms=500
+log.retention.check.interval.ms=1000
+log.segment.delete.delay.ms=500
+";
+
+/// The programs that a cluster runs.
+#[derive(Clone, Debug)]
+pub struct Programs {
+    pub kafka: Kafka,
+    /// The `alluvium-broker` executable.
+    pub broker: PathBuf,
+    /// The JVM options of Java brokers.
+    pub jvm_options: &'static [&'static str],
+}
+
+impl Programs {
+    /// Fetches Kafka's jars and compiles the driver. Builds the broker unless one is given.
+    pub fn ready(broker: Option<&Path>) -> Result<Self> {
+        let broker = broker.map_or_else(ExampleBroker::build, |it| Ok(path::absolute(it)?))?;
+        ensure!(broker.is_file(), "the broker executable {} does not exist", broker.display());
+        Ok(Self { kafka: Kafka::ready()?, broker, jvm_options: &JVM_OPTIONS })
+    }
+
+    fn command(&self, node: &Node, config: &Path) -> Command {
+        if node.kind == Kind::Alluvium {
+            let mut broker = Command::new(&self.broker);
+            broker.args(["--cluster", "--metrics", &node.metrics_port.to_string()]);
+            broker.arg("--config").arg(config);
+            return broker;
+        }
+        let class_path = [&[self.kafka.class_path().to_owned()], &node.class_path[..]].concat();
+        let mut java = Command::new("java");
+        java.args(if node.kind == Kind::Java { self.jvm_options } else { &JVM_OPTIONS });
+        java.arg("-Dorg.slf4j.simpleLogger.showDateTime=true");
+        java.arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS");
+        java.args(["-cp", &class_path.join(":"), "kafka.Kafka"]).arg(config);
+        java
+    }
+}
+
+/// The nodes and their clients. Dropping the cluster kills all processes and keeps the files.
+#[derive(Debug)]
+pub struct Cluster {
+    pub driver: Driver,
+    pub programs: Programs,
+    /// The directory of the nodes' properties, output and data.
+    pub dir: PathBuf,
+    pub nodes: BTreeMap<i32, Node>,
+    properties: String,
+    _lock: File,
+}
+
+impl Cluster {
+    /// Defines a cluster in the emptied directory `target/xtask/cluster/NAME`, and starts no node.
+    ///
+    /// The brokers have the IDs 1, 2 and so on. `properties` apply to all nodes. A single
+    /// controller forms a dynamic quorum, and several form a static one.
+    pub fn new(
+        programs: &Programs,
+        name: &str,
+        controllers: usize,
+        brokers: &[Kind],
+        properties: &str,
+    ) -> Result<Self> {
+        let dir = path::absolute(workspace::scratch().join("cluster").join(name))?;
+        fs::create_dir_all(&dir)?;
+        let lock = File::create(dir.with_extension("lock"))?;
+        rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
+            .with_context(|| format!("another cluster is running in {}", dir.display()))?;
+        workspace::empty_dir(&dir)?;
+        let controllers = (CONTROLLER..).zip(vec![Kind::Controller; controllers]);
+        let kinds = controllers.chain((1..).zip(brokers.iter().copied()));
+        let nodes = kinds.map(|(id, kind)| Ok((id, Node::new(id, kind, &dir)?)));
+        let nodes = nodes.collect::<Result<BTreeMap<_, _>>>()?;
+        let driver = Driver::start(&programs.kafka, &bootstrap(&nodes))?;
+        let (programs, properties) = (programs.clone(), properties.to_owned());
+        Ok(Self { driver, programs, dir, nodes, properties, _lock: lock })
+    }
+
+    /// Defines another broker without starting it.
+    pub fn add(&mut self, id: i32, kind: Kind) -> Result<&mut Node> {
+        ensure!(!self.nodes.contains_key(&id), "node {id} already exists");
+        Ok(self.nodes.entry(id).or_insert(Node::new(id, kind, &self.dir)?))
+    }
+
+    /// Returns a node that has been defined.
+    pub fn node(&mut self, id: i32) -> &mut Node {
+        self.nodes.get_mut(&id).unwrap_or_else(|| panic!("node {id} is not defined"))
+    }
+
+    /// Returns the addresses of all brokers, separated by commas.
+    pub fn bootstrap(&self) -> String {
+        bootstrap(&self.nodes)
+    }
+
+    /// Returns the IDs of the brokers that are running and not paused.
+    pub fn live_brokers(&self) -> Vec<i32> {
+        let live = self.nodes.values().filter(|it| it.is_up() && it.kind != Kind::Controller);
+        live.map(|it| it.id).collect()
+    }
+
+    /// Starts all nodes that are not running, and waits until they are ready.
+    pub fn start_all(&mut self) -> Result<()> {
+        let down = self.nodes.values().rev().filter(|it| it.pid().is_err());
+        let (controllers, brokers): (Vec<_>, Vec<_>) =
+            down.map(|it| it.id).partition(|id| *id >= CONTROLLER);
+        self.start(&controllers)?;
+        self.start(&brokers)
+    }
+
+    /// Starts nodes concurrently and waits until they are ready.
+    pub fn start(&mut self, ids: &[i32]) -> Result<()> {
+        ids.iter().try_for_each(|id| self.spawn(*id))?;
+        ids.iter().try_for_each(|id| self.node(*id).wait_ready())
+    }
+
+    /// Starts a node without waiting. It runs at most as long as the calling thread.
+    pub fn spawn(&mut self, id: i32) -> Result<()> {
+        let controllers: Vec<_> = self.nodes.range(CONTROLLER..).map(|(_, it)| it).collect();
+        let quorum = if let [only] = controllers[..] {
+            format!("bootstrap.servers={}", only.port)
+        } else {
+            let voters = controllers.iter().map(|it| format!("{}@{}", it.id, it.port));
+            format!("voters={}", voters.collect::<Vec<_>>().join(","))
+        };
+        let node = &self.nodes[&id];
+        let config = node.configure(&format!("controller.quorum.{quorum}\n{}", self.properties))?;
+        if node.kind != Kind::Alluvium && !node.log_dirs[0].join("meta.properties").exists() {
+            self.driver.format(&config, node.kind == Kind::Controller && controllers.len() == 1)?;
+        }
+        let command = self.programs.command(node, &config);
+        self.node(id).spawn(&command)
+    }
+}
+
+fn bootstrap(nodes: &BTreeMap<i32, Node>) -> String {
+    let brokers = nodes.range(..CONTROLLER).map(|(_, it)| it.port.to_string());
+    brokers.collect::<Vec<_>>().join(",")
+}

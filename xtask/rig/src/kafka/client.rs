@@ -1,0 +1,160 @@
+//! Runs Kafka's Java clients in one JVM that outlives broker restarts.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdin, ChildStdout, Stdio};
+
+use anyhow::{Context, Result, bail, ensure};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
+
+use super::Kafka;
+
+/// A record as a consumer sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seen {
+    pub offset: i64,
+    pub append_time: bool,
+    pub timestamp: i64,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+impl Seen {
+    /// Returns a record for `offset` with one of 17 keys and a unique 100-byte value.
+    /// Its timestamp is `base_time + offset`.
+    pub fn sample(offset: i64, base_time: i64) -> Self {
+        Self {
+            offset,
+            append_time: false,
+            timestamp: base_time + offset,
+            key: Some(format!("key-{:02}", offset % 17).into_bytes()),
+            value: Some(format!("{offset:0100}").into_bytes()),
+            headers: Vec::new(),
+        }
+    }
+}
+
+/// A JVM with clients of one broker: `xtask/java/src/harness/Client.java`.
+#[derive(Debug)]
+pub struct Client {
+    child: Child,
+    commands: Option<ChildStdin>,
+    answers: BufReader<ChildStdout>,
+}
+
+impl Client {
+    /// Starts the JVM.
+    pub fn start(kafka: &Kafka, bootstrap: &str) -> Result<Self> {
+        Self::start_class(kafka, "harness.Client", bootstrap)
+    }
+
+    /// Starts another class that has the same line protocol.
+    pub fn start_class(kafka: &Kafka, main: &str, bootstrap: &str) -> Result<Self> {
+        let options = [
+            "-Xmx512m",
+            "-XX:+UseSerialGC",
+            "-XX:TieredStopAtLevel=1",
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
+        ];
+        let mut java = kafka.java_with(&options, main);
+        java.arg(bootstrap).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = java.spawn().context("cannot start the clients")?;
+        let commands = child.stdin.take();
+        let answers = BufReader::new(child.stdout.take().context("stdout is piped")?);
+        Ok(Self { child, commands, answers })
+    }
+
+    /// Runs a command documented in `Client.java` and returns the response lines.
+    pub fn run(&mut self, words: &[&str]) -> Result<Vec<String>> {
+        let what = || words.iter().take(3).copied().collect::<Vec<_>>().join(" ");
+        let line = format!("{}\n", words.join("\t"));
+        let commands = self.commands.as_mut().context("stdin is piped")?;
+        commands.write_all(line.as_bytes()).context("lost the pipe to the client JVM")?;
+        let first = self.answer()?;
+        let Some(count) = first.strip_prefix("ok ") else { bail!("`{}`: {first}", what()) };
+        let count: usize = count.parse().context("invalid line count in the response")?;
+        (0..count).map(|_| self.answer()).collect()
+    }
+
+    /// Sends the records together and returns the offset and timestamp of each.
+    pub fn send(
+        &mut self,
+        producer: &str,
+        topic: &str,
+        records: &[Seen],
+    ) -> Result<Vec<(i64, i64)>> {
+        let texts: Vec<String> = records.iter().map(text).collect();
+        let mut words = vec!["send", producer, topic];
+        words.extend(texts.iter().map(String::as_str));
+        let answers = self.run(&words)?;
+        ensure!(answers.len() == records.len(), "not every record is acknowledged");
+        answers.iter().map(|line| pair(line)).collect()
+    }
+
+    /// Returns a topic's start offset, end offset and records. Waits briefly for it to reach `end`.
+    pub fn read(
+        &mut self,
+        topic: &str,
+        isolation: &str,
+        end: i64,
+    ) -> Result<(i64, i64, Vec<Seen>)> {
+        let answers = self.run(&["read", topic, isolation, &end.to_string()])?;
+        let (head, lines) = answers.split_first().context("the response has no offset range")?;
+        let (begin, end) = pair(head)?;
+        let records = lines.iter().map(|line| parse(line)).collect::<Result<Vec<Seen>>>()?;
+        Ok((begin, end, records))
+    }
+
+    fn answer(&mut self) -> Result<String> {
+        let mut line = String::new();
+        let bytes = self.answers.read_line(&mut line).context("lost the pipe to the client JVM")?;
+        ensure!(bytes > 0, "the client JVM exited");
+        Ok(line.trim_end_matches('\n').to_owned())
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        // The JVM exits when its stdin is closed.
+        drop(self.commands.take());
+        let _status = self.child.wait();
+    }
+}
+
+fn pair(line: &str) -> Result<(i64, i64)> {
+    let (left, right) = line.split_once('\t').context("two numbers")?;
+    Ok((left.parse()?, right.parse()?))
+}
+
+fn text(record: &Seen) -> String {
+    let bytes = |it: &Option<Vec<u8>>| it.as_ref().map_or("*".to_owned(), |it| BASE64.encode(it));
+    let mut parts = vec![record.timestamp.to_string(), bytes(&record.key), bytes(&record.value)];
+    for (name, value) in &record.headers {
+        parts.extend([BASE64.encode(name), bytes(value)]);
+    }
+    parts.join(",")
+}
+
+fn parse(line: &str) -> Result<Seen> {
+    let mut words = line.split('\t');
+    let mut word = || words.next().with_context(|| format!("invalid record `{line}`"));
+    let (offset, kind, record) = (word()?.parse()?, word()?, word()?);
+    let bytes = |text: &str| match text {
+        "*" => Ok(None),
+        text => BASE64.decode(text).map(Some),
+    };
+    let parts: Vec<&str> = record.split(',').collect();
+    let [time, key, value, headers @ ..] = &*parts else { bail!("invalid record `{line}`") };
+    let header = |pair: &[&str]| {
+        Ok((bytes(pair[0])?.unwrap_or_default(), bytes(pair.get(1).copied().unwrap_or("*"))?))
+    };
+    Ok(Seen {
+        offset,
+        append_time: kind == "LogAppendTime",
+        timestamp: time.parse()?,
+        key: bytes(key)?,
+        value: bytes(value)?,
+        headers: headers.chunks(2).map(header).collect::<Result<_>>()?,
+    })
+}

@@ -1,0 +1,24 @@
+//! Runs brokers, clusters and JVMs for the checks and the benchmarks.
+#![forbid(unsafe_code)]
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    clippy::must_use_candidate,
+    clippy::partial_pub_fields,
+    clippy::print_stdout,
+    missing_docs,
+    reason = "not published, and used only by the tasks"
+)]
+
+pub mod broker;
+pub mod cluster;
+pub mod example_broker;
+pub mod kafka;
+pub mod port;
+pub mod procfs;
+pub mod rng;
+pub mod tally;
+pub mod wait;
+pub mod wire;

@@ -1,0 +1,31 @@
+//! The command line and the repository helpers that every task shares.
+#![forbid(unsafe_code)]
+#![expect(
+    clippy::exhaustive_enums,
+    clippy::exhaustive_structs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    clippy::must_use_candidate,
+    clippy::partial_pub_fields,
+    clippy::print_stderr,
+    clippy::print_stdout,
+    missing_docs,
+    reason = "not published, and used only by the tasks"
+)]
+
+pub mod flags;
+pub mod patch;
+pub mod release;
+pub mod tools;
+pub mod workspace;
+
+use std::process::ExitCode;
+
+/// Parses the command line, runs the task and prints its error.
+pub fn main(run: fn(flags::XtaskCmd) -> anyhow::Result<()>) -> ExitCode {
+    let Err(error) = run(flags::Xtask::from_env_or_exit().subcommand) else {
+        return ExitCode::SUCCESS;
+    };
+    eprintln!("error: {error:#}");
+    ExitCode::FAILURE
+}

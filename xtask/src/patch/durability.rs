@@ -1,0 +1,117 @@
+//! The deliberate durability bugs, as patches to the storage crates.
+
+use crate::patch::Patch;
+
+/// The environment variable that names the enabled fault.
+pub const VARIABLE: &str = "ALLUVIUM_MUTANT";
+
+/// A bug that is compiled in and enabled at run time.
+#[derive(Debug)]
+pub struct Fault {
+    pub name: &'static str,
+    pub description: &'static str,
+    file: &'static str,
+    old: &'static str,
+    /// The replacement. `$old` is the replaced text, and `$on` is whether the fault is enabled.
+    new: &'static str,
+}
+
+/// Returns the patches of all faults. They are applied together.
+pub fn patches() -> Vec<Patch> {
+    let patch = |&Fault { name, file, old, new, .. }| {
+        let on = format!("std::env::var_os({VARIABLE:?}).is_some_and(|name| name == {name:?})");
+        Patch { file, old, new: new.replace("$old", old).replace("$on", &on) }
+    };
+    WRITE_FAULTS.iter().chain(RECOVERY_FAULTS).map(patch).collect()
+}
+
+/// Faults in the write path.
+pub const WRITE_FAULTS: &[Fault] = &[
+    Fault {
+        name: "no-directory-sync",
+        description: "no directory is synced",
+        file: "segment/src/io.rs",
+        old: "self.ask(|| IoCall::SyncDir { path }).map_err(failed_sync)?;",
+        new: "if $on { return Ok(()); } $old",
+    },
+    Fault {
+        name: "no-log-sync",
+        description: "no log file is synced",
+        file: "segment/src/io.rs",
+        old: "file.sync_data()",
+        new: "if $on && path().extension() == Some(\"log\".as_ref()) { return Ok(()); } $old",
+    },
+    Fault {
+        name: "swapped-rename",
+        description: "old segments are renamed before the new ones have `.swap`",
+        file: "segment/src/replace.rs",
+        old: "        steps\n    }",
+        new: "steps.sort_by_key(|step| \
+              !($on && matches!(step, ReplaceStep::Rename { to: Suffix::Deleted, .. }))); $old",
+    },
+    Fault {
+        name: "early-marker",
+        description: "the clean-shutdown marker is written before the logs are closed",
+        file: "log-manager/src/manager/stop.rs",
+        old: "let close = |(partition, log): (_, Log)|",
+        new: "if $on { self.mark_clean(dir, broker_epoch); } $old",
+    },
+    Fault {
+        name: "early-recovery-point",
+        description: "the checkpoint has the log end for the recovery point",
+        file: "log-manager/src/manager/checkpoints.rs",
+        old: "Some(log.recovery_point())",
+        new: "if $on { Some(log.log_end_offset()) } else { $old }",
+    },
+    Fault {
+        name: "late-recovery-point",
+        description: "a truncation runs before the checkpoint is lowered",
+        file: "log-manager/log/src/log/truncate.rs",
+        old: "keeper.lower(offset)",
+        new: "if $on { return Ok(()); } $old",
+    },
+    Fault {
+        name: "forgotten-log-start",
+        description: "retention deletes segments without persisting the log start",
+        file: "log-manager/log/src/log/retention.rs",
+        old: "let kept = keeper.keep_log_start(",
+        new: "if $on { return Ok(true); } $old",
+    },
+    Fault {
+        name: "unsynced-cut",
+        description: "a truncation is not synced",
+        file: "log-manager/log/src/log/truncate.rs",
+        old: "fn sync_truncation(&mut self, shared: &Shared) -> Result<(), LogError> {",
+        new: "$old if $on { return Ok(()); }",
+    },
+    Fault {
+        name: "unsynced-name",
+        description: "a new log is used before its directory entry is durable",
+        file: "log-manager/src/manager/create.rs",
+        old: "fn sync_name(&self, dir: &DataDir) -> Result<(), FileError> {",
+        new: "$old if $on { return Ok(()); }",
+    },
+    Fault {
+        name: "unsynced-snapshots",
+        description: "the producer snapshot that a roll writes is not synced",
+        file: "log-manager/log/src/log/flush.rs",
+        old: "let offsets = std::mem::take(&mut writer.unsynced_snapshots);",
+        new: "if $on { return Ok(false); } $old",
+    },
+    Fault {
+        name: "unsynced-leftovers",
+        description: "indexes that a killed process has written are not synced",
+        file: "segment/src/segment.rs",
+        old: "opened.mark_indexes_unsynced();",
+        new: "if $on { return Ok(opened); } $old",
+    },
+];
+
+/// Faults in recovery. These mutants run the explorer themselves.
+pub const RECOVERY_FAULTS: &[Fault] = &[Fault {
+    name: "trusted-snapshot",
+    description: "a producer snapshot past the log end is loaded",
+    file: "recovery/src/producers/snapshots.rs",
+    old: "outside.copied()",
+    new: "$old.filter(|_| !$on)",
+}];
