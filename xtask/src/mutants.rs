@@ -5,11 +5,11 @@
 //! tests if it survives. `docs/internals/mutants.md` explains the known survivors.
 
 use std::fmt;
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use fs_err as fs;
 use xtask::tools::Tool;
 use xtask::{flags, workspace};
 
@@ -124,7 +124,7 @@ impl fmt::Display for Ends {
 }
 
 fn pass(mut mutants: Command, out: &Path) -> Result<Ends> {
-    fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
+    fs::create_dir_all(out)?;
     mutants.arg("--output").arg(out);
     // Exit code 2 means survivors, and 3 means timeouts.
     let status = mutants.status().context("cannot start cargo mutants")?;

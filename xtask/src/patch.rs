@@ -3,10 +3,10 @@
 pub mod durability;
 pub mod replication;
 
-use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use fs_err as fs;
 
 use crate::workspace;
 
@@ -29,8 +29,7 @@ impl Patch {
 
     fn read_matching(&self, tree: &Path) -> Result<String> {
         let Self { file, old, .. } = self;
-        let text =
-            fs::read_to_string(tree.join(file)).with_context(|| format!("cannot read {file}"))?;
+        let text = fs::read_to_string(tree.join(file))?;
         let count = text.matches(old).count();
         ensure!(count == 1, "{file}: expected {old:?} once, found it {count} times");
         Ok(text)
@@ -55,7 +54,7 @@ pub fn copy_sources(tree: &Path) -> Result<()> {
         if let Some(parent) = to.parent() {
             fs::create_dir_all(parent)?;
         }
-        fs::copy(&from, &to).with_context(|| format!("cannot copy {}", path.display()))?;
+        fs::copy(&from, &to)?;
     }
     Ok(())
 }

@@ -5,9 +5,9 @@
 //! quotation also needs a citation with `type=test`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
+use fs_err as fs;
 use xtask::workspace;
 
 const PAGES: &str = "docs/format/";
@@ -18,8 +18,7 @@ pub(crate) fn run() -> Result<()> {
     let mut found = Citations::default();
     for path in workspace::files()? {
         if path.extension().is_some_and(|extension| extension == "rs") {
-            let text = fs::read_to_string(workspace::root().join(&path))
-                .with_context(|| format!("cannot read {}", path.display()))?;
+            let text = fs::read_to_string(workspace::root().join(&path))?;
             found.read(&path.display().to_string(), &text, &pages);
         }
     }
@@ -44,8 +43,7 @@ struct Page {
 fn pages() -> Result<BTreeMap<String, Page>> {
     let mut pages = BTreeMap::new();
     for path in workspace::entries(&workspace::root().join(PAGES))? {
-        let text =
-            fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let text = fs::read_to_string(&path)?;
         let headings = text.lines().filter(|line| line.starts_with('#'));
         let mut anchors: BTreeSet<String> = headings.map(anchor).collect();
         anchors.extend(explicit_anchors(&text).map(str::to_owned));

@@ -1,11 +1,11 @@
 //! Runs named CI stages and reports each one's duration and command.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
+use fs_err as fs;
 
 /// The results of the stages so far.
 #[derive(Debug, Default)]
@@ -50,8 +50,7 @@ impl Stages {
     pub(crate) fn check_rows_in(&mut self, file: &Path) {
         let names = std::mem::take(&mut self.names);
         self.run("stages", "cargo xtask ci", || {
-            let text = fs::read_to_string(file)
-                .with_context(|| format!("cannot read {}", file.display()))?;
+            let text = fs::read_to_string(file)?;
             let documented: BTreeSet<&str> = text.lines().flat_map(first_cell).collect();
             let undocumented: Vec<_> =
                 names.iter().filter(|name| !documented.contains(name.as_str())).collect();

@@ -2,11 +2,11 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
+use fs_err as fs;
 use serde_json::Value;
 
 /// Returns the repository root.
@@ -153,7 +153,7 @@ pub fn files() -> Result<Vec<PathBuf>> {
 
 /// Returns a directory's entries, sorted by name.
 pub fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
-    let read = fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))?;
+    let read = fs::read_dir(dir)?;
     let mut paths = Vec::new();
     for entry in read {
         paths.push(entry.with_context(|| format!("cannot list {}", dir.display()))?.path());
@@ -172,9 +172,9 @@ pub fn segments(dir: &Path) -> Result<Vec<PathBuf>> {
 /// Creates a directory, or empties it if it exists.
 pub fn empty_dir(dir: &Path) -> Result<()> {
     if dir.exists() {
-        fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+        fs::remove_dir_all(dir)?;
     }
-    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))
+    Ok(fs::create_dir_all(dir)?)
 }
 
 /// Returns the last component of a path.

@@ -22,7 +22,7 @@ const BENCHES: &[(&str, RunWith<Brokers>)] = &[
     ("broker-produce-p99", latency),
     ("broker-fetch", fetch),
     ("broker-memory", |brokers, name| {
-        let [ours, kafka] = brokers.running.each_ref().map(|(it, _)| resident_kib(it.pid()));
+        let [ours, kafka] = brokers.running.each_ref().map(|(it, _)| resident_kib(it.broker.pid()));
         Ok(Outcome::costs(name, "MiB", ours? / 1024.0, kafka? / 1024.0))
     }),
     ("broker-startup", |brokers, name| {
@@ -48,7 +48,8 @@ impl Brokers {
     fn start(bench: &Bench) -> Result<Self> {
         let harness = Harness::ready(if bench.is_smoke() { "dev" } else { "bench" })?;
         let running = [harness.start(Side::Ours)?, harness.start(Side::Kafka)?];
-        let [ours, kafka] = running.each_ref().map(|(it, _)| Client::connect(&it.bootstrap()));
+        let [ours, kafka] =
+            running.each_ref().map(|(it, _)| Client::connect(&it.broker.bootstrap()));
         let bare = Client::connect(&bare_server(tempfile::tempfile_in(workspace::scratch())?)?)?;
         let (clients, requests) = ([ours?, kafka?, bare], bench.size(2_000));
         let mut brokers = Self { clients, running, bench: bench.clone(), requests };
@@ -83,7 +84,7 @@ fn produce(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
 
 fn cpu(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
     let mut measure = |turn: Turn| {
-        let pid = brokers.running[turn as usize].0.pid();
+        let pid = brokers.running[turn as usize].0.broker.pid();
         let before = cpu_seconds(pid)?;
         brokers.saturate(turn, 5 * brokers.requests)?;
         anyhow::Ok((cpu_seconds(pid)? - before) * 1024.0 / (5.0 * brokers.mib_per_turn()))

@@ -76,7 +76,7 @@ fn measure(harness: &Harness, side: Side<'_>, plan: Plan, half_load: f64) -> Res
     load.produce("warm", &plan.corpus.part(0.25))?;
     load.consume("warm", &plan.corpus.part(0.25))?;
 
-    let (pid, Plan { small, corpus, .. }) = (running.pid(), plan);
+    let (pid, Plan { small, corpus, .. }) = (running.broker.pid(), plan);
     let start = cpu_seconds(pid)?;
     let small_result = load.produce("small", &small)?;
     let after_small = cpu_seconds(pid)?;
@@ -106,9 +106,9 @@ fn measure(harness: &Harness, side: Side<'_>, plan: Plan, half_load: f64) -> Res
 
 /// Returns the memory per idle connection after one request.
 fn idle_kib(running: &Running) -> Result<f64> {
-    let before = resident_kib(running.pid())?;
-    let open = load::idle_connections(&running.bootstrap(), IDLE_CONNECTIONS)?;
-    let after = resident_kib(running.pid())?;
+    let before = resident_kib(running.broker.pid())?;
+    let open = load::idle_connections(&running.broker.bootstrap(), IDLE_CONNECTIONS)?;
+    let after = resident_kib(running.broker.pid())?;
     drop(open);
     Ok((after - before).max(0.0) / f64::from(IDLE_CONNECTIONS))
 }

@@ -10,6 +10,7 @@ use alluvium_recovery::ScanConfig;
 use anyhow::{Context, Result, ensure};
 use rustix::fs::{Advice, fadvise};
 use xtask::workspace;
+use xtask_rig::rng::Rng;
 
 use super::Run;
 use super::batches::{BATCH_BYTES, Batches};
@@ -18,7 +19,6 @@ use super::crc_pass::{LOG, read_range};
 use super::iterate::reader;
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome};
-use super::random::Random;
 use super::units::{float, seconds};
 
 /// This module's benchmarks.
@@ -61,7 +61,7 @@ fn random_read(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let (dir, batches) = (LogDir::new(name)?, Batches::build(bench.size(BATCHES), BATCH_BYTES)?);
     let path = dir.closed_log("ours-0", &batches, 1)?;
     let mut wanted: Vec<_> = batches.iter().zip(&batches.ends).collect();
-    Random::new(3).shuffle(&mut wanted);
+    Rng::new(3).shuffle(&mut wanted);
     wanted.truncate(bench.size(256));
     let mut buffer = Vec::new();
     Contest::rate(bench, name, float(wanted.len()), "/s").rounds(0, 5).run(|turn| {
@@ -101,10 +101,5 @@ fn evicted(dir: &LogDir, bytes: usize, work: impl FnOnce() -> Result<f64>) -> Re
 }
 
 fn device_bytes() -> Result<usize> {
-    let io = std::fs::read_to_string("/proc/self/io").context("cannot read /proc/self/io")?;
-    Ok(io
-        .lines()
-        .find_map(|it| it.strip_prefix("read_bytes: "))
-        .context("no read_bytes")?
-        .parse()?)
+    Ok(xtask_rig::procfs::number("self/io", "read_bytes")?.try_into()?)
 }

@@ -13,6 +13,8 @@ use alluvium_segment::{
 };
 use anyhow::{Context, Result, ensure};
 use xtask::workspace;
+use xtask_rig::procfs;
+use xtask_rig::rng::Rng;
 
 use super::Run;
 use super::batches::{BATCH_BYTES, codec_of, encode};
@@ -20,7 +22,6 @@ use super::corpus::Corpus;
 use super::crc_pass::{LOG, corrupt};
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
-use super::random::Random;
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[("compact-1GiB", run), ("compact-1GiB-zstd", run)];
@@ -103,17 +104,10 @@ fn check_validation(dir: &LogDir) -> Result<()> {
 /// Returns the peak memory that one compaction adds, including the offset map.
 fn peak_mib(dir: &LogDir) -> Result<f64> {
     link(dir.path(), "source-0", "ours-0")?;
-    let before = status_mib("VmRSS")?;
+    let before = procfs::resident_kib(std::process::id())?;
     fs::write("/proc/self/clear_refs", "5").context("cannot reset peak RSS")?;
     clean(dir, "ours-0", &mut Cleaner::new(CleanerConfig::new()))?;
-    Ok(status_mib("VmHWM")? - before)
-}
-
-fn status_mib(field: &str) -> Result<f64> {
-    let status = fs::read_to_string("/proc/self/status").context("cannot read the status")?;
-    let line = status.lines().find(|line| line.starts_with(field)).context("no such field")?;
-    let kib: f64 = line.split_whitespace().nth(1).context("no number")?.parse()?;
-    Ok(kib / 1024.0)
+    Ok((f64::from(procfs::peak_kib("self")?) - before) / 1024.0)
 }
 
 /// Compacts every segment except the last.
@@ -161,7 +155,7 @@ pub(super) fn fill(dir: &LogDir, partition: &str, bytes: u64, codec: Codec) -> R
         |base| ActiveSegment::create(&partition, base, SegmentConfig::new(), Birth::default());
     let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
     let mut active = create(Offset::new(0))?;
-    let mut random = Random::new(5);
+    let mut random = Rng::new(5);
     let mut corpus = Corpus::default();
     let mut pool: Vec<_> = (0..256).map(|_| corpus.batch(BATCH_BYTES)).collect();
     let mut done = 0;

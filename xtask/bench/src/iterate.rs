@@ -4,11 +4,11 @@ pub(super) mod reader;
 
 use alluvium_record_format::{Batch, Codec, Position, SimpleRecord, Timestamp};
 use anyhow::{Result, bail, ensure};
+use xtask_rig::rng::Rng;
 
 use super::Run;
 use super::batches::{BATCH_BYTES, Batches};
 use super::pair::{Bench, Outcome, Target, ensure_rejected};
-use super::random::Random;
 use crate::allocations;
 
 /// This module's benchmarks.
@@ -24,7 +24,7 @@ const COUNT: usize = 64;
 
 /// Uses keyless 100-byte records instead of the corpus, to show the effect of the record shape.
 fn uniform(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let (mut random, mut value) = (Random::new(7), [0; 100]);
+    let (mut random, mut value) = (Rng::new(7), [0; 100]);
     let batches = Batches::with(COUNT, Codec::None, |builder| {
         for time in 0..150 {
             random.fill(&mut value);

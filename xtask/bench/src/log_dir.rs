@@ -3,22 +3,18 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use alluvium_log_manager::{LeaderRequest, Log, LogOptions};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp};
 use alluvium_segment::{ActiveSegment, Birth, DirLock, FilePool, Io, PartitionDir, SegmentConfig};
 use anyhow::{Context, Result};
 use xtask::workspace;
+use xtask_rig::wait::every;
 
 use super::batches::Batches;
 
 /// High enough that no benchmark evicts a file from the pool.
 const MAX_OPEN_FILES: usize = 10_000;
-
-/// Timeout for background flushes to release a log.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An empty log directory, locked.
 #[derive(Debug)]
@@ -98,14 +94,7 @@ impl LogDir {
     ///
     /// Fails on timeout.
     pub(super) fn wait_for(&self, partition: &str) -> Result<()> {
-        let deadline = Instant::now() + RELEASE_TIMEOUT;
-        while let Err(error) = self.partition(partition) {
-            if Instant::now() > deadline {
-                return Err(error);
-            }
-            thread::sleep(Duration::from_millis(1));
-        }
-        Ok(())
+        every(1, "the partition's release", || self.partition(partition).map(drop))
     }
 
     /// Creates a segment at offset 0, replacing any existing partition.

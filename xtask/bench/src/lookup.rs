@@ -4,11 +4,11 @@
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
 use alluvium_segment::{ActiveSegment, SegmentConfig};
 use anyhow::{Context, Result, ensure};
+use xtask_rig::rng::Rng;
 
 use super::Run;
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Target};
-use super::random::Random;
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[("index-lookup-1.3M", run)];
@@ -25,7 +25,7 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let active = fill(&dir, bench.size(ENTRIES))?;
     let segment = active.segment();
     let entries = collect(&active)?;
-    let mut random = (Random::new(3), Random::new(5));
+    let mut random = (Rng::new(3), Rng::new(5));
     let span = entries.len() as u64;
     let count = u32::try_from(COUNT)?;
     bench.pair(

@@ -29,7 +29,6 @@ mod lookup;
 mod many;
 mod outcome;
 mod pair;
-mod random;
 mod read;
 mod recover;
 mod results;

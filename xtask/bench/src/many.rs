@@ -17,6 +17,7 @@ use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::{FilePool, Io, IoCall, IoHook, IoVerdict};
 use anyhow::{Context, Result, ensure};
 use xtask::{flags, workspace};
+use xtask_rig::procfs;
 
 use self::disk::{Layout, TOPIC};
 use self::process::Process;
@@ -42,7 +43,10 @@ pub(crate) fn run(flags: &flags::ManyPartitions) -> Result<()> {
         segments: flags.segments.unwrap_or(3),
     };
     let process = Process::with_descriptors(DESCRIPTORS)?;
-    println!("open files allowed, from /proc/self/limits: {}", process::limit()?);
+    println!(
+        "open files allowed, from /proc/self/limits: {}",
+        procfs::field("self/limits", "Max open files")?
+    );
     let dir = workspace::scratch().join("many-partitions");
     workspace::empty_dir(&dir)?;
     // Use separate directories and delete them last: after 100,000 unlinks, ext4 takes milliseconds
@@ -99,14 +103,15 @@ fn clean_opens(dir: &Path, layout: Layout, process: &Process) -> Result<f64> {
 
 /// Measures idle memory and uses every partition, then drops the manager without a shutdown.
 fn idle_memory(dir: &Path, layout: Layout, process: &Process) -> Result<u64> {
-    let before = (process::anonymous_bytes()?, allocations::live_bytes());
+    let anonymous = || procfs::number("self/smaps_rollup", "Anonymous").map(|kib| kib * 1024);
+    let before = (anonymous()?, allocations::live_bytes());
     let (manager, _) = start(dir, FilePool::for_this_process())?;
-    let after = (process::anonymous_bytes()?, allocations::live_bytes());
+    let after = (anonymous()?, allocations::live_bytes());
     let each =
         |before: u64, after: u64| after.saturating_sub(before) / u64::from(layout.partitions);
     let (resident, heap) = (each(before.0, after.0), each(before.1, after.1));
     println!("an idle partition: {heap} bytes of heap, {resident} of anonymous memory");
-    println!("maps, from /proc/self/maps: {}", process::maps()?);
+    println!("maps, from /proc/self/maps: {}", procfs::read("self/maps")?.lines().count());
     let (took, ()) = timed(|| use_all(&manager, layout, process))?;
     println!("append to and read every partition: {} ms", took.as_millis());
     manager.tick();

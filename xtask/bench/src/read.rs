@@ -8,13 +8,13 @@ use alluvium_log_manager::{Isolation, LeaderRequest, Log, LogConfig};
 use alluvium_record_format::{BatchHeader, LeaderEpoch, Offset};
 use alluvium_segment::Io;
 use anyhow::{Context, Result, ensure};
+use xtask_rig::rng::Rng;
 
 use super::Run;
 use super::batches::{BATCH_BYTES, Batches, ONE_RECORD};
 use super::io_count::IoCount;
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Target};
-use super::random::Random;
 use super::workers::Workers;
 
 /// This module's benchmarks.
@@ -135,7 +135,7 @@ impl Filled {
         count: usize,
         seed: u64,
     ) -> impl FnMut() -> Result<u64> + Send + use<> {
-        let (batches, mut random) = (Arc::clone(&self.batches), Random::new(seed));
+        let (batches, mut random) = (Arc::clone(&self.batches), Rng::new(seed));
         move || {
             let mut sum = 0;
             let mut header = [0; BatchHeader::LEN];
@@ -151,7 +151,7 @@ impl Filled {
 
 /// Returns a slice that resolves `count` random offsets.
 pub(super) fn reader(log: Log, count: usize, seed: u64) -> impl FnMut() -> Result<u64> + Send {
-    let mut random = Random::new(seed);
+    let mut random = Rng::new(seed);
     let end = log.log_end_offset().get().unsigned_abs();
     move || {
         let mut sum = 0;

@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::{Value, json};
 use xtask::{flags, workspace};
-use xtask_rig::kafka;
+use xtask_rig::{kafka, procfs};
 
 use super::outcome::Outcome;
 
@@ -103,12 +103,7 @@ impl<'a> Results<'a> {
 pub(super) type RunWith<H> = fn(&mut H, &'static str) -> Result<Outcome>;
 
 fn machine() -> String {
-    let proc =
-        ["/proc/cpuinfo", "/proc/meminfo"].map(|it| fs::read_to_string(it).unwrap_or_default());
-    let field = |name: &str| {
-        let mut fields = proc.iter().flat_map(|it| it.lines()).filter_map(|it| it.split_once(':'));
-        fields.find(|(key, _)| key.trim() == name).map_or("unknown", |(_, value)| value.trim())
-    };
+    let field = |name| procfs::field("cpuinfo", name).unwrap_or_else(|_| "unknown".into());
     let version = |program: &str, flag: &str| {
         let out = workspace::output(workspace::command(program).arg(flag)).unwrap_or_default();
         String::from_utf8_lossy(&out).split([' ', '-', '\n']).take(2).collect::<Vec<_>>().join(" ")
@@ -120,7 +115,7 @@ fn machine() -> String {
         field("cpu family"),
         field("model"),
         if field("flags").contains("avx512f") { "with" } else { "no" },
-        field("MemTotal").trim_end_matches(" kB").parse().unwrap_or(0_u64).div_ceil(1 << 20),
+        procfs::number("meminfo", "MemTotal").unwrap_or(0).div_ceil(1 << 20),
         version("uname", "-sr"),
         version("rustc", "--version"),
         version("java", "--version"),

@@ -1,9 +1,9 @@
 //! Searches with `alluvium dump`, timed as whole processes with a warm page cache.
 
+use std::env;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
-use std::{env, fs};
 
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Header, Offset, SimpleRecord, Timestamp,
@@ -11,6 +11,7 @@ use alluvium_record_format::{
 use alluvium_segment::SegmentConfig;
 use anyhow::{Context, Result, anyhow, ensure};
 use xtask_rig::kafka::Kafka;
+use xtask_rig::procfs;
 
 use super::Run;
 use super::corpus::{Corpus, FIRST_TIMESTAMP};
@@ -33,7 +34,9 @@ const CLI_ARGS: &str = "XTASK_BENCH_CLI_ARGS";
 pub(super) fn run_as_cli() -> Option<Result<()>> {
     env::var(CLI_ARGS).ok().map(|args| {
         ensure!(alluvium::run(args.lines().map(Into::into)) == ExitCode::SUCCESS, "the CLI failed");
-        eprint!("{}", fs::read_to_string("/proc/self/status").unwrap_or_default());
+        if let Ok(kib) = procfs::peak_kib("self") {
+            eprintln!("VmHWM: {kib}");
+        }
         Ok(())
     })
 }

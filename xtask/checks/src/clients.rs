@@ -16,7 +16,7 @@ use std::thread;
 
 use alluvium_log_manager::{Clock, SystemClock};
 use anyhow::{Result, bail};
-use xtask_rig::broker::Server;
+use xtask_rig::broker::Broker;
 
 use self::install::Installed;
 use self::suite::{Suite, count};
@@ -25,6 +25,10 @@ use xtask::flags;
 use xtask::workspace;
 use xtask_rig::kafka::Kafka;
 use xtask_rig::tally::Tally;
+
+/// Deletes files promptly, because the soak test deletes many topics.
+const SETTINGS: [&str; 2] =
+    ["log.segment.delete.delay.ms=1000", "log.retention.check.interval.ms=1000"];
 
 /// Runs the test cases or the soak test.
 ///
@@ -59,8 +63,8 @@ fn run_cases() -> Result<()> {
     let clients = Installed::all(&kafka)?;
     let data = scratch.join("data");
     workspace::empty_dir(&data)?;
-    let binary = workspace::build_executable("alluvium-broker")?;
-    let server = Server::start(&binary, &data, &scratch.join("broker.log"))?;
+    let binary = Broker::build()?;
+    let server = Broker::start(&binary, &data, &scratch.join("broker.log"), &SETTINGS)?;
     let mut tally = Tally::default();
     let bootstrap = server.bootstrap();
     let target =

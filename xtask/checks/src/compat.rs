@@ -11,10 +11,10 @@ mod store_workload;
 mod stores;
 mod workload;
 
-use std::fs;
 use std::path::{self, Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use fs_err as fs;
 use xtask::release::{RELEASES, Release};
 use xtask::{flags, workspace};
 use xtask_rig::tally::{Tally, same_text};
@@ -71,7 +71,7 @@ fn check(
 
 fn write(work: &Path, fixture: &Path, alluvium: &Alluvium, broker: &Path) -> Result<()> {
     // A released fixture must never be replaced by the output of newer code.
-    fs::create_dir(fixture).with_context(|| format!("cannot create {}", fixture.display()))?;
+    fs::create_dir(fixture)?;
     workspace::empty_dir(work)?;
     logs::write(work, alluvium)?;
     store_workload::write(work, alluvium)?;
@@ -82,13 +82,13 @@ fn write(work: &Path, fixture: &Path, alluvium: &Alluvium, broker: &Path) -> Res
 }
 
 fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+    Ok(fs::read_to_string(path)?)
 }
 
 /// Stores the description of `dir` next to it.
 fn record(dir: &Path, description: &str) -> Result<()> {
     let path = dir.with_extension("txt");
-    fs::write(&path, description).with_context(|| format!("cannot write {}", path.display()))
+    Ok(fs::write(&path, description)?)
 }
 
 /// Compares a description of `dir` with the stored one.

@@ -19,12 +19,12 @@ mod trace;
 mod workload;
 
 use std::env;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use fs_err as fs;
 
 pub(crate) use self::checker::check_disk;
 use self::crash_points::CrashPoints;
@@ -119,7 +119,7 @@ fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Ev
     workspace::empty_dir(&dir)?;
     let (root, record) = (dir.join("disk"), dir.join("record"));
     for part in ["a", "b"] {
-        fs::create_dir_all(root.join(part)).context("cannot create a log directory")?;
+        fs::create_dir_all(root.join(part))?;
     }
     let mut strace = strace(&record);
     strace.arg(program).args(["crash", "--seed", &seed.to_string(), "--workload"]).arg(&root);
@@ -127,12 +127,12 @@ fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Ev
         strace.env(durability::VARIABLE, mutant);
     }
     workspace::run(&mut strace)?;
-    let text = fs::read_to_string(&record).context("cannot read the trace")?;
+    let text = fs::read_to_string(&record)?;
     let mut events: Vec<_> =
         ["a", "b"].map(|part| Event::Mkdir { path: part.into() }).into_iter().collect();
     events.push(Event::Sync { path: PathBuf::new() });
     events.extend(trace::read(&text, &root, MARKS)?);
-    fs::remove_dir_all(&dir).context("cannot remove the trace")?;
+    fs::remove_dir_all(&dir)?;
     Ok(events)
 }
 

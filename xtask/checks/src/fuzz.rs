@@ -5,12 +5,12 @@
 
 mod seeds;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use fs_err as fs;
 use xtask::{flags, workspace};
 
 use crate::golden::pack::{pack, unpack};
@@ -142,7 +142,7 @@ impl Fuzzer {
     fn run(&self, target: &str, time: Duration, seed: u64) -> Result<u64> {
         let (corpus, found) = (self.corpus().join(target), self.work.join("failing").join(target));
         for dir in [&corpus, &found] {
-            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+            fs::create_dir_all(dir)?;
         }
         let mut program = self.program(target);
         program.arg(format!("-max_total_time={}", time.as_secs().max(1)));
@@ -203,9 +203,8 @@ fn stat(said: &str, name: &str) -> Option<u64> {
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
     if let Some(parent) = to.parent() {
-        fs::create_dir_all(parent)
-            .with_context(|| format!("cannot create {}", parent.display()))?;
+        fs::create_dir_all(parent)?;
     }
-    fs::copy(from, to).with_context(|| format!("cannot copy {}", from.display()))?;
+    fs::copy(from, to)?;
     Ok(())
 }

@@ -5,10 +5,10 @@ mod disk;
 mod legacy;
 pub(crate) mod pack;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use fs_err as fs;
 
 pub(crate) use self::disk::make as make_disk;
 use xtask::workspace;
@@ -41,8 +41,7 @@ pub(crate) fn run(check: bool) -> Result<()> {
     if check {
         return check::compare(&work);
     }
-    fs::copy(&answers, &settings)
-        .with_context(|| format!("cannot write {}", settings.display()))?;
+    fs::copy(&answers, &settings)?;
     for set in SETS {
         let file = packed(set);
         pack::pack(&work.join(set), &file)?;
@@ -74,7 +73,7 @@ pub(crate) fn traces() -> Result<Vec<PathBuf>> {
     let dir = workspace::scratch().join("golden-unpacked").join("traces");
     pack::unpack(&packed("traces"), &dir)?;
     let mut traces = Vec::new();
-    for entry in fs::read_dir(&dir).with_context(|| format!("cannot list {}", dir.display()))? {
+    for entry in fs::read_dir(&dir)? {
         traces.push(entry?.path());
     }
     traces.sort();

@@ -2,12 +2,12 @@
 //! lost.
 
 use std::env;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use fs_err as fs;
 use xtask::{flags, workspace};
 use xtask_rig::rng::Rng;
 
@@ -56,7 +56,7 @@ pub(crate) fn run(flags: &flags::Inject) -> Result<()> {
         total.early,
         start.elapsed().as_secs_f64()
     );
-    fs::remove_dir_all(&disk).with_context(|| format!("cannot remove {}", disk.display()))
+    Ok(fs::remove_dir_all(&disk)?)
 }
 
 #[derive(Debug, Default)]
@@ -86,8 +86,8 @@ fn faults(seed: u64, disk: &Path) -> Result<Vec<Fault>> {
     let mut strace = workspace::command("strace");
     strace.args(["-f", "-qq", "-e", &format!("trace={}", CALLS.join(",")), "-o"]).arg(&record);
     workspace::run(workload(&mut strace, seed, disk)?.stdout(Stdio::null()))?;
-    let text = fs::read_to_string(&record).context("cannot read the trace")?;
-    fs::remove_file(&record).context("cannot remove the trace")?;
+    let text = fs::read_to_string(&record)?;
+    fs::remove_file(&record)?;
     let mut faults = Vec::new();
     for name in CALLS {
         let begin = format!(" {name}(");
@@ -118,7 +118,7 @@ fn shuffle(faults: &mut [Fault], rng: &mut Rng) {
 fn prepare(disk: &Path) -> Result<()> {
     workspace::empty_dir(disk)?;
     for part in ["a", "b"] {
-        fs::create_dir_all(disk.join(part)).context("cannot create a log directory")?;
+        fs::create_dir_all(disk.join(part))?;
     }
     Ok(())
 }
@@ -201,7 +201,7 @@ impl<'a> Mounted<'a> {
         workspace::run(mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(disk))?;
         let mounted = Self(disk);
         for part in ["a", "b"] {
-            fs::create_dir(disk.join(part)).context("cannot create a log directory")?;
+            fs::create_dir(disk.join(part))?;
         }
         Ok(mounted)
     }

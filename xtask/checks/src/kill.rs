@@ -4,15 +4,16 @@ mod checker;
 mod child;
 
 use std::env;
-use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::BufRead;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::{flags, workspace};
+use xtask_rig::process::Process;
 use xtask_rig::rng::Rng;
 
 use self::checker::{Acknowledged, Opened};
@@ -56,7 +57,7 @@ pub(crate) fn run(flags: &flags::Kill) -> Result<()> {
         total.starts,
         start.elapsed().as_secs_f64(),
     );
-    fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))
+    Ok(fs::remove_dir_all(&dir)?)
 }
 
 /// The totals over all rounds.
@@ -96,22 +97,11 @@ fn round(
 
 /// Spawns a writer and kills it after the delay. Returns whether it had finished startup.
 fn killed_after(dir: &Path, seed: u64, delay: Duration) -> Result<bool> {
-    let program = env::current_exe().context("cannot find this program")?;
-    let mut command = Command::new(program);
+    let mut command = Command::new(env::current_exe()?);
     command.args(["kill", "--seed", &seed.to_string(), "--append-to"]).arg(dir);
-    let mut child =
-        command.stdout(Stdio::piped()).spawn().context("cannot start the process that appends")?;
+    let (mut writer, stdout) = Process::piped(&mut command)?;
     thread::sleep(delay);
-    let ended = child.try_wait().context("cannot look at it")?;
-    ensure!(ended.is_none(), "the writer exited before the kill: {ended:?}");
-    child.kill().context("cannot kill it")?;
-    let ready = said_ready(&mut child)?;
-    child.wait().context("cannot wait for it")?;
-    Ok(ready)
-}
-
-fn said_ready(child: &mut Child) -> Result<bool> {
-    let stdout = child.stdout.take().context("stdout is piped")?;
-    let first = BufReader::new(stdout).lines().next().transpose();
-    Ok(first.context("cannot read from the process")?.is_some_and(|line| line == child::READY))
+    writer.check_alive().context("the writer exited before the kill")?;
+    writer.kill()?;
+    Ok(stdout.lines().next().transpose()?.is_some_and(|line| line == child::READY))
 }

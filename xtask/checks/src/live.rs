@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use xtask::workspace;
-use xtask_rig::kafka::{Broker, Client, Kafka};
+use xtask_rig::kafka::{Client, Kafka};
 use xtask_rig::tally::Tally;
 
 use crate::conformance::Alluvium;
@@ -65,7 +65,7 @@ pub(crate) fn run(runs: u64) -> Result<()> {
     let dir = workspace::scratch().join("live");
     workspace::empty_dir(&dir)?;
     let (data, log) = (dir.join("data"), dir.join("broker.log"));
-    let broker = Broker::start(&kafka, &data, &log, load::BROKER_CONFIG)?;
+    let broker = kafka.start_broker(&data, &log, load::BROKER_CONFIG)?;
     let mut client = Client::start(&kafka, &broker.bootstrap())?;
     load::prepare(&mut client)?;
     let (mut tally, stop) = (Tally::default(), AtomicBool::new(false));

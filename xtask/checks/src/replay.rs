@@ -10,10 +10,10 @@ mod operation;
 mod player;
 mod trace;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use fs_err as fs;
 use xtask_rig::tally::Tally;
 
 use self::player::Player;
@@ -31,7 +31,7 @@ pub(crate) fn run(dirs: &[PathBuf]) -> Result<()> {
 }
 
 fn replay(dir: &Path, tally: &mut Tally) -> Result<()> {
-    let text = fs::read_to_string(dir.join("trace.jsonl")).context("cannot read the trace")?;
+    let text = fs::read_to_string(dir.join("trace.jsonl"))?;
     let trace = Trace::parse(&text)?;
     let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let work = tempfile::tempdir().context("cannot create a directory to work in")?;

@@ -6,7 +6,6 @@
 mod compare;
 mod params;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,6 +18,7 @@ use alluvium_segment::{
     DirLock, FileKind, FilePool, PartitionDir, Segment, SegmentConfig, SegmentFileName, Suffix,
 };
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask_rig::tally::Tally;
 
 use self::params::{Params, Pass};
@@ -145,7 +145,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 fn sorted(dir: &Path) -> Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))?;
+    let entries = fs::read_dir(dir)?;
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)

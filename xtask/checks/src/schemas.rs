@@ -3,9 +3,9 @@
 mod table;
 
 use std::collections::BTreeMap;
-use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::workspace;
 use xtask_rig::kafka::{Kafka, VERSION};
 
@@ -57,5 +57,5 @@ fn update(file: &str, text: &str, check: bool) -> Result<()> {
         return Ok(());
     }
     ensure!(!check, "{file} is out of date; run `cargo xtask schemas`");
-    fs::write(&path, text).with_context(|| format!("cannot write {file}"))
+    Ok(fs::write(&path, text)?)
 }

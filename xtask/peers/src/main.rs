@@ -3,7 +3,7 @@
 //! Every turn reads its output back and fails if it differs from the input.
 
 mod batches;
-#[path = "../../src/bench/corpus.rs"]
+#[path = "../../bench/src/corpus.rs"]
 mod corpus;
 mod engines;
 mod logs;

@@ -1,113 +1,102 @@
-//! The broker as a child process.
+//! A single broker of either implementation, on a free port.
 
-use std::fs::{self, File};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use anyhow::{Context, Result, ensure};
 use xtask::workspace;
 
-/// Startup and shutdown timeout.
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::process::Process;
 
-/// A running broker; killed when dropped.
+/// A running broker, killed on drop. [`Kafka`](crate::kafka::Kafka) starts the Java kind.
 #[derive(Debug)]
-pub struct Server {
-    child: Child,
-    binary: PathBuf,
-    data: PathBuf,
-    log: PathBuf,
+pub struct Broker {
+    process: Process,
+    command: Command,
     port: u16,
 }
 
-impl Server {
-    /// Starts a broker on a port that was free, and waits until it accepts connections.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the broker exits or startup times out.
-    pub fn start(binary: &Path, data: &Path, log: &Path) -> Result<Self> {
-        let free = TcpListener::bind("127.0.0.1:0").context("no free port")?;
-        let port = free.local_addr().context("no port")?.port();
-        drop(free);
-        Self::start_on(binary, data, log, port)
+impl Broker {
+    /// Builds `alluvium-broker` and returns the path of the executable.
+    pub fn build() -> Result<PathBuf> {
+        workspace::build_executable("alluvium-broker")
     }
 
-    fn start_on(binary: &Path, data: &Path, log: &Path, port: u16) -> Result<Self> {
-        let file = File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
-        let mut command = workspace::command(binary);
+    /// Starts `alluvium-broker` with `KEY=VALUE` settings, and waits until it is ready.
+    pub fn start(binary: &Path, data: &Path, log: &Path, settings: &[&str]) -> Result<Self> {
+        Self::spawn(binary, data, log, settings)?.ready()
+    }
+
+    /// Like [`start`](Self::start), but returns immediately.
+    pub fn spawn(binary: &Path, data: &Path, log: &Path, settings: &[&str]) -> Result<Self> {
+        let ([port], mut command) = (free_ports()?, workspace::command(binary));
         command.arg("--data").arg(data).args(["--listen", &format!("127.0.0.1:{port}")]);
-        // Delete files promptly, because the soak test deletes many topics.
-        command.args(["--set", "log.segment.delete.delay.ms=1000"]);
-        command.args(["--set", "log.retention.check.interval.ms=1000"]);
-        command.stdout(Stdio::null()).stderr(Stdio::from(file));
-        let child = command.spawn().context("cannot start the broker")?;
-        let (binary, data, log) = (binary.to_owned(), data.to_owned(), log.to_owned());
-        let mut server = Self { child, binary, data, log, port };
-        let start = Instant::now();
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            if let Some(status) = server.child.try_wait().context("cannot wait for the broker")? {
-                let output = fs::read_to_string(&server.log).unwrap_or_default();
-                bail!("the broker exited ({status}): {output}");
-            }
-            ensure!(
-                start.elapsed() < TIMEOUT,
-                "broker startup timed out; see {}",
-                server.log.display()
-            );
-            thread::sleep(Duration::from_millis(2));
-        }
-        Ok(server)
+        command.args(settings.iter().flat_map(|setting| ["--set", setting]));
+        Self::spawn_command(command, log, port)
     }
 
-    /// Returns the bootstrap address.
+    pub(crate) fn spawn_command(mut command: Command, log: &Path, port: u16) -> Result<Self> {
+        Ok(Self { process: Process::logged(&mut command, log)?, command, port })
+    }
+
+    pub(crate) fn ready(mut self) -> Result<Self> {
+        let is_java = self.command.get_program() == "java";
+        self.process.wait_for_output(|output| is_ready(output, is_java))?;
+        Ok(self)
+    }
+
     pub fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Returns the process ID.
+    pub const fn port(&self) -> u16 {
+        self.port
+    }
+
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
-    /// Sends SIGKILL and restarts the broker on the same port.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the broker does not restart.
-    pub fn kill_and_start(mut self) -> Result<Self> {
-        self.child.kill().context("cannot kill the broker")?;
-        self.child.wait().context("cannot wait for the broker")?;
-        Self::start_on(&self.binary, &self.data, &self.log, self.port)
+    /// Performs a controlled shutdown.
+    pub fn stop(mut self) -> Result<()> {
+        self.process.stop().map(drop)
     }
 
-    /// Sends SIGTERM and checks for the clean-shutdown marker.
-    ///
-    /// # Errors
-    ///
-    /// Fails if shutdown times out or leaves no marker.
-    pub fn stop_cleanly(mut self, data: &Path) -> Result<()> {
-        let id = i32::try_from(self.child.id()).context("a process id is an i32")?;
-        let pid = Pid::from_raw(id).context("a process id is not 0")?;
-        kill_process(pid, Signal::TERM).context("cannot stop the broker")?;
-        let start = Instant::now();
-        while self.child.try_wait().context("cannot wait for the broker")?.is_none() {
-            ensure!(start.elapsed() < TIMEOUT, "broker shutdown timed out");
-            thread::sleep(Duration::from_millis(10));
-        }
+    /// Performs a controlled shutdown, and checks for the clean-shutdown marker.
+    pub fn stop_cleanly(self, data: &Path) -> Result<()> {
+        self.stop()?;
         ensure!(data.join(".kafka_cleanshutdown").is_file(), "no clean-shutdown marker");
         Ok(())
     }
+
+    /// Sends SIGKILL and waits for the exit.
+    pub fn kill(mut self) -> Result<()> {
+        self.process.kill().map(drop)
+    }
+
+    /// Sends SIGKILL and restarts the broker on the same port.
+    pub fn kill_and_start(mut self) -> Result<Self> {
+        self.process.kill()?;
+        let log = self.process.log().to_owned();
+        Self::spawn_command(self.command, &log, self.port)?.ready()
+    }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        // Ignore errors: the process may have exited already.
-        let _ended = self.child.kill();
-        let _reaped = self.child.wait();
+/// Returns whether a broker's or controller's output says that it serves requests.
+pub(crate) fn is_ready(output: &str, is_java: bool) -> bool {
+    if is_java {
+        output.contains("Kafka Server started")
+    } else {
+        output.split([' ', '\n', ':', ',']).any(|word| word == "ready")
     }
+}
+
+/// Returns distinct ports that are currently free.
+pub(crate) fn free_ports<const N: usize>() -> Result<[u16; N]> {
+    let (listeners, mut ports) = ([(); N].map(|()| TcpListener::bind("127.0.0.1:0")), [0; N]);
+    for (port, listener) in ports.iter_mut().zip(listeners) {
+        *port = listener.context("no free port")?.local_addr()?.port();
+    }
+    Ok(ports)
 }

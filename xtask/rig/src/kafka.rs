@@ -7,14 +7,14 @@ mod storage;
 mod tool;
 
 use std::env;
-use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
+use fs_err as fs;
 
-pub use self::broker::{Broker, JVM_OPTIONS, SHIPPED_OPTIONS, free_port};
+pub use self::broker::{JVM_OPTIONS, SHIPPED_OPTIONS};
 pub use self::client::{Client, Seen};
 pub use self::relay::Relay;
 pub use self::storage::Storage;
@@ -44,8 +44,7 @@ impl Kafka {
             None => fetch("xtask/java/pom.xml", &format!("kafka-{VERSION}"))?,
         };
         let classes = workspace::scratch().join("classes");
-        fs::create_dir_all(&classes)
-            .with_context(|| format!("cannot create {}", classes.display()))?;
+        fs::create_dir_all(&classes)?;
         let jars = format!("{}/*", jars.display());
         let mut javac = workspace::command("javac");
         javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "-proc:none"]);
@@ -97,7 +96,7 @@ pub fn fetch(pom: &str, name: &str) -> Result<PathBuf> {
     let mut mvn = workspace::command("mvn");
     mvn.args(["-q", "-B", "-f", pom, "dependency:copy-dependencies"]);
     workspace::run(mvn.arg(format!("-DoutputDirectory={}", jars.display())))?;
-    fs::write(&complete, "").with_context(|| format!("cannot write {}", complete.display()))?;
+    fs::write(&complete, "")?;
     Ok(jars)
 }
 
@@ -108,7 +107,7 @@ fn sources() -> Result<Vec<PathBuf>> {
 
 /// Copies a directory recursively and preserves the files' modification times.
 pub fn copy_tree(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
+    fs::create_dir_all(to)?;
     for path in workspace::entries(from)? {
         let target = to.join(workspace::name(&path));
         if path.is_dir() {

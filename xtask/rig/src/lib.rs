@@ -14,9 +14,9 @@
 
 pub mod broker;
 pub mod cluster;
-pub mod example_broker;
 pub mod kafka;
 pub mod port;
+pub mod process;
 pub mod procfs;
 pub mod rng;
 pub mod tally;

@@ -32,4 +32,18 @@ impl Rng {
     pub const fn one_in(&mut self, times: u64) -> bool {
         self.below(times) == 0
     }
+
+    /// Shuffles the items (Fisher-Yates).
+    pub fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in 1..items.len() {
+            items.swap(last, self.index(last + 1));
+        }
+    }
+
+    /// Fills a buffer with incompressible bytes.
+    pub fn fill(&mut self, bytes: &mut [u8]) {
+        for byte in bytes {
+            *byte = self.next().to_be_bytes()[0];
+        }
+    }
 }

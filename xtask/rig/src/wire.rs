@@ -15,8 +15,9 @@ pub fn connect(address: &str) -> Result<BufReader<TcpStream>> {
 }
 
 /// Frames a request with a version 1 header.
-pub fn request(key: u8, version: u8, fields: &[&[u8]]) -> Result<Vec<u8>> {
-    let (header, body) = ([0, key, 0, version, 0, 0, 0, 1, 0, 1, b'b'], fields.concat());
+pub fn request(key: u16, version: u8, fields: &[&[u8]]) -> Result<Vec<u8>> {
+    let [high, low] = key.to_be_bytes();
+    let (header, body) = ([high, low, 0, version, 0, 0, 0, 1, 0, 1, b'b'], fields.concat());
     Ok([&u32::try_from(header.len() + body.len())?.to_be_bytes()[..], &header, &body].concat())
 }
 

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::{BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use alluvium_log_manager::{Clock, SystemClock};
 use alluvium_record_format::Codec;
 use anyhow::{Result, ensure};
+use xtask_rig::wait::eventually;
 use xtask_rig::wire::{connect, read_frame, request};
 
 use crate::batches::{BATCH_BYTES, Batches, encode};
@@ -22,8 +22,6 @@ const PARTITION: &[u8] = &[0, 0, 0, 1, 0, 0, 0, 0];
 
 /// The position of the error code in a Produce response.
 const ERROR_AT: usize = 4 + TOPIC.len() + PARTITION.len();
-
-const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// One connection with one request in flight.
 pub(super) struct Client {
@@ -42,15 +40,11 @@ impl Client {
         let requests = batches.iter().map(produce_request).collect::<Result<_>>()?;
         let (socket, batch_mib) = (connect(address)?, batches.mib() / batches.count());
         let mut client = Self { socket, response: Vec::new(), requests, sent: 0, batch_mib };
-        let start = Instant::now();
-        loop {
+        eventually("the first write", || {
             // Metadata v4 with automatic topic creation.
-            client.call(&request(3, 4, &[TOPIC, &[1]])?)?;
-            match client.produce() {
-                Err(_) if start.elapsed() < TIMEOUT => thread::sleep(Duration::from_millis(50)),
-                result => return result.map(|()| client),
-            }
-        }
+            client.call(&request(3, 4, &[TOPIC, &[1]])?).and_then(|()| client.produce())
+        })?;
+        Ok(client)
     }
 
     /// Produces one batch and waits for its acknowledgement.

@@ -80,7 +80,7 @@ impl Records {
 
 impl<'a> Load<'a> {
     pub(super) fn new(kafka: &'a Kafka, running: &Running) -> Self {
-        Self { kafka, bootstrap: running.bootstrap() }
+        Self { kafka, bootstrap: running.broker.bootstrap() }
     }
 
     /// Runs Kafka's Java producer with `acks=1` on a single partition.

@@ -1,16 +1,17 @@
 //! The two brokers, each started on an empty directory.
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 use xtask::workspace;
-use xtask_rig::broker::Server;
-use xtask_rig::kafka::{Broker, Kafka};
+use xtask_rig::broker::Broker;
+use xtask_rig::kafka::Kafka;
+use xtask_rig::wait::every;
+use xtask_rig::wire::{read_frame, request};
 
 /// The broker under test.
 #[derive(Clone, Copy, Debug)]
@@ -43,19 +44,13 @@ pub(crate) struct Harness {
 #[derive(Debug)]
 pub(crate) struct Running {
     // Dropped in this order.
-    process: Process,
+    pub(crate) broker: Broker,
     _data: Data,
 }
 
 /// A directory that is deleted on drop.
 #[derive(Debug)]
 struct Data(PathBuf);
-
-#[derive(Debug)]
-enum Process {
-    Ours(Server),
-    Kafka(Broker),
-}
 
 impl Harness {
     /// Builds the broker and finds Kafka's jars.
@@ -70,36 +65,15 @@ impl Harness {
         let dir = self.scratch.join(side.name());
         workspace::empty_dir(&dir)?;
         let (data, log) = (dir.join("data"), dir.join("log"));
-        let (ours, now) = (|binary| Server::start(binary, &data, &log), Instant::now());
-        let (process, began) = match side {
-            Side::Baseline(binary) => (Process::Ours(ours(binary)?), now),
-            Side::Ours => (Process::Ours(ours(&self.binary)?), now),
-            Side::Kafka => {
-                let (broker, began) = Broker::spawn_as_shipped(&self.kafka, &data, &log)?;
-                (Process::Kafka(broker), began)
-            }
+        let now = Instant::now();
+        let (broker, began) = match side {
+            Side::Baseline(binary) => (Broker::spawn(binary, &data, &log, &[])?, now),
+            Side::Ours => (Broker::spawn(&self.binary, &data, &log, &[])?, now),
+            Side::Kafka => self.kafka.spawn_as_shipped(&data, &log)?,
         };
-        let running = Running { process, _data: Data(dir) };
-        wait_for_answer(&running.bootstrap())?;
+        let running = Running { broker, _data: Data(dir) };
+        every(1, "a response", || ask_versions(&TcpStream::connect(running.broker.bootstrap())?))?;
         Ok((running, began.elapsed().as_secs_f64() * 1e3))
-    }
-}
-
-impl Running {
-    /// Returns the bootstrap address.
-    pub(crate) fn bootstrap(&self) -> String {
-        match &self.process {
-            Process::Ours(server) => server.bootstrap(),
-            Process::Kafka(broker) => broker.bootstrap(),
-        }
-    }
-
-    /// Returns the process ID.
-    pub(crate) fn pid(&self) -> u32 {
-        match &self.process {
-            Process::Ours(server) => server.pid(),
-            Process::Kafka(broker) => broker.pid(),
-        }
     }
 }
 
@@ -110,26 +84,8 @@ impl Drop for Data {
     }
 }
 
-/// Retries `ApiVersions` until the broker responds.
-fn wait_for_answer(bootstrap: &str) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_mins(2);
-    while Instant::now() < deadline {
-        if TcpStream::connect(bootstrap).is_ok_and(|socket| ask_versions(&socket).is_ok()) {
-            return Ok(());
-        }
-        thread::sleep(Duration::from_millis(1));
-    }
-    bail!("{bootstrap} did not respond")
-}
-
 /// Sends one `ApiVersions` request and reads the response.
 pub(super) fn ask_versions(mut socket: &TcpStream) -> Result<()> {
-    socket.write_all(&ASK_VERSIONS).context("cannot send the request")?;
-    let mut length = [0; 4];
-    socket.read_exact(&mut length).context("no response")?;
-    let mut rest = vec![0; usize::try_from(u32::from_be_bytes(length))?];
-    socket.read_exact(&mut rest).context("truncated response")
+    socket.write_all(&request(18, 0, &[])?)?;
+    read_frame(&mut socket, &mut Vec::new())
 }
-
-/// `ApiVersions` in its version 0, without a client id.
-const ASK_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];

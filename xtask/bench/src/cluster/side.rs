@@ -1,16 +1,15 @@
 //! One benchmarked cluster: a controller and three brokers of one implementation.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
-use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{process, thread};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use xtask::workspace;
 use xtask_rig::cluster::{CONTROLLER, Cluster, Kind, Programs};
-use xtask_rig::procfs::{cpu_seconds, resident_kib};
-use xtask_rig::wait::eventually;
+use xtask_rig::procfs::{cpu_seconds, jit_seconds, resident_kib};
+use xtask_rig::wait::{eventually, every};
 
 use super::producer::Producer;
 use crate::batches::{BATCH_BYTES, Batches, ONE_RECORD};
@@ -100,13 +99,13 @@ impl Side {
         log.seek(SeekFrom::End(0))?;
         let start = Instant::now();
         self.cluster.node(1).kill()?;
-        poll(|| {
+        every(10, "the fencing", || {
             log.read_to_string(&mut output)?;
             ensure!(output.contains("Fencing broker 1 "), "the controller did not fence broker 1");
             Ok(())
         })?;
         let fenced = Instant::now();
-        probes.iter_mut().try_for_each(|it| poll(|| it.produce(1)))?;
+        probes.iter_mut().try_for_each(|it| every(10, "a write", || it.produce(1)))?;
         Ok(Failover { total: start.elapsed(), after_fencing: fenced.elapsed() })
     }
 
@@ -173,27 +172,4 @@ impl Cpu {
 
 fn placements(count: i32) -> impl Iterator<Item = (i32, &'static [i32])> {
     (0..count).zip(PLACEMENTS.into_iter().cycle())
-}
-
-/// Retries for a minute at a fixed interval, which is the resolution of the failover time.
-fn poll(mut attempt: impl FnMut() -> Result<()>) -> Result<()> {
-    let start = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if start.elapsed().as_secs() < 60 => thread::sleep(Duration::from_millis(10)),
-            result => return result,
-        }
-    }
-}
-
-/// Returns the CPU time of a JVM's compiler threads.
-fn jit_seconds(pid: u32) -> Result<f64> {
-    let mut seconds = 0.0;
-    for task in workspace::entries(Path::new(&format!("/proc/{pid}/task")))? {
-        if fs::read_to_string(task.join("comm")).is_ok_and(|it| it.contains("CompilerThre")) {
-            let stat = fs::read_to_string(task.join("schedstat"))?;
-            seconds += stat.split(' ').next().context("no run time")?.parse::<f64>()? / 1e9;
-        }
-    }
-    Ok(seconds)
 }

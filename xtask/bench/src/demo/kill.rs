@@ -1,14 +1,15 @@
 //! The child writer process that the demo kills.
 
 use std::env;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use alluvium_log_manager::{LeaderRequest, Log};
 use alluvium_record_format::{BatchBuilder, BatchSettings, LeaderEpoch, Offset};
 use anyhow::{Context, Result, bail};
+use xtask_rig::process::Process;
 
 use super::config;
 use super::records::{CODECS, build};
@@ -20,11 +21,9 @@ const LIFETIME: Duration = Duration::from_millis(1_500);
 /// Starts a process that appends, kills it with SIGKILL, and returns the last offset that it had
 /// reported as appended.
 pub(super) fn while_it_appends(partition: &Path, table: &mut Table) -> Result<i64> {
-    let program = env::current_exe().context("cannot find this program")?;
-    let mut command = Command::new(program);
-    command.args(["demo", "--append-to"]).arg(partition).stdout(Stdio::piped());
-    let mut child = command.spawn().context("cannot start the process that appends")?;
-    let mut lines = BufReader::new(child.stdout.take().context("stdout is piped")?).lines();
+    let mut command = Command::new(env::current_exe()?);
+    let (mut child, stdout) = Process::piped(command.args(["demo", "--append-to"]).arg(partition))?;
+    let mut lines = stdout.lines();
     let Some(first) = lines.next() else { bail!("the process appends nothing") };
     let (mut first, start): (i64, _) = (number(first)?, Instant::now());
     first -= 1;
@@ -40,7 +39,6 @@ pub(super) fn while_it_appends(partition: &Path, table: &mut Table) -> Result<i6
     while let Some(Ok(offset)) = lines.next().map(number) {
         last = last.max(offset);
     }
-    child.wait().context("cannot wait for the writer")?;
     let count = (last - first).unsigned_abs();
     table.timed("a second process appends, until SIGKILL", "records", count, start.elapsed());
     Ok(last)

@@ -1,4 +1,4 @@
-//! This process's resource usage, from `/proc`.
+//! Limits and counts this process's file descriptors.
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,25 +29,4 @@ impl Process {
     pub(super) fn peak_descriptors(&self) -> u64 {
         self.peak_descriptors.load(Ordering::Relaxed)
     }
-}
-
-/// Returns the file descriptor limit that the kernel reports.
-pub(super) fn limit() -> Result<String> {
-    let text = fs::read_to_string("/proc/self/limits")?;
-    let line = text.lines().find_map(|line| line.strip_prefix("Max open files"));
-    let words: Vec<&str> = line.context("no line of open files")?.split_whitespace().collect();
-    Ok(words.join(" "))
-}
-
-/// Returns the anonymous memory in bytes.
-pub(super) fn anonymous_bytes() -> Result<u64> {
-    let text = fs::read_to_string("/proc/self/smaps_rollup")?;
-    let line = text.lines().find_map(|line| line.strip_prefix("Anonymous:"));
-    let kib = line.and_then(|line| line.trim().strip_suffix("kB")).context("no Anonymous")?;
-    Ok(kib.trim().parse::<u64>()? * 1024)
-}
-
-/// Returns the number of memory mappings.
-pub(super) fn maps() -> Result<usize> {
-    Ok(fs::read_to_string("/proc/self/maps")?.lines().count())
 }

@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use alluvium_log_manager::{Isolation, Log, OffsetQuery};
 use alluvium_record_format::{BatchHeader, Offset, Position, Timestamp};
 use anyhow::{Context, Result, ensure};
+use xtask_rig::rng::Rng;
 
 use super::Harness;
 use crate::batches::{BATCH_BYTES, Batches};
@@ -17,7 +18,6 @@ use crate::contest::{Contest, Turn};
 use crate::corpus::FIRST_TIMESTAMP;
 use crate::crc_pass::LOG;
 use crate::outcome::Outcome;
-use crate::random::Random;
 use crate::units::seconds;
 
 /// Batches in the log (64 MiB).
@@ -102,7 +102,7 @@ fn run(
 
 /// Returns a random offset and the file position of each batch, shuffled.
 fn queries(batches: &Batches) -> Result<Vec<(i64, u64)>> {
-    let (mut random, mut queries, mut position) = (Random::new(3), Vec::new(), 0);
+    let (mut random, mut queries, mut position) = (Rng::new(3), Vec::new(), 0);
     for batch in batches.iter() {
         let header = BatchHeader::parse(batch, Position::new(0))?;
         let delta = i64::try_from(random.below(header.record_count().try_into()?))?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use xtask::workspace;
-use xtask_rig::broker::Server;
+use xtask_rig::broker::Broker;
 use xtask_rig::tally::Tally;
 
 use super::install::{CASES, LISTED};
@@ -58,9 +58,9 @@ fn outcome(out: &str, case: &str) -> Result<()> {
 /// Fails if the broker does not start again.
 pub(super) fn kill_in_the_middle(
     suite: Suite<'_>,
-    server: Server,
+    server: Broker,
     tally: &mut Tally,
-) -> Result<Server> {
+) -> Result<Broker> {
     let client = suite.client("librdkafka")?;
     let bootstrap = server.bootstrap();
     let mut writer = client.command(&[&bootstrap, "stream", "20000", "killed"]);

@@ -6,8 +6,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use xtask::workspace;
-use xtask_rig::broker::Server;
-use xtask_rig::kafka::{Broker, Kafka};
+use xtask_rig::broker::Broker;
+use xtask_rig::kafka::Kafka;
 
 use super::groups::{self, Group};
 use super::suite::{Checks, Suite, Target};
@@ -80,7 +80,7 @@ pub(super) fn resume_from_kafka(suite: Suite<'_>, kafka: &Kafka, binary: &Path) 
     let data = work.join("data");
     // Neither 1 nor the default, so the broker must take the count from the disk.
     let config = "offsets.topic.num.partitions=7";
-    let theirs = Broker::start(kafka, &data, &work.join("kafka.log"), config)?;
+    let theirs = kafka.start_broker(&data, &work.join("kafka.log"), config)?;
     let bootstrap = theirs.bootstrap();
     let target = Target { bootstrap: &bootstrap, prefix: "from-kafka-", ..suite.target };
     let mut group = Group::new(Suite { target, ..suite }, suite.client("kafka-clients")?);
@@ -88,7 +88,7 @@ pub(super) fn resume_from_kafka(suite: Suite<'_>, kafka: &Kafka, binary: &Path) 
     groups::commit(&mut group)?;
     theirs.stop()?;
 
-    let ours = Server::start(binary, &data, &work.join("broker.log"))?;
+    let ours = Broker::start(binary, &data, &work.join("broker.log"), &super::SETTINGS)?;
     let bootstrap = ours.bootstrap();
     group.suite.target.bootstrap = &bootstrap;
     groups::resume(&mut group)?;

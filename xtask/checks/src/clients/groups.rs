@@ -4,9 +4,10 @@
 //! Assignments are inferred from the records that each member receives.
 
 use anyhow::{Context, Result, anyhow, ensure};
+use xtask_rig::wait::{TIMEOUT, until};
 
 use super::install::{Installed, LISTED};
-use super::member::{Member, wait_for};
+use super::member::Member;
 use super::suite::{Checks, Suite, concurrently};
 
 /// A named step, which continues from the state that the previous one left.
@@ -64,7 +65,7 @@ pub(super) fn subscribe(group: &mut Group<'_>) -> Result<()> {
 
 fn rebalance(group: &mut Group<'_>) -> Result<()> {
     group.add_member("second")?;
-    wait_for("one partition per member", || {
+    until(TIMEOUT, "one partition per member", || {
         let receivers = group.round()?;
         Ok(receivers == [[0], [1]] || receivers == [[1], [0]])
     })
@@ -86,7 +87,7 @@ fn sole_member_receives(group: &mut Group<'_>) -> Result<()> {
 pub(super) fn commit(group: &mut Group<'_>) -> Result<()> {
     sole_member_receives(group)?;
     let expected = format!("{0}\n{0}\n", group.rounds);
-    wait_for("the end offsets to be committed", || {
+    until(TIMEOUT, "the end offsets to be committed", || {
         Ok(group.suite.driver(&["committed", &group.name])? == expected)
     })?;
     group.members.pop().context("the group is empty")?.leave()
@@ -123,7 +124,7 @@ impl<'a> Group<'a> {
     fn round(&mut self) -> Result<[Vec<usize>; 2]> {
         let value = self.produce()?;
         let mut receivers = [Vec::new(), Vec::new()];
-        wait_for(&format!("offset {value} of both partitions"), || {
+        until(TIMEOUT, &format!("offset {value} of both partitions"), || {
             receivers = [self.receivers(0, value)?, self.receivers(1, value)?];
             Ok(receivers.iter().all(|members| !members.is_empty()))
         })?;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
 use anyhow::{Context, Result, ensure};
 use xtask::workspace;
-use xtask_rig::broker::Server;
+use xtask_rig::broker::Broker;
 use xtask_rig::tally::Tally;
+use xtask_rig::wire::request;
 
 type Attack = fn(&mut TcpStream) -> Result<()>;
 
@@ -27,7 +28,7 @@ pub(super) const fn listed() -> usize {
 }
 
 /// Runs every case.
-pub(super) fn run(server: &Server, tally: &mut Tally) {
+pub(super) fn run(server: &Broker, tally: &mut Tally) {
     for (at, (name, attack)) in ATTACKS.into_iter().enumerate() {
         let attacked = || -> Result<()> {
             let mut socket = TcpStream::connect(server.bootstrap()).context("cannot connect")?;
@@ -55,12 +56,12 @@ fn huge_length(socket: &mut TcpStream) -> Result<()> {
 }
 
 fn unknown_key(socket: &mut TcpStream) -> Result<()> {
-    socket.write_all(&frame(999, 0, &[]))?;
+    socket.write_all(&request(999, 0, &[])?)?;
     ends(socket)
 }
 
 fn half_a_request(socket: &mut TcpStream) -> Result<()> {
-    let whole = frame(3, 1, &[0, 0, 0, 0]);
+    let whole = request(3, 1, &[&[0; 4]])?;
     socket.write_all(&whole[..whole.len() / 2])?;
     socket.shutdown(Shutdown::Write)?;
     ends(socket)
@@ -78,23 +79,12 @@ fn wrong_checksum(socket: &mut TcpStream) -> Result<()> {
     body.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 0]);
     body.extend_from_slice(&u32::try_from(batch.len())?.to_be_bytes());
     body.extend_from_slice(&batch);
-    socket.write_all(&frame(0, 3, &body))?;
+    socket.write_all(&request(0, 3, &[&body])?)?;
     let mut answer = [0; 4 + 4 + 4 + 2 + 8 + 4 + 4 + 2];
     socket.read_exact(&mut answer)?;
     let code = i16::from_be_bytes([answer[30], answer[31]]);
     ensure!(code == 2, "error {code} instead of 2");
     Ok(())
-}
-
-/// Encodes a request with its length prefix.
-fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
-    let mut request = Vec::new();
-    request.extend_from_slice(&key.to_be_bytes());
-    request.extend_from_slice(&version.to_be_bytes());
-    request.extend_from_slice(&[0, 0, 0, 1, 0xff, 0xff]);
-    request.extend_from_slice(body);
-    let len = u32::try_from(request.len()).unwrap_or(u32::MAX);
-    [&len.to_be_bytes()[..], &request].concat()
 }
 
 fn round_trip(bootstrap: &str, topic: &str) -> Result<()> {

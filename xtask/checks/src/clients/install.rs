@@ -1,10 +1,10 @@
 //! Installs the test clients under `target/`.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::workspace;
 use xtask_rig::kafka::Kafka;
 
@@ -86,7 +86,7 @@ impl Installed {
     /// Fails if a client cannot be installed.
     pub(super) fn all(kafka: &Kafka) -> Result<Vec<Self>> {
         let dir = scratch();
-        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        fs::create_dir_all(&dir)?;
         let install = |listed: Listed| {
             let line = match listed.name {
                 "librdkafka" => python(&dir, "librdkafka.py"),
@@ -160,7 +160,7 @@ fn python(scratch: &Path, program: &str) -> Result<Vec<String>> {
 
 fn java(scratch: &Path, class_path: &str) -> Result<Vec<String>> {
     let classes = scratch.join("java");
-    fs::create_dir_all(&classes).context("cannot create the class directory")?;
+    fs::create_dir_all(&classes)?;
     let mut javac = Command::new("javac");
     javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "-proc:none"]);
     javac.args(["-nowarn", "-cp", class_path, "-d"]).arg(&classes);
@@ -213,11 +213,11 @@ fn runs(program: &str, argument: &str) -> bool {
 
 /// Copies a directory's changed files.
 fn copy(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
+    fs::create_dir_all(to)?;
     for path in workspace::entries(from)?.into_iter().filter(|path| path.is_file()) {
         let target = to.join(workspace::name(&path));
         if !is_newer(&target, &path) {
-            fs::copy(&path, &target).with_context(|| format!("cannot copy {}", path.display()))?;
+            fs::copy(&path, &target)?;
         }
     }
     Ok(())

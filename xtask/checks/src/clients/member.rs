@@ -2,23 +2,19 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process_group};
+use xtask_rig::process::Process;
 
 use super::install::{self, Installed};
 use super::suite::Suite;
 
-/// The time limit for one condition. It exceeds every client's session timeout.
-const TIMEOUT: Duration = Duration::from_secs(90);
-
 /// A running `member` command; killed when dropped.
 #[derive(Debug)]
 pub(super) struct Member {
-    child: Child,
+    child: Process,
     out: PathBuf,
     log: PathBuf,
 }
@@ -36,7 +32,7 @@ impl Member {
         let [out, log] = ["out", "log"].map(|kind| dir.join(format!("{name}-{role}.{kind}")));
         let mut command = suite.command(client, &["member", name, name]);
         command.stdin(Stdio::piped()).stdout(File::create(&out)?).stderr(File::create(&log)?);
-        Ok(Self { child: command.spawn().context("cannot start a member")?, out, log })
+        Ok(Self { child: Process::spawn(&mut command)?, out, log })
     }
 
     /// Returns the values received from `partition` so far. Fails if the member has exited.
@@ -52,9 +48,7 @@ impl Member {
 
     /// Makes the member leave its group, and waits for it to exit.
     pub(super) fn leave(mut self) -> Result<()> {
-        drop(self.child.stdin.take());
-        wait_for("the member to exit", || Ok(self.child.try_wait()?.is_some()))?;
-        let status = self.child.wait()?;
+        let status = self.child.wait_exit()?;
         ensure!(
             status.success(),
             "the member failed ({status}): {}",
@@ -69,17 +63,6 @@ impl Drop for Member {
         if matches!(self.child.try_wait(), Ok(None)) {
             // The child is `timeout`, which runs the client in a process group of its own.
             let _ended = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
-            let _reaped = self.child.wait();
         }
     }
-}
-
-/// Polls `is_done` until it returns `true`, fails or times out.
-pub(super) fn wait_for(what: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
-    let began = Instant::now();
-    while !is_done()? {
-        ensure!(began.elapsed() < TIMEOUT, "timed out waiting for {what}");
-        thread::sleep(Duration::from_millis(250));
-    }
-    Ok(())
 }

@@ -2,16 +2,18 @@
 //! acknowledged record is lost and that memory is bounded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use fs_err as fs;
 use xtask::workspace;
-use xtask_rig::broker::Server;
+use xtask_rig::broker::Broker;
+use xtask_rig::process::Process;
 use xtask_rig::procfs::resident_kib;
+use xtask_rig::rng::Rng;
 
 use super::install::Installed;
 
@@ -36,12 +38,9 @@ pub(super) fn run(seconds: u64) -> Result<()> {
     workspace::empty_dir(&scratch)?;
     let go = &Installed::franz_go()?;
     let data = scratch.join("data");
-    let server = Server::start(
-        &workspace::build_executable("alluvium-broker")?,
-        &data,
-        &scratch.join("broker.log"),
-    )?;
-    let mut soak = Soak { go, scratch, bootstrap: server.bootstrap(), started: 0, random: 7 };
+    let server =
+        Broker::start(&Broker::build()?, &data, &scratch.join("broker.log"), &super::SETTINGS)?;
+    let mut soak = Soak { go, scratch, bootstrap: server.bootstrap(), started: 0 };
     let memory_kib = soak.run(&server, Duration::from_secs(seconds))?;
     let acknowledged = soak.check()?;
     let series: Vec<_> = memory_kib.iter().map(|kib| format!("{:.1}", kib / 1024.0)).collect();
@@ -78,38 +77,33 @@ struct Soak<'a> {
     scratch: PathBuf,
     bootstrap: String,
     started: usize,
-    random: u64,
 }
 
 impl Soak<'_> {
     /// Returns the resident memory of the broker over time.
-    fn run(&mut self, server: &Server, lasts: Duration) -> Result<Vec<f64>> {
+    fn run(&mut self, server: &Broker, lasts: Duration) -> Result<Vec<f64>> {
         let mut running = Vec::new();
         for slot in 0..WRITERS + READERS + CHURNERS {
             running.push(self.start(slot)?);
         }
-        let (began, mut memory_kib) = (Instant::now(), Vec::new());
+        let (began, mut memory_kib, mut rng) = (Instant::now(), Vec::new(), Rng::new(7));
         while began.elapsed() < lasts {
             thread::sleep(Duration::from_millis(100));
-            let slot = self.random_below(running.len());
-            if let Some(client) = running.get_mut(slot) {
-                end(client)?;
-                *client = self.start(slot)?;
-            }
+            let slot = rng.index(running.len());
+            running[slot].kill()?;
+            running[slot] = self.start(slot)?;
             let samples = u32::try_from(memory_kib.len())? + 1;
             if began.elapsed() * u32::try_from(SAMPLES)? >= lasts * samples {
                 memory_kib.push(resident_kib(server.pid())?);
             }
         }
-        for client in &mut running {
-            end(client)?;
-        }
+        drop(running);
         memory_kib.push(resident_kib(server.pid())?);
         Ok(memory_kib)
     }
 
     /// Starts a uniquely named client in a slot.
-    fn start(&mut self, slot: usize) -> Result<Child> {
+    fn start(&mut self, slot: usize) -> Result<Process> {
         self.started += 1;
         let name = format!("c{}", self.started);
         let topic = format!("soak-{}", slot % TOPICS);
@@ -122,9 +116,7 @@ impl Soak<'_> {
             slot if slot < WRITERS + READERS => vec![&self.bootstrap, "follow", &topic],
             _ => vec![&self.bootstrap, "churn", &churned, &deleted],
         };
-        let mut command = self.go.program(&args);
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        command.spawn().context("cannot start a client")
+        Process::spawn(self.go.program(&args).stdout(Stdio::null()).stderr(Stdio::null()))
     }
 
     /// Checks that the topics contain every acknowledged record, and returns the count.
@@ -142,7 +134,7 @@ impl Soak<'_> {
             let out = String::from_utf8_lossy(&out);
             let held: BTreeSet<_> = out.lines().collect();
             for path in paths {
-                let notes = fs::read_to_string(&path).context("cannot read client log")?;
+                let notes = fs::read_to_string(&path)?;
                 // A killed client may have written half of its last line.
                 let whole = notes.rsplit_once('\n').map_or("", |(whole, _)| whole);
                 for value in whole.lines() {
@@ -160,29 +152,15 @@ impl Soak<'_> {
         let mut count = 0;
         for path in workspace::entries(&self.scratch)? {
             if has_ending(&path, "deleted") {
-                count +=
-                    fs::read_to_string(&path).context("cannot read client log")?.lines().count();
+                count += fs::read_to_string(&path)?.lines().count();
             }
         }
         Ok(count)
-    }
-
-    /// xorshift64.
-    fn random_below(&mut self, bound: usize) -> usize {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        usize::try_from(self.random % u64::try_from(bound).unwrap_or(1)).unwrap_or(0)
     }
 }
 
 fn has_ending(path: &Path, ending: &str) -> bool {
     path.extension().is_some_and(|found| found == ending)
-}
-
-fn end(client: &mut Child) -> Result<()> {
-    client.kill().context("cannot kill a client")?;
-    client.wait().context("cannot wait for a client").map(drop)
 }
 
 #[cfg(test)]

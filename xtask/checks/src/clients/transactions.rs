@@ -1,9 +1,10 @@
 //! Committed and aborted transactions, for a target that has a transaction coordinator.
 
 use anyhow::{Result, ensure};
+use xtask_rig::wait::{TIMEOUT, until};
 
 use super::install::Installed;
-use super::member::{Member, wait_for};
+use super::member::Member;
 use super::suite::{Checks, Suite, concurrently};
 
 /// The clients without a `transact` command, and the reasons.
@@ -32,7 +33,7 @@ fn check(suite: Suite<'_>, client: &Installed) -> Result<()> {
     let values = all.lines().filter_map(|line| line.rsplit('\t').next());
     ensure!(values.eq(["0", "1", "2"]), "read_uncommitted returned {all:?}");
     let mut member = Member::start(suite, client, &topic, "reader")?;
-    wait_for("the last transaction", || Ok(member.received(0)?.contains(&2)))?;
+    until(TIMEOUT, "the last transaction", || Ok(member.received(0)?.contains(&2)))?;
     let committed = member.received(0)?;
     ensure!(committed == [0, 2], "read_committed returned {committed:?}");
     member.leave()

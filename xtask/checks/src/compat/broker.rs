@@ -8,7 +8,7 @@ use alluvium_record_format::{Entries, Entry, Position};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use xtask::workspace;
-use xtask_rig::example_broker::ExampleBroker;
+use xtask_rig::broker::Broker;
 use xtask_rig::kafka::{Client, Kafka, Seen};
 
 use super::workload::NOW;
@@ -93,8 +93,8 @@ fn serve(
     body: impl FnOnce(&mut Client) -> Result<()>,
 ) -> Result<()> {
     let log = workspace::scratch().join("compat-broker.log");
-    let broker = ExampleBroker::start_with(binary, data, &log, &SETTINGS)?;
-    body(&mut Client::start(kafka, &broker.address)?)?;
+    let broker = Broker::start(binary, data, &log, &SETTINGS)?;
+    body(&mut Client::start(kafka, &broker.bootstrap())?)?;
     broker.stop()
 }
 

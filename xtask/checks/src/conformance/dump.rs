@@ -1,10 +1,10 @@
 //! Compares `dump --format kafka --deep-iteration` with Kafka's dump tool.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
+use fs_err as fs;
 use xtask::workspace::{entries, name};
 use xtask_rig::tally::{Tally, same_text};
 
@@ -33,7 +33,7 @@ pub(super) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Resul
 }
 
 fn compare(alluvium: &Alluvium, clean: &Path, path: &str, theirs: &Path) -> Result<()> {
-    let theirs = fs::read(theirs).with_context(|| format!("cannot read {}", theirs.display()))?;
+    let theirs = fs::read(theirs)?;
     let ours = alluvium.stdout(clean, &["dump", "--format", "kafka", "--deep-iteration", path])?;
     same_text(&ours, &theirs)
 }

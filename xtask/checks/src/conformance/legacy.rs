@@ -1,9 +1,9 @@
 //! Compares `dump` with Kafka's dump tool for logs with magic 0 and 1.
 
-use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use fs_err as fs;
 use xtask::workspace::{entries, name};
 use xtask_rig::tally::{Tally, same_text};
 
@@ -27,7 +27,7 @@ pub(super) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Resul
 }
 
 fn compare(alluvium: &Alluvium, dir: &Path, path: &str, theirs: &Path) -> Result<()> {
-    let theirs = fs::read(theirs).with_context(|| format!("cannot read {}", theirs.display()))?;
+    let theirs = fs::read(theirs)?;
     let flags = ["dump", "--format", "kafka", "--deep-iteration", "--print-data-log", path];
     same_text(&alluvium.stdout(dir, &flags)?, &theirs)
 }

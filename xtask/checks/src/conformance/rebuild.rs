@@ -1,7 +1,6 @@
 //! Compares rebuilt indexes with the files that Kafka wrote.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use alluvium_record_format::{Entries, Entry, Offset, Position};
@@ -9,6 +8,7 @@ use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
 use alluvium_sparse_index::{BatchInfo, BuiltIndexes, IndexBuilder};
 use anyhow::{Context, Result};
+use fs_err as fs;
 use xtask::workspace::{entries, name};
 use xtask_rig::tally::{Tally, same_bytes};
 
@@ -85,7 +85,7 @@ impl Rebuilt {
 }
 
 fn rebuild(log: &Path, interval_bytes: u32) -> Result<Rebuilt> {
-    let bytes = fs::read(log).with_context(|| format!("cannot read {}", log.display()))?;
+    let bytes = fs::read(log)?;
     let base =
         name(log).trim_end_matches(".log").parse().context("the segment name is not an offset")?;
     let mut next_offset = Offset::new(base);
@@ -105,7 +105,7 @@ fn rebuild(log: &Path, interval_bytes: u32) -> Result<Rebuilt> {
 
 fn compare(log: &Path, kind: &str, ours: &[u8]) -> Result<()> {
     let path = log.with_extension(kind);
-    let mut theirs = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let mut theirs = fs::read(&path)?;
     let entry = if kind == "index" { OFFSET_ENTRY } else { TIME_ENTRY };
     let mut ours = ours;
     if let Some(used) = before_padding(&theirs, entry) {

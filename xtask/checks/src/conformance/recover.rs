@@ -1,7 +1,6 @@
 //! Recovers a killed broker's disk and compares the files and records with Kafka's recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,6 +9,7 @@ use alluvium_record_format::{Entries, Entry, Offset, Position, Timestamp};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::{DirLock, FilePool, Io};
 use anyhow::{Context, Result, anyhow, ensure};
+use fs_err as fs;
 use xtask::workspace::{self, entries, name};
 use xtask_rig::kafka::copy_tree;
 use xtask_rig::tally::{Tally, same_bytes};
@@ -105,7 +105,7 @@ fn last_written(disk: &Path) -> Result<Timestamp> {
     let mut last = Timestamp::new(0);
     for partition in entries(disk)?.into_iter().filter(|path| path.is_dir()) {
         for log in entries(&partition)?.iter().filter(|path| kind(path) == "log") {
-            let bytes = fs::read(log).with_context(|| format!("cannot read {}", log.display()))?;
+            let bytes = fs::read(log)?;
             // A torn tail ends the walk.
             for entry in Entries::new(&bytes, Position::new(0)).map_while(Result::ok) {
                 if let Entry::Batch(batch) = entry {

@@ -1,9 +1,9 @@
 //! Compares `lookup --timestamp` with the broker's `offsetsForTimes` responses.
 
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use serde::Deserialize;
 use xtask::workspace::{entries, name};
 use xtask_rig::tally::Tally;
@@ -28,7 +28,7 @@ pub(super) fn check(
     for file in entries(views)? {
         let file_name = name(&file);
         let Some(partition) = file_name.strip_suffix(".offsets-for-times.jsonl") else { continue };
-        let text = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
+        let text = fs::read(&file)?;
         let theirs = parse(&text).with_context(|| format!("cannot read {}", file.display()))?;
         let ours = ask(alluvium, disk, partition, &theirs);
         compare(partition, ours, &theirs, tally);

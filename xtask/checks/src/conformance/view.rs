@@ -1,9 +1,9 @@
 //! Compares `dump --format jsonl` with a consumer's view, at both isolation levels.
 
-use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use fs_err as fs;
 use xtask::workspace::{entries, name};
 use xtask_rig::tally::{Tally, same_text};
 
@@ -36,7 +36,7 @@ fn compare(
     isolation: &str,
     theirs: &Path,
 ) -> Result<()> {
-    let theirs = fs::read(theirs).with_context(|| format!("cannot read {}", theirs.display()))?;
+    let theirs = fs::read(theirs)?;
     let args = ["dump", "--format", "jsonl", "--isolation", isolation, partition];
     same_text(&alluvium.stdout(disk, &args)?, &theirs)
 }

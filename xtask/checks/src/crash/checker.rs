@@ -1,7 +1,6 @@
 //! Checks recovery against the model, and checks that a second startup changes nothing.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use alluvium_log_manager::{LeaderRequest, Log, ManagerError, ManualClock};
 use alluvium_record_format::{Codec, LeaderEpoch, Timestamp};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::workspace;
 
 use super::disk::State;
@@ -148,7 +148,7 @@ fn log_files(root: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
         for partition in workspace::entries(&dir)?.into_iter().filter(|path| path.is_dir()) {
             for path in workspace::entries(&partition)? {
                 if path.extension().is_some_and(|extension| extension == "log") {
-                    let bytes = fs::read(&path).context("cannot read a segment")?;
+                    let bytes = fs::read(&path)?;
                     files.insert(path, bytes);
                 }
             }

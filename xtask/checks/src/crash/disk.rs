@@ -3,10 +3,10 @@
 //! The crash model is documented in ARCHITECTURE.md.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
+use fs_err as fs;
 
 use super::trace::Event;
 
@@ -241,11 +241,11 @@ impl State {
     pub(super) fn write(&self, root: &Path) -> Result<()> {
         for dir in &self.dirs {
             let dir = root.join(dir);
-            fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+            fs::create_dir_all(&dir)?;
         }
         for (path, bytes) in &self.files {
             let path = root.join(path);
-            fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))?;
+            fs::write(&path, bytes)?;
         }
         Ok(())
     }

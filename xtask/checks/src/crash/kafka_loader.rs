@@ -4,7 +4,6 @@
 //! differences in SHORTCOMINGS.md are accepted.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,6 +11,7 @@ use alluvium_log_manager::ManualClock;
 use alluvium_record_format::{Entries, Entry, Offset, Position, Timestamp};
 use alluvium_recovery::{CheckpointKind, CleanShutdown, OffsetCheckpoint, TopicPartition};
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::workspace;
 use xtask_rig::kafka::{Kafka, Storage};
 
@@ -158,7 +158,7 @@ impl Kept {
         let mut kept = Self { start, end, batches: Vec::new(), rest: 0 };
         for path in workspace::entries(dir)? {
             if path.extension().is_some_and(|extension| extension == "log") {
-                let bytes = fs::read(&path).context("cannot read a segment")?;
+                let bytes = fs::read(&path)?;
                 kept.rest += add_batches(&bytes, &mut kept.batches);
             }
         }

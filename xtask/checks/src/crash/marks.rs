@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use fs_err as fs;
 use xtask::workspace;
 
 use super::trace::DONE;
@@ -57,7 +58,7 @@ impl Marks {
             if !name.contains(".index") && !name.contains(".timeindex") {
                 continue;
             }
-            let bytes = fs::read(&path).context("cannot read an index")?;
+            let bytes = fs::read(&path)?;
             if self.shown.get(&path) != Some(&bytes) {
                 let mut hex = String::new();
                 for byte in &bytes {

@@ -1,12 +1,12 @@
 //! Simulates a second power loss during recovery.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_log_manager::ManualClock;
 use alluvium_record_format::Timestamp;
 use anyhow::{Context, Result};
+use fs_err as fs;
 use xtask::workspace;
 use xtask_rig::rng::Rng;
 
@@ -58,14 +58,14 @@ fn recorded(state: &State) -> Result<Vec<Event>> {
     let dir = tmpfs().join(format!("alluvium-recovery-{}", std::process::id()));
     workspace::empty_dir(&dir)?;
     let (root, record) = (dir.join("disk"), dir.join("record"));
-    fs::create_dir_all(&root).context("cannot create a directory")?;
+    fs::create_dir_all(&root)?;
     state.write(&root)?;
     let program = std::env::current_exe().context("cannot find this program")?;
     let mut strace = strace(&record);
     workspace::run(strace.arg(program).args(["crash", "--recover"]).arg(&root))?;
-    let text = fs::read_to_string(&record).context("cannot read the trace")?;
+    let text = fs::read_to_string(&record)?;
     let events = trace::read(&text, &root, MARKS)?;
-    fs::remove_dir_all(&dir).context("cannot remove the trace")?;
+    fs::remove_dir_all(&dir)?;
     Ok(events)
 }
 

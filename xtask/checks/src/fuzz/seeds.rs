@@ -1,10 +1,10 @@
 //! Builds seed inputs from the golden files that Kafka wrote.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{Batch, Codec, Decompressor, Entries, Entry, Position};
-use anyhow::{Context, Result};
+use anyhow::Result;
+use fs_err as fs;
 use xtask::workspace;
 
 /// The largest seed. Larger inputs slow the fuzzer down.
@@ -17,8 +17,7 @@ const ENTRIES_PER_FILE: usize = 12;
 pub(super) fn put(corpus: &Path) -> Result<()> {
     let seeds = Seeds { corpus };
     for (number, path) in golden_files()?.iter().enumerate() {
-        let bytes = fs::read(workspace::root().join(path))
-            .with_context(|| format!("cannot read {}", path.display()))?;
+        let bytes = fs::read(workspace::root().join(path))?;
         let name = format!("golden-{number}");
         match target_of(path) {
             Some("batch") => seeds.log(&name, &bytes)?,
@@ -109,8 +108,8 @@ impl Seeds<'_> {
             return Ok(());
         }
         let dir = self.corpus.join(target);
-        fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        fs::create_dir_all(&dir)?;
         let path = dir.join(name);
-        fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))
+        Ok(fs::write(&path, bytes)?)
     }
 }

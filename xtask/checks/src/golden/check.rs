@@ -1,10 +1,10 @@
 //! Compares the committed fixtures with regenerated ones.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::workspace::{self, entries, name};
 use xtask_rig::tally::{Tally, same_bytes};
 
@@ -72,7 +72,7 @@ fn list(root: &Path, at: &Path, found: &mut BTreeSet<PathBuf>) -> Result<()> {
 fn same(stands: &Path, fresh: &Path, file: &Path) -> Result<()> {
     let read = |root: &Path| {
         let path = root.join(file);
-        fs::read(&path).with_context(|| format!("cannot read {}", path.display()))
+        anyhow::Ok(fs::read(&path)?)
     };
     let (stands, fresh) = (read(stands)?, read(fresh)?);
     ensure!(!fresh.is_empty() || stands.is_empty(), "the regenerated fixture is empty");

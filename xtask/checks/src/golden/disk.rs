@@ -1,13 +1,14 @@
 //! Generates a log directory with real clients, then shuts down, kills and restarts the broker.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+use fs_err as fs;
 use xtask::workspace::{self, entries, name};
-use xtask_rig::kafka::{Broker, DumpTool, Kafka, copy_tree};
+use xtask_rig::broker::Broker;
+use xtask_rig::kafka::{DumpTool, Kafka, copy_tree};
+use xtask_rig::wait::{TIMEOUT, until};
 
 /// The partitions that get more records just before the kill.
 const KILLED: [&str; 5] =
@@ -21,16 +22,16 @@ const TORN_BYTES: u64 = 17;
 /// `work/disk`.
 pub(crate) fn make(kafka: &Kafka, seed: u64, work: &Path) -> Result<()> {
     let (data, disk) = (work.join("data"), work.join("disk"));
-    fs::create_dir_all(&disk).with_context(|| format!("cannot create {}", disk.display()))?;
+    fs::create_dir_all(&disk)?;
 
-    let broker = Broker::start(kafka, &data, &work.join("broker-1.log"), "")?;
+    let broker = kafka.start_broker(&data, &work.join("broker-1.log"), "")?;
     write(kafka, &broker, seed, "first")?;
     wait_for_the_cleaner(&data)?;
     view(kafka, &broker, &disk.join("view"))?;
     broker.stop()?;
     copy_tree(&data, &disk.join("clean"))?;
 
-    let broker = Broker::start(kafka, &data, &work.join("broker-2.log"), "")?;
+    let broker = kafka.start_broker(&data, &work.join("broker-2.log"), "")?;
     write(kafka, &broker, seed, "second")?;
     broker.kill()?;
     for partition in TORN {
@@ -38,7 +39,7 @@ pub(crate) fn make(kafka: &Kafka, seed: u64, work: &Path) -> Result<()> {
     }
     keep_some(&data, &disk.join("unclean"))?;
 
-    let broker = Broker::start(kafka, &data, &work.join("broker-3.log"), "")?;
+    let broker = kafka.start_broker(&data, &work.join("broker-3.log"), "")?;
     let all = work.join("view-3");
     view(kafka, &broker, &all)?;
     broker.stop()?;
@@ -59,22 +60,15 @@ fn view(kafka: &Kafka, broker: &Broker, out: &Path) -> Result<()> {
 /// Waits until the cleaner checkpoint lists the compacted topic.
 fn wait_for_the_cleaner(data: &Path) -> Result<()> {
     let checkpoint = data.join("cleaner-offset-checkpoint");
-    let start = Instant::now();
-    loop {
-        let text = fs::read_to_string(&checkpoint).unwrap_or_default();
-        let cleaned = |line: &str| line.strip_prefix("compacted 0 ").is_some_and(|end| end != "0");
-        if text.lines().any(cleaned) {
-            return Ok(());
-        }
-        ensure!(start.elapsed() < Duration::from_mins(1), "timed out waiting for Kafka's cleaner");
-        thread::sleep(Duration::from_millis(200));
-    }
+    let cleaned = |line: &str| line.strip_prefix("compacted 0 ").is_some_and(|end| end != "0");
+    until(TIMEOUT, "Kafka's cleaner", || {
+        Ok(fs::read_to_string(&checkpoint).unwrap_or_default().lines().any(cleaned))
+    })
 }
 
 /// Truncates the active segment inside its last batch.
 fn tear(partition: &Path) -> Result<()> {
-    let mut logs = entries(partition)?.into_iter().filter(|path| has_extension(path, &["log"]));
-    let last = logs.next_back().context("the partition has no segment")?;
+    let last = workspace::segments(partition)?.pop().context("the partition has no segment")?;
     let file = File::options().write(true).open(&last);
     let file = file.with_context(|| format!("cannot open {}", last.display()))?;
     let bytes = file.metadata().context("cannot see the size of a log")?.len();
@@ -88,18 +82,18 @@ fn keep_some(data: &Path, to: &Path) -> Result<()> {
     for path in entries(data)? {
         let file = name(&path);
         if file.ends_with("checkpoint") || file == "meta.properties" {
-            fs::copy(&path, to.join(&file)).with_context(|| format!("cannot copy {file}"))?;
+            fs::copy(&path, to.join(&file))?;
         }
     }
     Ok(())
 }
 
 fn keep_views(all: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to).with_context(|| format!("cannot create {}", to.display()))?;
+    fs::create_dir_all(to)?;
     for path in entries(all)? {
         let file = name(&path);
         if KILLED.iter().any(|partition| file.starts_with(&format!("{partition}."))) {
-            fs::copy(&path, to.join(&file)).with_context(|| format!("cannot copy {file}"))?;
+            fs::copy(&path, to.join(&file))?;
         }
     }
     Ok(())
@@ -108,7 +102,7 @@ fn keep_views(all: &Path, to: &Path) -> Result<()> {
 /// Writes what Kafka's dump tool prints for every file of `clean/`.
 fn dump(kafka: &Kafka, disk: &Path) -> Result<()> {
     let (clean, texts) = (disk.join("clean"), disk.join("dump"));
-    fs::create_dir_all(&texts).with_context(|| format!("cannot create {}", texts.display()))?;
+    fs::create_dir_all(&texts)?;
     let mut tool = DumpTool::start(kafka, &clean)?;
     for partition in entries(&clean)?.into_iter().filter(|path| path.is_dir()) {
         for path in entries(&partition)? {
@@ -118,8 +112,7 @@ fn dump(kafka: &Kafka, disk: &Path) -> Result<()> {
             let (partition, file) = (name(&partition), name(&path));
             let printed = tool.run(&["--deep-iteration"], &format!("{partition}/{file}"))?;
             let text = texts.join(format!("{partition}.{file}.txt"));
-            fs::write(&text, printed.stdout)
-                .with_context(|| format!("cannot write {}", text.display()))?;
+            fs::write(&text, printed.stdout)?;
         }
     }
     Ok(())

@@ -1,9 +1,9 @@
 //! Generates logs with magic 0 and 1 using Kafka's record classes.
 
-use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use fs_err as fs;
 use xtask::workspace::{self, entries, name};
 use xtask_rig::kafka::{DumpTool, Kafka};
 
@@ -17,8 +17,7 @@ pub(crate) fn make(kafka: &Kafka, dir: &Path) -> Result<()> {
         let log = format!("{partition}/00000000000000000000.log");
         let printed = tool.run(&["--deep-iteration", "--print-data-log"], &log)?;
         let text = dir.join(format!("{partition}.dump.txt"));
-        fs::write(&text, printed.stdout)
-            .with_context(|| format!("cannot write {}", text.display()))?;
+        fs::write(&text, printed.stdout)?;
     }
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! Packs fixtures as `.tar.zst`. Padded indexes and dumps compress very well.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::workspace;
 
 /// Packs `dir` into `file`.
@@ -17,8 +18,7 @@ pub(crate) fn pack(dir: &Path, file: &Path) -> Result<()> {
     let mut child = tar.stdout(Stdio::piped()).spawn().context("cannot start tar")?;
     let from = child.stdout.take().context("stdout is piped")?;
     if let Some(parent) = file.parent() {
-        fs::create_dir_all(parent)
-            .with_context(|| format!("cannot create {}", parent.display()))?;
+        fs::create_dir_all(parent)?;
     }
     let to = File::create(file).with_context(|| format!("cannot write {}", file.display()))?;
     zstd::stream::copy_encode(from, to, 19).context("cannot compress")?;

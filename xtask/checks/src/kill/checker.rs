@@ -1,12 +1,12 @@
 //! Checks that every acknowledged record survived.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fs;
 use std::path::Path;
 
 use alluvium_log_manager::LogManager;
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::workspace;
 
 use super::child;
@@ -37,7 +37,7 @@ impl Acknowledged {
             return Ok(new);
         }
         for path in workspace::entries(acks)? {
-            let text = fs::read_to_string(&path).context("cannot read acknowledgements")?;
+            let text = fs::read_to_string(&path)?;
             let done = self.taken.entry(workspace::name(&path)).or_default();
             let whole = text.rfind('\n').map_or(0, |end| end + 1);
             for line in text[*done..whole].lines() {

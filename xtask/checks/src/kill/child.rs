@@ -1,6 +1,6 @@
 //! The writer process that gets killed.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::path::Path;
 use std::thread;
@@ -9,6 +9,7 @@ use alluvium_log_manager::{BrokerConfig, LeaderRequest, Log, LogConfig, LogManag
 use alluvium_record_format::{Codec, LeaderEpoch};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result};
+use fs_err as fs;
 use xtask_rig::rng::Rng;
 
 use crate::proof::stamped_batch;
@@ -30,7 +31,7 @@ pub(super) fn append_until_killed(dir: &Path, seed: u64) -> Result<()> {
     let manager = LogManager::start(broker(&dir.join(DISK))?)?;
     manager.tick_in_background(3);
     let acks = dir.join(ACKS);
-    fs::create_dir_all(&acks).context("cannot create the folder of acknowledgements")?;
+    fs::create_dir_all(&acks)?;
     let mut logs = Vec::new();
     for partition in partitions() {
         manager.set_topic_config(partition.topic(), topic(partition.topic())?);

@@ -5,23 +5,24 @@ use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, LeaderEpoch, Offset, Position, SimpleRecord, Timestamp,
 };
 use anyhow::{Context, Result, ensure};
+use xtask_rig::rng::Rng;
 
 use super::ledger::Committed;
 use super::{Counts, Done, Loaded, count};
 
 pub(super) fn run(loaded: &Loaded, counts: &Counts, done: &Done) -> Result<()> {
     let Loaded { log, ledger } = loaded;
-    let mut random = Random(u64::try_from(log.name().len())? + 1);
+    let mut random = Rng::new(u64::try_from(log.name().len())? + 1);
     let mut waiting: Vec<Committed> = Vec::new();
     let mut number = 0_u64;
     while !done.is_over() {
-        for _ in 0..=random.below(4) {
+        for _ in 0..=random.index(4) {
             number += 1;
-            waiting.push(append(loaded, number, 1 + random.below(16), counts)?);
+            waiting.push(append(loaded, number, 1 + random.index(16), counts)?);
         }
-        if random.below(40) == 0 {
+        if random.index(40) == 0 {
             // Truncate at a batch boundary at or above the high watermark.
-            let keep = random.below(waiting.len() + 1);
+            let keep = random.index(waiting.len() + 1);
             let offset = waiting.get(keep).map_or(log.log_end_offset(), |batch| batch.base);
             ensure!(offset >= log.high_watermark(), "{offset} is below the watermark");
             log.truncate_to(offset)?;
@@ -54,16 +55,4 @@ fn append(loaded: &Loaded, number: u64, records: usize, counts: &Counts) -> Resu
     let header = *Batch::parse(&bytes, Position::new(0))?.header();
     ensure!(appended.last_offset == Some(header.last_offset()), "{appended:?}");
     Ok(Committed { base: header.base_offset(), last: header.last_offset(), crc: header.crc() })
-}
-
-/// An xorshift64 generator.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        usize::try_from(self.0 % u64::try_from(bound).unwrap_or(1)).unwrap_or(0)
-    }
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use alluvium_record_format::Codec;
 use anyhow::{Result, ensure};
 use xtask::workspace;
-use xtask_rig::example_broker::ExampleBroker;
-use xtask_rig::kafka::{Broker, Client, Kafka, Seen};
+use xtask_rig::broker::Broker;
+use xtask_rig::kafka::{Client, Kafka, Seen};
 use xtask_rig::tally::{Tally, same_text};
 
 use super::plan::PlannedRecord;
@@ -22,20 +22,18 @@ const RECORDS: usize = 40;
 pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()> {
     workspace::empty_dir(work)?;
     let data = work.join("data");
-    let binary = ExampleBroker::build()?;
+    let binary = Broker::build()?;
     let mut topics = CODECS.map(|codec| Topic { codec, records: Vec::new() });
     for turn in 1..=5 {
         let log = work.join(format!("broker-{turn}.log"));
         let is_killed = matches!(turn, 3 | 4);
-        if turn % 2 == 1 {
-            let broker = Broker::start(kafka, &data, &log, "")?;
-            serve(kafka, &broker.bootstrap(), turn, &mut topics, tally)?;
-            if is_killed { broker.kill()? } else { broker.stop()? }
+        let broker = if turn % 2 == 1 {
+            kafka.start_broker(&data, &log, "")?
         } else {
-            let broker = ExampleBroker::start(&binary, &data, &log)?;
-            serve(kafka, &broker.address, turn, &mut topics, tally)?;
-            if is_killed { broker.kill()? } else { broker.stop()? }
-        }
+            Broker::start(&binary, &data, &log, &[])?
+        };
+        serve(kafka, &broker.bootstrap(), turn, &mut topics, tally)?;
+        if is_killed { broker.kill()? } else { broker.stop()? }
     }
     Ok(())
 }

@@ -6,18 +6,18 @@
 mod history;
 
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig, Outcome};
 use alluvium_log_manager::{Isolation, LogManager};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use xtask::workspace;
-use xtask_rig::kafka::{Broker, Client, Kafka, Relay};
+use xtask_rig::kafka::{Client, Kafka, Relay};
 use xtask_rig::tally::Tally;
+use xtask_rig::wait::until;
 
 use self::history::History;
 use super::ours;
@@ -42,7 +42,7 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
         }
         let log = work.join(format!("broker-{turn}.log"));
         let listeners = format!("advertised.listeners=PLAINTEXT://{}", relay.address());
-        let broker = Broker::start(kafka, &data, &log, &listeners)?;
+        let broker = kafka.start_broker(&data, &log, &listeners)?;
         relay.point_at(broker.port());
         if turn == 1 {
             for topic in &topics {
@@ -73,12 +73,9 @@ fn their_turn(client: &mut Client, data: &Path, turn: i64, topics: &mut [History
     for topic in &mut *topics {
         topic.send(client, turn).with_context(|| format!("cannot send to {}", topic.name))?;
     }
-    let start = Instant::now();
-    while topics.iter().any(|topic| cleaned_to(data, topic) <= topic.turn_began) {
-        ensure!(start.elapsed() < TIMEOUT, "timed out waiting for Kafka's cleaner");
-        thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
+    until(TIMEOUT, "Kafka's cleaner", || {
+        Ok(topics.iter().all(|topic| cleaned_to(data, topic) > topic.turn_began))
+    })
 }
 
 /// Appends records through our log and runs our cleaner.

@@ -1,9 +1,9 @@
 //! Creates copies of partitions, each with one kind of corruption.
 
-use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use fs_err as fs;
 use xtask::workspace::{entries, name};
 use xtask_rig::kafka::copy_tree;
 
@@ -28,12 +28,10 @@ pub(super) fn make(disk: &Path, to: &Path) -> Result<()> {
             for log in
                 entries(&copy)?.iter().filter(|path| path.extension().is_some_and(|e| e == "log"))
             {
-                let mut bytes =
-                    fs::read(log).with_context(|| format!("cannot read {}", log.display()))?;
+                let mut bytes = fs::read(log)?;
                 if !bytes.is_empty() {
                     apply(&mut bytes);
-                    fs::write(log, bytes)
-                        .with_context(|| format!("cannot write {}", log.display()))?;
+                    fs::write(log, bytes)?;
                 }
             }
         }

@@ -7,10 +7,11 @@ mod node;
 mod operation;
 mod topic;
 
-use std::fs::{self, Permissions};
+use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use fs_err as fs;
 
 pub(super) use self::node::TIERED;
 use self::node::{Layout, Node};
@@ -52,7 +53,7 @@ pub(super) fn check(kafka: &Kafka, tally: &mut Tally) -> Result<()> {
         println!("the nodes and their logs are kept in {}", work.display());
         return Ok(());
     }
-    fs::remove_dir_all(&work).with_context(|| format!("cannot remove {}", work.display()))
+    Ok(fs::remove_dir_all(&work)?)
 }
 
 fn check_node(kafka: &Kafka, node: &Node<'_>, tally: &mut Tally) -> Result<()> {

@@ -8,15 +8,15 @@ mod model;
 mod theirs;
 mod topics;
 
-use std::fs;
 use std::path::Path;
 
 use alluvium_log_manager::{Clock, Isolation, LogManager, StartReport, SystemClock};
 use alluvium_recovery::PartitionMetadata;
 use alluvium_segment::Io;
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::workspace;
-use xtask_rig::kafka::{Broker, Kafka, Relay};
+use xtask_rig::kafka::{Kafka, Relay};
 use xtask_rig::tally::Tally;
 
 use self::theirs::Clients;
@@ -42,7 +42,7 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
     let start = |turn: i64| {
         let log = work.join(format!("broker-{turn}.log"));
         let listeners = format!("advertised.listeners=PLAINTEXT://{}", relay.address());
-        let broker = Broker::start(kafka, &data, &log, &listeners)?;
+        let broker = kafka.start_broker(&data, &log, &listeners)?;
         relay.point_at(broker.port());
         anyhow::Ok(broker)
     };
@@ -92,7 +92,7 @@ impl Rounds {
             let dir = data.join(format!("{}-0", topic.name));
             let metadata = PartitionMetadata::read(&Io::default(), &dir)?;
             ids.push(metadata.context("the topic has no ID")?.topic_id);
-            fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+            fs::remove_dir_all(&dir)?;
         }
         let (manager, report) = self.open(data)?;
         tally.check("we recognize Kafka's clean shutdown", was_clean(&report, true));

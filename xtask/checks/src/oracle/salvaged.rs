@@ -1,14 +1,14 @@
 //! Checks that Kafka serves the output of `alluvium salvage`: every record outside the corrupt
 //! batches, at both isolation levels.
 
-use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{Codec, Entries, Entry, Position};
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use xtask::workspace;
-use xtask_rig::kafka::{Broker, Client, Kafka, Seen};
+use xtask_rig::kafka::{Client, Kafka, Seen};
 use xtask_rig::tally::{Tally, same_text};
 
 use super::scenarios;
@@ -24,7 +24,7 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
     workspace::empty_dir(work)?;
     let alluvium = Alluvium::build()?;
     let data = work.join("data");
-    let broker = Broker::start(kafka, &data, &work.join("broker-1.log"), "")?;
+    let broker = kafka.start_broker(&data, &work.join("broker-1.log"), "")?;
     let mut client = Client::start(kafka, &broker.bootstrap())?;
     let topics = CODECS.map(|codec| Topic::write(&mut client, codec));
     drop(client);
@@ -35,7 +35,7 @@ pub(super) fn check(kafka: &Kafka, work: &Path, tally: &mut Tally) -> Result<()>
         let salvaged = topic.salvage(&alluvium, &data, work);
         tally.check(&format!("{} is salvaged", topic.name), salvaged);
     }
-    let broker = Broker::start(kafka, &data, &work.join("broker-2.log"), "")?;
+    let broker = kafka.start_broker(&data, &work.join("broker-2.log"), "")?;
     let mut client = Client::start(kafka, &broker.bootstrap())?;
     for topic in &topics {
         topic.read(&mut client, tally);
@@ -93,10 +93,10 @@ impl Topic {
         let logs = workspace::segments(&self.dir(data))?;
         ensure!(logs.len() > 2, "{} has {} segments", self.name, logs.len());
         for path in [&logs[0], &logs[logs.len() / 2]] {
-            let mut bytes = fs::read(path).context("cannot read a segment")?;
+            let mut bytes = fs::read(path)?;
             let (at, offsets) = middle(&bytes).context("a segment has no records")?;
             bytes[at] ^= 4;
-            fs::write(path, bytes).context("cannot write a segment")?;
+            fs::write(path, bytes)?;
             self.lost.push(offsets);
         }
         Ok(())
@@ -109,7 +109,7 @@ impl Topic {
         let run = alluvium.output(work, &args)?;
         let printed = String::from_utf8_lossy(&run.stdout);
         ensure!(run.status.code() == Some(1), "{}, {printed}", run.status);
-        fs::remove_dir_all(&dir).context("cannot remove the damaged partition")?;
+        fs::remove_dir_all(&dir)?;
         workspace::run(workspace::command("mv").arg(&out).arg(&dir))
     }
 

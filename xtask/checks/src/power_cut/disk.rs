@@ -1,15 +1,16 @@
 //! A file system on a loop device, and the shutdown that simulates a power cut.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 use rustix::fs::{major, minor};
 use xtask::workspace;
+use xtask_rig::wait::within;
 
 /// The size of the sparse image.
 const IMAGE_BYTES: u64 = 2 << 30;
@@ -70,16 +71,11 @@ impl Disk {
     }
 
     fn unmount(&self) -> Result<()> {
-        let start = Instant::now();
-        loop {
+        within(UNMOUNT_TIMEOUT, "the unmount", || {
             let output = workspace::command("umount").arg(&self.mount_point).output()?;
-            if output.status.success() {
-                return Ok(());
-            }
-            let error = String::from_utf8_lossy(&output.stderr);
-            ensure!(start.elapsed() < UNMOUNT_TIMEOUT, "cannot unmount: {}", error.trim());
-            thread::sleep(Duration::from_millis(20));
-        }
+            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+            Ok(())
+        })
     }
 }
 
@@ -91,7 +87,7 @@ impl Probe {
     const FILE_NAME: &str = "probe";
 
     fn create(mount_point: &Path) -> Result<()> {
-        fs::write(mount_point.join(Self::FILE_NAME), "1").context("cannot write the probe file")
+        Ok(fs::write(mount_point.join(Self::FILE_NAME), "1")?)
     }
 
     pub(super) fn open(mount_point: &Path) -> Result<Self> {

@@ -1,10 +1,10 @@
 //! One round: mounts the disk, starts the child process, cuts the power and checks its events.
 
-use std::io::{BufRead, BufReader};
+use std::io::BufRead;
 use std::num::NonZeroUsize;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Command;
 use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
 use std::{env, fs, thread};
@@ -13,6 +13,7 @@ use alluvium_store::Durability;
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 use xtask::workspace;
+use xtask_rig::process::Process;
 use xtask_rig::rng::Rng;
 
 use super::child::{self, STORE};
@@ -51,8 +52,7 @@ impl Subject {
         let event_count = if rng.one_in(5) { 1 } else { 2 + rng.index(MAX_EVENTS) };
         let delay = Duration::from_millis(rng.below(30));
         let events = disk.mounted(|mount_point| {
-            let child = self.spawn(mount_point, rng.next())?;
-            cut_after(disk, child, event_count, delay)
+            cut_after(disk, self.command(mount_point, rng.next())?, event_count, delay)
         })?;
         let has_recovered = events.iter().any(|event| matches!(event, Event::Recovered(_)));
         events.into_iter().try_for_each(|event| self.apply(event, counts))?;
@@ -75,12 +75,12 @@ impl Subject {
         })
     }
 
-    fn spawn(&self, mount_point: &Path, seed: u64) -> Result<Child> {
+    fn command(&self, mount_point: &Path, seed: u64) -> Result<Command> {
         let mut command = workspace::command(env::current_exe()?);
         command.args(["power-cut", "--seed", &seed.to_string(), "--write-in"]).arg(mount_point);
         command.args((self.durability == Durability::Buffered).then_some("--buffered"));
         command.args((!self.is_created).then_some("--create"));
-        command.stdout(Stdio::piped()).spawn().context("cannot start the child process")
+        Ok(command)
     }
 
     fn apply(&mut self, event: Event, counts: &mut Counts) -> Result<()> {
@@ -114,11 +114,11 @@ impl Subject {
 /// Cuts the power `delay` after the given number of events, kills the child and returns them all.
 fn cut_after(
     disk: &Disk,
-    mut child: Child,
+    mut command: Command,
     event_count: usize,
     delay: Duration,
 ) -> Result<Vec<Event>> {
-    let stdout = BufReader::new(child.stdout.take().context("stdout is piped")?);
+    let (mut child, stdout) = Process::piped(&mut command)?;
     let (trigger, triggered) = mpsc::channel();
     thread::scope(|scope| {
         let reader = scope.spawn(move || read_events(stdout, event_count, &trigger));
@@ -127,8 +127,7 @@ fn cut_after(
         }
         let early_exit = child.try_wait();
         let cut = disk.cut_power();
-        child.kill()?;
-        let status = child.wait()?;
+        let status = child.kill()?;
         let events = reader.join().expect("no panic")?;
         cut?;
         let signals = [Signal::KILL, Signal::BUS].map(|signal| Some(signal.as_raw()));

@@ -1,12 +1,12 @@
 //! Compares the directory that a replay left with the one that Kafka left.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use alluvium_record_format::{Batch, Decompressor, Entries, Entry, Offset, Position, Timestamp};
 use alluvium_recovery::QuarantineName;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
+use fs_err as fs;
 use xtask_rig::tally::Tally;
 
 /// The decompression limit in bytes.
@@ -63,18 +63,17 @@ pub(super) fn compare(
 /// Replaces the contents of `dir` with a copy of `with`.
 pub(super) fn replace(dir: &Path, with: &Path) -> Result<()> {
     for name in names(dir)? {
-        fs::remove_file(dir.join(&name)).with_context(|| format!("cannot remove {name}"))?;
+        fs::remove_file(dir.join(&name))?;
     }
     for name in names(with)? {
-        fs::copy(with.join(&name), dir.join(&name))
-            .with_context(|| format!("cannot copy {name}"))?;
+        fs::copy(with.join(&name), dir.join(&name))?;
     }
     Ok(())
 }
 
 fn names(dir: &Path) -> Result<BTreeSet<String>> {
     let mut names = BTreeSet::new();
-    for entry in fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))? {
+    for entry in fs::read_dir(dir)? {
         names.insert(entry?.file_name().to_string_lossy().into_owned());
     }
     Ok(names)
@@ -89,7 +88,7 @@ fn is_forgotten(ours: &Path, theirs: &Path) -> bool {
 }
 
 fn same_file(ours: &Path, theirs: &Path) -> Result<()> {
-    let (our_bytes, their_bytes) = (read(ours)?, read(theirs)?);
+    let (our_bytes, their_bytes) = (fs::read(ours)?, fs::read(theirs)?);
     let extension = ours.extension().unwrap_or_default();
     if extension == "snapshot" {
         ensure!(our_bytes.len() == their_bytes.len(), "snapshots of different sizes");
@@ -117,10 +116,6 @@ fn same_file(ours: &Path, theirs: &Path) -> Result<()> {
         bail!("differs at byte {at}; {} bytes, Kafka's {}", our_bytes.len(), their_bytes.len());
     }
     Ok(())
-}
-
-fn read(path: &Path) -> Result<Vec<u8>> {
-    fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Returns the entries of a producer snapshot as a set, because their order is unspecified.
@@ -157,7 +152,7 @@ fn records(dir: &Path) -> Result<Vec<(i64, String)>> {
     let mut records = Vec::new();
     let is_log = |name: &String| Path::new(name).extension().is_some_and(|it| it == "log");
     for name in names(dir)?.into_iter().filter(is_log) {
-        let bytes = read(&dir.join(name))?;
+        let bytes = fs::read(dir.join(name))?;
         for entry in Entries::new(&bytes, Position::new(0)) {
             let Entry::Batch(batch) = entry? else { bail!("unexpected legacy message") };
             batch.verify_crc()?;

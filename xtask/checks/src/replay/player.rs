@@ -1,6 +1,5 @@
 //! Replays a trace on our log.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,6 +13,7 @@ use alluvium_segment::DirLock;
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use fs_err as fs;
 use serde_json::{Value, json};
 use xtask_rig::tally::Tally;
 
@@ -40,7 +40,7 @@ pub(super) struct Player {
 
 impl Player {
     pub(super) fn open(head: &Head, trace: &Path, dir: &Path) -> Result<Self> {
-        fs::create_dir(dir).context("cannot create the partition's directory")?;
+        fs::create_dir(dir)?;
         let settings = head.config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let config = trace_config(settings)?;
         let expiration_ms = i64::try_from(head.producer_id_expiration_ms)?;

@@ -1,7 +1,6 @@
 //! Compares a cleaned directory with the one that Kafka's cleaner left.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use alluvium_record_format::{
@@ -10,6 +9,7 @@ use alluvium_record_format::{
 use alluvium_segment::{FileKind, SegmentFileName};
 use alluvium_sparse_index::OffsetIndex;
 use anyhow::{Context, Result, bail, ensure};
+use fs_err as fs;
 use xtask_rig::tally::{Tally, same_bytes};
 
 /// Compares all files except the active segment's indexes. Returns whether all segments are
@@ -27,7 +27,7 @@ pub(super) fn directories(
         .check(&format!("{at} file names"), same_bytes(our_list.as_bytes(), their_list.as_bytes()));
     let mut same_logs = true;
     for name in our_names.iter().filter(|name| their_names.contains(name)) {
-        let (our, their) = (read(&ours.join(name))?, read(&theirs.join(name))?);
+        let (our, their) = (fs::read(ours.join(name))?, fs::read(theirs.join(name))?);
         let at = format!("{at} {name}");
         if our == their {
             tally.check(&at, Ok(()));
@@ -37,7 +37,7 @@ pub(super) fn directories(
             tally.check(&at, same_bytes(&our, &their));
             continue;
         };
-        let log = |dir: &Path| read(&dir.join(log_of(parsed)));
+        let log = |dir: &Path| fs::read(dir.join(log_of(parsed)));
         let (our_log, their_log) = (log(ours)?, log(theirs)?);
         let result = match parsed.kind {
             FileKind::Log => {
@@ -55,7 +55,7 @@ pub(super) fn directories(
 
 fn names(dir: &Path, active: Offset) -> Result<Vec<String>> {
     let mut names = BTreeSet::new();
-    for entry in fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))? {
+    for entry in fs::read_dir(dir)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let is_active_index = SegmentFileName::parse(&name).is_some_and(|name| {
             name.offset == active
@@ -70,10 +70,6 @@ fn names(dir: &Path, active: Offset) -> Result<Vec<String>> {
 
 fn log_of(name: SegmentFileName) -> String {
     SegmentFileName { kind: FileKind::Log, ..name }.to_string()
-}
-
-fn read(path: &Path) -> Result<Vec<u8>> {
-    fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Compares logs batch by batch. Compressed batches may differ in their compressed bytes.

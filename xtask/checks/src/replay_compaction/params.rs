@@ -1,11 +1,11 @@
 //! The parameters and statistics of Kafka's cleaner.
 
 use std::collections::HashMap;
-use std::fs;
 use std::path::Path;
 use std::str::FromStr;
 
 use anyhow::{Context, Result};
+use fs_err as fs;
 use serde::Deserialize;
 
 /// One `params.json`.
@@ -35,8 +35,7 @@ pub(super) struct Pass {
 
 impl Params {
     pub(super) fn read(path: &Path) -> Result<Self> {
-        let text =
-            fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+        let text = fs::read_to_string(path)?;
         serde_json::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))
     }
 

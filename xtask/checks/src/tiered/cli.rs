@@ -1,6 +1,5 @@
 //! Runs our executables in a controlled environment, and collects the output of `alluvium`.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -8,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 use xtask_rig::cluster::{Kind, Node};
+use xtask_rig::procfs;
 use xtask_rig::wait::within;
 
 /// Runs one `alluvium` command at a time in a directory.
@@ -70,7 +70,5 @@ impl Cli {
 
 /// Returns the peak resident memory of a process, or `None` once it has exited.
 pub(super) fn peak_mib(process: &Node) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.pid().ok()?)).ok()?;
-    let kib = status.split_once("VmHWM:")?.1.split_whitespace().next()?;
-    kib.parse().ok().map(|kib: u64| kib.div_ceil(1024))
+    Some(procfs::peak_kib(process.pid().ok()?).ok()?.div_ceil(1024).into())
 }

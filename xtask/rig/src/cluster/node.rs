@@ -1,16 +1,16 @@
 //! One controller or broker: its ports, directories and process.
 
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus};
-use std::time::Duration;
+use std::process::{Command, ExitStatus};
 
-use anyhow::{Context, Result, bail, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use anyhow::{Context, Result, ensure};
+use fs_err as fs;
+use rustix::process::Signal;
 use xtask::workspace;
 
+use crate::broker::is_ready;
 use crate::port::Port;
-use crate::wait::{eventually, within};
+use crate::process::Process;
 
 /// The program and role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +43,10 @@ pub struct Node {
     pub metrics_port: Port,
     /// The file that collects the output of all runs.
     pub log: PathBuf,
-    /// The position in `log` at which the latest run starts.
-    log_start: usize,
-    child: Option<Child>,
+    /// The latest run.
+    process: Option<Process>,
+    /// Whether the run was started, and its exit has not been awaited.
+    is_running: bool,
     is_paused: bool,
 }
 
@@ -65,8 +66,8 @@ impl Node {
             internal_port,
             metrics_port: Port::reserve()?,
             log: dir.join(format!("node-{id}.log")),
-            log_start: 0,
-            child: None,
+            process: None,
+            is_running: false,
             is_paused: false,
         })
     }
@@ -98,52 +99,40 @@ log.dirs={}
             dirs.join(",")
         );
         let path = self.log.with_extension("properties");
-        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+        fs::write(&path, text)?;
         Ok(path)
     }
 
     /// Runs `program`. The kernel kills it when the calling thread exits, for whatever reason.
     pub fn spawn(&mut self, program: &Command) -> Result<()> {
-        ensure!(self.child.is_none(), "node {} is already running", self.id);
-        let log = File::options().create(true).append(true).open(&self.log)?;
-        self.log_start = log.metadata()?.len().try_into()?;
+        ensure!(!self.is_running, "node {} is already running", self.id);
         let mut command = workspace::command("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(program.get_program()).args(program.get_args());
-        command.envs(self.env.iter().cloned()).stderr(log.try_clone()?).stdout(log);
-        self.child = Some(command.spawn().context("cannot run setpriv; install util-linux")?);
+        self.process = Some(Process::logged(command.envs(self.env.iter().cloned()), &self.log)?);
+        (self.is_running, self.is_paused) = (true, false);
         Ok(())
     }
 
     /// Waits until the node reports that it serves requests. Fails if it exits.
     pub fn wait_ready(&mut self) -> Result<()> {
-        let what = format!("the startup in {}", self.log.display());
-        within(Duration::from_mins(5), &what, || {
-            let alive = self.check_alive();
-            ensure!(alive.is_err() || self.is_ready(), "not ready");
-            Ok(alive)
-        })?
+        let is_java = self.kind != Kind::Alluvium;
+        let ready = self.process()?.wait_for_output(|output| is_ready(output, is_java));
+        self.check_alive().and(ready)
     }
 
     /// Returns whether the latest run has reported that it serves requests.
     pub fn is_ready(&self) -> bool {
-        if self.kind == Kind::Alluvium {
-            self.output().split([' ', '\n', ':', ',']).any(|word| word == "ready")
-        } else {
-            self.output().contains("Kafka Server started")
-        }
+        is_ready(&self.output(), self.kind != Kind::Alluvium)
     }
 
     /// Fails if the process has exited on its own.
     pub fn check_alive(&mut self) -> Result<()> {
-        let Some(status) = self.exit_status()? else { return Ok(()) };
-        let output = self.output();
-        let last = output.lines().last().unwrap_or_default();
-        bail!("node {} exited ({status}): {last}; see {}", self.id, self.log.display())
+        self.process()?.check_alive().inspect_err(|_| self.is_running = false)
     }
 
     /// Performs a controlled shutdown.
     pub fn stop(&mut self) -> Result<()> {
-        self.signal(Signal::TERM)?;
+        self.process()?.signal(Signal::TERM)?;
         let status = self.wait_exit()?;
         // A JVM reports the signal in its exit code.
         let is_clean = status.success() || self.kind != Kind::Alluvium;
@@ -153,46 +142,41 @@ log.dirs={}
 
     /// Waits until the process exits.
     pub fn wait_exit(&mut self) -> Result<ExitStatus> {
-        let what = format!("the shutdown in {}", self.log.display());
-        eventually(&what, || self.exit_status()?.context("still running"))
+        self.process()?.wait_exit().inspect(|_| self.is_running = false)
     }
 
     /// Sends SIGKILL, if the node is running, and waits for the exit.
     pub fn kill(&mut self) -> Result<()> {
-        self.is_paused = false;
-        if let Some(mut child) = self.child.take() {
-            child.kill()?;
-            child.wait()?;
-        }
-        Ok(())
+        self.is_running = false;
+        self.process.iter_mut().try_for_each(|process| process.kill().map(drop))
     }
 
     /// Sends SIGSTOP.
     pub fn pause(&mut self) -> Result<()> {
         self.is_paused = true;
-        self.signal(Signal::STOP)
+        self.process()?.signal(Signal::STOP)
     }
 
     /// Sends SIGCONT.
     pub fn resume(&mut self) -> Result<()> {
         self.is_paused = false;
-        self.signal(Signal::CONT)
+        self.process()?.signal(Signal::CONT)
     }
 
     /// Returns whether the node was started and has not been stopped, killed or paused.
     pub const fn is_up(&self) -> bool {
-        self.child.is_some() && !self.is_paused
+        self.is_running && !self.is_paused
     }
 
     /// Returns the process ID.
     pub fn pid(&self) -> Result<u32> {
-        self.child.as_ref().map(Child::id).with_context(|| format!("node {} is down", self.id))
+        let process = self.process.as_ref().filter(|_| self.is_running);
+        process.map(|it| it.id()).with_context(|| format!("node {} is down", self.id))
     }
 
     /// Returns the output of the latest run.
     pub fn output(&self) -> String {
-        let bytes = fs::read(&self.log).unwrap_or_default();
-        String::from_utf8_lossy(bytes.get(self.log_start..).unwrap_or_default()).into_owned()
+        self.process.as_ref().map(Process::output).unwrap_or_default()
     }
 
     /// Returns the directory of a partition, if the node has a replica on disk.
@@ -201,20 +185,8 @@ log.dirs={}
         self.log_dirs.iter().map(|dir| dir.join(&name)).find(|dir| dir.is_dir())
     }
 
-    fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
-        let child = self.child.as_mut().with_context(|| format!("node {} is down", self.id))?;
-        Ok(child.try_wait()?.inspect(|_| self.child = None))
-    }
-
-    fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = Pid::from_raw(self.pid()?.try_into()?).context("process ID is 0")?;
-        kill_process(pid, signal).with_context(|| format!("cannot signal node {}", self.id))
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ended = self.kill();
+    fn process(&mut self) -> Result<&mut Process> {
+        let process = self.process.as_mut().filter(|_| self.is_running);
+        process.with_context(|| format!("node {} is down", self.id))
     }
 }

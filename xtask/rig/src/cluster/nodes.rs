@@ -10,7 +10,7 @@ use xtask::workspace;
 
 use super::driver::Driver;
 use super::node::{Kind, Node};
-use crate::example_broker::ExampleBroker;
+use crate::broker::Broker;
 use crate::kafka::{JVM_OPTIONS, Kafka};
 
 /// The node ID of the first controller. Further controllers follow it.
@@ -48,7 +48,7 @@ pub struct Programs {
 impl Programs {
     /// Fetches Kafka's jars and compiles the driver. Builds the broker unless one is given.
     pub fn ready(broker: Option<&Path>) -> Result<Self> {
-        let broker = broker.map_or_else(ExampleBroker::build, |it| Ok(path::absolute(it)?))?;
+        let broker = broker.map_or_else(Broker::build, |it| Ok(path::absolute(it)?))?;
         ensure!(broker.is_file(), "the broker executable {} does not exist", broker.display());
         Ok(Self { kafka: Kafka::ready()?, broker, jvm_options: &JVM_OPTIONS })
     }

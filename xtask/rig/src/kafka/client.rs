@@ -1,13 +1,11 @@
 //! Runs Kafka's Java clients in one JVM that outlives broker restarts.
 
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Stdio};
-
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 
 use super::Kafka;
+use crate::process::Responder;
 
 /// A record as a consumer sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,11 +35,7 @@ impl Seen {
 
 /// A JVM with clients of one broker: `xtask/java/src/harness/Client.java`.
 #[derive(Debug)]
-pub struct Client {
-    child: Child,
-    commands: Option<ChildStdin>,
-    answers: BufReader<ChildStdout>,
-}
+pub struct Client(Responder);
 
 impl Client {
     /// Starts the JVM.
@@ -58,23 +52,16 @@ impl Client {
             "-Dorg.slf4j.simpleLogger.defaultLogLevel=off",
         ];
         let mut java = kafka.java_with(&options, main);
-        java.arg(bootstrap).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = java.spawn().context("cannot start the clients")?;
-        let commands = child.stdin.take();
-        let answers = BufReader::new(child.stdout.take().context("stdout is piped")?);
-        Ok(Self { child, commands, answers })
+        Responder::start(java.arg(bootstrap)).map(Self)
     }
 
     /// Runs a command documented in `Client.java` and returns the response lines.
     pub fn run(&mut self, words: &[&str]) -> Result<Vec<String>> {
         let what = || words.iter().take(3).copied().collect::<Vec<_>>().join(" ");
-        let line = format!("{}\n", words.join("\t"));
-        let commands = self.commands.as_mut().context("stdin is piped")?;
-        commands.write_all(line.as_bytes()).context("lost the pipe to the client JVM")?;
-        let first = self.answer()?;
+        let first = self.0.ask(&words.join("\t")).with_context(what)?;
         let Some(count) = first.strip_prefix("ok ") else { bail!("`{}`: {first}", what()) };
         let count: usize = count.parse().context("invalid line count in the response")?;
-        (0..count).map(|_| self.answer()).collect()
+        (0..count).map(|_| self.0.line()).collect()
     }
 
     /// Sends the records together and returns the offset and timestamp of each.
@@ -104,21 +91,6 @@ impl Client {
         let (begin, end) = pair(head)?;
         let records = lines.iter().map(|line| parse(line)).collect::<Result<Vec<Seen>>>()?;
         Ok((begin, end, records))
-    }
-
-    fn answer(&mut self) -> Result<String> {
-        let mut line = String::new();
-        let bytes = self.answers.read_line(&mut line).context("lost the pipe to the client JVM")?;
-        ensure!(bytes > 0, "the client JVM exited");
-        Ok(line.trim_end_matches('\n').to_owned())
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        // The JVM exits when its stdin is closed.
-        drop(self.commands.take());
-        let _status = self.child.wait();
     }
 }
 

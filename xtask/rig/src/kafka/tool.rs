@@ -1,14 +1,13 @@
 //! Runs Kafka's dump tool repeatedly in one JVM.
 
-use std::fs;
-use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
 use anyhow::{Context, Result};
+use fs_err as fs;
 use xtask::workspace;
 
 use super::Kafka;
+use crate::process::Responder;
 
 /// The output of one run.
 #[derive(Debug)]
@@ -21,9 +20,7 @@ pub struct Printed {
 /// A JVM that runs the dump tool whenever asked, with `dir` as its working directory.
 #[derive(Debug)]
 pub struct DumpTool {
-    child: Child,
-    runs: Option<ChildStdin>,
-    codes: BufReader<ChildStdout>,
+    jvm: Responder,
     out: PathBuf,
     err: PathBuf,
 }
@@ -31,14 +28,10 @@ pub struct DumpTool {
 impl DumpTool {
     /// Starts the JVM.
     pub fn start(kafka: &Kafka, dir: &Path) -> Result<Self> {
-        let mut java = kafka.java("harness.Dump");
-        java.current_dir(dir).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = java.spawn().context("cannot start the dump tool")?;
-        let runs = child.stdin.take();
-        let codes = BufReader::new(child.stdout.take().context("stdout is piped")?);
+        let jvm = Responder::start(kafka.java("harness.Dump").current_dir(dir))?;
         let scratch = workspace::scratch();
         let (out, err) = (scratch.join("dump.out"), scratch.join("dump.err"));
-        Ok(Self { child, runs, codes, out, err })
+        Ok(Self { jvm, out, err })
     }
 
     /// Runs the tool with these flags over these files.
@@ -50,22 +43,8 @@ impl DumpTool {
     pub fn run_args(&mut self, args: &[&str]) -> Result<Printed> {
         let (out, err) = (self.out.to_string_lossy(), self.err.to_string_lossy());
         let words = [&[&*out, &*err], args].concat();
-        let line = format!("{}\n", words.join("\t"));
-        let runs = self.runs.as_mut().context("stdin is piped")?;
-        runs.write_all(line.as_bytes()).context("lost the pipe to the dump tool")?;
-        let mut code = String::new();
-        self.codes.read_line(&mut code).context("lost the pipe to the dump tool")?;
-        let code = code.trim().parse().context("the dump tool exited")?;
-        let stdout = fs::read(&self.out).context("cannot read what the dump tool printed")?;
-        let stderr = fs::read(&self.err).context("cannot read what the dump tool printed")?;
+        let code = self.jvm.ask(&words.join("\t")).context("the dump tool failed")?.parse()?;
+        let (stdout, stderr) = (fs::read(&self.out)?, fs::read(&self.err)?);
         Ok(Printed { code, stdout, stderr: String::from_utf8_lossy(&stderr).into_owned() })
-    }
-}
-
-impl Drop for DumpTool {
-    fn drop(&mut self) {
-        // The JVM exits when its stdin is closed.
-        drop(self.runs.take());
-        let _status = self.child.wait();
     }
 }

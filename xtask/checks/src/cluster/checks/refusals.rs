@@ -4,8 +4,8 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
+use xtask_rig::broker::Broker;
 use xtask_rig::cluster::{CONTROLLER, Cluster, Kind, TEST_PROPERTIES};
-use xtask_rig::example_broker::ExampleBroker;
 use xtask_rig::wait::eventually;
 
 use super::{Check, Probe};
@@ -35,7 +35,7 @@ fn sasl(cluster: &mut Cluster) -> Result<()> {
 
 fn standalone_disk(cluster: &mut Cluster) -> Result<()> {
     let (data, log) = (cluster.dir.join("data-5"), cluster.dir.join("node-5.log"));
-    ExampleBroker::start(&cluster.programs.broker, &data, &log)?.stop()?;
+    Broker::start(&cluster.programs.broker, &data, &log, &[])?.stop()?;
     refuses_disk(cluster, 5)
 }
 

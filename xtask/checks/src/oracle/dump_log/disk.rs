@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use xtask::workspace;
-use xtask_rig::kafka::{Broker, Client, Kafka, Seen};
+use xtask_rig::kafka::{Client, Kafka, Seen};
 
 use crate::oracle::layouts::TIERED;
 use crate::oracle::scenarios::DAY_ONE;
@@ -22,7 +22,7 @@ log.index.interval.bytes=500
 /// Creates `work/data` and returns the broker's view of the groups.
 pub(super) fn make(kafka: &Kafka, work: &Path) -> Result<Vec<u8>> {
     let properties = format!("{PROPERTIES}{TIERED}rsm.config.dir={}/remote", work.display());
-    let broker = Broker::start(kafka, &work.join("data"), &work.join("broker.log"), &properties)?;
+    let broker = kafka.start_broker(&work.join("data"), &work.join("broker.log"), &properties)?;
     let mut client = Client::start(kafka, &broker.bootstrap())?;
     let records = |batch: i64| [0, 1, 2, 3, 4].map(|at| Seen::sample(5 * batch + at, DAY_ONE));
     let tiered =

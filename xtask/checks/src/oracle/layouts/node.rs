@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use xtask::workspace;
-use xtask_rig::kafka::{Broker, Kafka};
+use xtask_rig::broker::Broker;
+use xtask_rig::kafka::Kafka;
 
 use crate::conformance::Alluvium;
 
@@ -86,7 +87,7 @@ impl<'a> Node<'a> {
     /// Starts Kafka, which writes `<phase>.log` and reads `<phase>.properties`.
     pub(super) fn start(&self, kafka: &Kafka, phase: &str) -> Result<Broker> {
         let log = self.root.join(phase).with_extension("log");
-        Broker::start(kafka, &self.root.join("d1"), &log, &self.properties())
+        kafka.start_broker(&self.root.join("d1"), &log, &self.properties())
     }
 
     /// Returns the directory of the topic's only partition.

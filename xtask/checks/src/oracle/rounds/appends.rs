@@ -1,12 +1,12 @@
 //! Our operations on the shared topics.
 
-use std::fs;
 use std::path::Path;
 
 use alluvium_log_manager::{LeaderRequest, Log, LogManager, NewLog};
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, Uuid};
 use alluvium_recovery::TopicPartition;
 use anyhow::{Context, Result, ensure};
+use fs_err as fs;
 
 use super::topics::Topic;
 use crate::oracle::plan::{Content, Planned};
@@ -51,11 +51,11 @@ pub(super) fn tear(data: &Path, topic: &Topic) -> Result<()> {
     let mut logs = xtask::workspace::entries(&dir)?;
     logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     let last = logs.pop().context("the partition has no segment")?;
-    let mut bytes = fs::read(&last).with_context(|| format!("cannot read {}", last.display()))?;
+    let mut bytes = fs::read(&last)?;
     let mut batch = Planned::new(topic.model.end(), super::topics::records(0, 4, 0)).build()?;
     batch.truncate(batch.len() - 9);
     bytes.extend(batch);
-    fs::write(&last, bytes).with_context(|| format!("cannot write {}", last.display()))
+    Ok(fs::write(&last, bytes)?)
 }
 
 /// Deletes the records below `offset`.

@@ -2,12 +2,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
 
 use alluvium_record_format::TxnOutcome;
 use anyhow::{Context, Result, ensure};
 use xtask_rig::kafka::{Client, Kafka, Seen};
+use xtask_rig::wait::{TIMEOUT, until};
 
 use super::topics::{LIVE, LOG_START, Topic, records};
 use crate::oracle::ours::View;
@@ -100,12 +99,9 @@ impl Clients {
         topic.model.delete_before(offset);
         let (file, line) =
             (data.join("log-start-offset-checkpoint"), format!("{LOG_START} 0 {offset}"));
-        let start = Instant::now();
-        while !fs::read_to_string(&file).unwrap_or_default().lines().any(|it| it == line) {
-            ensure!(start.elapsed() < Duration::from_secs(20), "no log start in the checkpoint");
-            thread::sleep(Duration::from_millis(50));
-        }
-        Ok(())
+        until(TIMEOUT, "the log start in the checkpoint", || {
+            Ok(fs::read_to_string(&file).unwrap_or_default().lines().any(|it| it == line))
+        })
     }
 
     fn send(
