@@ -16,11 +16,13 @@ const MAX_COLUMNS: usize = 100;
 const VAGUE_NAMES: [&str; 5] = ["mod.rs", "util.rs", "utils.rs", "common.rs", "helpers.rs"];
 
 /// The non-test files that may contain unsafe code. ARCHITECTURE.md gives the reasons.
-const UNSAFE_FILES: [&str; 4] = [
+const UNSAFE_FILES: [&str; 5] = [
     "platform/src/sys.rs",
     "platform/src/sys/tls.rs",
     "segment/src/dir_lock.rs",
     "sparse-index/src/map.rs",
+    // Only tests use this allocator.
+    "xtask/testkit/src/heap.rs",
 ];
 
 /// Machine-specific path prefixes, split so that this file passes its own check.

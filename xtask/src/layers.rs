@@ -24,6 +24,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("replication", &["log-manager"]),
     ("tiered", &["log-manager"]),
     ("store", &["cleaner", "tiered"]),
+    ("testkit", &[]),
     ("xtask", &[]),
     ("xtask-rig", &["xtask"]),
 ];
@@ -69,7 +70,10 @@ fn check_dependencies(package: &Package, findings: &mut Vec<String>) -> Result<(
     if LAYERS.iter().all(|(of, _)| *of != short(name)) {
         findings.push(format!("{name}: has no layer; give it one in xtask/src/layers.rs"));
     }
-    let ours = list(package, "dependencies").iter().filter(|it| !it["path"].is_null());
+    let is_test_helper = |it: &Value| it["name"] == "testkit" && it["kind"] == "dev";
+    let ours = list(package, "dependencies")
+        .iter()
+        .filter(|it| !it["path"].is_null() && !is_test_helper(it));
     for dependency in ours.filter_map(|it| it["name"].as_str()) {
         if !is_above(&short(name), &short(dependency)) {
             findings.push(format!("{name}: must not depend on {dependency}"));

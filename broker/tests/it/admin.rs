@@ -24,21 +24,13 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::client::{Client, TestBroker, batch, name};
 
-fn started() -> (tempfile::TempDir, TestBroker, Client) {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
-    client.create("t", 1);
-    (disk, broker, client)
-}
-
 fn text(text: &'static str) -> StrBytes {
     StrBytes::from_static_str(text)
 }
 
 #[test]
 fn invalid_topics_get_kafkas_error_codes() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let topic = |topic_name: &'static str, partitions, replicas| {
         CreatableTopic::default()
             .with_name(name(topic_name))
@@ -72,7 +64,7 @@ fn invalid_topics_get_kafkas_error_codes() {
 
 #[test]
 fn duplicate_topic_in_a_request_is_not_created() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let topic = CreatableTopic::default().with_name(name("twice")).with_num_partitions(1);
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic.clone().with_replication_factor(1), topic]);
@@ -82,7 +74,7 @@ fn duplicate_topic_in_a_request_is_not_created() {
 
 #[test]
 fn deleted_topic_can_be_recreated() {
-    let (disk, _broker, mut client) = started();
+    let (disk, _broker, mut client) = TestBroker::with_topic(1);
     client.append("t", &["a"]);
     let id = client.metadata("t").topic_id;
     let by_name = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
@@ -103,7 +95,7 @@ fn deleted_topic_can_be_recreated() {
 
 #[test]
 fn partition_count_can_only_increase() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     for (version, count, code) in [(0, 3, 0), (1, 3, 37), (2, 2, 37), (3, 5, 0), (3, 100_000, 37)] {
         let topic = CreatePartitionsTopic::default()
             .with_name(name("t"))
@@ -117,7 +109,7 @@ fn partition_count_can_only_increase() {
 
 #[test]
 fn deleted_records_are_out_of_range() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     client.append("t", &["a", "b", "c", "d"]);
     for (version, offset, code, low) in [(0, 2, 0, 2), (1, 9, 1, -1), (2, -1, 0, 4)] {
         let partition =
@@ -135,7 +127,7 @@ fn deleted_records_are_out_of_range() {
 
 #[test]
 fn an_epoch_ends_at_the_log_end() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     client.append("t", &["a", "b"]);
     for version in 2..=4 {
         let partition = OffsetForLeaderPartition::default()
@@ -167,7 +159,7 @@ fn described(client: &mut Client, key: &str) -> (String, i8) {
 
 #[test]
 fn valid_config_changes_apply_immediately_and_invalid_ones_fail() {
-    let (disk, broker, mut client) = started();
+    let (disk, broker, mut client) = TestBroker::with_topic(1);
     assert_eq!(described(&mut client, "max.message.bytes"), ("1048588".into(), 5));
     let alter = |client: &mut Client, version, key, operation, value: Option<&'static str>| {
         let config = AlterableConfig::default()
@@ -198,7 +190,7 @@ fn valid_config_changes_apply_immediately_and_invalid_ones_fail() {
 
 #[test]
 fn every_version_describes_topic_and_broker_configs() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     for version in 1..=4 {
         for (kind, resource_name, code) in
             [(2, "t", 0), (2, "nowhere", 3), (4, "1", 0), (4, "9", 42), (8, "1", 42)]
@@ -218,7 +210,7 @@ fn every_version_describes_topic_and_broker_configs() {
 
 #[test]
 fn describe_log_dirs_reports_partition_sizes() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     client.append("t", &["a"]);
     for version in 1..=4 {
         let response = client.call(version, &DescribeLogDirsRequest::default().with_topics(None));
@@ -251,7 +243,7 @@ fn metadata_log_name_is_reserved() {
 
 #[test]
 fn colliding_topic_names_are_rejected() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     client.create("a.b_c", 1);
     for (topic, code) in [("a_b.c", 17), ("a_b_c", 17), ("a-b_c", 0), ("a.b_cd", 0)] {
         let new = CreatableTopic::default().with_name(name(topic)).with_num_partitions(1);

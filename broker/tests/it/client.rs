@@ -41,6 +41,15 @@ pub(crate) struct TestBroker {
 }
 
 impl TestBroker {
+    /// Starts a broker on a new disk, with the topic `t`.
+    pub(crate) fn with_topic(partitions: i32) -> (tempfile::TempDir, Self, Client) {
+        let disk = tempfile::tempdir().unwrap();
+        let broker = Self::start(disk.path());
+        let mut client = broker.client();
+        client.create("t", partitions);
+        (disk, broker, client)
+    }
+
     pub(crate) fn start(data: &Path) -> Self {
         Self::start_with(data, |_settings| {})
     }

@@ -23,10 +23,11 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsRequest, InitProducerIdRequest, MetadataRequest,
 };
 use tempfile::tempdir;
+use testkit::eventually;
 use tokio::runtime::Runtime;
 
 use crate::client::{Client, TestBroker};
-use crate::controller::{CLUSTER_ID, Quorum, eventually, feature};
+use crate::controller::{CLUSTER_ID, Quorum, feature};
 use crate::groups::{commit, commit_request, committed};
 
 pub(crate) fn settings(quorum: &Quorum, node_id: i32, dirs: &Path, extra: &[&str]) -> Settings {

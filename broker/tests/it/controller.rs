@@ -308,13 +308,3 @@ const fn id(id: uuid::Uuid) -> Uuid {
 pub(crate) fn feature(name: &str, level: i16) -> Message {
     Message::new(&schemas::FEATURE_LEVEL_RECORD).with("Name", name).with("FeatureLevel", level)
 }
-
-/// Waits until `condition` holds.
-#[track_caller]
-pub(crate) fn eventually(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_mins(1);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out");
-        thread::sleep(Duration::from_millis(10));
-    }
-}

@@ -8,21 +8,13 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 
 use crate::client::{Client, TestBroker, batch, fetch};
 
-fn started() -> (tempfile::TempDir, TestBroker, Client) {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
-    client.create("t", 2);
-    (disk, broker, client)
-}
-
 fn records_of(response: &FetchResponse, partition: usize) -> usize {
     response.responses[0].partitions[partition].records.as_ref().map_or(0, Bytes::len)
 }
 
 #[test]
 fn every_version_reads_what_was_written() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     client.append("t", &["a"]);
     let sent = batch(&["a"]);
     let id = client.metadata("t").topic_id;
@@ -44,7 +36,7 @@ fn every_version_reads_what_was_written() {
 
 #[test]
 fn only_the_first_batch_may_exceed_the_fetch_limits() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     client.append("t", &["a", "b", "c"]);
     let whole = batch(&["a", "b", "c"]).len();
     let mut request = fetch("t", 0);
@@ -59,7 +51,7 @@ fn only_the_first_batch_may_exceed_the_fetch_limits() {
 
 #[test]
 fn partition_max_bytes_limits_the_response() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     for _ in 0..10 {
         client.append("t", &["a"]);
     }
@@ -71,7 +63,7 @@ fn partition_max_bytes_limits_the_response() {
 
 #[test]
 fn a_fetch_of_many_partitions_reads_all_of_them_up_to_its_limit() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     client.append("t", &["a"]);
     let one = batch(&["a"]).len();
     let mut request = fetch("t", 0);
@@ -87,7 +79,7 @@ fn a_fetch_of_many_partitions_reads_all_of_them_up_to_its_limit() {
 
 #[test]
 fn fetch_at_the_log_end_waits_for_an_append() {
-    let (_disk, broker, mut client) = started();
+    let (_disk, broker, mut client) = TestBroker::with_topic(2);
     let mut waiting = broker.client();
     let request = fetch("t", 0).with_max_wait_ms(15_000);
     waiting.send(12, &request);
@@ -100,7 +92,7 @@ fn fetch_at_the_log_end_waits_for_an_append() {
 
 #[test]
 fn fetch_below_min_bytes_returns_after_max_wait() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     client.append("t", &["a"]);
     let mut request = fetch("t", 0);
     request.min_bytes = 1 << 20;
@@ -113,7 +105,7 @@ fn fetch_below_min_bytes_returns_after_max_wait() {
 
 #[test]
 fn partition_errors_return_immediately_and_are_isolated() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     client.append("t", &["a"]);
     let mut request = fetch("t", 0);
     request.max_wait_ms = 60_000;
@@ -138,7 +130,7 @@ fn partition_errors_return_immediately_and_are_isolated() {
 
 #[test]
 fn another_leader_epoch_is_fenced() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     let mut request = fetch("t", 0);
     request.topics[0].partitions[0].current_leader_epoch = 3;
     assert_eq!(client.call(12, &request).responses[0].partitions[0].error_code, 75);
@@ -146,7 +138,7 @@ fn another_leader_epoch_is_fenced() {
 
 #[test]
 fn unknown_session_is_rejected_and_a_new_one_declined() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     let mut request = fetch("t", 0);
     request.session_epoch = 0;
     assert_eq!(client.call(12, &request).session_id, 0);
@@ -157,7 +149,7 @@ fn unknown_session_is_rejected_and_a_new_one_declined() {
 
 #[test]
 fn read_committed_returns_an_empty_aborted_transaction_list() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     client.append("t", &["a"]);
     let mut request = fetch("t", 0);
     request.isolation_level = 1;
@@ -169,7 +161,7 @@ fn read_committed_returns_an_empty_aborted_transaction_list() {
 
 #[test]
 fn disconnect_cancels_a_long_poll() {
-    let (_disk, broker, mut client) = started();
+    let (_disk, broker, mut client) = TestBroker::with_topic(2);
     let mut waiting = broker.client();
     waiting.send(12, &fetch("t", 0).with_max_wait_ms(i32::MAX));
     drop(waiting);
@@ -179,7 +171,7 @@ fn disconnect_cancels_a_long_poll() {
 
 #[test]
 fn fetch_below_min_bytes_in_an_older_segment_does_not_wait() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     assert_eq!(client.set_config("t", "segment.bytes", "1048576"), 0);
     let value = "v".repeat(600_000);
     client.append("t", &[&value]);

@@ -13,9 +13,9 @@ use alluvium_record_format::{
 use kafka_protocol::messages::{
     DeleteGroupsRequest, DeleteTopicsRequest, FindCoordinatorRequest, OffsetFetchRequest,
 };
+use testkit::eventually;
 
 use crate::client::{TIME, name};
-use crate::controller::eventually;
 use crate::disk::{Disk, id};
 use crate::groups::{commit, commit_request, committed, group, join, start};
 

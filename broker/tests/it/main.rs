@@ -1,8 +1,6 @@
 //! Integration tests that drive the broker over loopback with a minimal client.
 
 mod admin;
-#[path = "../../../zerocopy-net/tests/it/calls.rs"]
-mod calls;
 mod client;
 mod cluster;
 mod controller;

@@ -8,17 +8,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::client::{Client, TestBroker, batch, batch_in, batch_of, batch_with, name, produce};
 
-fn started() -> (tempfile::TempDir, TestBroker, Client) {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
-    client.create("t", 1);
-    (disk, broker, client)
-}
-
 #[test]
 fn every_produce_version_assigns_consecutive_offsets() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let id = client.metadata("t").topic_id;
     for (version, offset) in (3..=13).zip((0..).step_by(2)) {
         let mut request = produce("t", 1, batch(&["a", "b"]));
@@ -34,7 +26,7 @@ fn every_produce_version_assigns_consecutive_offsets() {
 
 #[test]
 fn acks_0_gets_no_response_and_an_error_disconnects() {
-    let (_disk, broker, mut client) = started();
+    let (_disk, broker, mut client) = TestBroker::with_topic(1);
     client.send(9, &produce("t", 0, batch(&["unheard"])));
     assert_eq!(client.append("t", &["heard"]), 1);
     client.send(9, &produce("nowhere", 0, batch(&["unheard"])));
@@ -44,7 +36,7 @@ fn acks_0_gets_no_response_and_an_error_disconnects() {
 
 #[test]
 fn corrupt_batches_get_kafkas_error_codes() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let whole = batch(&["a", "b", "c"]);
     let edit = |at: usize, byte: u8| {
         let mut bytes = BytesMut::from(&whole[..]);
@@ -68,7 +60,7 @@ fn corrupt_batches_get_kafkas_error_codes() {
 
 #[test]
 fn wrong_record_count_is_rejected_despite_a_valid_crc() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let mut bytes = BytesMut::from(&batch(&["a", "b", "c"])[..]);
     bytes[57..61].copy_from_slice(&2_i32.to_be_bytes());
     let crc = alluvium_record_format::crc32c(&bytes[21..]);
@@ -78,7 +70,7 @@ fn wrong_record_count_is_rejected_despite_a_valid_crc() {
 
 #[test]
 fn compacted_topic_rejects_and_reports_a_record_without_a_key() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let policy = CreatableTopicConfig::default()
         .with_name(StrBytes::from_static_str("cleanup.policy"))
         .with_value(Some(StrBytes::from_static_str("compact")));
@@ -95,14 +87,14 @@ fn compacted_topic_rejects_and_reports_a_record_without_a_key() {
 
 #[test]
 fn far_future_timestamp_is_rejected() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let far = batch_with(BatchSettings::new(Offset::new(0)), 32_503_680_000_000, &["year 3000"]);
     assert_eq!(client.produce("t", far).error_code, 32);
 }
 
 #[test]
 fn an_oversized_batch_is_rejected_and_the_connection_stays_open() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let large = "x".repeat((1 << 20) + 100);
     assert_eq!(client.produce("t", batch(&[&large])).error_code, 10);
     assert_eq!(client.append("t", &["small"]), 0);
@@ -110,7 +102,7 @@ fn an_oversized_batch_is_rejected_and_the_connection_stays_open() {
 
 #[test]
 fn duplicate_batch_returns_its_original_offset() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let given = client.call(4, &InitProducerIdRequest::default().with_transactional_id(None));
     let id = given.producer_id.0;
     for (what, epoch, sequence, code, offset) in [
@@ -128,7 +120,7 @@ fn duplicate_batch_returns_its_original_offset() {
 
 #[test]
 fn producer_codec_is_preserved_and_zstd_requires_version_7() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let sent = batch_in(codec, &["aaaaaaaaaaaaaaaaaaaaaaaa", "b"]);
         let appended = client.produce("t", sent.clone());
@@ -143,7 +135,7 @@ fn producer_codec_is_preserved_and_zstd_requires_version_7() {
 
 #[test]
 fn unknown_topics_partitions_and_acks_are_refused() {
-    let (_disk, _broker, mut client) = started();
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     assert_eq!(client.produce("nowhere", batch(&["a"])).error_code, 3);
     let mut request = produce("t", 1, batch(&["a"]));
     request.topic_data[0].partition_data[0].index = 7;
@@ -160,7 +152,7 @@ fn unknown_topics_partitions_and_acks_are_refused() {
 /// Sends one request per worker thread, each of which decompresses to 2 GiB.
 #[test]
 fn slow_decompression_does_not_block_other_connections() {
-    let (_disk, broker, mut bystander) = started();
+    let (_disk, broker, mut bystander) = TestBroker::with_topic(1);
     let zeros = batch_in(Codec::Zstd, &["\0".repeat(1 << 20).as_str()]);
     let mut request = produce("t", 1, zeros);
     let partitions = &mut request.topic_data[0].partition_data;
@@ -182,7 +174,7 @@ fn slow_decompression_does_not_block_other_connections() {
 /// Sends more requests than there are append permits.
 #[test]
 fn concurrent_compressed_appends_all_complete() {
-    let (_disk, broker, _client) = started();
+    let (_disk, broker, _client) = TestBroker::with_topic(1);
     let threads: Vec<_> = std::iter::repeat_with(|| broker.client())
         .take(16)
         .map(|mut client| {

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use alluvium_record_format::{BatchSettings, Offset};
 use kafka_protocol::messages::fetch_response::PartitionData;
+use testkit::eventually;
 
 use crate::client::{Client, TIME, batch_with, fetch};
-use crate::controller::eventually;
 use crate::list_offsets::ask;
 
 /// The records that [`fill`] appends, each in its own segment.

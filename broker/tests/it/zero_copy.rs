@@ -15,8 +15,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{FetchResponse, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use tempfile::TempDir;
+use testkit::strace::{self, bytes_by_call};
 
-use crate::calls::bytes_by_call;
 use crate::client::{TestBroker, batch, fetch};
 
 /// Records per batch and bytes per value, for batches of nearly 1 MiB.
@@ -66,15 +66,8 @@ struct Traced {
 
 impl Traced {
     /// Fills a log and starts the broker on it. Returns `None` if `strace` is unavailable.
-    #[expect(clippy::print_stdout, reason = "reports a skipped test")]
     fn start(flags: &[&str]) -> Option<Self> {
-        match Command::new("strace").args(["-o", "/dev/null", "true"]).status() {
-            Ok(status) if status.success() => {}
-            failed => {
-                println!("not traced: strace does not work here: {failed:?}");
-                return None;
-            }
-        }
+        strace::is_available().then_some(())?;
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let data = folder.path().join("data");
         fill(&data);

@@ -176,11 +176,7 @@ fn config(dirs: Vec<PathBuf>, defaults: LogConfigBuilder) -> BrokerConfig {
 
 /// Returns the sorted file names in a log's directory.
 pub(crate) fn files(log: &Log) -> Vec<String> {
-    let entries = fs::read_dir(log.dir().path()).unwrap();
-    let mut names: Vec<_> =
-        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-    names.sort();
-    names
+    testkit::names(log.dir().path())
 }
 
 /// Returns the cleaner configuration for tests.

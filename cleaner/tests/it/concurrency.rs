@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use alluvium_cleaner::Outcome;
 use alluvium_log_manager::{CleaningGate, Isolation, Log, NewLog};
 use alluvium_record_format::{Entries, Entry, Offset, Position};
+use testkit::eventually;
 
 use crate::broker::{Broker, append, bases, settings, t, values};
 use crate::support::records_of;
@@ -93,15 +93,6 @@ fn readers_see_the_right_values_while_the_log_is_cleaned() {
     });
     assert!(cleaned.load(Ordering::Relaxed) > 0);
     assert!(bases(&log).len() < usize::try_from(APPENDS / APPENDS_A_SEGMENT).unwrap());
-}
-
-/// Waits up to 30 seconds for a condition.
-fn eventually(what: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !what() {
-        assert!(Instant::now() < deadline, "timed out");
-        thread::yield_now();
-    }
 }
 
 #[test]

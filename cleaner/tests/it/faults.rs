@@ -16,9 +16,7 @@ use crate::broker::{Broker, compacted, files, t, values};
 /// Flips a byte in the records of the first segment.
 fn corrupt(log: &Log) {
     let path = log.dir().path().join("00000000000000000000.log");
-    let mut bytes = fs::read(&path).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
-    fs::write(&path, bytes).unwrap();
+    testkit::flip_last(&path);
 }
 
 fn is_in(path: &Path, name: &str) -> bool {

@@ -130,9 +130,7 @@ fn offsets_that_fall_or_leave_the_segment_end_the_cleaning() {
         fixture.sealed(0, &[batch(0, &[("a", Some("1"))]), batch(1, &[("b", Some("2"))])]);
         fixture.sealed(2, &[]);
         let path = fixture.dir.path().join("00000000000000000000.log");
-        let mut bytes = fs::read(&path).unwrap();
-        bytes[at] ^= bit;
-        fs::write(&path, bytes).unwrap();
+        testkit::flip(&path, at, bit);
         let before = fixture.files();
         let error = fixture.clean(&options(0, 2)).unwrap_err();
         assert!(error.is_corruption(), "{error:?}");

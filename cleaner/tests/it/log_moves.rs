@@ -109,9 +109,7 @@ fn an_uncleanable_log_is_reported_in_its_new_directory() {
     let broker = Broker::new(2);
     let log = broker.dirty(0, 2);
     let path = log.dir().path().join("00000000000000000000.log");
-    let mut bytes = fs::read(&path).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
-    fs::write(&path, bytes).unwrap();
+    testkit::flip_last(&path);
     assert!(matches!(broker.cleaner.tick().outcome, Outcome::Failed(_)));
     let before = broker.cleaner.uncleanable()[0].dir.clone();
     assert_eq!(before, broker.logs.dir_of(&t(0)).unwrap());

@@ -78,11 +78,7 @@ impl Fixture {
 
     /// Returns the sorted file names in the partition directory.
     pub(crate) fn names(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.dir.path()).unwrap();
-        let mut names: Vec<_> =
-            entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-        names.sort();
-        names
+        testkit::names(self.dir.path())
     }
 
     /// Returns the contents of every file by name.

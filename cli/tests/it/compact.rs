@@ -78,9 +78,7 @@ fn a_run_keeps_the_newest_record_of_every_key_and_moves_the_checkpoint() {
 fn corruption_exits_with_1_and_leaves_the_partition() {
     let dir = copy();
     let log = dir.path().join("plain-0/00000000000000000000.log");
-    let mut bytes = fs::read(&log).unwrap();
-    bytes[100] ^= 1;
-    fs::write(&log, bytes).unwrap();
+    testkit::flip(&log, 100, 1);
     let before = contents(dir.path());
     let run = compact(dir.path(), &["plain-0"]);
     assert_eq!(run.code, Some(1), "{}", run.stderr);

@@ -7,6 +7,7 @@ use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
 use alluvium_recovery::PartitionMetadata;
 use alluvium_segment::Io;
 use tempfile::TempDir;
+use testkit::hex;
 
 /// The disk that Kafka closed cleanly.
 pub(crate) fn clean() -> PathBuf {
@@ -20,18 +21,7 @@ pub(crate) fn golden(folder: &str) -> PathBuf {
 
 /// The files of a directory and its directories, sorted, as paths below it.
 pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    let mut dirs = vec![dir.to_path_buf()];
-    while let Some(next) = dirs.pop() {
-        for entry in fs::read_dir(next).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() { dirs.push(path) } else { found.push(path) }
-        }
-    }
-    let mut found: Vec<_> =
-        found.iter().map(|path| path.strip_prefix(dir).unwrap().to_path_buf()).collect();
-    found.sort();
-    found
+    testkit::files_below(dir).iter().map(|path| path.strip_prefix(dir).unwrap().into()).collect()
 }
 
 /// Names and bytes of all files of a directory and its directories.
@@ -55,15 +45,6 @@ pub(crate) fn scratch(files: &[(&str, &[u8])]) -> TempDir {
         fs::write(path, bytes).unwrap();
     }
     dir
-}
-
-/// Bytes written as hexadecimal.
-pub(crate) fn hex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    digits
-        .chunks_exact(2)
-        .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
-        .collect()
 }
 
 /// Three batches of 118 bytes: offsets 0-2, 3-5, 6-8; leader epochs 0, 0, 1; times 1000 to 1008;

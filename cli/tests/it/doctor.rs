@@ -7,10 +7,9 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 use tempfile::TempDir;
+use testkit::hex;
 
-use crate::disk::{
-    BROKER, clean, files, hex, metadata, metadata_of, scratch, state, three_batches,
-};
+use crate::disk::{BROKER, clean, files, metadata, metadata_of, scratch, state, three_batches};
 use crate::process::{Run, run};
 
 /// A healthy simulated host, config and log directory.

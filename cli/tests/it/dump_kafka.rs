@@ -29,11 +29,8 @@ fn a_dump_of_a_read_only_directory_works_and_changes_nothing() {
     let log = crate::disk::three_batches();
     let dir = crate::disk::scratch(&[
         ("hexl3-0/00000000000000000000.log", &log),
-        (
-            "hexl3-0/00000000000000000000.index",
-            &crate::disk::hex("0000000500000076 00000008000000ec"),
-        ),
-        ("hexl3-0/00000000000000000000.timeindex", &crate::disk::hex("00000000000003ed00000005")),
+        ("hexl3-0/00000000000000000000.index", &testkit::hex("0000000500000076 00000008000000ec")),
+        ("hexl3-0/00000000000000000000.timeindex", &testkit::hex("00000000000003ed00000005")),
     ]);
     let partition = dir.path().join("hexl3-0");
     set_read_only(&partition, true);
@@ -50,7 +47,7 @@ fn a_dump_of_a_read_only_directory_works_and_changes_nothing() {
 #[test]
 fn dump_reports_unreadable_input_and_continues() {
     let log = crate::disk::three_batches();
-    let index = crate::disk::hex("0000000500000076");
+    let index = testkit::hex("0000000500000076");
     let dir = crate::disk::scratch(&[
         ("good/00000000000000000000.log", &log),
         ("alone/00000000000000000000.index", &index),

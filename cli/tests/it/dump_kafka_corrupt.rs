@@ -1,6 +1,8 @@
 //! `dump --format kafka` prints what it can of corrupt files.
 
-use crate::disk::{hex, scratch, three_batches};
+use testkit::hex;
+
+use crate::disk::{scratch, three_batches};
 use crate::process::{Run, run};
 
 fn dump(file: &str, bytes: &[u8]) -> Run {

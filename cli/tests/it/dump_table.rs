@@ -1,6 +1,8 @@
 //! The default table format of `dump`.
 
-use crate::disk::{clean, hex, scratch, three_batches};
+use testkit::hex;
+
+use crate::disk::{clean, scratch, three_batches};
 use crate::process::run;
 
 #[test]

@@ -3,8 +3,9 @@
 use std::fs;
 
 use serde_json::Value;
+use testkit::hex;
 
-use crate::disk::{clean, golden, hex, scratch, three_batches};
+use crate::disk::{clean, golden, scratch, three_batches};
 use crate::process::run;
 
 #[test]

@@ -37,9 +37,7 @@ fn dry() -> Vec<Vec<&'static str>> {
 fn disk() -> tempfile::TempDir {
     let dir = copy("disk/clean");
     let index = dir.path().join("plain-0/00000000000000000000.index");
-    let mut bytes = fs::read(&index).unwrap();
-    bytes[7] ^= 1;
-    fs::write(index, bytes).unwrap();
+    testkit::flip(&index, 7, 1);
     fs::write(dir.path().join(".lock"), b"").unwrap();
     dir
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use testkit::files_below;
 
 fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
@@ -41,7 +43,7 @@ fn every_pitfall_of_the_doctor_has_an_entry_and_every_entry_a_pitfall() {
 fn emitted() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for folder in ["log-manager", "log-manager/log", "cleaner", "zerocopy-net"] {
-        for file in sources(&workspace().join(folder).join("src")) {
+        for file in files_below(&workspace().join(folder).join("src")) {
             if file.file_name().unwrap() != "metrics.rs" {
                 continue;
             }
@@ -52,18 +54,6 @@ fn emitted() -> BTreeSet<String> {
         }
     }
     names
-}
-
-fn sources(dir: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    let mut dirs = vec![dir.to_path_buf()];
-    while let Some(next) = dirs.pop() {
-        for entry in fs::read_dir(next).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() { dirs.push(path) } else { found.push(path) }
-        }
-    }
-    found
 }
 
 fn rules() -> String {

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
 use serde_json::Value;
+use testkit::hex;
 
-use crate::disk::{clean, copy, files, golden, hex, scratch, three_batches};
+use crate::disk::{clean, copy, files, golden, scratch, three_batches};
 use crate::process::{Run, run};
 
 const LOG: &str = "t-0/00000000000000000000.log";

@@ -5,7 +5,9 @@ use std::fs;
 use std::num::NonZeroUsize;
 use std::path::Path;
 
-use crate::disk::{copy, hex, scratch, three_batches};
+use testkit::hex;
+
+use crate::disk::{copy, scratch, three_batches};
 
 /// Returns whether verifying `path` yields any finding.
 fn is_reported(path: &Path) -> bool {

@@ -4,7 +4,9 @@
 
 use std::fs::File;
 
-use crate::disk::{hex, metadata};
+use testkit::hex;
+
+use crate::disk::metadata;
 use crate::fixture::{
     EPOCHS, Host, KRAFT, MARKER, POINTS, STARTS, abort, batch, file, patched, transactional,
 };

@@ -8,8 +8,9 @@ use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, Codec, Header, LeaderEpoch, Offset, Position,
     ProducerEpoch, ProducerId, SimpleRecord, Timestamp, TimestampType,
 };
+use testkit::hex;
 
-use crate::batches::{HEX_A, NOW, batch, batch_with, hex, l3, patched};
+use crate::batches::{HEX_A, NOW, batch, batch_with, l3, patched};
 use crate::disk::{Disk, read};
 
 const LAST_OFFSET_DELTA: usize = 23;

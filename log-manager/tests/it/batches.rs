@@ -4,6 +4,7 @@ use alluvium_record_format::{
     BatchBuilder, BatchMut, BatchSettings, EndTxnMarker, Offset, Position, ProducerEpoch,
     ProducerId, Sequence, SimpleRecord, Timestamp, TxnOutcome,
 };
+use testkit::hex;
 
 /// The leader's time in tests.
 pub(crate) const NOW: Timestamp = Timestamp::new(1_760_000_000_000);
@@ -11,12 +12,6 @@ pub(crate) const NOW: Timestamp = Timestamp::new(1_760_000_000_000);
 /// One batch of 70 bytes: offset 0, key "k", value "v", time 1000, no producer, epoch 0.
 pub(crate) const HEX_A: &str = "00000000000000000000003a0000000002716a618900000000000000000000\
     000003e800000000000003e8ffffffffffffffffffffffffffff0000000110000000026b027600";
-
-/// Decodes a hex string.
-pub(crate) fn hex(text: &str) -> Vec<u8> {
-    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16).unwrap()).collect();
-    digits.chunks_exact(2).map(|pair| u8::try_from(pair[0] * 16 + pair[1]).unwrap()).collect()
-}
 
 /// A batch from offset 0 with these keys and times, value "v".
 pub(crate) fn batch(records: &[(Option<&[u8]>, i64)]) -> Vec<u8> {

@@ -75,11 +75,7 @@ impl Cluster {
 
     /// Returns the sorted entry names of a log directory.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
-        let read = fs::read_dir(self.path(name)).unwrap();
-        let text = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
-        let mut names: Vec<_> = read.map(|entry| text(entry.unwrap())).collect();
-        names.sort();
-        names
+        testkit::names(self.path(name))
     }
 
     pub(crate) fn read(&self, path: &str) -> String {

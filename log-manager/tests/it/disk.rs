@@ -179,10 +179,7 @@ impl Disk {
 
     /// The names of the partition's files, in order.
     pub(crate) fn names(&self) -> Vec<String> {
-        let read = fs::read_dir(self.dir()).unwrap();
-        let mut names: Vec<_> = read.map(|entry| name(&entry.unwrap().path())).collect();
-        names.sort();
-        names
+        testkit::names(self.dir())
     }
 
     /// Closes the log and opens it again.

@@ -6,8 +6,9 @@ use std::process::Command;
 
 use alluvium_log_manager::{AppendError, ErrorCode, LeaderRequest, Log};
 use alluvium_record_format::{LeaderEpoch, Offset};
+use testkit::hex;
 
-use crate::batches::{HEX_A, at_offset, hex, l3};
+use crate::batches::{HEX_A, at_offset, l3};
 use crate::disk::{Disk, append, read};
 
 const LOG: &str = "00000000000000000000.log";

@@ -2,8 +2,9 @@
 
 use alluvium_log_manager::OffsetQuery;
 use alluvium_record_format::{Offset, Timestamp};
+use testkit::hex;
 
-use crate::batches::{HEX_A, at_offset, batch, hex, l3};
+use crate::batches::{HEX_A, at_offset, batch, l3};
 use crate::disk::{Disk, append, follow, read};
 
 /// The index entry points past the end, inside a batch, or exactly at the end of the file.

@@ -8,10 +8,9 @@ use alluvium_log_manager::{
 };
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, TxnOutcome};
 use alluvium_segment::SegmentError;
+use testkit::hex;
 
-use crate::batches::{
-    HEX_A, NOW, at_offset, batch, hex, l3, marker, patched, sequenced, transactional,
-};
+use crate::batches::{HEX_A, NOW, at_offset, batch, l3, marker, patched, sequenced, transactional};
 use crate::cluster::{Cluster, t};
 use crate::disk::{Disk, append, append_marker, bases, follow, read, try_append};
 

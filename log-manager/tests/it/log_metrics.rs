@@ -1,6 +1,5 @@
 //! Log metrics.
 
-use std::collections::BTreeMap;
 use std::env;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -17,98 +16,11 @@ use alluvium_log_manager::{
     LogManager, ManagerError, ManualClock, NewLog, StartProgress, TaskQueue,
 };
 use alluvium_segment::{FilePool, Io, IoCall, IoVerdict};
-use metrics::{
-    Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
-    SharedString, Unit,
-};
+use testkit::Values;
 
 use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
 use crate::disk::{Faults, append, follow, read};
-
-/// The latest value of each metric by name. For a histogram, its sample count.
-#[derive(Clone, Default)]
-struct Values(Arc<Mutex<BTreeMap<String, i64>>>);
-
-impl Values {
-    /// Returns a metric's value, or -1 if it was never recorded.
-    fn of(&self, name: &str) -> i64 {
-        self.0.lock().unwrap().get(name).copied().unwrap_or(-1)
-    }
-
-    fn all<const N: usize>(&self, names: [&str; N]) -> [i64; N] {
-        names.map(|name| self.of(name))
-    }
-
-    fn change(&self, name: &str, change: impl FnOnce(i64) -> i64) {
-        let mut values = self.0.lock().unwrap();
-        let value = values.entry(name.to_owned()).or_default();
-        *value = change(*value);
-    }
-}
-
-struct One(Values, String);
-
-impl One {
-    fn of(values: &Values, key: &Key) -> Arc<Self> {
-        Arc::new(Self(values.clone(), key.name().to_owned()))
-    }
-}
-
-impl CounterFn for One {
-    fn increment(&self, value: u64) {
-        self.0.change(&self.1, |sum| sum + i64::try_from(value).unwrap());
-    }
-
-    fn absolute(&self, value: u64) {
-        self.0.change(&self.1, |_| i64::try_from(value).unwrap());
-    }
-}
-
-impl GaugeFn for One {
-    fn increment(&self, value: f64) {
-        self.0.change(&self.1, |sum| sum + whole(value));
-    }
-
-    fn decrement(&self, value: f64) {
-        self.0.change(&self.1, |sum| sum - whole(value));
-    }
-
-    fn set(&self, value: f64) {
-        self.0.change(&self.1, |_| whole(value));
-    }
-}
-
-impl HistogramFn for One {
-    fn record(&self, value: f64) {
-        assert!(value >= 0.0);
-        self.0.change(&self.1, |count| count + 1);
-    }
-}
-
-impl Recorder for Values {
-    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(One::of(self, key))
-    }
-
-    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(One::of(self, key))
-    }
-
-    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(One::of(self, key))
-    }
-}
-
-#[expect(clippy::cast_possible_truncation, reason = "far below 2^53")]
-fn whole(value: f64) -> i64 {
-    assert_eq!(value.fract().abs().to_bits(), 0);
-    value as i64
-}
 
 fn one() -> Vec<u8> {
     batch(&[(Some(b"key"), NOW.get())])
@@ -122,7 +34,7 @@ fn bytes(batches: i64) -> i64 {
 fn every_counter_shows_before_it_counts() {
     let values = Values::default();
     metrics::with_local_recorder(&values, describe_metrics);
-    let shown: Vec<(String, i64)> = values.0.lock().unwrap().clone().into_iter().collect();
+    let shown = values.recorded();
     let mut names = [
         BYTES_IN,
         BYTES_OUT,
@@ -187,9 +99,7 @@ fn the_scrubber_counts_what_it_reads_and_each_corruption() {
         assert_eq!(values.all([SCRUBBED_BYTES, DAMAGES_FOUND]), [bytes(2), 0]);
 
         let path = cluster.path("d1/t-0/00000000000000000000.log");
-        let mut damaged = fs::read(&path).unwrap();
-        *damaged.last_mut().unwrap() ^= 1;
-        fs::write(&path, damaged).unwrap();
+        testkit::flip_last(&path);
         assert_eq!(scrubber.scrub_all().damages, 1);
         assert_eq!(values.all([SCRUBBED_BYTES, DAMAGES_FOUND]), [bytes(4), 1]);
     });

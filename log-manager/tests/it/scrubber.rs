@@ -65,10 +65,7 @@ fn sealed_bytes(manager: &LogManager) -> u64 {
 
 /// Corrupts one byte of a file on disk.
 fn flip(cluster: &Cluster, file: &str, at: usize) {
-    let path = cluster.path("d1").join(file);
-    let mut bytes = fs::read(&path).unwrap();
-    bytes[at] ^= 0x10;
-    fs::write(&path, bytes).unwrap();
+    testkit::flip(&cluster.path("d1").join(file), at, 0x10);
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Segment rolling.
 
 use alluvium_record_format::Offset;
+use testkit::hex;
 
-use crate::batches::{HEX_A, NOW, at_offset, batch, hex, l3};
+use crate::batches::{HEX_A, NOW, at_offset, batch, l3};
 use crate::disk::{Disk, append, bases, follow, read};
 
 /// Time-based rolling compares the incoming timestamp with that of the segment's first batch.

@@ -1,105 +1,11 @@
 //! Tracing spans and events.
 
-use std::cell::RefCell;
-use std::fmt::{Debug, Write};
-use std::sync::Once;
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use alluvium_record_format::Offset;
 use alluvium_segment::IoCall;
-use tracing::field::{Field, Visit};
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Metadata, Subscriber};
+use testkit::traced;
 
 use crate::batches::{NOW, batch, l3, sequenced};
 use crate::disk::{Disk, append, follow};
-
-/// Records spans and events on the threads that opt in. It is installed globally, because `tracing`
-/// may cache a callsite as disabled while scoped subscribers come and go.
-#[derive(Default)]
-struct Spans {
-    next: AtomicU64,
-}
-
-#[derive(Default)]
-struct Seen {
-    open: Vec<(u64, String)>,
-    lines: Vec<String>,
-}
-
-thread_local! {
-    static SEEN: RefCell<Option<Seen>> = const { RefCell::new(None) };
-}
-
-/// Runs `work` if this thread is recording.
-fn note(work: impl FnOnce(&mut Seen)) {
-    SEEN.with_borrow_mut(|seen| seen.as_mut().map(work));
-}
-
-struct Text<'a>(&'a mut String);
-
-impl Visit for Text<'_> {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        write!(self.0, " {}={value:?}", field.name()).unwrap();
-    }
-
-    fn record_str(&mut self, field: &Field, value: &str) {
-        write!(self.0, " {}={value}", field.name()).unwrap();
-    }
-}
-
-impl Subscriber for Spans {
-    fn enabled(&self, _metadata: &Metadata<'_>) -> bool {
-        true
-    }
-
-    fn new_span(&self, attributes: &Attributes<'_>) -> Id {
-        let mut text = attributes.metadata().name().to_owned();
-        attributes.record(&mut Text(&mut text));
-        let id = self.next.fetch_add(1, Ordering::Relaxed) + 1;
-        note(|seen| seen.open.push((id, text)));
-        Id::from_u64(id)
-    }
-
-    fn record(&self, span: &Id, values: &Record<'_>) {
-        note(|seen| {
-            let found = seen.open.iter_mut().find(|(id, _)| *id == span.into_u64()).unwrap();
-            values.record(&mut Text(&mut found.1));
-        });
-    }
-
-    fn record_follows_from(&self, _span: &Id, _follows: &Id) {}
-
-    fn event(&self, event: &Event<'_>) {
-        let mut text = String::new();
-        event.record(&mut Text(&mut text));
-        note(|seen| seen.lines.push(text));
-    }
-
-    fn enter(&self, _span: &Id) {}
-
-    fn exit(&self, _span: &Id) {}
-
-    fn try_close(&self, span: Id) -> bool {
-        note(|seen| {
-            let index = seen.open.iter().position(|(id, _)| *id == span.into_u64()).unwrap();
-            let (_, line) = seen.open.remove(index);
-            seen.lines.push(line);
-        });
-        true
-    }
-}
-
-/// Returns one line for each span and event that `work` emits.
-fn seen(work: impl FnOnce()) -> Vec<String> {
-    static SUBSCRIBER: Once = Once::new();
-    SUBSCRIBER.call_once(|| tracing::subscriber::set_global_default(Spans::default()).unwrap());
-    SEEN.set(Some(Seen::default()));
-    work();
-    let seen = SEEN.take().unwrap();
-    assert_eq!(seen.open.len(), 0, "a span stays open");
-    seen.lines
-}
 
 fn has(seen: &[String], parts: &[&str]) -> bool {
     seen.iter().any(|line| parts.iter().all(|part| line.contains(part)))
@@ -109,7 +15,7 @@ fn has(seen: &[String], parts: &[&str]) -> bool {
 fn roll_flush_retention_and_deletion_are_spans_with_log_offsets_and_bytes() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
     let log = disk.open_clean();
-    let lines = seen(|| {
+    let lines = traced(|| {
         follow(&log, &l3()[0]);
         log.roll().unwrap();
         follow(&log, &l3()[1]);
@@ -140,7 +46,7 @@ fn recovery_is_a_span_and_keeps_the_phrases_that_operators_look_for() {
     let disk = Disk::new();
     let [first, second, _] = l3();
     disk.put(&[("00000000000000000000.log", &[&first[..], &second[..50]].concat())]);
-    let lines = seen(|| drop(disk.open_unclean()));
+    let lines = traced(|| drop(disk.open_unclean()));
     let expected: [&[&str]; 4] = [
         &["load_log ", "orders-0", "clean=false", "end=3", "cut_bytes=50"],
         &["recover_segment ", "base_offset=0", "kept_bytes=118"],
@@ -158,7 +64,7 @@ fn the_failure_of_a_directory_is_a_span_once() {
     let log = disk.open_clean();
     follow(&log, &l3()[0]);
     disk.faults.fail_once(std::io::ErrorKind::Other, |call| matches!(call, IoCall::Sync { .. }));
-    let lines = seen(|| {
+    let lines = traced(|| {
         log.flush(false).unwrap_err();
         log.flush(false).unwrap_err();
     });
@@ -180,7 +86,7 @@ fn a_record_from_the_future_is_warned_of_once_in_a_pass() {
         log.roll().unwrap();
     }
     log.update_high_watermark(Offset::new(3)).unwrap();
-    let lines = seen(|| assert_eq!(log.delete_old_segments().unwrap(), 0));
+    let lines = traced(|| assert_eq!(log.delete_old_segments().unwrap(), 0));
     let warnings = lines.iter().filter(|line| line.contains("a future timestamp"));
     assert_eq!(warnings.count(), 1, "{lines:#?}");
 }
@@ -195,7 +101,7 @@ fn expiring_producers_at_startup_is_logged_once() {
     }
     let closed = log.close().unwrap();
     drop(log);
-    let lines = seen(|| drop(disk.options().after_close(&closed).open(disk.dir()).unwrap()));
+    let lines = traced(|| drop(disk.options().after_close(&closed).open(disk.dir()).unwrap()));
     let told = lines.iter().filter(|line| line.contains("expired producers"));
     assert_eq!(told.collect::<Vec<_>>().len(), 1, "{lines:#?}");
     assert!(has(&lines, &["expired producers", "expired=3"]), "{lines:#?}");

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use alluvium_log_manager::{Log, LogConfig, LogError, LogManager, LogState, NewLog};
 use alluvium_record_format::Offset;
 use alluvium_segment::{IoCall, IoVerdict};
+use testkit::flip;
 
 use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
@@ -55,12 +56,6 @@ fn managed_logs() -> Cluster {
     cluster
 }
 
-fn flip_bit(path: &Path, position: usize) {
-    let mut bytes = fs::read(path).unwrap();
-    bytes[position] ^= 1;
-    fs::write(path, bytes).unwrap();
-}
-
 const OLDEST: &str = "00000000000000000000.log";
 
 #[test]
@@ -80,7 +75,7 @@ fn a_flipped_bit_in_a_closed_log_loses_nothing_even_without_a_state_file() {
         if !has_state {
             fs::remove_file(dir.join(LogState::FILE_NAME)).unwrap();
         }
-        flip_bit(&dir.join(OLDEST), 66);
+        flip(&dir.join(OLDEST), 66, 1);
         assert_eq!(read(&open(&dir), 8).unwrap(), [(8, 8)]);
     }
 }
@@ -250,7 +245,7 @@ fn a_manager_restarts_after_shutdown_or_drop_with_an_offline_disk() {
 fn quarantined_data_is_reported_and_moves_with_its_log() {
     let cluster = Cluster::new(2);
     fill(&cluster.start().0.get_or_create(&t(0), &NewLog::new()).unwrap());
-    flip_bit(&cluster.path("d1/t-0").join(OLDEST), 66);
+    flip(&cluster.path("d1/t-0").join(OLDEST), 66, 1);
     let (manager, report) = cluster.start();
     assert_eq!(report.quarantined().count(), 3);
     assert_eq!(manager.log(&t(0)).unwrap().load_report().quarantined().count(), 3);

@@ -6,10 +6,8 @@ use alluvium_record_format::{
     TxnOutcome, Uuid, Voter,
 };
 
-use crate::hex;
-
 fn parse(key: &str, value: &str) -> Result<ControlRecord, CorruptKind> {
-    ControlRecord::parse(Some(&hex::bytes(key)), Some(&hex::bytes(value)))
+    ControlRecord::parse(Some(&testkit::hex(key)), Some(&testkit::hex(value)))
 }
 
 #[test]
@@ -19,7 +17,7 @@ fn a_commit_marker_is_the_one_that_kafka_writes() {
     let mut builder = BatchBuilder::new(settings.leader_epoch(LeaderEpoch::new(5)));
     let marker = EndTxnMarker::new(TxnOutcome::Commit, 9).into();
     builder.append_control(Some(Timestamp::new(1_700_000_001_000)), &marker).unwrap();
-    let golden = hex::bytes(
+    let golden = testkit::hex(
         "00000000000000c80000004200000005029583ec800030000000000000018bcfe56be80000018bcfe56be8
          00000000000000070003ffffffff000000012000000008000000010c00000000000900",
     );
@@ -30,7 +28,7 @@ fn a_commit_marker_is_the_one_that_kafka_writes() {
 fn an_unknown_type_is_passed_on_and_never_written() {
     for (key, type_id) in [("0000 0007", 7), ("0000 ffff", -1), ("0000 7fff ee", 32767)] {
         let record = parse(key, "").unwrap();
-        assert_eq!(record, ControlRecord::parse(Some(&hex::bytes(key)), None).unwrap());
+        assert_eq!(record, ControlRecord::parse(Some(&testkit::hex(key)), None).unwrap());
         assert_eq!(record.type_id(), type_id);
         let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)).control(true));
         let refused = builder.append_control(None, &record);
@@ -57,8 +55,8 @@ fn a_short_key_or_value_is_refused() {
     assert_eq!(ControlRecord::parse(None, None), Err(CorruptKind::ControlRecord));
     assert_eq!(parse("000000", "0000 00000009"), Err(CorruptKind::ControlRecord));
     assert_eq!(parse("00000001", "0000 000000"), Err(CorruptKind::ControlRecord));
-    let whole = hex::bytes("0000 00000002 02 00000001 00 02 00000001 00 00");
-    let key = hex::bytes("00000002");
+    let whole = testkit::hex("0000 00000002 02 00000001 00 02 00000001 00 00");
+    let key = testkit::hex("00000002");
     ControlRecord::parse(Some(&key), Some(&whole)).unwrap();
     for len in 0..whole.len() {
         let cut = ControlRecord::parse(Some(&key), Some(&whole[..len]));

@@ -5,12 +5,10 @@ use alluvium_record_format::{
     ProducerId, Sequence, SimpleRecord, Timestamp,
 };
 
-use crate::hex;
-
 const TIME: i64 = 1_700_000_000_000;
 
 fn idempotent() -> Vec<u8> {
-    hex::bytes(
+    testkit::hex(
         "00000000000000640000004a00000005021490b4610000000000010000018bcfe568000000018bcfe56805
          000000000000000700030000000b0000000214000000046b31047631001a000a0201010402680278026e01",
     )
@@ -63,7 +61,7 @@ fn an_idempotent_batch_round_trips() {
 fn an_emptied_batch_is_the_one_that_kafka_retains() {
     let bytes = idempotent();
     let batch = Batch::parse(&bytes, Position::new(0)).unwrap();
-    let retained = hex::bytes(
+    let retained = testkit::hex(
         "000000000000006400000031000000050299421c13000000000001ffffffffffffffff0000018bcfe56805
          000000000000000700030000000b00000000",
     );

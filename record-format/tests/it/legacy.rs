@@ -5,7 +5,7 @@ use alluvium_record_format::{
     Timestamp, TimestampType,
 };
 
-use crate::{dump, hex};
+use crate::dump;
 
 const START: Position = Position::new(0);
 const LIMIT: usize = 1 << 20;
@@ -79,9 +79,10 @@ fn magic_1_matches_kafkas_dump() {
 
 #[test]
 fn single_messages_are_those_that_kafka_writes() {
-    let v0 = hex::bytes("00000000000000640000001257e7496e0000000000026b31000000027631");
-    let v1 =
-        hex::bytes("00000000000000640000001aa5da6a6201000000018bcfe56800000000026b31000000027631");
+    let v0 = testkit::hex("00000000000000640000001257e7496e0000000000026b31000000027631");
+    let v1 = testkit::hex(
+        "00000000000000640000001aa5da6a6201000000018bcfe56800000000026b31000000027631",
+    );
     for (bytes, time) in [(v0, None), (v1, Some(Timestamp::new(1_700_000_000_000)))] {
         let entry = LegacyEntry::parse(&bytes, START).unwrap();
         entry.verify_crc().unwrap();

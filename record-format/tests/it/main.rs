@@ -11,7 +11,6 @@ mod dump;
 mod entry_iteration;
 mod golden_logs;
 mod golden_vectors;
-mod heap;
 mod hex;
 #[cfg(feature = "codecs")]
 mod legacy;
@@ -25,3 +24,6 @@ mod sequences;
 #[cfg(feature = "codecs")]
 mod streaming_copy;
 mod uuid;
+
+#[global_allocator]
+static HEAP: testkit::heap::Counting = testkit::heap::Counting;

@@ -10,7 +10,7 @@ const START: Position = Position::new(0);
 
 /// Returns the first error in a batch, checking that every reader reports the same one.
 fn error_of(hex: &str) -> Corruption {
-    let bytes = hex::bytes(hex);
+    let bytes = testkit::hex(hex);
     let batch = Batch::parse(&bytes, START).unwrap();
     batch.verify_crc().unwrap();
     let records = match batch.records() {
@@ -30,7 +30,7 @@ fn error_of(hex: &str) -> Corruption {
 fn with_payload(payload: &str) -> Vec<u8> {
     let mut bytes = hex::one_record();
     bytes.truncate(61);
-    bytes.extend(hex::bytes(payload));
+    bytes.extend(testkit::hex(payload));
     let length = u8::try_from(bytes.len() - 12).unwrap();
     bytes[11] = length;
     BatchMut::parse(&mut bytes, START).unwrap().rewrite_crc();
@@ -54,7 +54,7 @@ fn a_negative_record_count_is_refused_and_the_header_still_works() {
     let error = error_of(hex);
     assert!(matches!(error.kind(), CorruptKind::RecordCount { found: -1, .. }));
     assert_eq!(error.class(), CorruptClass::Invalid);
-    let bytes = hex::bytes(hex);
+    let bytes = testkit::hex(hex);
     assert_eq!(Batch::parse(&bytes, START).unwrap().header().next_offset(), Offset::new(1));
 }
 
@@ -67,7 +67,7 @@ fn a_record_count_beyond_the_payload_is_refused_where_the_payload_ends() {
     let error = error_of(hex);
     assert!(matches!(error.kind(), CorruptKind::RecordCount { found: i32::MAX, .. }));
     assert_eq!(error.position(), Position::new(70));
-    let bytes = hex::bytes(hex);
+    let bytes = testkit::hex(hex);
     let records = Batch::parse(&bytes, START).unwrap().records().unwrap();
     assert!(records.size_hint().1.unwrap() <= 2, "no room for 2^31 records");
 }
@@ -139,7 +139,7 @@ fn an_unknown_codec_is_refused_by_iterators_and_stepped_over_by_headers() {
     let tail = "0000000000000000000003e800000000000003e8
                 ffffffffffffffffffffffffffff0000000110000000026b027600";
     for id in 5..=7_u8 {
-        let mut bytes = hex::bytes(&format!("{head}{id}00000000{tail}"));
+        let mut bytes = testkit::hex(&format!("{head}{id}00000000{tail}"));
         BatchMut::parse(&mut bytes, START).unwrap().rewrite_crc();
         let batch = Batch::parse(&bytes, START).unwrap();
         let error = batch.records().unwrap_err();
@@ -195,7 +195,7 @@ fn a_field_longer_than_its_record_is_refused() {
 fn header_counts_are_bounded_by_the_record() {
     for count in ["01", "06", "feffffff0f"] {
         let body = format!("000000026b0276{count}0000");
-        let length = u8::try_from(hex::bytes(&body).len()).unwrap();
+        let length = u8::try_from(testkit::hex(&body).len()).unwrap();
         let kind = payload_error(&format!("{:02x}{body}", length * 2));
         assert!(
             matches!(kind, CorruptKind::RecordLength { .. } | CorruptKind::RecordCut),

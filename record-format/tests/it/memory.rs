@@ -4,8 +4,8 @@ use alluvium_record_format::{
     Batch, BatchBuilder, BatchMut, BatchSettings, Entries, Header, Offset, Position, SimpleRecord,
     Timestamp, TimestampType,
 };
+use testkit::heap::{peak_of, retained_by};
 
-use crate::heap::{peak_of, retained_by};
 use crate::hex;
 
 const START: Position = Position::new(0);
@@ -77,7 +77,7 @@ fn a_warm_builder_allocates_nothing() {
 /// The record count must not reach an allocation through `size_hint`.
 #[test]
 fn a_count_of_two_thousand_million_reserves_nothing() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003a0000000002e120aa2f00000000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff7fffffff10000000026b027600",
     );

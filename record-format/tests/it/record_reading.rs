@@ -24,7 +24,7 @@ fn offsets(bytes: &[u8]) -> Vec<i64> {
 /// Records in one batch can be decades apart.
 #[test]
 fn a_timestamp_delta_may_need_more_than_32_bits() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000004800000000020a2d1cb30000000000010000000000000000000001a016a3d651
          ffffffffffffffffffffffffffff0000000210000000026b0276001a00a2d99eea826802026b027600",
     );
@@ -35,7 +35,7 @@ fn a_timestamp_delta_may_need_more_than_32_bits() {
 /// Headers are a list, not a map.
 #[test]
 fn header_keys_repeat_and_null_is_not_empty() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003e0000000002bcda568900000000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000118000000010104026801026800",
     );
@@ -48,7 +48,7 @@ fn header_keys_repeat_and_null_is_not_empty() {
 /// Kafka treats every negative length as null, not only -1.
 #[test]
 fn any_negative_key_or_value_length_is_null() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003800000000025343ee2a00000000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff000000010c000000030d00",
     );
@@ -62,7 +62,7 @@ fn any_negative_key_or_value_length_is_null() {
 /// A varint need not use its shortest encoding.
 #[test]
 fn a_length_padded_to_five_bytes_is_read() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003e0000000002d77f091300000000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff000000019080808000000000026b027600",
     );
@@ -73,7 +73,7 @@ fn a_length_padded_to_five_bytes_is_read() {
 /// `LogAppendTime` overrides the stored timestamp deltas.
 #[test]
 fn with_append_time_every_record_has_the_time_of_the_batch() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003a0000000002fcfbdb4800080000000000000000000003e80000000000001388
          ffffffffffffffffffffffffffff0000000110000e00026b027600",
     );
@@ -86,7 +86,7 @@ fn with_append_time_every_record_has_the_time_of_the_batch() {
 /// Some producers leave the maximum timestamp at -1.
 #[test]
 fn a_missing_max_timestamp_implies_nothing_about_the_records() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003a000000000277e482af00000000000000000000000003e8ffffffffffffffff
          ffffffffffffffffffffffffffff0000000110000000026b027600",
     );
@@ -97,7 +97,7 @@ fn a_missing_max_timestamp_implies_nothing_about_the_records() {
 /// A record without a timestamp must not count toward the timestamp range.
 #[test]
 fn a_timestamp_of_minus_one_is_none() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003a0000000002461639eb000000000000ffffffffffffffffffffffffffffffff
          ffffffffffffffffffffffffffff0000000110000000026b027600",
     );
@@ -116,7 +116,7 @@ fn a_batch_that_counts_no_record_yields_none_and_still_moves_the_log_on() {
         "000000000000000000000031000000000246c7fe9300040000000900000000000003e800000000000003e8
          ffffffffffffffffffffffffffff00000000",
     ] {
-        let bytes = hex::bytes(hex);
+        let bytes = testkit::hex(hex);
         assert_eq!(records(&bytes).len(), 0);
         let batch = Batch::parse(&bytes, START).unwrap();
         assert!(batch.header().is_empty());
@@ -130,7 +130,7 @@ fn a_batch_that_counts_no_record_yields_none_and_still_moves_the_log_on() {
 /// After compaction, resuming from the last record would fetch the same batch forever.
 #[test]
 fn the_next_offset_is_that_of_the_batch_not_of_its_last_record() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003a000000000236de3c0900000000000900000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000110000006026b027600",
     );
@@ -149,7 +149,7 @@ fn attribute_bits_without_a_meaning_change_nothing() {
         "00000000000000000000003a000000000256ee622700800000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000110000000026b027600",
     ] {
-        let bytes = hex::bytes(hex);
+        let bytes = testkit::hex(hex);
         assert_eq!(records(&bytes)[0].key(), Some(&b"k"[..]));
     }
 }
@@ -157,17 +157,17 @@ fn attribute_bits_without_a_meaning_change_nothing() {
 /// Offset deltas can be out of order or out of range. Rejecting them is up to the caller.
 #[test]
 fn offset_deltas_are_returned_as_stored() {
-    let below = hex::bytes(
+    let below = testkit::hex(
         "00000000000000000000003a00000000029e5a0a9000000000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000110000001026b027600",
     );
     assert_eq!(offsets(&below), [-1]);
-    let beyond = hex::bytes(
+    let beyond = testkit::hex(
         "00000000000000000000003a0000000002cae0d95500000000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff000000011000000a026b027600",
     );
     assert_eq!(offsets(&beyond), [5]);
-    let descending = hex::bytes(
+    let descending = testkit::hex(
         "0000000000000000000000430000000002ddd1a41500000000000100000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000210000002026b02760010000000026b027700",
     );
@@ -185,7 +185,7 @@ fn offset_deltas_are_returned_as_stored() {
 /// Parsing does not validate the offset range.
 #[test]
 fn a_negative_last_offset_delta_can_be_read() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003a0000000002c6ff579d0000ffffffff00000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000110000000026b027600",
     );
@@ -197,7 +197,7 @@ fn a_negative_last_offset_delta_can_be_read() {
 /// A zero CRC must not be mistaken for preallocated space.
 #[test]
 fn a_batch_whose_checksum_happens_to_be_zero_is_valid() {
-    let bytes = hex::bytes(
+    let bytes = testkit::hex(
         "00000000000000000000003d00000000020000000000000000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000116000000026b08606aada300",
     );

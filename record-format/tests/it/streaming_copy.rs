@@ -4,8 +4,7 @@ use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, BuildError, Codec, Decompressor, Header, Offset, Position,
     Record, RecordPiece, Records, SimpleRecord, Timestamp,
 };
-
-use crate::heap::peak_of;
+use testkit::heap::peak_of;
 
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 

@@ -2,18 +2,19 @@
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{Reason, ScanConfig, Warning};
+use testkit::hex;
 
 use crate::batches::TestBatch;
 use crate::directory::Disk;
 use crate::logs::{
-    HEX_A, L3_INDEX, L3_TIME_INDEX, NOW, all_l3, append_and_read, at_offset, batches, bytes, clean,
+    HEX_A, L3_INDEX, L3_TIME_INDEX, NOW, all_l3, append_and_read, at_offset, batches, clean,
     epochs, l3, segments, snapshots, unclean,
 };
 
 /// The end offset comes from the header of the last batch, records or none.
 #[test]
 fn a_batch_without_records_keeps_its_offsets() {
-    let empty = bytes(
+    let empty = hex(
         "0000000000000000000000310000000002c53ffb6b00000000000900000000000003e800000000000003e8ffffffffffffffffffffffffffff00000000",
     );
     for config in [clean(10), unclean()] {
@@ -29,7 +30,7 @@ fn a_batch_without_records_keeps_its_offsets() {
 
 #[test]
 fn a_preallocated_tail_is_removed_and_a_checksum_of_zero_stays() {
-    let zero_crc = bytes(
+    let zero_crc = hex(
         "00000000000000000000003d00000000020000000000000000000000000000000003e800000000000003e8ffffffffffffffffffffffffffff0000000116000000026b08606aada300",
     );
     let disk = Disk::new();
@@ -254,7 +255,7 @@ fn an_index_that_is_a_directory_fails_the_load_of_its_log() {
 #[test]
 fn a_segment_whose_offsets_do_not_fit_is_split() {
     const FAR: i64 = 2_147_483_648;
-    let far = at_offset(bytes(HEX_A), FAR);
+    let far = at_offset(hex(HEX_A), FAR);
     let two = at_offset(l3(1), FAR + 1);
     for config in [unclean(), clean(FAR + 4)] {
         let disk = Disk::new();
@@ -285,7 +286,7 @@ fn a_segment_with_a_torn_tail_is_truncated_before_it_is_split() {
     const FAR: i64 = 2_147_483_648;
     for config in [unclean(), clean(FAR + 1)] {
         let disk = Disk::new();
-        let far = at_offset(bytes(HEX_A), FAR);
+        let far = at_offset(hex(HEX_A), FAR);
         disk.segment_with_indexes(0, &[l3(0), far, vec![0; 100]].concat());
         let log = disk.load(&config);
         assert_eq!(segments(&log), [(0, 118), (FAR, 70)]);

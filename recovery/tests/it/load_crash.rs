@@ -9,10 +9,11 @@ use std::sync::Mutex;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadConfig, LoadError, Progress, load};
 use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
+use testkit::hex;
 
 use crate::directory::Disk;
 use crate::load_swaps::{swap, three_segments};
-use crate::logs::{HEX_A, all_l3, at_offset, bytes, clean, epochs, l3, segments, unclean};
+use crate::logs::{HEX_A, all_l3, at_offset, clean, epochs, l3, segments, unclean};
 
 /// Simulates a crash by failing every change after a given number.
 #[derive(Default)]
@@ -192,7 +193,7 @@ fn an_invalid_swap() {
 fn an_overflow() {
     const FAR: i64 = 2_147_483_648;
     let make = |disk: &Disk| {
-        let far = at_offset(bytes(HEX_A), FAR);
+        let far = at_offset(hex(HEX_A), FAR);
         disk.segment_with_indexes(0, &[l3(0), far].concat());
         disk.segment_with_indexes(FAR + 1, &at_offset(l3(1), FAR + 1));
     };

@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{LoadedLog, Warning, load};
 use alluvium_segment::{ActiveSegment, Birth, Io, IoCall, IoHook, IoVerdict};
+use testkit::hex;
 
 use crate::directory::Disk;
-use crate::logs::{HEX_A, L3_INDEX, NOW, all_l3, at_offset, bytes, snapshots, unclean};
+use crate::logs::{HEX_A, L3_INDEX, NOW, all_l3, at_offset, snapshots, unclean};
 
 /// Fails the writes that need a block while the flag is set.
 struct Full(AtomicBool);
@@ -51,7 +52,7 @@ fn indexes_stay_in_memory_until_an_append_can_write_them() {
     assert_eq!(segment.largest_timestamp().unwrap().get(), 1008);
     assert_eq!(disk.names(), [format!("{:020}.log", 0)], "no partial file is left");
 
-    let batches = [9, 10].map(|offset| at_offset(bytes(HEX_A), offset)).concat();
+    let batches = [9, 10].map(|offset| at_offset(hex(HEX_A), offset)).concat();
     assert!(active.append(&batches).is_err());
     full.0.store(false, Ordering::Relaxed);
     active.append(&batches).unwrap();

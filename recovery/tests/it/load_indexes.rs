@@ -2,11 +2,12 @@
 
 use alluvium_record_format::{Offset, TxnOutcome};
 use alluvium_segment::SegmentConfig;
+use testkit::hex;
 
 use crate::batches::{TestBatch, marker};
 use crate::directory::Disk;
 use crate::logs::{
-    HEX_A, L3_INDEX, L3_TIME_INDEX, all_l3, append_and_read, at_offset, bytes, clean, unclean,
+    HEX_A, L3_INDEX, L3_TIME_INDEX, all_l3, append_and_read, at_offset, clean, unclean,
 };
 
 #[test]
@@ -32,7 +33,7 @@ fn an_index_entry_with_a_wrong_position_is_only_a_hint() {
     for entry in ["000000057fffffff", "0000000500000010", "0000000800000162", "0000000200000076"] {
         let disk = Disk::new();
         disk.segment_with_indexes(0, &all_l3());
-        disk.write("00000000000000000000.index", &bytes(entry));
+        disk.write("00000000000000000000.index", &hex(entry));
         let log = disk.load(&clean(9));
         assert_eq!(log.log_end_offset.get(), 9, "{entry}");
         assert_eq!(append_and_read(&disk, &clean(9)), [(0, 2), (3, 5), (6, 8), (9, 9)]);
@@ -45,7 +46,7 @@ fn an_index_entry_with_a_wrong_position_is_only_a_hint() {
 fn an_index_of_an_older_broker_does_not_cause_a_log_scan() {
     let disk = Disk::new();
     disk.segment_with_indexes(0, &all_l3());
-    disk.write("00000000000000000000.index", &bytes("0000000800000076"));
+    disk.write("00000000000000000000.index", &hex("0000000800000076"));
     let log = disk.load(&clean(9));
     assert_eq!((log.log_end_offset.get(), log.report.scanned_bytes()), (9, 0));
 }
@@ -58,7 +59,7 @@ fn a_transaction_index_that_cannot_be_read_is_rebuilt() {
         marker(2, (9, 0), TxnOutcome::Abort, 0),
     ]
     .concat();
-    let valid = bytes("00000000000000000009000000000000000000000000000000020000000000000003");
+    let valid = hex("00000000000000000009000000000000000000000000000000020000000000000003");
     for corrupt in [vec![0; 40], [vec![0, 1], vec![0; 32]].concat(), valid[..33].to_vec()] {
         for config in [clean(3), unclean()] {
             let disk = Disk::new();
@@ -75,8 +76,7 @@ fn a_transaction_index_that_cannot_be_read_is_rebuilt() {
 fn a_transaction_index_longer_than_its_log_is_rebuilt_and_not_read() {
     let log = TestBatch::new(0, 1).bytes();
     let entry = |offset: u8| {
-        let mut entry =
-            bytes("00000000000000000009000000000000000000000000000000000000000000000000");
+        let mut entry = hex("00000000000000000009000000000000000000000000000000000000000000000000");
         for last_byte in [17, 25, 33] {
             entry[last_byte] = offset;
         }
@@ -209,7 +209,7 @@ fn the_time_index_names_the_first_batch_that_reached_the_maximum() {
     let disk = Disk::new();
     disk.segment(0, &[timed(0, [1, 9, 3]), timed(3, [9, 2, 2])].concat());
     disk.load(&unclean());
-    let expected = bytes("000000000000000900000002");
+    let expected = hex("000000000000000900000002");
     assert_eq!(disk.files()["00000000000000000000.timeindex"], expected);
 }
 
@@ -217,10 +217,10 @@ fn the_time_index_names_the_first_batch_that_reached_the_maximum() {
 #[test]
 fn index_entries_are_more_than_the_interval_apart() {
     let disk = Disk::new();
-    let log: Vec<u8> = (0..6).flat_map(|offset| at_offset(bytes(HEX_A), offset)).collect();
+    let log: Vec<u8> = (0..6).flat_map(|offset| at_offset(hex(HEX_A), offset)).collect();
     disk.segment(0, &log);
     let segment = SegmentConfig::new().index_interval_bytes(100).max_index_bytes(1024);
     disk.load(&unclean().segment(segment));
-    let expected = bytes("000000020000008c0000000400000118");
+    let expected = hex("000000020000008c0000000400000118");
     assert_eq!(disk.files()["00000000000000000000.index"], expected);
 }

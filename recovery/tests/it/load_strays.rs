@@ -3,10 +3,11 @@
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadConfig, Warning};
 use alluvium_segment::{ActiveSegment, Birth};
+use testkit::hex;
 
 use crate::batches::TestBatch;
 use crate::directory::Disk;
-use crate::logs::{HEX_A, NOW, all_l3, at_offset, batches, bytes, clean, l3, unclean};
+use crate::logs::{HEX_A, NOW, all_l3, at_offset, batches, clean, l3, unclean};
 
 #[test]
 fn an_empty_last_segment_at_the_previous_end_offset_is_not_an_overlap() {
@@ -130,7 +131,7 @@ fn append_at(disk: &Disk, config: &LoadConfig, offset: i64) -> Option<(i64, i64)
     let log = disk.load(config);
     let last = log.segments.last().unwrap().clone();
     let mut active = ActiveSegment::reopen(last, config.segment, Birth::at(NOW)).unwrap();
-    active.append(&at_offset(bytes(HEX_A), offset)).unwrap();
+    active.append(&at_offset(hex(HEX_A), offset)).unwrap();
     active.seal().unwrap();
     batches(&log).last().copied()
 }

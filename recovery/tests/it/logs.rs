@@ -6,6 +6,7 @@ use std::path::Path;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{LoadConfig, LoadedLog, list_quarantine, load, plan};
 use alluvium_segment::{ActiveSegment, Birth, SegmentConfig};
+use testkit::hex;
 
 use crate::directory::Disk;
 
@@ -19,19 +20,14 @@ pub(crate) const HEX_L3: [&str; 3] = [
     "00000000000000060000006a0000000102cb8a8a8d00000000000200000000000003ee00000000000003f0ffffffffffffffffffffffffffff0000000324000000046b3614767676767676767676760024000202046b3714767676767676767676760024000404046b38147676767676767676767600",
 ];
 
-pub(crate) fn bytes(hex: &str) -> Vec<u8> {
-    let digit = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-    (0..hex.len()).step_by(2).map(digit).collect()
-}
-
 /// A batch of `HEX_L3` by its number.
 pub(crate) fn l3(number: usize) -> Vec<u8> {
-    bytes(HEX_L3[number])
+    hex(HEX_L3[number])
 }
 
 /// All of `HEX_L3`: 354 bytes, offsets 0 to 8.
 pub(crate) fn all_l3() -> Vec<u8> {
-    HEX_L3.iter().flat_map(|hex| bytes(hex)).collect()
+    HEX_L3.iter().flat_map(|text| hex(text)).collect()
 }
 
 /// A batch under another base offset, which its checksum does not cover.
@@ -150,7 +146,7 @@ pub(crate) fn append_and_read(disk: &Disk, config: &LoadConfig) -> Vec<(i64, i64
     let last = log.segments.last().unwrap().clone();
     let mut active = ActiveSegment::reopen(last, config.segment, Birth::at(NOW)).unwrap();
     assert_eq!(active.next_offset(), log.log_end_offset);
-    active.append(&at_offset(bytes(HEX_A), log.log_end_offset.get())).unwrap();
+    active.append(&at_offset(hex(HEX_A), log.log_end_offset.get())).unwrap();
     active.seal().unwrap();
     batches(&log)
 }

@@ -2,8 +2,9 @@
 
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_segment::{SegmentConfig, SegmentError};
+use testkit::hex;
 
-use crate::support::{Fixture, base_at, birth, every_batch, hex, moved, one, ranges, three};
+use crate::support::{Fixture, base_at, birth, every_batch, moved, one, ranges, three};
 
 #[test]
 fn appended_records_are_read_back_from_every_offset() {

@@ -8,9 +8,10 @@ use alluvium_segment::{
     ActiveSegment, BatchWalker, FilePool, PartitionDir, ScanStop, Segment, SegmentConfig,
     SegmentError,
 };
+use testkit::heap::peak_of;
+use testkit::hex;
 
-use crate::heap::peak_of;
-use crate::support::{Fixture, birth, every_batch, hex, three};
+use crate::support::{Fixture, birth, every_batch, three};
 
 const LOG: &str = "00000000000000000000.log";
 const INDEX: &str = "00000000000000000000.index";

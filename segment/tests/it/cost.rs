@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{ActiveSegment, FilePool, Io, IoCall, IoHook, IoVerdict, SegmentConfig};
+use testkit::heap::retained_by;
 
-use crate::heap::kept_by;
 use crate::support::{Fixture, base_at, batch_at, moved, one, read};
 
 /// Counts reads.
@@ -155,7 +155,8 @@ fn an_idle_segment_takes_less_than_a_kilobyte() {
     for number in 0..1000 {
         fixture.put(&format!("{number:020}.log"), &moved(&one(), number));
     }
-    let (kept, segments) = kept_by(|| (0..1000).map(|base| fixture.open(base)).collect::<Vec<_>>());
+    let (kept, segments) =
+        retained_by(|| (0..1000).map(|base| fixture.open(base)).collect::<Vec<_>>());
     assert!(kept < 1024 * 1000, "{} bytes a segment", kept / 1000);
     assert_eq!((fixture.dir.pool().open_files(), fixture.dir.pool().open_indexes()), (0, 0));
     assert_eq!(segments[7].base_offset(), Offset::new(7));

@@ -7,10 +7,10 @@ use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_segment::{
     ActiveSegment, FilePool, PartitionDir, Segment, SegmentConfig, SegmentError,
 };
+use testkit::hex;
+use testkit::open_files;
 
-use crate::support::{
-    Fixture, base_at, birth, every_batch, hex, moved, one, ranges, recover, three,
-};
+use crate::support::{Fixture, base_at, birth, every_batch, moved, one, ranges, recover, three};
 
 const INDEX: &str = "00000000000000000000.index";
 const LOG: &str = "00000000000000000000.log";
@@ -244,7 +244,7 @@ fn many_threads_open_one_index_once() {
     active.append(&moved(&three(), 9)[..118]).unwrap();
     next += 3;
     drop(active);
-    let open_before = open_descriptors(&fixture);
+    let open_before = open_files(&fixture.dir.path());
     for _ in 0..100 {
         let sealed = fixture.open(0);
         let mut active = fixture.reopen(9);
@@ -265,15 +265,5 @@ fn many_threads_open_one_index_once() {
         });
         assert_eq!(fixture.dir.pool().open_files(), 2);
     }
-    assert_eq!((open_descriptors(&fixture), open_before), (0, 0));
-}
-
-/// The files in the directory that this process has open.
-fn open_descriptors(fixture: &Fixture) -> usize {
-    let dir = fixture.dir.path();
-    std::fs::read_dir("/proc/self/fd")
-        .unwrap()
-        .filter_map(|entry| std::fs::read_link(entry.unwrap().path()).ok())
-        .filter(|target| target.starts_with(&dir))
-        .count()
+    assert_eq!((open_files(&fixture.dir.path()), open_before), (0, 0));
 }

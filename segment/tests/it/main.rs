@@ -6,7 +6,6 @@ mod cost;
 mod dir_sync;
 mod faults;
 mod golden;
-mod heap;
 mod hints;
 mod lock;
 mod lost_indexes;
@@ -25,3 +24,6 @@ mod support;
 mod times;
 mod truncate;
 mod walk;
+
+#[global_allocator]
+static HEAP: testkit::heap::Counting = testkit::heap::Counting;

@@ -5,17 +5,9 @@ use std::thread;
 
 use alluvium_record_format::Offset;
 use alluvium_segment::{ActiveSegment, FilePool, Segment};
+use testkit::open_files;
 
 use crate::support::{Fixture, base_at, every_batch, moved, one};
-
-fn open_logs(fixture: &Fixture) -> usize {
-    let dir = fixture.dir.path();
-    std::fs::read_dir("/proc/self/fd")
-        .unwrap()
-        .filter_map(|entry| std::fs::read_link(entry.unwrap().path()).ok())
-        .filter(|target| target.starts_with(&dir))
-        .count()
-}
 
 #[test]
 fn segments_are_opened_without_a_descriptor_each() {
@@ -26,13 +18,17 @@ fn segments_are_opened_without_a_descriptor_each() {
             fixture.open(number * 10)
         })
         .collect();
-    assert_eq!(open_logs(&fixture), 0, "nothing is open before it is read");
+    assert_eq!(open_files(&fixture.dir.path()), 0, "nothing is open before it is read");
     for round in 0..2 {
         for segment in &segments {
             let base = segment.base_offset().get();
             assert_eq!(base_at(segment, base), Some(base), "round {round}");
         }
-        assert!(open_logs(&fixture) <= 20, "{} are open", open_logs(&fixture));
+        assert!(
+            open_files(&fixture.dir.path()) <= 20,
+            "{} are open",
+            open_files(&fixture.dir.path())
+        );
     }
 }
 
@@ -46,7 +42,11 @@ fn active_segments_share_few_descriptors_too() {
             let next = segment.next_offset().get();
             segment.append(&moved(&one(), next)).unwrap();
         }
-        assert!(open_logs(&fixture) <= 5, "{} are open in round {round}", open_logs(&fixture));
+        assert!(
+            open_files(&fixture.dir.path()) <= 5,
+            "{} are open in round {round}",
+            open_files(&fixture.dir.path())
+        );
     }
     for segment in active {
         let base = segment.segment().base_offset().get();

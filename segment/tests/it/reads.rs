@@ -2,8 +2,9 @@
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{Segment, SegmentConfig};
+use testkit::hex;
 
-use crate::support::{Fixture, base_at, batch_at, every_batch, hex, moved, one, three};
+use crate::support::{Fixture, base_at, batch_at, every_batch, moved, one, three};
 
 /// Returns a read's base offset, position, length and `first_entry_incomplete` flag.
 fn answer(

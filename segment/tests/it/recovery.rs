@@ -7,10 +7,9 @@ use alluvium_record_format::{
 };
 use alluvium_segment::{ActiveSegment, BatchWalker, ScanStop, SegmentConfig, SegmentError};
 use alluvium_sparse_index::TimeEntry;
+use testkit::hex;
 
-use crate::support::{
-    Fixture, batch_at, birth, every_batch, hex, moved, one, ranges, recover, three,
-};
+use crate::support::{Fixture, batch_at, birth, every_batch, moved, one, ranges, recover, three};
 
 const INDEX: &str = "00000000000000000000.index";
 const LOG: &str = "00000000000000000000.log";

@@ -2,8 +2,9 @@
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{ActiveSegment, Birth, RollInput, RollReason, SegmentConfig, SegmentError};
+use testkit::hex;
 
-use crate::support::{Fixture, batch, birth, every_batch, hex, moved, one, three};
+use crate::support::{Fixture, batch, birth, every_batch, moved, one, three};
 
 /// An append of 70 bytes that gives no reason to roll.
 const fn input() -> RollInput {

@@ -13,6 +13,7 @@ use alluvium_segment::{
     SegmentSlice,
 };
 use tempfile::TempDir;
+use testkit::hex;
 
 /// A log directory with one partition, locked.
 pub(crate) struct Fixture {
@@ -82,11 +83,7 @@ impl Fixture {
 
     /// The names in the directory, sorted.
     pub(crate) fn names(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.dir.path()).unwrap();
-        let mut names: Vec<_> =
-            entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-        names.sort();
-        names
+        testkit::names(self.dir.path())
     }
 }
 
@@ -143,13 +140,6 @@ pub(crate) fn ranges(segment: &Segment) -> Vec<(i64, i64)> {
 
 pub(crate) fn recover(segment: &Segment) -> Scan {
     segment.recover(&mut |_| ControlFlow::Continue(())).unwrap()
-}
-
-/// Decodes hexadecimal text, ignoring separators.
-pub(crate) fn hex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks_exact(2).map(pair).collect()
 }
 
 /// One batch of 70 bytes: offset 0, one record, time 1000. Written by Kafka 4.4.0.

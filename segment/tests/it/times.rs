@@ -7,8 +7,9 @@ use alluvium_record_format::{
     BatchBuilder, BatchSettings, Codec, CorruptKind, LeaderEpoch, Offset, SimpleRecord, Timestamp,
 };
 use alluvium_segment::{Segment, SegmentError};
+use testkit::hex;
 
-use crate::support::{Fixture, batch_at, every_batch, hex, moved, recover, three};
+use crate::support::{Fixture, batch_at, every_batch, moved, recover, three};
 
 const LOG: &str = "00000000000000000000.log";
 

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use alluvium_record_format::{Offset, ProducerId, Timestamp};
 use alluvium_segment::{ActiveSegment, RollInput};
 use alluvium_sparse_index::AbortedTxn;
+use testkit::hex;
 
-use crate::support::{Fixture, base_at, batch, birth, every_batch, hex, moved, one, ranges, three};
+use crate::support::{Fixture, base_at, batch, birth, every_batch, moved, one, ranges, three};
 
 const INDEX: &str = "00000000000000000000.index";
 const LOG: &str = "00000000000000000000.log";

@@ -4,8 +4,9 @@ use std::fs;
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_sparse_index::{IndexError, OffsetIndexFile, Refusal, TimeIndexFile};
+use testkit::hex;
 
-use crate::support::{Dir, at, hex, refusal, time};
+use crate::support::{Dir, at, refusal, time};
 
 fn open(dir: &Dir, bytes: &[u8]) -> OffsetIndexFile {
     let path = dir.file("0.index", bytes);

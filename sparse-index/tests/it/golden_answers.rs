@@ -2,8 +2,7 @@
 
 use alluvium_record_format::{Offset, Position, Timestamp};
 use alluvium_sparse_index::{OffsetIndex, TimeEntry, TimeIndex};
-
-use crate::support::hex;
+use testkit::hex;
 
 /// Results from Kafka 4.4.0. The golden README describes the format.
 const ANSWERS: &str = include_str!("../golden/4.4.0/answers/answers.txt");

@@ -4,8 +4,9 @@ use std::fs;
 
 use alluvium_record_format::{Offset, Position};
 use alluvium_sparse_index::{OffsetIndex, OffsetIndexFile, Refusal};
+use testkit::hex;
 
-use crate::support::{Dir, at, hex, refusal};
+use crate::support::{Dir, at, refusal};
 
 #[test]
 fn a_new_file_has_the_length_of_the_whole_entries_that_fit() {

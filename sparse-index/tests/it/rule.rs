@@ -3,8 +3,9 @@
 use alluvium_record_format::{Batch, Offset, Position};
 use alluvium_sparse_index::{BatchInfo, IndexBuilder, IndexRule, OffsetEntry, Refusal, TimeEntry};
 use proptest::prelude::*;
+use testkit::hex;
 
-use crate::support::{at, batch, hex, time};
+use crate::support::{at, batch, time};
 
 fn due(interval_bytes: u32, batches: &[BatchInfo]) -> Vec<(OffsetEntry, Option<TimeEntry>)> {
     let mut rule = IndexRule::new(interval_bytes);

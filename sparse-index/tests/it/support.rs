@@ -57,13 +57,6 @@ pub(crate) fn time(timestamp: i64, offset: i64) -> TimeEntry {
     TimeEntry::new(Timestamp::new(timestamp), Offset::new(offset))
 }
 
-/// Decodes hexadecimal text, ignoring spaces and bars.
-pub(crate) fn hex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks(2).map(pair).collect()
-}
-
 /// Describes a batch. Timestamp -1 means none.
 pub(crate) fn batch(last_offset: i64, position: u32, size_bytes: u32, timestamp: i64) -> BatchInfo {
     let timestamp = (timestamp != -1).then_some(Timestamp::new(timestamp));

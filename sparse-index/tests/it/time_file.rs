@@ -4,8 +4,9 @@ use std::fs;
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_sparse_index::{Refusal, TimeEntry, TimeIndexFile};
+use testkit::hex;
 
-use crate::support::{Dir, hex, refusal, time};
+use crate::support::{Dir, refusal, time};
 
 fn entries(index: &TimeIndexFile) -> Vec<TimeEntry> {
     index.iter().collect()

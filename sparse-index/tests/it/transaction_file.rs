@@ -6,8 +6,9 @@ use alluvium_record_format::{CorruptKind, Offset, Position, ProducerId};
 use alluvium_sparse_index::{
     AbortedTxn, CollectedTxns, IndexError, Refusal, TransactionIndex, TransactionIndexFile,
 };
+use testkit::hex;
 
-use crate::support::{Dir, hex, refusal};
+use crate::support::{Dir, refusal};
 
 fn txn(producer: i64, first: i64, last: i64, stable: i64) -> AbortedTxn {
     let [first, last, stable] = [first, last, stable].map(Offset::new);

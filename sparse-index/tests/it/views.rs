@@ -2,8 +2,9 @@
 
 use alluvium_record_format::{CorruptKind, Offset, Position, Timestamp};
 use alluvium_sparse_index::{OffsetIndex, TimeIndex, TransactionIndex};
+use testkit::hex;
 
-use crate::support::{at, hex, time};
+use crate::support::{at, time};
 
 #[test]
 fn padding_begins_at_the_first_slot_after_the_first_whose_offset_is_the_base() {

@@ -27,20 +27,8 @@ impl Image {
 
     /// Copies a directory. If its store is open and idle, the copy is what a kill leaves.
     fn of(dir: &Path) -> Self {
-        fn copy(from: &Path, to: &Path) {
-            for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-                let to = to.join(entry.file_name());
-                if entry.file_type().unwrap().is_dir() {
-                    fs::create_dir(&to).unwrap();
-                    copy(&entry.path(), &to);
-                } else if let Err(error) = fs::copy(entry.path(), to) {
-                    // A background flush has renamed its temporary file.
-                    assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
-                }
-            }
-        }
         let image = Self::empty();
-        copy(dir, image.0.path());
+        testkit::copy_dir(dir, image.0.path(), |_| true);
         image
     }
 

@@ -5,8 +5,9 @@ use std::fs;
 use std::time::{Duration, SystemTime};
 
 use alluvium_store::{Config, Durability, Error, ErrorKind, Log, Record, Store, TaskKind};
+use testkit::eventually;
 
-use crate::support::{eventually, values};
+use crate::support::values;
 use crate::tight_resources::{fill_disk, is_on_small_disk};
 
 const PATH: &str = "disk/store";
@@ -175,9 +176,7 @@ fn maintenance_and_health_report_a_log_that_cannot_be_compacted() {
     let table = store.log_with("table", Config::compacted()).unwrap();
     table.append([Record::new("key", "old"), Record::new("key", "new")]).unwrap();
     let segment = dir.path().join("table-0/00000000000000000000.log");
-    let mut bytes = fs::read(&segment).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
-    fs::write(segment, bytes).unwrap();
+    testkit::flip_last(&segment);
     table.raw().roll().unwrap();
     for _ in 0..2 {
         let error = store.run_maintenance().unwrap_err();

@@ -67,16 +67,7 @@ fn remove_new_files(dir: impl AsRef<Path>) {
 
 /// Copies an open store, which gives the state after a kill.
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(|entry| entry.unwrap()) {
-        let target = to.join(entry.file_name());
-        if entry.path().is_dir() {
-            copy(&entry.path(), &target);
-        } else if entry.file_name() != ".lock" && entry.file_name() != "alluvium-reserve" {
-            // A background task may have renamed the file.
-            drop(fs::copy(entry.path(), target));
-        }
-    }
+    testkit::copy_dir(from, to, |name| name != ".lock" && name != "alluvium-reserve");
 }
 
 pub(crate) fn killed(store: &Store) -> TempDir {
@@ -234,7 +225,7 @@ fn a_deleted_active_segment_is_reported_and_receives_no_more_records() {
     let log = store.log("log").unwrap();
     fs::remove_file(segment(&dir, 16)).unwrap();
     assert!(!store.health().is_healthy());
-    crate::support::eventually(|| segment(&dir, 18).exists());
+    testkit::eventually(|| segment(&dir, 18).exists());
     log.append([record(18)]).unwrap();
     drop((log, store));
     assert_eq!(survey_log(&reopen(&dir).1), ((0..16).chain([18]).collect(), vec![(16, 18)]));

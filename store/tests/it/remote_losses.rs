@@ -103,9 +103,7 @@ fn a_corrupt_remote_batch_is_skipped_once_it_is_accepted() {
     let (disk, written) = Disk::tiered();
     let is_log = |path: &PathBuf| path.extension().is_some_and(|it| it == "log");
     let first = disk.objects().into_iter().filter(is_log).min().unwrap();
-    let mut bytes = fs::read(&first).unwrap();
-    *bytes.last_mut().unwrap() ^= 1;
-    fs::write(first, bytes).unwrap();
+    testkit::flip_last(&first);
     let store = disk.open("bucket").unwrap();
     let log = store.log("log").unwrap();
     assert_eq!(log.get(6).unwrap_err().kind(), ErrorKind::Corrupt);

@@ -1,9 +1,9 @@
 //! Shared fixtures.
 
+use std::env;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
-use std::{env, thread};
+use std::time::Duration;
 
 use alluvium_store::{Config, Durability, Log, Store};
 use tempfile::TempDir;
@@ -29,16 +29,6 @@ pub(crate) fn small_segments(config: Config) -> Config {
 
 pub(crate) fn values(log: &Log) -> Vec<String> {
     log.records(..).map(|record| record.unwrap().value_str().unwrap_or("-").to_owned()).collect()
-}
-
-/// Waits for background work. The deadline only turns a hang into a failure.
-#[track_caller]
-pub(crate) fn eventually(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_mins(2);
-    while !condition() {
-        assert!(Instant::now() < deadline, "the condition never held");
-        thread::sleep(Duration::from_millis(2));
-    }
 }
 
 /// Returns a command that reruns `test` alone in `dir`, where [`child_argument`] returns

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use alluvium_log_manager::LogConfig;
+use alluvium_record_format::crc32c as our_crc;
 use alluvium_recovery::ScanConfig;
 use anyhow::{Context, Result, ensure};
 
@@ -16,30 +17,14 @@ use super::pair::{Bench, Outcome, Target};
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
-    ("recover-1GiB-1-thread", one_thread),
-    ("recover-1GiB-2-threads", two_threads),
-    ("recover-1GiB-1-thread-crate", one_thread_crate),
-    ("recover-1GiB-2-threads-crate", two_threads_crate),
+    ("recover-1GiB-1-thread", |bench, name| run(bench, name, 1, our_crc)),
+    ("recover-1GiB-2-threads", |bench, name| run(bench, name, 2, our_crc)),
+    ("recover-1GiB-1-thread-crate", |bench, name| run(bench, name, 1, crc32c::crc32c)),
+    ("recover-1GiB-2-threads-crate", |bench, name| run(bench, name, 2, crc32c::crc32c)),
 ];
 
 /// Log size, just under the 1 GiB segment limit.
 const LOG_BYTES: u64 = (1 << 30) - (32 << 20);
-
-fn one_thread(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, 1, alluvium_record_format::crc32c)
-}
-
-fn two_threads(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, 2, alluvium_record_format::crc32c)
-}
-
-fn one_thread_crate(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, 1, crc32c::crc32c)
-}
-
-fn two_threads_crate(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, 2, crc32c::crc32c)
-}
 
 fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Outcome> {
     let dir = LogDir::new("recover")?;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use alluvium::verify;
+use alluvium_record_format::crc32c as our_crc;
 use alluvium_segment::SegmentConfig;
 use anyhow::{Context, Result, ensure};
 
@@ -18,10 +19,10 @@ use super::pair::{Bench, Outcome, Target, ensure_rejected};
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
-    ("verify-1GiB-1-thread", one_thread),
-    ("verify-1GiB-2-threads", two_threads),
-    ("verify-1GiB-1-thread-crate", one_thread_crate),
-    ("verify-1GiB-2-threads-crate", two_threads_crate),
+    ("verify-1GiB-1-thread", |bench, name| run(bench, name, 1, our_crc)),
+    ("verify-1GiB-2-threads", |bench, name| run(bench, name, 2, our_crc)),
+    ("verify-1GiB-1-thread-crate", |bench, name| run(bench, name, 1, crc32c::crc32c)),
+    ("verify-1GiB-2-threads-crate", |bench, name| run(bench, name, 2, crc32c::crc32c)),
 ];
 
 /// Single-segment partitions, 1 GiB in total.
@@ -32,26 +33,6 @@ const BATCHES: usize = 1_024;
 
 /// Partitions per thread per slice. 64 MiB amortizes thread creation.
 const PARTITIONS_PER_THREAD: usize = 4;
-
-/// One thread on both sides, our CRC.
-fn one_thread(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, 1, alluvium_record_format::crc32c)
-}
-
-/// Two threads on both sides, our CRC.
-fn two_threads(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, 2, alluvium_record_format::crc32c)
-}
-
-/// One thread on both sides, with the `crc32c` crate in the baseline.
-fn one_thread_crate(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, 1, crc32c::crc32c)
-}
-
-/// Two threads on both sides, with the `crc32c` crate in the baseline.
-fn two_threads_crate(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    run(bench, name, 2, crc32c::crc32c)
-}
 
 fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Outcome> {
     let dir = LogDir::new("verify")?;

@@ -2,22 +2,22 @@
 
 use alluvium_segment::page_cache::is_resident;
 use alluvium_zerocopy_net::{COLD_READS, Response, SendError, SocketSender};
+use testkit::Values;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
-use crate::recorder::Counts;
 use crate::support::{cold_file_of, pattern, slice};
 
 #[test]
 fn a_cold_slice_is_read_off_the_runtime_and_a_warm_one_is_checked_once() {
-    let counts = Counts::default();
+    let counts = Values::default();
     metrics::with_local_recorder(&counts, || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
         runtime.block_on(send_twice(&counts));
     });
 }
 
-async fn send_twice(counts: &Counts) {
+async fn send_twice(counts: &Values) {
     let bytes = pattern(2_500_000);
     let file = cold_file_of(&bytes);
     assert!(!is_resident(&file, 0..2_500_000).unwrap());
@@ -28,12 +28,12 @@ async fn send_twice(counts: &Counts) {
         let mut response = Response::new().bytes(*b"h").slice(slice(&file, 0, 2_500_000));
         sender.send_async(&server, &mut response).await.unwrap();
         assert!(is_resident(&file, 0..2_500_000).unwrap());
-        let cold = counts.of(COLD_READS);
+        let cold = counts.count(COLD_READS);
         // The kernel may have read ahead into the second and third window.
         assert!((1..=3).contains(&cold), "{cold} cold reads");
         let mut response = Response::new().bytes(*b"h").slice(slice(&file, 0, 2_500_000));
         sender.send_wrapped_async(&mut server, &mut response).await.unwrap();
-        assert_eq!(counts.of(COLD_READS), cold);
+        assert_eq!(counts.count(COLD_READS), cold);
         drop(server);
     };
     let (read, ()) = tokio::join!(client.read_to_end(&mut received), send);

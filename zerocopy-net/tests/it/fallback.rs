@@ -8,8 +8,8 @@ use alluvium_zerocopy_net::{
     BYTES_COPIED, BYTES_INLINE, BYTES_ZERO_COPY, CopyReason, FALLBACKS, FileSlice, Response,
     SendPath, SocketSender, TRUNCATED,
 };
+use testkit::Values;
 
-use crate::recorder::Counts;
 use crate::support::{file_of, pattern, reader, slice, tcp_pair};
 
 /// The kernel generates these files on demand, so `sendfile` has no pages to send.
@@ -29,7 +29,7 @@ fn start_of(path: &str) -> Vec<u8> {
 fn a_file_that_sendfile_refuses_is_copied_and_the_next_one_is_not() {
     let bytes = pattern(10_000);
     let file = file_of(&bytes);
-    let counts = Counts::default();
+    let counts = Values::default();
     let (server, client) = tcp_pair();
     let received = reader(client);
     metrics::with_local_recorder(&counts, || {
@@ -45,14 +45,14 @@ fn a_file_that_sendfile_refuses_is_copied_and_the_next_one_is_not() {
     drop(server);
     let once = [b"h", &start_of(REFUSED[0])[..], &bytes].concat();
     assert!(received.join().unwrap() == once.repeat(4));
-    assert_eq!(counts.of(&format!("{FALLBACKS}{{reason=refused}}")), 1);
-    assert_eq!((counts.of(BYTES_COPIED), counts.of(BYTES_ZERO_COPY)), (120, 40_000));
+    assert_eq!(counts.count(&format!("{FALLBACKS}{{reason=refused}}")), 1);
+    assert_eq!((counts.count(BYTES_COPIED), counts.count(BYTES_ZERO_COPY)), (120, 40_000));
 }
 
 #[test]
 fn a_socket_that_takes_none_of_three_files_is_copied_to_from_then_on() {
     let file = file_of(&pattern(1_000));
-    let counts = Counts::default();
+    let counts = Values::default();
     let (server, client) = tcp_pair();
     let received = reader(client);
     metrics::with_local_recorder(&counts, || {
@@ -67,14 +67,14 @@ fn a_socket_that_takes_none_of_three_files_is_copied_to_from_then_on() {
     drop(server);
     let expected = [&REFUSED.map(start_of).concat()[..], &pattern(1_000)].concat();
     assert!(received.join().unwrap() == expected);
-    assert_eq!(counts.of(&format!("{FALLBACKS}{{reason=refused}}")), 3);
-    assert_eq!((counts.of(BYTES_COPIED), counts.of(BYTES_ZERO_COPY)), (1_090, 0));
+    assert_eq!(counts.count(&format!("{FALLBACKS}{{reason=refused}}")), 3);
+    assert_eq!((counts.count(BYTES_COPIED), counts.count(BYTES_ZERO_COPY)), (1_090, 0));
 }
 
 #[test]
 fn a_wrapped_stream_is_copied_to_and_counted_once() {
     let file = file_of(&pattern(300_000));
-    let counts = Counts::default();
+    let counts = Values::default();
     let mut wrapped = Vec::new();
     metrics::with_local_recorder(&counts, || {
         let mut sender = SocketSender::new();
@@ -86,14 +86,14 @@ fn a_wrapped_stream_is_copied_to_and_counted_once() {
     });
     assert_eq!(wrapped.len(), 600_008);
     assert!(wrapped[300_008..] == pattern(300_000));
-    assert_eq!(counts.of(&format!("{FALLBACKS}{{reason=wrapped}}")), 1);
-    assert_eq!((counts.of(BYTES_COPIED), counts.of(BYTES_INLINE)), (600_000, 8));
+    assert_eq!(counts.count(&format!("{FALLBACKS}{{reason=wrapped}}")), 1);
+    assert_eq!((counts.count(BYTES_COPIED), counts.count(BYTES_INLINE)), (600_000, 8));
 }
 
 #[test]
 fn bytes_are_counted_by_send_method() {
     let file = file_of(&pattern(10_000));
-    let counts = Counts::default();
+    let counts = Values::default();
     let (server, client) = tcp_pair();
     let received = reader(client);
     metrics::with_local_recorder(&counts, || {
@@ -104,6 +104,6 @@ fn bytes_are_counted_by_send_method() {
     });
     drop(server);
     assert_eq!(received.join().unwrap().len(), 10_005);
-    assert_eq!((counts.of(BYTES_ZERO_COPY), counts.of(BYTES_INLINE)), (10_001, 4));
-    assert_eq!((counts.of(BYTES_COPIED), counts.of(TRUNCATED)), (0, 1));
+    assert_eq!((counts.count(BYTES_ZERO_COPY), counts.count(BYTES_INLINE)), (10_001, 4));
+    assert_eq!((counts.count(BYTES_COPIED), counts.count(TRUNCATED)), (0, 1));
 }

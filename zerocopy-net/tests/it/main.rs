@@ -2,7 +2,6 @@
 
 mod bare;
 #[cfg(feature = "tls")]
-mod calls;
 #[cfg(feature = "tokio")]
 mod cancel;
 #[cfg(feature = "tokio")]

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use alluvium_zerocopy_net::{CopyReason, FileSlice, Response, SendPath, SocketSender};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConnection, StreamOwned};
+use testkit::strace::{self, bytes_by_call};
 
-use crate::calls::bytes_by_call;
 use crate::support::pattern;
 use crate::tls::{client_config, made_certificate, server_config};
 
@@ -61,15 +61,8 @@ fn log_bytes() -> u64 {
 
 /// Fetches all of a log from a server under `strace`. Returns the bytes that each kind of call
 /// moved, or `None` where there is no `strace`.
-#[expect(clippy::print_stdout, reason = "a test that cannot look says why")]
 fn fetch_under_strace(test: &str, tls: bool) -> Option<BTreeMap<String, u64>> {
-    match Command::new("strace").args(["-o", "/dev/null", "true"]).status() {
-        Ok(status) if status.success() => {}
-        failed => {
-            println!("not traced: strace does not work here: {failed:?}");
-            return None;
-        }
-    }
+    strace::is_available().then_some(())?;
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let block = pattern(usize::try_from(MIB).unwrap());
     let mut log = File::create(folder.path().join("log")).unwrap();

@@ -2,9 +2,10 @@
 
 use alluvium_metadata::{Message, schemas};
 use tempfile::tempdir;
+use testkit::eventually;
 
 use super::{id, start};
-use crate::controller::{Quorum, eventually};
+use crate::controller::Quorum;
 
 /// Registers Java broker 2 as running and 3 as down, and creates the offsets topic.
 fn add_offsets(quorum: &Quorum, partition: Message) {

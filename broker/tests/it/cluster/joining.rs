@@ -6,11 +6,12 @@ use alluvium_broker::Broker;
 use alluvium_metadata::{Message, schemas};
 use kafka_protocol::ResponseError;
 use tempfile::tempdir;
+use testkit::eventually;
 use tokio::runtime::Runtime;
 
 use super::{logs, refusal, settings, start, topic};
 use crate::client::TestBroker;
-use crate::controller::{Quorum, eventually};
+use crate::controller::Quorum;
 
 #[track_caller]
 fn assert_names(reason: &str, expected: &str) {

@@ -5,9 +5,10 @@ use std::fs;
 use alluvium_metadata::Message;
 use alluvium_recovery::MetaProperties;
 use tempfile::{TempDir, tempdir};
+use testkit::eventually;
 
 use super::{id, logs, refusal, settings, start, topic};
-use crate::controller::{CLUSTER_ID, Quorum, eventually};
+use crate::controller::{CLUSTER_ID, Quorum};
 
 /// Returns the disk of a stopped broker, with one committed record in `t-0`.
 fn written(quorum: &Quorum) -> TempDir {

@@ -3,11 +3,12 @@
 use alluvium_metadata::{Message, schemas};
 use kafka_protocol::ResponseError;
 use tempfile::{TempDir, tempdir};
+use testkit::eventually;
 
 use super::all_offsets;
 use crate::client::TestBroker;
 use crate::cluster::settings;
-use crate::controller::{Quorum, eventually};
+use crate::controller::Quorum;
 use crate::disk::id;
 use crate::groups::{commit, commit_request, committed};
 

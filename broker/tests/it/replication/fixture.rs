@@ -13,10 +13,11 @@ use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{FetchRequest, ProduceRequest, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 use tempfile::TempDir;
+use testkit::eventually;
 
 use crate::client::{Client, TestBroker, produce};
 use crate::cluster::settings;
-use crate::controller::{Quorum, eventually};
+use crate::controller::Quorum;
 
 /// The ID of topic `t`.
 pub(super) const ID: Uuid = Uuid::from_bytes([7; 16]);

@@ -11,13 +11,13 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
+use testkit::eventually;
 
 use super::fixture::{
     Fixture, ID, Peer, WIRE_ID, acks_all, at, consume, outcome, replicate, write,
 };
 use crate::client::{TIME, TestBroker, batch, batch_with, name};
 use crate::cluster::settings;
-use crate::controller::eventually;
 
 fn respond(leader: &mut Peer, partitions: Vec<PartitionData>) {
     let topic =

@@ -15,13 +15,13 @@ use kafka_protocol::messages::{
     DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
     ProduceRequest,
 };
+use testkit::eventually;
 
 use super::fixture::{
     FOREVER_MS, Fixture, ID, acks_all, at, change, consume, fetch_one, outcome, produced,
     replicate, size, write,
 };
 use crate::client::{Client, TestBroker, batch, batch_of, batch_with, name};
-use crate::controller::eventually;
 
 const PATIENT: &str = "replica.lag.time.max.ms=600000";
 

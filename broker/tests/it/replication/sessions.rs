@@ -2,10 +2,10 @@
 
 use kafka_protocol::messages::fetch_request::ForgottenTopic;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use testkit::eventually;
 
 use super::fixture::{FOREVER_MS, Fixture, WIRE_ID, at, change, consume, replicate, size, write};
 use crate::client::batch;
-use crate::controller::eventually;
 
 /// Returns each partition's index and whether it has records.
 fn listed(response: &FetchResponse) -> Vec<(i32, bool)> {

@@ -200,7 +200,7 @@ fn a_remote_fetch_lists_a_transaction_that_a_later_segment_aborted() {
     asked(coordinator);
     answer(coordinator, 0);
     assert_eq!((produced(client).base_offset, mark(client, 1, false, 2)), (0, 0));
-    crate::controller::eventually(|| crate::list_offsets::ask(client, 10, -4).offset == 2);
+    testkit::eventually(|| crate::list_offsets::ask(client, 10, -4).offset == 2);
     let request = consume([at(0, 0)]).with_max_wait_ms(super::fixture::FOREVER_MS);
     assert_eq!(fetch_one(client, &request).aborted_transactions, None);
     let aborted = fetch_one(client, &request.with_isolation_level(1)).aborted_transactions.unwrap();

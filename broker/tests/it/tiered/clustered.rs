@@ -2,11 +2,12 @@
 
 use alluvium_metadata::{Message, schemas};
 use alluvium_record_format::Uuid;
+use testkit::eventually;
 
 use super::{Bucket, RECORDS, assert_serves, fill, read};
 use crate::client::{TestBroker, fetch};
 use crate::cluster::settings;
-use crate::controller::{Quorum, eventually};
+use crate::controller::Quorum;
 use crate::disk::Disk;
 use crate::list_offsets::ask;
 

@@ -7,10 +7,10 @@ use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteTopicsRequest};
+use testkit::eventually;
 
 use super::{Bucket, RECORDS, assert_serves, fill, read};
 use crate::client::{TestBroker, fetch, name};
-use crate::controller::eventually;
 use crate::disk::Disk;
 use crate::list_offsets::ask;
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use alluvium_log_manager::{Isolation, Offset, ReadOptions};
 use alluvium_record_format::TxnOutcome;
 use alluvium_tiered::ObjectKind;
+use testkit::flip;
 
 use crate::fixture::Fixture;
 
@@ -41,12 +42,6 @@ fn while_closed(it: Fixture, change: impl FnOnce(&Fixture)) -> Fixture {
     it.reopen()
 }
 
-fn flip(path: &Path, position: usize) {
-    let mut bytes = fs::read(path).unwrap();
-    bytes[position] ^= 0x04;
-    fs::write(path, bytes).unwrap();
-}
-
 #[test]
 fn an_upload_has_the_index_that_the_markers_imply() {
     let faults: [fn(&Path); 5] = [
@@ -54,8 +49,8 @@ fn an_upload_has_the_index_that_the_markers_imply() {
         |path| fs::remove_file(path).unwrap(),
         |path| fs::write(path, "").unwrap(),
         // The producer ID, and the first offset.
-        |path| flip(path, 9),
-        |path| flip(path, 17),
+        |path| flip(path, 9, 0x04),
+        |path| flip(path, 17, 0x04),
     ];
     for fault in faults {
         let it = with_aborts();

@@ -3,10 +3,9 @@
 use alluvium_record_format::{
     Batch, Codec, Decompressor, Entries, Entry, Position, compress, decompress,
 };
+use testkit::hex;
 
 use crate::dump;
-
-use crate::hex::bytes;
 
 /// One record (key "k", 200 "a" bytes as value) compressed by Kafka 4.4.0 with each codec.
 const PAYLOADS: [(Codec, &str); 4] = [
@@ -70,14 +69,14 @@ fn text_and_noise() -> [Vec<u8>; 2] {
 }
 
 fn content() -> Vec<u8> {
-    [bytes("a003000000026b9003"), vec![b'a'; 200], bytes("00")].concat()
+    [hex("a003000000026b9003"), vec![b'a'; 200], hex("00")].concat()
 }
 
 #[test]
 fn a_payload_round_trips_through_each_codec() {
     let mut out = Vec::new();
     for (codec, payload) in PAYLOADS {
-        decompress(codec, &bytes(payload), 1 << 20, &mut out).unwrap();
+        decompress(codec, &hex(payload), 1 << 20, &mut out).unwrap();
         assert_eq!(out, content(), "{codec}");
     }
 }
@@ -88,7 +87,7 @@ fn one_decompressor_reads_payload_after_payload() {
     let mut out = Vec::new();
     for _ in 0..3 {
         for (codec, payload) in PAYLOADS {
-            decompressor.decompress(codec, &bytes(payload), 1 << 20, &mut out).unwrap();
+            decompressor.decompress(codec, &hex(payload), 1 << 20, &mut out).unwrap();
             assert_eq!(out, content(), "{codec}");
         }
     }
@@ -99,7 +98,7 @@ fn gzip_and_snappy_pack_the_content_to_the_bytes_that_kafka_wrote() {
     for (codec, payload) in [PAYLOADS[0], PAYLOADS[1]] {
         let mut out = Vec::new();
         compress(codec, None, &content(), &mut out).unwrap();
-        assert_eq!(out, bytes(payload), "{codec}");
+        assert_eq!(out, hex(payload), "{codec}");
     }
 }
 
@@ -108,14 +107,14 @@ fn gzip_and_snappy_pack_the_content_to_the_bytes_that_kafka_wrote() {
 fn a_zstd_frame_begins_as_kafka_writes_it() {
     let mut out = Vec::new();
     compress(Codec::Zstd, None, &content(), &mut out).unwrap();
-    assert_eq!(out[..6], bytes("28b52ffd0058"));
+    assert_eq!(out[..6], hex("28b52ffd0058"));
 }
 
 #[test]
 fn an_lz4_frame_begins_and_ends_as_kafka_writes_it() {
     let mut out = Vec::new();
     compress(Codec::Lz4, None, &content(), &mut out).unwrap();
-    assert_eq!(out[..7], bytes("04224d18604082"));
+    assert_eq!(out[..7], hex("04224d18604082"));
     assert_eq!(out[out.len() - 4..], [0; 4]);
     let block_len = u32::from_le_bytes(out[7..11].try_into().unwrap());
     assert_eq!(out.len(), 7 + 4 + usize::try_from(block_len).unwrap() + 4);

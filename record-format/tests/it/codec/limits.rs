@@ -1,9 +1,9 @@
 //! Limits on decompressed size and memory use.
 
 use alluvium_record_format::{Codec, CorruptKind, Corruption, Decompressor};
+use testkit::heap::{peak_of, retained_by};
 
 use super::support::{CODECS, batch, pack, parse, record};
-use crate::heap::{peak_of, retained_by};
 
 const MIB: usize = 1 << 20;
 

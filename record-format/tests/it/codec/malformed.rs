@@ -3,16 +3,15 @@
 use alluvium_record_format::{
     Codec, CorruptClass, CorruptKind, Corruption, Decompressor, Offset, Position,
 };
+use testkit::heap::peak_of;
 
 use super::support::{CODECS, batch, parse};
-use crate::heap::peak_of;
-use crate::hex;
 
 const LIMIT: usize = 1 << 20;
 
 /// Returns each record's key and value length, checking that buffered and streamed reads agree.
 fn read(hex: &str) -> Result<Vec<(usize, usize)>, Corruption> {
-    read_bytes(&hex::bytes(hex))
+    read_bytes(&testkit::hex(hex))
 }
 
 fn read_bytes(bytes: &[u8]) -> Result<Vec<(usize, usize)>, Corruption> {
@@ -120,7 +119,7 @@ fn zstd_with_trailing_or_missing_bytes_is_rejected() {
 fn a_zstd_frame_with_a_false_content_size_or_an_empty_compressed_block_is_refused() {
     let mut decompressor = Decompressor::new();
     let mut read = |hex: &str| {
-        let payload = hex::bytes(hex);
+        let payload = testkit::hex(hex);
         let mut out = Vec::new();
         let whole = decompressor.decompress(Codec::Zstd, &payload, LIMIT, &mut out);
         let mut decoder = decompressor.decoder(Codec::Zstd, &payload).unwrap();
@@ -153,7 +152,7 @@ fn a_zstd_window_of_two_gibibytes_is_refused_unallocated() {
 /// An empty batch can have codec bits set and no payload.
 #[test]
 fn a_batch_without_records_makes_no_decompressor() {
-    let bytes = hex::bytes(EMPTY_ZSTD);
+    let bytes = testkit::hex(EMPTY_ZSTD);
     let batch = parse(&bytes);
     assert_eq!(batch.header().last_offset(), Offset::new(9));
     assert_eq!(batch.header().next_offset(), Offset::new(10));

@@ -1,10 +1,9 @@
 //! Zstd frames with the headers that other writers choose.
 
 use alluvium_record_format::{Codec, CorruptKind, Decompressor, decompress};
+use testkit::heap::retained_by;
 use zstd::bulk::Compressor;
 use zstd::zstd_safe::CParameter;
-
-use crate::heap::retained_by;
 
 /// Decompresses a payload, or returns `None` if it is malformed. Checks that all readers agree.
 fn read(payload: &[u8]) -> Option<Vec<u8>> {

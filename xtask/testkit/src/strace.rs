@@ -1,10 +1,22 @@
-//! Sums the bytes per system call in `strace` output. The broker's tests use this too.
+//! Sums the bytes per system call in `strace` output.
 
 use std::collections::BTreeMap;
+use std::process::Command;
+
+/// Returns whether `strace` works here, and otherwise prints why the test is skipped.
+#[expect(clippy::print_stdout, reason = "reports a skipped test")]
+pub fn is_available() -> bool {
+    let status = Command::new("strace").args(["-o", "/dev/null", "true"]).status();
+    let works = status.as_ref().is_ok_and(std::process::ExitStatus::success);
+    if !works {
+        println!("not traced: strace does not work here: {status:?}");
+    }
+    works
+}
 
 /// Adds up what calls returned, in lines as `7 sendfile(4, 5, [0] => [9], 9) = 9` and
 /// `7 <... read resumed>"..", 9) = 9`.
-pub(crate) fn bytes_by_call(trace: &str) -> BTreeMap<String, u64> {
+pub fn bytes_by_call(trace: &str) -> BTreeMap<String, u64> {
     let mut bytes = BTreeMap::new();
     for line in trace.lines() {
         let Some((call, returned)) = line.rsplit_once(" = ") else { continue };

@@ -1,13 +1,10 @@
-//! Counts what each thread allocates.
+//! A global allocator that counts each thread's allocations, including those of libzstd.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-#[global_allocator]
-static HEAP: Counting = Counting;
-
-/// Returns the peak additional allocation during `run`.
-pub(crate) fn peak_of<T>(run: impl FnOnce() -> T) -> (usize, T) {
+/// Returns the peak number of additional bytes allocated during `run`.
+pub fn peak_of<T>(run: impl FnOnce() -> T) -> (usize, T) {
     let before = LIVE.get();
     PEAK.set(before);
     let result = run();
@@ -15,7 +12,7 @@ pub(crate) fn peak_of<T>(run: impl FnOnce() -> T) -> (usize, T) {
 }
 
 /// The bytes that `run` allocated and did not free.
-pub(crate) fn kept_by<T>(run: impl FnOnce() -> T) -> (isize, T) {
+pub fn retained_by<T>(run: impl FnOnce() -> T) -> (isize, T) {
     let before = LIVE.get();
     let result = run();
     (LIVE.get() - before, result)
@@ -26,11 +23,14 @@ thread_local! {
     static PEAK: Cell<isize> = const { Cell::new(0) };
 }
 
-struct Counting;
+/// The allocator. A test executable must install it with `#[global_allocator]`.
+#[derive(Debug)]
+#[expect(clippy::exhaustive_structs, reason = "a unit struct")]
+pub struct Counting;
 
 impl Counting {
     fn add(bytes: isize) {
-        // Thread-locals are unavailable during thread exit, when the count no longer matters.
+        // Thread-locals are unavailable while a thread exits.
         let _ended = LIVE.try_with(|live| {
             live.set(live.get() + bytes);
             PEAK.with(|peak| peak.set(peak.get().max(live.get())));

@@ -1,0 +1,80 @@
+//! Helpers that the tests of several crates share. Each panics on failure.
+#![expect(clippy::missing_panics_doc, clippy::must_use_candidate, reason = "only tests use these")]
+
+pub mod heap;
+mod recorder;
+mod spans;
+pub mod strace;
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+pub use recorder::Values;
+pub use spans::traced;
+
+/// Decodes hexadecimal digits, ignoring whitespace.
+pub fn hex(text: &str) -> Vec<u8> {
+    let digits: String = text.split_whitespace().collect();
+    let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
+    (0..digits.len()).step_by(2).map(byte).collect()
+}
+
+/// Waits up to two minutes for a condition.
+#[track_caller]
+pub fn eventually(mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_mins(2);
+    while !condition() {
+        assert!(Instant::now() < deadline, "the condition never held");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// Returns the sorted names in a directory.
+pub fn names(dir: impl AsRef<Path>) -> Vec<String> {
+    let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
+    let mut names: Vec<_> = fs::read_dir(dir).unwrap().map(Result::unwrap).map(name).collect();
+    names.sort();
+    names
+}
+
+/// Returns the sorted paths of all files below a directory.
+pub fn files_below(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let mut files: Vec<_> = paths
+        .flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] })
+        .collect();
+    files.sort();
+    files
+}
+
+/// Copies the files for which `keep` holds, except those that a background task renames meanwhile.
+pub fn copy_dir(from: &Path, to: &Path, keep: fn(&str) -> bool) {
+    fs::create_dir_all(to).unwrap();
+    for name in names(from).iter().filter(|name| keep(name)) {
+        if from.join(name).is_dir() {
+            copy_dir(&from.join(name), &to.join(name), keep);
+        } else if let Err(error) = fs::copy(from.join(name), to.join(name)) {
+            assert_eq!(error.kind(), ErrorKind::NotFound);
+        }
+    }
+}
+
+/// Inverts the bits of `mask` in one byte of a file.
+pub fn flip(path: &Path, position: usize, mask: u8) {
+    let mut bytes = fs::read(path).unwrap();
+    bytes[position] ^= mask;
+    fs::write(path, bytes).unwrap();
+}
+
+/// Inverts the last bit of a file, which corrupts the last batch of a segment.
+pub fn flip_last(path: &Path) {
+    flip(path, usize::try_from(fs::metadata(path).unwrap().len()).unwrap() - 1, 1);
+}
+
+/// Returns how many of this process's descriptors refer to files below `dir`.
+pub fn open_files(dir: &Path) -> usize {
+    let links = fs::read_dir("/proc/self/fd").unwrap().map(|it| fs::read_link(it.unwrap().path()));
+    links.flatten().filter(|target| target.starts_with(dir)).count()
+}
