@@ -339,7 +339,7 @@ pub(crate) fn readable_start_of(
     let stated = || partition.checkpoint(CheckpointKind::LogStart).ok().flatten();
     let start = if local.get() == 0 {
         None
-    } else if is_there(&partition.path, LocalCatalog::FILE_NAME) {
+    } else if partition.location.has_catalog()? {
         Some(stated().unwrap_or_default())
     } else {
         // A standalone log's state file can lag behind retention.

@@ -3,6 +3,9 @@
 //! [`SegmentFileName`](crate::SegmentFileName) and [`PartitionDirName`](crate::PartitionDirName)
 //! build the names that contain an offset or a topic. Kafka ignores every `alluvium*` file.
 
+use std::path::Path;
+use std::{fs, io};
+
 /// The lock of a log directory.
 pub const LOCK: &str = ".lock";
 /// The cluster, node and directory IDs of a log directory.
@@ -66,3 +69,23 @@ pub const RESTORE_STAGING: &str = "alluvium-restore-0.00000000000000000000000000
 pub const IMPORT_STAGING_TOPIC: &str = "alluvium-import";
 /// The suffix of a file that is about to replace another.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
+
+/// Returns whether Kafka or a log manager has formatted or used `dir` as a log directory.
+#[must_use]
+pub fn is_managed(dir: &Path) -> bool {
+    let checkpoints = [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, CLEANER_OFFSETS];
+    [META_PROPERTIES, CLEAN_SHUTDOWN].iter().chain(&checkpoints).any(|name| dir.join(name).exists())
+}
+
+/// Deletes the files of a deleted partition. Keeps its subdirectories and the target of a symlink.
+///
+/// # Errors
+///
+/// Fails at the first file that cannot be deleted.
+pub fn remove_all_in(dir: &Path) -> io::Result<()> {
+    if fs::symlink_metadata(dir)?.is_symlink() {
+        return Ok(());
+    }
+    let mut files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
+    files.try_for_each(|path| if path.is_dir() { Ok(()) } else { fs::remove_file(path) })
+}

@@ -42,9 +42,8 @@ pub(crate) fn prepare(path: &Path) -> Result<(PathBuf, DirLock)> {
         crate::tiering::recover_catalog(&path, &dir, &name)?;
         // This frees space for recovery. The directory stays, or the log would count as lost.
         if matches!(name.state, PartitionDirState::Delete(_))
-            && !dir.is_symlink()
             // The rename must be durable first, or the log could return without some of its files.
-            && let Err(error) = Io::new().sync_dir(&path).and_then(|()| remove_files(&dir))
+            && let Err(error) = Io::new().sync_dir(&path).and_then(|()| files::remove_all_in(&dir))
         {
             tracing::warn!(dir = %dir.display(), %error, "cannot remove a deleted log");
         }
@@ -75,9 +74,4 @@ fn list_partitions(path: &Path) -> io::Result<Vec<(PathBuf, PartitionDirName)>> 
         }
     }
     Ok(partitions)
-}
-
-fn remove_files(dir: &Path) -> io::Result<()> {
-    let mut files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
-    files.try_for_each(|path| if path.is_dir() { Ok(()) } else { fs::remove_file(path) })
 }

@@ -29,10 +29,11 @@ pub(crate) fn run(flags: &flags::Semver) -> Result<()> {
         check_out(commit, &home, &tree).with_context(|| {
             format!("cannot read {commit}; in a shallow clone, run `git fetch --unshallow`")
         })?;
-        baselines.push((commit, rustdoc::generate(&tree, &target)?));
+        baselines.push((commit, rustdoc::generate(&tree, &target, false)?));
     }
     patch::copy_sources(&tree)?;
-    let new = rustdoc::generate(&tree, &target)?;
+    // A released item still works after it is hidden.
+    let new = rustdoc::generate(&tree, &target, true)?;
     let only = flags.package.as_ref().map(|name| name.replace('-', "_"));
     let is_wanted = |name: &&String| only.as_ref().is_none_or(|only| only == *name);
     let mut counts = Vec::new();
@@ -90,7 +91,8 @@ mod tests {
             fs::write(home.join("Cargo.toml"), manifest).unwrap();
             fs::write(home.join("src/lib.rs"), code).unwrap();
         }
-        Surface::of(&rustdoc::generate(dir.path(), &dir.path().join("target")).unwrap(), "upper")
+        let crates = rustdoc::generate(dir.path(), &dir.path().join("target"), true);
+        Surface::of(&crates.unwrap(), "upper")
     }
 
     #[test]
@@ -103,7 +105,7 @@ mod tests {
         let new = surface(
             "mod a { use std::io::Error; pub struct A; impl A { pub fn f(_y: Error) -> A { A } } }
              pub use a::A;",
-            "pub use lower::A; #[deprecated] pub const fn g(_: lower::A) {}
+            "pub use lower::A; #[doc(hidden)] #[deprecated] pub const fn g(_: lower::A) {}
              #[non_exhaustive] pub enum E { X, Y } pub enum New { X }",
         );
         assert_eq!(new.breaking_changes_since(&old), [""; 0]);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 
-use crate::client::{Client, TestBroker, batch, fetch};
+use crate::client::{TestBroker, batch, fetch};
 
 fn records_of(response: &FetchResponse, partition: usize) -> usize {
     response.responses[0].partitions[partition].records.as_ref().map_or(0, Bytes::len)

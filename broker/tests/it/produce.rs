@@ -6,7 +6,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::{CreateTopicsRequest, InitProducerIdRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::client::{Client, TestBroker, batch, batch_in, batch_of, batch_with, name, produce};
+use crate::client::{TestBroker, batch, batch_in, batch_of, batch_with, name, produce};
 
 #[test]
 fn every_produce_version_assigns_consecutive_offsets() {

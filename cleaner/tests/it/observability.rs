@@ -1,7 +1,5 @@
 //! The cleaner's metrics and tracing spans.
 
-use std::fs;
-
 use alluvium_cleaner::metrics::{
     BYTES_READ, CLEANINGS, DEAD_THREADS, FAILURES, MAX_DIRTY_PERCENT, RECOPY_PERCENT,
     RECORDS_DROPPED, ROUNDS, SINCE_LAST_RUN_MS, UNCLEANABLE,

@@ -141,7 +141,7 @@ impl Node {
     /// Returns [`NodeError::File`] if a parent directory is inaccessible.
     pub fn partition(&self, path: &Path) -> Result<PartitionPath, NodeError> {
         let partition = PartitionPath::resolve(path)?;
-        if dir_kind::has_log_dir_files(partition.log_dir()) {
+        if alluvium_segment::files::is_managed(partition.log_dir()) {
             return Ok(partition);
         }
         let is_same = partition_path::is_same_dir;

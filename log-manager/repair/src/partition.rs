@@ -10,7 +10,7 @@ use alluvium_log::LogState;
 use alluvium_node::{DirKind, LogDir, PartitionPath};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{CheckpointKind, FileError, OffsetCheckpoint, TopicPartition};
-use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix, files};
+use alluvium_segment::{FileKind, Io, Listing, SegmentFileName, Suffix, files};
 
 use crate::live::is_locked;
 use crate::{LogFile, RepairError, Scanner, rechecks};
@@ -147,14 +147,14 @@ impl Partition {
             others: Vec::new(),
         };
         let mut segments = BTreeMap::new();
-        for entry in fs::read_dir(path).map_err(RepairError::io("list", path))? {
-            let entry = entry.map_err(RepairError::io("list", path))?;
-            partition.add(&entry, &mut segments)?;
-        }
+        let Listing { named, others, .. } =
+            Listing::read(path).map_err(RepairError::io("list", path))?;
+        named
+            .iter()
+            .try_for_each(|(name, entry)| partition.add(Some(*name), entry, &mut segments))?;
+        others.iter().try_for_each(|entry| partition.add(None, entry, &mut segments))?;
         partition.segments = segments.into_values().collect();
-        partition.snapshots.sort_by_key(|(offset, _)| *offset);
         partition.others.sort_by(|a, b| a.name.cmp(&b.name));
-        partition.suffixed.sort_by_key(|(name, _)| *name);
         Ok(partition)
     }
 
@@ -235,11 +235,11 @@ impl Partition {
 
     fn add(
         &mut self,
+        parsed: Option<SegmentFileName>,
         entry: &fs::DirEntry,
         segments: &mut BTreeMap<Offset, SegmentFiles>,
     ) -> Result<(), RepairError> {
         let (name, path) = (entry.file_name(), self.path.join(entry.file_name()));
-        let parsed = name.to_str().and_then(SegmentFileName::parse);
         let metadata = match fs::metadata(&path) {
             Ok(metadata) => metadata,
             // A running broker may have deleted the file. A dangling segment symlink is an error.

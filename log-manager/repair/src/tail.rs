@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use alluvium_record_format::{CorruptClass, Offset, Position, Prefix};
-use alluvium_segment::{BatchWalker, FileKind, Resync, SegmentFileName, WalkStep};
+use alluvium_segment::{BatchWalker, FileKind, Listing, Resync, SegmentFileName, Suffix, WalkStep};
 use alluvium_sparse_index::{OffsetIndex, TimeIndex};
 
-use crate::partition::list;
 use crate::{LogFile, RepairError};
 
 /// The run of zeros that identifies preallocated space.
@@ -30,9 +29,9 @@ pub(super) fn written_bytes(file: &LogFile) -> Result<u64, RepairError> {
 }
 
 fn is_active(path: &Path, base: Offset) -> Result<bool, RepairError> {
-    let names = list(&path.with_file_name("."))?;
-    let mut names = names.iter().filter_map(|name| SegmentFileName::parse(name.to_str()?));
-    Ok(!names.any(|it| it.offset > base && it == SegmentFileName::new(it.offset, FileKind::Log)))
+    let dir = path.with_file_name(".");
+    let listing = Listing::read(&dir).map_err(RepairError::io("list", &dir))?;
+    Ok(!listing.names(FileKind::Log).any(|it| it.offset > base && it.suffix == Suffix::None))
 }
 
 /// Finds the start of the zero padding by binary search.

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use alluvium_log::host::{self, HostedLog, backoff_ms};
 use alluvium_log::{LogError, TaskKind};
 use alluvium_recovery::{FileAction, FileError, TopicPartition, sync_directory};
-use alluvium_segment::{PartitionDirName, Segment};
+use alluvium_segment::{PartitionDirName, Segment, files};
 
 use super::data_dir::DataDir;
 use super::tasks::after;
@@ -98,15 +98,6 @@ pub(super) fn open_for_sync(dir: &DataDir) -> Result<Option<File>, ManagerError>
         // Any other failure recurs in the operation, and takes only that disk offline.
         opened => Ok(opened.and_then(Result::ok)),
     }
-}
-
-/// Empties a partition directory. The target of a symlink is left alone.
-fn remove_files_in(dir: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(dir)?.is_symlink() {
-        return Ok(());
-    }
-    let mut files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
-    files.try_for_each(|path| if path.is_dir() { Ok(()) } else { fs::remove_file(path) })
 }
 
 impl Shared {
@@ -216,7 +207,7 @@ impl Shared {
         {
             // After a crash, the checkpoint entry alone would report the log as lost. The files go
             // first, because writing the checkpoint may need their space.
-            removed(remove_files_in(path))?;
+            removed(files::remove_all_in(path))?;
             dir.recovery_points.forget(self.pool.io(), dir.path(), &partition)?;
         }
         removed(fs::remove_dir_all(path))

@@ -1,13 +1,12 @@
 //! Stores, loads and deletes a log's producer snapshots.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_segment::{FileKind, PartitionDir, SegmentFileName, Suffix};
+use alluvium_segment::{FileKind, Listing, PartitionDir, SegmentFileName, Suffix};
 
 use crate::durable::{remove, remove_after_shortage, rename, write_file};
 use crate::snapshot::{encode_snapshot, read_snapshot};
@@ -60,14 +59,10 @@ impl SnapshotDir {
     /// [`FileError::Io`].
     pub fn open(dir: &Arc<PartitionDir>) -> Result<Self, FileError> {
         let path = dir.path();
-        let failed = |e| FileError::io(&path, FileAction::List, e);
-        let mut offsets = BTreeSet::new();
-        for entry in fs::read_dir(&path).map_err(failed)? {
-            let name = entry.map_err(failed)?.file_name();
-            let name = name.to_str().and_then(SegmentFileName::parse);
-            offsets.extend(name.filter(is_snapshot).map(|name| name.offset));
-        }
-        Ok(Self::with_offsets(dir, offsets))
+        let listing =
+            Listing::read(&path).map_err(|e| FileError::io(&path, FileAction::List, e))?;
+        let snapshots = listing.names(FileKind::Snapshot).filter(is_snapshot);
+        Ok(Self::with_offsets(dir, snapshots.map(|name| name.offset).collect()))
     }
 
     /// Creates a store from an existing directory listing.

@@ -32,7 +32,8 @@ impl PartitionDir {
         let mut hop = resolve_parent(shell_dir.as_ref().map_or(path, Path::new))?;
         let mut named_like_partition = None;
         for _ in 0..MAX_SYMLINKS {
-            if LOG_DIR_FILES.iter().any(|name| hop.with_file_name(name).exists()) {
+            if hop.with_file_name(LOCK_FILE).exists() || hop.parent().is_some_and(files::is_managed)
+            {
                 return Ok(hop);
             }
             let Ok(link) = fs::read_link(&hop) else { break };
@@ -115,9 +116,6 @@ fn resolve_parent(path: &Path) -> io::Result<PathBuf> {
         _ => fs::canonicalize(path),
     }
 }
-
-/// Files that identify a log directory.
-const LOG_DIR_FILES: [&str; 3] = [LOCK_FILE, files::META_PROPERTIES, files::RECOVERY_POINTS];
 
 /// Linux's limit on the length of a symlink chain.
 const MAX_SYMLINKS: usize = 40;

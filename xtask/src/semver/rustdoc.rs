@@ -49,14 +49,18 @@ impl Crate {
 }
 
 /// Runs rustdoc on the published libraries of the workspace at `root`.
-pub(super) fn generate(root: &Path, target: &Path) -> Result<Crates> {
+pub(super) fn generate(root: &Path, target: &Path, with_hidden: bool) -> Result<Crates> {
     let mut packages = workspace::packages_in(root)?;
     // The library target of the CLI is documented as unstable.
     packages.retain(|package| package.is_published && package.name != "alluvium");
     let mut doc = workspace::cargo();
     doc.current_dir(root).env("CARGO_TARGET_DIR", target);
     doc.env("RUSTC_BOOTSTRAP", "1");
-    doc.env("RUSTDOCFLAGS", "-Zunstable-options --output-format json --cap-lints allow");
+    let hidden = if with_hidden { " --document-hidden-items" } else { "" };
+    doc.env(
+        "RUSTDOCFLAGS",
+        format!("-Zunstable-options --output-format json --cap-lints allow{hidden}"),
+    );
     doc.args(["doc", "--quiet", "--no-deps", "--all-features", "--lib"]);
     let host = workspace::output(workspace::command("rustc").args(["--print", "host-tuple"]))?;
     workspace::skip_c_libraries(&mut doc, String::from_utf8_lossy(&host).trim());

@@ -1,12 +1,11 @@
 //! Finds the losses in a partition directory that another process may own.
 
-use std::fs;
 use std::sync::OnceLock;
 
 use alluvium_node::{LogConfig, LogDir, Node, PartitionPath, TopicConfig};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileAction, FileError, read_epochs};
-use alluvium_segment::{Io, SegmentFileName};
+use alluvium_segment::{Io, Listing, SegmentFileName};
 
 use super::{Evidence, Ledger, MissingOffsets, Scan, StartEvidence, StartFile, flushed_offset};
 use crate::{LogError, LogState};
@@ -144,14 +143,8 @@ impl DirGaps {
 
     fn files_below(&self, first: Offset) -> Result<Vec<SegmentFileName>, FileError> {
         let dir = self.partition.path();
-        let failed = |error| FileError::io(dir, FileAction::List, error);
-        let mut files = Vec::new();
-        for entry in fs::read_dir(dir).map_err(failed)? {
-            let name = entry.map_err(failed)?.file_name();
-            let name = name.to_str().and_then(SegmentFileName::parse);
-            files.extend(name.filter(|name| name.offset < first));
-        }
-        Ok(files)
+        let listing = Listing::read(dir).map_err(|e| FileError::io(dir, FileAction::List, e))?;
+        Ok(listing.named.iter().map(|(name, _)| *name).filter(|name| name.offset < first).collect())
     }
 }
 

@@ -2,8 +2,8 @@
 
 use alluvium_node::{DirKind, LogConfig, Node, PartitionPath, StoredConfig};
 use alluvium_platform::Shortage;
+use alluvium_segment::files::is_managed;
 
-use super::state::is_managed;
 use super::{LogError, LogOptions, Shared};
 use crate::trace;
 

@@ -2,7 +2,6 @@
 //!
 //! A failed write fails only a compaction. The next flush repeats it.
 
-use std::fs;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -10,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use alluvium_node::PartitionPath;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{FileError, read_epochs};
-use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
+use alluvium_segment::{FileKind, Io, Listing, Suffix};
 
 use super::{LogOptions, LogState, Shared};
 use crate::gaps::{Ledger, StartFile, flushed_offset};
@@ -98,11 +97,8 @@ impl Gaps {
 
 /// Returns the base offset of the active segment, if recovery has a swap to complete.
 fn swap_bound(dir: &Path) -> Option<Offset> {
-    let names = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.file_name());
-    let names = names.filter_map(|name| SegmentFileName::parse(name.to_str()?));
-    let logs: Vec<_> = names.filter(|name| name.kind == FileKind::Log).collect();
-    let active = logs.iter().map(|name| name.offset).max();
-    active.filter(|_| logs.iter().any(|name| name.suffix == Suffix::Swap))
+    let logs: Vec<_> = Listing::read(dir).ok()?.names(FileKind::Log).collect();
+    logs.iter().any(|name| name.suffix == Suffix::Swap).then_some(logs.last()?.offset)
 }
 
 impl Shared {

@@ -7,13 +7,14 @@ use std::sync::{Arc, OnceLock};
 
 use alluvium_node::{LogConfig, PartitionPath};
 use alluvium_recovery::{LoadConfig, LoadReport, LoadedLog, Progress, load, sync_directory};
+use alluvium_segment::files::is_managed;
 use alluvium_segment::{
     ActiveSegment, Birth, DirLock, FilePool, PartitionDir, PartitionDirName, ownership,
 };
 
 use super::gap_state::Gaps;
 use super::pending_deletions::PendingDeletions;
-use super::state::{StateStore, is_managed};
+use super::state::StateStore;
 use super::{
     Commits, DirHealth, DropGuard, Durability, Effects, Jitter, Log, LogError, LogOptions,
     LogPosition, LogState, OPEN, Retry, SegmentList, Shared, Writer,

@@ -14,7 +14,7 @@ use file::StateFile;
 use fingerprint::Comparison;
 
 use crate::trace;
-pub(super) use store::{StateStore, is_managed};
+pub(super) use store::StateStore;
 
 /// The persisted offsets of a log that is not open.
 ///

@@ -46,7 +46,7 @@ impl DirKind {
     /// Returns [`NodeError::NotAPartition`].
     pub fn check_partition(path: &Path) -> Result<(), NodeError> {
         let dirs = log_dirs_in(path).unwrap_or_default();
-        match dirs.into_iter().find(|dir| has_log_dir_files(dir)) {
+        match dirs.into_iter().find(|dir| files::is_managed(dir)) {
             Some(log_dir) if !has_segments(path) => Err(NodeError::NotAPartition { log_dir }),
             _ => Ok(()),
         }
@@ -60,14 +60,14 @@ impl DirKind {
     /// Returns [`NodeError::NotALogDir`].
     pub fn check_log_dirs(log_dirs: &[PathBuf]) -> Result<(), NodeError> {
         let is_listed = |dir: &Path| log_dirs.iter().any(|listed| is_same_dir(listed, dir));
-        for path in log_dirs.iter().filter(|path| !has_log_dir_files(path)) {
+        for path in log_dirs.iter().filter(|path| !files::is_managed(path)) {
             let intended = match classify(path, VOLUME_DEPTH) {
                 Ok((Self::Volume, nested)) => nested
                     .into_iter()
                     .find(|dir| dir.join(MetaProperties::FILE_NAME).exists() && !is_listed(dir)),
                 Ok((Self::Partition, _)) if has_segments(path) => {
                     let parent = PartitionPath::resolve(path)?.log_dir().to_path_buf();
-                    has_log_dir_files(&parent).then_some(parent)
+                    files::is_managed(&parent).then_some(parent)
                 }
                 _ => None,
             };
@@ -82,12 +82,6 @@ impl DirKind {
 /// Returns the log directories that `path` is or contains.
 pub(super) fn log_dirs_in(path: &Path) -> Result<Vec<PathBuf>, NodeError> {
     Ok(classify(path, VOLUME_DEPTH)?.1)
-}
-
-/// Returns whether `dir` has `meta.properties` or an offset checkpoint.
-pub(super) fn has_log_dir_files(dir: &Path) -> bool {
-    dir.join(MetaProperties::FILE_NAME).exists()
-        || CheckpointKind::ALL.iter().any(|kind| kind.path(dir).exists())
 }
 
 /// Returns the sorted names in `dir`. Kafka creates only ASCII names, so non-UTF-8 is skipped.
@@ -114,7 +108,7 @@ fn classify(path: &Path, depth: u32) -> Result<(DirKind, Vec<PathBuf>), NodeErro
         |name: &String| PartitionDirName::parse(name).is_some() && path.join(name).is_dir();
     // A segment that was copied into a log directory must not hide the partitions next to it.
     let has_partition_files = names.iter().any(|name| is_partition_file(name));
-    if has_log_dir_files(path) && (!has_partition_files || names.iter().any(is_partition_dir)) {
+    if files::is_managed(path) && (!has_partition_files || names.iter().any(is_partition_dir)) {
         return log_dir();
     }
     if has_partition_files {

@@ -2,11 +2,11 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::{fmt, fs, io};
+use std::{fmt, fs};
 
 use alluvium_record_format::{Offset, crc32c};
 use alluvium_recovery::{FileAction, FileError};
-use alluvium_segment::{FileKind, Io, SegmentFileName, Suffix};
+use alluvium_segment::{FileKind, Io, Listing, SegmentFileName, Suffix};
 
 /// Bytes at the end of the segment that the checksum covers.
 const TAIL_BYTES: u16 = 128;
@@ -93,10 +93,8 @@ pub(super) fn infer_recovery_point(dir: &Path) -> Result<Offset, FileError> {
 
 /// Returns the largest offset among the files of one kind.
 fn newest(dir: &Path, kind: FileKind) -> Result<Option<Offset>, FileError> {
-    let entries = fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-    let entries = entries.map_err(|error| FileError::io(dir, FileAction::List, error))?;
-    let names = entries.iter().filter_map(|it| SegmentFileName::parse(it.file_name().to_str()?));
-    Ok(names.filter(|it| it.kind == kind && it.suffix == Suffix::None).map(|it| it.offset).max())
+    let listing = Listing::read(dir).map_err(|e| FileError::io(dir, FileAction::List, e))?;
+    Ok(listing.names(kind).filter(|it| it.suffix == Suffix::None).map(|it| it.offset).max())
 }
 
 fn file_len(dir: &Path, base_offset: Offset, kind: FileKind) -> Result<Option<u64>, FileError> {

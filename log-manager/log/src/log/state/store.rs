@@ -8,6 +8,7 @@ use alluvium_node::{Checkpoints, LogDir, MetadataLog, PartitionPath};
 use alluvium_platform::Shortage;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{CheckpointKind, CleanShutdown, FileError, MetaProperties, TopicPartition};
+use alluvium_segment::files::is_managed;
 use alluvium_segment::{DirLock, Io};
 
 use super::fingerprint::{Fingerprint, infer_recovery_point};
@@ -243,13 +244,6 @@ impl Shared {
             clean_tail: None,
         }
     }
-}
-
-/// Returns whether Kafka or a `LogManager` has used or formatted `log_dir`.
-pub(in crate::log) fn is_managed(log_dir: &Path) -> bool {
-    let checkpoints = CheckpointKind::ALL.map(CheckpointKind::file_name);
-    let others = [CleanShutdown::FILE_NAME, MetaProperties::FILE_NAME];
-    checkpoints.iter().chain(&others).any(|name| log_dir.join(name).exists())
 }
 
 /// Returns a partition's checkpoint key. Kafka does not checkpoint the metadata log.

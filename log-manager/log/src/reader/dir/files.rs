@@ -1,7 +1,7 @@
 //! Lists and opens segment files. Indexes are read with `pread`, because their owner may truncate
 //! them, which would make a memory map fault.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::{DirEntryExt, FileExt};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{FileAction, FileError};
-use alluvium_segment::{BatchWalker, FileKind, Io, SegmentFileName, Suffix};
+use alluvium_segment::{BatchWalker, FileKind, Io, Listing, SegmentFileName, Suffix};
 use alluvium_sparse_index::{OffsetEntry, OffsetIndex, TimeIndex};
 
 /// A `.log` or `.log.swap` file in a directory listing.
@@ -24,21 +24,17 @@ pub(crate) struct SegmentFile {
 
 /// Lists the segments by base offset.
 pub(super) fn list(dir: &Path) -> Result<Vec<SegmentFile>, FileError> {
-    let failed = |error| FileError::io(dir, FileAction::Read, error);
-    let (mut files, mut first_cleaned) = (Vec::new(), Offset::MAX);
-    for entry in fs::read_dir(dir).map_err(failed)? {
-        let entry = entry.map_err(failed)?;
-        let name = entry.file_name().to_str().and_then(SegmentFileName::parse);
-        let Some(name) = name.filter(|name| name.kind == FileKind::Log) else { continue };
-        let is_swap = name.suffix == Suffix::Swap;
+    let listing = Listing::read(dir).map_err(|e| FileError::io(dir, FileAction::Read, e))?;
+    let cleaned = listing.names(FileKind::Log).find(|name| name.suffix == Suffix::Cleaned);
+    let mut files = Vec::new();
+    for (name, entry) in listing.named.iter().filter(|(name, _)| name.kind == FileKind::Log) {
+        // As in recovery, a swap file after a `.cleaned` file belongs to an unfinished split.
+        let is_swap =
+            name.suffix == Suffix::Swap && cleaned.is_none_or(|it| name.offset < it.offset);
         if is_swap || name.suffix == Suffix::None {
             files.push(SegmentFile { base: name.offset, is_swap, inode: entry.ino() });
-        } else if name.suffix == Suffix::Cleaned {
-            first_cleaned = first_cleaned.min(name.offset);
         }
     }
-    // As in recovery, a swap file after a `.cleaned` file belongs to an unfinished split.
-    files.retain(|file| !file.is_swap || file.base < first_cleaned);
     files.sort_unstable();
     Ok(files)
 }

@@ -1,0 +1,42 @@
+//! Lists a partition directory without locking or changing it.
+
+use std::fs::{self, DirEntry};
+use std::io;
+use std::path::Path;
+
+use crate::{FileKind, SegmentFileName};
+
+/// The entries of a partition directory. The directory stays open until they are dropped.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Listing {
+    /// The entries that are named like segment files or snapshots, sorted by name.
+    pub named: Vec<(SegmentFileName, DirEntry)>,
+    /// All other entries.
+    pub others: Vec<DirEntry>,
+}
+
+impl Listing {
+    /// Lists `dir`. A file that another process renames meanwhile can be missed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory or one of its entries cannot be read.
+    pub fn read(dir: &Path) -> io::Result<Self> {
+        let mut listing = Self::default();
+        for entry in fs::read_dir(dir)? {
+            let entry = entry?;
+            match entry.file_name().to_str().and_then(SegmentFileName::parse) {
+                Some(name) => listing.named.push((name, entry)),
+                None => listing.others.push(entry),
+            }
+        }
+        listing.named.sort_unstable_by_key(|(name, _)| *name);
+        Ok(listing)
+    }
+
+    /// Returns the names of the files of one kind, with any suffix, in offset order.
+    pub fn names(&self, kind: FileKind) -> impl Iterator<Item = SegmentFileName> {
+        self.named.iter().map(|(name, _)| *name).filter(move |name| name.kind == kind)
+    }
+}
