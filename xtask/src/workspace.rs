@@ -153,13 +153,16 @@ pub fn files() -> Result<Vec<PathBuf>> {
 
 /// Returns a directory's entries, sorted by name.
 pub fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
-    let read = fs::read_dir(dir)?;
-    let mut paths = Vec::new();
-    for entry in read {
-        paths.push(entry.with_context(|| format!("cannot list {}", dir.display()))?.path());
-    }
+    let mut paths: Vec<_> =
+        fs::read_dir(dir)?.map(|it| anyhow::Ok(it?.path())).collect::<Result<_>>()?;
     paths.sort();
     Ok(paths)
+}
+
+/// Returns the sorted paths of all files below a directory.
+pub fn files_below(dir: &Path) -> Result<Vec<PathBuf>> {
+    let below = |path: PathBuf| if path.is_dir() { files_below(&path) } else { Ok(vec![path]) };
+    Ok(entries(dir)?.into_iter().map(below).collect::<Result<Vec<_>>>()?.concat())
 }
 
 /// Returns the `.log` files of a partition directory in offset order.

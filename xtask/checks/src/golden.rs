@@ -72,12 +72,7 @@ pub(crate) fn unpacked() -> Result<Vec<PathBuf>> {
 pub(crate) fn traces() -> Result<Vec<PathBuf>> {
     let dir = workspace::scratch().join("golden-unpacked").join("traces");
     pack::unpack(&packed("traces"), &dir)?;
-    let mut traces = Vec::new();
-    for entry in fs::read_dir(&dir)? {
-        traces.push(entry?.path());
-    }
-    traces.sort();
-    Ok(traces)
+    workspace::entries(&dir)
 }
 
 /// Unpacks the fixtures for `replay-compaction` and returns their directory.

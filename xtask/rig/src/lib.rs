@@ -18,6 +18,7 @@ pub mod kafka;
 pub mod port;
 pub mod process;
 pub mod procfs;
+pub mod proxy;
 pub mod rng;
 pub mod tally;
 pub mod wait;

@@ -112,7 +112,8 @@ fn check_remote_deletion(work: &Path) -> Result<()> {
     let is_deleted = |path: &PathBuf| {
         path.strip_prefix(&bucket).is_ok_and(|key| key.to_string_lossy().starts_with("deleted-"))
     };
-    let (deleted, live): (Vec<_>, Vec<_>) = files(&bucket)?.into_iter().partition(is_deleted);
+    let (deleted, live): (Vec<_>, Vec<_>) =
+        workspace::files_below(&bucket)?.into_iter().partition(is_deleted);
     let pending = with_extension(&dir, "remote-delete")?;
     ensure!(!deleted.is_empty() && pending.len() == 1, "the fixture has no pending deletion");
     // `check_store` needs the directory as the release left it.
@@ -213,13 +214,4 @@ fn same_records(copy: &Store, original: &Store) -> Result<()> {
 
 fn records(log: &Log) -> Result<Vec<StoredRecord>> {
     log.records(..).collect::<Result<_, _>>().with_context(|| format!("cannot read {}", log.name()))
-}
-
-/// Returns all files below `dir`.
-fn files(dir: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for path in workspace::entries(dir)? {
-        found.extend(if path.is_dir() { files(&path)? } else { vec![path] });
-    }
-    Ok(found)
 }

@@ -16,11 +16,9 @@ pub(super) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Resul
     for text in entries(dir)? {
         let text_name = name(&text);
         let Some(partition) = text_name.strip_suffix(SUFFIX) else { continue };
-        for log in entries(&dir.join(partition))? {
-            if log.extension().is_some_and(|extension| extension == "log") {
-                let path = format!("{partition}/{}", name(&log));
-                tally.check(&format!("dump of {path}"), compare(alluvium, dir, &path, &text));
-            }
+        for log in xtask::workspace::segments(&dir.join(partition))? {
+            let path = format!("{partition}/{}", name(&log));
+            tally.check(&format!("dump of {path}"), compare(alluvium, dir, &path, &text));
         }
     }
     Ok(())

@@ -36,10 +36,7 @@ pub(super) fn check(
         let interval = topics.get(&text, "index.interval.bytes").unwrap_or("4096");
         let interval = interval.parse().context("index.interval.bytes is not a number")?;
         let recovered_from = partition_key(&text).and_then(|key| recovered_from.offset(&key));
-        for log in entries(&partition)? {
-            if log.extension().is_none_or(|extension| extension != "log") {
-                continue;
-            }
+        for log in xtask::workspace::segments(&partition)? {
             let what = format!("{}/{text}/{}", name(disk), name(&log));
             match rebuild(&log, interval) {
                 Ok(built) => {

@@ -26,11 +26,9 @@ impl Topics {
         if !metadata.is_dir() {
             return Ok(topics);
         }
-        for path in entries(&metadata)? {
-            if path.extension().is_some_and(|extension| extension == "log") {
-                let log = fs::read(&path).with_context(|| format!("no {}", path.display()))?;
-                topics.read_log(&log).with_context(|| format!("in {}", path.display()))?;
-            }
+        for path in xtask::workspace::segments(&metadata)? {
+            let log = fs::read(&path).with_context(|| format!("no {}", path.display()))?;
+            topics.read_log(&log).with_context(|| format!("in {}", path.display()))?;
         }
         Ok(topics)
     }

@@ -146,11 +146,9 @@ fn log_files(root: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
             continue;
         }
         for partition in workspace::entries(&dir)?.into_iter().filter(|path| path.is_dir()) {
-            for path in workspace::entries(&partition)? {
-                if path.extension().is_some_and(|extension| extension == "log") {
-                    let bytes = fs::read(&path)?;
-                    files.insert(path, bytes);
-                }
+            for path in workspace::segments(&partition)? {
+                let bytes = fs::read(&path)?;
+                files.insert(path, bytes);
             }
         }
     }

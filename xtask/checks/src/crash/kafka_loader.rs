@@ -156,11 +156,9 @@ impl Kept {
     /// Reads the live segments in `dir`.
     fn below(dir: &Path, start: i64, end: i64) -> Result<Self> {
         let mut kept = Self { start, end, batches: Vec::new(), rest: 0 };
-        for path in workspace::entries(dir)? {
-            if path.extension().is_some_and(|extension| extension == "log") {
-                let bytes = fs::read(&path)?;
-                kept.rest += add_batches(&bytes, &mut kept.batches);
-            }
+        for path in workspace::segments(dir)? {
+            let bytes = fs::read(&path)?;
+            kept.rest += add_batches(&bytes, &mut kept.batches);
         }
         Ok(kept)
     }

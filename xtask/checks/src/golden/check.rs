@@ -40,41 +40,23 @@ pub(super) fn compare(work: &Path) -> Result<()> {
             continue;
         }
         let files = |root: &Path| -> Result<BTreeSet<PathBuf>> {
-            let mut found = BTreeSet::new();
-            list(root, Path::new(""), &mut found)?;
-            Ok(found)
+            workspace::files_below(root)?
+                .iter()
+                .map(|it| Ok(it.strip_prefix(root)?.to_owned()))
+                .collect()
         };
         for file in files(&stands)?.union(&files(&fresh)?) {
             tally.check(&format!("{set}/{}", file.display()), same(&stands, &fresh, file));
         }
     }
-    let table = Path::new(SETTINGS);
-    let read = |path: &Path| fs::read(path).with_context(|| format!("no {}", path.display()));
-    let stands = read(&workspace::root().join(table))?;
-    let fresh = read(&work.join("settings.tsv"))?;
+    let stands = fs::read(workspace::root().join(SETTINGS))?;
+    let fresh = fs::read(work.join("settings.tsv"))?;
     tally.check(SETTINGS, same_bytes(&stands, &fresh).context("differs from Kafka's results"));
     tally.finish()
 }
 
-/// Collects all file paths relative to `root`.
-fn list(root: &Path, at: &Path, found: &mut BTreeSet<PathBuf>) -> Result<()> {
-    for path in entries(&root.join(at))? {
-        let below = at.join(name(&path));
-        if path.is_dir() {
-            list(root, &below, found)?;
-        } else {
-            found.insert(below);
-        }
-    }
-    Ok(())
-}
-
 fn same(stands: &Path, fresh: &Path, file: &Path) -> Result<()> {
-    let read = |root: &Path| {
-        let path = root.join(file);
-        anyhow::Ok(fs::read(&path)?)
-    };
-    let (stands, fresh) = (read(stands)?, read(fresh)?);
+    let (stands, fresh) = (fs::read(stands.join(file))?, fs::read(fresh.join(file))?);
     ensure!(!fresh.is_empty() || stands.is_empty(), "the regenerated fixture is empty");
     same_bytes(&stands, &fresh).context("differs from the committed fixture")
 }

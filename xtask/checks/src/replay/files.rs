@@ -72,11 +72,7 @@ pub(super) fn replace(dir: &Path, with: &Path) -> Result<()> {
 }
 
 fn names(dir: &Path) -> Result<BTreeSet<String>> {
-    let mut names = BTreeSet::new();
-    for entry in fs::read_dir(dir)? {
-        names.insert(entry?.file_name().to_string_lossy().into_owned());
-    }
-    Ok(names)
+    Ok(xtask::workspace::entries(dir)?.iter().map(|path| xtask::workspace::name(path)).collect())
 }
 
 /// Returns whether our time index has only its final entry and Kafka's is empty.

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
+use xtask_rig::proxy;
 
 /// The behaviour of a broken link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,20 +36,12 @@ pub(super) struct Links(Arc<Mutex<Option<Arc<Outage>>>>);
 impl Links {
     /// Starts a proxy for a port of node `to`, and returns the proxy's port.
     pub(super) fn proxy(&self, from: Option<i32>, to: i32, port: u16) -> Result<u16> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let (proxy_port, links) = (listener.local_addr()?.port(), self.clone());
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let link = Link {
-                    links: links.clone(),
-                    client,
-                    from: from.map(OnceLock::from).unwrap_or_default(),
-                    to,
-                };
-                thread::spawn(move || link.relay(port));
-            }
-        });
-        Ok(proxy_port)
+        let links = self.clone();
+        Ok(proxy::serve(move |client| {
+            let from = from.map(OnceLock::from).unwrap_or_default();
+            let link = Link { links: links.clone(), from, to };
+            proxy::forward(&client, port, |from, to| link.copy(from, to))
+        })?)
     }
 
     /// Starts an outage, or heals all links.
@@ -64,28 +57,12 @@ impl Links {
 /// One proxied connection.
 struct Link {
     links: Links,
-    client: TcpStream,
     from: OnceLock<i32>,
     to: i32,
 }
 
 impl Link {
-    fn relay(&self, port: u16) -> io::Result<()> {
-        let server = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-        let pump = |from: &TcpStream, to: &TcpStream| {
-            // An error is the normal end of a connection to a killed node.
-            let _ended = self.copy(from, to);
-            let _closed = [from, to].map(|stream| stream.shutdown(Shutdown::Both));
-        };
-        thread::scope(|scope| {
-            scope.spawn(|| pump(&server, &self.client));
-            pump(&self.client, &server);
-        });
-        Ok(())
-    }
-
     fn copy(&self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
-        to.set_nodelay(true)?;
         let mut buffer = vec![0; 64 << 10];
         loop {
             let count = from.read(&mut buffer)?;

@@ -48,9 +48,7 @@ pub(super) fn append(log: &Log, topic: &mut Topic, batches: &[Planned]) -> Resul
 /// Appends half a batch to the active segment, as an interrupted write would.
 pub(super) fn tear(data: &Path, topic: &Topic) -> Result<()> {
     let dir = data.join(format!("{}-0", topic.name));
-    let mut logs = xtask::workspace::entries(&dir)?;
-    logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
-    let last = logs.pop().context("the partition has no segment")?;
+    let last = xtask::workspace::segments(&dir)?.pop().context("the partition has no segment")?;
     let mut bytes = fs::read(&last)?;
     let mut batch = Planned::new(topic.model.end(), super::topics::records(0, 4, 0)).build()?;
     batch.truncate(batch.len() - 9);
