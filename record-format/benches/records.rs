@@ -1,50 +1,37 @@
-//! Measures record decoding against a minimal baseline, alternating the two in one process.
-//!
-//! Each output line is the median ratio over many rounds. Comparing the baseline with itself shows
-//! the noise. Run `cargo bench -p alluvium-record-format --bench records`.
-
-#![expect(clippy::print_stdout, reason = "a bench prints what it measured")]
+//! Criterion benchmarks for decoding and building records. `cargo xtask bench` compares iteration
+//! and the batch walk with their baselines.
 
 use std::hint::black_box;
-use std::time::Instant;
 
 use alluvium_record_format::{
     Batch, BatchBuilder, BatchSettings, Header, Offset, Position, SimpleRecord, Timestamp, crc32c,
 };
+use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use integer_encoding::VarInt;
 
-/// Number of measured rounds.
-const ROUNDS: usize = 1001;
 /// Batches read per round, about 1 MiB in total.
 const BATCHES: usize = 64;
 /// Records in a batch of about 16 KiB.
 const RECORDS: usize = 150;
 
-fn main() {
-    let plain = Batches::build(false);
-    let full = Batches::build(true);
-    for (name, batches) in [("100-byte value", &plain), ("key, value, 2 headers", &full)] {
-        println!("{name}: {} bytes, {} records", batches.bytes.len(), BATCHES * RECORDS);
+criterion_group!(benches, records);
+criterion_main!(benches);
+
+fn records(criterion: &mut Criterion) {
+    for (name, is_full) in [("100-byte value", false), ("key, value, 2 headers", true)] {
+        let batches = Batches::build(is_full);
         let views = batches.views();
         let payloads: Vec<_> = views.iter().map(Batch::payload).collect();
-        let mut baseline = || skip(&payloads);
-        compare("iterate / skip", || iterate(&views), &mut baseline);
-        compare("keys / skip", || keys(&views), &mut baseline);
-        compare("check / skip", || check(&views), &mut baseline);
-        compare("skip / skip", || skip(&payloads), &mut baseline);
-        compare("integer-encoding / skip", || with_integer_encoding(&payloads), &mut baseline);
+        let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
+        criterion
+            .benchmark_group(name)
+            .throughput(Throughput::Elements((BATCHES * RECORDS) as u64))
+            .bench_function("iterate", |it| it.iter(|| iterate(&views)))
+            .bench_function("keys", |it| it.iter(|| keys(&views)))
+            .bench_function("check", |it| it.iter(|| check(&views)))
+            .bench_function("integer-encoding", |it| it.iter(|| with_integer_encoding(&payloads)))
+            .bench_function("build", |it| it.iter(|| build(&mut builder, &views)));
     }
-    let views = plain.views();
-    compare("headers and crc / crc", || walk(&plain.bytes), &mut || {
-        u64::from(crc32c(&plain.bytes))
-    });
-    let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-    let mut copy = Vec::new();
-    compare("build / copy", || build(&mut builder, &views), &mut || {
-        copy.clear();
-        copy.extend_from_slice(&plain.bytes);
-        copy.len() as u64
-    });
 }
 
 /// Batches in one buffer.
@@ -121,17 +108,6 @@ fn check(batches: &[Batch<'_>]) -> u64 {
         .sum()
 }
 
-fn walk(mut bytes: &[u8]) -> u64 {
-    let mut count = 0;
-    while !bytes.is_empty() {
-        let batch = Batch::parse(bytes, Position::new(0)).unwrap();
-        batch.verify_crc().unwrap();
-        bytes = &bytes[batch.bytes().len()..];
-        count += 1;
-    }
-    count
-}
-
 fn build(builder: &mut BatchBuilder, batches: &[Batch<'_>]) -> u64 {
     let mut sum = 0;
     for batch in batches {
@@ -142,29 +118,6 @@ fn build(builder: &mut BatchBuilder, batches: &[Batch<'_>]) -> u64 {
         sum += builder.finish().unwrap().len() as u64;
     }
     sum
-}
-
-/// The baseline: reads each record's length and skips its body.
-fn skip(payloads: &[&[u8]]) -> u64 {
-    let mut count = 0;
-    for payload in payloads {
-        let mut at = 0;
-        while at < payload.len() {
-            let (mut value, mut shift) = (0_usize, 0);
-            loop {
-                let Some(byte) = payload.get(at) else { panic!("truncated varint") };
-                at += 1;
-                value |= usize::from(byte & 0x7f) << shift;
-                shift += 7;
-                if byte & 0x80 == 0 {
-                    break;
-                }
-            }
-            at += value >> 1;
-            count += 1;
-        }
-    }
-    count
 }
 
 /// Decodes every field with the `integer-encoding` crate, whose varint rules differ from Kafka's.
@@ -194,31 +147,4 @@ fn with_integer_encoding(payloads: &[&[u8]]) -> u64 {
         }
     }
     sum
-}
-
-/// Prints the time of `ours` relative to the baseline, and in nanoseconds per record.
-fn compare(name: &str, mut ours: impl FnMut() -> u64, baseline: &mut dyn FnMut() -> u64) {
-    let mut time = |side: bool| {
-        let start = Instant::now();
-        black_box(if side { ours() } else { baseline() });
-        start.elapsed().as_secs_f64()
-    };
-    let (mut ratios, mut times) = (Vec::new(), Vec::new());
-    for round in 0..ROUNDS + ROUNDS / 10 {
-        let first = time(round % 2 == 0);
-        let second = time(round % 2 != 0);
-        let (ours, baseline) = if round % 2 == 0 { (first, second) } else { (second, first) };
-        if round >= ROUNDS / 10 {
-            ratios.push(ours / baseline);
-            times.push(ours);
-        }
-    }
-    let (ratio, seconds) = (median(ratios), median(times));
-    let nanos = seconds * 1e9 / f64::from(u32::try_from(BATCHES * RECORDS).unwrap());
-    println!("  {name:<24} {ratio:>7.3}   {nanos:>7.2} ns per record");
-}
-
-fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
 }
