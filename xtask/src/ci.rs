@@ -128,7 +128,7 @@ fn style_stages(stages: &mut Stages, full: bool) {
             None => stages.run(name, &format!("cargo xtask {task}"), check),
         }
     }
-    run_all(stages, &["layers", "house", "spec", "patches"].map(|name| (name, name)));
+    run_all(stages, &["layers", "conventions", "spec", "patches"].map(|name| (name, name)));
 }
 
 /// Checks that the patch of every mutant applies.

@@ -33,7 +33,7 @@ xflags::xflags! {
         /// Checks that dependencies point down and that manifests are complete.
         cmd layers {}
         /// Checks repository conventions: file sizes, file names and machine-specific paths.
-        cmd house {}
+        cmd conventions house {}
         /// Checks that every format page section cited in the code exists.
         cmd spec {}
         /// Checks that the patches of the crash and schedule mutants apply.

@@ -8,11 +8,11 @@
 mod alerts;
 mod background;
 mod ci;
+mod conventions;
 mod deny;
 mod docs;
 mod features;
 mod fmt;
-mod house;
 mod ktls;
 mod layers;
 mod lint;
@@ -57,7 +57,7 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::LintTools(_) => lint::tools(),
         Cmd::Docs(_) => docs::run(),
         Cmd::Layers(_) => layers::run(),
-        Cmd::House(_) => house::run(),
+        Cmd::Conventions(_) => conventions::run(),
         Cmd::Patches(_) => ci::check_patches(),
         Cmd::Alerts(_) => alerts::run(),
         Cmd::Spec(_) => spec::run(),

@@ -28,7 +28,7 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
 
 /// Checks that validation is active: a duplicate offset must be rejected.
 fn check_validation(dir: &LogDir, batches: &Batches) -> Result<()> {
-    let mut active = dir.segment("proof-0", SegmentConfig::new())?;
+    let mut active = dir.segment("validation-0", SegmentConfig::new())?;
     let first = batches.iter().next().context("no batches")?;
     active.append(first)?;
     ensure_rejected("append", &active.append(first).map_err(anyhow::Error::from))

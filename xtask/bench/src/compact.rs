@@ -95,10 +95,10 @@ impl Slice for Baseline<'_> {
 
 /// Checks that validation is active: a corrupt byte must fail the compaction.
 fn check_validation(dir: &LogDir) -> Result<()> {
-    fill(dir, "proof-0", 1 << 20, Codec::None)?;
-    corrupt(&dir.path().join("proof-0").join(LOG))?;
+    fill(dir, "validation-0", 1 << 20, Codec::None)?;
+    corrupt(&dir.path().join("validation-0").join(LOG))?;
     let mut cleaner = Cleaner::new(CleanerConfig::new().map_bytes(1 << 20));
-    ensure_rejected("the cleaner", &clean(dir, "proof-0", &mut cleaner))
+    ensure_rejected("the cleaner", &clean(dir, "validation-0", &mut cleaner))
 }
 
 /// Returns the peak memory that one compaction adds, including the offset map.

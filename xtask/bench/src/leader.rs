@@ -84,7 +84,7 @@ fn run(
 /// Checks that validation is active. Both roles must reject a flipped bit, and the leader must also
 /// reject an invalid record with a valid CRC.
 pub(super) fn check_validation(dir: &LogDir, batches: &Batches, role: Role) -> Result<()> {
-    let log = dir.log("proof-0", dir.options())?;
+    let log = dir.log("validation-0", dir.options())?;
     let first = batches.iter().next().context("no batches")?;
     role.append(&log, &mut first.to_vec())?;
     let mut flipped = first.to_vec();

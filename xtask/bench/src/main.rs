@@ -26,7 +26,7 @@ mod leader;
 mod limit;
 mod log_dir;
 mod lookup;
-mod many;
+mod many_partitions;
 mod outcome;
 mod pair;
 mod read;
@@ -62,7 +62,7 @@ fn main() -> std::process::ExitCode {
         Cmd::Clients(flags) => clients::run(flags.quick, flags.baseline.as_deref()),
         Cmd::Cluster(flags) => cluster::run(&flags),
         Cmd::Demo(flags) => demo::run(&flags),
-        Cmd::ManyPartitions(flags) => many::run(&flags),
+        Cmd::ManyPartitions(flags) => many_partitions::run(&flags),
         _ => anyhow::bail!("this task is not a benchmark; run it with `cargo xtask`"),
     })
 }

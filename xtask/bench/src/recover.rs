@@ -62,7 +62,7 @@ fn fill(dir: &LogDir, partition: &str, bytes: u64) -> Result<(PathBuf, u64)> {
 
 /// Checks that validation is active: recovery must truncate at a flipped bit.
 fn check_validation(dir: &LogDir, threads: usize) -> Result<()> {
-    let (path, end) = fill(dir, "proof-0", 16 << 20)?;
+    let (path, end) = fill(dir, "validation-0", 16 << 20)?;
     let log = path.join(LOG);
     corrupt(&log)?;
     let recovered = recover(dir, &path, threads)?;

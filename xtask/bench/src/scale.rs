@@ -20,7 +20,7 @@ use super::log_dir::{LogDir, append_all};
 use super::pair::{Bench, Outcome};
 use super::units::{float, mib, seconds};
 use crate::allocations;
-use crate::many::disk::{self, Layout};
+use crate::many_partitions::disk::{self, Layout};
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[

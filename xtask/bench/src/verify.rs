@@ -66,7 +66,7 @@ fn fill(dir: &LogDir, partition: &str, batches: &Batches) -> Result<PathBuf> {
 
 /// Checks that validation is active: a flipped bit must be reported.
 fn check_validation(dir: &LogDir, batches: &Batches) -> Result<()> {
-    let partition = fill(dir, "proof-0", batches)?;
+    let partition = fill(dir, "validation-0", batches)?;
     corrupt(&partition.join(LOG))?;
     ensure_rejected("verify", &check(&[partition], batches, 1))
 }

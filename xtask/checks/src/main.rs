@@ -15,10 +15,10 @@ mod live;
 mod load;
 mod oracle;
 mod power_cut;
-mod proof;
 mod replay;
 mod replay_compaction;
 mod schemas;
+mod test_data;
 mod tiered;
 
 use xtask::flags::XtaskCmd as Cmd;

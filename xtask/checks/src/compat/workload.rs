@@ -6,7 +6,7 @@ use alluvium_log_manager::{LeaderRequest, Log, OffsetQuery};
 use alluvium_record_format::{Codec, LeaderEpoch, Timestamp};
 use anyhow::{Result, ensure};
 
-use crate::proof::{
+use crate::test_data::{
     Kind, Writer, marker_batch, read_all, read_committed, read_contents, stamped_batch,
     stamped_batch_as,
 };

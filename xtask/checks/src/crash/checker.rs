@@ -17,7 +17,7 @@ use super::invariants;
 use super::logs::{Logs, topic_config};
 use super::producers::Producer;
 use super::workload::{NOW, TOPICS};
-use crate::proof::{Found, read_all, read_contents, stamped_batch};
+use crate::test_data::{Found, read_all, read_contents, stamped_batch};
 
 /// The stamp of the checker's own append, above any that the workload uses.
 const APPENDED: u64 = 1 << 40;

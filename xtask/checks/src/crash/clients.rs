@@ -13,7 +13,7 @@ use super::history::LogHistory;
 use super::invariants;
 use super::producers::Producer;
 use super::workload::{NOW, Workload};
-use crate::proof::{Kind, Writer, marker_batch, stamped_batch_as};
+use crate::test_data::{Kind, Writer, marker_batch, stamped_batch_as};
 
 /// The number of producers per log.
 const PRODUCERS: u64 = 3;

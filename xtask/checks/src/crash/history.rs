@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::producers::{self, Producer};
 use super::trace::DONE;
-use crate::proof::{Found, FoundBatch, Kind, Writer};
+use crate::test_data::{Found, FoundBatch, Kind, Writer};
 
 /// The operations that the workload has reported so far.
 #[derive(Clone, Debug, Default)]

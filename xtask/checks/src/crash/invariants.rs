@@ -11,7 +11,9 @@ use anyhow::{Context, Result, bail, ensure};
 use super::history::LogHistory;
 use super::producers::{self, Last, Producer};
 use super::workload::NOW;
-use crate::proof::{Contents, Found, FoundBatch, Kind, Writer, read_committed, stamped_batch_as};
+use crate::test_data::{
+    Contents, Found, FoundBatch, Kind, Writer, read_committed, stamped_batch_as,
+};
 
 /// Compares producers, the last stable offset, committed records and epochs with the model. Returns
 /// the producers whose full state the log has.

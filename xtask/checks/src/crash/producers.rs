@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::proof::{FoundBatch, Kind};
+use crate::test_data::{FoundBatch, Kind};
 
 /// The state that a log must have for one producer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub(super) fn outcome(batches: &[FoundBatch], id: i64, offset: i64) -> Option<Ki
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proof::Writer;
+    use crate::test_data::Writer;
 
     fn batch(first: i64, last: i64, (epoch, sequence, kind): (i16, i32, Kind)) -> FoundBatch {
         let writer = Some(Writer { id: 7, epoch, sequence, kind });

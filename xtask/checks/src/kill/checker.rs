@@ -10,7 +10,7 @@ use fs_err as fs;
 use xtask::workspace;
 
 use super::child;
-use crate::proof::read_all;
+use crate::test_data::read_all;
 
 /// The records acknowledged by all writers of one disk.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use fs_err as fs;
 use xtask_rig::rng::Rng;
 
-use crate::proof::stamped_batch;
+use crate::test_data::stamped_batch;
 
 /// The log directory, relative to the run's directory.
 pub(super) const DISK: &str = "disk";

@@ -1,4 +1,4 @@
-//! `house`: checks the repository conventions that no lint covers.
+//! `conventions`: checks the repository conventions that no lint covers.
 
 use std::fs;
 use std::path::Path;
@@ -48,7 +48,7 @@ pub(crate) fn run() -> Result<()> {
     if !findings.is_empty() {
         bail!("{} violations; see CONTRIBUTING.md for the rules", findings.len());
     }
-    println!("house: {} files checked", files.len());
+    println!("conventions: {} files checked", files.len());
     Ok(())
 }
 
