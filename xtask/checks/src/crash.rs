@@ -115,7 +115,7 @@ fn recorded(seed: u64) -> Result<Vec<Event>> {
 
 /// Like [`recorded`], with another executable and an optional mutant enabled.
 fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Event>> {
-    let dir = tmpfs().join(format!("alluvium-crash-{}", std::process::id()));
+    let dir = thread_dir("crash");
     workspace::empty_dir(&dir)?;
     let (root, record) = (dir.join("disk"), dir.join("record"));
     for part in ["a", "b"] {
@@ -150,6 +150,12 @@ pub(crate) fn tmpfs() -> PathBuf {
     if shared.is_dir() { shared } else { env::temp_dir() }
 }
 
+/// Returns a scratch path that no other thread or process uses.
+fn thread_dir(purpose: &str) -> PathBuf {
+    let thread = format!("{:?}", std::thread::current().id()).replace(['(', ')'], "");
+    tmpfs().join(format!("alluvium-{purpose}-{}-{thread}", std::process::id()))
+}
+
 /// A state that did not recover correctly.
 struct Failure {
     at: usize,
@@ -175,7 +181,7 @@ struct Explorer<'a> {
 
 impl<'a> Explorer<'a> {
     fn new(events: &'a [Event], seed: u64) -> Result<Self> {
-        let scratch = tmpfs().join(format!("alluvium-state-{}", std::process::id()));
+        let scratch = thread_dir("state");
         workspace::empty_dir(&scratch)?;
         let rng = Rng::new(seed);
         let (states, nested, is_nested, kafka_loader) = (0, 0, false, None);

@@ -49,7 +49,14 @@ impl Kafka {
         let mut javac = workspace::command("javac");
         javac.args(["-J-XX:+UseSerialGC", "-J-XX:TieredStopAtLevel=1", "-proc:none"]);
         javac.arg("-d").arg(&classes).args(["-cp", &jars, "-nowarn"]).args(sources()?);
-        workspace::run(&mut javac)?;
+        // Most CI stages need the harness, so it is compiled only after a change.
+        let times: Result<Vec<_>> =
+            sources()?.iter().map(|it| Ok(fs::metadata(it)?.modified()?)).collect();
+        let (stamp, inputs) = (classes.join(".inputs"), format!("{javac:?} {:?}", times?));
+        if !fs::read_to_string(&stamp).is_ok_and(|old| old == inputs) {
+            workspace::run(&mut javac)?;
+            fs::write(stamp, inputs)?;
+        }
         Ok(Self { class_path: format!("{}:{jars}", classes.display()), user: None })
     }
 

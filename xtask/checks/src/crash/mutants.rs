@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 
 use anyhow::{Context, Result, ensure};
 use xtask::patch::durability::{Fault, RECOVERY_FAULTS, VARIABLE, WRITE_FAULTS, patches};
@@ -30,8 +31,13 @@ const RAREST: (&str, usize) = ("unsynced-leftovers", 10);
 pub(super) fn explore(seed: u64) -> Result<()> {
     let program = build()?;
     let mut missed = Vec::new();
-    for Fault { name, description, .. } in WRITE_FAULTS {
-        match found(&program, name, seed)? {
+    let outcomes = thread::scope(|scope| {
+        let explore = |fault: &'static Fault| scope.spawn(|| found(&program, fault.name, seed));
+        let threads: Vec<_> = WRITE_FAULTS.iter().map(explore).collect();
+        threads.into_iter().map(|it| it.join().expect("no panic")).collect::<Vec<_>>()
+    });
+    for (Fault { name, description, .. }, outcome) in WRITE_FAULTS.iter().zip(outcomes) {
+        match outcome? {
             (states, Some(failure)) => {
                 println!("  {name} ({description}): found after {states} states");
                 println!("      {:#}", failure.error);
