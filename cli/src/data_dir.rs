@@ -16,7 +16,6 @@ use alluvium_recovery::{
     TopicPartition, plan,
 };
 use alluvium_segment::{DirLock, FilePool, Io, LOCK_FILE, LockError, ownership};
-use alluvium_tiered::LocalCatalog;
 
 use crate::changes::CheckpointChange;
 use crate::console::Console;

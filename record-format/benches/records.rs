@@ -4,7 +4,7 @@
 use std::hint::black_box;
 
 use alluvium_record_format::{
-    Batch, BatchBuilder, BatchSettings, Header, Offset, Position, SimpleRecord, Timestamp, crc32c,
+    Batch, BatchBuilder, BatchSettings, Header, Offset, Position, SimpleRecord, Timestamp,
 };
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use integer_encoding::VarInt;

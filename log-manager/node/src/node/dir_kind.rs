@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Offset;
-use alluvium_recovery::{CheckpointKind, FileAction, MetaProperties, PartitionMetadata};
+use alluvium_recovery::{FileAction, MetaProperties, PartitionMetadata};
 use alluvium_segment::{FileKind, PartitionDirName, SegmentFileName, Suffix, files};
 
 use super::partition_path::is_same_dir;

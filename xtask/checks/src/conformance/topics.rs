@@ -6,7 +6,6 @@ use std::path::Path;
 
 use alluvium_record_format::{Entries, Entry, Position};
 use anyhow::{Context, Result};
-use xtask::workspace::entries;
 
 /// The config overrides of each topic.
 #[derive(Debug, Default)]

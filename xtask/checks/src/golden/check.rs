@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
-use xtask::workspace::{self, entries, name};
+use xtask::workspace::{self};
 use xtask_rig::tally::{Tally, same_bytes};
 
 use super::{SETS, SETTINGS, pack, packed};

@@ -1,12 +1,10 @@
 //! A TCP relay that gives clients a stable address across broker restarts.
 
 use std::io;
-use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
-use std::thread;
+use std::sync::atomic::{AtomicU16, Ordering};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use crate::proxy;
 

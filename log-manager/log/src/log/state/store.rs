@@ -1,13 +1,12 @@
 //! Persists the offsets of an open standalone log.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_node::{Checkpoints, LogDir, MetadataLog, PartitionPath};
 use alluvium_platform::Shortage;
 use alluvium_record_format::Offset;
-use alluvium_recovery::{CheckpointKind, CleanShutdown, FileError, MetaProperties, TopicPartition};
+use alluvium_recovery::{CheckpointKind, CleanShutdown, FileError, TopicPartition};
 use alluvium_segment::files::is_managed;
 use alluvium_segment::{DirLock, Io};
 
