@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use tempfile::TempDir;
+use testkit::three_batches;
 
-use crate::disk::{copy, scratch, state, three_batches};
+use crate::disk::{copy, scratch, state};
 use crate::process::run;
 
 const FIRST: &str = "t-0/00000000000000000000.log";

@@ -7,7 +7,6 @@ use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
 use alluvium_recovery::PartitionMetadata;
 use alluvium_segment::Io;
 use tempfile::TempDir;
-use testkit::hex;
 
 /// The disk that Kafka closed cleanly.
 pub(crate) fn clean() -> PathBuf {
@@ -46,23 +45,6 @@ pub(crate) fn scratch(files: &[(&str, &[u8])]) -> TempDir {
     }
     dir
 }
-
-/// Three batches of 118 bytes: offsets 0-2, 3-5, 6-8; leader epochs 0, 0, 1; times 1000 to 1008;
-/// keys k0 to k8.
-pub(crate) fn three_batches() -> Vec<u8> {
-    hex(THREE_BATCHES)
-}
-
-const THREE_BATCHES: &str = "
-    00000000000000000000006a000000000206742cbf00000000000200000000000003e800000000000003ea
-    ffffffffffffffffffffffffffff0000000324000000046b301476767676767676767676002400020204
-    6b3114767676767676767676760024000404046b32147676767676767676767600
-    00000000000000030000006a0000000002359cfb7500000000000200000000000003eb00000000000003ed
-    ffffffffffffffffffffffffffff0000000324000000046b331476767676767676767676002400020204
-    6b3414767676767676767676760024000404046b35147676767676767676767600
-    00000000000000060000006a0000000102cb8a8a8d00000000000200000000000003ee00000000000003f0
-    ffffffffffffffffffffffffffff0000000324000000046b361476767676767676767676002400020204
-    6b3714767676767676767676760024000404046b38147676767676767676767600";
 
 /// Returns a writable copy of a golden folder.
 pub(crate) fn copy(folder: &str) -> TempDir {

@@ -8,8 +8,9 @@ use std::time::{Duration, SystemTime};
 use serde_json::Value;
 use tempfile::TempDir;
 use testkit::hex;
+use testkit::three_batches;
 
-use crate::disk::{BROKER, clean, files, metadata, metadata_of, scratch, state, three_batches};
+use crate::disk::{BROKER, clean, files, metadata, metadata_of, scratch, state};
 use crate::process::{Run, run};
 
 /// A healthy simulated host, config and log directory.
@@ -63,7 +64,7 @@ impl Patient {
 /// Returns the IDs of the findings.
 pub(crate) fn found(run: &Run) -> BTreeSet<String> {
     assert_eq!(run.stderr, "");
-    let lines = run.text().lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let lines = run.objects().into_iter();
     lines.filter_map(|line| Some(line["id"].as_str()?.to_owned())).collect()
 }
 

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use testkit::three_batches;
 
-use crate::disk::{BROKER, TOPIC, metadata, metadata_of, three_batches};
+use crate::disk::{BROKER, TOPIC, metadata, metadata_of};
 use crate::doctor::{Patient, says_of_broker, uncleaned};
 
 /// The corrupt batch may hold any config, so the absence of findings proves nothing.
@@ -44,7 +45,7 @@ fn a_setting_that_is_refused_is_named_once_and_hides_nothing_else() {
     let refused: Vec<_> = run.stderr.lines().map(|line| line.split('`').nth(1).unwrap()).collect();
     let expected = ["log.roll.ms", "log.retention.ms", "min.cleanable.dirty.ratio"];
     assert_eq!(refused, [&expected[..], &["min.compaction.lag.ms"]].concat(), "{}", run.stderr);
-    let lines = run.text().lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let lines = run.objects().into_iter();
     let found: Vec<_> =
         lines.filter_map(|line| Some(line["finding"].as_str()?.to_owned())).collect();
     for text in ["flush.messages is 1", "segment.bytes is 1048576", "segments roll after 1000 ms"] {
@@ -72,7 +73,7 @@ fn a_cluster_setting_is_not_attributed_to_the_config_file() {
     patient.setting("log.flush.interval.messages=1");
     let subjects = || -> Vec<String> {
         let run = patient.examine();
-        let lines = run.text().lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        let lines = run.objects().into_iter();
         lines.filter_map(|line| Some(line["subject"].as_str()?.to_owned())).collect()
     };
     assert_eq!(subjects(), ["server.properties"]);

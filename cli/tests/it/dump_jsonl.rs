@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use crate::disk::{clean, golden, scratch, three_batches};
+use testkit::three_batches;
+
+use crate::disk::{clean, golden, scratch};
 use crate::process::run;
 
 #[test]

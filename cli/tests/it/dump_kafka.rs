@@ -26,7 +26,7 @@ fn every_file_of_the_clean_disk_gives_the_text_of_kafkas_tool() {
 /// A dump is read-only.
 #[test]
 fn a_dump_of_a_read_only_directory_works_and_changes_nothing() {
-    let log = crate::disk::three_batches();
+    let log = testkit::three_batches();
     let dir = crate::disk::scratch(&[
         ("hexl3-0/00000000000000000000.log", &log),
         ("hexl3-0/00000000000000000000.index", &testkit::hex("0000000500000076 00000008000000ec")),
@@ -46,7 +46,7 @@ fn a_dump_of_a_read_only_directory_works_and_changes_nothing() {
 /// A missing file is an error. An unknown file is reported and skipped.
 #[test]
 fn dump_reports_unreadable_input_and_continues() {
-    let log = crate::disk::three_batches();
+    let log = testkit::three_batches();
     let index = testkit::hex("0000000500000076");
     let dir = crate::disk::scratch(&[
         ("good/00000000000000000000.log", &log),
@@ -83,7 +83,7 @@ fn the_index_sanity_check_passes_or_names_the_byte() {
 
     let dir = crate::disk::scratch(&[
         ("00000000000000000000.index", &[0, 0, 0, 5, 0, 0, 0, 118, 0]),
-        ("00000000000000000000.log", &crate::disk::three_batches()),
+        ("00000000000000000000.log", &testkit::three_batches()),
     ]);
     let failed = run(dir.path(), &[&args[..], &["00000000000000000000.index"]].concat());
     assert_eq!(failed.code, Some(1));

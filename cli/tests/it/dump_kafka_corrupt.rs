@@ -1,8 +1,9 @@
 //! `dump --format kafka` prints what it can of corrupt files.
 
 use testkit::hex;
+use testkit::three_batches;
 
-use crate::disk::{scratch, three_batches};
+use crate::disk::scratch;
 use crate::process::{Run, run};
 
 fn dump(file: &str, bytes: &[u8]) -> Run {

@@ -1,8 +1,9 @@
 //! The default table format of `dump`.
 
 use testkit::hex;
+use testkit::three_batches;
 
-use crate::disk::{clean, scratch, three_batches};
+use crate::disk::{clean, scratch};
 use crate::process::run;
 
 #[test]

@@ -171,7 +171,7 @@ impl Host {
     }
 
     pub(crate) fn json(&self, line: &str) -> Vec<Value> {
-        self.run(line).text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+        self.run(line).objects()
     }
 
     /// Returns the offsets that a `read_committed` consumer receives.

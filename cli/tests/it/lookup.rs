@@ -4,8 +4,9 @@ use std::fs;
 
 use serde_json::Value;
 use testkit::hex;
+use testkit::three_batches;
 
-use crate::disk::{clean, golden, scratch, three_batches};
+use crate::disk::{clean, golden, scratch};
 use crate::process::run;
 
 #[test]

@@ -10,8 +10,9 @@ use alluvium_record_format::{
     SimpleRecord,
 };
 use tempfile::TempDir;
+use testkit::three_batches;
 
-use crate::disk::{scratch, three_batches};
+use crate::disk::scratch;
 
 const LOG: &str = "t-0/00000000000000000000.log";
 

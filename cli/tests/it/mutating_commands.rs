@@ -9,8 +9,9 @@ use std::process::Stdio;
 use std::time::SystemTime;
 
 use alluvium_segment::{DirLock, LockError};
+use testkit::three_batches;
 
-use crate::disk::{copy, files, scratch, state, three_batches};
+use crate::disk::{copy, files, scratch, state};
 use crate::process::{command, run};
 
 const MARKER: &str = ".kafka_cleanshutdown";

@@ -7,8 +7,9 @@ use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
+use testkit::three_batches;
 
-use crate::disk::{scratch, three_batches};
+use crate::disk::scratch;
 use crate::process::run;
 
 const LOG: &str = "t-0/00000000000000000000.log";

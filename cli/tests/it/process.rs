@@ -17,6 +17,11 @@ impl Run {
     pub(crate) fn text(&self) -> &str {
         str::from_utf8(&self.stdout).unwrap()
     }
+
+    /// Parses stdout as JSON Lines.
+    pub(crate) fn objects(&self) -> Vec<serde_json::Value> {
+        self.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
 }
 
 /// The command with `args` in the directory `dir`.

@@ -6,8 +6,9 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use serde_json::Value;
+use testkit::three_batches;
 
-use crate::disk::{copy, scratch, three_batches};
+use crate::disk::{copy, scratch};
 use crate::process::run;
 
 /// A mutation of a file. Positions are fractions of its length.

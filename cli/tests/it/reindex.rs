@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use tempfile::TempDir;
+use testkit::three_batches;
 
-use crate::disk::{clean, copy, scratch, state, three_batches};
+use crate::disk::{clean, copy, scratch, state};
 use crate::process::run;
 
 const LOG: &str = "t-0/00000000000000000000.log";

@@ -8,16 +8,13 @@ use alluvium_log_manager::{Log, LogConfig};
 use alluvium_segment::DirLock;
 use serde_json::Value;
 use tempfile::TempDir;
+use testkit::three_batches;
 
-use crate::disk::{clean, copy, files, scratch, state, state_but_lock, three_batches};
+use crate::disk::{clean, copy, files, scratch, state, state_but_lock};
 use crate::process::{Run, command, run};
 
 const LOG: &str = "t-0/00000000000000000000.log";
 const MARKER: &str = ".kafka_cleanshutdown";
-
-fn objects(run: &Run) -> Vec<Value> {
-    run.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-}
 
 /// A log directory with a partition whose last batch is torn, and checkpoints.
 fn torn() -> TempDir {
@@ -39,7 +36,7 @@ fn recover_truncates_a_torn_tail_and_a_dry_run_only_reports_it() {
 
     let wet = run(dir.path(), &["recover", "--json", "t-0"]);
     assert_eq!(wet.code, Some(1), "{}", wet.stderr);
-    assert_eq!(objects(&wet)[0]["cut_bytes"], 64);
+    assert_eq!(wet.objects()[0]["cut_bytes"], 64);
     assert_eq!(fs::metadata(dir.path().join(LOG)).unwrap().len(), 236);
     let recovery = fs::read_to_string(dir.path().join("recovery-point-offset-checkpoint"));
     assert_eq!(recovery.unwrap(), "0\n1\nt 0 6\n");
@@ -85,7 +82,7 @@ fn a_segment_that_is_a_link_to_nothing_fails_every_command_and_loses_no_file() {
 fn a_disk_that_was_closed_cleanly_needs_no_recovery() {
     let dry = run(&clean(), &["recover", "--dry-run", "--json", "."]);
     assert_eq!(dry.code, Some(0), "{}", dry.stderr);
-    for partition in objects(&dry) {
+    for partition in dry.objects() {
         assert_eq!(partition["cut_bytes"], 0, "{partition}");
         assert_eq!(partition["scanned_bytes"], 0, "{partition}");
     }
@@ -145,7 +142,7 @@ fn truncate_leaves_the_end_that_the_next_startup_finds() {
             cut.stderr
         );
         assert!(dir.path().join(format!("t-0/{base:020}.log")).exists(), "{to}");
-        let listed = objects(&run(dir.path(), &["checkpoints", "--json", "."]));
+        let listed = Run::objects(&run(dir.path(), &["checkpoints", "--json", "."]));
         assert_eq!(
             (&listed[0]["log_end_offset"], &listed[0]["recovery_point"]),
             (&end.into(), &end.into())
@@ -179,7 +176,7 @@ fn truncate_reports_the_end_of_a_log_that_starts_in_the_removed_batch() {
         let starts = dir.path().join("log-start-offset-checkpoint");
         let start = end.min(4);
         assert_eq!(fs::read_to_string(starts).unwrap(), format!("0\n1\nt 0 {start}\n"), "{to}");
-        let stat = objects(&run(dir.path(), &["checkpoints", "--json", "."])).remove(0);
+        let stat = Run::objects(&run(dir.path(), &["checkpoints", "--json", "."])).remove(0);
         assert_eq!(stat["log_end_offset"], end, "{to}");
     }
 }
@@ -290,7 +287,7 @@ fn salvage_keeps_every_valid_batch_and_lists_what_is_lost() {
     let before = state(dir.path());
     let saved = run(dir.path(), &["salvage", "--json", "t-0", "out/t-0"]);
     assert_eq!(saved.code, Some(1), "{}", saved.stderr);
-    let lines = objects(&saved);
+    let lines = saved.objects();
     assert_eq!((&lines[0]["first_offset"], &lines[0]["last_offset"]), (&3.into(), &5.into()));
     assert_eq!(lines[1]["summary"]["kept_batches"], 2);
     assert_eq!(fs::read(dir.path().join(LOG)).unwrap(), log, "nothing in the source changes");
@@ -352,7 +349,7 @@ fn salvage_finds_a_batch_after_any_number_of_zeros() {
         let log = [&batches[..118], &vec![0; zeros], &batches[118..]].concat();
         let dir = scratch(&[(LOG, &log)]);
         let saved = run(dir.path(), &["salvage", "--json", "t-0", "out/t-0"]);
-        let summary = objects(&saved).pop().unwrap();
+        let summary = saved.objects().pop().unwrap();
         assert_eq!(summary["summary"]["kept_batches"], 3, "{zeros}: {}", saved.text());
         assert_eq!(fs::read(dir.path().join("out").join(LOG)).unwrap(), batches, "{zeros}");
     }
@@ -367,7 +364,7 @@ fn salvage_continues_after_corrupt_lengths_in_every_segment() {
     fs::write(&log, bytes).unwrap();
     let saved = run(dir.path(), &["salvage", "--json", "plain-0", "rescue/plain-0"]);
     assert_eq!(saved.code, Some(1), "{}", saved.stderr);
-    let lines = objects(&saved);
+    let lines = saved.objects();
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert_eq!(run(dir.path(), &["verify", "rescue/plain-0"]).code, Some(0));
     let view = run(dir.path(), &["dump", "--format", "jsonl", "rescue/plain-0"]);
@@ -379,11 +376,11 @@ fn salvage_continues_after_corrupt_lengths_in_every_segment() {
 #[test]
 fn epochs_producers_and_checkpoints_are_listed() {
     let dir = clean();
-    let epochs = objects(&run(&dir, &["epochs", "--json", "plain-0"]));
+    let epochs = Run::objects(&run(&dir, &["epochs", "--json", "plain-0"]));
     assert_eq!(epochs[0]["start_offset"], 0);
     assert_eq!(epochs.last().unwrap()["end_offset"], 240);
 
-    let checkpoints = objects(&run(&dir, &["checkpoints", "--json", "."]));
+    let checkpoints = Run::objects(&run(&dir, &["checkpoints", "--json", "."]));
     assert_eq!(checkpoints.len(), 5);
     let trimmed = checkpoints.iter().find(|line| line["partition"] == "trimmed-0").unwrap();
     assert_eq!(trimmed["log_start_offset"], 37);
@@ -392,7 +389,7 @@ fn epochs_producers_and_checkpoints_are_listed() {
     let producers = run(&dir, &["producers", "--json", "transactions-0"]);
     assert_eq!(producers.code, Some(0), "{}", producers.stderr);
     let open = run(&dir, &["producers", "--open", "--json", "."]);
-    let open = objects(&open);
+    let open = open.objects();
     assert_eq!(open.len(), 1, "{open:?}");
     // Where a read_committed consumer of this partition stops.
     assert_eq!(open[0]["open_since"], 79);

@@ -28,7 +28,7 @@ fn cold() -> Option<TempDir> {
 fn objects(dir: &Path, args: &[&str]) -> Vec<Value> {
     let run = run(dir, &[&["residency", "--json"][..], args].concat());
     assert_eq!(run.code, Some(0), "{}", run.stderr);
-    run.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    run.objects()
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use std::fs;
 
 use serde_json::Value;
+use testkit::three_batches;
 
 use crate::disk::{
     BROKER, TOPIC, clean, copy, files, metadata, metadata_of, scratch, state, state_but_lock,
-    three_batches,
 };
 use crate::process::{Run, run};
 
@@ -15,7 +15,7 @@ const A_DAY_AFTER: &str = "1750086408806";
 
 fn objects(run: &Run) -> Vec<Value> {
     assert_eq!(run.code, Some(0), "{}", run.stderr);
-    run.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    run.objects()
 }
 
 /// Returns the deleted segments and the rule for each.

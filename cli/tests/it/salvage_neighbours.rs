@@ -1,8 +1,9 @@
 //! `alluvium salvage` validates offsets and epochs against adjacent batches.
 
 use serde_json::Value;
+use testkit::three_batches;
 
-use crate::disk::{scratch, three_batches};
+use crate::disk::scratch;
 use crate::fixture::{abort, batch, transactional};
 use crate::process::run;
 
@@ -14,8 +15,7 @@ fn salvaged(segments: &[(i64, &[u8])]) -> (Vec<String>, Value) {
     let dir = scratch(&files);
     let saved = run(dir.path(), &["salvage", "--json", "t-0", "out/t-0"]);
     assert_eq!(saved.stderr, "");
-    let mut lines: Vec<Value> =
-        saved.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let mut lines: Vec<Value> = saved.objects();
     let summary = lines.pop().unwrap()["summary"].take();
     let changed = summary["lost"].as_u64().unwrap() + summary["mended"].as_u64().unwrap();
     assert_eq!(saved.code, Some(i32::from(changed > 0)), "{}", saved.text());

@@ -2,14 +2,15 @@
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
 use serde_json::Value;
+use testkit::three_batches;
 
-use crate::disk::{clean, copy, scratch, three_batches};
+use crate::disk::{clean, copy, scratch};
 use crate::process::run;
 
 fn objects(dir: &std::path::Path, args: &[&str]) -> Vec<Value> {
     let run = run(dir, &[&["stat", "--json"][..], args].concat());
     assert_eq!(run.code, Some(0), "{}", run.stderr);
-    run.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    run.objects()
 }
 
 #[test]

@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use crate::disk::{scratch, state, three_batches};
+use testkit::three_batches;
+
+use crate::disk::{scratch, state};
 use crate::process::run;
 
 /// Broker startup ignores them.

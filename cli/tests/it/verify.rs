@@ -6,8 +6,9 @@ use std::path::Path;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
 use serde_json::Value;
 use testkit::hex;
+use testkit::three_batches;
 
-use crate::disk::{clean, copy, files, golden, scratch, three_batches};
+use crate::disk::{clean, copy, files, golden, scratch};
 use crate::process::{Run, run};
 
 const LOG: &str = "t-0/00000000000000000000.log";
@@ -17,7 +18,7 @@ const TIME_INDEX: &str = "t-0/00000000000000000000.timeindex";
 /// Runs `verify --json`; returns the findings as `kind path:byte`.
 fn findings(dir: &Path, paths: &[&str]) -> (Run, Vec<String>) {
     let run = run(dir, &[&["verify", "--json"][..], paths].concat());
-    let objects = run.text().lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let objects = run.objects().into_iter();
     let found = objects
         .filter(|object| object.get("kind").is_some())
         .map(|object| {

@@ -6,8 +6,9 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 
 use testkit::hex;
+use testkit::three_batches;
 
-use crate::disk::{copy, scratch, three_batches};
+use crate::disk::{copy, scratch};
 
 /// Returns whether verifying `path` yields any finding.
 fn is_reported(path: &Path) -> bool {

@@ -9,8 +9,9 @@ use alluvium_record_format::{
     ProducerEpoch, ProducerId, SimpleRecord, Timestamp, TimestampType,
 };
 use testkit::hex;
+use testkit::one_record;
 
-use crate::batches::{HEX_A, NOW, batch, batch_with, l3, patched};
+use crate::batches::{NOW, batch, batch_with, l3, patched};
 use crate::disk::{Disk, read};
 
 const LAST_OFFSET_DELTA: usize = 23;
@@ -211,7 +212,7 @@ fn the_leader_recomputes_the_largest_time_from_the_records() {
 #[test]
 fn append_time_replaces_every_records_time() {
     let topic = LogConfig::builder().message_timestamp_type(TimestampType::LogAppendTime);
-    let mut sent = hex(HEX_A);
+    let mut sent = one_record();
     let mut prepared =
         Prepared::check(&mut sent, &topic.build().unwrap(), append()).unwrap().unwrap();
     assert_eq!(prepared.append_time(), Some(NOW));
@@ -242,7 +243,7 @@ fn inner_offsets_that_are_not_dense_are_refused() {
 
 #[test]
 fn a_record_that_does_not_fill_its_length_is_refused() {
-    let mut sent = hex(HEX_A);
+    let mut sent = one_record();
     *sent.last_mut().unwrap() = 2; // one header, which is not there
     let error = refused(patched(sent, 0, &[0]));
     assert!(matches!(error, ValidationError::Unreadable { .. }), "{error:?}");

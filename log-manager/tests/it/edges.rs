@@ -6,9 +6,10 @@ use std::process::Command;
 
 use alluvium_log_manager::{AppendError, ErrorCode, LeaderRequest, Log};
 use alluvium_record_format::{LeaderEpoch, Offset};
-use testkit::hex;
+use testkit::at_offset;
+use testkit::one_record;
 
-use crate::batches::{HEX_A, at_offset, l3};
+use crate::batches::l3;
 use crate::disk::{Disk, append, read};
 
 const LOG: &str = "00000000000000000000.log";
@@ -16,7 +17,7 @@ const LOG: &str = "00000000000000000000.log";
 /// Tries to append a batch at offset `i64::MAX`, then at `i64::MAX - 1`.
 fn near_the_end(log: &Log) -> [Result<Option<Offset>, ErrorCode>; 2] {
     [i64::MAX, i64::MAX - 1].map(|offset| {
-        let given = at_offset(hex(HEX_A), offset);
+        let given = at_offset(one_record(), offset);
         let appended = log.append_as_follower(&given, LeaderEpoch::new(0));
         appended.map(|appended| appended.last_offset).map_err(|error| error.code())
     })
@@ -31,7 +32,7 @@ fn an_append_that_no_offset_can_follow_is_refused_and_nothing_is_lost() {
     assert_eq!(last, Err(ErrorCode::UnknownServerError));
     assert_eq!(before, Ok(Some(Offset::new(i64::MAX - 1))));
 
-    let mut sent = hex(HEX_A);
+    let mut sent = one_record();
     let refused = log.append_as_leader(&mut sent, LeaderRequest::new(LeaderEpoch::new(0)));
     assert!(matches!(refused, Err(AppendError::OffsetsExhausted { .. })), "{refused:?}");
     assert_eq!(read(&log, 0).unwrap(), [(0, 2)]);
@@ -45,7 +46,7 @@ fn an_append_that_no_offset_can_follow_is_refused_and_nothing_is_lost() {
 #[test]
 fn a_batch_with_the_last_of_all_offsets_costs_no_other_one() {
     let disk = Disk::new();
-    let end = at_offset(hex(HEX_A), i64::MAX);
+    let end = at_offset(one_record(), i64::MAX);
     disk.put(&[(LOG, &l3()[0]), ("09223372036854775807.log", &end)]);
     let log = disk.open_unclean();
     assert_eq!(read(&log, 0).unwrap(), [(0, 2)]);
@@ -86,6 +87,6 @@ fn huge_state_files_are_treated_as_corrupt() {
         File::options().write(true).open(disk.dir().join(name)).unwrap().set_len(1 << 40).unwrap();
         let log = disk.open_unclean();
         assert_eq!(read(&log, 0).unwrap(), [(0, 2)], "{name}");
-        assert_eq!(append(&log, &hex(HEX_A)).first_offset, Some(Offset::new(3)), "{name}");
+        assert_eq!(append(&log, &one_record()).first_offset, Some(Offset::new(3)), "{name}");
     }
 }

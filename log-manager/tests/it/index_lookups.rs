@@ -2,9 +2,11 @@
 
 use alluvium_log_manager::OffsetQuery;
 use alluvium_record_format::{Offset, Timestamp};
+use testkit::at_offset;
 use testkit::hex;
+use testkit::one_record;
 
-use crate::batches::{HEX_A, at_offset, batch, l3};
+use crate::batches::{batch, l3};
 use crate::disk::{Disk, append, follow, read};
 
 /// The index entry points past the end, inside a batch, or exactly at the end of the file.
@@ -83,7 +85,7 @@ fn a_time_lookup_returns_the_first_record_at_or_after_it() {
 fn a_follower_indexes_the_header_timestamp() {
     let disk = Disk::new();
     let log = disk.open_clean();
-    follow(&log, &hex(HEX_A));
+    follow(&log, &one_record());
     let none = "00000000000000000000003a0000000002461639eb000000000000ffffffffffffffffffffffffffffff\
         ffffffffffffffffffffffffffffff0000000110000000026b027600";
     follow(&log, &at_offset(hex(none), 1));

@@ -8,9 +8,10 @@ use alluvium_log_manager::{
 };
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, TxnOutcome};
 use alluvium_segment::SegmentError;
-use testkit::hex;
+use testkit::at_offset;
+use testkit::one_record;
 
-use crate::batches::{HEX_A, NOW, at_offset, batch, l3, marker, patched, sequenced, transactional};
+use crate::batches::{NOW, batch, l3, marker, patched, sequenced, transactional};
 use crate::cluster::{Cluster, t};
 use crate::disk::{Disk, append, append_marker, bases, follow, read, try_append};
 
@@ -189,7 +190,7 @@ fn messages_of_old_formats_from_a_leader_are_refused_and_nothing_has_changed() {
         at_offset(log[..size].to_vec(), 20)
     };
     let (magic_0, magic_1) = (first(MAGIC_0), first(MAGIC_1));
-    let sound = at_offset(hex(HEX_A), 9);
+    let sound = at_offset(one_record(), 9);
     let appends = [
         (magic_0.clone(), 0),
         (magic_1.clone(), 1),
@@ -265,7 +266,7 @@ fn a_negative_leader_epoch_is_rejected_and_nothing_changes() {
             assert_eq!(error.code(), ErrorCode::UnknownServerError);
         };
         is_refused(&log.assign_epoch(epoch, Offset::new(9)).unwrap_err());
-        let sent = of_epoch(hex(HEX_A), number);
+        let sent = of_epoch(one_record(), number);
         let appends = [
             log.append_as_leader(&mut sent.clone(), LeaderRequest::new(epoch)),
             log.append_as_raft_leader(&at_offset(sent, 9), epoch),
@@ -289,7 +290,7 @@ fn a_follower_takes_batches_without_an_epoch_and_none_of_an_epoch_below_that() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3().concat());
-    let next = at_offset(hex(HEX_A), 9);
+    let next = at_offset(one_record(), 9);
     for number in [i32::MIN, -2] {
         let refused = log.append_as_follower(&of_epoch(next.clone(), number), LeaderEpoch::new(1));
         let code = refused.as_ref().map_err(AppendError::code).unwrap_err();
@@ -310,7 +311,7 @@ fn corruption_and_offset_overflow_are_not_storage_errors() {
     let disk = Disk::new();
     let log = disk.open_clean();
     follow(&log, &l3().concat());
-    let far = [at_offset(hex(HEX_A), 9), at_offset(hex(HEX_A), 9 + (1 << 31))].concat();
+    let far = [at_offset(one_record(), 9), at_offset(one_record(), 9 + (1 << 31))].concat();
     let refused = log.append_as_follower(&far, LeaderEpoch::new(0)).unwrap_err();
     assert_eq!(refused.code(), ErrorCode::UnknownServerError, "{refused:?}");
     assert_eq!(log.log_end_offset(), Offset::new(9));

@@ -2,20 +2,13 @@
 
 use std::sync::Arc;
 
-use alluvium_log_manager::{Isolation, LogError, LogManager, ManagerError, NewLog, Scheduler};
+use alluvium_log_manager::{Isolation, LogError, LogManager, ManagerError, Scheduler};
 use alluvium_record_format::Offset;
-use alluvium_recovery::TopicPartition;
 
 use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
 use crate::disk::{append, try_append};
-
-/// Makes a log and appends one record.
-fn make(manager: &LogManager, partition: &TopicPartition) {
-    let log = manager.get_or_create(partition, &NewLog::new().is_new()).unwrap();
-    append(&log, &batch(&[(None, NOW.get())]));
-    log.update_high_watermark(Offset::new(1)).unwrap();
-}
+use crate::manager::make;
 
 #[test]
 fn deletion_is_delayed_and_does_not_affect_readers() {

@@ -18,7 +18,7 @@ use crate::disk::{append, is_about, read, try_append};
 const MARKER: &str = ".kafka_cleanshutdown";
 
 /// Makes a log and appends one record.
-fn make(manager: &LogManager, partition: &TopicPartition) {
+pub(crate) fn make(manager: &LogManager, partition: &TopicPartition) {
     let log = manager.get_or_create(partition, &NewLog::new().is_new()).unwrap();
     append(&log, &batch(&[(None, NOW.get())]));
     log.update_high_watermark(Offset::new(1)).unwrap();

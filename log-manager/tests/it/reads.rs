@@ -2,8 +2,9 @@
 
 use alluvium_log_manager::{Isolation, LogError};
 use alluvium_record_format::{Offset, TxnOutcome};
+use testkit::at_offset;
 
-use crate::batches::{NOW, at_offset, batch, l3, marker, transactional};
+use crate::batches::{NOW, batch, l3, marker, transactional};
 use crate::disk::{Disk, append, append_marker, follow, read, read_as};
 
 /// Compaction leaves such gaps.

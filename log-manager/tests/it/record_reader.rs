@@ -8,8 +8,9 @@ use alluvium_log_manager::{Isolation, Log, OwnedRecords, ReadError, ReadOptions,
 use alluvium_record_format::{
     BatchHeader, BatchSettings, Codec, Offset, Position, ProducerId, Timestamp, TxnOutcome,
 };
+use testkit::at_offset;
 
-use crate::batches::{NOW, at_offset, batch, batch_with, l3, marker, transactional};
+use crate::batches::{NOW, batch, batch_with, l3, marker, transactional};
 use crate::disk::{Disk, follow};
 use crate::segment_replacement::{first_two, three_sealed};
 

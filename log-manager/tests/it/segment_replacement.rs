@@ -9,8 +9,9 @@ use alluvium_log_manager::{Isolation, Log, LogError};
 use alluvium_record_format::Offset;
 use alluvium_segment::replace::Replacement;
 use alluvium_segment::{ActiveSegment, Birth, IoCall, IoVerdict, Segment, SegmentConfig, Suffix};
+use testkit::at_offset;
 
-use crate::batches::{NOW, at_offset, batch, l3, sequenced};
+use crate::batches::{NOW, batch, l3, sequenced};
 use crate::disk::{Disk, append, bases, follow, read};
 
 /// A log with segments 0, 3 and 6, and an empty active one at 9; watermark at the end.

@@ -1,9 +1,10 @@
 //! Segment rolling.
 
 use alluvium_record_format::Offset;
-use testkit::hex;
+use testkit::at_offset;
+use testkit::one_record;
 
-use crate::batches::{HEX_A, NOW, at_offset, batch, l3};
+use crate::batches::{NOW, batch, l3};
 use crate::disk::{Disk, append, bases, follow, read};
 
 /// Time-based rolling compares the incoming timestamp with that of the segment's first batch.
@@ -74,7 +75,7 @@ fn the_largest_relative_offset_fits_and_one_more_rolls() {
         let log = disk.open_clean();
         let [three, ..] = l3();
         follow(&log, &three);
-        follow(&log, &at_offset(hex(HEX_A), base));
+        follow(&log, &at_offset(one_record(), base));
         assert_eq!(bases(&log), expected);
         assert_eq!(read(&log, 5).unwrap(), [(base, base)]);
     }
@@ -144,7 +145,7 @@ fn a_segment_that_spans_too_many_offsets_is_split_when_it_is_opened() {
     const FAR: i64 = 2_147_483_648;
     let [three, ..] = l3();
     let two = batch(&[(None, 1000), (None, 1000)]);
-    let wide = [three, at_offset(hex(HEX_A), FAR), at_offset(two, FAR + 1)].concat();
+    let wide = [three, at_offset(one_record(), FAR), at_offset(two, FAR + 1)].concat();
     for clean in [false, true] {
         let disk = Disk::new();
         disk.put(&[("00000000000000000000.log", &wide)]);
@@ -160,7 +161,7 @@ fn a_segment_that_spans_too_many_offsets_is_split_when_it_is_opened() {
 fn a_segment_whose_only_batch_does_not_fit_moves_the_log_start() {
     const FAR: i64 = 2_147_483_648;
     let disk = Disk::new();
-    disk.put(&[("00000000000000000000.log", &at_offset(hex(HEX_A), FAR))]);
+    disk.put(&[("00000000000000000000.log", &at_offset(one_record(), FAR))]);
     let log = disk.open_unclean();
     assert_eq!((bases(&log), log.log_start_offset()), (vec![FAR], Offset::new(FAR)));
 }

@@ -10,8 +10,9 @@ use alluvium_log_manager::{
 use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, TxnOutcome};
 use alluvium_recovery::{FileError, replace_file};
 use alluvium_segment::{Io, IoCall, IoVerdict};
+use testkit::at_offset;
 
-use crate::batches::{NOW, at_offset, batch, l3, marker, transactional};
+use crate::batches::{NOW, batch, l3, marker, transactional};
 use crate::cluster::{Cluster, t};
 use crate::disk::{Disk, append, append_marker, bases, follow, is_about, read, read_as};
 

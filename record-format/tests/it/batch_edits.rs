@@ -5,14 +5,12 @@ use alluvium_record_format::{
     Position, Timestamp, TimestampType,
 };
 
-use crate::hex;
-
 const START: Position = Position::new(0);
 
 /// The CRC covers neither the base offset nor the leader epoch.
 #[test]
 fn offset_and_leader_epoch_leave_the_crc_alone() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     let crc = bytes[17..21].to_vec();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
     batch.set_base_offset(Offset::new(123_456_789));
@@ -27,7 +25,7 @@ fn offset_and_leader_epoch_leave_the_crc_alone() {
 
 #[test]
 fn the_last_offset_moves_the_whole_range() {
-    let mut bytes = hex::three_batches();
+    let mut bytes = testkit::three_batches();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
     batch.set_last_offset(Offset::new(5000));
     assert_eq!(batch.header().base_offset(), Offset::new(4998));
@@ -38,7 +36,7 @@ fn the_last_offset_moves_the_whole_range() {
 
 #[test]
 fn a_leader_epoch_can_be_taken_away() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     BatchMut::parse(&mut bytes, START).unwrap().set_leader_epoch(None);
     assert_eq!(Batch::parse(&bytes, START).unwrap().header().leader_epoch(), None);
     assert_eq!(bytes[12..16], [0xff; 4]);
@@ -46,7 +44,7 @@ fn a_leader_epoch_can_be_taken_away() {
 
 #[test]
 fn setting_the_append_time_and_timestamp_type_updates_the_crc() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     let before = bytes.clone();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
     assert!(batch.set_max_timestamp(TimestampType::LogAppendTime, Some(Timestamp::new(5000))));
@@ -64,7 +62,7 @@ fn setting_the_append_time_and_timestamp_type_updates_the_crc() {
 
 #[test]
 fn the_same_max_timestamp_again_changes_nothing() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     bytes[17] ^= 1; // a CRC that is wrong stays wrong
     let before = bytes.clone();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
@@ -76,7 +74,7 @@ fn the_same_max_timestamp_again_changes_nothing() {
 #[test]
 fn unknown_attribute_bits_survive_every_edit() {
     for high in [0x0100, 0x0080, 0x7f80] {
-        let mut bytes = hex::one_record();
+        let mut bytes = testkit::one_record();
         bytes[21] = u8::try_from(high >> 8).unwrap();
         bytes[22] = u8::try_from(high & 0xff).unwrap();
         let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
@@ -100,7 +98,7 @@ fn unknown_attribute_bits_survive_every_edit() {
 
 #[test]
 fn a_delete_horizon_never_moves_the_time_of_a_record() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     let before = bytes.clone();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
     let refused = batch.set_delete_horizon(Timestamp::new(99_000));
@@ -119,7 +117,7 @@ fn a_delete_horizon_never_moves_the_time_of_a_record() {
 
 #[test]
 fn a_delete_horizon_that_is_the_base_timestamp_moves_no_record() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
     batch.set_delete_horizon(Timestamp::new(1000)).unwrap();
     let batch = Batch::parse(&bytes, START).unwrap();
@@ -131,7 +129,7 @@ fn a_delete_horizon_that_is_the_base_timestamp_moves_no_record() {
 
 #[test]
 fn repeated_edits_keep_the_attribute_bits() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
     for time in [5000, 6000] {
         let time = Timestamp::new(time);
@@ -147,7 +145,7 @@ fn repeated_edits_keep_the_attribute_bits() {
 
 #[test]
 fn an_emptied_batch_has_no_codec_and_no_delete_horizon() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     bytes[22] |= 4; // zstd
     let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
     batch.set_max_timestamp(TimestampType::LogAppendTime, Some(Timestamp::new(5000)));
@@ -160,7 +158,7 @@ fn an_emptied_batch_has_no_codec_and_no_delete_horizon() {
 
 #[test]
 fn a_truncated_batch_cannot_be_edited() {
-    let whole = hex::one_record();
+    let whole = testkit::one_record();
     for len in 0..whole.len() {
         let mut cut = whole[..len].to_vec();
         let error = BatchMut::parse(&mut cut, START).unwrap_err();

@@ -4,8 +4,6 @@ use alluvium_record_format::{
     Batch, CorruptClass, CorruptKind, Corruption, Entries, Entry, Position, Prefix, Walker,
 };
 
-use crate::hex;
-
 const START: Position = Position::new(0);
 const MAGIC1: &[u8] = include_bytes!("../golden/4.4.0/magic1/00000000000000000000.log");
 
@@ -45,7 +43,7 @@ fn a_wrong_length_is_corrupt_or_incomplete() {
         (i32::MAX, CorruptClass::Incomplete),
         (i32::MAX - 11, CorruptClass::Incomplete),
     ] {
-        let mut bytes = hex::one_record();
+        let mut bytes = testkit::one_record();
         bytes[8..12].copy_from_slice(&i32::to_be_bytes(length));
         for (whole, position, error) in [walk(&bytes), walk_by_prefix(&bytes)] {
             assert_eq!((whole, position), (0, 0));
@@ -58,7 +56,7 @@ fn a_wrong_length_is_corrupt_or_incomplete() {
 /// Only the CRC detects a length that is wrong but in range.
 #[test]
 fn the_shortest_length_parses_and_fails_the_crc() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     bytes[8..12].copy_from_slice(&49_i32.to_be_bytes());
     let batch = Batch::parse(&bytes, START).unwrap();
     assert!(matches!(batch.verify_crc().unwrap_err().kind(), CorruptKind::Crc { .. }));
@@ -67,7 +65,7 @@ fn the_shortest_length_parses_and_fails_the_crc() {
 /// Bytes after the batch are not checksummed.
 #[test]
 fn the_crc_ends_where_the_batch_does() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     bytes.push(0xaa);
     Batch::parse(&bytes, START).unwrap().verify_crc().unwrap();
 }
@@ -76,7 +74,7 @@ fn the_crc_ends_where_the_batch_does() {
 #[test]
 fn an_unknown_magic_is_refused_by_its_value() {
     for magic in [0x03, 0x7f, 0x80, 0xff] {
-        let mut bytes = hex::one_record();
+        let mut bytes = testkit::one_record();
         bytes[16] = magic;
         let error = Batch::parse(&bytes, START).unwrap_err();
         assert!(matches!(error.kind(), CorruptKind::Magic { .. }));
@@ -87,7 +85,7 @@ fn an_unknown_magic_is_refused_by_its_value() {
 /// A fetch size limit can truncate the last batch at any byte.
 #[test]
 fn a_truncated_buffer_yields_its_complete_batches() {
-    let whole = hex::three_batches();
+    let whole = testkit::three_batches();
     for len in 0..whole.len() {
         let mut with_neighbour = whole[..len].to_vec();
         with_neighbour.extend([0xaa; 64]);
@@ -109,7 +107,7 @@ fn a_truncated_buffer_yields_its_complete_batches() {
 /// A truncated batch must not cause an endless loop.
 #[test]
 fn a_walk_ends_after_its_error() {
-    let whole = hex::three_batches();
+    let whole = testkit::three_batches();
     let mut entries = Entries::new(&whole[..200], START);
     assert!(entries.next().unwrap().is_ok());
     assert!(entries.next().unwrap().is_err());
@@ -120,7 +118,7 @@ fn a_walk_ends_after_its_error() {
 #[test]
 fn another_magic_after_a_batch_of_magic_2_is_corruption() {
     for magic in [0x00, 0x01, 0x03, 0xff] {
-        let mut bytes = hex::three_batches();
+        let mut bytes = testkit::three_batches();
         bytes[118 + 16] = magic;
         assert_eq!(walk(&bytes), walk_by_prefix(&bytes));
         let (count, position, error) = walk(&bytes);
@@ -138,7 +136,7 @@ fn batches_may_follow_on_older_messages() {
     let mut bytes = MAGIC1.to_vec();
     let older = walk(&bytes);
     assert_eq!(older.2, None);
-    bytes.extend(hex::three_batches());
+    bytes.extend(testkit::three_batches());
     assert_eq!(walk(&bytes), walk_by_prefix(&bytes));
     let (count, position, error) = walk(&bytes);
     assert_eq!((count, error), (older.0 + 3, None));
@@ -148,7 +146,7 @@ fn batches_may_follow_on_older_messages() {
 /// A preallocated segment ends in zeros.
 #[test]
 fn a_zero_tail_is_a_length_of_zero() {
-    let mut bytes = hex::three_batches();
+    let mut bytes = testkit::three_batches();
     bytes.extend([0; 40]);
     let (count, position, error) = walk(&bytes);
     assert_eq!((count, position), (3, 354));
@@ -157,7 +155,7 @@ fn a_zero_tail_is_a_length_of_zero() {
 
 #[test]
 fn positions_count_from_the_place_in_the_file() {
-    let bytes = hex::three_batches();
+    let bytes = testkit::three_batches();
     let at: Vec<_> = Entries::new(&bytes, Position::new(1000))
         .map(|entry| match entry.unwrap() {
             Entry::Batch(batch) => (batch.position().get(), batch.header().base_offset().get()),
@@ -177,7 +175,7 @@ fn a_message_of_magic_1_has_room_for_its_timestamp() {
 
 #[test]
 fn entry_parse_agrees_with_iteration() {
-    let bytes = [MAGIC1, &hex::three_batches()].concat();
+    let bytes = [MAGIC1, &testkit::three_batches()].concat();
     let older = walk(MAGIC1).0;
     let mut last_offsets = Vec::new();
     for walked in Entries::new(&bytes, START) {

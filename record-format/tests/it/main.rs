@@ -11,7 +11,6 @@ mod dump;
 mod entry_iteration;
 mod golden_logs;
 mod golden_vectors;
-mod hex;
 #[cfg(feature = "codecs")]
 mod legacy;
 mod malformed_records;

@@ -4,8 +4,6 @@ use alluvium_record_format::{
     Batch, BatchMut, Codec, CorruptClass, CorruptKind, Corruption, Offset, Position,
 };
 
-use crate::hex;
-
 const START: Position = Position::new(0);
 
 /// Returns the first error in a batch, checking that every reader reports the same one.
@@ -28,7 +26,7 @@ fn error_of(hex: &str) -> Corruption {
 
 /// Builds a batch with a record count of 1, the given payload and a valid CRC.
 fn with_payload(payload: &str) -> Vec<u8> {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     bytes.truncate(61);
     bytes.extend(testkit::hex(payload));
     let length = u8::try_from(bytes.len() - 12).unwrap();
@@ -152,7 +150,7 @@ fn an_unknown_codec_is_refused_by_iterators_and_stepped_over_by_headers() {
 
 #[test]
 fn records_rejects_a_compressed_batch() {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     bytes[22] = Codec::Zstd.id();
     let batch = Batch::parse(&bytes, START).unwrap();
     let error = batch.records().unwrap_err();
@@ -215,7 +213,7 @@ fn bytes_after_the_last_record_are_refused_where_they_begin() {
 
 #[test]
 fn corruption_is_reported_at_the_first_byte_of_its_record() {
-    let mut bytes = hex::three_batches();
+    let mut bytes = testkit::three_batches();
     bytes.truncate(118);
     bytes[80] = 0x60; // the second record starts at byte 80
     let error = Batch::parse(&bytes, START).unwrap().records().unwrap().find_map(Result::err);

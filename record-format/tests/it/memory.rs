@@ -6,8 +6,6 @@ use alluvium_record_format::{
 };
 use testkit::heap::{peak_of, retained_by};
 
-use crate::hex;
-
 const START: Position = Position::new(0);
 
 /// A batch of records with headers.
@@ -47,7 +45,7 @@ fn reading_an_uncompressed_batch_allocates_nothing() {
 
 #[test]
 fn editing_a_batch_allocates_nothing() {
-    let mut bytes = hex::three_batches();
+    let mut bytes = testkit::three_batches();
     let (peak, ()) = peak_of(|| {
         let mut batch = BatchMut::parse(&mut bytes, START).unwrap();
         batch.set_last_offset(Offset::new(77));

@@ -8,8 +8,6 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use crate::hex;
-
 const START: Position = Position::new(0);
 const LIMIT: usize = 1 << 16;
 const BATCHES: &[u8] = include_bytes!("../golden/4.4.0/batches/00000000000000000100.log");
@@ -92,7 +90,7 @@ proptest! {
     fn any_payload_is_read_without_a_panic(
         magic in 0..=2_u8, attributes in any::<u8>(), count in -1..6_i32, payload in vec(any::<u8>(), 0..200),
     ) {
-        let mut bytes = hex::one_record();
+        let mut bytes = testkit::one_record();
         bytes[16] = magic;
         bytes[22] = attributes;
         bytes[57..61].copy_from_slice(&count.to_be_bytes());
@@ -120,7 +118,7 @@ proptest! {
 /// The CRC does not cover the base offset or leader epoch. Other checks cover the length and magic.
 #[test]
 fn any_flipped_bit_of_a_batch_is_seen_but_in_offset_and_leader_epoch() {
-    let whole = hex::one_record();
+    let whole = testkit::one_record();
     for bit in 0..whole.len() * 8 {
         let mut bytes = whole.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);

@@ -6,8 +6,6 @@ use alluvium_record_format::{
 };
 use integer_encoding::VarInt;
 
-use crate::hex;
-
 const START: Position = Position::new(0);
 
 /// Verifies the first batch in `bytes` and returns its records.
@@ -206,7 +204,7 @@ fn a_batch_whose_checksum_happens_to_be_zero_is_valid() {
 
 #[test]
 fn keys_and_the_check_agree_with_the_records() {
-    let bytes = hex::three_batches();
+    let bytes = testkit::three_batches();
     let batch = Batch::parse(&bytes, START).unwrap();
     let records = records(&bytes);
     let keys: Vec<_> = batch.records().unwrap().keys().map(Result::unwrap).collect();
@@ -233,7 +231,7 @@ fn keys_and_the_check_agree_with_the_records() {
 
 #[test]
 fn nothing_in_an_uncompressed_batch_is_copied() {
-    let bytes = hex::three_batches();
+    let bytes = testkit::three_batches();
     let inside = |part: &[u8]| bytes.as_ptr_range().contains(&part.as_ptr());
     for record in records(&bytes) {
         assert!(inside(record.key().unwrap()) && inside(record.value().unwrap()));
@@ -272,7 +270,7 @@ fn a_stream_of_records_has_the_same_summary() {
     builder.append(&bare).unwrap();
     builder.append_with_offset(Offset::new(15), &time(keyed, 1)).unwrap();
     let uncommon = builder.finish().unwrap().to_vec();
-    for bytes in [hex::three_batches(), uncommon, with_deltas(&[0, 2, 1])] {
+    for bytes in [testkit::three_batches(), uncommon, with_deltas(&[0, 2, 1])] {
         let batch = Batch::parse(&bytes, START).unwrap();
         let mut decompressor = Decompressor::new();
         let stream = decompressor.records(&batch, 1000).unwrap();
@@ -282,7 +280,7 @@ fn a_stream_of_records_has_the_same_summary() {
 
 /// A batch of records with these offset deltas.
 fn with_deltas(deltas: &[i32]) -> Vec<u8> {
-    let mut bytes = hex::one_record();
+    let mut bytes = testkit::one_record();
     bytes.truncate(61);
     for delta in deltas {
         // Attributes, time, offset, null key and value, no headers.
@@ -327,7 +325,7 @@ fn offsets_that_repeat_or_fall_are_seen_wherever_they_do() {
 fn size_hints_are_bounded_by_the_payload() {
     let mut claims = with_deltas(&[0, 1, 2]);
     claims[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
-    for (bytes, items) in [(with_deltas(&[0, 1, 2]), 3), (claims, 4), (hex::one_record(), 1)] {
+    for (bytes, items) in [(with_deltas(&[0, 1, 2]), 3), (claims, 4), (testkit::one_record(), 1)] {
         let batch = Batch::parse(&bytes, START).unwrap();
         let most = batch.payload().len() / 7 + 1;
         let mut records = batch.records().unwrap();

@@ -10,9 +10,10 @@ use alluvium_recovery::{
     OffsetCheckpoint, TopicPartition, load, replace_file,
 };
 use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
+use testkit::three_batches;
 
 use crate::directory::Disk;
-use crate::logs::{all_l3, unclean};
+use crate::logs::unclean;
 
 /// Fails the calls that `fails` picks, and keeps a record of those that change something.
 struct Faulty {
@@ -103,7 +104,7 @@ fn a_failed_sync_of_the_directory_is_an_error_too() {
 fn a_disk_that_is_full_fails_the_load_and_a_later_one_succeeds() {
     let faulty = Faulty::new(|call| matches!(call, IoCall::Write { .. }));
     let disk = Disk::with_io(faulty.io());
-    disk.segment_with_indexes(0, &all_l3()[..340]);
+    disk.segment_with_indexes(0, &three_batches()[..340]);
     let before = disk.files()["00000000000000000000.log"].clone();
     let error = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(())).unwrap_err();
     let LoadError::File { source, .. } = error else { panic!("a file could not be written") };
@@ -145,7 +146,7 @@ fn a_leftover_file_that_cannot_be_removed_fails_the_load_by_its_name() {
     }
     let faulty = Faulty::new(removes_temporary);
     let disk = Disk::with_io(faulty.io());
-    disk.segment_with_indexes(0, &all_l3());
+    disk.segment_with_indexes(0, &three_batches());
     disk.write("00000000000000000000.timeindex.tmp", b"0\n");
     let error = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(())).unwrap_err();
     let LoadError::File { source, .. } = error else { panic!("{error}") };
@@ -158,7 +159,7 @@ fn a_leftover_file_that_cannot_be_removed_fails_the_load_by_its_name() {
 #[test]
 fn a_log_that_is_a_dangling_symlink_fails_the_load_and_loses_no_file() {
     let disk = Disk::new();
-    disk.segment_with_indexes(0, &all_l3());
+    disk.segment_with_indexes(0, &three_batches());
     for extension in ["index", "timeindex", "snapshot"] {
         disk.write(&format!("{:020}.{extension}", 9), b"");
     }

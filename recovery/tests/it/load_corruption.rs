@@ -2,13 +2,16 @@
 
 use alluvium_record_format::Offset;
 use alluvium_recovery::{Reason, ScanConfig, Warning};
+use testkit::at_offset;
 use testkit::hex;
+use testkit::one_record;
+use testkit::three_batches;
 
 use crate::batches::TestBatch;
 use crate::directory::Disk;
 use crate::logs::{
-    HEX_A, L3_INDEX, L3_TIME_INDEX, NOW, all_l3, append_and_read, at_offset, batches, clean,
-    epochs, l3, segments, snapshots, unclean,
+    L3_INDEX, L3_TIME_INDEX, NOW, append_and_read, batches, clean, epochs, l3, segments, snapshots,
+    unclean,
 };
 
 /// The end offset comes from the header of the last batch, records or none.
@@ -34,14 +37,14 @@ fn a_preallocated_tail_is_removed_and_a_checksum_of_zero_stays() {
         "00000000000000000000003d00000000020000000000000000000000000000000003e800000000000003e8ffffffffffffffffffffffffffff0000000116000000026b08606aada300",
     );
     let disk = Disk::new();
-    disk.segment(0, &[all_l3(), at_offset(zero_crc, 9), vec![0; 1 << 20]].concat());
+    disk.segment(0, &[three_batches(), at_offset(zero_crc, 9), vec![0; 1 << 20]].concat());
     let log = disk.load(&unclean());
     assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 354 + 73)], 10));
 }
 
 #[test]
 fn a_torn_tail_is_removed_after_an_unclean_shutdown() {
-    let valid = all_l3();
+    let valid = three_batches();
     for (tail, kept, end) in [
         ([&valid[..], &[0; 4096]].concat(), 354, 9),
         ([&valid[..], &[0; 16]].concat(), 354, 9),
@@ -75,7 +78,7 @@ fn a_torn_tail_is_removed_after_an_unclean_shutdown() {
 #[test]
 fn a_torn_tail_is_removed_although_the_shutdown_looks_clean() {
     let disk = Disk::new();
-    disk.segment_with_indexes(0, &all_l3()[..353]);
+    disk.segment_with_indexes(0, &three_batches()[..353]);
     let log = disk.load(&clean(9));
     assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 236)], 6));
     assert_eq!(append_and_read(&disk, &clean(6)), [(0, 2), (3, 5), (6, 6)]);
@@ -85,7 +88,7 @@ fn a_torn_tail_is_removed_although_the_shutdown_looks_clean() {
 #[test]
 fn corruption_in_the_middle_leaves_no_hole_with_the_index_or_without() {
     for has_index in [true, false] {
-        let mut corrupt = all_l3();
+        let mut corrupt = three_batches();
         corrupt[118 + 116] ^= 1;
         let disk = Disk::new();
         disk.segment_with_indexes(0, &corrupt);
@@ -106,7 +109,7 @@ fn corruption_in_the_middle_leaves_no_hole_with_the_index_or_without() {
 #[test]
 fn a_flipped_magic_byte_is_corrupt_for_every_reader() {
     for magic in [0x03, 0x00, 0x01, 0xff] {
-        let mut corrupt = all_l3();
+        let mut corrupt = three_batches();
         corrupt[118 + 16] = magic;
         let disk = Disk::new();
         disk.segment(0, &corrupt);
@@ -139,7 +142,7 @@ fn leftovers_of_a_replacement_are_finished_or_undone() {
     }
 
     let disk = Disk::new();
-    disk.segment_with_indexes(0, &all_l3());
+    disk.segment_with_indexes(0, &three_batches());
     disk.write("00000000000000000000.log.cleaned", &l3(0));
     disk.write("00000000000000000003.log.swap", &l3(1));
     let log = disk.load(&unclean());
@@ -147,7 +150,7 @@ fn leftovers_of_a_replacement_are_finished_or_undone() {
     assert!(disk.names().iter().all(|name| !name.contains(".log.")));
 
     let disk = Disk::new();
-    disk.segment(0, &all_l3());
+    disk.segment(0, &three_batches());
     disk.write("00000000000000000000.index.swap", &L3_INDEX);
     disk.write("00000000000000000000.timeindex.swap", &L3_TIME_INDEX);
     let log = disk.load(&clean(9));
@@ -255,7 +258,7 @@ fn an_index_that_is_a_directory_fails_the_load_of_its_log() {
 #[test]
 fn a_segment_whose_offsets_do_not_fit_is_split() {
     const FAR: i64 = 2_147_483_648;
-    let far = at_offset(hex(HEX_A), FAR);
+    let far = at_offset(one_record(), FAR);
     let two = at_offset(l3(1), FAR + 1);
     for config in [unclean(), clean(FAR + 4)] {
         let disk = Disk::new();
@@ -286,7 +289,7 @@ fn a_segment_with_a_torn_tail_is_truncated_before_it_is_split() {
     const FAR: i64 = 2_147_483_648;
     for config in [unclean(), clean(FAR + 1)] {
         let disk = Disk::new();
-        let far = at_offset(hex(HEX_A), FAR);
+        let far = at_offset(one_record(), FAR);
         disk.segment_with_indexes(0, &[l3(0), far, vec![0; 100]].concat());
         let log = disk.load(&config);
         assert_eq!(segments(&log), [(0, 118), (FAR, 70)]);
@@ -296,7 +299,7 @@ fn a_segment_with_a_torn_tail_is_truncated_before_it_is_split() {
 
 #[test]
 fn silent_corruption_in_sealed_data_does_not_hide_what_follows() {
-    let mut corrupt = all_l3();
+    let mut corrupt = three_batches();
     corrupt[118 + 100] ^= 1;
     let disk = Disk::new();
     disk.segment_with_indexes(0, &corrupt);
@@ -312,7 +315,7 @@ fn corrupt_leader_epochs_are_rebuilt_from_all_batches() {
     for text in ["0\n1\n", "0\n2\n0 0\n", "1\n1\n0 0\n", "junk", "\0\0\0\0"] {
         for config in [clean(12), unclean(), unclean().recovery_point(Offset::new(9))] {
             let disk = Disk::new();
-            disk.segment_with_indexes(0, &all_l3());
+            disk.segment_with_indexes(0, &three_batches());
             disk.segment_with_indexes(9, &at_offset(l3(2), 9));
             disk.write("00000000000000000000.index", &L3_INDEX);
             disk.write("leader-epoch-checkpoint", text.as_bytes());
@@ -331,7 +334,7 @@ fn without_a_file_the_epochs_of_unsynced_batches_are_found() {
     let no_epoch = TestBatch::new(9, 1).bytes();
     let mut no_epoch = no_epoch;
     no_epoch[12..16].copy_from_slice(&(-1_i32).to_be_bytes());
-    disk.segment(0, &[all_l3(), no_epoch].concat());
+    disk.segment(0, &[three_batches(), no_epoch].concat());
     let log = disk.load(&unclean());
     assert_eq!(epochs(&log), [(0, 0), (1, 6)]);
     assert_eq!(log.log_end_offset.get(), 10);
@@ -340,7 +343,7 @@ fn without_a_file_the_epochs_of_unsynced_batches_are_found() {
 #[test]
 fn epochs_are_trimmed_to_the_log() {
     let disk = Disk::new();
-    disk.segment_with_indexes(0, &all_l3());
+    disk.segment_with_indexes(0, &three_batches());
     disk.write("leader-epoch-checkpoint", b"0\n3\n0 0\n1 6\n5 9\n");
     let log = disk.load(&clean(9).log_start_offset(Offset::new(7)));
     assert_eq!(epochs(&log), [(1, 7)]);
@@ -391,7 +394,7 @@ fn a_sealed_segment_that_cannot_be_split_is_kept_and_reported() {
 fn repeated_batches_are_truncated_and_earlier_ones_are_kept() {
     for twice in 0..2 {
         let disk = Disk::new();
-        let valid = all_l3();
+        let valid = three_batches();
         disk.segment_with_indexes(0, &[valid.clone(), l3(twice), l3(2)].concat());
         let log = disk.load(&unclean());
         assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 354)], 9));
@@ -414,7 +417,7 @@ fn batches_below_the_base_of_their_segment_are_truncated() {
 
 #[test]
 fn corruption_below_the_log_start_costs_nothing_above_it() {
-    let mut corrupt = all_l3();
+    let mut corrupt = three_batches();
     corrupt[118 + 100] ^= 1;
     let disk = Disk::new();
     disk.segment_with_indexes(0, &corrupt);
@@ -427,7 +430,7 @@ fn corruption_below_the_log_start_costs_nothing_above_it() {
 #[test]
 fn a_rebuilt_index_after_a_clean_shutdown_costs_no_snapshot() {
     let disk = Disk::new();
-    disk.segment(0, &all_l3());
+    disk.segment(0, &three_batches());
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));
     // Producers whose batches the log does not hold any more.
     let mut gone = alluvium_recovery::ProducerEntry::new(

@@ -9,11 +9,13 @@ use std::sync::Mutex;
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadConfig, LoadError, Progress, load};
 use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
-use testkit::hex;
+use testkit::at_offset;
+use testkit::one_record;
+use testkit::three_batches;
 
 use crate::directory::Disk;
 use crate::load_swaps::{swap, three_segments};
-use crate::logs::{HEX_A, all_l3, at_offset, clean, epochs, l3, segments, unclean};
+use crate::logs::{clean, epochs, l3, segments, unclean};
 
 /// Simulates a crash by failing every change after a given number.
 #[derive(Default)]
@@ -132,14 +134,14 @@ fn crash_once(
 
 #[test]
 fn a_torn_tail() {
-    crash_everywhere(&|disk| disk.segment_with_indexes(0, &all_l3()[..340]), &unclean());
-    crash_everywhere(&|disk| disk.segment_with_indexes(0, &all_l3()[..340]), &clean(9));
+    crash_everywhere(&|disk| disk.segment_with_indexes(0, &three_batches()[..340]), &unclean());
+    crash_everywhere(&|disk| disk.segment_with_indexes(0, &three_batches()[..340]), &clean(9));
 }
 
 #[test]
 fn corruption_in_the_middle() {
     let make = |disk: &Disk| {
-        let mut corrupt = all_l3();
+        let mut corrupt = three_batches();
         corrupt[118 + 100] ^= 1;
         disk.segment_with_indexes(0, &corrupt);
         disk.segment_with_indexes(9, &at_offset(l3(0), 9));
@@ -184,7 +186,7 @@ fn an_invalid_swap() {
     crash_everywhere(&among_valid_ones, &unclean());
     let without_source = |disk: &Disk| {
         disk.segment_with_indexes(6, &l3(2));
-        swap(disk, 0, &[all_l3(), vec![1; 9]].concat(), Some(b""));
+        swap(disk, 0, &[three_batches(), vec![1; 9]].concat(), Some(b""));
     };
     crash_everywhere(&without_source, &unclean());
 }
@@ -193,7 +195,7 @@ fn an_invalid_swap() {
 fn an_overflow() {
     const FAR: i64 = 2_147_483_648;
     let make = |disk: &Disk| {
-        let far = at_offset(hex(HEX_A), FAR);
+        let far = at_offset(one_record(), FAR);
         disk.segment_with_indexes(0, &[l3(0), far].concat());
         disk.segment_with_indexes(FAR + 1, &at_offset(l3(1), FAR + 1));
     };
@@ -214,7 +216,7 @@ fn a_log_start_beyond_the_end() {
 #[test]
 fn a_missing_index_of_a_sealed_segment() {
     let make = |disk: &Disk| {
-        disk.segment(0, &all_l3());
+        disk.segment(0, &three_batches());
         disk.segment_with_indexes(9, &at_offset(l3(0), 9));
     };
     crash_everywhere(&make, &clean(12));
@@ -224,7 +226,7 @@ fn a_missing_index_of_a_sealed_segment() {
 #[test]
 fn an_interrupted_load_is_reported_and_can_be_retried() {
     let disk = Disk::new();
-    disk.segment_with_indexes(0, &all_l3()[..340]);
+    disk.segment_with_indexes(0, &three_batches()[..340]);
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));
     let mut told = Vec::new();
     let error = load(disk.dir(), &unclean(), &mut |progress| {
@@ -257,7 +259,7 @@ fn short_and_interrupted_calls_make_no_difference() {
         }
     }
     let make = |disk: &Disk| {
-        disk.segment_with_indexes(0, &all_l3()[..340]);
+        disk.segment_with_indexes(0, &three_batches()[..340]);
         disk.write("leader-epoch-checkpoint", b"0\n1\n0 0\n");
     };
     let plain = Disk::new();

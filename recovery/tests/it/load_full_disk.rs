@@ -8,10 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{LoadedLog, Warning, load};
 use alluvium_segment::{ActiveSegment, Birth, Io, IoCall, IoHook, IoVerdict};
-use testkit::hex;
+use testkit::at_offset;
+use testkit::one_record;
+use testkit::three_batches;
 
 use crate::directory::Disk;
-use crate::logs::{HEX_A, L3_INDEX, NOW, all_l3, at_offset, snapshots, unclean};
+use crate::logs::{L3_INDEX, NOW, snapshots, unclean};
 
 /// Fails the writes that need a block while the flag is set.
 struct Full(AtomicBool);
@@ -40,7 +42,7 @@ fn load_deferring(disk: &Disk) -> LoadedLog {
 #[test]
 fn indexes_stay_in_memory_until_an_append_can_write_them() {
     let (disk, full) = full_disk();
-    disk.segment_with_indexes(0, &all_l3());
+    disk.segment_with_indexes(0, &three_batches());
     let log = load_deferring(&disk);
     assert!(snapshots(&log).is_empty() && log.producers.is_snapshot_due());
     let segment = Arc::clone(&log.segments[0]);
@@ -52,7 +54,7 @@ fn indexes_stay_in_memory_until_an_append_can_write_them() {
     assert_eq!(segment.largest_timestamp().unwrap().get(), 1008);
     assert_eq!(disk.names(), [format!("{:020}.log", 0)], "no partial file is left");
 
-    let batches = [9, 10].map(|offset| at_offset(hex(HEX_A), offset)).concat();
+    let batches = [9, 10].map(|offset| at_offset(one_record(), offset)).concat();
     assert!(active.append(&batches).is_err());
     full.0.store(false, Ordering::Relaxed);
     active.append(&batches).unwrap();
@@ -64,7 +66,7 @@ fn indexes_stay_in_memory_until_an_append_can_write_them() {
 #[test]
 fn a_segment_can_be_sealed_while_its_indexes_cannot_be_written() {
     let (disk, _full) = full_disk();
-    disk.segment(0, &all_l3());
+    disk.segment(0, &three_batches());
     let segment = Arc::clone(&load_deferring(&disk).segments[0]);
     let active = ActiveSegment::reopen(segment, unclean().segment, Birth::at(NOW)).unwrap();
     let segment = active.seal().unwrap();
@@ -91,7 +93,7 @@ fn a_transaction_index_is_served_from_memory_and_written_by_the_next_flush() {
 #[test]
 fn a_full_disk_fails_the_load_by_default() {
     let (disk, _full) = full_disk();
-    disk.segment(0, &all_l3());
+    disk.segment(0, &three_batches());
     let loaded = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(()));
     assert!(loaded.unwrap_err().is_storage_full());
 }

@@ -3,10 +3,11 @@
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadConfig, Reason, Warning};
 use alluvium_segment::SegmentConfig;
-use testkit::hex;
+use testkit::at_offset;
+use testkit::one_record;
 
 use crate::directory::Disk;
-use crate::logs::{HEX_A, append_and_read, at_offset, batches, clean, l3, segments, unclean};
+use crate::logs::{append_and_read, batches, clean, l3, segments, unclean};
 
 /// A base offset that does not fit into segment 0.
 const FAR: i64 = 3_000_000_000;
@@ -83,7 +84,7 @@ fn a_part_of_a_split_takes_no_other_segments_place() {
 /// The checksum does not cover the base offset, and the indexes know only some of the batches.
 #[test]
 fn the_log_end_never_falls_below_a_batch_that_is_there() {
-    for tail in [vec![], hex(HEX_A)] {
+    for tail in [vec![], one_record()] {
         for falling in [l3(0), at_offset(l3(2), 1), at_offset(l3(2), 3)] {
             let log = [l3(0), l3(1), falling, tail.clone()].concat();
             for config in [clean(6), unclean(), sparse(clean(6)), sparse(unclean())] {

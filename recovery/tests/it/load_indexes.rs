@@ -2,13 +2,14 @@
 
 use alluvium_record_format::{Offset, TxnOutcome};
 use alluvium_segment::SegmentConfig;
+use testkit::at_offset;
 use testkit::hex;
+use testkit::one_record;
+use testkit::three_batches;
 
 use crate::batches::{TestBatch, marker};
 use crate::directory::Disk;
-use crate::logs::{
-    HEX_A, L3_INDEX, L3_TIME_INDEX, all_l3, append_and_read, at_offset, clean, unclean,
-};
+use crate::logs::{L3_INDEX, L3_TIME_INDEX, append_and_read, clean, unclean};
 
 #[test]
 fn padded_truncated_and_misaligned_indexes_are_rebuilt() {
@@ -16,7 +17,7 @@ fn padded_truncated_and_misaligned_indexes_are_rebuilt() {
     for index in indexes {
         for config in [clean(9), unclean()] {
             let disk = Disk::new();
-            disk.segment_with_indexes(0, &all_l3());
+            disk.segment_with_indexes(0, &three_batches());
             disk.write("00000000000000000000.index", &index);
             let log = disk.load(&config);
             assert_eq!(log.log_end_offset.get(), 9);
@@ -32,7 +33,7 @@ fn padded_truncated_and_misaligned_indexes_are_rebuilt() {
 fn an_index_entry_with_a_wrong_position_is_only_a_hint() {
     for entry in ["000000057fffffff", "0000000500000010", "0000000800000162", "0000000200000076"] {
         let disk = Disk::new();
-        disk.segment_with_indexes(0, &all_l3());
+        disk.segment_with_indexes(0, &three_batches());
         disk.write("00000000000000000000.index", &hex(entry));
         let log = disk.load(&clean(9));
         assert_eq!(log.log_end_offset.get(), 9, "{entry}");
@@ -45,7 +46,7 @@ fn an_index_entry_with_a_wrong_position_is_only_a_hint() {
 #[test]
 fn an_index_of_an_older_broker_does_not_cause_a_log_scan() {
     let disk = Disk::new();
-    disk.segment_with_indexes(0, &all_l3());
+    disk.segment_with_indexes(0, &three_batches());
     disk.write("00000000000000000000.index", &hex("0000000800000076"));
     let log = disk.load(&clean(9));
     assert_eq!((log.log_end_offset.get(), log.report.scanned_bytes()), (9, 0));
@@ -217,7 +218,7 @@ fn the_time_index_names_the_first_batch_that_reached_the_maximum() {
 #[test]
 fn index_entries_are_more_than_the_interval_apart() {
     let disk = Disk::new();
-    let log: Vec<u8> = (0..6).flat_map(|offset| at_offset(hex(HEX_A), offset)).collect();
+    let log: Vec<u8> = (0..6).flat_map(|offset| at_offset(one_record(), offset)).collect();
     disk.segment(0, &log);
     let segment = SegmentConfig::new().index_interval_bytes(100).max_index_bytes(1024);
     disk.load(&unclean().segment(segment));

@@ -4,9 +4,10 @@ use std::ops::ControlFlow;
 
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord};
 use alluvium_recovery::{Change, DurableOffset, Io, LoadConfig, LoadPlan, plan};
+use testkit::three_batches;
 
 use crate::directory::Disk;
-use crate::logs::{NOW, all_l3, flip, segments, unclean};
+use crate::logs::{NOW, flip, segments, unclean};
 
 fn keeping() -> LoadConfig {
     unclean().keep_corruption(true)
@@ -19,7 +20,7 @@ fn dry_run(disk: &Disk, log: &[u8], config: &LoadConfig) -> LoadPlan {
 
 #[test]
 fn any_flipped_byte_in_synced_data_costs_only_its_batch() {
-    let (disk, log) = (Disk::new(), all_l3());
+    let (disk, log) = (Disk::new(), three_batches());
     DurableOffset::write(&Io::new(), &disk.path(), Offset::new(9)).unwrap();
     for (at, mask) in (0..log.len()).flat_map(|at| [(at, 1), (at, 0x82)]) {
         let plan = dry_run(&disk, &flip(log.clone(), at, mask), &keeping());
@@ -67,12 +68,12 @@ fn every_tear_of_unsynced_writes_is_truncated_as_by_default() {
 #[test]
 fn a_corrupt_active_segment_is_sealed_and_a_second_load_changes_nothing() {
     let (disk, config) = (Disk::new(), keeping().recovery_point(Offset::new(9)));
-    disk.segment(0, &flip(all_l3(), 200, 1));
+    disk.segment(0, &flip(three_batches(), 200, 1));
     assert_eq!(segments(&disk.load(&config)), [(0, 354), (9, 0)]);
     let again = disk.load(&config);
     assert_eq!((again.report.unreadable().count(), again.report.steps.len()), (1, 0));
     drop(again);
-    disk.segment(0, &all_l3());
+    disk.segment(0, &three_batches());
     let repaired = disk.load(&config).report;
     assert!(repaired.warnings.is_empty());
     assert!(repaired.steps.iter().any(|it| it.change == Change::UnmarkCorrupt(Offset::new(0))));
@@ -82,7 +83,7 @@ fn a_corrupt_active_segment_is_sealed_and_a_second_load_changes_nothing() {
 fn a_default_load_that_truncates_deletes_the_durable_offset() {
     let disk = Disk::new();
     DurableOffset::write(&Io::new(), &disk.path(), Offset::new(9)).unwrap();
-    disk.segment(0, &flip(all_l3(), 200, 1));
+    disk.segment(0, &flip(three_batches(), 200, 1));
     assert_eq!(disk.load(&unclean()).log_end_offset.get(), 3);
     assert_eq!(disk.load(&keeping()).log_end_offset.get(), 3);
 }

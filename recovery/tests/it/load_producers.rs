@@ -5,10 +5,11 @@ use alluvium_recovery::{
     AppendOrigin, AppendRequest, LoadedLog, Prepared, ProducerState, ProducerStateConfig, Replay,
     Warning, encode_snapshot, rebuild_producer_state,
 };
+use testkit::three_batches;
 
 use crate::batches::{TestBatch, marker};
 use crate::directory::Disk;
-use crate::logs::{all_l3, clean, snapshots, unclean};
+use crate::logs::{clean, snapshots, unclean};
 
 /// Single-record batches of producer 9 with sequences 0 to 5.
 fn numbered(timestamp: i64) -> Vec<u8> {
@@ -69,7 +70,7 @@ fn after_a_restart_producers_are_kept_as_long_as_the_load_is_reported() {
 
 #[test]
 fn a_corrupt_or_misplaced_snapshot_costs_a_replay_and_nothing_else() {
-    let log = [numbered(1000), all_l3()[..0].to_vec()].concat();
+    let log = [numbered(1000), three_batches()[..0].to_vec()].concat();
     for damage in [vec![], vec![0, 1, 0xde, 0xad, 0xbe, 0xef, 0, 0, 0, 0], vec![0, 0x63]] {
         let disk = Disk::new();
         disk.segment_with_indexes(0, &log);

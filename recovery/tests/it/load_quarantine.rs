@@ -7,16 +7,18 @@ use std::sync::Arc;
 
 use alluvium_recovery::{LoadError, QuarantineName, list_quarantine, load, plan};
 use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
+use testkit::at_offset;
+use testkit::three_batches;
 
 use crate::directory::Disk;
-use crate::logs::{all_l3, at_offset, flip, l3, segments, unclean};
+use crate::logs::{flip, l3, segments, unclean};
 
 #[test]
 fn no_flipped_bit_loses_a_later_batch_or_moves_an_offset() {
     let next = at_offset(l3(2), 9);
     for at in (0..354).filter(|at| at % 118 < 30) {
         for mask in [1, 4, 0x80] {
-            let corrupt = flip(all_l3(), at, mask);
+            let corrupt = flip(three_batches(), at, mask);
             let disk = Disk::new();
             disk.segment(0, &corrupt);
             disk.segment(9, &next);
@@ -42,7 +44,7 @@ fn no_flipped_bit_loses_a_later_batch_or_moves_an_offset() {
 fn a_torn_tail_is_not_quarantined() {
     for len in 237..354 {
         let disk = Disk::new();
-        disk.segment(0, &[&all_l3()[..len], &vec![0; len % 2 * 500]].concat());
+        disk.segment(0, &[&three_batches()[..len], &vec![0; len % 2 * 500]].concat());
         disk.segment(9, b"");
         disk.load(&unclean());
         assert_eq!(disk.quarantined().len(), 0, "{len}");
@@ -63,7 +65,7 @@ fn a_batch_after_a_hole_is_found_across_read_boundaries() {
 #[test]
 fn a_later_recovery_keeps_earlier_quarantine_files() {
     let disk = Disk::new();
-    let logs = [flip(all_l3(), 100, 1), flip(all_l3(), 100, 2)];
+    let logs = [flip(three_batches(), 100, 1), flip(three_batches(), 100, 2)];
     for log in [&logs[0], &logs[1], &logs[1]] {
         disk.segment(0, log);
         assert_eq!(disk.load(&unclean()).report.quarantined().count(), 1);
@@ -74,7 +76,7 @@ fn a_later_recovery_keeps_earlier_quarantine_files() {
 
 #[test]
 fn an_applied_plan_quarantines_with_the_mode_of_the_segment() {
-    let (disk, corrupt) = (Disk::new(), flip(all_l3(), 100, 1));
+    let (disk, corrupt) = (Disk::new(), flip(three_batches(), 100, 1));
     disk.segment(0, &corrupt);
     let source = disk.path().join("00000000000000000000.log");
     std::fs::set_permissions(source, PermissionsExt::from_mode(0o600)).unwrap();
@@ -102,7 +104,7 @@ fn a_full_disk_fails_the_load_before_anything_is_removed() {
         }
     }
     let disk = Disk::with_io(Io::with_hook(Arc::new(Full)));
-    disk.segment_with_indexes(0, &flip(all_l3(), 100, 1));
+    disk.segment_with_indexes(0, &flip(three_batches(), 100, 1));
     disk.segment_with_indexes(9, &at_offset(l3(2), 9));
     let before = disk.files();
     let error = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(())).unwrap_err();

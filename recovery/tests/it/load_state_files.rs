@@ -3,10 +3,12 @@
 use alluvium_record_format::{Offset, TxnOutcome};
 use alluvium_recovery::{Warning, encode_snapshot};
 use alluvium_sparse_index::AbortedTxn;
+use testkit::at_offset;
+use testkit::three_batches;
 
 use crate::batches::{TestBatch, marker};
 use crate::directory::Disk;
-use crate::logs::{all_l3, at_offset, clean, epochs, flip, l3, snapshots, unclean};
+use crate::logs::{clean, epochs, flip, l3, snapshots, unclean};
 
 const CHECKPOINT: &str = "leader-epoch-checkpoint";
 
@@ -52,7 +54,7 @@ fn a_lost_or_wrong_epoch_checkpoint_is_rebuilt() {
 #[test]
 fn a_flipped_base_offset_of_the_last_batch_is_quarantined_or_reported() {
     for byte in [1, 6] {
-        let corrupt = flip(all_l3(), 236 + byte, 1);
+        let corrupt = flip(three_batches(), 236 + byte, 1);
         let disk = Disk::new();
         disk.segment_with_indexes(0, &corrupt);
         disk.write("00000000000000000009.snapshot", &encode_snapshot([]));
@@ -70,7 +72,7 @@ fn a_flipped_base_offset_of_the_last_batch_is_quarantined_or_reported() {
 fn a_flipped_base_offset_in_a_flushed_segment_does_not_move_the_log_end() {
     for at in [6, 118 + 6, 236 + 6] {
         let disk = Disk::new();
-        disk.segment_with_indexes(0, &flip(all_l3(), at, 1));
+        disk.segment_with_indexes(0, &flip(three_batches(), at, 1));
         disk.segment_with_indexes(9, &at_offset(l3(2), 9));
         let log = disk.load(&clean(12));
         assert_eq!(log.log_end_offset.get(), 12);
@@ -106,7 +108,7 @@ fn a_snapshot_that_describes_later_offsets_is_rebuilt() {
 #[test]
 fn derived_files_that_are_dangling_symlinks_are_rebuilt() {
     let disk = Disk::new();
-    disk.segment(0, &all_l3());
+    disk.segment(0, &three_batches());
     let names = ["0.index", "0.timeindex", "9.snapshot"].map(|end| format!("{:019}{end}", 0));
     for name in &names {
         std::os::unix::fs::symlink("missing/file", disk.path().join(name)).unwrap();

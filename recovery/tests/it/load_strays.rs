@@ -3,11 +3,13 @@
 use alluvium_record_format::Offset;
 use alluvium_recovery::{LoadConfig, Warning};
 use alluvium_segment::{ActiveSegment, Birth};
-use testkit::hex;
+use testkit::at_offset;
+use testkit::one_record;
+use testkit::three_batches;
 
 use crate::batches::TestBatch;
 use crate::directory::Disk;
-use crate::logs::{HEX_A, NOW, all_l3, at_offset, batches, clean, l3, unclean};
+use crate::logs::{NOW, batches, clean, l3, unclean};
 
 #[test]
 fn an_empty_last_segment_at_the_previous_end_offset_is_not_an_overlap() {
@@ -28,7 +30,7 @@ fn a_stray_segment_does_not_take_the_log_end_back_into_the_one_before_it() {
         [(clean(1), vec![]), (unclean(), vec![]), (clean(2), at_offset(l3(0), 1))]
     {
         let disk = Disk::new();
-        disk.segment_with_indexes(0, &all_l3());
+        disk.segment_with_indexes(0, &three_batches());
         disk.segment_with_indexes(1, &stray);
         let config = config.recovery_point(Offset::new(9));
         let log = disk.load(&config);
@@ -48,7 +50,7 @@ fn stray_segments_without_a_record_hide_no_end_however_many_there_are() {
     for strays in [&[3, 5][..], &[1, 3, 4, 5, 8]] {
         for config in [clean(1), unclean()] {
             let disk = Disk::new();
-            disk.segment_with_indexes(0, &all_l3());
+            disk.segment_with_indexes(0, &three_batches());
             for base in strays {
                 disk.segment_with_indexes(*base, b"");
             }
@@ -69,7 +71,7 @@ fn a_stray_segment_with_records_does_not_hide_where_the_one_before_it_ends() {
     for strays in [&[1][..], &[1, 3]] {
         for config in [clean(5), unclean(), unclean().recovery_point(Offset::new(9))] {
             let disk = Disk::new();
-            disk.segment_with_indexes(0, &all_l3());
+            disk.segment_with_indexes(0, &three_batches());
             for base in strays {
                 disk.segment_with_indexes(*base, &TestBatch::new(*base, 1).bytes());
             }
@@ -88,7 +90,7 @@ fn a_stray_segment_with_records_does_not_hide_where_the_one_before_it_ends() {
 fn a_segment_that_reaches_into_the_next_one_is_reported_where_the_log_ends_after_both() {
     for config in [clean(12), unclean(), unclean().recovery_point(Offset::new(9))] {
         let disk = Disk::new();
-        disk.segment_with_indexes(0, &all_l3());
+        disk.segment_with_indexes(0, &three_batches());
         disk.segment_with_indexes(4, &TestBatch::new(4, 2).bytes());
         disk.segment_with_indexes(9, &at_offset(l3(0), 9));
         let mut before = disk.files();
@@ -131,7 +133,7 @@ fn append_at(disk: &Disk, config: &LoadConfig, offset: i64) -> Option<(i64, i64)
     let log = disk.load(config);
     let last = log.segments.last().unwrap().clone();
     let mut active = ActiveSegment::reopen(last, config.segment, Birth::at(NOW)).unwrap();
-    active.append(&at_offset(hex(HEX_A), offset)).unwrap();
+    active.append(&at_offset(one_record(), offset)).unwrap();
     active.seal().unwrap();
     batches(&log).last().copied()
 }

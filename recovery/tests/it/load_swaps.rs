@@ -1,13 +1,15 @@
 //! A `.swap` file replaces segments only after validation.
 
 use alluvium_recovery::{LoadedLog, Warning};
+use testkit::at_offset;
+use testkit::three_batches;
 
 use crate::directory::Disk;
-use crate::logs::{L3_INDEX, all_l3, at_offset, batches, clean, flip, l3, segments, unclean};
+use crate::logs::{L3_INDEX, batches, clean, flip, l3, segments, unclean};
 
 /// Writes segments 0, 6 and 9.
 pub(crate) fn three_segments(disk: &Disk) {
-    disk.segment_with_indexes(0, &all_l3()[..236]);
+    disk.segment_with_indexes(0, &three_batches()[..236]);
     disk.segment_with_indexes(6, &l3(2));
     disk.segment_with_indexes(9, &at_offset(l3(2), 9));
 }
@@ -32,13 +34,13 @@ fn an_invalid_swap_replaces_nothing() {
         ("empty, over the active segment", 9, vec![], empty),
         ("empty, past the log end", 50, vec![], None),
         ("zeros", 0, vec![0; 354], empty),
-        ("torn", 0, all_l3()[..300].to_vec(), empty),
+        ("torn", 0, three_batches()[..300].to_vec(), empty),
         ("torn between batches", 0, l3(0), None),
         ("shorter than its index", 0, l3(0), Some(&L3_INDEX[..])),
-        ("bad CRC", 0, flip(all_l3(), 100, 1), empty),
+        ("bad CRC", 0, flip(three_batches(), 100, 1), empty),
         ("below its base", 6, l3(0), empty),
         ("out of order", 0, [l3(1), l3(0)].concat(), empty),
-        ("past the log end", 0, flip(all_l3(), 236 + 6, 1), empty),
+        ("past the log end", 0, flip(three_batches(), 236 + 6, 1), empty),
         ("at the last offset", 0, at_offset(l3(0), i64::MAX - 2), empty),
         ("other records", 0, at_offset(l3(0), 6), empty),
         ("inside a segment", 3, l3(1), None),
@@ -61,7 +63,7 @@ fn the_output_of_a_compaction_is_swapped_in() {
     let disk = Disk::new();
     three_segments(&disk);
     swap(&disk, 0, b"", Some(b""));
-    swap(&disk, 3, &all_l3()[118..], Some(b""));
+    swap(&disk, 3, &three_batches()[118..], Some(b""));
     let log = disk.load(&unclean());
     assert_eq!(batches(&log), [(3, 5), (6, 8), (9, 11)]);
     assert!(!is_rejected(&log) && disk.quarantined().is_empty());
@@ -75,20 +77,20 @@ fn a_swap_that_cannot_be_confirmed_quarantines_the_segment_it_replaces() {
         swap(&disk, 0, &bytes, index);
         assert!(!is_rejected(&disk.load(&unclean())));
         assert_eq!(disk.files()["00000000000000000000.log"], bytes);
-        assert_eq!(disk.quarantined(), [&all_l3()[..236]]);
+        assert_eq!(disk.quarantined(), [&three_batches()[..236]]);
     }
 }
 
 #[test]
 fn a_torn_swap_still_supplies_the_batches_of_a_deleted_segment() {
     let disk = Disk::new();
-    disk.write("00000000000000000000.log.deleted", &all_l3()[..236]);
+    disk.write("00000000000000000000.log.deleted", &three_batches()[..236]);
     disk.segment_with_indexes(6, &l3(2));
-    swap(&disk, 0, &all_l3()[..300], Some(&L3_INDEX));
+    swap(&disk, 0, &three_batches()[..300], Some(&L3_INDEX));
     let log = disk.load(&clean(9));
     assert!(is_rejected(&log));
     assert_eq!(batches(&log), [(0, 2), (3, 5), (6, 8)]);
-    assert_eq!(disk.quarantined(), [&all_l3()[..236]]);
+    assert_eq!(disk.quarantined(), [&three_batches()[..236]]);
 }
 
 #[test]

@@ -6,34 +6,15 @@ use std::path::Path;
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::{LoadConfig, LoadedLog, list_quarantine, load, plan};
 use alluvium_segment::{ActiveSegment, Birth, SegmentConfig};
-use testkit::hex;
+use testkit::at_offset;
+use testkit::one_record;
+use testkit::three_batches;
 
 use crate::directory::Disk;
 
-/// One batch of 70 bytes at offset 0, one record, no producer.
-pub(crate) const HEX_A: &str = "00000000000000000000003a0000000002716a618900000000000000000000000003e800000000000003e8ffffffffffffffffffffffffffff0000000110000000026b027600";
-
-/// Three batches of 118 bytes: offsets 0-2, 3-5, 6-8, leader epochs 0, 0, 1.
-pub(crate) const HEX_L3: [&str; 3] = [
-    "00000000000000000000006a000000000206742cbf00000000000200000000000003e800000000000003eaffffffffffffffffffffffffffff0000000324000000046b3014767676767676767676760024000202046b3114767676767676767676760024000404046b32147676767676767676767600",
-    "00000000000000030000006a0000000002359cfb7500000000000200000000000003eb00000000000003edffffffffffffffffffffffffffff0000000324000000046b3314767676767676767676760024000202046b3414767676767676767676760024000404046b35147676767676767676767600",
-    "00000000000000060000006a0000000102cb8a8a8d00000000000200000000000003ee00000000000003f0ffffffffffffffffffffffffffff0000000324000000046b3614767676767676767676760024000202046b3714767676767676767676760024000404046b38147676767676767676767600",
-];
-
-/// A batch of `HEX_L3` by its number.
+/// Returns one of the [`three_batches`].
 pub(crate) fn l3(number: usize) -> Vec<u8> {
-    hex(HEX_L3[number])
-}
-
-/// All of `HEX_L3`: 354 bytes, offsets 0 to 8.
-pub(crate) fn all_l3() -> Vec<u8> {
-    HEX_L3.iter().flat_map(|text| hex(text)).collect()
-}
-
-/// A batch under another base offset, which its checksum does not cover.
-pub(crate) fn at_offset(mut batch: Vec<u8>, base_offset: i64) -> Vec<u8> {
-    batch[..8].copy_from_slice(&base_offset.to_be_bytes());
-    batch
+    three_batches()[118 * number..][..118].to_vec()
 }
 
 /// Flips the bits of `mask` in one byte.
@@ -146,7 +127,7 @@ pub(crate) fn append_and_read(disk: &Disk, config: &LoadConfig) -> Vec<(i64, i64
     let last = log.segments.last().unwrap().clone();
     let mut active = ActiveSegment::reopen(last, config.segment, Birth::at(NOW)).unwrap();
     assert_eq!(active.next_offset(), log.log_end_offset);
-    active.append(&at_offset(hex(HEX_A), log.log_end_offset.get())).unwrap();
+    active.append(&at_offset(one_record(), log.log_end_offset.get())).unwrap();
     active.seal().unwrap();
     batches(&log)
 }

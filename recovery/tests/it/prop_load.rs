@@ -7,16 +7,18 @@ use alluvium_recovery::{load, plan};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
+use testkit::at_offset;
+use testkit::three_batches;
 
 use crate::batches::{TestBatch, marker};
 use crate::directory::Disk;
-use crate::logs::{all_l3, at_offset, clean, l3, unclean};
+use crate::logs::{clean, l3, unclean};
 
 /// Generates mostly valid file content.
 fn content() -> impl Strategy<Value = Vec<u8>> {
     let piece = prop_oneof![
         4 => (0_usize..3, 0_i64..20).prop_map(|(n, offset)| at_offset(l3(n), offset)),
-        1 => Just(all_l3()),
+        1 => Just(three_batches()),
         1 => (0_i64..4).prop_map(|n| {
             TestBatch::new(n, 2).producer(9, 0, 0).transactional().bytes()
         }),

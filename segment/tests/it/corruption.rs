@@ -10,8 +10,9 @@ use alluvium_segment::{
 };
 use testkit::heap::peak_of;
 use testkit::hex;
+use testkit::three_batches;
 
-use crate::support::{Fixture, birth, every_batch, three};
+use crate::support::{Fixture, birth, every_batch};
 
 const LOG: &str = "00000000000000000000.log";
 const INDEX: &str = "00000000000000000000.index";
@@ -37,10 +38,10 @@ fn use_all(segment: &Segment) {
 /// batches, unless the checksum does not cover the byte.
 #[test]
 fn any_changed_byte_and_any_truncation_is_survived() {
-    let log = three();
+    let log = three_batches();
     let changes = (0..log.len()).flat_map(|byte| {
         [1 << (byte % 8), 0xff].map(|mask| {
-            let mut changed = three();
+            let mut changed = three_batches();
             changed[byte] ^= mask;
             (changed, Some(byte))
         })
@@ -88,7 +89,7 @@ fn any_bytes_as_an_index_leave_every_offset_readable() {
             })
             .collect();
         let fixture = Fixture::new();
-        fixture.put(LOG, &three());
+        fixture.put(LOG, &three_batches());
         fixture.put(INDEX, &bytes);
         let segment = fixture.open(0);
         for offset in 0..9 {
@@ -104,8 +105,8 @@ fn any_bytes_as_an_index_leave_every_offset_readable() {
 fn a_wrong_length_costs_no_memory() {
     for magic in [0_u8, 1, 2] {
         let fixture = Fixture::new();
-        let mut log = three()[..118].to_vec();
-        let mut giant = three()[118..].to_vec();
+        let mut log = three_batches()[..118].to_vec();
+        let mut giant = three_batches()[118..].to_vec();
         giant[8..12].copy_from_slice(&200_000_000_i32.to_be_bytes());
         giant[16] = magic;
         if magic != 2 {
@@ -143,7 +144,7 @@ fn a_wrong_length_costs_no_memory() {
 #[test]
 fn a_giant_index_for_a_small_log_costs_no_memory() {
     let fixture = Fixture::new();
-    fixture.put(LOG, &three());
+    fixture.put(LOG, &three_batches());
     for end in ["index", "timeindex"] {
         let file = File::create(fixture.path(&format!("00000000000000000000.{end}"))).unwrap();
         file.set_len(1 << 40).unwrap();
@@ -159,7 +160,7 @@ fn a_giant_index_for_a_small_log_costs_no_memory() {
 #[test]
 fn a_giant_index_in_a_writable_directory_is_rebuilt() {
     let fixture = Fixture::new();
-    fixture.put(LOG, &three());
+    fixture.put(LOG, &three_batches());
     let file = File::create(fixture.path(INDEX)).unwrap();
     file.set_len(1 << 40).unwrap();
     let segment = fixture.open(0);
@@ -186,7 +187,7 @@ fn a_directory_in_the_place_of_a_file_is_an_error() {
     std::fs::create_dir(fixture.path("00000000000000000003.log")).unwrap();
     let result = Segment::open(&fixture.dir, Offset::new(3), every_batch());
     assert!(matches!(result, Err(SegmentError::Io { .. })));
-    fixture.put(LOG, &three());
+    fixture.put(LOG, &three_batches());
     std::fs::create_dir(fixture.path(INDEX)).unwrap();
     let segment = fixture.open(0);
     let end = Some(Position::new(354));

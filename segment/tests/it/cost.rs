@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{ActiveSegment, FilePool, Io, IoCall, IoHook, IoVerdict, SegmentConfig};
 use testkit::heap::retained_by;
+use testkit::one_record;
 
-use crate::support::{Fixture, base_at, batch_at, moved, one, read};
+use crate::support::{Fixture, base_at, batch_at, moved, read};
 
 /// Counts reads.
 #[derive(Default)]
@@ -153,7 +154,7 @@ fn a_read_among_batches_of_all_sizes_costs_two_preads_at_most() {
 fn an_idle_segment_takes_less_than_a_kilobyte() {
     let fixture = Fixture::with_pool(&FilePool::new(10));
     for number in 0..1000 {
-        fixture.put(&format!("{number:020}.log"), &moved(&one(), number));
+        fixture.put(&format!("{number:020}.log"), &moved(&one_record(), number));
     }
     let (kept, segments) =
         retained_by(|| (0..1000).map(|base| fixture.open(base)).collect::<Vec<_>>());

@@ -11,8 +11,9 @@ use alluvium_segment::{
     FileKind, Io, IoCall, IoHook, IoVerdict, PartitionDir, SegmentFileName, Suffix,
 };
 use alluvium_sparse_index::AbortedTxn;
+use testkit::three_batches;
 
-use crate::support::{Fixture, every_batch, three};
+use crate::support::{Fixture, every_batch};
 
 type Watch = Box<dyn Fn(&IoCall<'_>) + Send + Sync>;
 
@@ -97,7 +98,7 @@ fn a_change_after_a_directory_sync_is_covered_by_the_next_sync() {
     let watched = Arc::new(Watched::default());
     let fixture = watched.fixture();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     fixture.put("00000000000000000009.log.cleaned", b"");
     fixture.put("00000000000000000009.index.swap", b"");
     let syncs = synced_before_each_change(&fixture.dir, &watched);

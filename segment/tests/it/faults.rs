@@ -8,8 +8,10 @@ use alluvium_record_format::{Offset, ProducerId, Timestamp};
 use alluvium_segment::{FilePool, Io, IoCall, IoHook, IoOp, IoVerdict, SegmentError, Suffix};
 use alluvium_sparse_index::AbortedTxn;
 use parking_lot::Mutex;
+use testkit::one_record;
+use testkit::three_batches;
 
-use crate::support::{Fixture, every_batch, moved, one, ranges, recover, three};
+use crate::support::{Fixture, every_batch, moved, ranges, recover};
 
 const LOG: &str = "00000000000000000000.log";
 
@@ -64,14 +66,14 @@ fn short_and_interrupted_transfers_change_nothing() {
     let (shimmed, plain) = (shim.fixture(), Fixture::new());
     for fixture in [&shimmed, &plain] {
         let mut active = fixture.create(0, every_batch());
-        active.append(&three()).unwrap();
-        active.append(&moved(&one(), 9)).unwrap();
+        active.append(&three_batches()).unwrap();
+        active.append(&moved(&one_record(), 9)).unwrap();
         let segment = active.seal().unwrap();
         assert_eq!(ranges(&segment), [(0, 2), (3, 5), (6, 8), (9, 9)]);
         let found = segment.find_by_timestamp(Timestamp::new(1007), Offset::new(0), 99).unwrap();
         assert_eq!(found.unwrap().offset, Offset::new(7));
         drop(segment);
-        fixture.put("00000000000000000020.log", &[moved(&one(), 20), vec![0; 50]].concat());
+        fixture.put("00000000000000000020.log", &[moved(&one_record(), 20), vec![0; 50]].concat());
         assert_eq!(recover(&fixture.open(20)).valid_bytes, 70);
     }
     assert_eq!(shimmed.names(), plain.names());
@@ -90,7 +92,7 @@ fn a_write_that_moves_nothing_is_an_error() {
         IoCall::Write { .. } => IoVerdict::Limit(0),
         _ => IoVerdict::Proceed,
     });
-    let error = active.append(&three()).unwrap_err();
+    let error = active.append(&three_batches()).unwrap_err();
     let SegmentError::Io { op: IoOp::Write, source, .. } = error else { panic!("{error:?}") };
     assert_eq!(source.kind(), io::ErrorKind::WriteZero);
 }
@@ -114,7 +116,7 @@ fn a_write_that_fails_half_way_is_truncated_and_can_be_tried_again() {
     let shim = Shim::new();
     let fixture = shim.fixture();
     let mut active = fixture.create(0, every_batch());
-    let batches: Vec<_> = three().chunks(118).map(<[u8]>::to_vec).collect();
+    let batches: Vec<_> = three_batches().chunks(118).map(<[u8]>::to_vec).collect();
     active.append(&batches[0]).unwrap();
     shim.set(torn_write(118));
     let error = active.append(&batches[1]).unwrap_err();
@@ -138,7 +140,7 @@ fn a_failed_write_whose_truncation_fails_leaves_the_segment_in_doubt() {
     let shim = Shim::new();
     let fixture = shim.fixture();
     let mut active = fixture.create(0, every_batch());
-    let batches: Vec<_> = three().chunks(118).map(<[u8]>::to_vec).collect();
+    let batches: Vec<_> = three_batches().chunks(118).map(<[u8]>::to_vec).collect();
     active.append(&batches[0]).unwrap();
     let mut torn = torn_write(118);
     shim.set(move |call| match call {
@@ -166,10 +168,10 @@ fn a_failed_write_into_a_preallocated_file_leaves_zeros() {
     let config = every_batch().preallocate_bytes(Some(4096));
     let mut active = fixture.create(0, config);
     shim.set(torn_write(118));
-    active.append(&three()[..118]).unwrap_err();
+    active.append(&three_batches()[..118]).unwrap_err();
     assert_eq!(fixture.bytes(LOG), vec![0; 4096]);
-    active.append(&three()).unwrap();
-    assert_eq!(fixture.bytes(LOG)[..354], three());
+    active.append(&three_batches()).unwrap();
+    assert_eq!(fixture.bytes(LOG)[..354], three_batches());
 }
 
 /// A retried `fsync` can succeed after losing data, so a failure must be permanent.
@@ -179,7 +181,7 @@ fn after_a_failed_sync_nothing_is_taken_for_durable() {
         let shim = Shim::new();
         let fixture = shim.fixture();
         let mut active = fixture.create(0, every_batch());
-        active.append(&three()).unwrap();
+        active.append(&three_batches()).unwrap();
         shim.set(move |call| match call {
             IoCall::Sync { path, .. } if path.ends_with(failing) => fail(io::ErrorKind::Other),
             _ => IoVerdict::Proceed,
@@ -188,7 +190,7 @@ fn after_a_failed_sync_nothing_is_taken_for_durable() {
         assert!(matches!(error, SegmentError::Io { op: IoOp::Sync, .. }), "{error:?}");
         shim.clear();
         assert!(matches!(active.segment().flush(), Err(SegmentError::InDoubt { .. })));
-        let refused = active.append(&moved(&one(), 9));
+        let refused = active.append(&moved(&one_record(), 9));
         assert!(matches!(refused, Err(SegmentError::InDoubt { .. })));
     }
 }
@@ -213,12 +215,12 @@ fn a_flush_syncs_the_files_and_the_directory_once() {
         synced.lock().drain(..).map(|path| name(&path)).collect::<Vec<_>>()
     };
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let files = ["log", "index", "timeindex"].map(|end| format!("00000000000000000000.{end}"));
     let expected: Vec<_> = files.iter().cloned().chain(["t-0".to_owned()]).collect();
     assert_eq!(flush(active.segment()), expected);
     assert!(flush(active.segment()).is_empty(), "nothing was written since");
-    active.append(&moved(&one(), 9)).unwrap();
+    active.append(&moved(&one_record(), 9)).unwrap();
     assert_eq!(flush(active.segment()), files, "no new name");
 }
 
@@ -227,14 +229,14 @@ fn a_flush_syncs_the_files_and_the_directory_once() {
 fn without_room_for_an_index_entry_nothing_is_appended() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()[..118]).unwrap();
+    active.append(&three_batches()[..118]).unwrap();
     // Make the index unusable, so that the next entry cannot be stored.
     std::fs::create_dir(fixture.path("00000000000000000000.index")).unwrap();
-    assert!(matches!(active.append(&three()[118..236]), Err(SegmentError::Index { .. })));
+    assert!(matches!(active.append(&three_batches()[118..236]), Err(SegmentError::Index { .. })));
     assert_eq!(fixture.bytes(LOG).len(), 118);
     assert_eq!(active.next_offset(), Offset::new(3));
     std::fs::remove_dir(fixture.path("00000000000000000000.index")).unwrap();
-    active.append(&three()[118..236]).unwrap();
+    active.append(&three_batches()[118..236]).unwrap();
     assert_eq!(active.next_offset(), Offset::new(6));
 }
 
@@ -246,7 +248,7 @@ fn a_written_file_is_synced_before_the_pool_closes_it() {
     let pool = FilePool::with_io(1, Io::with_hook(shim.clone()));
     let fixture = Fixture::with_pool(&pool);
     let mut first = fixture.create(0, every_batch());
-    first.append(&three()).unwrap();
+    first.append(&three_batches()).unwrap();
     let seen = synced.clone();
     shim.set(move |call| {
         if let IoCall::Sync { .. } = call {
@@ -255,12 +257,12 @@ fn a_written_file_is_synced_before_the_pool_closes_it() {
         IoVerdict::Proceed
     });
     let mut second = fixture.create(100, every_batch());
-    second.append(&moved(&one(), 100)).unwrap();
+    second.append(&moved(&one_record(), 100)).unwrap();
     fixture.create(200, every_batch());
     assert!(pool.open_files() <= 1, "{}", pool.open_files());
     assert!(!synced.lock().is_empty());
     // It is opened again when it is needed.
-    first.append(&moved(&one(), 9)).unwrap();
+    first.append(&moved(&one_record(), 9)).unwrap();
     assert_eq!(ranges(first.segment()).len(), 4);
 }
 
@@ -271,16 +273,16 @@ fn a_sync_that_fails_in_the_pool_is_not_forgotten() {
     let pool = FilePool::with_io(1, Io::with_hook(shim.clone()));
     let fixture = Fixture::with_pool(&pool);
     let mut first = fixture.create(0, every_batch());
-    first.append(&three()).unwrap();
+    first.append(&three_batches()).unwrap();
     shim.set(|call| match call {
         IoCall::Sync { .. } => fail(io::ErrorKind::Other),
         _ => IoVerdict::Proceed,
     });
     let mut second = fixture.create(100, every_batch());
-    second.append(&moved(&one(), 100)).unwrap();
+    second.append(&moved(&one_record(), 100)).unwrap();
     fixture.create(200, every_batch());
     shim.clear();
-    assert!(matches!(first.append(&moved(&one(), 9)), Err(SegmentError::InDoubt { .. })));
+    assert!(matches!(first.append(&moved(&one_record(), 9)), Err(SegmentError::InDoubt { .. })));
     assert!(matches!(first.segment().flush(), Err(SegmentError::InDoubt { .. })));
 }
 
@@ -289,7 +291,7 @@ fn a_rename_that_fails_leaves_the_old_name_in_use() {
     let shim = Shim::new();
     let fixture = shim.fixture();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let segment = active.seal().unwrap();
     shim.set(|call| match call {
         IoCall::Rename { from, .. } if is_log(from) => fail(io::ErrorKind::PermissionDenied),
@@ -312,7 +314,7 @@ fn a_failed_entry_of_an_aborted_transaction_is_not_there() {
     let shim = Shim::new();
     let fixture = shim.fixture();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let [first, last, stable] = [0, 5, 6].map(Offset::new);
     let txn = AbortedTxn::new(ProducerId::new(7), first, last, stable);
     shim.set(|call| match call {
@@ -323,7 +325,7 @@ fn a_failed_entry_of_an_aborted_transaction_is_not_there() {
     });
     active.segment().append_aborted(txn).unwrap_err();
     assert!(active.segment().aborted().unwrap().is_empty());
-    active.append(&moved(&one(), 9)).unwrap();
+    active.append(&moved(&one_record(), 9)).unwrap();
     shim.clear();
     active.segment().append_aborted(txn).unwrap();
     assert_eq!(active.segment().aborted().unwrap(), [txn]);

@@ -8,9 +8,11 @@ use alluvium_segment::{
     ActiveSegment, FilePool, PartitionDir, Segment, SegmentConfig, SegmentError,
 };
 use testkit::hex;
+use testkit::one_record;
 use testkit::open_files;
+use testkit::three_batches;
 
-use crate::support::{Fixture, base_at, birth, every_batch, moved, one, ranges, recover, three};
+use crate::support::{Fixture, base_at, birth, every_batch, moved, ranges, recover};
 
 const INDEX: &str = "00000000000000000000.index";
 const LOG: &str = "00000000000000000000.log";
@@ -29,12 +31,12 @@ fn check_three(segment: &Segment) {
 fn an_entry_at_the_wrong_byte_makes_the_index_be_built_again() {
     for index in ["00000005 7fffffff", "00000005 00000010", "00000008 00000162"] {
         let fixture = Fixture::new();
-        fixture.put(LOG, &three());
+        fixture.put(LOG, &three_batches());
         fixture.put(INDEX, &hex(index));
         fixture.put(TIME_INDEX, b"");
         let mut active = fixture.reopen(0);
         assert_eq!(active.next_offset(), Offset::new(9), "{index}");
-        active.append(&moved(&one(), 9)).unwrap();
+        active.append(&moved(&one_record(), 9)).unwrap();
         let segment = active.seal().unwrap();
         assert_eq!(ranges(&segment), [(0, 2), (3, 5), (6, 8), (9, 9)]);
         let expected = hex("00000005 00000076 | 00000008 000000ec");
@@ -47,7 +49,7 @@ fn an_entry_at_the_wrong_byte_makes_the_index_be_built_again() {
 fn a_read_that_meets_a_wrong_entry_finds_its_batch_and_repairs_the_index() {
     for index in ["00000005 7fffffff", "00000003 00000010", "00000004 00000000 00000005 00000010"] {
         let fixture = Fixture::new();
-        fixture.put(LOG, &three());
+        fixture.put(LOG, &three_batches());
         fixture.put(INDEX, &hex(index));
         fixture.put(TIME_INDEX, b"");
         let segment = fixture.open(0);
@@ -65,14 +67,14 @@ fn a_padded_or_truncated_index_leaves_every_offset_readable() {
     let padded = vec![0; 1024];
     for index in [&padded[..], &[0; 8], &hex("00000005"), &hex("00000005 00000076 00000000")] {
         let fixture = Fixture::new();
-        fixture.put(LOG, &three());
+        fixture.put(LOG, &three_batches());
         fixture.put(INDEX, index);
         let segment = fixture.open(0);
         check_three(&segment);
         drop(segment);
         let mut active = fixture.reopen(0);
-        active.append(&moved(&one(), 9)).unwrap();
-        active.append(&moved(&one(), 10)).unwrap();
+        active.append(&moved(&one_record(), 9)).unwrap();
+        active.append(&moved(&one_record(), 10)).unwrap();
         let segment = active.seal().unwrap();
         assert_eq!(base_at(&segment, 10), Some(10));
         let index = fixture.bytes(INDEX);
@@ -91,7 +93,7 @@ fn check_three_and_two(segment: &Segment) {
 #[test]
 fn a_missing_index_is_rebuilt_on_the_first_read() {
     let fixture = Fixture::new();
-    fixture.put(LOG, &three());
+    fixture.put(LOG, &three_batches());
     let segment = fixture.open(0);
     check_three(&segment);
     assert_eq!(fixture.bytes(INDEX), hex("00000005 00000076 | 00000008 000000ec"));
@@ -102,7 +104,7 @@ fn a_missing_index_is_rebuilt_on_the_first_read() {
 /// Brokers before 4.0 wrote one entry per append: the first batch's position and the last offset.
 #[test]
 fn an_index_of_an_old_broker_is_kept_and_every_offset_found() {
-    let batches: Vec<_> = (0..8).map(|base| moved(&one(), base)).collect();
+    let batches: Vec<_> = (0..8).map(|base| moved(&one_record(), base)).collect();
     let fixture = Fixture::new();
     fixture.put(LOG, &batches.concat());
     // Appends of 2, 3 and 3 batches.
@@ -121,7 +123,7 @@ fn an_index_of_an_old_broker_is_kept_and_every_offset_found() {
 #[test]
 fn an_entry_with_an_offset_that_no_batch_ends_at_is_wrong() {
     let fixture = Fixture::new();
-    fixture.put(LOG, &three());
+    fixture.put(LOG, &three_batches());
     fixture.put(INDEX, &hex("00000007 00000076"));
     let segment = fixture.open(0);
     assert_eq!(base_at(&segment, 8), Some(6));
@@ -132,15 +134,15 @@ fn an_entry_with_an_offset_that_no_batch_ends_at_is_wrong() {
 /// wrong entry is before, at or after the corruption.
 #[test]
 fn a_wrong_entry_does_not_lose_the_data_after_corruption() {
-    let batches: Vec<_> = (0..8).map(|base| moved(&one(), base)).collect();
-    let len = u32::try_from(one().len()).unwrap();
+    let batches: Vec<_> = (0..8).map(|base| moved(&one_record(), base)).collect();
+    let len = u32::try_from(one_record().len()).unwrap();
     let entry = |offset: u32, at: u32| [offset.to_be_bytes(), at.to_be_bytes()].concat();
     let sound = |offset: u32| entry(offset, offset * len);
     for wrong in 1..7 {
         for lie in [1, 0x7fff_ffff_u32] {
             let fixture = Fixture::new();
             let mut log = batches.concat();
-            log[one().len() + 8..][..4].copy_from_slice(&lie.to_be_bytes());
+            log[one_record().len() + 8..][..4].copy_from_slice(&lie.to_be_bytes());
             fixture.put(LOG, &log);
             let index =
                 (1..8).map(|it| if it == wrong { entry(it, it * len + 3) } else { sound(it) });
@@ -171,7 +173,7 @@ fn base_at_or_damage(segment: &Segment, offset: i64) -> Option<i64> {
 #[test]
 fn a_batch_that_falls_back_gets_no_entry_and_hides_nothing_after_it() {
     let fixture = Fixture::new();
-    let parts = [0, 1, 2, 0, 1, 3, 4].map(|base| moved(&one(), base));
+    let parts = [0, 1, 2, 0, 1, 3, 4].map(|base| moved(&one_record(), base));
     fixture.put(LOG, &parts.concat());
     let segment = fixture.open(0);
     segment.rebuild_indexes().unwrap();
@@ -183,7 +185,7 @@ fn a_batch_that_falls_back_gets_no_entry_and_hides_nothing_after_it() {
 #[test]
 fn a_segment_with_a_torn_tail_is_not_opened_for_writing() {
     let fixture = Fixture::new();
-    fixture.put(LOG, &three()[..353]);
+    fixture.put(LOG, &three_batches()[..353]);
     fixture.put(INDEX, b"");
     fixture.put(TIME_INDEX, b"");
     let segment = fixture.open(0);
@@ -196,7 +198,7 @@ fn a_segment_with_a_torn_tail_is_not_opened_for_writing() {
     let mut active = ActiveSegment::reopen(segment, every_batch(), birth()).unwrap();
     assert_eq!(fixture.bytes(LOG).len(), 236);
     assert_eq!(active.next_offset(), Offset::new(6));
-    active.append(&moved(&one(), 6)).unwrap();
+    active.append(&moved(&one_record(), 6)).unwrap();
     assert_eq!(base_at(active.segment(), 6), Some(6));
 }
 
@@ -205,7 +207,7 @@ fn a_segment_with_a_torn_tail_is_not_opened_for_writing() {
 fn a_read_only_directory_is_read_and_left_unchanged() {
     for index in ["", "00000005 7fffffff", "00000005 00000010", "00000008 00000162", "00000005"] {
         let fixture = Fixture::new();
-        fixture.put(LOG, &three());
+        fixture.put(LOG, &three_batches());
         fixture.put(INDEX, &hex(index));
         let path = fixture.dir.path();
         let dir = PartitionDir::read_only(&path, &FilePool::new(10));
@@ -237,11 +239,11 @@ fn a_read_only_directory_is_read_and_left_unchanged() {
 fn many_threads_open_one_index_once() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     active.seal().unwrap();
     let mut next = 9;
     let mut active = fixture.create(next, every_batch());
-    active.append(&moved(&three(), 9)[..118]).unwrap();
+    active.append(&moved(&three_batches(), 9)[..118]).unwrap();
     next += 3;
     drop(active);
     let open_before = open_files(&fixture.dir.path());
@@ -260,7 +262,7 @@ fn many_threads_open_one_index_once() {
                 });
             }
             start.wait();
-            active.append(&moved(&one(), next)).unwrap();
+            active.append(&moved(&one_record(), next)).unwrap();
             next += 1;
         });
         assert_eq!(fixture.dir.pool().open_files(), 2);

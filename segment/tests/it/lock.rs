@@ -12,8 +12,10 @@ use alluvium_segment::{
     ActiveSegment, DirLock, FilePool, Io, LOCK_FILE, LockError, LockHolder, PartitionDir,
     SegmentError,
 };
+use testkit::one_record;
+use testkit::three_batches;
 
-use crate::support::{Fixture, base_at, birth, every_batch, moved, one, three};
+use crate::support::{Fixture, base_at, birth, every_batch, moved};
 
 #[test]
 fn a_second_lock_in_one_process_is_refused_until_the_first_is_released() {
@@ -89,11 +91,11 @@ fn a_partition_directory_is_opened_for_writing_once_and_under_its_own_lock() {
 fn a_directory_can_be_renamed_under_its_segments() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let before = fixture.dir.path();
     fixture.dir.rename("t-0.0123456789abcdef0123456789abcdef-delete").unwrap();
     assert!(!before.exists());
-    active.append(&moved(&one(), 9)).unwrap();
+    active.append(&moved(&one_record(), 9)).unwrap();
     let segment = active.seal().unwrap();
     segment.flush().unwrap();
     assert_eq!(base_at(&segment, 9), Some(9));

@@ -5,16 +5,17 @@ use std::thread;
 
 use alluvium_record_format::Offset;
 use alluvium_segment::{ActiveSegment, FilePool, Segment};
+use testkit::one_record;
 use testkit::open_files;
 
-use crate::support::{Fixture, base_at, every_batch, moved, one};
+use crate::support::{Fixture, base_at, every_batch, moved};
 
 #[test]
 fn segments_are_opened_without_a_descriptor_each() {
     let fixture = Fixture::with_pool(&FilePool::new(20));
     let segments: Vec<Arc<Segment>> = (0..1000)
         .map(|number| {
-            fixture.put(&format!("{:020}.log", number * 10), &moved(&one(), number * 10));
+            fixture.put(&format!("{:020}.log", number * 10), &moved(&one_record(), number * 10));
             fixture.open(number * 10)
         })
         .collect();
@@ -40,7 +41,7 @@ fn active_segments_share_few_descriptors_too() {
     for round in 0..5 {
         for segment in &mut active {
             let next = segment.next_offset().get();
-            segment.append(&moved(&one(), next)).unwrap();
+            segment.append(&moved(&one_record(), next)).unwrap();
         }
         assert!(
             open_files(&fixture.dir.path()) <= 5,
@@ -61,7 +62,7 @@ fn readers_find_their_files_while_the_pool_closes_them() {
     let segments: Vec<Arc<Segment>> = (0..8)
         .map(|number| {
             let mut active = fixture.create(number * 10, every_batch());
-            active.append(&moved(&one(), number * 10)).unwrap();
+            active.append(&moved(&one_record(), number * 10)).unwrap();
             active.seal().unwrap()
         })
         .collect();
@@ -83,8 +84,8 @@ fn readers_find_their_files_while_the_pool_closes_them() {
 #[test]
 fn a_reader_finds_a_renamed_file() {
     let fixture = Fixture::with_pool(&FilePool::new(1));
-    fixture.put("00000000000000000000.log", &one());
-    fixture.put("00000000000000000010.log", &moved(&one(), 10));
+    fixture.put("00000000000000000000.log", &one_record());
+    fixture.put("00000000000000000010.log", &moved(&one_record(), 10));
     let (first, second) = (fixture.open(0), fixture.open(10));
     let suffixes = [alluvium_segment::Suffix::Deleted, alluvium_segment::Suffix::None];
     thread::scope(|scope| {

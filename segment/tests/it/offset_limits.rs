@@ -2,14 +2,15 @@
 
 use alluvium_record_format::Offset;
 use alluvium_segment::{ActiveSegment, SegmentError};
+use testkit::one_record;
 
-use crate::support::{Fixture, batch, birth, every_batch, moved, one};
+use crate::support::{Fixture, batch, birth, every_batch, moved};
 
 #[test]
 fn a_wrapped_last_offset_is_corruption_rather_than_the_log_end() {
     let fixture = Fixture::new();
     let wrapped = moved(&batch(1, 3, 1000), i64::MAX - 1);
-    fixture.put("00000000000000000000.log", &[one(), wrapped].concat());
+    fixture.put("00000000000000000000.log", &[one_record(), wrapped].concat());
     let segment = fixture.open(0);
     let tail = segment.tail().unwrap();
     assert_eq!((tail.next_offset.get(), tail.end.get()), (1, 70));
@@ -20,8 +21,8 @@ fn a_wrapped_last_offset_is_corruption_rather_than_the_log_end() {
 fn an_append_must_leave_room_for_the_log_end_offset() {
     let fixture = Fixture::new();
     let mut active = fixture.create(i64::MAX - 1, every_batch());
-    active.append(&moved(&one(), i64::MAX - 1)).unwrap();
-    let refused = active.append(&moved(&one(), i64::MAX));
+    active.append(&moved(&one_record(), i64::MAX - 1)).unwrap();
+    let refused = active.append(&moved(&one_record(), i64::MAX));
     assert!(matches!(refused, Err(SegmentError::OffsetOverflow { .. })));
 }
 

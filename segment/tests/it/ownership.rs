@@ -9,8 +9,9 @@ use alluvium_segment::{
     ActiveSegment, DirLock, FileKind, FilePool, Io, LOCK_FILE, PartitionDir, Suffix, ownership,
 };
 use alluvium_sparse_index::AbortedTxn;
+use testkit::three_batches;
 
-use crate::support::{Fixture, birth, every_batch, three};
+use crate::support::{Fixture, birth, every_batch};
 
 fn owner(path: &Path) -> (u32, u32) {
     let metadata = path.metadata().unwrap();
@@ -39,7 +40,7 @@ fn new_files_and_directories_belong_to_the_owner_of_their_parent() {
     let dir = PartitionDir::open(&partition, &lock, &FilePool::new(4)).unwrap();
     let zero = Offset::new(0);
     let mut active = ActiveSegment::create(&dir, zero, every_batch(), birth()).unwrap();
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let segment = active.seal().unwrap();
     segment.append_aborted(AbortedTxn::new(ProducerId::new(7), zero, zero, zero)).unwrap();
     let files = FileKind::SEGMENT.map(|kind| segment.path(kind));

@@ -10,8 +10,9 @@ use alluvium_record_format::Offset;
 use alluvium_segment::{
     ActiveSegment, FilePool, Io, IoCall, IoHook, IoVerdict, SegmentConfig, SegmentError,
 };
+use testkit::one_record;
 
-use crate::support::{Fixture, every_batch, moved, one};
+use crate::support::{Fixture, every_batch, moved};
 
 type PoolSync = Box<dyn Fn() -> IoVerdict + Send + Sync>;
 
@@ -55,10 +56,10 @@ fn two_for_one_place(
     let io = Io::with_hook(Arc::<Beside>::clone(beside));
     let fixture = Fixture::with_pool(&FilePool::with_io(1, io));
     let mut first = fixture.create(0, config);
-    first.append(&one()).unwrap();
+    first.append(&one_record()).unwrap();
     let mut other = fixture.create(9, every_batch());
     let take_place = move || {
-        other.append(&moved(&one(), 9)).unwrap();
+        other.append(&moved(&one_record(), 9)).unwrap();
     };
     (fixture, first, take_place)
 }

@@ -3,8 +3,10 @@
 use alluvium_record_format::{Offset, Position};
 use alluvium_segment::{Segment, SegmentConfig};
 use testkit::hex;
+use testkit::one_record;
+use testkit::three_batches;
 
-use crate::support::{Fixture, base_at, batch_at, every_batch, moved, one, three};
+use crate::support::{Fixture, base_at, batch_at, every_batch, moved};
 
 /// Returns a read's base offset, position, length and `first_entry_incomplete` flag.
 fn answer(
@@ -62,8 +64,8 @@ fn a_position_beyond_the_end_gives_no_more_than_the_segment_has() {
 #[test]
 fn a_read_in_a_gap_begins_with_the_next_batch() {
     let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three()[..118]);
-    fixture.put("00000000000000000006.log", &three()[236..]);
+    fixture.put("00000000000000000000.log", &three_batches()[..118]);
+    fixture.put("00000000000000000006.log", &three_batches()[236..]);
     let (first, second) = (fixture.open(0), fixture.open(6));
     assert_eq!(base_at(&first, 0), Some(0));
     assert_eq!((base_at(&first, 3), base_at(&first, 4)), (None, None));
@@ -87,7 +89,7 @@ fn a_read_after_the_last_record_of_a_batch_gives_that_batch_and_its_end() {
     let mut sparse = batch_at(0, &[1000], 10);
     sparse[23..27].copy_from_slice(&9_i32.to_be_bytes());
     let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &[sparse, moved(&one(), 10)].concat());
+    fixture.put("00000000000000000000.log", &[sparse, moved(&one_record(), 10)].concat());
     let segment = fixture.open(0);
     for offset in 0..10 {
         let batch = segment.batch_of(Offset::new(offset)).unwrap().unwrap();
@@ -106,7 +108,8 @@ fn a_batch_without_records_is_read_like_any_other() {
         assert_eq!(segment.next_offset().unwrap(), Offset::new(10));
         assert_eq!(base_at(&segment, 7), Some(0));
         drop(segment);
-        let between = [hex(batch), moved(&three()[..118], 10), moved(&hex(batch), 13)].concat();
+        let between =
+            [hex(batch), moved(&three_batches()[..118], 10), moved(&hex(batch), 13)].concat();
         fixture.put("00000000000000000000.log", &between);
         let segment = fixture.open(0);
         assert_eq!(
@@ -120,7 +123,7 @@ fn a_batch_without_records_is_read_like_any_other() {
 #[test]
 fn a_slice_stays_readable_after_its_segment_is_deleted() {
     let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three());
+    fixture.put("00000000000000000000.log", &three_batches());
     let segment = fixture.open(0);
     let slice =
         segment.read(Offset::new(3), 1000, Some(Position::new(354)), true).unwrap().unwrap();
@@ -131,13 +134,13 @@ fn a_slice_stays_readable_after_its_segment_is_deleted() {
     assert!(fixture.names().is_empty());
     let mut bytes = vec![7];
     slice.read_to(&mut bytes).unwrap();
-    assert_eq!(bytes, [&[7], &three()[118..]].concat());
+    assert_eq!(bytes, [&[7], &three_batches()[118..]].concat());
 }
 
 #[test]
 fn a_deleted_segment_reports_its_deletion() {
     let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three());
+    fixture.put("00000000000000000000.log", &three_batches());
     let segment = fixture.open(0);
     segment.delete_files().unwrap();
     let result = segment.read(Offset::new(0), 1, Some(Position::new(354)), true);
@@ -149,11 +152,11 @@ fn a_deleted_segment_reports_its_deletion() {
 fn a_deleted_segment_does_not_read_the_one_that_got_its_name() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let old = active.seal().unwrap();
     old.delete_files().unwrap();
     let mut active = fixture.create(0, every_batch());
-    active.append(&one()).unwrap();
+    active.append(&one_record()).unwrap();
     assert!(!std::sync::Arc::ptr_eq(&old, active.segment()));
     assert_eq!(active.segment().size_bytes(), 70);
     let gone = old.read(Offset::new(0), 1, Some(Position::new(354)), true);

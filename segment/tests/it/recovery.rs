@@ -8,8 +8,10 @@ use alluvium_record_format::{
 use alluvium_segment::{ActiveSegment, BatchWalker, ScanStop, SegmentConfig, SegmentError};
 use alluvium_sparse_index::TimeEntry;
 use testkit::hex;
+use testkit::one_record;
+use testkit::three_batches;
 
-use crate::support::{Fixture, batch_at, birth, every_batch, moved, one, ranges, recover, three};
+use crate::support::{Fixture, batch_at, birth, every_batch, moved, ranges, recover};
 
 const INDEX: &str = "00000000000000000000.index";
 const LOG: &str = "00000000000000000000.log";
@@ -18,15 +20,15 @@ const TIME_INDEX: &str = "00000000000000000000.timeindex";
 /// Covers trailing zeros and an incomplete batch, with and without index files.
 #[test]
 fn a_torn_tail_is_truncated_and_the_indexes_are_rebuilt() {
-    let with_zeros = |count| [three(), vec![0; count]].concat();
+    let with_zeros = |count| [three_batches(), vec![0; count]].concat();
     let cases = [
         (with_zeros(4096), 354, 3),
         (with_zeros(16), 354, 3),
         (with_zeros(17), 354, 3),
         (with_zeros(18), 354, 3),
-        (three()[..353].to_vec(), 236, 2),
-        (three()[..294].to_vec(), 236, 2),
-        (three()[..244].to_vec(), 236, 2),
+        (three_batches()[..353].to_vec(), 236, 2),
+        (three_batches()[..294].to_vec(), 236, 2),
+        (three_batches()[..244].to_vec(), 236, 2),
     ];
     for (log, len, batches) in cases {
         for stale in [None, Some(vec![7; 24])] {
@@ -41,7 +43,7 @@ fn a_torn_tail_is_truncated_and_the_indexes_are_rebuilt() {
             let next = i64::try_from(batches * 3).unwrap();
             assert_eq!((scan.valid_bytes, scan.next_offset.get()), (len, next));
             assert_eq!(scan.truncated_bytes(), log.len() as u64 - u64::from(len));
-            assert_eq!(fixture.bytes(LOG), three()[..len as usize]);
+            assert_eq!(fixture.bytes(LOG), three_batches()[..len as usize]);
             let expected = "00000005 00000076 | 00000008 000000ec".split(" | ");
             let expected: Vec<_> = expected.take(batches - 1).map(hex).collect();
             assert_eq!(fixture.bytes(INDEX), expected.concat());
@@ -55,7 +57,7 @@ fn a_torn_tail_is_truncated_and_the_indexes_are_rebuilt() {
 /// Corruption in the middle of the file. The loader is responsible for later segments.
 #[test]
 fn everything_after_a_corrupt_batch_is_truncated() {
-    let mut log = three();
+    let mut log = three_batches();
     log[234] ^= 1;
     let fixture = Fixture::new();
     fixture.put(LOG, &log);
@@ -71,7 +73,7 @@ fn everything_after_a_corrupt_batch_is_truncated() {
 #[test]
 fn a_flipped_magic_byte_is_corruption() {
     for magic in [3, 0, 1, 0xff] {
-        let mut log = three();
+        let mut log = three_batches();
         log[118 + 16] = magic;
         let fixture = Fixture::new();
         fixture.put(LOG, &log);
@@ -90,7 +92,7 @@ fn a_file_and_a_buffer_get_the_same_verdict_on_a_lying_length() {
         "00000000", "0000000d", "0000000e", "00000030", "00000031", "ffffffff", "7fffffff",
         "7ffffff4",
     ] {
-        let mut bytes = one();
+        let mut bytes = one_record();
         bytes[8..12].copy_from_slice(&hex(length));
         let in_memory = match Entries::new(&bytes, Position::new(0)).next().unwrap() {
             Ok(Entry::Batch(batch)) => batch.verify_crc().unwrap_err().class(),
@@ -134,7 +136,7 @@ fn a_lone_batch_without_records_survives() {
 fn recovery_makes_the_indexes_that_appends_make() {
     let config = SegmentConfig::new().index_interval_bytes(100).max_index_bytes(1024);
     let fixture = Fixture::new();
-    let batches: Vec<_> = (0..6).map(|base| moved(&one(), base)).collect();
+    let batches: Vec<_> = (0..6).map(|base| moved(&one_record(), base)).collect();
     fixture.put(LOG, &batches.concat());
     recover(&fixture.open_with(0, config));
     assert_eq!(fixture.bytes(INDEX), hex("00000002 0000008c | 00000004 00000118"));
@@ -173,7 +175,7 @@ fn the_largest_timestamp_gets_the_same_entry_on_every_path() {
 #[test]
 fn the_visitor_sees_every_valid_batch_and_can_refuse_one() {
     let fixture = Fixture::new();
-    fixture.put(LOG, &three());
+    fixture.put(LOG, &three_batches());
     let segment = fixture.open(0);
     let mut seen = Vec::new();
     let scan = segment
@@ -185,7 +187,7 @@ fn the_visitor_sees_every_valid_batch_and_can_refuse_one() {
         .unwrap();
     assert_eq!(seen, [0, 3]);
     assert_eq!((scan.valid_bytes, scan.stop), (118, Some(ScanStop::Refused)));
-    assert_eq!(fixture.bytes(LOG), three(), "a scan changes nothing");
+    assert_eq!(fixture.bytes(LOG), three_batches(), "a scan changes nothing");
     assert_eq!(fixture.names(), [LOG]);
 }
 
@@ -194,7 +196,7 @@ fn the_visitor_sees_every_valid_batch_and_can_refuse_one() {
 fn the_scan_stops_at_the_first_batch_with_decreasing_offsets() {
     for config in [every_batch(), SegmentConfig::new()] {
         let fixture = Fixture::new();
-        let [first, second, third] = [0, 118, 236].map(|at| three()[at..at + 118].to_vec());
+        let [first, second, third] = [0, 118, 236].map(|at| three_batches()[at..at + 118].to_vec());
         fixture.put(LOG, &[first.clone(), second.clone(), first.clone(), third].concat());
         let segment = fixture.open_with(0, config);
         let scan = segment.scan(&mut |_| ControlFlow::Continue(())).unwrap();
@@ -213,7 +215,7 @@ fn the_scan_stops_at_the_first_batch_with_decreasing_offsets() {
 #[test]
 fn a_batch_below_the_segment_base_offset_is_corrupt() {
     let fixture = Fixture::new();
-    fixture.put("00000000000000000005.log", &three());
+    fixture.put("00000000000000000005.log", &three_batches());
     let segment = fixture.open(5);
     let scan = segment.recover(&mut |_| ControlFlow::Continue(())).unwrap();
     assert!(matches!(scan.stop, Some(ScanStop::Damaged(_))), "{:?}", scan.stop);
@@ -224,7 +226,7 @@ fn a_batch_below_the_segment_base_offset_is_corrupt() {
 fn a_segment_that_is_written_to_is_not_recovered() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let result = active.segment().recover(&mut |_| ControlFlow::Continue(()));
     assert!(matches!(result, Err(SegmentError::Busy { .. })));
 }
@@ -235,19 +237,19 @@ fn a_preallocated_tail_is_truncated_when_sealed_or_recovered() {
     let config = every_batch().preallocate_bytes(Some(1024 * 1024));
     let fixture = Fixture::new();
     let mut active = fixture.create(0, config);
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     assert_eq!(fixture.bytes(LOG).len(), 1024 * 1024);
     active.seal().unwrap();
-    assert_eq!(fixture.bytes(LOG), three());
+    assert_eq!(fixture.bytes(LOG), three_batches());
 
     let crashed = Fixture::new();
     let mut active = crashed.create(0, config);
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     drop(active);
     let segment = crashed.open_with(0, config);
     let scan = recover(&segment);
     assert_eq!((scan.truncated_bytes(), scan.next_offset.get()), (1024 * 1024 - 354, 9));
-    assert_eq!(crashed.bytes(LOG), three());
+    assert_eq!(crashed.bytes(LOG), three_batches());
     assert_eq!(crashed.bytes(INDEX), fixture.bytes(INDEX));
     assert_eq!(crashed.bytes(TIME_INDEX), fixture.bytes(TIME_INDEX));
 }
@@ -261,7 +263,7 @@ fn a_batch_whose_checksum_is_zero_is_valid() {
     let zero_crc = [header, times, rest].map(hex).concat();
     assert_eq!((zero_crc.len(), &zero_crc[17..21]), (73, &[0; 4][..]));
     let fixture = Fixture::new();
-    fixture.put(LOG, &[three(), moved(&zero_crc, 9), moved(&one(), 10)].concat());
+    fixture.put(LOG, &[three_batches(), moved(&zero_crc, 9), moved(&one_record(), 10)].concat());
     let segment = fixture.open(0);
     assert_eq!(recover(&segment).stop, None);
     assert_eq!(ranges(&segment), [(0, 2), (3, 5), (6, 8), (9, 9), (10, 10)]);
@@ -270,11 +272,11 @@ fn a_batch_whose_checksum_is_zero_is_valid() {
 #[test]
 fn a_recovered_segment_continues() {
     let fixture = Fixture::new();
-    fixture.put(LOG, &[three(), vec![1; 30]].concat());
+    fixture.put(LOG, &[three_batches(), vec![1; 30]].concat());
     let segment = fixture.open(0);
     recover(&segment);
     let mut active = ActiveSegment::reopen(segment, every_batch(), birth()).unwrap();
-    active.append(&moved(&one(), 9)).unwrap();
+    active.append(&moved(&one_record(), 9)).unwrap();
     let segment = active.seal().unwrap();
     assert_eq!(ranges(&segment).last(), Some(&(9, 9)));
 }

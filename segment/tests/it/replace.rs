@@ -13,8 +13,10 @@ use alluvium_segment::{
     ActiveSegment, FileKind, Io, IoCall, IoHook, IoVerdict, Segment, SegmentError, SegmentFileName,
     Suffix,
 };
+use testkit::one_record;
+use testkit::three_batches;
 
-use crate::support::{Fixture, batch, batch_at, birth, every_batch, moved, one, ranges, three};
+use crate::support::{Fixture, batch, batch_at, birth, every_batch, moved, ranges};
 
 /// Resolves leftover files as the loader does, and returns the resulting segments.
 fn load(fixture: &Fixture) -> Vec<(i64, Vec<(i64, i64)>)> {
@@ -39,7 +41,7 @@ fn load(fixture: &Fixture) -> Vec<(i64, Vec<(i64, i64)>)> {
 /// Three segments of one batch each.
 fn three_segments(fixture: &Fixture) -> Vec<Arc<Segment>> {
     let mut old = Vec::new();
-    for (base, batch) in (0..).step_by(3).zip(three().chunks(118)) {
+    for (base, batch) in (0..).step_by(3).zip(three_batches().chunks(118)) {
         let mut active = fixture.create(base, every_batch());
         active.append(batch).unwrap();
         old.push(active.seal().unwrap());
@@ -176,9 +178,9 @@ fn no_rename_builds_on_one_that_may_not_be_durable() {
 /// Covers three mixtures of `.cleaned` and `.swap` leftovers, and an orphaned index.
 #[test]
 fn left_overs_of_a_crash_are_finished_or_undone() {
-    let merged = &three()[..236];
+    let merged = &three_batches()[..236];
     let put_originals = |fixture: &Fixture| {
-        for (base, batch) in [0, 3, 6].into_iter().zip(three().chunks(118)) {
+        for (base, batch) in [0, 3, 6].into_iter().zip(three_batches().chunks(118)) {
             fixture.put(&format!("{base:020}.log"), batch);
         }
     };
@@ -193,19 +195,19 @@ fn left_overs_of_a_crash_are_finished_or_undone() {
     assert_eq!(fixture.bytes("00000000000000000003.snapshot"), b"kept");
 
     let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three());
+    fixture.put("00000000000000000000.log", &three_batches());
     fixture.put("00000000000000000000.log.cleaned", merged);
-    fixture.put("00000000000000000003.log.swap", &three()[118..236]);
+    fixture.put("00000000000000000003.log.swap", &three_batches()[118..236]);
     assert_eq!(load(&fixture), [(0, vec![(0, 2), (3, 5), (6, 8)])]);
 
     let fixture = Fixture::new();
     put_originals(&fixture);
     fixture.put("00000000000000000000.log.swap", merged);
-    fixture.put("00000000000000000006.log.cleaned", &three()[236..]);
+    fixture.put("00000000000000000006.log.cleaned", &three_batches()[236..]);
     assert_eq!(load(&fixture), merged_ranges);
 
     let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three());
+    fixture.put("00000000000000000000.log", &three_batches());
     fixture.put("00000000000000000000.index.swap", b"");
     fixture.put("00000000000000000000.timeindex.swap", b"");
     load(&fixture);
@@ -244,8 +246,8 @@ const FAR: i64 = 2_147_483_648;
 
 /// Offsets 0-2, then one and two beyond what one segment can hold.
 fn overflowed(fixture: &Fixture) -> Arc<Segment> {
-    let far = [moved(&one(), FAR), batch(FAR + 1, 2, 1000)].concat();
-    fixture.put("00000000000000000000.log", &[&three()[..118], &far].concat());
+    let far = [moved(&one_record(), FAR), batch(FAR + 1, 2, 1000)].concat();
+    fixture.put("00000000000000000000.log", &[&three_batches()[..118], &far].concat());
     let segment = fixture.open(0);
     segment.set_modified(Timestamp::new(1_500_000_000_000)).unwrap();
     segment
@@ -291,7 +293,7 @@ fn an_overflowed_segment_is_split_whatever_step_a_crash_stops_at() {
 fn a_part_that_takes_several_writes_is_whole() {
     let fixture = Fixture::new();
     let far: Vec<u8> = (FAR..FAR + 4).flat_map(|at| batch_at(at, &[1000], 400 * 1024)).collect();
-    fixture.put("00000000000000000000.log", &[&three()[..118], &far].concat());
+    fixture.put("00000000000000000000.log", &[&three_batches()[..118], &far].concat());
     let new = split_overflowed(&fixture.open(0), every_batch()).unwrap();
     assert!(fs::read(new[1].path(FileKind::Log)).unwrap() == far);
     assert_eq!(new[1].size_bytes() as usize, far.len());
@@ -301,7 +303,7 @@ fn a_part_that_takes_several_writes_is_whole() {
 #[test]
 fn a_segment_whose_first_batch_does_not_fit_is_renamed() {
     let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &moved(&one(), FAR));
+    fixture.put("00000000000000000000.log", &moved(&one_record(), FAR));
     let old = fixture.open(0);
     let new = split_overflowed(&old, every_batch()).unwrap();
     let mut replacement = Replacement::new(&fixture.dir, new, vec![old]).unwrap();
@@ -314,7 +316,7 @@ fn a_segment_whose_first_batch_does_not_fit_is_renamed() {
 #[test]
 fn a_corrupt_segment_is_not_split() {
     let fixture = Fixture::new();
-    let mut log = [three()[..118].to_vec(), moved(&one(), FAR)].concat();
+    let mut log = [three_batches()[..118].to_vec(), moved(&one_record(), FAR)].concat();
     log.pop();
     fixture.put("00000000000000000000.log", &log);
     let result = split_overflowed(&fixture.open(0), every_batch());

@@ -9,8 +9,9 @@ use alluvium_segment::page_cache::{
 };
 use alluvium_segment::{FileKind, SegmentError};
 use rustix::fs::{Advice, fadvise};
+use testkit::one_record;
 
-use crate::support::{Fixture, every_batch, one};
+use crate::support::{Fixture, every_batch};
 
 const PAGES: u64 = 64;
 
@@ -122,7 +123,7 @@ fn an_uncached_write_is_read_back_and_evicted_once_it_is_on_disk() {
 fn a_segment_reports_the_residency_of_each_file() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&one()).unwrap();
+    active.append(&one_record()).unwrap();
     let segment = active.seal().unwrap();
     let log = segment.residency().unwrap();
     assert_eq!((log.page_count, log.resident_count()), (1, 1));
@@ -143,7 +144,7 @@ fn an_empty_segment_has_no_pages() {
 #[test]
 fn a_segment_reports_a_missing_log_file() {
     let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &one());
+    fixture.put("00000000000000000000.log", &one_record());
     let segment = fixture.open(0);
     std::fs::remove_file(fixture.path("00000000000000000000.log")).unwrap();
     let error = segment.residency().unwrap_err();
@@ -155,13 +156,13 @@ fn an_uncached_walk_and_append_leave_the_log_out_of_memory() {
     let fixture = Fixture::on_disk();
     let mut active = fixture.create(0, every_batch());
     active.set_uncached(true);
-    active.append(&one()).unwrap();
+    active.append(&one_record()).unwrap();
     let segment = active.seal().unwrap();
     segment.flush().unwrap();
     let log = segment.log_file().unwrap();
     drop_pages(&log, &(0..segment.size_bytes().into())).unwrap();
     let mut walker = segment.walk(Position::new(0)).unwrap().uncached();
     let entry = walker.next_entry().unwrap().unwrap();
-    assert_eq!(entry.bytes(), one());
+    assert_eq!(entry.bytes(), one_record());
     assert_eq!(segment.residency().unwrap().resident_count(), 0);
 }

@@ -3,8 +3,10 @@
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::{ActiveSegment, Birth, RollInput, RollReason, SegmentConfig, SegmentError};
 use testkit::hex;
+use testkit::one_record;
+use testkit::three_batches;
 
-use crate::support::{Fixture, batch, birth, every_batch, moved, one, three};
+use crate::support::{Fixture, batch, birth, every_batch, moved};
 
 /// An append of 70 bytes that gives no reason to roll.
 const fn input() -> RollInput {
@@ -21,7 +23,7 @@ const fn input() -> RollInput {
 fn with_three(config: SegmentConfig) -> (Fixture, ActiveSegment) {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, config);
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     (fixture, active)
 }
 
@@ -138,7 +140,7 @@ fn three_empty_files_take_an_append() {
     }
     let mut active = fixture.reopen(0);
     assert_eq!(active.should_roll(&input()).unwrap(), None);
-    active.append(&one()).unwrap();
+    active.append(&one_record()).unwrap();
     assert_eq!(active.next_offset(), Offset::new(1));
     assert_eq!(active.should_roll(&input()).unwrap(), None);
 }
@@ -150,7 +152,7 @@ fn an_empty_log_without_indexes_gets_them() {
     fixture.put("00000000000000000003.log", b"");
     let mut active = fixture.reopen(3);
     assert_eq!(active.next_offset(), Offset::new(3));
-    active.append(&moved(&one(), 3)).unwrap();
+    active.append(&moved(&one_record(), 3)).unwrap();
     active.seal().unwrap();
     let files = ["index", "log", "timeindex"].map(|end| format!("00000000000000000003.{end}"));
     assert_eq!(fixture.names(), files);
@@ -213,11 +215,11 @@ fn an_offset_that_does_not_fit_is_refused_and_a_reason_to_roll() {
     ] {
         let fixture = Fixture::new();
         let mut active = fixture.create(base, every_batch());
-        active.append(&moved(&three()[..118], base)).unwrap();
+        active.append(&moved(&three_batches()[..118], base)).unwrap();
         let append = RollInput { max_offset: Offset::new(offset), ..input() };
         let roll = active.should_roll(&append).unwrap();
         assert_eq!(roll, (!fits).then_some(RollReason::Offset));
-        let result = active.append(&moved(&one(), offset));
+        let result = active.append(&moved(&one_record(), offset));
         assert_eq!(result.is_ok(), fits, "{base} {offset}");
         if !fits {
             assert!(matches!(result, Err(SegmentError::OffsetOverflow { .. })));
@@ -232,10 +234,10 @@ fn an_offset_that_does_not_fit_is_refused_and_a_reason_to_roll() {
 #[test]
 fn a_log_with_bytes_in_it_is_not_taken_for_a_new_segment() {
     let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &one());
+    fixture.put("00000000000000000000.log", &one_record());
     let result = ActiveSegment::create(&fixture.dir, Offset::new(0), every_batch(), birth());
     assert!(matches!(result, Err(SegmentError::Io { .. })));
-    assert_eq!(fixture.bytes("00000000000000000000.log"), one());
+    assert_eq!(fixture.bytes("00000000000000000000.log"), one_record());
 }
 
 #[test]
@@ -245,7 +247,7 @@ fn left_over_indexes_do_not_survive_a_new_segment_of_their_name() {
         fixture.put(&format!("00000000000000000000.{name}"), &[9; 40]);
     }
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     active.seal().unwrap();
     let index = fixture.bytes("00000000000000000000.index");
     assert_eq!(index, hex("00000005 00000076 | 00000008 000000ec"));

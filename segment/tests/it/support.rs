@@ -13,7 +13,6 @@ use alluvium_segment::{
     SegmentSlice,
 };
 use tempfile::TempDir;
-use testkit::hex;
 
 /// A log directory with one partition, locked.
 pub(crate) struct Fixture {
@@ -140,26 +139,6 @@ pub(crate) fn ranges(segment: &Segment) -> Vec<(i64, i64)> {
 
 pub(crate) fn recover(segment: &Segment) -> Scan {
     segment.recover(&mut |_| ControlFlow::Continue(())).unwrap()
-}
-
-/// One batch of 70 bytes: offset 0, one record, time 1000. Written by Kafka 4.4.0.
-pub(crate) fn one() -> Vec<u8> {
-    hex("00000000000000000000003a0000000002716a618900000000000000000000000003e80000000000\
-         0003e8ffffffffffffffffffffffffffff0000000110000000026b027600")
-}
-
-/// Three batches of 118 bytes: offsets 0-2, 3-5, 6-8; leader epochs 0, 0, 1; times 1000 to 1008.
-/// Written by Kafka 4.4.0.
-pub(crate) fn three() -> Vec<u8> {
-    hex("00000000000000000000006a000000000206742cbf00000000000200000000000003e80000000000\
-         0003eaffffffffffffffffffffffffffff0000000324000000046b301476767676767676767676002400\
-         0202046b3114767676767676767676760024000404046b32147676767676767676767600\
-         00000000000000030000006a0000000002359cfb7500000000000200000000000003eb0000000000\
-         0003edffffffffffffffffffffffffffff0000000324000000046b331476767676767676767676002400\
-         0202046b3414767676767676767676760024000404046b35147676767676767676767600\
-         00000000000000060000006a0000000102cb8a8a8d00000000000200000000000003ee0000000000\
-         0003f0ffffffffffffffffffffffffffff0000000324000000046b361476767676767676767676002400\
-         0202046b3714767676767676767676760024000404046b38147676767676767676767600")
 }
 
 /// The batch with another base offset. The checksum does not cover it.

@@ -8,8 +8,9 @@ use alluvium_record_format::{
 };
 use alluvium_segment::{Segment, SegmentError};
 use testkit::hex;
+use testkit::three_batches;
 
-use crate::support::{Fixture, batch_at, every_batch, moved, recover, three};
+use crate::support::{Fixture, batch_at, every_batch, moved, recover};
 
 const LOG: &str = "00000000000000000000.log";
 
@@ -21,7 +22,7 @@ fn find(segment: &Segment, target: i64, start: i64) -> Option<(i64, i64)> {
 #[test]
 fn the_first_record_at_or_after_a_time_is_found() {
     let fixture = Fixture::new();
-    fixture.put(LOG, &three());
+    fixture.put(LOG, &three_batches());
     let segment = fixture.open(0);
     assert_eq!(find(&segment, 0, 0), Some((0, 1000)));
     for offset in 0..9 {
@@ -142,7 +143,7 @@ fn every_codec_is_searched() {
 fn a_lost_time_index_does_not_lose_the_largest_timestamp() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     drop(active.seal().unwrap());
     fixture.put("00000000000000000000.timeindex", b"");
     let segment = fixture.open(0);
@@ -150,7 +151,7 @@ fn a_lost_time_index_does_not_lose_the_largest_timestamp() {
     assert_eq!(find(&segment, 1004, 0), Some((4, 1004)));
     drop(segment);
     let mut active = fixture.reopen(0);
-    active.append(&moved(&three()[..118], 9)).unwrap();
+    active.append(&moved(&three_batches()[..118], 9)).unwrap();
     active.seal().unwrap();
     let index = fixture.bytes("00000000000000000000.timeindex");
     assert_eq!(index, hex("00000000000003f0 00000008"), "the maximum and where it was first");
@@ -160,7 +161,7 @@ fn a_lost_time_index_does_not_lose_the_largest_timestamp() {
 fn a_set_time_is_that_of_the_log_and_both_indexes() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let segment = active.seal().unwrap();
     segment.set_modified(Timestamp::new(1_600_000_000_123)).unwrap();
     assert_eq!(segment.modified().unwrap(), Timestamp::new(1_600_000_000_123));

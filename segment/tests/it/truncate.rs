@@ -6,8 +6,10 @@ use alluvium_record_format::{Offset, ProducerId, Timestamp};
 use alluvium_segment::{ActiveSegment, RollInput};
 use alluvium_sparse_index::AbortedTxn;
 use testkit::hex;
+use testkit::one_record;
+use testkit::three_batches;
 
-use crate::support::{Fixture, base_at, batch, birth, every_batch, moved, one, ranges, three};
+use crate::support::{Fixture, base_at, batch, birth, every_batch, moved, ranges};
 
 const INDEX: &str = "00000000000000000000.index";
 const LOG: &str = "00000000000000000000.log";
@@ -19,14 +21,14 @@ fn truncate(active: &mut ActiveSegment, offset: i64) -> u32 {
 /// A target inside a batch removes the whole batch. A target in a gap removes nothing before it.
 #[test]
 fn a_truncation_removes_whole_batches() {
-    let gap = [&three()[..118], &three()[236..]].concat();
+    let gap = [&three_batches()[..118], &three_batches()[236..]].concat();
     for (log, target, len, next) in [
-        (three(), 4, 118, 3),
+        (three_batches(), 4, 118, 3),
         (gap, 4, 118, 3),
-        (three(), 0, 0, 0),
-        (three(), 9, 354, 9),
-        (three(), 100, 354, 9),
-        (three(), 6, 236, 6),
+        (three_batches(), 0, 0, 0),
+        (three_batches(), 9, 354, 9),
+        (three_batches(), 100, 354, 9),
+        (three_batches(), 6, 236, 6),
     ] {
         let fixture = Fixture::new();
         fixture.put(LOG, &log);
@@ -40,7 +42,7 @@ fn a_truncation_removes_whole_batches() {
         let expected = [(118, 1002), (236, 1005), (354, 1008)];
         let expected = expected.iter().find(|(at, _)| *at == len).map(|(_, time)| *time);
         assert_eq!(largest.map(|entry| entry.timestamp.get()), expected);
-        active.append(&moved(&one(), next.max(target))).unwrap();
+        active.append(&moved(&one_record(), next.max(target))).unwrap();
         let segment = active.seal().unwrap();
         assert_eq!(base_at(&segment, next.max(target)), Some(next.max(target)));
     }
@@ -50,7 +52,7 @@ fn a_truncation_removes_whole_batches() {
 fn truncation_removes_later_entries() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     truncate(&mut active, 7);
     let segment = active.seal().unwrap();
     assert_eq!(fixture.bytes(INDEX), hex("00000005 00000076"));
@@ -82,7 +84,7 @@ fn an_emptied_segment_is_as_old_as_the_truncation() {
 fn truncation_removes_later_aborted_transactions() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     for (first, last) in [(0, 2), (3, 5), (6, 8)] {
         let offset = |raw| Offset::new(raw);
         let txn =
@@ -105,14 +107,14 @@ fn truncation_removes_later_aborted_transactions() {
 fn a_sealed_segment_can_be_truncated_after_a_reopen() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let segment = active.seal().unwrap();
     assert_eq!(base_at(&segment, 8), Some(6));
     let mut active = ActiveSegment::reopen(segment.clone(), every_batch(), birth()).unwrap();
     truncate(&mut active, 3);
     assert_eq!(base_at(&segment, 8), None);
     assert_eq!(base_at(&segment, 2), Some(0));
-    active.append(&moved(&one(), 3)).unwrap();
+    active.append(&moved(&one_record(), 3)).unwrap();
     assert_eq!(base_at(&segment, 3), Some(3));
 }
 
@@ -121,7 +123,7 @@ fn a_sealed_segment_can_be_truncated_after_a_reopen() {
 fn readers_see_valid_batches_while_the_end_is_truncated_and_written_again() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, every_batch());
-    active.append(&three()).unwrap();
+    active.append(&three_batches()).unwrap();
     let segment = active.segment().clone();
     let stop = AtomicBool::new(false);
     let read_all = || {
@@ -137,7 +139,7 @@ fn readers_see_valid_batches_while_the_end_is_truncated_and_written_again() {
         for round in 0..300 {
             truncate(&mut active, 3 + round % 6);
             let from = usize::try_from(active.segment().size_bytes()).unwrap();
-            active.append(&three()[from..]).unwrap();
+            active.append(&three_batches()[from..]).unwrap();
         }
         stop.store(true, Ordering::Relaxed);
     });

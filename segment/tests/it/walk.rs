@@ -2,8 +2,9 @@
 
 use alluvium_record_format::{CorruptClass, Position};
 use alluvium_segment::{BatchWalker, SegmentError};
+use testkit::three_batches;
 
-use crate::support::{Fixture, batch_at, three};
+use crate::support::{Fixture, batch_at};
 
 const LOG: &str = "00000000000000000000.log";
 
@@ -37,7 +38,7 @@ fn a_walk_gives_every_entry_of_a_long_log_from_any_of_them_on() {
 #[test]
 fn a_walk_ends_at_a_truncated_entry_and_reports_it() {
     let fixture = Fixture::new();
-    fixture.put(LOG, &three()[..300]);
+    fixture.put(LOG, &three_batches()[..300]);
     let mut walker = fixture.open(0).walk(Position::new(0)).unwrap();
     for _ in 0..2 {
         assert!(walker.next_entry().unwrap().is_some());
@@ -50,7 +51,7 @@ fn a_walk_ends_at_a_truncated_entry_and_reports_it() {
 #[test]
 fn a_walk_fails_and_ends_at_an_invalid_entry() {
     let fixture = Fixture::new();
-    let mut log = three();
+    let mut log = three_batches();
     log[118 + 16] = 3;
     fixture.put(LOG, &log);
     let mut walker = fixture.open(0).walk(Position::new(0)).unwrap();

@@ -3,6 +3,7 @@
 
 pub mod heap;
 mod recorder;
+mod samples;
 mod spans;
 pub mod strace;
 
@@ -12,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use recorder::Values;
+pub use samples::{at_offset, one_record, three_batches};
 pub use spans::traced;
 
 /// Decodes hexadecimal digits, ignoring whitespace.

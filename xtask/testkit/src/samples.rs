@@ -1,15 +1,16 @@
-//! Hex-encoded test batches.
+//! Batches that Kafka 4.4.0 wrote.
 
-use testkit::hex;
+use crate::hex;
 
 /// One batch of 70 bytes: offset 0, key `k`, value `v`, time 1000, no producer, leader epoch 0.
-pub(crate) fn one_record() -> Vec<u8> {
+pub fn one_record() -> Vec<u8> {
     hex("00000000000000000000003a0000000002716a618900000000000000000000000003e800000000000003e8
          ffffffffffffffffffffffffffff0000000110000000026b027600")
 }
 
 /// Three batches of 118 bytes and three records each, offsets 0 to 8, leader epochs 0, 0, 1.
-pub(crate) fn three_batches() -> Vec<u8> {
+/// The times are 1000 to 1008, the keys `k0` to `k8`, and each value is ten times `v`.
+pub fn three_batches() -> Vec<u8> {
     hex("00000000000000000000006a000000000206742cbf00000000000200000000000003e800000000000003ea
          ffffffffffffffffffffffffffff0000000324000000046b3014767676767676767676760024000202046b
          3114767676767676767676760024000404046b32147676767676767676767600
@@ -19,4 +20,10 @@ pub(crate) fn three_batches() -> Vec<u8> {
          00000000000000060000006a0000000102cb8a8a8d00000000000200000000000003ee00000000000003f0
          ffffffffffffffffffffffffffff0000000324000000046b3614767676767676767676760024000202046b
          3714767676767676767676760024000404046b38147676767676767676767600")
+}
+
+/// Sets a batch's base offset, which the CRC does not cover.
+pub fn at_offset(mut batch: Vec<u8>, base: i64) -> Vec<u8> {
+    batch[..8].copy_from_slice(&base.to_be_bytes());
+    batch
 }
