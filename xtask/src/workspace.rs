@@ -168,8 +168,13 @@ pub fn files_below(dir: &Path) -> Result<Vec<PathBuf>> {
 /// Returns the `.log` files of a partition directory in offset order.
 pub fn segments(dir: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = entries(dir)?;
-    paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    paths.retain(|path| has_extension(path, &["log"]));
     Ok(paths)
+}
+
+/// Returns whether a path has one of the extensions.
+pub fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension().is_some_and(|found| extensions.iter().any(|it| found == *it))
 }
 
 /// Creates a directory, or empties it if it exists.

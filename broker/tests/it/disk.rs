@@ -1,11 +1,10 @@
 //! Fixture log directories, and helpers that start the broker from command-line arguments.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use alluvium_broker::{Args, Settings};
 use alluvium_metadata::Message;
@@ -131,13 +130,9 @@ fn batch(offset: i64, values: &[Vec<u8>]) -> Vec<u8> {
 
 /// Waits until retention has emptied `topic` twice, so that a full pass over all logs is complete.
 pub(crate) fn await_retention(client: &mut Client, topic: &str) {
-    let deadline = Instant::now() + Duration::from_mins(2);
     for _ in 0..2 {
         let end = client.append(topic, &["expired"]) + 1;
-        while client.fetch(topic, end).log_start_offset < end {
-            assert!(Instant::now() < deadline, "retention never emptied {topic}");
-            thread::sleep(Duration::from_millis(20));
-        }
+        testkit::eventually(|| client.fetch(topic, end).log_start_offset >= end);
     }
 }
 

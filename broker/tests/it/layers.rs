@@ -30,8 +30,6 @@ fn no_module_imports_a_higher_one() {
 
 /// Returns the text of a file, or of all files under a directory.
 fn sources(path: &Path) -> String {
-    match fs::read_dir(path) {
-        Ok(entries) => entries.map(|entry| sources(&entry.unwrap().path())).collect(),
-        Err(_) => fs::read_to_string(path).unwrap(),
-    }
+    let files = if path.is_dir() { testkit::files_below(path) } else { vec![path.into()] };
+    files.iter().map(|file| fs::read_to_string(file).unwrap()).collect()
 }

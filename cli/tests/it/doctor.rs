@@ -5,7 +5,6 @@ use std::fs::{self, File, FileTimes};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use serde_json::Value;
 use tempfile::TempDir;
 use testkit::hex;
 use testkit::three_batches;

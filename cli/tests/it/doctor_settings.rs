@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
 use testkit::three_batches;
 
 use crate::disk::{BROKER, TOPIC, metadata, metadata_of};

@@ -6,7 +6,6 @@ use std::os::unix::net::UnixStream;
 
 use alluvium_log_manager::{Log, LogConfig};
 use alluvium_segment::DirLock;
-use serde_json::Value;
 use tempfile::TempDir;
 use testkit::three_batches;
 

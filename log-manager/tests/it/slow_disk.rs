@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use alluvium_log_manager::Log;
 use alluvium_record_format::{LeaderEpoch, Offset};
@@ -170,11 +170,7 @@ fn closing_stops_retention_at_the_next_segment() {
         {
             begin.send(()).unwrap();
             // Fail instead of hanging if the close never starts.
-            let given_up = Instant::now() + Duration::from_mins(1);
-            while watched.cleaning_view().is_ok() {
-                assert!(Instant::now() < given_up, "no close");
-                thread::yield_now();
-            }
+            testkit::eventually(|| watched.cleaning_view().is_err());
         }
     });
     let deleted = log.delete_old_segments();

@@ -60,48 +60,54 @@ fn position(value: i64) -> u32 {
     u32::try_from(value).unwrap()
 }
 
+/// Implements the methods that are spelled the same for both indexes.
+macro_rules! shared_methods {
+    ($file:literal) => {
+        fn open(dir: &Dir) -> Self {
+            let path = dir.path($file);
+            if path.exists() {
+                return Self::open(&path, Offset::new(BASE), MAX_BYTES, &dir.permit).unwrap();
+            }
+            Self::create(&path, Offset::new(BASE), MAX_BYTES, &dir.permit).unwrap()
+        }
+
+        fn sealed_entries(dir: &Dir) -> Vec<(i64, i64)> {
+            let path = dir.path($file);
+            Self::open_sealed(&path, Offset::new(BASE), &dir.permit).unwrap().entries()
+        }
+
+        fn truncate_to(&self, offset: i64) {
+            self.truncate_to(Offset::new(offset)).unwrap();
+        }
+
+        fn resize(&self, bytes: u32) -> bool {
+            self.resize(bytes).is_ok()
+        }
+
+        fn trim(&self) {
+            self.trim_to_valid_size().unwrap();
+        }
+
+        fn reset(&self) {
+            self.reset(MAX_BYTES).unwrap();
+        }
+
+        fn room(&self) -> (usize, usize, u64) {
+            (self.len(), self.max_entries(), self.size_bytes())
+        }
+    };
+}
+
 impl Index for OffsetIndexFile {
     const ENTRY_BYTES: u32 = 8;
-
-    fn open(dir: &Dir) -> Self {
-        let path = dir.path("a.index");
-        if path.exists() {
-            return Self::open(&path, Offset::new(BASE), MAX_BYTES, &dir.permit).unwrap();
-        }
-        Self::create(&path, Offset::new(BASE), MAX_BYTES, &dir.permit).unwrap()
-    }
-
-    fn sealed_entries(dir: &Dir) -> Vec<(i64, i64)> {
-        let path = dir.path("a.index");
-        Self::open_sealed(&path, Offset::new(BASE), &dir.permit).unwrap().entries()
-    }
+    shared_methods!("a.index");
 
     fn append(&self, offset: i64, value: i64) -> bool {
         self.append(at(offset, position(value))).is_ok()
     }
 
-    fn truncate_to(&self, offset: i64) {
-        self.truncate_to(Offset::new(offset)).unwrap();
-    }
-
-    fn resize(&self, bytes: u32) -> bool {
-        self.resize(bytes).is_ok()
-    }
-
-    fn trim(&self) {
-        self.trim_to_valid_size().unwrap();
-    }
-
-    fn reset(&self) {
-        self.reset(MAX_BYTES).unwrap();
-    }
-
     fn entries(&self) -> Vec<(i64, i64)> {
         self.iter().map(|entry| (entry.offset.get(), entry.position.get().into())).collect()
-    }
-
-    fn room(&self) -> (usize, usize, u64) {
-        (self.len(), self.max_entries(), self.size_bytes())
     }
 
     fn check_look_ups(&self, model: &BTreeMap<i64, i64>) {
@@ -128,46 +134,14 @@ impl Index for OffsetIndexFile {
 
 impl Index for TimeIndexFile {
     const ENTRY_BYTES: u32 = 12;
-
-    fn open(dir: &Dir) -> Self {
-        let path = dir.path("a.timeindex");
-        if path.exists() {
-            return Self::open(&path, Offset::new(BASE), MAX_BYTES, &dir.permit).unwrap();
-        }
-        Self::create(&path, Offset::new(BASE), MAX_BYTES, &dir.permit).unwrap()
-    }
-
-    fn sealed_entries(dir: &Dir) -> Vec<(i64, i64)> {
-        let path = dir.path("a.timeindex");
-        Self::open_sealed(&path, Offset::new(BASE), &dir.permit).unwrap().entries()
-    }
+    shared_methods!("a.timeindex");
 
     fn append(&self, offset: i64, value: i64) -> bool {
         self.append_final(time(value, offset)).is_ok_and(|appended| appended)
     }
 
-    fn truncate_to(&self, offset: i64) {
-        self.truncate_to(Offset::new(offset)).unwrap();
-    }
-
-    fn resize(&self, bytes: u32) -> bool {
-        self.resize(bytes).is_ok()
-    }
-
-    fn trim(&self) {
-        self.trim_to_valid_size().unwrap();
-    }
-
-    fn reset(&self) {
-        self.reset(MAX_BYTES).unwrap();
-    }
-
     fn entries(&self) -> Vec<(i64, i64)> {
         self.iter().map(|entry| (entry.offset.get(), entry.timestamp.get())).collect()
-    }
-
-    fn room(&self) -> (usize, usize, u64) {
-        (self.len(), self.max_entries(), self.size_bytes())
     }
 
     fn check_look_ups(&self, model: &BTreeMap<i64, i64>) {

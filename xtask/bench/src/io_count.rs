@@ -10,6 +10,7 @@ use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
 pub(super) struct IoCount {
     reads: AtomicU64,
     syncs: AtomicU64,
+    dir_syncs: AtomicU64,
 }
 
 impl IoCount {
@@ -29,6 +30,11 @@ impl IoCount {
     pub(super) fn syncs(&self) -> u64 {
         self.syncs.load(Ordering::Relaxed)
     }
+
+    /// Returns the number of file and directory syncs.
+    pub(super) fn all_syncs(&self) -> u64 {
+        self.syncs() + self.dir_syncs.load(Ordering::Relaxed)
+    }
 }
 
 impl IoHook for IoCount {
@@ -36,6 +42,7 @@ impl IoHook for IoCount {
         let counted = match call {
             IoCall::Read { .. } => &self.reads,
             IoCall::Sync { .. } => &self.syncs,
+            IoCall::SyncDir { .. } => &self.dir_syncs,
             _ => return IoVerdict::Proceed,
         };
         counted.fetch_add(1, Ordering::Relaxed);

@@ -7,14 +7,13 @@ mod process;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use alluvium_log_manager::{
     BrokerConfig, Isolation, LeaderRequest, LogConfig, LogManager, ManagerOptions, StartReport,
 };
 use alluvium_record_format::{LeaderEpoch, Offset};
-use alluvium_segment::{FilePool, Io, IoCall, IoHook, IoVerdict};
+use alluvium_segment::FilePool;
 use anyhow::{Context, Result, ensure};
 use xtask::{flags, workspace};
 use xtask_rig::procfs;
@@ -22,6 +21,7 @@ use xtask_rig::procfs;
 use self::disk::{Layout, TOPIC};
 use self::process::Process;
 use crate::allocations;
+use crate::io_count::IoCount;
 
 /// The file descriptor limit.
 const DESCRIPTORS: u64 = 1024;
@@ -143,11 +143,8 @@ fn unclean_open(dir: &Path, layout: Layout) -> Result<()> {
     for name in ["recovery-point-offset-checkpoint", "log-start-offset-checkpoint"] {
         std::fs::remove_file(dir.join(name)).context(name)?;
     }
-    let count = Arc::new(Counts::default());
-    let pool = FilePool::with_io(
-        FilePool::for_this_process().max_open_files(),
-        Io::with_hook(Arc::<Counts>::clone(&count)),
-    );
+    let (count, io) = IoCount::watched();
+    let pool = FilePool::with_io(FilePool::for_this_process().max_open_files(), io);
     let (took, (manager, report)) = timed(|| start(dir, pool))?;
     check(&report, layout, false)?;
     let loaded = report.dirs.iter().flat_map(|dir| &dir.loaded);
@@ -155,14 +152,14 @@ fn unclean_open(dir: &Path, layout: Layout) -> Result<()> {
     println!(
         "unclean open: {} ms, {recovered} segments recovered, {} fsyncs by the open itself",
         took.as_millis(),
-        count.syncs.load(Ordering::Relaxed)
+        count.all_syncs()
     );
     ensure!(recovered == usize::try_from(layout.partitions * layout.segments)?, "too few");
     let (took, _) = timed(|| manager.stop(None).context("shutdown failed"))?;
     println!(
         "clean shutdown after recovery: {} ms, {} fsyncs",
         took.as_millis(),
-        count.syncs.load(Ordering::Relaxed)
+        count.all_syncs()
     );
     Ok(())
 }
@@ -192,19 +189,4 @@ fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<(Duration, T)> {
     let start = Instant::now();
     let done = work()?;
     Ok((start.elapsed(), done))
-}
-
-/// Counts syncs.
-#[derive(Default)]
-struct Counts {
-    syncs: AtomicU64,
-}
-
-impl IoHook for Counts {
-    fn before(&self, call: &IoCall<'_>) -> IoVerdict {
-        if matches!(call, IoCall::Sync { .. } | IoCall::SyncDir { .. }) {
-            self.syncs.fetch_add(1, Ordering::Relaxed);
-        }
-        IoVerdict::Proceed
-    }
 }

@@ -11,7 +11,6 @@ mod reader;
 mod rebuild;
 mod recover;
 mod times;
-mod topics;
 mod verify;
 mod view;
 
@@ -20,8 +19,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 
 pub(crate) use self::binary::Alluvium;
-use self::topics::Topics;
 use crate::golden;
+use alluvium_log_manager::Node;
 use xtask_rig::tally::Tally;
 
 /// Checks the given fixtures, or the committed ones if `dirs` is empty.
@@ -55,16 +54,17 @@ pub(crate) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Resul
             reader::check(&dir.join(disk), &dir.join(views), tally)?;
         }
     }
-    let topics = Topics::read(&dir.join("clean"))?;
+    // Only `clean` has the metadata log. Without it, every topic has the default config.
+    let node = Node::options().open_dirs(has("clean").then(|| dir.join("clean")).as_slice())?;
     if has("clean") {
-        rebuild::check(&dir.join("clean"), None, &topics, tally)?;
+        rebuild::check(&dir.join("clean"), None, &node, tally)?;
     }
     if has("recovered") {
         let unclean = has("unclean").then(|| dir.join("unclean"));
-        rebuild::check(&dir.join("recovered"), unclean.as_deref(), &topics, tally)?;
+        rebuild::check(&dir.join("recovered"), unclean.as_deref(), &node, tally)?;
     }
     if has("unclean") && has("recovered") {
-        recover::check(alluvium, dir, &topics, tally)?;
+        recover::check(alluvium, dir, &node, tally)?;
     }
     legacy::check(alluvium, dir, tally)?;
     if tally.checks() == before {

@@ -59,27 +59,18 @@ fn driven(kafka: &Kafka, main: &str, out: &Path) -> Result<()> {
 
 /// Unpacks the fixtures for `conformance` and returns their directories.
 pub(crate) fn unpacked() -> Result<Vec<PathBuf>> {
-    let dir = workspace::scratch().join("golden-unpacked");
-    let unpack = |set: &str| {
-        let to = dir.join(set);
-        pack::unpack(&packed(set), &to)?;
-        Ok(to)
-    };
     DISKS.into_iter().map(unpack).collect()
 }
 
 /// Unpacks the fixtures for `replay` and returns their directories.
 pub(crate) fn traces() -> Result<Vec<PathBuf>> {
-    let dir = workspace::scratch().join("golden-unpacked").join("traces");
-    pack::unpack(&packed("traces"), &dir)?;
-    workspace::entries(&dir)
+    workspace::entries(&unpack("traces")?)
 }
 
-/// Unpacks the fixtures for `replay-compaction` and returns their directory.
-pub(crate) fn compaction() -> Result<PathBuf> {
-    let dir = workspace::scratch().join("golden-unpacked").join("compaction");
-    pack::unpack(&packed("compaction"), &dir)?;
-    Ok(dir)
+/// Unpacks one of the [`SETS`] and returns its directory.
+pub(crate) fn unpack(set: &str) -> Result<PathBuf> {
+    let dir = workspace::scratch().join("golden-unpacked").join(set);
+    pack::unpack(&packed(set), &dir).map(|()| dir)
 }
 
 fn packed(set: &str) -> PathBuf {

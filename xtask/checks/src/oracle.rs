@@ -5,7 +5,6 @@ mod cleaning;
 mod corruption;
 mod dump_log;
 mod expected;
-mod fresh;
 mod layouts;
 mod lock;
 mod modes;
@@ -23,7 +22,7 @@ use xtask::{flags, workspace};
 use xtask_rig::kafka::Kafka;
 use xtask_rig::tally::Tally;
 
-use crate::conformance::Alluvium;
+use crate::conformance::{self, Alluvium};
 use crate::golden;
 
 /// The minimum number of checks in a full run, which guards against silent skips.
@@ -82,7 +81,12 @@ pub(crate) fn run(flags: &flags::Oracle) -> Result<()> {
 fn disk(kafka: &Kafka, seed: Option<u64>, work: &Path, tally: &mut Tally) -> Result<()> {
     let alluvium = Alluvium::build()?;
     let disk = match seed {
-        Some(seed) => fresh::check(kafka, &alluvium, seed, work, tally)?,
+        Some(seed) => {
+            println!("oracle: a fresh disk with seed {seed}");
+            golden::make_disk(kafka, seed, work)?;
+            conformance::check(&alluvium, &work.join("disk"), tally)?;
+            work.join("disk")
+        }
         None => golden::unpacked()?.swap_remove(0),
     };
     modes::check(kafka, &alluvium, &disk.join("clean"), &modes::EVERY, tally)?;

@@ -27,7 +27,7 @@ use crate::golden;
 /// Replays the given fixtures, or the committed ones if `dirs` is empty.
 pub(crate) fn run(dirs: &[PathBuf]) -> Result<()> {
     let mut tally = Tally::default();
-    let own = if dirs.is_empty() { vec![golden::compaction()?] } else { Vec::new() };
+    let own = if dirs.is_empty() { vec![golden::unpack("compaction")?] } else { Vec::new() };
     for dir in dirs.iter().chain(&own) {
         for kind in sorted(dir)? {
             replay(&kind, &mut tally)

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 
 use super::Side;
+use crate::outcome::Quartiles;
 
 /// One round's measurements.
 #[derive(Clone, Copy, Debug, Default)]
@@ -57,7 +58,8 @@ pub(super) fn print(ours: &[Figures], theirs: &[Figures], other: Side<'_>) -> Re
     println!("{:<36} {:>10} {:>10} {:>8}  target", "median", "ours", other.name(), "ratio");
     let mut missed = 0;
     for (name, figure, target) in ROWS {
-        let (our, their) = (median(ours, figure), median(theirs, figure));
+        let [our, their] =
+            [ours, theirs].map(|it| Quartiles::of(it.iter().map(figure).collect()).median);
         let ratio = our / their;
         let target = if matches!(other, Side::Kafka) { target } else { Target::None };
         let (is_reached, target) = target.evaluate(our, ratio);
@@ -81,10 +83,4 @@ impl Target {
             Self::None => (true, String::new()),
         }
     }
-}
-
-fn median(rounds: &[Figures], figure: fn(&Figures) -> f64) -> f64 {
-    let mut all: Vec<_> = rounds.iter().map(figure).collect();
-    all.sort_by(f64::total_cmp);
-    all.get(all.len() / 2).copied().unwrap_or_default()
 }

@@ -2,7 +2,7 @@
 //! acknowledged record is lost and that memory is bounded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -124,7 +124,9 @@ impl Soak<'_> {
         let mut noted: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
         for path in workspace::entries(&self.scratch)? {
             let name = workspace::name(&path);
-            if let (Some((topic, _)), true) = (name.split_once('.'), has_ending(&path, "acks")) {
+            if let (Some((topic, _)), true) =
+                (name.split_once('.'), workspace::has_extension(&path, &["acks"]))
+            {
                 noted.entry(topic.to_owned()).or_default().push(path);
             }
         }
@@ -151,16 +153,12 @@ impl Soak<'_> {
     fn deleted(&self) -> Result<usize> {
         let mut count = 0;
         for path in workspace::entries(&self.scratch)? {
-            if has_ending(&path, "deleted") {
+            if workspace::has_extension(&path, &["deleted"]) {
                 count += fs::read_to_string(&path)?.lines().count();
             }
         }
         Ok(count)
     }
-}
-
-fn has_ending(path: &Path, ending: &str) -> bool {
-    path.extension().is_some_and(|found| found == ending)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use alluvium_log_manager::Node;
 use alluvium_record_format::{Entries, Entry, Offset, Position};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::Io;
@@ -12,8 +13,6 @@ use fs_err as fs;
 use xtask::workspace::{entries, name};
 use xtask_rig::tally::{Tally, same_bytes};
 
-use super::topics::Topics;
-
 /// Compares both indexes of every segment in `disk`.
 ///
 /// A rebuild cannot reproduce the indexes of a segment that grew across a broker restart: shutdown
@@ -22,7 +21,7 @@ use super::topics::Topics;
 pub(super) fn check(
     disk: &Path,
     unclean: Option<&Path>,
-    topics: &Topics,
+    node: &Node,
     tally: &mut Tally,
 ) -> Result<()> {
     let recovered_from = match unclean {
@@ -33,8 +32,8 @@ pub(super) fn check(
     };
     for partition in entries(disk)?.into_iter().filter(|path| path.is_dir()) {
         let text = name(&partition);
-        let interval = topics.get(&text, "index.interval.bytes").unwrap_or("4096");
-        let interval = interval.parse().context("index.interval.bytes is not a number")?;
+        let topic = text.rsplit_once('-').map_or(&*text, |(topic, _)| topic);
+        let interval = node.topic_config(topic).config().index_interval_bytes();
         let recovered_from = partition_key(&text).and_then(|key| recovered_from.offset(&key));
         for log in xtask::workspace::segments(&partition)? {
             let what = format!("{}/{text}/{}", name(disk), name(&log));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use alluvium_log_manager::{Inline, Log, LogConfig, ManualClock};
+use alluvium_log_manager::{Inline, Log, ManualClock, Node};
 use alluvium_record_format::{Entries, Entry, Offset, Position, Timestamp};
 use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::{DirLock, FilePool, Io};
@@ -16,21 +16,15 @@ use xtask_rig::tally::{Tally, same_bytes};
 
 use super::binary::Alluvium;
 use super::coordinator;
-use super::topics::Topics;
 use super::view;
 
 /// Recovers a copy of `unclean/` and compares it with `recovered/` and `view-recovered/`.
-pub(super) fn check(
-    alluvium: &Alluvium,
-    dir: &Path,
-    topics: &Topics,
-    tally: &mut Tally,
-) -> Result<()> {
+pub(super) fn check(alluvium: &Alluvium, dir: &Path, node: &Node, tally: &mut Tally) -> Result<()> {
     let copy = workspace::scratch().join("recovering");
     workspace::empty_dir(&copy)?;
     copy_tree(&dir.join("unclean"), &copy)?;
     let theirs = dir.join("recovered");
-    recover_all(&copy, &dir.join("unclean"), &theirs, topics, tally)?;
+    recover_all(&copy, &dir.join("unclean"), &theirs, node, tally)?;
     for partition in entries(&theirs)?.into_iter().filter(|path| path.is_dir()) {
         let ours = copy.join(name(&partition));
         compare_files(&ours, &partition, tally)?;
@@ -52,7 +46,7 @@ fn recover_all(
     disk: &Path,
     unclean: &Path,
     theirs: &Path,
-    topics: &Topics,
+    node: &Node,
     tally: &mut Tally,
 ) -> Result<()> {
     let lock = DirLock::acquire(disk).context("cannot lock the copy")?;
@@ -66,7 +60,7 @@ fn recover_all(
         let key = TopicPartition::new(topic, number.parse().context("invalid partition number")?);
         let start = Offset::new(0);
         let options = Log::options()
-            .config(LogConfig::from_properties(topics.of(&text))?)
+            .config(node.topic_config(topic).config().clone())
             .clean(false)
             .recovery_point(recovery_points.offset(&key).unwrap_or(start))
             .log_start_offset(starts.offset(&key).unwrap_or(start))

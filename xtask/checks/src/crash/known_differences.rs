@@ -90,14 +90,9 @@ impl Case<'_> {
 }
 
 fn valid_bytes(bytes: &[u8]) -> usize {
-    let mut valid = 0;
-    for entry in Entries::new(bytes, Position::new(0)) {
-        match entry {
-            Ok(Entry::Batch(batch)) if batch.verify_crc().is_ok() => {
-                valid += usize::try_from(batch.header().size_bytes()).unwrap_or(0);
-            }
-            _ => break,
-        }
-    }
-    valid
+    let valid = Entries::new(bytes, Position::new(0)).map_while(|entry| match entry {
+        Ok(Entry::Batch(batch)) => batch.verify_crc().ok().map(|()| batch.bytes().len()),
+        _ => None,
+    });
+    valid.sum()
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use fs_err as fs;
-use xtask::workspace::{self, entries, name};
+use xtask::workspace::{self, entries, has_extension, name};
 use xtask_rig::broker::Broker;
 use xtask_rig::kafka::{DumpTool, Kafka, copy_tree};
 use xtask_rig::wait::{TIMEOUT, until};
@@ -116,9 +116,4 @@ fn dump(kafka: &Kafka, disk: &Path) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn has_extension(path: &Path, extensions: &[&str]) -> bool {
-    let extension = path.extension().unwrap_or_default();
-    extensions.iter().any(|known| extension == *known)
 }

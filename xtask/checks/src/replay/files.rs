@@ -146,9 +146,8 @@ fn same_records(ours: &Path, theirs: &Path) -> Result<()> {
 /// Returns each record's offset and contents, including its batch's producer and codec.
 fn records(dir: &Path) -> Result<Vec<(i64, String)>> {
     let mut records = Vec::new();
-    let is_log = |name: &String| Path::new(name).extension().is_some_and(|it| it == "log");
-    for name in names(dir)?.into_iter().filter(is_log) {
-        let bytes = fs::read(dir.join(name))?;
+    for path in xtask::workspace::segments(dir)? {
+        let bytes = fs::read(path)?;
         for entry in Entries::new(&bytes, Position::new(0)) {
             let Entry::Batch(batch) = entry? else { bail!("unexpected legacy message") };
             batch.verify_crc()?;
