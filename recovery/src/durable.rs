@@ -116,7 +116,12 @@ pub(crate) fn remove(io: &Io, path: &Path) -> Result<(), FileError> {
 /// Reads a whole file of at most `max` bytes; the bound also holds for a file that grows.
 pub(crate) fn read_file(io: &Io, path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
     let fail = |action| move |e| FileError::io(path, action, e);
-    let file = io.open(path, false).map_err(fail(FileAction::Open))?;
+    let file = io.open(path, false).map_err(|error| match error.kind() {
+        // The target may be on an unmounted disk, so the caller must not assume a default.
+        io::ErrorKind::NotFound if path.is_symlink() => io::Error::other("dangling symlink"),
+        _ => error,
+    });
+    let file = file.map_err(fail(FileAction::Open))?;
     let found = file.metadata().map_err(fail(FileAction::Read))?.len();
     if found > max {
         let position = Position::saturating_from_len(usize::try_from(max).unwrap_or(usize::MAX));

@@ -98,6 +98,7 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
     for ((partition, stat), mut is_stale) in partitions.iter().zip(&mut stats).zip(is_stale) {
         is_stale |= partition.is_live && stat.damage > 0;
         each_listed(std::slice::from_ref(partition), console, |partition, console| {
+            partition.check_swaps()?;
             if is_stale {
                 (*stat, is_stale) = (remeasure(partition, args.quick, &progress)?, false);
             }

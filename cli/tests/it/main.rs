@@ -42,6 +42,7 @@ mod search;
 mod stat;
 mod stray;
 mod topic_configs;
+mod unreadable_evidence;
 mod verify;
 mod verify_flips;
 mod verify_remedies;

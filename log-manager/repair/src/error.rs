@@ -32,6 +32,9 @@ pub enum RepairError {
     /// The partition has no quarantined data to salvage.
     #[error("{} has no quarantine files", .0.display())]
     NoQuarantine(PathBuf),
+    /// The records of this `.swap` file have replaced a segment, but are not in the log yet.
+    #[error("{}: interrupted compaction; run `alluvium recover` first", .0.display())]
+    PendingSwap(PathBuf),
     /// A checkpoint, snapshot or metadata file could not be read or written.
     #[error(transparent)]
     File(#[from] FileError),

@@ -164,6 +164,16 @@ impl Partition {
         self.segments.iter().filter_map(|segment| Some((segment, segment.log.as_ref()?)))
     }
 
+    /// Fails if [`logs`](Self::logs) omits records that recovery would restore from a swap file.
+    pub fn check_swaps(&self) -> Result<(), RepairError> {
+        // A split is unfinished while a `.cleaned` file remains. A swap renames its first input first.
+        let logs = self.suffixed.iter().filter(|(name, _)| name.kind == FileKind::Log);
+        let mut complete = logs.take_while(|(name, _)| name.suffix != Suffix::Cleaned);
+        complete
+            .find(|(it, _)| it.suffix == Suffix::Swap && self.bases().all(|base| base != it.offset))
+            .map_or(Ok(()), |(_, path)| Err(RepairError::PendingSwap(path.clone())))
+    }
+
     /// Returns the key in checkpoint files. A stray or deleted partition has none, because the
     /// entries belong to its successor.
     #[must_use]

@@ -121,6 +121,7 @@ impl Search {
         partition: &Partition,
         listener: &mut Listener<'_, B>,
     ) -> Result<Option<B>, RepairError> {
+        partition.check_swaps()?;
         let list = |partition: &Partition| -> Vec<_> {
             partition.logs().map(|(files, log)| (files.base, log.path.clone())).collect()
         };

@@ -71,7 +71,12 @@ fn dump(path: &Path, options: &Options, console: &mut Console) -> Result<(), Cli
     if path.is_dir() {
         must_be_partition(path)?;
         let partition = Partition::survey(path)?;
-        for error in partition.others.iter().filter_map(OtherFile::not_a_file) {
+        for error in partition
+            .others
+            .iter()
+            .filter_map(OtherFile::not_a_file)
+            .chain(partition.check_swaps().err())
+        {
             console.failure(&error)?;
         }
         for (_, log) in partition.logs() {

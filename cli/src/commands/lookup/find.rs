@@ -51,6 +51,7 @@ impl Finder {
         } else {
             must_be_partition(path)?;
             let partition = Partition::read(path)?;
+            partition.check_swaps()?;
             let segments = partition.logs().map(|(files, log)| (files.clone(), log.path.clone()));
             (readable_start_of(&partition, console)?, segments.collect())
         };

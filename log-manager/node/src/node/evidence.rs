@@ -25,6 +25,8 @@ pub(super) struct Evidence {
     pub(super) broker_topics: BTreeMap<String, BTreeMap<String, String>>,
     /// The failure to read a cleaner checkpoint, which may have listed any topic.
     pub(super) unreadable_cleaner: Option<String>,
+    /// The log directories whose log start checkpoint is unreadable. It may have listed any topic.
+    pub(super) unreadable_log_starts: Vec<PathBuf>,
     /// The log directories without `meta.properties`, and whether Kafka has left its traces there.
     pub(super) unformatted: BTreeMap<PathBuf, bool>,
 }
@@ -37,16 +39,18 @@ impl Evidence {
             (CheckpointKind::Cleaner, &mut self.compacted),
             (CheckpointKind::LogStart, &mut self.with_log_start),
         ] {
-            let read = OffsetCheckpoint::read(&io, kind, dir);
-            if let Err(error) = &read
-                && kind == CheckpointKind::Cleaner
-                && error.damage().is_some()
-            {
-                self.unreadable_cleaner = Some(with_causes(error));
-            }
-            let checkpoint = match read {
+            let checkpoint = match OffsetCheckpoint::read(&io, kind, dir) {
+                Ok(checkpoint) => checkpoint,
                 Err(error) if Shortage::of(&error).is_some() => return Err(NodeError::file(error)),
-                read => read.unwrap_or_default(),
+                Err(error) if error.is_not_found() || !dir.is_dir() => OffsetCheckpoint::default(),
+                Err(error) if kind == CheckpointKind::Cleaner => {
+                    self.unreadable_cleaner = Some(with_causes(&error));
+                    continue;
+                }
+                Err(_) => {
+                    self.unreadable_log_starts.push(dir.into());
+                    continue;
+                }
             };
             topics.extend(checkpoint.iter().map(|(partition, _)| partition.topic().to_owned()));
             if kind == CheckpointKind::LogStart {
@@ -55,7 +59,7 @@ impl Evidence {
         }
         self.has_remote_storage |= dir.join(files::REMOTE_INDEX_CACHE).exists();
         // An offline directory is skipped, because every directory has a copy of this file.
-        if dir.join(files::BROKER_TOPICS).exists() {
+        if dir.join(files::BROKER_TOPICS).symlink_metadata().is_ok() {
             for (topic, config) in BrokerTopics::read(&io, dir)?.unwrap_or_default() {
                 self.broker_topics.entry(topic).or_default().extend(config);
             }
@@ -70,7 +74,7 @@ impl Evidence {
 fn has_kafka_traces(dir: &Path) -> bool {
     // Kafka creates this checkpoint as an empty file, whereas Alluvium always writes the header.
     let is_empty = dir.join(files::CLEANER_OFFSETS).metadata().is_ok_and(|it| it.len() == 0);
-    is_empty || dir.join(files::REMOTE_INDEX_CACHE).exists()
+    is_empty || [files::REMOTE_INDEX_CACHE, files::BOOTSTRAP].iter().any(|it| dir.join(it).exists())
 }
 
 /// Reads `meta.properties` if it exists and is valid.

@@ -10,7 +10,7 @@ use alluvium_record_format::{
     Batch, BatchHeader, ControlRecord, Corruption, Decompressor, Entry, Offset, Position, Prefix,
 };
 use alluvium_recovery::{CleanShutdown, list_quarantine};
-use alluvium_segment::{BatchWalker, SegmentError, files};
+use alluvium_segment::{BatchWalker, FileKind, SegmentError, SegmentFileName, files};
 
 use super::dir_kind::{names, segment_base};
 use super::error::with_causes;
@@ -108,6 +108,19 @@ impl MetadataLog {
         problems.extend(torn_tail.clone().filter(|tail| is_clean || !is_partial_write(tail)));
         problems
             .extend(segments.last().and_then(|(base, last)| quarantined_tail(dir, *base, last)));
+        // A producer snapshot is written after the records below it, and deleted before them.
+        let mut parsed =
+            names.iter().filter_map(|name| Some((SegmentFileName::parse(name)?, name)));
+        let ahead = parsed.find(|(it, _)| {
+            *it == SegmentFileName::new(it.offset, FileKind::Snapshot) && it.offset > replay.next
+        });
+        if let Some((found, name)) = ahead.filter(|_| problems.is_empty() && is_clean) {
+            problems.push(MetadataProblem::new(
+                &dir.join(name),
+                Position::new(0),
+                replay.gap(found.offset),
+            ));
+        }
         Self { path: dir.to_path_buf(), image: replay.image.finish(), problems, torn_tail }
     }
 }

@@ -89,9 +89,12 @@ impl PartitionPath {
     /// Returns [`FileError::Io`] if that cannot be determined.
     pub fn has_catalog(&self) -> Result<bool, FileError> {
         let path = self.path().join(files::REMOTE_CATALOG);
-        match path.try_exists() {
-            Err(error) if error.kind() == ErrorKind::NotADirectory => Ok(false),
-            found => found.map_err(|error| FileError::io(&path, FileAction::Open, error)),
+        // A dangling symlink counts, because its target may be on an unmounted disk.
+        match path.symlink_metadata() {
+            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+                Ok(false)
+            }
+            found => found.map(|_| true).map_err(|e| FileError::io(&path, FileAction::Open, e)),
         }
     }
 }

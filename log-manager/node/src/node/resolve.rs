@@ -140,6 +140,13 @@ impl Node {
 
     /// Returns whether the checkpointed log start offset suggests segments in remote storage.
     fn starts_below_local(&self, partition: &PartitionPath) -> Result<bool, NodeError> {
+        if self.evidence.has_remote_storage || self.kind != NodeKind::Standalone {
+            // Reading the file again yields the error that names it.
+            for dir in &self.evidence.unreadable_log_starts {
+                OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, dir)
+                    .map_err(NodeError::file)?;
+            }
+        }
         let key = partition.topic_partition();
         let Some(key) = key.filter(|it| self.evidence.with_log_start.contains(it.topic())) else {
             return Ok(false);
@@ -209,6 +216,7 @@ impl TopicDefaults {
         let all_errors = || self.errors.iter().chain(&errors);
         let invalid = all_errors().next().map(|error| with_causes(error));
         let unchecked = facts.may_have_been_compacted.filter(|_| could_be_wrong);
+        let may_be_compacted = looks_compacted || unchecked.is_some();
         let unknown = (invalid.map(|reason| UnknownConfig::Invalid { reason }))
             .or(facts.unknown)
             .or(looks_compacted.then_some(UnknownConfig::LooksCompacted))
@@ -221,6 +229,7 @@ impl TopicDefaults {
             values,
             unknown,
             looks_compacted,
+            may_be_compacted,
             tiering,
             errors,
         }

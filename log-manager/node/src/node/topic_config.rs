@@ -17,6 +17,8 @@ pub struct TopicConfig {
     pub(super) values: Values,
     pub(super) unknown: Option<UnknownConfig>,
     pub(super) looks_compacted: bool,
+    /// Whether the topic looks compacted, or that could not be checked.
+    pub(super) may_be_compacted: bool,
     /// Values from this source and from those of lower precedence are assumptions.
     pub(super) assumed_from: Option<ConfigSource>,
     pub(super) tiering: TieringEvidence,
@@ -51,7 +53,7 @@ impl TopicConfig {
         let has_limit = is_set("retention.ms") || is_set("retention.bytes");
         let policy = match self.values.source("cleanup.policy") {
             ConfigSource::Override | ConfigSource::InternalTopic => config.cleanup_policy(),
-            _ if self.looks_compacted => CleanupPolicy::NONE,
+            _ if self.may_be_compacted => CleanupPolicy::NONE,
             _ if has_limit && config.cleanup_policy().deletes() => CleanupPolicy::DELETE,
             _ => CleanupPolicy::NONE,
         };

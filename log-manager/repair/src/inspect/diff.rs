@@ -86,6 +86,7 @@ pub fn diff(dirs: [&Path; 2], is_compacted: bool) -> Result<ReplicaDiff, Inspect
 
 fn range(dir: &Path) -> Result<Range<Offset>, InspectError> {
     let partition = Partition::read(dir)?;
+    partition.check_swaps()?;
     let first = partition.logs().next().map(|(segment, _)| segment.base);
     let start = partition.checkpoint(CheckpointKind::LogStart)?.max(first).unwrap_or_default();
     Ok(start..partition.log_end(start)?.end)

@@ -27,6 +27,7 @@ pub(super) fn list(
         }
         return Ok(files.iter().map(source).collect());
     }
+    partition.check_swaps()?;
     let mut sources: Vec<_> =
         partition.logs().map(|(segment, log)| (segment.base, log.clone())).collect();
     let end = sources.last().map(|(base, log)| (*base, log.bytes));

@@ -1,0 +1,45 @@
+//! A file that cannot be read never counts as absent, and so never causes a deletion or a gap.
+
+use std::os::unix::fs::symlink;
+
+use crate::fixture::{Host, STARTS, file};
+
+#[test]
+fn retention_deletes_nothing_while_a_file_that_could_forbid_it_is_unreadable() {
+    let in_partition = ["d/t-0/alluvium-remote-segments", "d/t-0/alluvium-config.properties"];
+    for name in ["d/cleaner-offset-checkpoint", STARTS].into_iter().chain(in_partition) {
+        for is_dangling in [false, true] {
+            let host = Host::new();
+            host.write(name, "x");
+            if is_dangling {
+                host.remove(name);
+                symlink("unmounted", host.path(name)).unwrap();
+            }
+            let run = host.run("retain --set retention.ms=1 d/t-0");
+            assert!(host.path(&file(0, "log")).exists(), "{name} {is_dangling}: {}", run.text());
+        }
+    }
+    let intact = Host::new();
+    intact.exits(0, "retain --set retention.ms=1 d/t-0");
+    assert!(!intact.path(&file(0, "log")).exists());
+}
+
+#[test]
+fn a_metadata_log_that_ends_below_its_producer_snapshot_is_not_trusted() {
+    let host = Host::new();
+    host.metadata("d", &[("retention.ms", "1")]);
+    host.write("d/__cluster_metadata-0/00000000000000000099.snapshot", "");
+    host.refuses("retain d/t-0", "00000000000000000099.snapshot");
+}
+
+#[test]
+fn readers_refuse_a_partition_whose_records_are_in_a_swap_file() {
+    let host = Host::new();
+    host.rename(&file(3, "log"), &file(3, "log.swap"));
+    let dumps = ["dump d/t-0", "dump --format jsonl d/t-0", "lookup d/t-0 --offset 4"];
+    for line in dumps.into_iter().chain(["stat d/t-0", "salvage d/t-0 t-0", "diff d/t-0 d/t-0"]) {
+        host.refuses(line, "run `alluvium recover` first");
+    }
+    host.run("recover d");
+    assert_eq!(host.offsets("d/t-0").len(), 9);
+}
