@@ -11,7 +11,8 @@ mod startup;
 use std::fs;
 
 use anyhow::Result;
-use xtask_rig::kafka::{Kafka, Storage};
+use xtask_rig::kafka::Kafka;
+use xtask_rig::process::Responder;
 
 use super::log_dir::LogDir;
 use super::pair::Bench;
@@ -47,7 +48,7 @@ const BENCHES: &[(&str, RunWith<Harness>)] = &[
 /// Runs the selected comparisons.
 pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
     let start = || {
-        let storage = Storage::start(&Kafka::ready()?)?;
+        let storage = Responder::start(&mut Kafka::ready()?.java("harness.Storage"))?;
         Ok(Harness { bench: bench.clone(), storage, dir: LogDir::new("vs-kafka")? })
     };
     results.measure_with(start, BENCHES)
@@ -56,7 +57,8 @@ pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
 /// The Kafka harness process and the shared log directory.
 struct Harness {
     bench: Bench,
-    storage: Storage,
+    /// A JVM that times log operations. The commands are documented in `Storage.java`.
+    storage: Responder,
     dir: LogDir,
 }
 
@@ -69,6 +71,6 @@ impl Harness {
     /// Runs a command on Kafka's partition and returns its seconds.
     fn kafka(&mut self, command: &str, count: usize) -> Result<f64> {
         let partition = self.dir.path().join("kafka-0");
-        self.storage.run(&format!("{command} {count} {}", partition.display()))
+        Ok(self.storage.ask(&format!("{command} {count} {}", partition.display()))?.parse()?)
     }
 }

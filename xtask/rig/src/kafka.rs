@@ -3,7 +3,6 @@
 mod broker;
 mod client;
 mod relay;
-mod storage;
 mod tool;
 
 use std::env;
@@ -17,7 +16,6 @@ use fs_err as fs;
 pub use self::broker::{JVM_OPTIONS, SHIPPED_OPTIONS};
 pub use self::client::{Client, Seen};
 pub use self::relay::Relay;
-pub use self::storage::Storage;
 pub use self::tool::{DumpTool, Printed};
 use xtask::workspace;
 

@@ -13,7 +13,8 @@ use alluvium_recovery::{CheckpointKind, CleanShutdown, OffsetCheckpoint, TopicPa
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 use xtask::workspace;
-use xtask_rig::kafka::{Kafka, Storage};
+use xtask_rig::kafka::Kafka;
+use xtask_rig::process::Responder;
 
 use super::disk::State;
 use super::known_differences;
@@ -25,7 +26,7 @@ const MAX_UNEXPLAINED: usize = 20;
 
 /// Kafka's loader in a long-running JVM, and the results so far.
 pub(super) struct KafkaLoader {
-    loader: Storage,
+    loader: Responder,
     wanted: u64,
     states: u64,
     logs: u64,
@@ -64,7 +65,7 @@ pub(super) struct Case<'a> {
 impl KafkaLoader {
     /// Starts the JVM to compare `wanted` states.
     pub(super) fn start(wanted: u64) -> Result<Self> {
-        let loader = Storage::start_as(&Kafka::ready()?, "harness.Loader")?;
+        let loader = Responder::start(&mut Kafka::ready()?.java("harness.Loader"))?;
         let (explained, unexplained) = (BTreeMap::new(), Vec::new());
         Ok(Self { loader, wanted, states: 0, logs: 0, same: 0, explained, unexplained })
     }
