@@ -16,9 +16,9 @@ pub use recorder::Values;
 pub use samples::{at_offset, one_record, three_batches};
 pub use spans::traced;
 
-/// Decodes hexadecimal digits, ignoring whitespace.
+/// Decodes hexadecimal digits, ignoring every other character.
 pub fn hex(text: &str) -> Vec<u8> {
-    let digits: String = text.split_whitespace().collect();
+    let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
     let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
     (0..digits.len()).step_by(2).map(byte).collect()
 }

@@ -1,4 +1,4 @@
-//! A metrics recorder for whole numbers.
+//! A metrics recorder. Reading a value asserts that it is a whole number.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -10,12 +10,16 @@ use metrics::{
 
 /// The latest value of each metric as `name{label=value}`. For a histogram, its sample count.
 #[derive(Clone, Debug, Default)]
-pub struct Values(Arc<Mutex<BTreeMap<String, i64>>>);
+pub struct Values(Arc<Mutex<BTreeMap<String, f64>>>);
 
 impl Values {
-    /// Returns a metric's value, or -1 if it was never recorded.
+    /// Returns a metric's value, summed over any labels that `name` omits,
+    /// or -1 if it was never recorded.
     pub fn of(&self, name: &str) -> i64 {
-        self.0.lock().unwrap().get(name).copied().unwrap_or(-1)
+        let values = self.0.lock().unwrap();
+        let series =
+            values.iter().filter(|(key, _)| *key == name || key.split('{').next() == Some(name));
+        series.map(|(_, value)| whole(*value)).reduce(|sum, value| sum + value).unwrap_or(-1)
     }
 
     /// Returns a counter's value, or 0 if it was never recorded.
@@ -30,10 +34,10 @@ impl Values {
 
     /// Returns every recorded metric, sorted by name.
     pub fn recorded(&self) -> Vec<(String, i64)> {
-        self.0.lock().unwrap().clone().into_iter().collect()
+        self.0.lock().unwrap().iter().map(|(key, value)| (key.clone(), whole(*value))).collect()
     }
 
-    fn change(&self, name: &str, change: impl FnOnce(i64) -> i64) {
+    fn change(&self, name: &str, change: impl FnOnce(f64) -> f64) {
         let mut values = self.0.lock().unwrap();
         let value = values.entry(name.to_owned()).or_default();
         *value = change(*value);
@@ -51,32 +55,32 @@ impl One {
 
 impl CounterFn for One {
     fn increment(&self, value: u64) {
-        self.0.change(&self.1, |sum| sum + i64::try_from(value).unwrap());
+        self.0.change(&self.1, |sum| sum + f64::from(u32::try_from(value).unwrap()));
     }
 
     fn absolute(&self, value: u64) {
-        self.0.change(&self.1, |_| i64::try_from(value).unwrap());
+        self.0.change(&self.1, |_| f64::from(u32::try_from(value).unwrap()));
     }
 }
 
 impl GaugeFn for One {
     fn increment(&self, value: f64) {
-        self.0.change(&self.1, |sum| sum + whole(value));
+        self.0.change(&self.1, |sum| sum + value);
     }
 
     fn decrement(&self, value: f64) {
-        self.0.change(&self.1, |sum| sum - whole(value));
+        self.0.change(&self.1, |sum| sum - value);
     }
 
     fn set(&self, value: f64) {
-        self.0.change(&self.1, |_| whole(value));
+        self.0.change(&self.1, |_| value);
     }
 }
 
 impl HistogramFn for One {
     fn record(&self, value: f64) {
         assert!(value >= 0.0);
-        self.0.change(&self.1, |count| count + 1);
+        self.0.change(&self.1, |count| count + 1.0);
     }
 }
 
