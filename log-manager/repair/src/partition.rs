@@ -166,7 +166,7 @@ impl Partition {
 
     /// Fails if [`logs`](Self::logs) omits records that recovery would restore from a swap file.
     pub fn check_swaps(&self) -> Result<(), RepairError> {
-        // A split is unfinished while a `.cleaned` file remains. A swap renames its first input first.
+        // A `.cleaned` file marks an unfinished split. A swap renames its first input first.
         let logs = self.suffixed.iter().filter(|(name, _)| name.kind == FileKind::Log);
         let mut complete = logs.take_while(|(name, _)| name.suffix != Suffix::Cleaned);
         complete
