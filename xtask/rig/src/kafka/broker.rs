@@ -9,8 +9,11 @@ use fs_err as fs;
 use super::Kafka;
 use crate::broker::{Broker, free_ports};
 
-/// A short-lived JVM starts faster with only the C1 compiler and the serial collector.
-pub const JVM_OPTIONS: [&str; 4] = [
+/// A short-lived JVM starts faster with only the C1 compiler, the serial collector and no
+/// bytecode verification.
+pub const JVM_OPTIONS: [&str; 6] = [
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
     "-Xmx512m",
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
