@@ -1,20 +1,34 @@
 //! Runs requests on a private runtime. Callers never enter it, so they may be inside another one.
 
-use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, mpsc};
+use std::{future, io, thread};
 
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle};
+use tokio::task::AbortHandle;
 
 use crate::error::Fault;
 
-pub(super) struct Executor(Mutex<Option<Runtime>>);
+/// The runtime, and the task that keeps its thread running.
+pub(super) struct Executor(Mutex<Option<(Handle, AbortHandle)>>);
 
 impl Executor {
+    /// Starts the thread itself, because tokio panics or stalls if it cannot start a worker.
     pub(super) fn new() -> io::Result<Self> {
-        let mut builder = Builder::new_multi_thread();
-        builder.thread_name("tiered-io").worker_threads(2).max_blocking_threads(4).enable_all();
-        Ok(Self(Mutex::new(Some(builder.build()?))))
+        let (sender, started) = mpsc::channel();
+        thread::Builder::new().name("tiered-io".into()).spawn(move || {
+            let mut builder = Builder::new_current_thread();
+            builder.thread_name("tiered-io").max_blocking_threads(4).enable_all();
+            let runtime = match builder.build() {
+                Ok(runtime) => runtime,
+                Err(error) => return drop(sender.send(Err(error))),
+            };
+            let alive = runtime.spawn(future::pending::<()>());
+            drop(sender.send(Ok((runtime.handle().clone(), alive.abort_handle()))));
+            let _aborted = runtime.block_on(alive);
+            runtime.shutdown_background();
+        })?;
+        Ok(Self(Mutex::new(Some(started.recv().map_err(io::Error::other)??))))
     }
 
     pub(super) fn spawn<T: Send + Sync + 'static>(
@@ -23,15 +37,15 @@ impl Executor {
     ) -> Task<T> {
         let result = Arc::new(OnceLock::new());
         let promise = Promise(Arc::clone(&result));
-        if let Some(runtime) = &*self.0.lock() {
+        if let Some((runtime, _)) = &*self.0.lock() {
             runtime.spawn(async move { promise.fulfil(request.await) });
         }
         Task(result)
     }
 
     pub(super) fn close(&self) {
-        if let Some(runtime) = self.0.lock().take() {
-            runtime.shutdown_background();
+        if let Some((_, alive)) = self.0.lock().take() {
+            alive.abort();
         }
     }
 }
