@@ -13,7 +13,7 @@ use crate::error::Fault;
 pub(super) struct Executor(Mutex<Option<(Handle, AbortHandle)>>);
 
 impl Executor {
-    /// Starts the thread itself, because tokio panics or stalls if it cannot start a worker.
+    /// Starts the thread itself, because tokio panics if it cannot start its first worker.
     pub(super) fn new() -> io::Result<Self> {
         let (sender, started) = mpsc::channel();
         thread::Builder::new().name("tiered-io".into()).spawn(move || {
