@@ -9,6 +9,7 @@ pub mod blocking;
 pub mod cache;
 pub mod file;
 pub mod lock;
+pub mod mount;
 pub mod process;
 pub mod shortage;
 pub mod socket;

@@ -29,6 +29,13 @@ pub(crate) enum DiskError {
         path.display()
     )]
     Unmounted { path: PathBuf, id: Uuid },
+    #[error(
+        "{} is not formatted, and /etc/fstab lists {} above it, which is not mounted; mount it, or \
+         give up its partitions with --recreate-lost-partitions",
+        path.display(),
+        point.display()
+    )]
+    NotMounted { path: PathBuf, point: PathBuf },
     #[error("{0} (--allow-unsupported-metadata serves the disk anyway)")]
     Unsupported(Unsupported),
 }
@@ -102,12 +109,20 @@ pub(crate) fn inspect(settings: &mut Settings) -> Result<Node, DiskError> {
 /// Refuses to format what may be the mount point of a missing disk. Clients would recreate its
 /// partitions there.
 fn check_mounts(node: &Node, settings: &Settings) -> Result<(), DiskError> {
-    let Some(&id) = node.absent_directory_ids().first() else { return Ok(()) };
-    let unformatted = node.log_dirs().iter().find(|dir| dir.identity().is_none());
-    if let Some(dir) = unformatted.filter(|_| !settings.recreate_lost_partitions) {
-        return Err(DiskError::Unmounted { path: dir.path().into(), id });
+    let absent = node.absent_directory_ids().first().copied();
+    let unformatted = node.log_dirs().iter().filter(|dir| dir.identity().is_none());
+    for dir in unformatted.filter(|_| !settings.recreate_lost_partitions) {
+        let path = dir.path().to_path_buf();
+        if let Some(id) = absent {
+            return Err(DiskError::Unmounted { path, id });
+        }
+        if let Some(point) = alluvium_platform::mount::unmounted_above(&path) {
+            return Err(DiskError::NotMounted { path, point });
+        }
     }
-    tracing::warn!(%id, "a log directory is missing from `log.dirs`");
+    if let Some(id) = absent {
+        tracing::warn!(%id, "a log directory is missing from `log.dirs`");
+    }
     Ok(())
 }
 

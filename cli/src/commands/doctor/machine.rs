@@ -77,7 +77,7 @@ impl Mount {
         let (fs_type, _source) = (fs.next()?, fs.next()?);
         let options = mount.next()?.split(',').chain(fs.next().unwrap_or_default().split(','));
         Some(Self {
-            point: unescape(point),
+            point: alluvium_platform::mount::unescape(point),
             fs_type: fs_type.to_owned(),
             device: device.to_owned(),
             options: options.map(str::to_owned).collect(),
@@ -87,13 +87,6 @@ impl Mount {
     pub(super) fn has(&self, option: &str) -> bool {
         self.options.iter().any(|found| found == option)
     }
-}
-
-/// Undoes the octal escapes of spaces, tabs, line ends and backslashes.
-fn unescape(text: &str) -> PathBuf {
-    let parts = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    let plain = parts.iter().fold(text.to_owned(), |text, (code, plain)| text.replace(code, plain));
-    PathBuf::from(plain)
 }
 
 /// Parses the soft limit on open files from `/proc/PID/limits`.
