@@ -53,8 +53,9 @@ pub const QUARANTINE_PREFIX: &str = "quarantine-";
 
 /// The standalone broker's topic configs, in each log directory.
 pub const BROKER_TOPICS: &str = "alluvium-topics.properties";
-/// The standalone broker's list of its log directories, in each of them.
-pub const BROKER_LOG_DIRS: &str = "alluvium-log-dirs.properties";
+/// The standalone broker's list of its log directories, in each of them. It reveals the loss of the
+/// other state files, so a pattern that matches those must not match it.
+pub const BROKER_LOG_DIRS: &str = ".alluvium-log-dirs";
 /// The ID and partition count of each topic of a standalone broker.
 pub const BROKER_PARTITIONS: &str = "alluvium-partitions.properties";
 /// The standalone broker's next producer ID, in each log directory.

@@ -71,7 +71,12 @@ fn losing_every_copy_of_the_configs_deletes_nothing() {
     let disk = own_disk();
     disk.write(CONFIGS, "forever/retention.ms=-1\n");
     assert!(disk.start("d1,d2", &[]).stop());
-    std::fs::remove_file(disk.path(CONFIGS)).unwrap();
+    for file in ["d1", "d2"].iter().flat_map(|it| std::fs::read_dir(disk.path(it)).unwrap()) {
+        let file = file.unwrap();
+        if file.file_name().to_str().unwrap().starts_with("alluvium") {
+            std::fs::remove_file(file.path()).unwrap();
+        }
+    }
     disk.write("d2/alluvium-topics.properties", "");
     assert!(disk.start("d1,d2", &[]).stop());
     let broker = disk.start("d1,d2", &[]);

@@ -10,7 +10,7 @@ use super::LogDir;
 
 const KEY: &str = "directory.ids";
 
-/// Writes `alluvium-log-dirs.properties`, which has the directory IDs of a standalone broker.
+/// Writes `.alluvium-log-dirs`, which has the directory IDs of a standalone broker.
 ///
 /// The broker writes it after [`BrokerTopics`](crate::BrokerTopics), so it reveals both an
 /// unmounted disk and the loss of every copy of the topic configs.
