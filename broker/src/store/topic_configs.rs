@@ -141,6 +141,12 @@ impl TopicConfigs {
         !self.node.absent_directory_ids().is_empty()
     }
 
+    /// Returns whether a topic may have remote segments, even if tiering is now disabled.
+    pub(super) fn may_be_tiered(&self, topic: &str) -> bool {
+        let in_effect = config_with(&self.defaults, &self.overrides(topic));
+        self.node.topic_config(topic).is_tiered() || in_effect.is_ok_and(|it| it.remote_storage())
+    }
+
     pub(crate) const fn defaults(&self) -> &LogConfig {
         &self.defaults
     }

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::{MAX_PARTITIONS, Registry, TopicError, Topics, become_leader};
 use crate::identity::random_uuid;
-use crate::store::{PartitionCounts, TopicConfigs, config_with};
+use crate::store::{PartitionCounts, TopicConfigs};
 use crate::topic::Topic;
 
 impl Topics {
@@ -58,8 +58,7 @@ impl Topics {
         let mut has_lost = false;
         for topic in self.all().into_iter().filter(|it| it.logs.iter().any(Option::is_none)) {
             // New segments would repeat the offsets of those in the bucket.
-            let is_tiered = config_with(self.defaults(), &self.overrides(&topic.name))
-                .is_ok_and(|config| config.remote_storage());
+            let is_tiered = self.configs.may_be_tiered(&topic.name);
             let keys =
                 topic.partitions().map(|(index, _)| TopicPartition::new(&*topic.name, index));
             let mut completed = Topic::clone(&topic);

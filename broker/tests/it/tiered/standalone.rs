@@ -79,6 +79,17 @@ fn lost_state_files_delete_no_remote_segment() {
 }
 
 #[test]
+fn a_lost_tiered_partition_is_not_recreated_even_without_tiering() {
+    let (disk, bucket, broker) = tiered();
+    assert!(broker.stop());
+    fs::remove_dir_all(disk.path("d/t-0")).unwrap();
+    for settings in [bucket.settings(), Vec::new()] {
+        assert!(disk.start("d", &[settings, vec!["--recreate-lost-partitions"]].concat()).stop());
+        assert!(!fs::exists(disk.path("d/t-0")).unwrap());
+    }
+}
+
+#[test]
 fn a_log_that_was_never_tiered_starts_at_its_first_segment() {
     let (disk, bucket) = (Disk::new(), Bucket::new());
     disk.format("d", "");
