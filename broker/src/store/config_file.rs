@@ -34,7 +34,7 @@ impl ConfigFile {
 
     /// Like [`write`](Self::write), but creates no file that would list no topic.
     pub(super) fn write_if_needed(&mut self, topics: &ByTopic) -> Result<(), FileError> {
-        if topics.is_empty() && self.0.current().next().is_none() {
+        if topics.is_empty() && !self.0.exists() {
             return Ok(());
         }
         self.write(topics)
@@ -43,8 +43,7 @@ impl ConfigFile {
     /// Durably replaces each outdated copy. Fails only if no copy is up to date afterwards.
     pub(super) fn write(&mut self, topics: &ByTopic) -> Result<(), FileError> {
         let entries = BrokerTopics::entries(topics);
-        let is_stored =
-            self.0.current().next().is_some() && self.0.current().all(|it| *it.1 == entries);
+        let is_stored = self.0.holds(&entries);
         self.0.write(&Io::new(), entries).or_else(|source| {
             let error = &source as &dyn std::error::Error;
             tracing::warn!(error, "failed to store the topic configs");

@@ -94,14 +94,14 @@ impl PartitionCounts {
         let disowned = self.disowned.iter();
         let disowned = disowned.map(|((topic, id), it)| (format!("{topic}/{id}"), it.to_string()));
         let entries: BTreeMap<_, _> = topics.chain(disowned).collect();
-        if entries.is_empty() && self.file.current().next().is_none() {
+        if entries.is_empty() && !self.file.exists() {
             return Ok(());
         }
-        let is_changed = self.file.current().any(|(_, stored)| *stored != entries);
+        let is_stored = self.file.holds(&entries);
         match self.file.write(&Io::new(), entries) {
             Err(error) if error.is_storage_full() => {
                 tracing::warn!(%error, "no disk has room for the partition counts");
-                if is_changed { self.file.delete(&Io::new()) } else { Ok(()) }
+                if is_stored { Ok(()) } else { self.file.delete(&Io::new()) }
             }
             written => written,
         }

@@ -57,6 +57,18 @@ impl BrokerFile {
         })
     }
 
+    /// Returns whether the current copies have exactly `entries`. No copy means no entries.
+    #[must_use]
+    pub fn holds(&self, entries: &BTreeMap<String, String>) -> bool {
+        self.current().all(|it| it.1 == entries) && (self.exists() || entries.is_empty())
+    }
+
+    /// Returns whether any copy exists.
+    #[must_use]
+    pub fn exists(&self) -> bool {
+        self.copies().next().is_some()
+    }
+
     /// Durably replaces every copy, unless all have these entries.
     ///
     /// A copy that cannot be replaced, as on a full disk, is deleted, so that nothing reads it
