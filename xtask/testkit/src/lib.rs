@@ -1,6 +1,7 @@
 //! Helpers that the tests of several crates share. Each panics on failure.
 #![expect(clippy::missing_panics_doc, clippy::must_use_candidate, reason = "only tests use these")]
 
+pub mod child;
 pub mod heap;
 mod recorder;
 mod samples;

@@ -1,0 +1,55 @@
+//! Reruns a test in a child process. A test is identified by its path, such as `module::name`.
+
+use std::env;
+use std::process::{Command, Output};
+
+/// The environment variable that names the test that a child process runs.
+const CHILD: &str = "ALLUVIUM_TEST_CHILD";
+
+/// Reruns `test` in a child process, asserts that it passes, and returns `true`.
+///
+/// Returns `false` in the child process, which then runs the body of the test.
+pub fn delegate(test: &str) -> bool {
+    if is_child(test) {
+        return false;
+    }
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", test, "--nocapture"]).env(CHILD, test);
+    assert_passed(&command.output().unwrap());
+    true
+}
+
+/// Like [`delegate`], with the child's `TMPDIR` on a new file system in a private mount namespace.
+///
+/// Skips the test if the file system cannot be mounted.
+#[expect(clippy::print_stderr, reason = "reports why the test is skipped")]
+pub fn delegate_on(file_system: &str, options: &str, test: &str) -> bool {
+    if is_child(test) {
+        return false;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let script = format!("mount -t {file_system} -o {options} none \"$0\" && exec \"$@\"");
+    for unshare in ["-m", "-Urm"] {
+        let mut command = Command::new("unshare");
+        command.args([unshare, "sh", "-c", &script]).arg(dir.path());
+        command.arg(env::current_exe().unwrap()).args(["--exact", test, "--nocapture"]);
+        let Ok(output) = command.env(CHILD, test).env("TMPDIR", dir.path()).output() else {
+            continue;
+        };
+        if String::from_utf8_lossy(&output.stdout).contains("running 1 test") {
+            assert_passed(&output);
+            return true;
+        }
+    }
+    eprintln!("skipped: cannot mount a {file_system} in a namespace of its own");
+    true
+}
+
+fn is_child(test: &str) -> bool {
+    env::var_os(CHILD).is_some_and(|name| name == test)
+}
+
+fn assert_passed(output: &Output) {
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success(), "{}\n{stdout}{stderr}", output.status);
+}
