@@ -6,52 +6,12 @@
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::process::{Command, ExitStatus};
 
 use alluvium_record_format::Offset;
 use alluvium_sparse_index::{IndexError, OffsetIndexFile};
+use testkit::child;
 
 use crate::support::{Dir, at};
-
-/// The environment variable that names the test a child process runs.
-const CHILD: &str = "ALLUVIUM_SPARSE_INDEX_TEST_CHILD";
-
-fn is_child(test: &str) -> bool {
-    std::env::var_os(CHILD).is_some_and(|name| name == test)
-}
-
-/// Returns a command that reruns this binary with only `test`.
-fn child(test: &str) -> Command {
-    let mut child = Command::new(std::env::current_exe().unwrap());
-    child.args(["--exact", &format!("map_faults::{test}"), "--nocapture"]).env(CHILD, test);
-    child
-}
-
-/// Runs `test` in a child whose temporary directory is a small file system of type `kind`. Prints
-/// the reason and returns `None` if mounting is not permitted.
-#[expect(clippy::print_stderr, reason = "reports why the test is skipped")]
-fn child_on(kind: &str, options: &str, test: &str) -> Option<ExitStatus> {
-    let dir = tempfile::tempdir().unwrap();
-    let script = format!("mount -t {kind} -o {options} none \"$0\" && exec \"$@\"");
-    for unshare in [&["-m"][..], &["-Urm"]] {
-        let run = child(test);
-        let mut command = Command::new("unshare");
-        command.args(unshare).args(["sh", "-c", &script]).arg(dir.path());
-        command.arg(run.get_program()).args(run.get_args());
-        command.env(CHILD, test).env("TMPDIR", dir.path());
-        let output = command.output();
-        let mounted = output
-            .as_ref()
-            .is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains("running 1 test"));
-        if let (true, Ok(output)) = (mounted, output) {
-            std::io::stderr().write_all(&output.stdout).unwrap();
-            std::io::stderr().write_all(&output.stderr).unwrap();
-            return Some(output.status);
-        }
-    }
-    eprintln!("skipped: cannot mount a {kind} in a namespace of its own");
-    None
-}
 
 /// Fills the file system until there is no room for another page.
 fn fill(path: &Path) {
@@ -61,10 +21,8 @@ fn fill(path: &Path) {
 
 #[test]
 fn a_full_disk_is_an_error_before_anything_is_stored() {
-    let test = "a_full_disk_is_an_error_before_anything_is_stored";
-    if !is_child(test) {
-        let status = child_on("tmpfs", "size=256k", test);
-        assert!(status.is_none_or(|status| status.success()), "{status:?}");
+    let test = "map_faults::a_full_disk_is_an_error_before_anything_is_stored";
+    if child::delegate_on("tmpfs", "size=256k", test) {
         return;
     }
     let dir = Dir::new();
@@ -94,10 +52,8 @@ fn a_full_disk_is_an_error_before_anything_is_stored() {
 
 #[test]
 fn a_file_system_that_cannot_reserve_blocks_works_too() {
-    let test = "a_file_system_that_cannot_reserve_blocks_works_too";
-    if !is_child(test) {
-        let status = child_on("ramfs", "mode=700", test);
-        assert!(status.is_none_or(|status| status.success()), "{status:?}");
+    let test = "map_faults::a_file_system_that_cannot_reserve_blocks_works_too";
+    if child::delegate_on("ramfs", "mode=700", test) {
         return;
     }
     let dir = Dir::new();
@@ -114,10 +70,7 @@ fn a_file_system_that_cannot_reserve_blocks_works_too() {
 
 #[test]
 fn a_file_that_was_shortened_is_an_error_at_the_next_check() {
-    let test = "a_file_that_was_shortened_is_an_error_at_the_next_check";
-    if !is_child(test) {
-        let status = child(test).status().unwrap();
-        assert!(status.success(), "{status}");
+    if child::delegate("map_faults::a_file_that_was_shortened_is_an_error_at_the_next_check") {
         return;
     }
     let dir = Dir::new();
@@ -146,10 +99,7 @@ fn a_file_that_was_shortened_is_an_error_at_the_next_check() {
 
 #[test]
 fn a_sealed_index_in_memory_and_a_view_outlive_their_file() {
-    let test = "a_sealed_index_in_memory_and_a_view_outlive_their_file";
-    if !is_child(test) {
-        let status = child(test).status().unwrap();
-        assert!(status.success(), "{status}");
+    if child::delegate("map_faults::a_sealed_index_in_memory_and_a_view_outlive_their_file") {
         return;
     }
     let dir = Dir::new();

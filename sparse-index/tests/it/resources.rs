@@ -103,10 +103,7 @@ fn no_descriptor_stays_open() {
         index.append(at(index.base_offset().get() + 5, 70)).unwrap();
         index.flush().unwrap();
     }
-    let ours = dir.path("");
-    let open = fs::read_dir("/proc/self/fd").unwrap().filter_map(Result::ok);
-    let open = open.filter_map(|entry| fs::read_link(entry.path()).ok());
-    assert_eq!(open.filter(|target| target.starts_with(&ours)).count(), 0);
+    assert_eq!(testkit::open_files(&dir.path("")), 0);
 }
 
 #[test]
