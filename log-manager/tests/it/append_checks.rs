@@ -379,8 +379,7 @@ fn a_record_that_decompresses_past_the_limit_is_refused() {
 /// As in Kafka, offsets are preserved and every batch must have the leader's epoch.
 #[test]
 fn a_raft_leader_appends_its_own_offsets_and_its_own_epoch_alone() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     let epoch = LeaderEpoch::new(0);
     let [first, second, of_epoch_1] = l3();
     let appended = log.append_as_raft_leader(&[first, second.clone()].concat(), epoch).unwrap();

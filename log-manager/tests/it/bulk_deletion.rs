@@ -1,36 +1,31 @@
 //! Bulk segment deletion by retention, and its safety under power failure.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use alluvium_log_manager::{
-    Isolation, LeaderRequest, Log, LogConfig, LogError, LogManager, NewLog,
-};
-use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_log_manager::{Isolation, Log, LogConfig, LogError, LogManager, NewLog};
+use alluvium_record_format::Offset;
 use alluvium_segment::{Io, IoCall, IoVerdict};
 
 use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
-use crate::disk::{bases, read};
+use crate::disk::{append, append_segments, bases, position, read};
 
 const COUNT: i64 = 8;
 
 /// Creates a log with eight deletable one-record segments and an empty active segment.
-fn eight(manager: &LogManager) -> Log {
+fn eight() -> (Cluster, LogManager, Log) {
+    let (cluster, manager) = Cluster::started(1);
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
     fill(&log);
-    log
+    (cluster, manager, log)
 }
 
 /// Appends eight segments and makes them all eligible for deletion.
 fn fill(log: &Log) {
-    for _ in 0..COUNT {
-        let request = LeaderRequest::new(LeaderEpoch::new(0));
-        log.append_as_leader(&mut batch(&[(None, NOW.get())]), request).unwrap();
-        log.roll().unwrap();
-    }
+    append_segments(log, COUNT);
     log.flush(true).unwrap();
     log.update_high_watermark(log.log_end_offset()).unwrap();
     log.set_config(keep(Some(0)));
@@ -41,23 +36,12 @@ fn keep(retention_bytes: Option<u64>) -> LogConfig {
     config.retention_bytes(retention_bytes).build().unwrap()
 }
 
-/// Returns and clears the recorded system calls.
-fn calls(cluster: &Cluster) -> Vec<String> {
-    std::mem::take(&mut *cluster.faults.calls.lock().unwrap())
-}
-
-fn position(calls: &[String], wanted: &str) -> usize {
-    calls.iter().position(|call| call == wanted).unwrap_or_else(|| panic!("{wanted}: {calls:?}"))
-}
-
 #[test]
 fn bulk_deletion_persists_the_log_start_first_and_syncs_once() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    let log = eight(&manager);
-    calls(&cluster);
+    let (cluster, manager, log) = eight();
+    cluster.faults.take_calls();
     assert_eq!(log.delete_old_segments().unwrap(), 8);
-    let calls = calls(&cluster);
+    let calls = cluster.faults.take_calls();
     let kept = position(&calls, "rename log-start-offset-checkpoint");
     assert_eq!(calls[kept + 1], "sync-dir", "{calls:?}");
     assert_eq!(calls[kept + 2], "rename 00000000000000000000.log.deleted", "{calls:?}");
@@ -72,9 +56,7 @@ fn bulk_deletion_persists_the_log_start_first_and_syncs_once() {
 /// includes the log start offset.
 #[test]
 fn segments_stay_listed_until_their_deletion_is_durable() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    let log = eight(&manager);
+    let (cluster, manager, log) = eight();
     let (seen, beside) = (Arc::new(Mutex::new(Vec::new())), manager.clone());
     let (told, mut is_first) = (Arc::clone(&seen), true);
     cluster.faults.set(move |call| {
@@ -95,13 +77,10 @@ fn segments_stay_listed_until_their_deletion_is_durable() {
 #[test]
 fn segments_restored_by_a_power_failure_are_deleted_again() {
     for back in [0b0000_0001, 0b0101_0101, 0b1000_0000, 0b1010_1010, 0b0111_1110, 0b1111_1111] {
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
-        let log = eight(&manager);
+        let (cluster, manager, log) = eight();
         assert_eq!(log.delete_old_segments().unwrap(), 8);
         log.set_config(keep(None));
-        let request = LeaderRequest::new(LeaderEpoch::new(0));
-        log.append_as_leader(&mut batch(&[(None, NOW.get())]), request).unwrap();
+        append(&log, &batch(&[(None, NOW.get())]));
         drop((log, manager));
         let dir = cluster.path("d1/t-0");
         for base in (0..COUNT).filter(|base| back >> base & 1 == 1) {
@@ -131,18 +110,14 @@ fn segments_restored_by_a_power_failure_are_deleted_again() {
 /// Retention must be able to free space on a full disk.
 #[test]
 fn a_full_disk_falls_back_to_one_sync_per_deletion() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    let log = eight(&manager);
-    calls(&cluster);
-    cluster.faults.set(|call| match call {
-        IoCall::Write { path, .. } if path.to_string_lossy().contains("log-start-offset") => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::StorageFull))
-        }
-        _ => IoVerdict::Proceed,
+    let (cluster, manager, log) = eight();
+    cluster.faults.take_calls();
+    cluster.faults.fail_all(ErrorKind::StorageFull, |call| {
+        matches!(call, IoCall::Write { path, .. }
+            if path.to_string_lossy().contains("log-start-offset"))
     });
     assert_eq!(log.delete_old_segments().unwrap(), 8);
-    let calls = calls(&cluster);
+    let calls = cluster.faults.take_calls();
     for (below, above) in (0..COUNT).zip(1..COUNT) {
         let below = position(&calls, &format!("rename {below:020}.timeindex.deleted"));
         let above = position(&calls, &format!("rename {above:020}.log.deleted"));
@@ -154,16 +129,14 @@ fn a_full_disk_falls_back_to_one_sync_per_deletion() {
 
 #[test]
 fn a_log_start_write_failure_deletes_nothing() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    let log = eight(&manager);
-    calls(&cluster);
+    let (cluster, manager, log) = eight();
+    cluster.faults.take_calls();
     cluster.faults.fail_once(
         ErrorKind::Other,
         |call| matches!(call, IoCall::SyncDir { path, .. } if path.ends_with("d1")),
     );
     log.delete_old_segments().unwrap_err();
-    let calls = calls(&cluster);
+    let calls = cluster.faults.take_calls();
     assert!(!calls.iter().any(|call| call.ends_with(".deleted")), "{calls:?}");
     assert_eq!(manager.offline_dirs().len(), 1);
 }
@@ -171,9 +144,7 @@ fn a_log_start_write_failure_deletes_nothing() {
 /// Taking a directory offline must not deadlock with retention that is writing a checkpoint.
 #[test]
 fn a_disk_failure_during_retention_does_not_deadlock() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    let log = eight(&manager);
+    let (cluster, manager, log) = eight();
     let other = manager.get_or_create(&t(1), &NewLog::new().is_new()).unwrap();
     let ((begin, begun), (tell, told)) = (mpsc::channel(), mpsc::channel());
     let told = Mutex::new(told);
@@ -203,9 +174,7 @@ fn a_disk_failure_during_retention_does_not_deadlock() {
 #[test]
 fn a_lowered_log_start_is_checkpointed_before_truncation() {
     for cut in ["fully", "to 3", "fully, beside checkpoints"] {
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
-        let log = eight(&manager);
+        let (cluster, manager, log) = eight();
         assert_eq!(log.delete_old_segments().unwrap(), 8);
         log.set_config(keep(None));
         assert_eq!(cluster.read("d1/log-start-offset-checkpoint"), "0\n1\nt 0 8\n", "{cut}");
@@ -216,18 +185,17 @@ fn a_lowered_log_start_is_checkpointed_before_truncation() {
                 beside.write_checkpoints();
             }
         });
-        calls(&cluster);
+        cluster.faults.take_calls();
         if cut.starts_with("to 3") {
             assert!(log.truncate_to(Offset::new(3)).unwrap());
         } else {
             log.truncate_fully_and_start_at(Offset::new(3), None).unwrap();
         }
         cluster.faults.clear();
-        let calls = calls(&cluster);
+        let calls = cluster.faults.take_calls();
         let lowered = position(&calls, "rename log-start-offset-checkpoint");
         assert!(lowered < position(&calls, "rename 00000000000000000008.log.deleted"), "{calls:?}");
-        let request = LeaderRequest::new(LeaderEpoch::new(0));
-        log.append_as_leader(&mut batch(&[(None, NOW.get())]), request).unwrap();
+        append(&log, &batch(&[(None, NOW.get())]));
         log.flush(false).unwrap();
         drop((log, manager));
         let (manager, _) = cluster.start();
@@ -241,8 +209,7 @@ fn a_lowered_log_start_is_checkpointed_before_truncation() {
 /// A future replica has the same partition name as its source, in another directory.
 #[test]
 fn a_future_replica_checkpoints_in_its_own_directory() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(2);
     let log = manager.get_or_create(&t(0), &NewLog::new().dir(cluster.path("d1"))).unwrap();
     manager.write_checkpoints();
     let copy = manager.create_future(&t(0), cluster.path("d2")).unwrap();
@@ -256,19 +223,14 @@ fn a_future_replica_checkpoints_in_its_own_directory() {
 /// Retention deletes in chunks so that a truncation need not wait for all of them.
 #[test]
 fn retention_deletes_in_chunks() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
-    for _ in 0..501 {
-        let request = LeaderRequest::new(LeaderEpoch::new(0));
-        log.append_as_leader(&mut batch(&[(None, NOW.get())]), request).unwrap();
-        log.roll().unwrap();
-    }
+    append_segments(&log, 501);
     log.update_high_watermark(log.log_end_offset()).unwrap();
     log.set_config(keep(Some(0)));
-    calls(&cluster);
+    cluster.faults.take_calls();
     assert_eq!(log.delete_old_segments().unwrap(), 501);
-    let calls = calls(&cluster);
+    let calls = cluster.faults.take_calls();
     let syncs = calls.iter().filter(|call| *call == "sync-dir").count();
     // One directory fsync each for the retained snapshots, the log start checkpoint, the first 500
     // segments and the last segment.

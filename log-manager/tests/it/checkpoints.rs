@@ -10,8 +10,7 @@ use crate::cluster::{Cluster, t};
 /// error would take the directory offline.
 #[test]
 fn checkpoints_that_are_written_at_the_same_time_leave_the_disk_in_service() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (_cluster, manager) = Cluster::started(1);
     thread::scope(|scope| {
         for worker in 0..3 {
             let manager = &manager;

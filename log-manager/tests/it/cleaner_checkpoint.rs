@@ -8,10 +8,9 @@ use alluvium_log_manager::{Log, LogManager, ManagerError, NewLog};
 use alluvium_record_format::Offset;
 use alluvium_segment::{IoCall, IoVerdict};
 
-use crate::batches::{NOW, batch};
-use crate::cluster::{Cluster, t};
-use crate::disk::append;
-use crate::log_moves::with_copy;
+use crate::cluster::{Cluster, offline, t};
+use crate::disk::append_segments;
+use crate::log_moves::{stopped_with_copy, with_copy};
 
 const CHECKPOINT: &str = "cleaner-offset-checkpoint";
 
@@ -20,10 +19,7 @@ fn make(cluster: &Cluster) -> (LogManager, Log) {
     let (manager, _) = cluster.start();
     let new = NewLog::new().is_new().dir(cluster.path("d1"));
     let log = manager.get_or_create(&t(0), &new).unwrap();
-    for _ in 0..3 {
-        append(&log, &batch(&[(None, NOW.get())]));
-        log.roll().unwrap();
-    }
+    append_segments(&log, 3);
     log.update_high_watermark(log.log_end_offset()).unwrap();
     log.flush(true).unwrap();
     (manager, log)
@@ -37,19 +33,13 @@ fn written(cluster: &Cluster) -> [Option<i64>; 2] {
     })
 }
 
-fn offline(manager: &LogManager) -> Vec<PathBuf> {
-    manager.offline_dirs().into_iter().map(|(dir, _)| dir).collect()
-}
-
 /// Makes every write of this directory's cleaner checkpoint fail.
 fn refuse_checkpoints(cluster: &Cluster, disk: &str) {
     let file = cluster.path(disk).join(CHECKPOINT);
-    cluster.faults.set(move |call| match call {
-        IoCall::Rename { to, .. } if *to == file => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::Other))
-        }
-        _ => IoVerdict::Proceed,
-    });
+    cluster.faults.fail_all(
+        ErrorKind::Other,
+        move |call| matches!(call, IoCall::Rename { to, .. } if *to == file),
+    );
 }
 
 /// A cleaner that runs later, including Kafka's, would treat new records below the old checkpoint
@@ -78,13 +68,9 @@ fn truncation_lowers_a_checkpoint_unreadable_at_startup() {
     let (manager, log) = make(&cluster);
     manager.set_cleaner_checkpoint(&t(0), Offset::new(3)).unwrap();
     drop((manager, log));
-    cluster.faults.set(|call| match call {
-        IoCall::Open { path, create: false, .. } | IoCall::Read { path, .. }
-            if path.ends_with(CHECKPOINT) =>
-        {
-            IoVerdict::Fail(io::Error::from(ErrorKind::Other))
-        }
-        _ => IoVerdict::Proceed,
+    cluster.faults.fail_all(ErrorKind::Other, |call| {
+        matches!(call, IoCall::Open { path, create: false, .. } | IoCall::Read { path, .. }
+            if path.ends_with(CHECKPOINT))
     });
     let (manager, report) = cluster.start();
     assert_eq!(report.dirs[0].bad_checkpoints.len(), 1);
@@ -224,10 +210,7 @@ fn after_a_crash_at_any_step_of_a_move_the_log_is_no_cleaner_than_it_was() {
 /// A stale entry in the target directory must not apply to the promoted future replica.
 #[test]
 fn an_orphaned_future_replica_has_no_checkpoint() {
-    let cluster = Cluster::new(2);
-    let (manager, log, copy) = with_copy(&cluster);
-    manager.stop(None).unwrap();
-    drop((manager, log, copy));
+    let cluster = stopped_with_copy();
     // The source log is lost, so its compaction progress is unknown.
     fs::remove_dir_all(cluster.path("d1/t-0")).unwrap();
     for disk in ["d1", "d2"] {

@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, Mutex, OnceLock};
 
-use alluvium_log_manager::{CleaningGate, Isolation, LogManager, NewLog};
-use alluvium_record_format::{LeaderEpoch, Offset};
+use alluvium_log_manager::{CleaningGate, LogManager, NewLog};
+use alluvium_record_format::Offset;
 use alluvium_recovery::TopicPartition;
 
-use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
-use crate::disk::append;
+use crate::disk::{append_records, append_segments};
+use crate::log_moves::copy_all;
 
 /// A gate that records its calls and the log's state at each pause.
 #[derive(Debug, Default)]
@@ -66,18 +66,14 @@ fn the_cleaner_is_paused_before_truncation_moves_and_deletion() {
         [abort, format!("t-0 is clean to {clean}"), "resume t-0".to_owned()]
     };
 
-    append(&log, &batch(&[(None, NOW.get())]));
-    append(&log, &batch(&[(None, NOW.get())]));
+    append_records(&log, 2);
     assert!(manager.truncate_to(&t(0), Offset::new(1)).unwrap());
     assert_eq!(told.take(), kept_off(2, "Some(0)"));
 
     // Compaction is paused while a future replica exists.
     let future = manager.create_future(&t(0), cluster.path("d2")).unwrap();
     assert_eq!(told.take(), ["abort t-0: t-0 ends at 1, is there: true"]);
-    let mut bytes = Vec::new();
-    let fetched = log.read(Offset::new(0), 1000, Isolation::LogEnd, true).unwrap();
-    fetched.slice.unwrap().read_to(&mut bytes).unwrap();
-    future.append_as_follower(&bytes, LeaderEpoch::new(0)).unwrap();
+    copy_all(&log, &future);
     manager.promote_future(&t(0)).unwrap();
     let mut moved = told.take();
     assert_eq!(moved.pop().unwrap(), "resume t-0", "of the copy");
@@ -122,10 +118,7 @@ fn truncation_during_a_move_applies_to_the_promoted_log() {
         manager.get_or_create(&t(0), &NewLog::new().is_new().dir(cluster.path("d1"))).unwrap();
     let copy = manager.create_future(&t(0), cluster.path("d2")).unwrap();
     for log in [&log, &copy] {
-        for _ in 0..3 {
-            append(log, &batch(&[(None, NOW.get())]));
-            log.roll().unwrap();
-        }
+        append_segments(log, 3);
     }
     manager.set_cleaner_checkpoint(&t(0), Offset::new(1)).unwrap();
     *moves.0.lock().unwrap() = Some(manager.clone());

@@ -15,6 +15,9 @@ use tempfile::TempDir;
 use crate::batches::NOW;
 use crate::disk::Faults;
 
+/// The name of the clean-shutdown marker.
+pub(crate) const MARKER: &str = ".kafka_cleanshutdown";
+
 /// Log directories with a manual clock and fault injection.
 pub(crate) struct Cluster {
     root: TempDir,
@@ -35,6 +38,13 @@ impl Cluster {
             clock,
             faults: Arc::default(),
         }
+    }
+
+    /// Starts a log manager on `dirs` new log directories.
+    pub(crate) fn started(dirs: usize) -> (Self, LogManager) {
+        let cluster = Self::new(dirs);
+        let (manager, _) = cluster.start();
+        (cluster, manager)
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -86,4 +96,14 @@ impl Cluster {
 /// Partition `number` of topic `t`.
 pub(crate) fn t(number: i32) -> TopicPartition {
     TopicPartition::new("t", number)
+}
+
+/// Shuts down and returns, for each log directory, whether its shutdown was clean.
+pub(crate) fn stop_dirs(manager: &LogManager) -> Vec<bool> {
+    manager.stop(None).unwrap().dirs.iter().map(|dir| dir.is_clean).collect()
+}
+
+/// Returns the offline log directories.
+pub(crate) fn offline(manager: &LogManager) -> Vec<PathBuf> {
+    manager.offline_dirs().into_iter().map(|(dir, _)| dir).collect()
 }

@@ -12,11 +12,10 @@ use alluvium_recovery::{MetaProperties, TopicPartition};
 use alluvium_segment::{DirLock, Io, IoCall};
 
 use crate::batches::{NOW, batch};
-use crate::cluster::{Cluster, t};
+use crate::cluster::{Cluster, MARKER, t};
 use crate::disk::append;
 
 const FILE: &str = "meta.properties";
-const MARKER: &str = ".kafka_cleanshutdown";
 
 fn node(id: i32) -> BrokerIdentity {
     BrokerIdentity::new("our-cluster", id)
@@ -134,20 +133,20 @@ const OURS: Uuid = Uuid::from_bytes([7; 16]);
 const OLD: Uuid = Uuid::from_bytes([8; 16]);
 
 /// Partitions 0 and 1 with one record each, of our topic and of an older one of the same name.
-fn two_topics(manager: &LogManager) {
+fn two_topics() -> (Cluster, LogManager) {
+    let (cluster, manager) = Cluster::started(1);
     for (number, id) in [(0, OURS), (1, OLD)] {
         let log = manager.get_or_create(&t(number), &NewLog::new().is_new().topic_id(id)).unwrap();
         append(&log, &batch(&[(None, NOW.get())]));
     }
+    (cluster, manager)
 }
 
 /// A stray log is recovered and closed before it is renamed, so that it can be restored.
 #[test]
 fn startup_renames_a_stray_partition_intact() {
     for clean in [true, false] {
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
-        two_topics(&manager);
+        let (cluster, manager) = two_topics();
         if clean {
             manager.stop(None).unwrap();
         }
@@ -179,9 +178,7 @@ fn startup_renames_a_stray_partition_intact() {
 /// An unreadable topic ID must not cause a log to be classified as stray.
 #[test]
 fn a_partition_of_an_unknown_topic_is_not_loaded_and_keeps_its_name() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    two_topics(&manager);
+    let (cluster, manager) = two_topics();
     manager.stop(None).unwrap();
     drop(manager);
     let file = cluster.path("d1/t-0/partition.metadata");
@@ -210,8 +207,7 @@ fn a_partition_of_an_unknown_topic_is_not_loaded_and_keeps_its_name() {
 /// An I/O error says nothing about which topic owns the partition.
 #[test]
 fn a_topic_that_the_disk_does_not_give_takes_it_offline_and_nothing_is_set_aside() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(2);
     let new = NewLog::new().is_new().topic_id(OURS);
     append(&manager.get_or_create(&t(0), &new).unwrap(), &batch(&[(None, NOW.get())]));
     manager.stop(None).unwrap();
@@ -228,9 +224,7 @@ fn a_topic_that_the_disk_does_not_give_takes_it_offline_and_nothing_is_set_aside
 
 #[test]
 fn a_log_that_is_set_aside_in_use_leaves_the_maps_and_the_checkpoints() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    two_topics(&manager);
+    let (cluster, manager) = two_topics();
     manager.write_checkpoints();
     let name = manager.set_aside(&t(1)).unwrap();
     assert!(name.starts_with("t-1.") && name.ends_with("-stray"), "{name}");
@@ -243,9 +237,7 @@ fn a_log_that_is_set_aside_in_use_leaves_the_maps_and_the_checkpoints() {
 
 #[test]
 fn setting_many_logs_aside_rewrites_a_checkpoint_once() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    two_topics(&manager);
+    let (cluster, manager) = two_topics();
     manager.write_checkpoints();
     let (sender, rewrites) = std::sync::mpsc::channel();
     cluster.faults.watch(move |call| {
@@ -261,8 +253,7 @@ fn setting_many_logs_aside_rewrites_a_checkpoint_once() {
 
 #[test]
 fn shutdown_releases_the_lock_despite_pending_deletions() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
     append(&log, &batch(&[(None, NOW.get())]));
     log.roll().unwrap();

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use alluvium_log_manager::{
-    Appended, Closed, Isolation, LeaderRequest, Log, LogConfig, LogError, LogOptions, ManualClock,
-    TaskQueue,
+    AppendError, Appended, Closed, Isolation, LeaderRequest, Log, LogConfig, LogConfigBuilder,
+    LogError, LogOptions, ManualClock, TaskQueue,
 };
 use alluvium_record_format::{Entries, Entry, LeaderEpoch, Offset, Position};
 use alluvium_recovery::ProducerStateConfig;
-use alluvium_segment::{DirLock, FilePool, Io, IoCall, IoHook, IoVerdict};
+use alluvium_segment::{DirLock, FilePool, Io, IoCall, IoHook, IoVerdict, SegmentSlice};
 use tempfile::TempDir;
 
-use crate::batches::NOW;
+use crate::batches::{NOW, batch, l3};
 
 type Rule = Box<dyn FnMut(&IoCall<'_>) -> IoVerdict + Send>;
 type Watch = Arc<dyn Fn(&IoCall<'_>) + Send + Sync>;
@@ -56,6 +56,25 @@ impl Faults {
         });
     }
 
+    /// Fails every call that matches `picked`.
+    pub(crate) fn fail_all(
+        &self,
+        kind: ErrorKind,
+        picked: impl Fn(&IoCall<'_>) -> bool + Send + 'static,
+    ) {
+        self.set(move |call| {
+            if picked(call) {
+                return IoVerdict::Fail(io::Error::from(kind));
+            }
+            IoVerdict::Proceed
+        });
+    }
+
+    /// Returns and clears the recorded calls.
+    pub(crate) fn take_calls(&self) -> Vec<String> {
+        std::mem::take(&mut *self.calls.lock().unwrap())
+    }
+
     /// Removes the rule and the observer.
     pub(crate) fn clear(&self) {
         *self.watch.lock().unwrap() = None;
@@ -78,6 +97,11 @@ impl IoHook for Faults {
         }
         self.rule.lock().unwrap().as_mut().map_or(IoVerdict::Proceed, |rule| rule(call))
     }
+}
+
+/// Returns the index of the first recorded call that equals `wanted`.
+pub(crate) fn position(calls: &[String], wanted: &str) -> usize {
+    calls.iter().position(|call| call == wanted).unwrap_or_else(|| panic!("{wanted}: {calls:?}"))
 }
 
 /// Returns `true` if the call writes, syncs or resizes a file with this extension.
@@ -109,21 +133,29 @@ impl Disk {
         Self::with(|config| config)
     }
 
+    /// Creates a fixture and opens its empty log.
+    pub(crate) fn with_log() -> (Self, Log) {
+        let disk = Self::new();
+        let log = disk.open_clean();
+        (disk, log)
+    }
+
+    /// Creates a fixture whose open log has the batches of [`l3`] in one segment.
+    pub(crate) fn with_three_batches() -> (Self, Log) {
+        let (disk, log) = Self::with_log();
+        follow(&log, &l3().concat());
+        (disk, log)
+    }
+
     /// Creates a fixture whose log has small, dense indexes and the settings applied by `set`.
-    pub(crate) fn with(
-        set: impl FnOnce(
-            alluvium_log_manager::LogConfigBuilder,
-        ) -> alluvium_log_manager::LogConfigBuilder,
-    ) -> Self {
+    pub(crate) fn with(set: impl FnOnce(LogConfigBuilder) -> LogConfigBuilder) -> Self {
         Self::on(tempfile::tempdir().unwrap(), set)
     }
 
     /// Like [`with`](Self::with), in the log directory `root`.
     pub(crate) fn on(
         root: TempDir,
-        set: impl FnOnce(
-            alluvium_log_manager::LogConfigBuilder,
-        ) -> alluvium_log_manager::LogConfigBuilder,
+        set: impl FnOnce(LogConfigBuilder) -> LogConfigBuilder,
     ) -> Self {
         let lock = DirLock::acquire(root.path()).unwrap();
         let clock = Arc::new(ManualClock::new(NOW));
@@ -184,8 +216,14 @@ impl Disk {
 
     /// Closes the log and opens it again.
     pub(crate) fn reopen(&self, log: Log) -> Log {
+        self.reopen_with(log, &[])
+    }
+
+    /// Like [`reopen`](Self::reopen), writing `files` while the log is closed.
+    pub(crate) fn reopen_with(&self, log: Log, files: &[(&str, &[u8])]) -> Log {
         let closed: Closed = log.close().unwrap();
         drop(log);
+        self.put(files);
         self.options().after_close(&closed).open(self.dir()).unwrap()
     }
 }
@@ -196,25 +234,47 @@ pub(crate) fn append(log: &Log, batch: &[u8]) -> Appended {
 }
 
 /// Like [`append`], but returns the error.
-pub(crate) fn try_append(
-    log: &Log,
-    batch: &[u8],
-) -> Result<Appended, alluvium_log_manager::AppendError> {
+pub(crate) fn try_append(log: &Log, batch: &[u8]) -> Result<Appended, AppendError> {
     log.append_as_leader(&mut batch.to_vec(), LeaderRequest::new(LeaderEpoch::new(0)))
 }
 
+/// Appends `count` batches of one record each.
+pub(crate) fn append_records(log: &Log, count: i64) {
+    for _ in 0..count {
+        append(log, &batch(&[(None, NOW.get())]));
+    }
+}
+
+/// Appends `count` sealed segments of one record each.
+pub(crate) fn append_segments(log: &Log, count: i64) {
+    for _ in 0..count {
+        append_records(log, 1);
+        log.roll().unwrap();
+    }
+}
+
 /// Appends a transaction marker as the coordinator.
-pub(crate) fn append_marker(
-    log: &Log,
-    batch: &[u8],
-) -> Result<Appended, alluvium_log_manager::AppendError> {
+pub(crate) fn append_marker(log: &Log, batch: &[u8]) -> Result<Appended, AppendError> {
     let request = LeaderRequest::new(LeaderEpoch::new(0)).coordinator(1);
     log.append_as_leader(&mut batch.to_vec(), request)
 }
 
 /// Appends as a follower of the leader of epoch 9.
 pub(crate) fn follow(log: &Log, batch: &[u8]) -> Appended {
-    log.append_as_follower(batch, LeaderEpoch::new(9)).unwrap()
+    try_follow(log, batch).unwrap()
+}
+
+/// Like [`follow`], but returns the error.
+pub(crate) fn try_follow(log: &Log, batch: &[u8]) -> Result<Appended, AppendError> {
+    log.append_as_follower(batch, LeaderEpoch::new(9))
+}
+
+/// Appends each batch of [`l3`] as a follower and rolls after it.
+pub(crate) fn follow_three_segments(log: &Log) {
+    for batch in l3() {
+        follow(log, &batch);
+        log.roll().unwrap();
+    }
 }
 
 /// Returns the base and last offsets of the complete batches in one read.
@@ -246,4 +306,11 @@ pub(crate) fn read_as(
 /// The base offsets of the segments.
 pub(crate) fn bases(log: &Log) -> Vec<i64> {
     log.segments().into_iter().map(|(base, _)| base.get()).collect()
+}
+
+/// Reads a slice into memory.
+pub(crate) fn bytes_of(slice: &SegmentSlice) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    slice.read_to(&mut bytes).unwrap();
+    bytes
 }

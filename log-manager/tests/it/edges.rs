@@ -14,6 +14,9 @@ use crate::disk::{Disk, append, read};
 
 const LOG: &str = "00000000000000000000.log";
 
+const STATE_FILES: [&str; 3] =
+    ["leader-epoch-checkpoint", "00000000000000000003.snapshot", "00000000000000000000.txnindex"];
+
 /// Tries to append a batch at offset `i64::MAX`, then at `i64::MAX - 1`.
 fn near_the_end(log: &Log) -> [Result<Option<Offset>, ErrorCode>; 2] {
     [i64::MAX, i64::MAX - 1].map(|offset| {
@@ -25,8 +28,7 @@ fn near_the_end(log: &Log) -> [Result<Option<Offset>, ErrorCode>; 2] {
 
 #[test]
 fn an_append_that_no_offset_can_follow_is_refused_and_nothing_is_lost() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &l3()[0]);
     let [last, before] = near_the_end(&log);
     assert_eq!(last, Err(ErrorCode::UnknownServerError));
@@ -56,12 +58,7 @@ fn a_batch_with_the_last_of_all_offsets_costs_no_other_one() {
 /// A plain open of a FIFO blocks until it has a writer.
 #[test]
 fn a_pipe_in_the_place_of_a_file_does_not_keep_a_log_from_opening() {
-    let names = [
-        "leader-epoch-checkpoint",
-        "00000000000000000003.snapshot",
-        "00000000000000000000.txnindex",
-    ];
-    for name in names {
+    for name in STATE_FILES {
         let disk = Disk::new();
         disk.put(&[(LOG, &l3()[0])]);
         let status = Command::new("mkfifo").arg(disk.dir().join(name)).status().unwrap();
@@ -76,12 +73,7 @@ fn a_pipe_in_the_place_of_a_file_does_not_keep_a_log_from_opening() {
 /// These sparse 1 TiB files must not be read into memory.
 #[test]
 fn huge_state_files_are_treated_as_corrupt() {
-    let names = [
-        "leader-epoch-checkpoint",
-        "00000000000000000003.snapshot",
-        "00000000000000000000.txnindex",
-    ];
-    for name in names {
+    for name in STATE_FILES {
         let disk = Disk::new();
         disk.put(&[(LOG, &l3()[0]), (name, &[])]);
         File::options().write(true).open(disk.dir().join(name)).unwrap().set_len(1 << 40).unwrap();

@@ -6,7 +6,6 @@
 use std::fs;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
-use std::process::{Command, ExitStatus};
 
 use alluvium_log_manager::{AppendError, ErrorCode, Log, LogError};
 use alluvium_record_format::Offset;
@@ -18,10 +17,9 @@ use crate::disk::{Disk, append, read, try_append};
 /// Covers `ENOSPC` in log writes, index writes and rolls.
 #[test]
 fn a_full_file_system_refuses_appends_until_there_is_room_and_loses_nothing() {
-    let test = "a_full_file_system_refuses_appends_until_there_is_room_and_loses_nothing";
-    if std::env::var_os(CHILD).is_none_or(|name| name != test) {
-        let status = child_on_tmpfs("size=1m", test);
-        assert!(status.is_none_or(|status| status.success()), "{status:?}");
+    let test =
+        "full_disk::a_full_file_system_refuses_appends_until_there_is_room_and_loses_nothing";
+    if testkit::child::delegate_on("tmpfs", "size=1m", test) {
         return;
     }
     let disk = Disk::with(|config| {
@@ -123,29 +121,3 @@ fn fill(path: &Path, free: u64) {
     let filled = file.metadata().unwrap().len();
     file.set_len(filled.saturating_sub(free)).unwrap();
 }
-
-/// Runs `test` in a child process with its temporary files on a small tmpfs. If mounting is not
-/// permitted, prints the reason and returns `None`.
-#[expect(clippy::print_stderr, reason = "a test that is skipped says so")]
-fn child_on_tmpfs(options: &str, test: &str) -> Option<ExitStatus> {
-    let dir = tempfile::tempdir().unwrap();
-    let script = format!("mount -t tmpfs -o {options} none \"$0\" && exec \"$@\"");
-    for unshare in ["-m", "-Urm"] {
-        let mut command = Command::new("unshare");
-        command.args([unshare, "sh", "-c", &script]).arg(dir.path());
-        command.arg(std::env::current_exe().unwrap());
-        command.args(["--exact", &format!("full_disk::{test}"), "--nocapture"]);
-        let output = command.env(CHILD, test).env("TMPDIR", dir.path()).output();
-        let Ok(output) = output else { continue };
-        if String::from_utf8_lossy(&output.stdout).contains("running 1 test") {
-            std::io::stderr().write_all(&output.stdout).unwrap();
-            std::io::stderr().write_all(&output.stderr).unwrap();
-            return Some(output.status);
-        }
-    }
-    eprintln!("skipped: cannot mount a tmpfs in a namespace of its own");
-    None
-}
-
-/// The environment variable that tells a child process which test it runs.
-const CHILD: &str = "ALLUVIUM_LOG_MANAGER_TEST_CHILD";

@@ -81,9 +81,7 @@ fn a_failed_sync_fails_every_append_that_waits_for_it_and_all_later_ones() {
 
 #[test]
 fn appends_after_a_truncation_are_not_yet_durable() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     log.commit(Offset::new(9)).unwrap();
     log.truncate_to(Offset::new(3)).unwrap();
     follow(&log, &l3()[1..].concat());

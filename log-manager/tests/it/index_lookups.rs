@@ -34,8 +34,7 @@ fn the_largest_time_belongs_to_the_first_record_that_has_it() {
     let second = batch(&[(None, 9), (None, 2), (None, 2)]);
     let mut files = Vec::new();
     for way in ["leader", "follower", "recovery"] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (disk, log) = Disk::with_log();
         if way == "leader" {
             append(&log, &first);
             append(&log, &second);
@@ -64,9 +63,7 @@ fn the_largest_time_belongs_to_the_first_record_that_has_it() {
 
 #[test]
 fn a_time_lookup_returns_the_first_record_at_or_after_it() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     let at = |query| log.offset_for(query).unwrap().map(|found| found.offset.get());
     let time = |ms| OffsetQuery::AtOrAfter(Timestamp::new(ms));
     assert_eq!(at(time(0)), Some(0));
@@ -83,8 +80,7 @@ fn a_time_lookup_returns_the_first_record_at_or_after_it() {
 /// A follower trusts the header's maximum timestamp.
 #[test]
 fn a_follower_indexes_the_header_timestamp() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     follow(&log, &one_record());
     let none = "00000000000000000000003a0000000002461639eb000000000000ffffffffffffffffffffffffffffff\
         ffffffffffffffffffffffffffffff0000000110000000026b027600";
@@ -100,8 +96,7 @@ fn batches_with_odd_inner_offsets_can_be_replicated_read_and_recovered() {
         0003e8ffffffffffffffffffffffffffff0000000110000001026b027600";
     let beyond = "00000000000000000000003a0000000002cae0d95500000000000000000000000003e8000000000\
         00003e8ffffffffffffffffffffffffffff000000011000000a026b027600";
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     follow(&log, &hex(below));
     follow(&log, &at_offset(hex(beyond), 1));
     assert_eq!(read(&log, 0).unwrap(), [(0, 0), (1, 1)]);

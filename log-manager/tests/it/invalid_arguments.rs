@@ -23,9 +23,7 @@ const EXTREMES: [i64; 6] = [i64::MIN, i64::MIN + 1, -2, -1, i64::MAX - 1, i64::M
 /// A negative offset must not cause an endless loop while the log is locked.
 #[test]
 fn a_truncation_below_0_is_rejected_and_the_log_stays_usable() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     for offset in [i64::MIN, -1].map(Offset::new) {
         let refused = [
             log.truncate_to(offset).unwrap_err(),
@@ -46,9 +44,7 @@ fn a_truncation_below_0_is_rejected_and_the_log_stays_usable() {
 
 #[test]
 fn a_log_that_would_start_above_its_end_is_refused() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     let refused = log.truncate_fully_and_start_at(Offset::new(5), Some(Offset::new(6)));
     assert!(matches!(refused, Err(LogError::IllegalOffset { .. })), "{refused:?}");
     assert_eq!(read(&log, 0).unwrap().len(), 3);
@@ -58,8 +54,7 @@ fn a_log_that_would_start_above_its_end_is_refused() {
 
 #[test]
 fn a_closed_log_reports_closed_for_any_offset() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     log.close().unwrap();
     for offset in [-1, 0].map(Offset::new) {
         let refused = log.truncate_to(offset);
@@ -70,8 +65,7 @@ fn a_closed_log_reports_closed_for_any_offset() {
 /// A rejected truncation must not leave the cleaner paused.
 #[test]
 fn the_manager_refuses_a_negative_truncation_and_accepts_the_next() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (_cluster, manager) = Cluster::started(1);
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
     append(&log, &batch(&[(None, NOW.get())]));
     let refused = manager.truncate_to(&t(0), Offset::new(-1));
@@ -86,9 +80,7 @@ fn the_manager_refuses_a_negative_truncation_and_accepts_the_next() {
 /// Kafka treats this as an illegal argument, not as `OFFSET_OUT_OF_RANGE`.
 #[test]
 fn a_high_watermark_above_the_log_end_is_a_fault_of_the_caller() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     let refused = log.increment_high_watermark(Offset::new(10)).unwrap_err();
     assert!(matches!(refused, LogError::IllegalOffset { .. }), "{refused:?}");
     assert_eq!(refused.code(), ErrorCode::UnknownServerError);
@@ -98,9 +90,7 @@ fn a_high_watermark_above_the_log_end_is_a_fault_of_the_caller() {
 
 #[test]
 fn lookups_handle_extreme_offsets_and_timestamps() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     for number in EXTREMES {
         let offset = Offset::new(number);
         for isolation in [Isolation::LogEnd, Isolation::HighWatermark, Isolation::TxnCommitted] {
@@ -130,9 +120,7 @@ fn lookups_handle_extreme_offsets_and_timestamps() {
 
 #[test]
 fn a_log_can_be_started_at_the_largest_of_all_offsets() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     assert!(!log.truncate_to(Offset::MAX).unwrap());
     log.truncate_fully_and_start_at(Offset::MAX, None).unwrap();
     assert_eq!((log.log_end_offset(), bases(&log)), (Offset::MAX, vec![i64::MAX]));
@@ -148,9 +136,7 @@ fn a_log_opens_with_extreme_checkpointed_offsets() {
     for number in EXTREMES {
         let offset = Offset::new(number);
         for clean in [true, false] {
-            let disk = Disk::new();
-            let log = disk.open_clean();
-            follow(&log, &l3().concat());
+            let (disk, log) = Disk::with_three_batches();
             drop(log);
             let options = disk.options().clean(clean).recovery_point(offset);
             let log = options.high_watermark(offset).open(disk.dir()).unwrap();
@@ -256,9 +242,7 @@ fn the_limit_on_batches_holds_for_a_raft_leader_and_not_for_a_follower() {
 
 #[test]
 fn a_negative_leader_epoch_is_rejected_and_nothing_changes() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     for number in [i32::MIN, -2, -1] {
         let epoch = LeaderEpoch::new(number);
         let is_refused = |error: &LogError| {
@@ -287,9 +271,7 @@ fn a_negative_leader_epoch_is_rejected_and_nothing_changes() {
 /// An epoch of -1 leaves the current epoch unchanged. No leader writes a lower value.
 #[test]
 fn a_follower_takes_batches_without_an_epoch_and_none_of_an_epoch_below_that() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     let next = at_offset(one_record(), 9);
     for number in [i32::MIN, -2] {
         let refused = log.append_as_follower(&of_epoch(next.clone(), number), LeaderEpoch::new(1));
@@ -308,9 +290,7 @@ fn a_follower_takes_batches_without_an_epoch_and_none_of_an_epoch_below_that() {
 /// These are not I/O errors, so they must not map to `KAFKA_STORAGE_ERROR`.
 #[test]
 fn corruption_and_offset_overflow_are_not_storage_errors() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (disk, log) = Disk::with_three_batches();
     let far = [at_offset(one_record(), 9), at_offset(one_record(), 9 + (1 << 31))].concat();
     let refused = log.append_as_follower(&far, LeaderEpoch::new(0)).unwrap_err();
     assert_eq!(refused.code(), ErrorCode::UnknownServerError, "{refused:?}");
@@ -341,8 +321,7 @@ fn every_error_of_a_producer_has_one_number() {
         patched(bytes, 0, &[])
     };
     let of_epoch_1 = patched(sequenced(1, 0, &[NOW.get()]), 51, &1_i16.to_be_bytes());
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     append(&log, &of_epoch_1);
     append(&log, &transactional(3, 0));
     append_marker(&log, &marked(7)).unwrap();

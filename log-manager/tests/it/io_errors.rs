@@ -9,13 +9,14 @@ use alluvium_record_format::Offset;
 use alluvium_segment::{IoCall, IoVerdict};
 
 use crate::batches::{NOW, batch, l3, marker, transactional};
-use crate::disk::{Disk, append, append_marker, bases, follow, is_about, read};
+use crate::disk::{
+    Disk, append, append_marker, bases, follow, follow_three_segments, is_about, read, try_follow,
+};
 
 /// The write fails after 50 of 118 bytes.
 #[test]
 fn a_torn_write_is_truncated_and_can_be_retried() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     let [first, second, _] = l3();
     follow(&log, &first);
     let mut writes = 0;
@@ -30,8 +31,7 @@ fn a_torn_write_is_truncated_and_can_be_retried() {
         }
         _ => IoVerdict::Proceed,
     });
-    let epoch = alluvium_record_format::LeaderEpoch::new(9);
-    let failed = log.append_as_follower(&second, epoch).unwrap_err();
+    let failed = try_follow(&log, &second).unwrap_err();
     assert_eq!(failed.code(), ErrorCode::KafkaStorageError);
     assert_eq!(log.log_end_offset(), Offset::new(3));
     assert_eq!(disk.file("00000000000000000000.log"), first);
@@ -45,19 +45,14 @@ fn a_torn_write_is_truncated_and_can_be_retried() {
 /// If the torn write cannot be truncated either, the file's state is unknown.
 #[test]
 fn a_failed_rollback_takes_the_directory_offline() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     follow(&log, &l3()[0]);
-    disk.faults.set(|call| match call {
-        IoCall::Write { .. } | IoCall::SetLen { .. } if is_about(call, "log") => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::Other))
-        }
-        _ => IoVerdict::Proceed,
+    disk.faults.fail_all(ErrorKind::Other, |call| {
+        matches!(call, IoCall::Write { .. } | IoCall::SetLen { .. } if is_about(call, "log"))
     });
-    let epoch = alluvium_record_format::LeaderEpoch::new(9);
-    log.append_as_follower(&l3()[1], epoch).unwrap_err();
+    try_follow(&log, &l3()[1]).unwrap_err();
     disk.faults.clear();
-    let refused = log.append_as_follower(&l3()[1], epoch).unwrap_err();
+    let refused = try_follow(&log, &l3()[1]).unwrap_err();
     let offline = matches!(refused, AppendError::Log { source: LogError::Offline { .. }, .. });
     assert!(offline, "{refused:?}");
     assert!(matches!(read(&log, 0), Err(LogError::Offline { .. })));
@@ -69,8 +64,7 @@ fn a_failed_rollback_takes_the_directory_offline() {
 /// The disk may have failed, or another log may own the directory by now.
 #[test]
 fn an_abandoned_log_is_left_as_it_is() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     let key = vec![b'k'; 700_000];
     for _ in 0..3 {
         append(&log, &batch(&[(Some(&key), NOW.get())]));
@@ -98,13 +92,11 @@ fn an_abandoned_log_is_left_as_it_is() {
 /// The file system was remounted read-only.
 #[test]
 fn a_read_only_file_system_takes_the_directory_offline_at_the_first_append() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     disk.faults
         .fail_once(ErrorKind::ReadOnlyFilesystem, |call| matches!(call, IoCall::Write { .. }));
-    let epoch = alluvium_record_format::LeaderEpoch::new(9);
-    log.append_as_follower(&l3()[0], epoch).unwrap_err();
-    let refused = log.append_as_follower(&l3()[0], epoch).unwrap_err();
+    try_follow(&log, &l3()[0]).unwrap_err();
+    let refused = try_follow(&log, &l3()[0]).unwrap_err();
     assert_eq!(refused.code(), ErrorCode::KafkaStorageError);
     assert!(matches!(refused, AppendError::Log { source: LogError::Offline { .. }, .. }));
 }
@@ -113,8 +105,7 @@ fn a_read_only_file_system_takes_the_directory_offline_at_the_first_append() {
 #[test]
 fn after_a_failed_sync_nothing_counts_as_durable_until_the_log_is_opened_again() {
     for extension in ["log", "index", "timeindex", "txnindex"] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (disk, log) = Disk::with_log();
         append(&log, &transactional(7, 0));
         append(&log, &batch(&[(None, NOW.get())]));
         append_marker(&log, &marker(7, alluvium_record_format::TxnOutcome::Abort)).unwrap();
@@ -136,8 +127,7 @@ fn after_a_failed_sync_nothing_counts_as_durable_until_the_log_is_opened_again()
 /// A failed directory fsync cannot be retried safely either.
 #[test]
 fn a_failed_sync_of_the_directory_takes_it_offline() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &batch(&[(None, NOW.get())]));
     disk.faults.fail_once(ErrorKind::Other, |call| matches!(call, IoCall::SyncDir { .. }));
     log.flush(false).unwrap_err();
@@ -149,28 +139,27 @@ fn a_failed_sync_of_the_directory_takes_it_offline() {
 /// point.
 #[test]
 fn names_are_synced_after_the_bytes_and_once_for_each_new_file() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    let calls = || std::mem::take(&mut *disk.faults.calls.lock().unwrap());
-    calls();
+    let (disk, log) = Disk::with_log();
+    disk.faults.take_calls();
     append(&log, &batch(&[(None, NOW.get())]));
-    assert_eq!(calls(), [""; 0], "an append syncs nothing");
+    assert_eq!(disk.faults.take_calls(), [""; 0], "an append syncs nothing");
     // The second batch creates the index files.
     append(&log, &batch(&[(None, NOW.get())]));
     disk.tasks.run_due();
-    calls();
+    disk.faults.take_calls();
     log.flush(false).unwrap();
-    let first = calls();
+    let first = disk.faults.take_calls();
     let log_file = first.iter().position(|it| it == "sync 00000000000000000000.log").unwrap();
     let directory = first.iter().position(|it| it == "sync-dir").unwrap();
     assert!(log_file < directory, "{first:?}");
     assert_eq!(log.recovery_point(), Offset::new(2));
     append(&log, &batch(&[(None, NOW.get())]));
     log.flush(false).unwrap();
-    let second = calls();
+    let second = disk.faults.take_calls();
     assert!(!second.contains(&"sync-dir".to_owned()), "{second:?}");
     log.roll().unwrap();
-    assert!(!calls().iter().any(|it| it.starts_with("sync")), "a roll syncs nothing");
+    let third = disk.faults.take_calls();
+    assert!(!third.iter().any(|it| it.starts_with("sync")), "a roll syncs nothing");
     assert_eq!(log.recovery_point(), Offset::new(3));
 }
 
@@ -212,28 +201,22 @@ fn short_and_interrupted_calls_give_the_same_files() {
 /// A write that makes no progress must not be retried forever.
 #[test]
 fn a_write_of_no_bytes_is_an_error() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     disk.faults.set(|call| match call {
         IoCall::Write { .. } => IoVerdict::Limit(0),
         _ => IoVerdict::Proceed,
     });
-    let epoch = alluvium_record_format::LeaderEpoch::new(9);
-    assert!(log.append_as_follower(&l3()[0], epoch).is_err());
+    assert!(try_follow(&log, &l3()[0]).is_err());
 }
 
 /// A failure between removing the old segments and creating the new one leaves no active segment.
 #[test]
 fn an_interrupted_truncation_takes_the_directory_offline() {
     for (operation, offset) in [("cut", 1), ("start again", 9)] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (disk, log) = Disk::with_log();
         follow(&log, &l3()[0]);
-        disk.faults.set(|call| match call {
-            IoCall::Open { create: true, .. } | IoCall::SetLen { .. } => {
-                IoVerdict::Fail(io::Error::from(ErrorKind::Other))
-            }
-            _ => IoVerdict::Proceed,
+        disk.faults.fail_all(ErrorKind::Other, |call| {
+            matches!(call, IoCall::Open { create: true, .. } | IoCall::SetLen { .. })
         });
         let offset = Offset::new(offset);
         let failed = match operation {
@@ -242,8 +225,7 @@ fn an_interrupted_truncation_takes_the_directory_offline() {
         };
         assert!(matches!(failed, Err(LogError::Offline { .. })), "{operation}: {failed:?}");
         disk.faults.clear();
-        let epoch = alluvium_record_format::LeaderEpoch::new(9);
-        let refused = log.append_as_follower(&l3()[1], epoch).unwrap_err();
+        let refused = try_follow(&log, &l3()[1]).unwrap_err();
         assert_eq!(refused.code(), ErrorCode::KafkaStorageError, "{operation}");
         assert!(matches!(log.roll(), Err(LogError::Offline { .. })), "{operation}");
         drop(log);
@@ -258,16 +240,12 @@ fn an_interrupted_truncation_takes_the_directory_offline() {
 /// An empty segment is replaced by one of the same name.
 #[test]
 fn a_roll_that_loses_the_empty_segment_takes_the_directory_offline() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    disk.faults.set(|call| match call {
-        IoCall::Open { create: true, .. } => IoVerdict::Fail(io::Error::from(ErrorKind::Other)),
-        _ => IoVerdict::Proceed,
-    });
+    let (disk, log) = Disk::with_log();
+    disk.faults
+        .fail_all(ErrorKind::Other, |call| matches!(call, IoCall::Open { create: true, .. }));
     assert!(matches!(log.roll(), Err(LogError::Offline { .. })));
     disk.faults.clear();
-    let epoch = alluvium_record_format::LeaderEpoch::new(9);
-    let refused = log.append_as_follower(&l3()[0], epoch).unwrap_err();
+    let refused = try_follow(&log, &l3()[0]).unwrap_err();
     assert_eq!(refused.code(), ErrorCode::KafkaStorageError);
     drop(log);
     follow(&disk.open_unclean(), &l3()[0]);
@@ -278,10 +256,7 @@ fn a_roll_that_loses_the_empty_segment_takes_the_directory_offline() {
 fn a_rename_that_fails_in_retention_takes_the_directory_offline() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
     let log = disk.open_clean();
-    for each in l3() {
-        follow(&log, &each);
-        log.roll().unwrap();
-    }
+    follow_three_segments(&log);
     log.update_high_watermark(Offset::new(9)).unwrap();
     disk.tasks.run_due();
     let second = "00000000000000000003.log.deleted";

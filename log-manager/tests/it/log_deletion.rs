@@ -7,14 +7,12 @@ use alluvium_record_format::Offset;
 
 use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
-use crate::disk::{append, try_append};
-use crate::manager::make;
+use crate::disk::{append, bytes_of, try_append};
+use crate::manager::{make, with_logs};
 
 #[test]
 fn deletion_is_delayed_and_does_not_affect_readers() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    make(&manager, &t(0));
+    let (cluster, manager) = with_logs(1, 1);
     let log = manager.log(&t(0)).unwrap();
     let slice = log.read(Offset::new(0), 1000, Isolation::LogEnd, true).unwrap().slice.unwrap();
     manager.delete(&t(0)).unwrap();
@@ -29,19 +27,14 @@ fn deletion_is_delayed_and_does_not_affect_readers() {
     cluster.clock.advance_ms(1);
     manager.tick();
     assert_eq!(cluster.list("d1").iter().filter(|it| it.ends_with("-delete")).count(), 0);
-    let mut bytes = Vec::new();
-    slice.read_to(&mut bytes).unwrap();
-    assert_eq!(bytes.len(), 69);
+    assert_eq!(bytes_of(&slice).len(), 69);
 }
 
 /// The flush scheduled by a roll runs after the directory was renamed or removed.
 #[test]
 fn flushing_a_deleted_log_is_not_a_disk_fault() {
     for is_gone in [false, true] {
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
-        make(&manager, &t(0));
-        make(&manager, &t(1));
+        let (cluster, manager) = with_logs(1, 2);
         let log = manager.log(&t(0)).unwrap();
         log.roll().unwrap();
         manager.delete(&t(0)).unwrap();
@@ -81,9 +74,7 @@ fn shutdown_with_no_file_delete_delay_does_not_hang() {
     assert!(!cluster.list("d1").iter().any(|name| name.starts_with("t-1")));
     for slice in slices {
         let file = Arc::downgrade(slice.file());
-        let mut bytes = Vec::new();
-        slice.read_to(&mut bytes).unwrap();
-        assert_eq!(bytes.len(), 69);
+        assert_eq!(bytes_of(&slice).len(), 69);
         drop(slice);
         assert!(file.upgrade().is_none(), "the descriptor is still open");
     }

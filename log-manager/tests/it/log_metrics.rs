@@ -1,10 +1,8 @@
 //! Log metrics.
 
-use std::env;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{ErrorKind, Write};
 use std::num::NonZeroU64;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use alluvium_log_manager::metrics::{
@@ -15,7 +13,7 @@ use alluvium_log_manager::metrics::{
 use alluvium_log_manager::{
     LogManager, ManagerError, ManualClock, NewLog, StartProgress, TaskQueue,
 };
-use alluvium_segment::{FilePool, Io, IoCall, IoVerdict};
+use alluvium_segment::{FilePool, Io, IoCall};
 use testkit::Values;
 
 use crate::batches::{NOW, batch};
@@ -53,8 +51,7 @@ fn counters_track_log_activity() {
     let values = Values::default();
     metrics::with_local_recorder(&values, || {
         describe_metrics();
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
+        let (cluster, manager) = Cluster::started(1);
         let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
         assert_eq!(values.all([BYTES_IN, BYTES_OUT, ROLLS]), [0; 3]);
         append(&log, &one());
@@ -87,8 +84,7 @@ fn the_scrubber_counts_what_it_reads_and_each_corruption() {
     let values = Values::default();
     metrics::with_local_recorder(&values, || {
         describe_metrics();
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
+        let (cluster, manager) = Cluster::started(1);
         let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
         append(&log, &one());
         append(&log, &one());
@@ -109,8 +105,7 @@ fn the_scrubber_counts_what_it_reads_and_each_corruption() {
 fn a_tick_updates_the_gauges() {
     let values = Values::default();
     metrics::with_local_recorder(&values, || {
-        let cluster = Cluster::new(2);
-        let (manager, _) = cluster.start();
+        let (cluster, manager) = Cluster::started(2);
         let logs = [0, 1, 2].map(|number| {
             let log = manager.get_or_create(&t(number), &NewLog::new().is_new()).unwrap();
             append(&log, &one());
@@ -127,19 +122,12 @@ fn a_tick_updates_the_gauges() {
         // The one log of the second disk.
         let lost = logs.iter().find(|log| log.dir().path().starts_with(cluster.path("d2")));
         append(lost.unwrap(), &one());
-        fail_syncs(&cluster.faults);
+        cluster.faults.fail_all(ErrorKind::Other, |call| matches!(call, IoCall::Sync { .. }));
         lost.unwrap().flush(false).unwrap_err();
         cluster.tasks.run_due();
         manager.tick();
         assert_eq!(values.all([OFFLINE_DIRS, OFFLINE_LOGS]), [1, 1]);
         assert_eq!(values.all([LOGS, SEGMENTS, SIZE_BYTES]), [2, 3, bytes(2)]);
-    });
-}
-
-fn fail_syncs(faults: &Faults) {
-    faults.set(|call| match call {
-        IoCall::Sync { .. } => IoVerdict::Fail(io::Error::from(ErrorKind::Other)),
-        _ => IoVerdict::Proceed,
     });
 }
 
@@ -150,29 +138,19 @@ fn from_disk() -> i64 {
     line.parse().unwrap()
 }
 
-/// The environment variable that marks the child process.
-const CHILD: &str = "ALLUVIUM_TEST_WATCH";
-
 /// Loader threads see only the global recorder, so the test installs one in a child process.
 #[test]
 fn nothing_is_left_to_load_after_startup_even_if_a_disk_fails() {
-    if env::var_os(CHILD).is_some() {
-        return watch_a_start();
-    }
     let test = "log_metrics::nothing_is_left_to_load_after_startup_even_if_a_disk_fails";
-    let child = Command::new(env::current_exe().unwrap())
-        .args(["--exact", test, "--nocapture"])
-        .env(CHILD, "1")
-        .output()
-        .unwrap();
-    assert!(child.status.success(), "{}", String::from_utf8_lossy(&child.stderr));
+    if !testkit::child::delegate(test) {
+        watch_a_start();
+    }
 }
 
 fn watch_a_start() {
     let values = Values::default();
     metrics::set_global_recorder(values.clone()).unwrap();
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     for number in 0..3 {
         let log = manager.get_or_create(&t(number), &NewLog::new().is_new()).unwrap();
         append(&log, &one());
@@ -188,11 +166,9 @@ fn watch_a_start() {
         let log = cluster.path("d1").join(format!("t-{number}/00000000000000000000.log"));
         File::options().append(true).open(log).unwrap().write_all(b"torn").unwrap();
     }
-    cluster.faults.set(|call| match call {
-        IoCall::SetLen { path, .. } if path.extension().is_some_and(|it| it == "log") => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::Other))
-        }
-        _ => IoVerdict::Proceed,
+    cluster.faults.fail_all(ErrorKind::Other, |call| {
+        matches!(call, IoCall::SetLen { path, .. }
+            if path.extension().is_some_and(|it| it == "log"))
     });
     let (seen, started) = start(&cluster, &values);
     assert!(matches!(started, Err(ManagerError::AllOffline)));

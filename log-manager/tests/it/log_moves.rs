@@ -1,7 +1,7 @@
 //! Moves between log directories, including moves that fail midway.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,11 +11,11 @@ use alluvium_log_manager::{
 };
 use alluvium_record_format::{LeaderEpoch, Offset, Uuid};
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::{IoCall, IoVerdict};
+use alluvium_segment::IoCall;
 
 use crate::batches::{NOW, batch};
-use crate::cluster::{Cluster, t};
-use crate::disk::{Disk, append, read};
+use crate::cluster::{Cluster, offline, stop_dirs, t};
+use crate::disk::{Disk, append, append_records, bytes_of, read};
 
 const OURS: Uuid = Uuid::from_bytes([7; 16]);
 
@@ -25,18 +25,24 @@ pub(crate) fn with_copy(cluster: &Cluster) -> (LogManager, Log, Log) {
     let (manager, _) = cluster.start();
     let new = NewLog::new().is_new().topic_id(OURS).dir(cluster.path("d1"));
     let log = manager.get_or_create(&t(0), &new).unwrap();
-    append(&log, &batch(&[(None, NOW.get())]));
-    append(&log, &batch(&[(None, NOW.get())]));
+    append_records(&log, 2);
     log.update_high_watermark(Offset::new(1)).unwrap();
     let copy = manager.create_future(&t(0), cluster.path("d2")).unwrap();
     copy_all(&log, &copy);
     (manager, log, copy)
 }
 
-fn copy_all(log: &Log, copy: &Log) {
-    let mut bytes = Vec::new();
+/// Like [`with_copy`] on two new log directories, followed by a clean shutdown.
+pub(crate) fn stopped_with_copy() -> Cluster {
+    let cluster = Cluster::new(2);
+    let (manager, _log, _copy) = with_copy(&cluster);
+    manager.stop(None).unwrap();
+    cluster
+}
+
+pub(crate) fn copy_all(log: &Log, copy: &Log) {
     let fetched = log.read(Offset::new(0), 10_000, Isolation::LogEnd, true).unwrap();
-    fetched.slice.unwrap().read_to(&mut bytes).unwrap();
+    let bytes = bytes_of(&fetched.slice.unwrap());
     copy.append_as_follower(&bytes, LeaderEpoch::new(0)).unwrap();
 }
 
@@ -48,11 +54,8 @@ fn partitions(cluster: &Cluster, disk: &str) -> Vec<String> {
 /// Fails the rename of every directory below `disk`.
 fn refuse_renames(cluster: &Cluster, disk: &str) {
     let disk = cluster.path(disk);
-    cluster.faults.set(move |call| match call {
-        IoCall::Rename { from, .. } if from.starts_with(&disk) && is_partition(from) => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::Other))
-        }
-        _ => IoVerdict::Proceed,
+    cluster.faults.fail_all(ErrorKind::Other, move |call| {
+        matches!(call, IoCall::Rename { from, .. } if from.starts_with(&disk) && is_partition(from))
     });
 }
 
@@ -97,13 +100,9 @@ fn a_checkpoint_failure_keeps_the_future_suffix() {
     let cluster = Cluster::new(2);
     let (manager, log, copy) = with_copy(&cluster);
     let disk = cluster.path("d2");
-    cluster.faults.set(move |call| match call {
-        IoCall::Rename { to, .. }
-            if to.starts_with(&disk) && to.to_string_lossy().ends_with("-offset-checkpoint") =>
-        {
-            IoVerdict::Fail(io::Error::from(ErrorKind::StorageFull))
-        }
-        _ => IoVerdict::Proceed,
+    cluster.faults.fail_all(ErrorKind::StorageFull, move |call| {
+        matches!(call, IoCall::Rename { to, .. }
+            if to.starts_with(&disk) && to.to_string_lossy().ends_with("-offset-checkpoint"))
     });
     let refused = manager.promote_future(&t(0));
     assert!(matches!(refused, Err(ManagerError::Offline { .. })), "{refused:?}");
@@ -119,10 +118,7 @@ fn a_checkpoint_failure_keeps_the_future_suffix() {
 /// The offline directory may contain the source log, with records that the future replica lacks.
 #[test]
 fn promotion_fails_while_the_source_may_be_offline() {
-    let cluster = Cluster::new(2);
-    let (manager, log, copy) = with_copy(&cluster);
-    manager.stop(None).unwrap();
-    drop((manager, log, copy));
+    let cluster = stopped_with_copy();
     fs::remove_dir_all(cluster.path("d1")).unwrap();
     fs::write(cluster.path("d1"), b"").unwrap();
     let (manager, _) = cluster.start();
@@ -146,12 +142,9 @@ fn a_log_is_deleted_even_if_its_future_replica_cannot_be_renamed() {
         let ending = if is_deleted { "-delete" } else { "-stray" };
         assert!(left.len() == 1 && left[0].ends_with(ending), "{left:?}");
         assert!(matches!(manager.log(&t(0)), Err(ManagerError::Unknown { .. })));
-        let offline: Vec<_> = manager.offline_dirs().into_iter().map(|(dir, _)| dir).collect();
-        assert_eq!(offline, [cluster.path("d2")]);
+        assert_eq!(offline(&manager), [cluster.path("d2")]);
         assert!(copy.flush(true).is_err());
-        let clean: Vec<_> =
-            manager.stop(None).unwrap().dirs.iter().map(|dir| dir.is_clean).collect();
-        assert_eq!(clean, [true, false]);
+        assert_eq!(stop_dirs(&manager), [true, false]);
     }
 }
 
@@ -204,10 +197,7 @@ fn deleting_a_log_durably_deletes_its_future_replica() {
 /// The directory was restored, or created by another process.
 #[test]
 fn a_future_replica_with_another_topic_id_is_rejected() {
-    let cluster = Cluster::new(2);
-    let (manager, log, copy) = with_copy(&cluster);
-    manager.stop(None).unwrap();
-    drop((manager, log, copy));
+    let cluster = stopped_with_copy();
     let copy = partitions(&cluster, "d2").remove(0);
     let file = cluster.path("d2").join(copy).join("partition.metadata");
     let other = Uuid::from_bytes([8; 16]);
@@ -258,8 +248,7 @@ fn a_log_has_moved_although_the_old_directory_cannot_be_renamed() {
     append(&moved, &batch(&[(None, NOW.get())]));
     assert_eq!(manager.dir_of(&t(0)).unwrap(), cluster.path("d2"));
     assert_eq!(cluster.read("d2/replication-offset-checkpoint"), "0\n1\nt 0 1\n");
-    let offline: Vec<_> = manager.offline_dirs().into_iter().map(|(dir, _)| dir).collect();
-    assert_eq!(offline, [cluster.path("d1")]);
+    assert_eq!(offline(&manager), [cluster.path("d1")]);
 }
 
 fn is_old(path: &Path) -> bool {
@@ -307,10 +296,7 @@ fn the_cleaner_is_paused_throughout_a_move() {
     ];
     for (name, end) in ends {
         for is_restarted in [false, true] {
-            let cluster = Cluster::new(2);
-            let (manager, log, copy) = with_copy(&cluster);
-            manager.stop(None).unwrap();
-            drop((manager, log, copy));
+            let cluster = stopped_with_copy();
             let gate = Arc::new(Pauses::default());
             let start = || {
                 let told: Arc<dyn CleaningGate> = Arc::<Pauses>::clone(&gate);
@@ -352,8 +338,7 @@ fn a_flush_concurrent_with_a_directory_rename_uses_the_new_name() {
         }),
     ];
     for (name, is_meant) in moments {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (disk, log) = Disk::with_log();
         append(&log, &batch(&[(None, NOW.get())]));
         log.roll().unwrap();
         append(&log, &batch(&[(None, NOW.get())]));

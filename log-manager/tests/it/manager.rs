@@ -1,21 +1,18 @@
 //! The log manager with several logs and log directories.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 
-use alluvium_log_manager::{
-    CleanupPolicy, ErrorCode, Isolation, LogConfig, LogManager, ManagerError, NewLog,
-};
-use alluvium_record_format::{LeaderEpoch, Offset, Uuid};
+use alluvium_log_manager::{CleanupPolicy, ErrorCode, LogConfig, LogManager, ManagerError, NewLog};
+use alluvium_record_format::{Offset, Uuid};
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::{DirLock, IoCall, IoVerdict};
+use alluvium_segment::{DirLock, IoCall};
 
 use crate::batches::{NOW, batch};
-use crate::cluster::{Cluster, t};
-use crate::disk::{append, is_about, read, try_append};
-
-const MARKER: &str = ".kafka_cleanshutdown";
+use crate::cluster::{Cluster, MARKER, stop_dirs, t};
+use crate::disk::{append, append_records, is_about, read, try_append};
+use crate::log_moves::copy_all;
 
 /// Makes a log and appends one record.
 pub(crate) fn make(manager: &LogManager, partition: &TopicPartition) {
@@ -24,11 +21,19 @@ pub(crate) fn make(manager: &LogManager, partition: &TopicPartition) {
     log.update_high_watermark(Offset::new(1)).unwrap();
 }
 
+/// Starts on `dirs` log directories and makes partitions `0..logs` with one record each.
+pub(crate) fn with_logs(dirs: usize, logs: i32) -> (Cluster, LogManager) {
+    let (cluster, manager) = Cluster::started(dirs);
+    for number in 0..logs {
+        make(&manager, &t(number));
+    }
+    (cluster, manager)
+}
+
 /// Without an fsync of the parent directory, a power failure could lose a fully flushed log.
 #[test]
 fn the_directory_of_a_new_log_is_durable_before_it_is_used() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     cluster.faults.calls.lock().unwrap().clear();
     manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
     assert_eq!(cluster.faults.calls.lock().unwrap().first().unwrap(), "sync-dir");
@@ -36,11 +41,7 @@ fn the_directory_of_a_new_log_is_durable_before_it_is_used() {
 
 #[test]
 fn new_logs_are_placed_on_the_first_disk_with_the_fewest_logs() {
-    let cluster = Cluster::new(3);
-    let (manager, _) = cluster.start();
-    for number in 0..7 {
-        make(&manager, &t(number));
-    }
+    let (cluster, manager) = with_logs(3, 7);
     let dirs = |number| manager.dir_of(&t(number)).unwrap();
     for (number, dir) in
         [(0, "d1"), (1, "d2"), (2, "d3"), (3, "d1"), (4, "d2"), (5, "d3"), (6, "d1")]
@@ -54,11 +55,7 @@ fn new_logs_are_placed_on_the_first_disk_with_the_fewest_logs() {
 
 #[test]
 fn a_clean_shutdown_needs_no_recovery() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
-    for number in 0..4 {
-        make(&manager, &t(number));
-    }
+    let (cluster, manager) = with_logs(2, 4);
     let stopped = manager.stop(Some(42)).unwrap();
     assert!(stopped.dirs.iter().all(|dir| dir.is_clean), "{stopped:?}");
     assert_eq!(cluster.read("d1/.kafka_cleanshutdown"), r#"{"version":0,"brokerEpoch":42}"#);
@@ -77,20 +74,14 @@ fn a_clean_shutdown_needs_no_recovery() {
 /// The clean-shutdown marker is removed before loading, and written only after a complete shutdown.
 #[test]
 fn a_directory_in_which_anything_failed_gets_no_marker() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
-    make(&manager, &t(0));
-    make(&manager, &t(1));
+    let (cluster, manager) = with_logs(2, 2);
     let d1 = cluster.path("d1");
     let first = d1.clone();
-    cluster.faults.set(move |call| match call {
-        IoCall::Sync { path, .. } if path.starts_with(&first) && is_about(call, "log") => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::StorageFull))
-        }
-        _ => IoVerdict::Proceed,
+    cluster.faults.fail_all(ErrorKind::StorageFull, move |call| {
+        matches!(call, IoCall::Sync { path, .. }
+            if path.starts_with(&first) && is_about(call, "log"))
     });
-    let stopped = manager.stop(None).unwrap();
-    assert_eq!(stopped.dirs.iter().map(|dir| dir.is_clean).collect::<Vec<_>>(), [false, true]);
+    assert_eq!(stop_dirs(&manager), [false, true]);
     assert!(!cluster.list("d1").contains(&MARKER.to_owned()));
     assert!(cluster.list("d2").contains(&MARKER.to_owned()));
     drop(manager);
@@ -103,9 +94,7 @@ fn a_directory_in_which_anything_failed_gets_no_marker() {
 /// A stale clean-shutdown marker must not hide a later crash.
 #[test]
 fn a_crash_after_startup_triggers_recovery() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    make(&manager, &t(0));
+    let (cluster, manager) = with_logs(1, 1);
     manager.stop(None).unwrap();
     drop(manager);
     // Simulate a crash.
@@ -118,17 +107,14 @@ fn a_crash_after_startup_triggers_recovery() {
 /// The clean-shutdown marker cannot be deleted.
 #[test]
 fn a_marker_that_stays_takes_its_directory_offline() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(2);
     manager.stop(None).unwrap();
     drop(manager);
     let d2 = cluster.path("d2");
-    cluster.faults.set(move |call| match call {
-        IoCall::Remove { path, .. } if path.starts_with(&d2) => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::PermissionDenied))
-        }
-        _ => IoVerdict::Proceed,
-    });
+    cluster.faults.fail_all(
+        ErrorKind::PermissionDenied,
+        move |call| matches!(call, IoCall::Remove { path, .. } if path.starts_with(&d2)),
+    );
     let (manager, report) = cluster.start();
     assert!(report.dirs[0].failure.is_none() && report.dirs[1].failure.is_some());
     assert_eq!(manager.live_dirs(), [cluster.path("d1")]);
@@ -137,11 +123,7 @@ fn a_marker_that_stays_takes_its_directory_offline() {
 /// A log directory is replaced by a regular file. Its partitions must not be recreated elsewhere.
 #[test]
 fn one_bad_disk_takes_its_own_partitions_offline_and_no_others() {
-    let cluster = Cluster::new(3);
-    let (manager, _) = cluster.start();
-    for number in 0..3 {
-        make(&manager, &t(number));
-    }
+    let (cluster, manager) = with_logs(3, 3);
     manager.stop(None).unwrap();
     drop(manager);
     fs::remove_dir_all(cluster.path("d2")).unwrap();
@@ -156,27 +138,18 @@ fn one_bad_disk_takes_its_own_partitions_offline_and_no_others() {
     let error = manager.get_or_create(&t(1), &NewLog::new()).unwrap_err();
     assert_eq!(error.code(), ErrorCode::KafkaStorageError);
     manager.get_or_create(&t(7), &NewLog::new().is_new()).unwrap();
-    let stopped = manager.stop(None).unwrap();
-    assert_eq!(
-        stopped.dirs.iter().map(|dir| dir.is_clean).collect::<Vec<_>>(),
-        [true, false, true]
-    );
+    assert_eq!(stop_dirs(&manager), [true, false, true]);
 }
 
 /// A file system is remounted read-only while online.
 #[test]
 fn a_disk_that_turns_read_only_goes_offline_at_the_first_append() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
-    make(&manager, &t(0));
-    make(&manager, &t(1));
+    let (cluster, manager) = with_logs(2, 2);
     let d1 = cluster.path("d1");
-    cluster.faults.set(move |call| match call {
-        IoCall::Write { path, .. } if path.starts_with(&d1) => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::ReadOnlyFilesystem))
-        }
-        _ => IoVerdict::Proceed,
-    });
+    cluster.faults.fail_all(
+        ErrorKind::ReadOnlyFilesystem,
+        move |call| matches!(call, IoCall::Write { path, .. } if path.starts_with(&d1)),
+    );
     let log = manager.log(&t(0)).unwrap();
     try_append(&log, &batch(&[(None, NOW.get())])).unwrap_err();
     let refused = manager.log(&t(0)).unwrap_err();
@@ -184,8 +157,7 @@ fn a_disk_that_turns_read_only_goes_offline_at_the_first_append() {
     let again = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap_err();
     assert!(matches!(again, ManagerError::Offline { .. }), "{again:?}");
     append(&manager.log(&t(1)).unwrap(), &batch(&[(None, NOW.get())]));
-    let stopped = manager.stop(None).unwrap();
-    assert_eq!(stopped.dirs.iter().map(|dir| dir.is_clean).collect::<Vec<_>>(), [false, true]);
+    assert_eq!(stop_dirs(&manager), [false, true]);
 }
 
 /// Startup needs at least one usable log directory.
@@ -201,8 +173,7 @@ fn startup_fails_without_a_usable_directory() {
 fn a_new_partition_falls_back_to_another_disk() {
     // Permissions do not apply to root.
     if rustix::process::geteuid().is_root() {
-        let cluster = Cluster::new(2);
-        let (manager, _) = cluster.start();
+        let (cluster, manager) = Cluster::started(2);
         // Block the partition's path with a regular file.
         fs::write(cluster.path("d1/t-0"), b"").unwrap();
         let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
@@ -210,8 +181,7 @@ fn a_new_partition_falls_back_to_another_disk() {
         append(&log, &batch(&[(None, NOW.get())]));
         return;
     }
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(2);
     fs::set_permissions(cluster.path("d1"), fs::Permissions::from_mode(0o500)).unwrap();
     manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
     assert_eq!(manager.dir_of(&t(0)).unwrap(), cluster.path("d2"));
@@ -286,12 +256,9 @@ fn a_checkpoint_that_cannot_be_read_gives_the_safe_values() {
 /// Returns the log start offset, high watermark and log end offset, and the number of unreadable
 /// checkpoints.
 fn start_over_damage(checkpoints: Option<&str>) -> ([Offset; 3], usize) {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
-    for _ in 0..3 {
-        append(&log, &batch(&[(None, NOW.get())]));
-    }
+    append_records(&log, 3);
     log.roll().unwrap();
     append(&log, &batch(&[(None, NOW.get())]));
     log.update_high_watermark(Offset::new(3)).unwrap();
@@ -300,10 +267,8 @@ fn start_over_damage(checkpoints: Option<&str>) -> ([Offset; 3], usize) {
     drop((manager, log));
     fs::remove_file(cluster.path("d1").join(MARKER)).unwrap();
     let path = cluster.path("d1/t-0/00000000000000000000.log");
-    let mut bytes = fs::read(&path).unwrap();
-    let in_the_second = bytes.len() / 3 * 2 - 1;
-    bytes[in_the_second] ^= 1;
-    fs::write(&path, bytes).unwrap();
+    let in_the_second = fs::read(&path).unwrap().len() / 3 * 2 - 1;
+    testkit::flip(&path, in_the_second, 1);
     for kind in ["recovery-point", "log-start", "replication"] {
         let path = cluster.path("d1").join(format!("{kind}-offset-checkpoint"));
         assert!(path.exists(), "{kind}");
@@ -321,9 +286,7 @@ fn start_over_damage(checkpoints: Option<&str>) -> ([Offset; 3], usize) {
 #[test]
 fn other_line_ends_and_spaces_in_a_checkpoint_count() {
     for text in ["0\n1\nt 0 1", "0\r\n1\r\nt 0 1\r\n", "0\n1\nt  0  1\n"] {
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
-        make(&manager, &t(0));
+        let (cluster, manager) = with_logs(1, 1);
         manager.stop(None).unwrap();
         drop(manager);
         fs::write(cluster.path("d1/replication-offset-checkpoint"), text).unwrap();
@@ -358,16 +321,11 @@ fn a_partition_in_two_directories_is_refused() {
 
 #[test]
 fn a_log_moves_to_another_disk_and_keeps_its_watermark() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
-    make(&manager, &t(0));
+    let (cluster, manager) = with_logs(2, 1);
     let log = manager.log(&t(0)).unwrap();
     let future = manager.create_future(&t(0), cluster.path("d2")).unwrap();
     assert!(cluster.list("d2").iter().any(|name| name.ends_with("-future")));
-    let mut bytes = Vec::new();
-    let fetched = log.read(Offset::new(0), 1000, Isolation::LogEnd, true).unwrap();
-    fetched.slice.unwrap().read_to(&mut bytes).unwrap();
-    future.append_as_follower(&bytes, LeaderEpoch::new(0)).unwrap();
+    copy_all(&log, &future);
     cluster.faults.calls.lock().unwrap().clear();
     assert!(future.name().ends_with("-future"));
     let moved = manager.promote_future(&t(0)).unwrap();
@@ -394,8 +352,7 @@ fn a_log_moves_to_another_disk_and_keeps_its_watermark() {
 
 #[test]
 fn a_log_of_another_topic_of_the_same_name_is_refused() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (_cluster, manager) = Cluster::started(1);
     let id = |byte| NewLog::new().is_new().topic_id(Uuid::from_bytes([byte; 16]));
     manager.get_or_create(&t(0), &id(7)).unwrap();
     manager.get_or_create(&t(0), &id(7)).unwrap();
@@ -405,9 +362,7 @@ fn a_log_of_another_topic_of_the_same_name_is_refused() {
 
 #[test]
 fn settings_of_a_topic_change_while_its_logs_are_in_use() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    make(&manager, &t(0));
+    let (_cluster, manager) = with_logs(1, 1);
     let compacted = LogConfig::builder().cleanup_policy(CleanupPolicy::COMPACT).build().unwrap();
     manager.set_topic_config("t", compacted);
     let log = manager.log(&t(0)).unwrap();
@@ -420,8 +375,7 @@ fn settings_of_a_topic_change_while_its_logs_are_in_use() {
 /// The change arrives after the log has read its configuration but before it is registered.
 #[test]
 fn a_config_change_during_log_creation_is_applied() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     let compacted = LogConfig::builder().cleanup_policy(CleanupPolicy::COMPACT).build().unwrap();
     let beside = manager.clone();
     cluster.faults.watch(move |call| {
@@ -452,9 +406,7 @@ fn a_checkpoint_without_an_interval_is_written_once() {
 
 #[test]
 fn ticks_write_checkpoints_and_run_retention_when_they_are_due() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
-    make(&manager, &t(0));
+    let (cluster, manager) = with_logs(1, 1);
     let log = manager.log(&t(0)).unwrap();
     log.set_config(LogConfig::builder().retention_ms(Some(1)).build().unwrap());
     log.flush(false).unwrap();

@@ -12,10 +12,8 @@ use alluvium_recovery::LoadError;
 use alluvium_segment::{Io, IoCall, IoVerdict, SegmentError};
 
 use crate::batches::{NOW, batch, l3};
-use crate::cluster::{Cluster, t};
+use crate::cluster::{Cluster, MARKER, stop_dirs, t};
 use crate::disk::{append, read};
-
-const MARKER: &str = ".kafka_cleanshutdown";
 
 /// Creates something other than a regular file at a path.
 type Place = fn(&Path);
@@ -26,6 +24,14 @@ fn make(manager: &LogManager, number: i32) {
     append(&log, &batch(&[(None, NOW.get()); 3]));
     log.update_high_watermark(Offset::new(3)).unwrap();
     log.delete_records(Some(Offset::new(1))).unwrap();
+}
+
+/// Creates `logs` such logs in `dirs` log directories, and shuts down cleanly.
+fn stopped_with_logs(dirs: usize, logs: i32) -> Cluster {
+    let (cluster, manager) = Cluster::started(dirs);
+    (0..logs).for_each(|number| make(&manager, number));
+    manager.stop(None).unwrap();
+    cluster
 }
 
 /// Creates `t-0` on `d1` with an empty future replica on `d2`, and shuts down cleanly. Sets the
@@ -82,8 +88,7 @@ fn a_move_replaces_the_entries_of_an_unloadable_future_replica() {
     manager.write_checkpoints();
     assert_eq!(checkpointed(&cluster, "d2"), [Some(0), None, Some(0)]);
     assert!(dead.is_dir());
-    let stopped = manager.stop(None).unwrap();
-    let clean: Vec<_> = stopped.dirs.iter().map(|dir| dir.is_clean).collect();
+    let clean = stop_dirs(&manager);
     assert_eq!(clean, [true, false], "the copy that did not load may not have been recovered");
     assert_eq!(checkpointed(&cluster, "d2"), [Some(0), None, Some(0)]);
     drop((manager, log, copy));
@@ -168,8 +173,7 @@ fn a_log_whose_files_are_none_is_out_of_service_alone() {
         (epochs, directory),
     ];
     for (name, place) in cases {
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
+        let (cluster, manager) = Cluster::started(1);
         (0..3).for_each(|number| make(&manager, number));
         assert!(manager.stop(None).unwrap().dirs[0].is_clean);
         drop(manager);
@@ -207,11 +211,7 @@ fn a_log_whose_files_are_none_is_out_of_service_alone() {
 fn a_time_index_that_cannot_be_opened_takes_its_log_alone_out_of_service() {
     let mut by_index = 0;
     for place in 0.. {
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
-        (0..2).for_each(|number| make(&manager, number));
-        manager.stop(None).unwrap();
-        drop(manager);
+        let cluster = stopped_with_logs(1, 2);
         let dir = cluster.path("d1/t-1");
         let broken = dir.join("00000000000000000000.timeindex");
         let (mut left, index) = (place, broken.clone());
@@ -250,8 +250,7 @@ fn a_time_index_that_cannot_be_opened_takes_its_log_alone_out_of_service() {
 /// Logs in the failed directory must not be recreated elsewhere.
 #[test]
 fn a_disk_that_fails_while_it_is_loaded_takes_all_its_logs_offline_by_name() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(2);
     (0..6).for_each(|number| make(&manager, number));
     drop(manager);
     let d2 = cluster.path("d2");
@@ -273,11 +272,7 @@ fn a_disk_that_fails_while_it_is_loaded_takes_all_its_logs_offline_by_name() {
 /// Startup fails fatally before recovery has finished.
 #[test]
 fn a_failed_startup_leaves_no_clean_shutdown_marker() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
-    (0..2).for_each(|number| make(&manager, number));
-    manager.stop(None).unwrap();
-    drop(manager);
+    let cluster = stopped_with_logs(2, 2);
     let copy = cluster.path("d2/t-0");
     fs::create_dir(&copy).unwrap();
     assert!(matches!(cluster.try_start(), Err(ManagerError::SamePartition { .. })));
@@ -294,29 +289,20 @@ fn a_failed_startup_leaves_no_clean_shutdown_marker() {
 #[test]
 fn a_failed_sync_makes_the_shutdown_unclean() {
     for wanted in ["log", "index", "timeindex", "snapshot", "tmp", "the directory"] {
-        let cluster = Cluster::new(2);
-        let (manager, _) = cluster.start();
+        let (cluster, manager) = Cluster::started(2);
         make(&manager, 0);
         append(&manager.log(&t(0)).unwrap(), &batch(&[(None, NOW.get())]));
         make(&manager, 1);
-        let (d1, has_failed) = (cluster.path("d1"), std::sync::atomic::AtomicBool::new(false));
-        cluster.faults.set(move |call| {
-            let is_wanted = match call {
-                IoCall::Sync { path, .. } => {
-                    path.starts_with(&d1) && path.extension().is_some_and(|it| it == wanted)
-                }
-                IoCall::SyncDir { path, .. } => path.starts_with(&d1) && wanted == "the directory",
-                _ => false,
-            };
-            // Fail only once, since a retry would succeed.
-            if is_wanted && !has_failed.swap(true, std::sync::atomic::Ordering::Relaxed) {
-                return IoVerdict::Fail(io::Error::from(ErrorKind::Other));
+        let d1 = cluster.path("d1");
+        // Fail only once, since a retry would succeed.
+        cluster.faults.fail_once(ErrorKind::Other, move |call| match call {
+            IoCall::Sync { path, .. } => {
+                path.starts_with(&d1) && path.extension().is_some_and(|it| it == wanted)
             }
-            IoVerdict::Proceed
+            IoCall::SyncDir { path, .. } => path.starts_with(&d1) && wanted == "the directory",
+            _ => false,
         });
-        let stopped = manager.stop(None).unwrap();
-        let clean: Vec<_> = stopped.dirs.iter().map(|dir| dir.is_clean).collect();
-        assert_eq!(clean, [false, true], "{wanted}");
+        assert_eq!(stop_dirs(&manager), [false, true], "{wanted}");
         assert!(!cluster.list("d1").contains(&MARKER.to_owned()), "{wanted}");
         assert!(cluster.list("d2").contains(&MARKER.to_owned()), "{wanted}");
         drop(manager);
@@ -330,8 +316,7 @@ fn a_failed_sync_makes_the_shutdown_unclean() {
 #[test]
 fn an_existing_partition_directory_is_recovered() {
     let id = Uuid::from_bytes([7; 16]);
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     let dir = cluster.path("d1/t-0");
     fs::create_dir(&dir).unwrap();
     let torn = [&l3()[0][..], &l3()[1][..50]].concat();
@@ -353,12 +338,7 @@ fn an_existing_partition_directory_is_recovered() {
 #[test]
 fn a_dangling_or_ambiguous_symlink_is_not_loaded_and_its_checkpoints_stay() {
     for leads_somewhere in [true, false] {
-        let cluster = Cluster::new(1);
-        let (manager, _) = cluster.start();
-        make(&manager, 0);
-        make(&manager, 1);
-        manager.stop(None).unwrap();
-        drop(manager);
+        let cluster = stopped_with_logs(1, 2);
         let (dir, elsewhere) = (cluster.path("d1/t-0"), cluster.path("elsewhere"));
         Io::new().rename(&dir, &elsewhere).unwrap();
         // A link within the log directory would alias another log.
@@ -394,8 +374,7 @@ fn a_dangling_or_ambiguous_symlink_is_not_loaded_and_its_checkpoints_stay() {
 
 #[test]
 fn a_partition_symlinked_to_another_disk_is_served() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     make(&manager, 0);
     manager.stop(None).unwrap();
     let (link, target) = (cluster.path("d1/t-0"), cluster.path("elsewhere"));

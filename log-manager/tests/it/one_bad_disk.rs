@@ -13,20 +13,18 @@ use alluvium_log_manager::{
 };
 use alluvium_record_format::Offset;
 use alluvium_recovery::CleanShutdown;
-use alluvium_segment::{Io, IoCall, IoVerdict};
+use alluvium_segment::{Io, IoCall};
 
 use crate::batches::{NOW, batch};
-use crate::cluster::{Cluster, t};
+use crate::cluster::{Cluster, MARKER, stop_dirs, t};
 use crate::disk::append;
 
 const EPOCHS: &str = "leader-epoch-checkpoint";
-const MARKER: &str = ".kafka_cleanshutdown";
 
 /// The disk is full when recovery writes the leader epoch checkpoint.
 #[test]
 fn a_disk_that_is_full_during_recovery_goes_offline_alone_and_gets_no_marker() {
-    let cluster = Cluster::new(3);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(3);
     for number in 0..3 {
         let log = manager.get_or_create(&t(number), &NewLog::new().is_new()).unwrap();
         append(&log, &batch(&[(None, NOW.get())]));
@@ -38,11 +36,8 @@ fn a_disk_that_is_full_during_recovery_goes_offline_alone_and_gets_no_marker() {
         fs::remove_file(cluster.path(name).join(EPOCHS)).unwrap();
     }
     let d2 = cluster.path("d2");
-    cluster.faults.set(move |call| match call {
-        IoCall::Write { path, .. } if path.starts_with(&d2) && is_epochs(path) => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::StorageFull))
-        }
-        _ => IoVerdict::Proceed,
+    cluster.faults.fail_all(ErrorKind::StorageFull, move |call| {
+        matches!(call, IoCall::Write { path, .. } if path.starts_with(&d2) && is_epochs(path))
     });
     let (manager, _) = cluster.start();
     cluster.tasks.run_due();
@@ -53,11 +48,7 @@ fn a_disk_that_is_full_during_recovery_goes_offline_alone_and_gets_no_marker() {
     for number in [0, 2] {
         append(&manager.log(&t(number)).unwrap(), &batch(&[(None, NOW.get())]));
     }
-    let stopped = manager.stop(None).unwrap();
-    assert_eq!(
-        stopped.dirs.iter().map(|dir| dir.is_clean).collect::<Vec<_>>(),
-        [true, false, true]
-    );
+    assert_eq!(stop_dirs(&manager), [true, false, true]);
     for (name, is_marked) in [("d1", true), ("d2", false), ("d3", true)] {
         assert_eq!(cluster.list(name).contains(&MARKER.to_owned()), is_marked, "{name}");
     }

@@ -3,26 +3,21 @@
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use alluvium_log_manager::{AppendError, ErrorCode, Isolation, Log};
+use alluvium_log_manager::{ErrorCode, Isolation, Log};
 use alluvium_record_format::{Offset, TxnOutcome};
 use alluvium_segment::IoCall;
 
 use crate::batches::{NOW, batch, marker, sequenced, transactional};
-use crate::disk::{Disk, append, append_marker, is_about, try_append};
-
-fn code(error: &AppendError) -> ErrorCode {
-    error.code()
-}
+use crate::disk::{Disk, append, append_marker, append_records, is_about, try_append};
 
 fn refused(log: &Log, batch: &[u8]) -> ErrorCode {
-    code(&try_append(log, batch).unwrap_err())
+    try_append(log, batch).unwrap_err().code()
 }
 
 /// Sequence numbers wrap from `i32::MAX` to 0.
 #[test]
 fn sequences_wrap_to_0_after_the_maximum() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     append(&log, &sequenced(9, 2_147_483_646, &[NOW.get(); 3]));
     append(&log, &sequenced(9, 1, &[NOW.get()]));
     append(&log, &sequenced(9, 2, &[NOW.get()]));
@@ -32,8 +27,7 @@ fn sequences_wrap_to_0_after_the_maximum() {
 /// The wrap can fall in the middle of a batch.
 #[test]
 fn a_batch_across_the_wrap_ends_at_its_own_sequence() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     append(&log, &sequenced(9, 2_147_483_637, &[NOW.get(); 21]));
     assert_eq!(refused(&log, &sequenced(9, 11, &[NOW.get()])), ErrorCode::OutOfOrderSequenceNumber);
     append(&log, &sequenced(9, 10, &[NOW.get()]));
@@ -42,8 +36,7 @@ fn a_batch_across_the_wrap_ends_at_its_own_sequence() {
 /// Duplicate detection covers five batches, but a producer snapshot stores only the last.
 #[test]
 fn the_last_five_batches_are_answered_again_and_after_a_restart_the_last_one() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     for sequence in 0..6 {
         append(&log, &sequenced(9, sequence, &[NOW.get()]));
     }
@@ -66,8 +59,7 @@ fn the_last_five_batches_are_answered_again_and_after_a_restart_the_last_one() {
 /// As in Kafka, producer expiry uses record timestamps, here from 1970.
 #[test]
 fn a_producer_with_old_record_times_is_forgotten_at_the_next_startup() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     for sequence in 0..6 {
         append(&log, &sequenced(9, sequence, &[1000]));
     }
@@ -83,16 +75,9 @@ fn bad_snapshots_are_dropped_and_the_state_comes_from_the_log() {
     let junk = [0, 1, 0xde, 0xad, 0xbe, 0xef, 0, 0, 0, 0];
     let from_the_future = [0, 0x63, 0, 0, 0, 0, 0, 0, 0, 0];
     for (offset, bytes) in [(2, empty), (2, &junk), (2, &from_the_future), (500, &junk)] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (disk, log) = Disk::with_log();
         append(&log, &sequenced(9, 0, &[NOW.get(); 2]));
-        let good = {
-            let closed = log.close().unwrap();
-            drop(log);
-            disk.put(&[(&format!("{offset:020}.snapshot"), bytes)]);
-            closed
-        };
-        let log = disk.options().after_close(&good).open(disk.dir()).unwrap();
+        let log = disk.reopen_with(log, &[(&format!("{offset:020}.snapshot"), bytes)]);
         assert!(append(&log, &sequenced(9, 0, &[NOW.get(); 2])).is_duplicate, "{offset} {bytes:?}");
         let snapshots: Vec<_> =
             disk.names().into_iter().filter(|name| name.ends_with(".snapshot")).collect();
@@ -104,8 +89,7 @@ fn bad_snapshots_are_dropped_and_the_state_comes_from_the_log() {
 /// Otherwise the retry would be acknowledged as a duplicate without being written.
 #[test]
 fn a_write_that_failed_leaves_no_trace_in_the_producer_state() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &sequenced(9, 0, &[NOW.get()]));
     disk.faults.fail_once(ErrorKind::StorageFull, |call| is_about(call, "log"));
     let failed = refused(&log, &sequenced(9, 1, &[NOW.get()]));
@@ -121,8 +105,7 @@ fn a_write_that_failed_leaves_no_trace_in_the_producer_state() {
 /// The abort marker is written, but its transaction index entry is not.
 #[test]
 fn a_marker_whose_index_entry_failed_keeps_its_offset_and_holds_readers_back() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &transactional(7, 0));
     // A directory at the index's path makes the write fail.
     let in_the_way = disk.dir().join("00000000000000000000.txnindex");
@@ -157,8 +140,7 @@ fn append_marker_without_entry(disk: &Disk, log: &Log, base: i64) {
 #[test]
 fn startup_rebuilds_a_failed_index_entry_even_after_a_roll_and_a_flush() {
     for begins_below in [false, true] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (disk, log) = Disk::with_log();
         append(&log, &transactional(7, 0));
         if begins_below {
             log.roll().unwrap();
@@ -226,8 +208,7 @@ fn an_index_entry_that_failed_makes_neither_each_append_nor_each_tick_sync() {
 
 #[test]
 fn a_segment_is_synced_even_if_its_snapshot_cannot_be_written() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &sequenced(7, 0, &[NOW.get()]));
     disk.faults.fail_once(ErrorKind::Other, |call| {
         matches!(call, IoCall::Write { path, .. } if path.to_string_lossy().contains(".snapshot"))
@@ -245,11 +226,8 @@ fn a_segment_is_synced_even_if_its_snapshot_cannot_be_written() {
 /// transaction ends above the new high watermark.
 #[test]
 fn a_slow_reader_does_not_take_a_marker_for_replicated_that_came_after_a_truncation() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    for _ in 0..5 {
-        append(&log, &batch(&[(None, NOW.get())]));
-    }
+    let (disk, log) = Disk::with_log();
+    append_records(&log, 5);
     log.update_high_watermark(Offset::new(4)).unwrap();
     let (writer, left) = (log.clone(), AtomicBool::new(true));
     disk.faults.watch(move |call| {
@@ -273,8 +251,7 @@ fn a_slow_reader_does_not_take_a_marker_for_replicated_that_came_after_a_truncat
 /// Truncation reloads producer state from a snapshot in which the transaction has ended.
 #[test]
 fn a_missing_abort_entry_still_blocks_readers_after_truncation() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &transactional(7, 0));
     append_marker_without_entry(&disk, &log, 0);
     log.roll().unwrap();
@@ -300,14 +277,12 @@ fn a_missing_abort_entry_still_blocks_readers_after_truncation() {
 /// A cleanly closed log without a snapshot is assumed to have no producers.
 #[test]
 fn the_name_of_the_last_snapshot_is_durable_when_the_close_returns() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &sequenced(9, 0, &[NOW.get()]));
     log.flush(true).unwrap();
-    let calls = || std::mem::take(&mut *disk.faults.calls.lock().unwrap());
-    calls();
+    disk.faults.take_calls();
     assert!(log.close().unwrap().clean);
-    let calls = calls();
+    let calls = disk.faults.take_calls();
     let at = |name: &str| calls.iter().rposition(|call| call == name);
     let snapshot = at("sync 00000000000000000001.snapshot");
     assert!(snapshot.is_some() && at("sync-dir") > snapshot, "{calls:?}");
@@ -317,8 +292,7 @@ fn the_name_of_the_last_snapshot_is_durable_when_the_close_returns() {
 #[test]
 fn the_snapshot_of_a_roll_is_durable_before_the_recovery_point_passes_it() {
     for is_flushed_before in [false, true] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (disk, log) = Disk::with_log();
         append(&log, &sequenced(1, 0, &[NOW.get()]));
         if is_flushed_before {
             log.flush(false).unwrap();
@@ -336,8 +310,7 @@ fn the_snapshot_of_a_roll_is_durable_before_the_recovery_point_passes_it() {
 /// to a later power failure would expose an aborted transaction.
 #[test]
 fn the_first_flush_after_a_kill_syncs_the_earlier_writes() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &transactional(1, 0));
     append_marker(&log, &marker(1, TxnOutcome::Abort)).unwrap();
     log.roll().unwrap();
@@ -356,8 +329,7 @@ fn the_first_flush_after_a_kill_syncs_the_earlier_writes() {
 /// A rejected append must not advance the producer's sequence.
 #[test]
 fn a_refused_append_leaves_file_and_state_as_they_were() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &sequenced(9, 0, &[NOW.get()]));
     let before =
         (disk.file("00000000000000000000.log"), log.log_end_offset(), log.producer_count());
@@ -377,8 +349,7 @@ fn a_refused_append_leaves_file_and_state_as_they_were() {
 /// Kafka accepts this too.
 #[test]
 fn an_unknown_producer_may_begin_at_any_sequence() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     append(&log, &sequenced(9, 5, &[NOW.get()]));
     append(&log, &sequenced(9, 6, &[NOW.get()]));
 }
@@ -387,8 +358,7 @@ fn an_unknown_producer_may_begin_at_any_sequence() {
 /// it has just taken. This matches `UnifiedLog.deleteProducerSnapshots` in Kafka.
 #[test]
 fn recovery_at_a_segment_boundary_restores_the_duplicate_window() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     for sequence in 0..3 {
         append(&log, &sequenced(9, sequence, &[NOW.get()]));
     }

@@ -5,13 +5,12 @@ use alluvium_record_format::{Offset, TxnOutcome};
 use testkit::at_offset;
 
 use crate::batches::{NOW, batch, l3, marker, transactional};
-use crate::disk::{Disk, append, append_marker, follow, read, read_as};
+use crate::disk::{Disk, append, append_marker, bytes_of, follow, read, read_as};
 
 /// Compaction leaves such gaps.
 #[test]
 fn a_read_in_a_gap_begins_with_the_next_batch() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     let [first, _, third] = l3();
     follow(&log, &first);
     log.roll().unwrap();
@@ -27,9 +26,7 @@ fn a_read_in_a_gap_begins_with_the_next_batch() {
 /// The log start offset is inside a batch.
 #[test]
 fn a_read_below_the_log_start_is_out_of_range_and_one_at_it_begins_with_its_batch() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     log.update_high_watermark(Offset::new(9)).unwrap();
     assert!(log.increment_log_start_offset(Offset::new(4)).unwrap());
     assert!(matches!(read(&log, 3), Err(LogError::OffsetOutOfRange { .. })));
@@ -41,24 +38,18 @@ fn a_read_below_the_log_start_is_out_of_range_and_one_at_it_begins_with_its_batc
 /// An empty segment in the middle is not the end of the log.
 #[test]
 fn a_read_continues_past_an_empty_segment() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     let [first, _, third] = l3();
     follow(&log, &first);
     log.roll().unwrap();
-    let closed = log.close().unwrap();
-    drop(log);
-    disk.put(&[("00000000000000000006.log", &third)]);
-    let log = disk.options().after_close(&closed).open(disk.dir()).unwrap();
+    let log = disk.reopen_with(log, &[("00000000000000000006.log", &third)]);
     assert_eq!(log.segments().len(), 3);
     assert_eq!(read(&log, 3).unwrap(), [(6, 8)]);
 }
 
 #[test]
 fn a_batch_across_the_high_watermark_is_not_seen() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     log.update_high_watermark(Offset::new(4)).unwrap();
     assert_eq!(read_as(&log, 0, Isolation::HighWatermark).unwrap(), [(0, 2)]);
     assert_eq!(read_as(&log, 4, Isolation::HighWatermark).unwrap(), []);
@@ -67,8 +58,7 @@ fn a_batch_across_the_high_watermark_is_not_seen() {
 
 #[test]
 fn a_committed_reader_waits_for_the_end_of_transactions_and_hears_of_aborted_ones() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     append(&log, &transactional(7, 0));
     append(&log, &batch(&[(None, NOW.get())]));
     let end = || log.update_high_watermark(log.log_end_offset()).unwrap();
@@ -98,15 +88,12 @@ fn a_reader_keeps_the_bytes_of_a_segment_that_is_deleted() {
     assert_eq!(log.delete_old_segments().unwrap(), 1);
     disk.tasks.run_due();
     assert!(!disk.names().iter().any(|name| name.starts_with("00000000000000000000")));
-    let mut bytes = Vec::new();
-    held.read_to(&mut bytes).unwrap();
-    assert_eq!(bytes, l3().concat());
+    assert_eq!(bytes_of(&held), l3().concat());
 }
 
 #[test]
 fn a_limit_splits_a_batch_unless_one_message_is_required() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     follow(&log, &at_offset(l3().concat(), 0));
     let cut = log.read(Offset::new(0), 20, Isolation::LogEnd, false).unwrap();
     assert_eq!((cut.len(), cut.first_entry_incomplete), (20, true));
@@ -118,8 +105,7 @@ fn a_limit_splits_a_batch_unless_one_message_is_required() {
 /// watermark to the next batch.
 #[test]
 fn the_high_watermark_skips_a_leading_gap() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     follow(&log, &at_offset(l3()[0].clone(), 304));
     assert_eq!(log.high_watermark(), Offset::new(0));
     assert_eq!(read_as(&log, 0, Isolation::HighWatermark).unwrap(), []);
@@ -128,9 +114,7 @@ fn the_high_watermark_skips_a_leading_gap() {
 
 #[test]
 fn a_high_watermark_is_raised_from_its_containing_batch() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     log.update_high_watermark(Offset::new(5)).unwrap();
     assert_eq!(log.increment_high_watermark(Offset::new(4)).unwrap(), Some(Offset::new(3)));
     assert_eq!(log.high_watermark(), Offset::new(4));
@@ -141,8 +125,7 @@ fn a_high_watermark_is_raised_from_its_containing_batch() {
 /// batch. There is no such batch while the log start offset equals the log end offset.
 #[test]
 fn a_gap_at_the_log_start_holds_no_committed_reader_back() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     append(&log, &transactional(9, 0));
     let end = log.log_end_offset();
     log.update_high_watermark(end).unwrap();
@@ -157,8 +140,7 @@ fn a_gap_at_the_log_start_holds_no_committed_reader_back() {
 
 #[test]
 fn concurrent_writers_never_move_the_high_watermark_backwards() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     let write = || {
         for _ in 0..200 {
             let last = append(&log, &batch(&[(None, NOW.get())])).last_offset.unwrap();

@@ -12,7 +12,7 @@ use testkit::at_offset;
 
 use crate::batches::{NOW, batch, batch_with, l3, marker, transactional};
 use crate::disk::{Disk, follow};
-use crate::segment_replacement::{first_two, three_sealed};
+use crate::segment_replacement::{first_two, with_three_sealed};
 
 const FIRST: &str = "00000000000000000000.log";
 const NONE: [i64; 0] = [];
@@ -42,8 +42,7 @@ fn push(log: &Log, batch: Vec<u8>) {
 
 #[test]
 fn every_offset_range_returns_exactly_its_records() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (_disk, log) = with_three_sealed();
     for (start, end) in (0..=9).flat_map(|start| (0..=10).map(move |end| (start, end))) {
         let options = ReadOptions::new().offsets(Offset::new(start)..Offset::new(end));
         let mut readers = both(&log, &options.uncached(end % 2 == 0));
@@ -58,8 +57,7 @@ fn every_offset_range_returns_exactly_its_records() {
 
 #[test]
 fn time_ranges_handle_unordered_timestamps() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     let times: Vec<i64> = (0..60).map(|n| NOW.get() + n + n * 7 % 11).collect();
     for (n, pair) in times.chunks(2).enumerate() {
         push(&log, batch(&[(Some(&[0; 3000]), pair[0]), (None, pair[1])]));
@@ -82,8 +80,7 @@ fn time_ranges_handle_unordered_timestamps() {
 #[test]
 fn read_committed_waits_for_markers_and_skips_aborted_records() {
     for fetch_bytes in [0, 100, 1 << 20] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (_disk, log) = Disk::with_log();
         let options =
             ReadOptions::new().isolation(Isolation::TxnCommitted).fetch_bytes(fetch_bytes);
         let mut readers = both(&log, &options);
@@ -123,8 +120,7 @@ fn a_directory_reader_can_stop_at_the_checkpointed_high_watermark() {
 
 #[test]
 fn retention_of_unread_records_is_an_error() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (_disk, log) = with_three_sealed();
     let (mut started, mut fresh) =
         (both(&log, &ReadOptions::new()), both(&log, &ReadOptions::new()));
     assert_eq!(started.each_mut().map(|reader| reader.take(3).count()), [3, 3]);
@@ -141,8 +137,7 @@ fn retention_of_unread_records_is_an_error() {
 
 #[test]
 fn truncation_is_an_error_even_after_the_log_has_regrown() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (_disk, log) = with_three_sealed();
     let mut readers = both(&log, &ReadOptions::new());
     assert_eq!(readers.each_mut().map(Iterator::count), [9, 9]);
     log.truncate_to(Offset::new(6)).unwrap();
@@ -157,8 +152,7 @@ fn truncation_is_an_error_even_after_the_log_has_regrown() {
 
 #[test]
 fn compaction_hides_no_surviving_record_at_any_step() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (disk, log) = with_three_sealed();
     let options = ReadOptions::new().offsets(Offset::new(4)..);
     let mut readers = both(&log, &options);
     let (replacement, dir) = (first_two(&log), disk.dir());
@@ -215,8 +209,7 @@ fn corruption_never_causes_a_silent_gap() {
 #[test]
 fn a_batch_above_the_limit_is_streamed_and_a_visit_resumes_inside_it() {
     for codec in Codec::ALL {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (_disk, log) = Disk::with_log();
         let settings = BatchSettings::new(Offset::new(0)).codec(codec);
         push(&log, batch_with(settings, &[(Some(&[7; 600][..]), NOW.get()); 3]));
         let mut reader = log.reader(ReadOptions::new().max_decompressed_bytes(1000));
@@ -248,8 +241,7 @@ fn legacy_messages_are_read_from_every_offset() {
 
 #[test]
 fn followers_see_every_record_during_appends_and_rolls() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     let mut readers = both(&log, &ReadOptions::new());
     let writer = std::thread::spawn(move || {
         for n in 0..2000 {

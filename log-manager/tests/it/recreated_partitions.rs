@@ -5,14 +5,13 @@ use std::fs;
 use alluvium_log_manager::{Log, LogManager, NewLog, StartReport};
 use alluvium_record_format::Offset;
 
-use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
-use crate::disk::{append, read};
+use crate::disk::{append_records, read};
 
 /// A log of ten records of which two are left.
 fn with_two_left(manager: &LogManager) -> Log {
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
-    append_all(&log, 10);
+    append_records(&log, 10);
     log.update_high_watermark(Offset::new(10)).unwrap();
     log.delete_records(Some(Offset::new(8))).unwrap();
     log
@@ -23,12 +22,6 @@ fn stopped_with_two_left(cluster: &Cluster) {
     let (manager, _) = cluster.start();
     with_two_left(&manager);
     manager.stop(None).unwrap();
-}
-
-fn append_all(log: &Log, count: usize) {
-    for _ in 0..count {
-        append(log, &batch(&[(None, NOW.get())]));
-    }
 }
 
 const KINDS: [&str; 3] = ["recovery-point", "log-start", "replication"];
@@ -50,7 +43,7 @@ fn make_again_and_crash(cluster: &Cluster, (manager, _): (LogManager, StartRepor
     let new = NewLog::new().is_new().dir(cluster.path(dir));
     let log = manager.get_or_create(&t(0), &new).unwrap();
     assert_eq!(said(cluster, dir), [""; 0]);
-    append_all(&log, 3);
+    append_records(&log, 3);
     log.flush(false).unwrap();
 }
 
@@ -85,17 +78,12 @@ fn recreation_after_a_stray_rename_keeps_new_records() {
 /// The process crashes between renaming the directory and writing the checkpoints.
 #[test]
 fn recreation_after_an_interrupted_deletion_keeps_new_records() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     with_two_left(&manager).flush(false).unwrap();
     manager.write_checkpoints();
     drop(manager);
     let delete = cluster.path(&format!("d1/t-0.{:032x}-delete", 1));
-    fs::create_dir(&delete).unwrap();
-    for entry in fs::read_dir(cluster.path("d1/t-0")).unwrap() {
-        let from = entry.unwrap().path();
-        fs::copy(&from, delete.join(from.file_name().unwrap())).unwrap();
-    }
+    testkit::copy_dir(&cluster.path("d1/t-0"), &delete, |_| true);
     fs::remove_dir_all(cluster.path("d1/t-0")).unwrap();
     make_again_and_crash(&cluster, cluster.start(), "d1");
     holds_three(&cluster);
@@ -115,8 +103,7 @@ fn recreation_in_an_existing_directory_keeps_new_records() {
 
 #[test]
 fn a_log_of_a_new_name_costs_no_write_of_a_checkpoint() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     with_two_left(&manager).flush(false).unwrap();
     manager.write_checkpoints();
     cluster.faults.calls.lock().unwrap().clear();

@@ -9,7 +9,7 @@ use alluvium_log_manager::{
 use alluvium_record_format::Offset;
 
 use crate::batches::{NOW, batch, l3, sequenced};
-use crate::disk::{Disk, append, bases, follow};
+use crate::disk::{Disk, append, bases, follow, follow_three_segments, position};
 
 const MIB: u64 = 1 << 20;
 
@@ -78,10 +78,7 @@ fn size_retention_counts_beyond_32_bits() {
     ] {
         let disk = Disk::with(|config| config.retention_bytes(Some(keep)));
         let log = disk.open_clean();
-        for each in l3() {
-            follow(&log, &each);
-            log.roll().unwrap();
-        }
+        follow_three_segments(&log);
         let closed = log.close().unwrap();
         drop(log);
         for base in [0, 3, 6] {
@@ -100,10 +97,7 @@ fn size_retention_counts_beyond_32_bits() {
 fn retention_stops_at_the_high_watermark() {
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
     let log = disk.open_clean();
-    for each in l3() {
-        follow(&log, &each);
-        log.roll().unwrap();
-    }
+    follow_three_segments(&log);
     for (watermark, expected) in [(2, vec![0, 3, 6, 9]), (3, vec![3, 6, 9]), (8, vec![6, 9])] {
         log.update_high_watermark(Offset::new(watermark)).unwrap();
         log.delete_old_segments().unwrap();
@@ -177,8 +171,7 @@ fn records_without_timestamps_expire_by_modification_time() {
 
 #[test]
 fn files_are_deleted_only_after_the_delay() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     follow(&log, &l3()[0]);
     log.roll().unwrap();
     disk.tasks.run_due();
@@ -223,8 +216,7 @@ fn a_compacted_log_applies_only_the_log_start_rule() {
 
 #[test]
 fn a_retention_plan_explains_each_deleted_and_kept_segment() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     for age in [500, 2000, 2000, 0] {
         append(&log, &batch(&[(None, NOW.get() - age)]));
         log.roll().unwrap();
@@ -259,9 +251,7 @@ fn a_retention_plan_explains_each_deleted_and_kept_segment() {
 
 #[test]
 fn records_are_deleted_up_to_the_high_watermark_and_not_on_compacted_topics() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     log.update_high_watermark(Offset::new(6)).unwrap();
     assert_eq!(log.delete_records(Some(Offset::new(2))).unwrap(), Offset::new(2));
     for refused in [-1, 7] {
@@ -277,8 +267,7 @@ fn records_are_deleted_up_to_the_high_watermark_and_not_on_compacted_topics() {
 /// The flush scheduled by a roll runs after the directory was renamed.
 #[test]
 fn a_background_flush_after_a_rename_is_not_a_disk_failure() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     follow(&log, &l3()[0]);
     log.roll().unwrap();
     log.dir().rename(&format!("orders-0.{}-delete", "0".repeat(32))).unwrap();
@@ -295,10 +284,9 @@ fn retention_drops_no_segment_before_the_loss_of_the_one_below_is_durable() {
     disk.faults.calls.lock().unwrap().clear();
     assert_eq!(log.delete_old_segments().unwrap(), 3);
     let calls = disk.faults.calls.lock().unwrap().clone();
-    let at = |wanted: &str| calls.iter().position(|call| call == wanted).unwrap();
     for (below, above) in [(0, 1), (1, 2)] {
-        let below = at(&format!("rename {below:020}.timeindex.deleted"));
-        let above = at(&format!("rename {above:020}.log.deleted"));
+        let below = position(&calls, &format!("rename {below:020}.timeindex.deleted"));
+        let above = position(&calls, &format!("rename {above:020}.log.deleted"));
         assert!(calls[below..above].contains(&"sync-dir".to_owned()), "{calls:?}");
     }
 }
@@ -338,9 +326,9 @@ fn producer_state_is_durable_before_retention_deletes_its_segments() {
         log.update_high_watermark(log.log_end_offset()).unwrap();
         assert_eq!(log.delete_old_segments().unwrap(), 1);
         let calls = disk.faults.calls.lock().unwrap();
-        let at = |wanted: &str| calls.iter().position(|call| call == wanted).unwrap();
-        let (kept, named) = (at("sync 00000000000000000001.snapshot"), at("sync-dir"));
-        let dropped = at("rename 00000000000000000000.log.deleted");
+        let (kept, named) =
+            (position(&calls, "sync 00000000000000000001.snapshot"), position(&calls, "sync-dir"));
+        let dropped = position(&calls, "rename 00000000000000000000.log.deleted");
         assert!(kept < named && named < dropped, "{calls:?}");
     }
 }
@@ -361,6 +349,8 @@ fn the_new_segment_is_durable_before_all_others_are_deleted() {
     disk.faults.calls.lock().unwrap().clear();
     assert_eq!(log.delete_old_segments().unwrap(), 1);
     let calls = disk.faults.calls.lock().unwrap();
-    let at = |wanted: &str| calls.iter().position(|call| call == wanted).unwrap();
-    assert!(at("sync-dir") < at("rename 00000000000000000000.log.deleted"), "{calls:?}");
+    assert!(
+        position(&calls, "sync-dir") < position(&calls, "rename 00000000000000000000.log.deleted"),
+        "{calls:?}"
+    );
 }

@@ -18,8 +18,8 @@ const BATCHES: i64 = 20;
 const CRC_AT: usize = 17;
 
 /// Two partitions with two sealed segments and an active one each, an index entry for each batch.
-fn two_logs(cluster: &Cluster) -> LogManager {
-    let (manager, _) = cluster.start();
+fn two_logs() -> (Cluster, LogManager) {
+    let (cluster, manager) = Cluster::started(1);
     for number in 0..2 {
         let log = manager.get_or_create(&t(number), &NewLog::new().is_new()).unwrap();
         log.set_config(log.config().to_builder().index_interval_bytes(1).build().unwrap());
@@ -34,7 +34,7 @@ fn two_logs(cluster: &Cluster) -> LogManager {
     }
     cluster.clock.advance_ms(1000);
     cluster.tasks.run_due();
-    manager
+    (cluster, manager)
 }
 
 /// Returns a scrubber and the list that collects its findings.
@@ -70,8 +70,7 @@ fn flip(cluster: &Cluster, file: &str, at: usize) {
 
 #[test]
 fn only_sealed_segments_are_scrubbed() {
-    let cluster = Cluster::new(1);
-    let manager = two_logs(&cluster);
+    let (cluster, manager) = two_logs();
     flip(&cluster, "t-0/00000000000000000040.log", 90);
     let (scrubber, found) = scrubber(&manager, 1);
     let tick = scrubber.scrub_all();
@@ -81,8 +80,8 @@ fn only_sealed_segments_are_scrubbed() {
 
 #[test]
 fn corruption_is_reported_with_its_file_and_position() {
-    let cluster = Cluster::new(1);
-    drop(two_logs(&cluster));
+    let (cluster, manager) = two_logs();
+    drop(manager);
     let size = fs::read(cluster.path("d1/t-0/00000000000000000000.log")).unwrap().len() / 20;
     // Corrupt a record value, an offset index entry, a time index entry and a batch length.
     flip(&cluster, "t-0/00000000000000000000.log", 5 * size + size - 2);
@@ -107,8 +106,7 @@ fn corruption_is_reported_with_its_file_and_position() {
 
 #[test]
 fn ticks_read_within_their_time_budget_and_resume_where_they_stopped() {
-    let cluster = Cluster::new(1);
-    let manager = two_logs(&cluster);
+    let (cluster, manager) = two_logs();
     let (scrubber, _) = scrubber(&manager, 1000);
     assert_eq!(scrubber.tick(), ScrubTick::default(), "no time has passed yet");
     cluster.clock.advance_ms(500);
@@ -134,8 +132,7 @@ fn ticks_read_within_their_time_budget_and_resume_where_they_stopped() {
 
 #[test]
 fn a_segment_deleted_during_a_scrub_is_not_corrupt() {
-    let cluster = Cluster::new(1);
-    let manager = two_logs(&cluster);
+    let (cluster, manager) = two_logs();
     let (scrubber, found) = scrubber(&manager, 100);
     scrubber.tick();
     cluster.clock.advance_ms(1000);

@@ -12,18 +12,22 @@ use alluvium_segment::{ActiveSegment, Birth, IoCall, IoVerdict, Segment, Segment
 use testkit::at_offset;
 
 use crate::batches::{NOW, batch, l3, sequenced};
-use crate::disk::{Disk, append, bases, follow, read};
+use crate::disk::{Disk, append, bases, bytes_of, follow_three_segments, position, read};
 
 /// A log with segments 0, 3 and 6, and an empty active one at 9; watermark at the end.
 pub(crate) fn three_sealed(disk: &Disk) -> Log {
     let log = disk.open_clean();
-    for each in l3() {
-        follow(&log, &each);
-        log.roll().unwrap();
-    }
+    follow_three_segments(&log);
     log.update_high_watermark(log.log_end_offset()).unwrap();
     disk.tasks.run_due();
     log
+}
+
+/// Like [`three_sealed`], on a new disk with the default config.
+pub(crate) fn with_three_sealed() -> (Disk, Log) {
+    let disk = Disk::new();
+    let log = three_sealed(&disk);
+    (disk, log)
 }
 
 /// A finished segment with the suffix `.cleaned` and one record at each of these offsets.
@@ -63,8 +67,7 @@ fn all(log: &Log) -> Vec<(i64, i64)> {
 
 #[test]
 fn new_reads_see_replacement_segments_and_earlier_reads_continue() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (disk, log) = with_three_sealed();
     let before = log.read(Offset::new(0), 1 << 20, Isolation::LogEnd, true).unwrap();
     log.replace_segments(first_two(&log)).unwrap();
 
@@ -79,9 +82,11 @@ fn new_reads_see_replacement_segments_and_earlier_reads_continue() {
     let old = disk.names().into_iter().filter(|name| name.contains('.') && !is_final(name));
     assert_eq!(old.collect::<Vec<_>>(), [""; 0], "the old files are gone");
     assert!(!disk.names().contains(&"00000000000000000003.snapshot".to_owned()));
-    let mut bytes = Vec::new();
-    before.slice.unwrap().read_to(&mut bytes).unwrap();
-    assert_eq!(bytes, l3()[0], "who held the old bytes still reads them");
+    assert_eq!(
+        bytes_of(&before.slice.unwrap()),
+        l3()[0],
+        "who held the old bytes still reads them"
+    );
 
     append(&log, &batch(&[(None, NOW.get())]));
     drop(log);
@@ -95,8 +100,7 @@ fn is_final(name: &str) -> bool {
 
 #[test]
 fn a_replacement_overtaken_by_retention_is_discarded() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (disk, log) = with_three_sealed();
     let replacement = first_two(&log);
     log.increment_log_start_offset(Offset::new(3)).unwrap();
     log.delete_old_segments().unwrap();
@@ -111,8 +115,7 @@ fn a_replacement_overtaken_by_retention_is_discarded() {
 
 #[test]
 fn neither_the_active_segment_nor_offsets_outside_the_old_ones_are_replaced() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (_disk, log) = with_three_sealed();
     let segments = log.cleaning_view().unwrap().segments;
     let cases: [(i64, &[usize]); 5] =
         [(6, &[2, 3]), (6, &[0, 1]), (0, &[1]), (0, &[0, 2]), (0, &[])];
@@ -129,8 +132,7 @@ fn neither_the_active_segment_nor_offsets_outside_the_old_ones_are_replaced() {
 #[test]
 fn a_replacement_that_fails_at_any_call_leaves_the_old_or_the_new_segments() {
     for failing in 0.. {
-        let disk = Disk::new();
-        let log = three_sealed(&disk);
+        let (disk, log) = with_three_sealed();
         let replacement = first_two(&log);
         let mut left = failing;
         disk.faults.set(move |call| match call {
@@ -198,8 +200,7 @@ fn readers_never_miss_a_record_that_stays() {
 /// power failure.
 #[test]
 fn cleaning_prerequisites_are_durable_before_old_segments_are_deleted() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (disk, log) = with_three_sealed();
     append(&log, &sequenced(1, 0, &[NOW.get()]));
     // The background flush for this roll does not run.
     let active = log.roll().unwrap();
@@ -209,19 +210,17 @@ fn cleaning_prerequisites_are_durable_before_old_segments_are_deleted() {
     log.replace_segments(replacement).unwrap();
     assert_eq!(log.recovery_point(), end);
     let calls = disk.faults.calls.lock().unwrap();
-    let at = |wanted: &str| calls.iter().position(|call| call == wanted).unwrap();
     let renamed = calls.iter().position(|call| call.starts_with("rename")).unwrap();
     for file in ["00000000000000000009.log".to_owned(), format!("{active:0>20}.snapshot")] {
         let file = format!("sync {file}");
-        assert!(at(&file) < renamed, "{file} in {calls:?}");
+        assert!(position(&calls, &file) < renamed, "{file} in {calls:?}");
     }
 }
 
 /// A flush with no new records syncs the snapshot file but not its directory entry.
 #[test]
 fn the_name_of_a_snapshot_is_durable_before_a_cleaning_relies_on_it() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (disk, log) = with_three_sealed();
     append(&log, &sequenced(1, 0, &[NOW.get()]));
     disk.tasks.run_due();
     let replacement = first_two(&log);
@@ -231,16 +230,15 @@ fn the_name_of_a_snapshot_is_durable_before_a_cleaning_relies_on_it() {
     disk.tasks.run_due();
     log.replace_segments(replacement).unwrap();
     let calls = disk.faults.calls.lock().unwrap();
-    let at = |wanted: &str| calls.iter().position(|call| call == wanted).unwrap();
     let renamed = calls.iter().position(|call| call.contains(".swap")).unwrap();
-    let (kept, named) = (at(&format!("sync {active:0>20}.snapshot")), at("sync-dir"));
+    let (kept, named) =
+        (position(&calls, &format!("sync {active:0>20}.snapshot")), position(&calls, "sync-dir"));
     assert!(kept < named && named < renamed, "{calls:?}");
 }
 
 #[test]
 fn a_cleaner_sees_bounds_and_producers() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (_disk, log) = with_three_sealed();
     append(&log, &sequenced(7, 0, &[NOW.get(), NOW.get()]));
     let view = log.cleaning_view().unwrap();
     assert_eq!(view.active().unwrap().base_offset(), Offset::new(9));

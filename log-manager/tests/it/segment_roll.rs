@@ -58,8 +58,7 @@ fn a_segment_that_is_active_again_after_a_truncation_keeps_its_age_while_it_is_n
 /// A follower's offset gap overflows the segment's relative offsets.
 #[test]
 fn an_offset_that_does_not_fit_begins_a_segment_of_its_own() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     follow(&log, &batch(&[(None, 1); 11]));
     let [three, ..] = l3();
     follow(&log, &at_offset(three, 2_147_483_700));
@@ -71,8 +70,7 @@ fn an_offset_that_does_not_fit_begins_a_segment_of_its_own() {
 #[test]
 fn the_largest_relative_offset_fits_and_one_more_rolls() {
     for (base, expected) in [(2_147_483_647, vec![0]), (2_147_483_648, vec![0, 2_147_483_648])] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (_disk, log) = Disk::with_log();
         let [three, ..] = l3();
         follow(&log, &three);
         follow(&log, &at_offset(one_record(), base));
@@ -85,13 +83,9 @@ fn the_largest_relative_offset_fits_and_one_more_rolls() {
 #[test]
 fn empty_index_files_of_an_empty_log_do_not_roll_it() {
     let disk = Disk::new();
-    let name = "00000000000000000000";
-    disk.put(
-        &[".log", ".index", ".timeindex"]
-            .map(|kind| (format!("{name}{kind}"), ()))
-            .each_ref()
-            .map(|(name, ())| (name.as_str(), &[][..])),
-    );
+    for kind in ["log", "index", "timeindex"] {
+        disk.put(&[(&format!("00000000000000000000.{kind}"), &[])]);
+    }
     let log = disk.open_clean();
     append(&log, &batch(&[(None, NOW.get())]));
     assert_eq!((log.log_end_offset(), bases(&log)), (Offset::new(1), vec![0]));
@@ -100,14 +94,10 @@ fn empty_index_files_of_an_empty_log_do_not_roll_it() {
 /// A crash during a roll can leave a segment without indexes.
 #[test]
 fn an_empty_last_segment_without_indexes_opens_with_the_end_of_the_one_before() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     let [three, ..] = l3();
     follow(&log, &three);
-    let closed = log.close().unwrap();
-    drop(log);
-    disk.put(&[("00000000000000000003.log", &[])]);
-    let log = disk.options().after_close(&closed).open(disk.dir()).unwrap();
+    let log = disk.reopen_with(log, &[("00000000000000000003.log", &[])]);
     assert_eq!(log.log_end_offset(), Offset::new(3));
     append(&log, &batch(&[(None, NOW.get()), (None, NOW.get())]));
     append(&log, &batch(&[(None, NOW.get())]));
@@ -130,8 +120,7 @@ fn a_segment_that_an_append_fills_exactly_does_not_roll() {
 
 #[test]
 fn an_empty_active_segment_is_rolled_into_itself() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     assert_eq!(log.roll().unwrap(), Offset::new(0));
     assert_eq!(log.roll().unwrap(), Offset::new(0));
     append(&log, &batch(&[(None, NOW.get())]));
@@ -170,8 +159,7 @@ fn a_segment_whose_only_batch_does_not_fit_moves_the_log_start() {
 #[test]
 fn a_roll_onto_the_name_of_a_device_or_pipe_makes_a_file() {
     for target in ["/dev/zero", "/dev/null", "/nowhere"] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (disk, log) = Disk::with_log();
         follow(&log, &l3()[0]);
         let path = disk.dir().join("00000000000000000003.log");
         std::os::unix::fs::symlink(target, &path).unwrap();

@@ -13,7 +13,7 @@ use alluvium_recovery::TopicPartition;
 use alluvium_segment::{IoCall, IoVerdict};
 
 use crate::batches::{NOW, batch, marker, sequenced, transactional};
-use crate::disk::{Disk, append, append_marker, bases, is_about, try_append};
+use crate::disk::{Disk, append, append_marker, append_records, bases, is_about, try_append};
 
 const EMFILE: i32 = 24;
 const ENOSPC: i32 = 28;
@@ -272,9 +272,7 @@ fn a_checkpoint_keeper_remembers_the_log_start_offset() {
         disk.options().offset_keeper(Arc::new(keeper)).open(disk.dir()).unwrap()
     };
     let log = open();
-    for _ in 0..5 {
-        append(&log, &batch(&[(None, NOW.get())]));
-    }
+    append_records(&log, 5);
     log.advance_high_watermark().unwrap();
     log.delete_records(Some(Offset::new(3))).unwrap();
     // As after a kill, nothing more is saved.

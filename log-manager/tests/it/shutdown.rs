@@ -1,6 +1,6 @@
 //! Operations during and after shutdown.
 
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex};
@@ -9,18 +9,16 @@ use std::thread;
 use alluvium_log_manager::{Clock, Log, LogConfig, LogManager, ManagerError, ManualClock, NewLog};
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_recovery::TopicPartition;
-use alluvium_segment::{IoCall, IoVerdict};
+use alluvium_segment::IoCall;
 
 use crate::batches::{NOW, batch};
 use crate::cluster::{Cluster, t};
-use crate::disk::{append, is_about, try_append};
+use crate::disk::{append_records, append_segments, is_about, try_append};
 
 /// Creates a log with three replicated records and deletes the first.
 fn with_deleted_record(manager: &LogManager, partition: &TopicPartition) -> Log {
     let log = manager.get_or_create(partition, &NewLog::new().is_new()).unwrap();
-    for _ in 0..3 {
-        append(&log, &batch(&[(None, NOW.get())]));
-    }
+    append_records(&log, 3);
     log.update_high_watermark(Offset::new(3)).unwrap();
     log.delete_records(Some(Offset::new(1))).unwrap();
     log
@@ -38,8 +36,7 @@ const SAID: [&str; 3] = ["t 0 3\n", "t 0 1\n", "t 0 3\n"];
 
 #[test]
 fn no_checkpoint_is_written_after_shutdown() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     with_deleted_record(&manager, &t(0));
     manager.stop(None).unwrap();
     assert_eq!(checkpoints(&cluster), SAID);
@@ -103,18 +100,15 @@ fn a_tick_overtaken_by_shutdown_changes_nothing() {
 /// Logs that go offline during a checkpoint write must keep their entries.
 #[test]
 fn a_disk_failure_during_checkpointing_keeps_the_entries() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     let log = with_deleted_record(&manager, &t(0));
     log.flush(false).unwrap();
     manager.write_checkpoints();
     assert_eq!(checkpoints(&cluster), SAID);
-    cluster.faults.set(|call| match call {
-        IoCall::Write { .. } if is_about(call, "log") => {
-            IoVerdict::Fail(io::Error::from(ErrorKind::ReadOnlyFilesystem))
-        }
-        _ => IoVerdict::Proceed,
-    });
+    cluster.faults.fail_all(
+        ErrorKind::ReadOnlyFilesystem,
+        |call| matches!(call, IoCall::Write { .. } if is_about(call, "log")),
+    );
     let others = Mutex::new(Vec::new());
     thread::scope(|scope| {
         let is_first = AtomicBool::new(true);
@@ -156,8 +150,7 @@ fn a_disk_failure_during_checkpointing_keeps_the_entries() {
 /// Segment deletions that race with shutdown must not be reported as disk failures.
 #[test]
 fn shutdown_during_retention_is_clean() {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(2);
     let nothing_stays = LogConfig::builder()
         .segment_index_bytes(1024)
         .retention_ms(None)
@@ -167,10 +160,7 @@ fn shutdown_during_retention_is_clean() {
     manager.set_topic_config("t", nothing_stays);
     for number in 0..50 {
         let log = manager.get_or_create(&t(number), &NewLog::new().is_new()).unwrap();
-        for _ in 0..3 {
-            append(&log, &batch(&[(None, NOW.get())]));
-            log.roll().unwrap();
-        }
+        append_segments(&log, 3);
         log.update_high_watermark(Offset::new(3)).unwrap();
     }
     let (began, has_begun) = mpsc::channel();

@@ -14,8 +14,8 @@ use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::IoCall;
 
 use crate::batches::{NOW, batch, l3};
-use crate::disk::{Disk, append, bases, follow};
-use crate::segment_replacement::{first_two, three_sealed};
+use crate::disk::{Disk, append, append_segments, bases, follow};
+use crate::segment_replacement::{first_two, three_sealed, with_three_sealed};
 
 /// Blocks the system calls of one thread.
 struct Held {
@@ -77,8 +77,7 @@ fn count(calls: &[String], wanted: &str) -> usize {
 /// Replaces two segments with one. Each has three files.
 #[test]
 fn replacement_does_not_block_appends() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (disk, log) = with_three_sealed();
     let replacement = first_two(&log);
     let calls = appends_beside(&disk, &log, || log.replace_segments(replacement).unwrap());
     assert_eq!(count(&calls, "sync-dir"), 3, "{calls:?}");
@@ -91,8 +90,7 @@ fn replacement_does_not_block_appends() {
 /// A concurrent roll adds to the segment list that the replacement is changing.
 #[test]
 fn segments_rolled_during_a_replacement_are_kept() {
-    let disk = Disk::new();
-    let log = three_sealed(&disk);
+    let (disk, log) = with_three_sealed();
     let replacement = first_two(&log);
     let rolling = log.clone();
     disk.faults.watch(move |call| {
@@ -112,10 +110,7 @@ fn retention_does_not_block_appends() {
     const COUNT: usize = 100;
     let disk = Disk::with(|config| config.retention_bytes(Some(0)));
     let log = disk.open_clean();
-    for _ in 0..COUNT {
-        append(&log, &batch(&[(None, NOW.get())]));
-        log.roll().unwrap();
-    }
+    append_segments(&log, COUNT.try_into().unwrap());
     disk.tasks.run_due();
     log.update_high_watermark(log.log_end_offset()).unwrap();
     let calls = appends_beside(&disk, &log, || {
@@ -134,8 +129,7 @@ fn retention_does_not_block_appends() {
 /// Covers the first flush, a roll and the background flush after it.
 #[test]
 fn flushes_do_not_block_appends_and_rolls_do_not_sync() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     follow(&log, &l3()[0]);
     let calls = appends_beside(&disk, &log, || log.flush(false).unwrap());
     assert!(count(&calls, "sync") >= 1 && count(&calls, "sync-dir") >= 1, "{calls:?}");

@@ -60,8 +60,7 @@ fn recovery_is_a_span_and_keeps_the_phrases_that_operators_look_for() {
 
 #[test]
 fn the_failure_of_a_directory_is_a_span_once() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     follow(&log, &l3()[0]);
     disk.faults.fail_once(std::io::ErrorKind::Other, |call| matches!(call, IoCall::Sync { .. }));
     let lines = traced(|| {
@@ -94,8 +93,7 @@ fn a_record_from_the_future_is_warned_of_once_in_a_pass() {
 /// Expiry follows Kafka's rule, so operators need a message when it removes producers.
 #[test]
 fn expiring_producers_at_startup_is_logged_once() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     for producer in [7, 8, 9] {
         append(&log, &sequenced(producer, 0, &[1000]));
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::{Log, LogConfig, LogError, LogManager, LogState, NewLog};
 use alluvium_record_format::Offset;
-use alluvium_segment::{IoCall, IoVerdict};
+use alluvium_segment::IoCall;
 use testkit::flip;
 
 use crate::batches::{NOW, batch};
@@ -45,8 +45,7 @@ fn closed_log(start: i64) -> (Cluster, PathBuf) {
 
 /// Two partitions with offsets `[1, 9, 9]`, shut down cleanly by a manager.
 fn managed_logs() -> Cluster {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     for number in 0..2 {
         let log = manager.get_or_create(&t(number), &NewLog::new()).unwrap();
         fill(&log);
@@ -121,11 +120,8 @@ fn state_is_saved_on_a_full_disk() {
     let disk = Disk::new();
     let log = disk.open_unclean();
     fill(&log);
-    disk.faults.set(|call| match call {
-        IoCall::Write { .. } if is_about(call, "tmp") => {
-            IoVerdict::Fail(ErrorKind::StorageFull.into())
-        }
-        _ => IoVerdict::Proceed,
+    disk.faults.fail_all(ErrorKind::StorageFull, |call| {
+        matches!(call, IoCall::Write { .. }) && is_about(call, "tmp")
     });
     log.delete_records(Some(Offset::new(4))).unwrap();
     drop(log);

@@ -31,8 +31,7 @@ fn deleting(cluster: &Cluster) -> BrokerConfig {
 }
 
 fn stopped_with(partition: &TopicPartition, config: Option<LogConfig>) -> Cluster {
-    let cluster = Cluster::new(2);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(2);
     fill(&manager.get_or_create(partition, &NewLog::new()).unwrap());
     if let Some(config) = config {
         manager.set_topic_config(partition.topic(), config);
@@ -174,8 +173,7 @@ fn a_tiered_log_keeps_its_log_start_offset_and_local_segments() {
 
 #[test]
 fn invalid_names_are_rejected_before_touching_the_disk() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     let long = "x".repeat(300);
     let topics = ["my events", "a/b", "../x", "", "..", "a\nb", "é", &long, "__cluster_metadata"];
     for partition in topics.map(|topic| TopicPartition::new(topic, 0)).iter().chain(&[t(-1)]) {

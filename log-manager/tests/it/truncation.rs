@@ -14,15 +14,17 @@ use testkit::at_offset;
 
 use crate::batches::{NOW, batch, l3, marker, transactional};
 use crate::cluster::{Cluster, t};
-use crate::disk::{Disk, append, append_marker, bases, follow, is_about, read, read_as};
+use crate::disk::{
+    Disk, append, append_marker, append_records, append_segments, bases, follow,
+    follow_three_segments, is_about, read, read_as,
+};
 
 /// The target offset is inside a batch or in a gap.
 #[test]
 fn truncation_removes_a_whole_batch_and_the_log_ends_at_the_target() {
     let [first, second, third] = l3();
     for batches in [vec![&first, &second, &third], vec![&first, &third]] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
+        let (disk, log) = Disk::with_log();
         for each in batches {
             follow(&log, each);
         }
@@ -45,11 +47,8 @@ fn truncation_removes_a_whole_batch_and_the_log_ends_at_the_target() {
 #[test]
 fn a_read_during_truncation_is_not_out_of_range() {
     for isolation in [Isolation::HighWatermark, Isolation::TxnCommitted] {
-        let disk = Disk::new();
-        let log = disk.open_clean();
-        for _ in 0..3 {
-            append(&log, &batch(&[(None, NOW.get())]));
-        }
+        let (disk, log) = Disk::with_log();
+        append_records(&log, 3);
         append(&log, &transactional(7, 0));
         append(&log, &batch(&[(None, NOW.get())]));
         // After a restart, the high watermark's file position is unknown.
@@ -80,11 +79,8 @@ fn a_read_during_truncation_is_not_out_of_range() {
 /// flush runs.
 #[test]
 fn a_stale_flush_does_not_mark_new_appends_durable() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    for _ in 0..3 {
-        append(&log, &batch(&[(None, NOW.get())]));
-    }
+    let (disk, log) = Disk::with_log();
+    append_records(&log, 3);
     disk.tasks.run_due();
     log.roll().unwrap();
     assert!(log.truncate_to(Offset::new(2)).unwrap());
@@ -110,12 +106,8 @@ fn an_interrupted_truncation_leaves_no_gap() {
     let segments = 6;
     for (is_all, stops) in [(false, 5), (true, 6)] {
         for left in 0..stops {
-            let disk = Disk::new();
-            let log = disk.open_clean();
-            for _ in 0..segments {
-                append(&log, &batch(&[(None, NOW.get())]));
-                log.roll().unwrap();
-            }
+            let (disk, log) = Disk::with_log();
+            append_segments(&log, segments);
             log.flush(true).unwrap();
             let mut renames = 0;
             disk.faults.set(move |call| match call {
@@ -146,17 +138,12 @@ fn an_interrupted_truncation_leaves_no_gap() {
 /// In this order, a power failure always leaves a prefix of the log.
 #[test]
 fn segments_are_deleted_newest_first_and_each_deletion_is_synced() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    for _ in 0..4 {
-        append(&log, &batch(&[(None, NOW.get())]));
-        log.roll().unwrap();
-    }
+    let (disk, log) = Disk::with_log();
+    append_segments(&log, 4);
     log.flush(true).unwrap();
-    let calls = || std::mem::take(&mut *disk.faults.calls.lock().unwrap());
-    calls();
+    disk.faults.take_calls();
     assert!(log.truncate_to(Offset::new(1)).unwrap());
-    let made = calls();
+    let made = disk.faults.take_calls();
     let of_logs = made.iter().filter(|call| *call == "sync-dir" || call.ends_with(".log.deleted"));
     let expected =
         [4, 3, 2].map(|base| [format!("rename {base:020}.log.deleted"), "sync-dir".to_owned()]);
@@ -170,9 +157,7 @@ fn fail() -> IoVerdict {
 /// The leader epochs are removed too.
 #[test]
 fn truncation_to_0_leaves_an_empty_log() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     assert!(log.truncate_to(Offset::new(0)).unwrap());
     assert_eq!((log.log_end_offset(), log.size_bytes()), (Offset::new(0), 0));
     assert_eq!(log.latest_epoch(), None);
@@ -181,9 +166,7 @@ fn truncation_to_0_leaves_an_empty_log() {
 /// The log end offset must not move forward.
 #[test]
 fn truncation_at_or_past_the_end_removes_nothing() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    follow(&log, &l3().concat());
+    let (_disk, log) = Disk::with_three_batches();
     for target in [9, 100] {
         assert!(!log.truncate_to(Offset::new(target)).unwrap());
         assert_eq!((log.log_end_offset(), log.size_bytes()), (Offset::new(9), 354));
@@ -193,8 +176,7 @@ fn truncation_at_or_past_the_end_removes_nothing() {
 /// An epoch can start at the log end offset without having any records.
 #[test]
 fn truncation_at_or_past_the_end_still_trims_epochs() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     let mut batch = at_offset(batch(&[(None, 1), (None, 2)]), 27);
     batch[12..16].copy_from_slice(&19_i32.to_be_bytes());
     log.append_as_follower(&batch, LeaderEpoch::new(19)).unwrap();
@@ -211,8 +193,7 @@ fn truncation_at_or_past_the_end_still_trims_epochs() {
 
 #[test]
 fn truncation_below_the_first_segment_restarts_the_log() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     follow(&log, &at_offset(l3()[0].clone(), 100));
     log.roll().unwrap();
     log.update_high_watermark(Offset::new(103)).unwrap();
@@ -227,12 +208,8 @@ fn truncation_below_the_first_segment_restarts_the_log() {
 
 #[test]
 fn later_segments_are_deleted_with_their_snapshots() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    for batch in l3() {
-        follow(&log, &batch);
-        log.roll().unwrap();
-    }
+    let (disk, log) = Disk::with_log();
+    follow_three_segments(&log);
     assert_eq!(bases(&log), [0, 3, 6, 9]);
     log.truncate_to(Offset::new(4)).unwrap();
     assert_eq!(bases(&log), [0, 3]);
@@ -251,32 +228,27 @@ fn later_segments_are_deleted_with_their_snapshots() {
 /// Otherwise a power failure could mix truncated records with those appended afterwards.
 #[test]
 fn a_truncation_is_durable_before_anything_is_appended() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
-    for _ in 0..3 {
-        append(&log, &batch(&[(None, NOW.get())]));
-    }
+    let (disk, log) = Disk::with_log();
+    append_records(&log, 3);
     log.roll().unwrap();
     append(&log, &batch(&[(None, NOW.get())]));
-    let calls = || std::mem::take(&mut *disk.faults.calls.lock().unwrap());
-    calls();
+    disk.faults.take_calls();
     log.truncate_to(Offset::new(2)).unwrap();
-    let made = calls();
+    let made = disk.faults.take_calls();
     let renamed = made.iter().rposition(|call| call.starts_with("rename")).unwrap();
     let cut = made.iter().position(|call| call == "sync 00000000000000000000.log").unwrap();
     let named = made.iter().rposition(|call| call == "sync-dir").unwrap();
     assert!(renamed < named && named < cut, "{made:?}");
 
     log.truncate_fully_and_start_at(Offset::new(1), None).unwrap();
-    assert!(calls().contains(&"sync-dir".to_owned()));
+    assert!(disk.faults.take_calls().contains(&"sync-dir".to_owned()));
 }
 
 /// Otherwise a truncated epoch could reappear and cover records that a follower appended in an
 /// earlier epoch.
 #[test]
 fn truncation_removes_epochs_from_their_checkpoint_before_returning() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     for base in [0, 3] {
         follow(&log, &at_offset(l3()[0].clone(), base));
     }
@@ -299,8 +271,7 @@ fn truncation_removes_epochs_from_their_checkpoint_before_returning() {
 /// Otherwise the abort entry could reappear after a commit marker replaced the abort marker.
 #[test]
 fn truncation_removes_transaction_index_entries_before_returning() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &transactional(1, 0));
     append_marker(&log, &marker(1, TxnOutcome::Abort)).unwrap();
     log.flush(false).unwrap();
@@ -395,16 +366,13 @@ fn opening_fails_if_the_recovery_point_cannot_be_lowered() {
 /// A checkpoint write covers all logs of the directory and costs two fsyncs.
 #[test]
 fn a_truncation_through_the_manager_writes_the_checkpoint_once() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     let log = manager.get_or_create(&t(0), &NewLog::new().is_new()).unwrap();
-    for _ in 0..3 {
-        append(&log, &batch(&[(None, NOW.get())]));
-    }
+    append_records(&log, 3);
     log.flush(false).unwrap();
     manager.write_checkpoints();
     let written = || {
-        let calls = std::mem::take(&mut *cluster.faults.calls.lock().unwrap());
+        let calls = cluster.faults.take_calls();
         let renamed = "rename recovery-point-offset-checkpoint";
         calls.iter().filter(|call| *call == renamed).count()
     };
@@ -422,14 +390,11 @@ fn a_truncation_through_the_manager_writes_the_checkpoint_once() {
 /// A follower may truncate the log directly instead of through the manager.
 #[test]
 fn a_truncation_of_a_log_lowers_its_recovery_point_in_the_checkpoint_and_no_other() {
-    let cluster = Cluster::new(1);
-    let (manager, _) = cluster.start();
+    let (cluster, manager) = Cluster::started(1);
     let checkpoint = || cluster.read("d1/recovery-point-offset-checkpoint");
     for number in [0, 1] {
         let log = manager.get_or_create(&t(number), &NewLog::new().is_new()).unwrap();
-        for _ in 0..2 {
-            append(&log, &batch(&[(None, NOW.get())]));
-        }
+        append_records(&log, 2);
         log.flush(false).unwrap();
     }
     manager.write_checkpoints();
@@ -446,8 +411,7 @@ fn a_truncation_of_a_log_lowers_its_recovery_point_in_the_checkpoint_and_no_othe
 /// Kafka loses this timestamp unless it was accessed since startup, and time lookups then fail.
 #[test]
 fn emptying_the_time_index_keeps_the_maximum_timestamp() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     let [first, second] = [NOW.get() - 9, NOW.get() - 5];
     append(&log, &batch(&[(None, first)]));
     append(&log, &batch(&[(None, second)]));

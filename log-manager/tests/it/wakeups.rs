@@ -44,8 +44,7 @@ fn wakes<T>(log: &Log, work: impl FnOnce() -> T) -> bool {
 
 #[test]
 fn every_visible_change_wakes_waiters() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     assert!(wakes(&log, || append(&log, &batch(&[(None, NOW.get())]))));
     let follower = Disk::new();
     let followed = follower.open_clean();
@@ -62,8 +61,7 @@ fn every_visible_change_wakes_waiters() {
 
 #[test]
 fn disk_failure_and_abandonment_wake_waiters() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (disk, log) = Disk::with_log();
     append(&log, &batch(&[(None, NOW.get())]));
     disk.faults.fail_once(std::io::ErrorKind::Other, |call| matches!(call, IoCall::Sync { .. }));
     assert!(wakes(&log, || log.flush(false).unwrap_err()));
@@ -74,8 +72,7 @@ fn disk_failure_and_abandonment_wake_waiters() {
 
 #[test]
 fn reads_and_flushes_do_not_wake_waiters() {
-    let disk = Disk::new();
-    let log = disk.open_clean();
+    let (_disk, log) = Disk::with_log();
     append(&log, &batch(&[(None, NOW.get())]));
     let seen = log.version();
     log.flush(false).unwrap();
