@@ -226,7 +226,7 @@ fn a_result_that_stops_early_says_so() {
     assert!(host.exits(0, "restore b r --to-time 1005").stderr.contains("offset 2 is early"));
     for source in ["d/t-0".to_owned(), host.url()] {
         let export = host.exits(0, &format!("dump --json --isolation read_committed {source}"));
-        assert!(export.stderr.contains("offsets 9..11 are left out"), "{}", export.stderr);
+        export.assert_stderr("offsets 9..11 are left out");
     }
 }
 

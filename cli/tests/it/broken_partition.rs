@@ -51,9 +51,8 @@ fn every_command_continues_after_a_partition_that_cannot_be_read() {
     ] {
         let dir = disk(true);
         let before = state(&dir.path().join("t-0"));
-        let run = run(dir.path(), args);
-        assert_eq!(run.code, Some(2), "{args:?} {} {}", run.text(), run.stderr);
-        assert!(run.stderr.contains("t-1/00000000000000000000.log"), "{args:?} {}", run.stderr);
+        let run = run(dir.path(), args).exits(2);
+        run.assert_stderr("t-1/00000000000000000000.log");
         for part in seen {
             assert!(run.text().contains(part), "{args:?} lacks {part}: {}", run.text());
         }
@@ -66,10 +65,9 @@ fn producers_are_listed_after_an_unreadable_partition() {
     let dir = copy("disk/clean");
     fs::create_dir(dir.path().join("a-0")).unwrap();
     symlink("/nowhere/0.log", dir.path().join("a-0/00000000000000000000.log")).unwrap();
-    let run = run(dir.path(), &["producers", "."]);
-    assert_eq!(run.code, Some(2), "{} {}", run.text(), run.stderr);
-    assert!(run.stderr.contains("a-0/00000000000000000000.log"), "{}", run.stderr);
-    assert!(run.text().contains("transactions-0"), "{}", run.text());
+    let run = run(dir.path(), &["producers", "."]).exits(2);
+    run.assert_stderr("a-0/00000000000000000000.log");
+    run.assert_stdout("transactions-0");
 }
 
 /// Commands that take a single partition.
@@ -77,9 +75,8 @@ fn producers_are_listed_after_an_unreadable_partition() {
 fn recover_repairs_the_others_and_writes_no_shutdown_marker() {
     for is_linked in [true, false] {
         let dir = disk(is_linked);
-        let run = run(dir.path(), &["recover", "--all", "."]);
-        assert_eq!(run.code, Some(2), "{} {}", run.text(), run.stderr);
-        assert!(run.stderr.contains("t-1/00000000000000000000."), "{}", run.stderr);
+        let run = run(dir.path(), &["recover", "--all", "."]).exits(2);
+        run.assert_stderr("t-1/00000000000000000000.");
         for log in [FIRST, LAST] {
             assert_eq!(fs::metadata(dir.path().join(log)).unwrap().len(), 236, "{log}");
         }
@@ -96,8 +93,7 @@ fn several_partitions_that_cannot_be_read_are_all_named() {
     fs::remove_file(&first).unwrap();
     symlink("/nowhere/0.log", &first).unwrap();
     for command in ["recover", "checkpoints"] {
-        let run = run(dir.path(), &[command, "."]);
-        assert_eq!(run.code, Some(2), "{command}");
+        let run = run(dir.path(), &[command, "."]).exits(2);
         for name in ["t-0/", "t-1/"] {
             assert!(run.stderr.contains(name), "{command}: {}", run.stderr);
         }

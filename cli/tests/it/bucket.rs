@@ -85,9 +85,7 @@ fn a_gap_is_an_error_and_either_side_can_be_restored() {
     let host = Host::new();
     let [_, lost, last] = [0..2, 2..5, 5..9].map(|offsets| FIRST.upload(&host, offsets));
     host.remove(&format!("{lost}.rsm-manifest"));
-    assert!(
-        host.exits(1, "restore b r").stderr.contains(&format!("{lost}.rsm-manifest is missing"))
-    );
+    host.exits(1, "restore b r").assert_stderr(&format!("{lost}.rsm-manifest is missing"));
     host.remove(&format!("{lost}.log"));
     host.remove(&format!("{lost}.indexes"));
     assert!(host.exits(1, "restore b r").stderr.contains("offsets 2..5"));

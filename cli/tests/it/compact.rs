@@ -1,14 +1,13 @@
 //! The output and effects of `alluvium compact`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use alluvium_record_format::{
-    Batch, BatchBuilder, BatchSettings, Offset, Position, SimpleRecord, Timestamp,
-};
+use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
 use tempfile::TempDir;
 
-use crate::disk::{self, metadata};
+use crate::disk::{self, metadata, state_but_lock, write_metadata};
+use crate::fixture::patched;
 use crate::process::{Run, run};
 
 /// A copy of the clean disk, relabelled as a `ZooKeeper` broker's because it has no metadata log.
@@ -18,12 +17,6 @@ fn copy() -> TempDir {
     dir
 }
 
-/// Returns the contents of all files except the lock.
-fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let files = disk::files(dir).into_iter().filter(|file| !file.ends_with(".lock"));
-    files.map(|file| (file.clone(), fs::read(dir.join(file)).unwrap())).collect()
-}
-
 fn compact(dir: &Path, args: &[&str]) -> Run {
     run(dir, &[&["compact", "--now", "1900000000000"], args].concat())
 }
@@ -31,8 +24,7 @@ fn compact(dir: &Path, args: &[&str]) -> Run {
 /// Returns the latest value and offset of each key.
 fn newest(dir: &Path, partition: &str) -> Vec<String> {
     let args = ["dump", "--format", "jsonl", "--isolation", "read_committed", partition];
-    let dumped = run(dir, &args);
-    assert_eq!(dumped.code, Some(0), "{}", dumped.stderr);
+    let dumped = run(dir, &args).exits(0);
     let key = |line: &str| line.split("\"key\":").nth(1)?.split(',').next().map(str::to_owned);
     let mut newest = std::collections::BTreeMap::new();
     for line in dumped.text().lines().skip(1) {
@@ -44,13 +36,12 @@ fn newest(dir: &Path, partition: &str) -> Vec<String> {
 #[test]
 fn a_dry_run_changes_nothing_and_explains_the_range() {
     let dir = copy();
-    let before = contents(dir.path());
-    let run = compact(dir.path(), &["--dry-run", "--explain", "plain-0"]);
-    assert_eq!(run.code, Some(0), "{}", run.stderr);
-    assert!(run.text().contains("no cleaner checkpoint"), "{}", run.text());
-    assert!(run.text().contains("the active segment begins there"), "{}", run.text());
-    assert!(run.text().contains("would keep"), "{}", run.text());
-    assert!(contents(dir.path()) == before, "no byte changes");
+    let before = state_but_lock(dir.path());
+    let run = compact(dir.path(), &["--dry-run", "--explain", "plain-0"]).exits(0);
+    run.assert_stdout("no cleaner checkpoint");
+    run.assert_stdout("the active segment begins there");
+    run.assert_stdout("would keep");
+    assert!(state_but_lock(dir.path()) == before, "no byte changes");
     assert!(!dir.path().join(".lock").exists());
 }
 
@@ -59,19 +50,15 @@ fn a_run_keeps_the_newest_record_of_every_key_and_moves_the_checkpoint() {
     let dir = copy();
     let before = newest(dir.path(), "transactions-0");
     let args = ["--set", "delete.retention.ms=0", "transactions-0"];
-    let first = compact(dir.path(), &args);
-    assert_eq!(first.code, Some(0), "{}", first.stderr);
-    assert!(first.text().contains("131 B of 524 B"), "{}", first.text());
+    compact(dir.path(), &args).exits(0).assert_stdout("131 B of 524 B");
     let keyed = |lines: &[String]| -> Vec<String> {
         lines.iter().filter(|line| !line.contains("\"key\":null")).cloned().collect()
     };
     assert_eq!(keyed(&newest(dir.path(), "transactions-0")), keyed(&before));
     let checkpoint = fs::read_to_string(dir.path().join("cleaner-offset-checkpoint")).unwrap();
     assert!(checkpoint.contains("transactions 0 4"), "{checkpoint}");
-    let verified = run(dir.path(), &["verify", "."]);
-    assert_eq!(verified.code, Some(0), "{}{}", verified.text(), verified.stderr);
-    let again = compact(dir.path(), &args);
-    assert!(again.text().contains("nothing to clean"), "{}", again.text());
+    run(dir.path(), &["verify", "."]).exits(0);
+    compact(dir.path(), &args).assert_stdout("nothing to clean");
 }
 
 #[test]
@@ -79,11 +66,9 @@ fn corruption_exits_with_1_and_leaves_the_partition() {
     let dir = copy();
     let log = dir.path().join("plain-0/00000000000000000000.log");
     testkit::flip(&log, 100, 1);
-    let before = contents(dir.path());
-    let run = compact(dir.path(), &["plain-0"]);
-    assert_eq!(run.code, Some(1), "{}", run.stderr);
-    assert!(run.stderr.contains("00000000000000000000.log"), "{}", run.stderr);
-    assert!(contents(dir.path()) == before, "no byte changes");
+    let before = state_but_lock(dir.path());
+    compact(dir.path(), &["plain-0"]).exits(1).assert_stderr("00000000000000000000.log");
+    assert!(state_but_lock(dir.path()) == before, "no byte changes");
 }
 
 #[test]
@@ -91,20 +76,15 @@ fn an_interrupted_change_is_left_for_recovery() {
     let dir = copy();
     let swap = dir.path().join("plain-0/00000000000000000000.log.swap");
     fs::write(&swap, b"").unwrap();
-    let run = compact(dir.path(), &["plain-0"]);
-    assert_eq!(run.code, Some(2));
-    assert!(run.stderr.contains("run alluvium recover first"), "{}", run.stderr);
+    compact(dir.path(), &["plain-0"]).exits(2).assert_stderr("run alluvium recover first");
 }
 
 /// The clean disk, with a metadata log in which the topic `transactions` has these settings.
 fn with_settings(settings: &[(&str, &str)]) -> TempDir {
-    let dir = copy();
     let of_topic: Vec<_> =
         settings.iter().map(|(key, value)| ("transactions", *key, *value)).collect();
-    let to = dir.path().join("__cluster_metadata-0");
-    fs::create_dir(&to).unwrap();
-    let log = metadata(&["transactions"], &of_topic);
-    fs::write(to.join("00000000000000000000.log"), log).unwrap();
+    let dir = copy();
+    write_metadata(dir.path(), &metadata(&["transactions"], &of_topic));
     dir
 }
 
@@ -118,11 +98,10 @@ fn topic_config_comes_from_the_metadata_log_and_set_overrides_it() {
 
     let ten_years = "315360000000";
     let dir = with_settings(&[compacted, ("min.compaction.lag.ms", ten_years)]);
-    let young = compact(dir.path(), &args);
-    assert_eq!(young.code, Some(0), "{}", young.stderr);
-    assert!(young.text().contains("nothing to clean, clean up to 0"), "{}", young.text());
+    let young = compact(dir.path(), &args).exits(0);
+    young.assert_stdout("nothing to clean, clean up to 0");
     let why = "up to 0: records there are younger than min.compaction.lag.ms, 315360000000";
-    assert!(young.text().contains(why), "{}", young.text());
+    young.assert_stdout(why);
     let set = [&["--set", "min.compaction.lag.ms=0"][..], &args].concat();
     assert!(compact(dir.path(), &set).text().contains("dirty from 0 up to 4"));
 }
@@ -152,11 +131,9 @@ fn the_report_shows_whether_a_broker_would_clean_by_ratio_or_by_age() {
 #[test]
 fn a_topic_that_is_known_not_to_be_compacted_is_refused() {
     let dir = with_settings(&[("retention.ms", "1")]);
-    let before = contents(dir.path());
-    let refused = compact(dir.path(), &["transactions-0"]);
-    assert_eq!(refused.code, Some(2), "{}", refused.text());
-    assert!(refused.stderr.contains("its topic is not compacted"), "{}", refused.stderr);
-    assert!(contents(dir.path()) == before, "no byte changes");
+    let before = state_but_lock(dir.path());
+    compact(dir.path(), &["transactions-0"]).exits(2).assert_stderr("its topic is not compacted");
+    assert!(state_but_lock(dir.path()) == before, "no byte changes");
     let forced = ["--dry-run", "--set", "cleanup.policy=compact", "transactions-0"];
     assert_eq!(compact(dir.path(), &forced).code, Some(0));
 }
@@ -164,9 +141,7 @@ fn a_topic_that_is_known_not_to_be_compacted_is_refused() {
 #[test]
 fn a_log_directory_is_refused_as_by_every_command_for_one_partition() {
     let dir = copy();
-    let refused = compact(dir.path(), &["."]);
-    assert_eq!(refused.code, Some(2));
-    assert!(refused.stderr.contains("partition"), "{}", refused.stderr);
+    compact(dir.path(), &["."]).exits(2).assert_stderr("partition");
 }
 
 #[test]
@@ -186,31 +161,26 @@ fn a_batch_below_its_segment_exits_with_1_and_changes_no_byte() {
         ("t-0/00000000000000000010.log", &[records(5, 1), records(10, 10)].concat()),
         ("t-0/00000000000000000020.log", &records(20, 1)),
     ]);
-    let before = contents(dir.path());
+    let before = state_but_lock(dir.path());
     for bytes in ["segment.bytes=1048576", "segment.bytes=1073741824"] {
-        let run = compact(dir.path(), &["--set", bytes, "t-0"]);
-        assert_eq!(run.code, Some(1), "{}{}", run.text(), run.stderr);
+        let run = compact(dir.path(), &["--set", bytes, "t-0"]).exits(1);
         let named =
             run.stderr.contains("00000000000000000010.log") && run.stderr.contains("byte 0");
         assert!(named, "{}", run.stderr);
-        assert!(contents(dir.path()) == before, "no byte changes");
+        assert!(state_but_lock(dir.path()) == before, "no byte changes");
     }
 }
 
 #[test]
 fn memory_beyond_all_bounds_and_a_time_before_1970_are_wrong_usage() {
     let dir = copy();
-    let before = contents(dir.path());
+    let before = state_but_lock(dir.path());
     let bad = ["--map-bytes=18446744073709551615", "--map-bytes=1099511627776", "--map-bytes=0"];
     for arg in bad {
-        let run = compact(dir.path(), &[arg, "plain-0"]);
-        assert_eq!(run.code, Some(2), "{}", run.stderr);
-        assert!(run.stderr.contains("--map-bytes"), "{}", run.stderr);
+        compact(dir.path(), &[arg, "plain-0"]).exits(2).assert_stderr("--map-bytes");
     }
-    let early = run(dir.path(), &["compact", "--now=-1", "plain-0"]);
-    assert_eq!(early.code, Some(2), "{}", early.stderr);
-    assert!(early.stderr.contains("--now"), "{}", early.stderr);
-    assert!(contents(dir.path()) == before, "no byte changes");
+    run(dir.path(), &["compact", "--now=-1", "plain-0"]).exits(2).assert_stderr("--now");
+    assert!(state_but_lock(dir.path()) == before, "no byte changes");
 }
 
 #[test]
@@ -220,20 +190,15 @@ fn a_batch_that_cannot_be_rewritten_is_corrupt() {
         let record = SimpleRecord::new().timestamp(Timestamp::new(time)).key(b"k").value(b"v");
         builder.append(&record).unwrap();
     }
-    let mut batch = builder.finish().unwrap().to_vec();
-    batch[27..35].copy_from_slice(&(-100_i64).to_be_bytes());
-    let crc = Batch::parse(&batch, Position::new(0)).unwrap().compute_crc();
-    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    let batch = patched(builder.finish().unwrap().to_vec(), 27, &(-100_i64).to_be_bytes());
     let dir = disk::scratch(&[
         ("t-0/00000000000000000000.log", &batch),
         ("t-0/00000000000000000002.log", &[]),
     ]);
-    let before = contents(dir.path());
-    let run = compact(dir.path(), &["t-0"]);
-    assert_eq!(run.code, Some(1), "{}{}", run.text(), run.stderr);
-    assert!(run.stderr.contains("byte 0: timestamp -99 is negative"), "{}", run.stderr);
+    let before = state_but_lock(dir.path());
+    compact(dir.path(), &["t-0"]).exits(1).assert_stderr("byte 0: timestamp -99 is negative");
     // The indexes that were missing are there now.
-    let mut after = contents(dir.path());
+    let mut after = state_but_lock(dir.path());
     after.retain(|(name, _)| !name.to_string_lossy().ends_with("index"));
     assert!(after == before, "no byte of a log changes, and no file is left");
 }
@@ -243,9 +208,8 @@ fn a_corrupt_transaction_index_is_reported_as_corruption() {
     let dir = copy();
     let index = dir.path().join("transactions-0/00000000000000000000.txnindex");
     fs::write(&index, [0xff; 34]).unwrap();
-    let before = contents(dir.path());
-    let run = compact(dir.path(), &["transactions-0"]);
-    assert_eq!(run.code, Some(1), "{}{}", run.text(), run.stderr);
-    assert!(run.stderr.contains("00000000000000000000.txnindex"), "{}", run.stderr);
-    assert!(contents(dir.path()) == before, "no byte changes");
+    let before = state_but_lock(dir.path());
+    let run = compact(dir.path(), &["transactions-0"]).exits(1);
+    run.assert_stderr("00000000000000000000.txnindex");
+    assert!(state_but_lock(dir.path()) == before, "no byte changes");
 }

@@ -57,6 +57,13 @@ pub(crate) fn copy(folder: &str) -> TempDir {
     dir
 }
 
+/// Writes `log` as the only segment of a new metadata log in a log directory.
+pub(crate) fn write_metadata(dir: &Path, log: &[u8]) {
+    let to = dir.join("__cluster_metadata-0");
+    fs::create_dir(&to).unwrap();
+    fs::write(to.join("00000000000000000000.log"), log).unwrap();
+}
+
 /// A metadata log with a topic of each name, and settings.
 pub(crate) fn metadata(topics: &[&str], settings: &[(&str, &str, &str)]) -> Vec<u8> {
     let settings = settings.iter().map(|(topic, key, value)| (TOPIC, *topic, *key, *value));

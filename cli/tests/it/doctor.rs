@@ -6,11 +6,13 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
-use testkit::hex;
 use testkit::three_batches;
+use testkit::{at_offset, hex};
 
 use crate::disk::{BROKER, clean, files, metadata, metadata_of, scratch, state};
 use crate::process::{Run, run};
+
+pub(crate) const METADATA_LOG: &str = "disk/__cluster_metadata-0/00000000000000000000.log";
 
 /// A healthy simulated host, config and log directory.
 pub(crate) struct Patient {
@@ -84,12 +86,6 @@ log.local.retention.bytes=-2
 
 const NOW: i64 = 1_750_000_000_000;
 
-fn shifted(offsets: i64, bytes: &[u8]) -> Vec<u8> {
-    let mut bytes = bytes.to_vec();
-    bytes[..8].copy_from_slice(&offsets.to_be_bytes());
-    bytes
-}
-
 /// A compacted partition of two segments, the first of which was written this long ago.
 pub(crate) fn uncleaned(patient: &Patient, age: Duration) {
     uncleaned_of(patient, &three_batches(), age);
@@ -106,15 +102,13 @@ fn uncleaned_of(patient: &Patient, batches: &[u8], since: Duration) {
 pub(crate) fn says_compact(patient: &Patient, more: &[(&str, &str)]) {
     let own = [&[("cleanup.policy", "compact")], more].concat();
     let own: Vec<_> = own.into_iter().map(|(key, value)| ("t", key, value)).collect();
-    let path = "disk/__cluster_metadata-0/00000000000000000000.log";
-    patient.write(path, metadata(&["t"], &own));
+    patient.write(METADATA_LOG, metadata(&["t"], &own));
 }
 
 /// Writes a metadata log with these cluster-wide defaults.
 pub(crate) fn says_of_broker(patient: &Patient, settings: &[(&str, &str)]) {
     let own: Vec<_> = settings.iter().map(|(key, value)| (BROKER, "", *key, *value)).collect();
-    let path = "disk/__cluster_metadata-0/00000000000000000000.log";
-    patient.write(path, metadata_of(&[], &own));
+    patient.write(METADATA_LOG, metadata_of(&[], &own));
 }
 
 /// Three batches of some days ago.
@@ -136,6 +130,16 @@ fn now() -> SystemTime {
 fn age(patient: &Patient, path: &str, age: Duration) {
     let file = File::options().write(true).open(patient.dir.path().join(path)).unwrap();
     file.set_times(FileTimes::new().set_modified(now() - age)).unwrap();
+}
+
+/// Grows the first segment to 1 GiB and adds an empty active segment.
+fn seal_at_one_gib(patient: &mut Patient) {
+    let log = patient.dir.path().join("disk/t-0/00000000000000000000.log");
+    File::options().write(true).open(log).unwrap().set_len(1 << 30).unwrap();
+    // The snapshot avoids a scan of the large segment.
+    patient.write("disk/t-0/00000000000000000009.log", "");
+    patient.write("disk/t-0/00000000000000000009.snapshot", hex("000148674bc700000000"));
+    patient.args.push("--quick".to_owned());
 }
 
 fn copy_partition(patient: &Patient, name: &str) {
@@ -175,7 +179,7 @@ pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
     ("tiny-segments", |patient| patient.arg("--set", "segment.ms=60000")),
     ("tiny-segments", |patient| {
         for base in (9..72).step_by(3) {
-            let batch = shifted(base, &three_batches()[236..]);
+            let batch = at_offset(three_batches()[236..].to_vec(), base);
             patient.write(&format!("disk/t-0/{base:020}.log"), batch);
         }
     }),
@@ -185,25 +189,16 @@ pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
     }),
     ("large-compacted-segments", |patient| {
         patient.write("disk/cleaner-offset-checkpoint", "0\n1\nt 0 9\n");
-        let log = patient.dir.path().join("disk/t-0/00000000000000000000.log");
-        File::options().write(true).open(log).unwrap().set_len(1 << 30).unwrap();
-        // The snapshot avoids a scan of the large segment.
-        patient.write("disk/t-0/00000000000000000009.log", "");
-        patient.write("disk/t-0/00000000000000000009.snapshot", hex("000148674bc700000000"));
-        patient.args.push("--quick".to_owned());
+        seal_at_one_gib(patient);
     }),
     ("large-compacted-segments", |patient| {
         says_compact(patient, &[]);
-        let log = patient.dir.path().join("disk/t-0/00000000000000000000.log");
-        File::options().write(true).open(log).unwrap().set_len(1 << 30).unwrap();
-        patient.write("disk/t-0/00000000000000000009.log", "");
-        patient.write("disk/t-0/00000000000000000009.snapshot", hex("000148674bc700000000"));
-        patient.args.push("--quick".to_owned());
+        seal_at_one_gib(patient);
     }),
     ("retention-below-roll", |patient| patient.setting("log.retention.hours=1")),
     ("retention-below-roll", |patient| {
         let log = metadata(&["t"], &[("t", "retention.ms", "3600000")]);
-        patient.write("disk/__cluster_metadata-0/00000000000000000000.log", log);
+        patient.write(METADATA_LOG, log);
     }),
     ("out-of-order-timestamps", |patient| {
         let mut log = three_batches();
@@ -214,7 +209,7 @@ pub(crate) const PITFALLS: &[(&str, Spoil)] = &[
         let mut log = three_batches();
         set_time(&mut log, 0, 3_600_000);
         patient.write("disk/t-0/00000000000000000000.log", &log[..118]);
-        patient.write("disk/t-0/00000000000000000003.log", shifted(3, &log[118..236]));
+        patient.write("disk/t-0/00000000000000000003.log", at_offset(log[118..236].to_vec(), 3));
     }),
     ("future-timestamps", |patient| {
         let mut log = three_batches();
@@ -359,7 +354,7 @@ const NONE: &[(&str, Spoil)] = &[
     ("an entry of the cleaner from when the topic was compacted", |patient| {
         uncleaned(patient, Duration::from_hours(48));
         let log = metadata(&["t"], &[("t", "cleanup.policy", "delete")]);
-        patient.write("disk/__cluster_metadata-0/00000000000000000000.log", log);
+        patient.write(METADATA_LOG, log);
     }),
     ("twenty small segments of a compacted topic", |patient| {
         patient.write("disk/cleaner-offset-checkpoint", "0\n1\nt 0 29\n");
@@ -388,11 +383,7 @@ fn what_only_looks_like_a_pitfall_is_none() {
 /// The ids that `--ignore` takes are those of the table.
 #[test]
 fn every_pitfall_has_a_case_here() {
-    let app = alluvium::command();
-    let doctor = app.find_subcommand("doctor").unwrap();
-    let ignore = doctor.get_arguments().find(|arg| arg.get_id() == "ignore").unwrap();
-    let known: BTreeSet<String> =
-        ignore.get_possible_values().iter().map(|id| id.get_name().to_owned()).collect();
+    let known: BTreeSet<String> = pitfall_ids().into_iter().collect();
     let mut tried: BTreeSet<String> = PITFALLS.iter().map(|(id, _)| (*id).to_owned()).collect();
     // Needs a second user: see `doctor_remedies`.
     tried.insert("foreign-owner".to_owned());
@@ -428,10 +419,7 @@ fn a_finding_has_a_cause_and_a_remedy_and_nothing_changes() {
 fn cause_and_remedy_are_printed_once_after_all_findings_of_a_pitfall() {
     let mut patient = Patient::healthy();
     let settings = [("t", "retention.ms", "3600000"), ("u", "retention.ms", "3600000")];
-    patient.write(
-        "disk/__cluster_metadata-0/00000000000000000000.log",
-        metadata(&["t", "u"], &settings),
-    );
+    patient.write(METADATA_LOG, metadata(&["t", "u"], &settings));
     patient.args.retain(|arg| arg != "--json");
     let text = patient.examine().text().to_owned();
     assert_eq!(text.matches("\nretention-below-roll topic u\n  ").count(), 1, "{text}");
@@ -453,7 +441,7 @@ fn a_checkpoint_below_the_start_of_a_log_that_is_only_compacted_is_found() {
     says_compact(&patient, &[]);
     let run = patient.examine();
     assert_eq!(found(&run), BTreeSet::from(["stuck-cleaner".to_owned()]), "{}", run.text());
-    assert!(run.text().contains("checkpoint says 0, the log starts at 3"), "{}", run.text());
+    run.assert_stdout("checkpoint says 0, the log starts at 3");
 }
 
 /// The corruption is reported and hides no finding.
@@ -464,10 +452,9 @@ fn a_corrupt_checkpoint_is_reported_once_with_the_findings() {
     patient.write("disk/t-1/00000000000000000000.log", three_batches());
     patient.write("disk/replication-offset-checkpoint", "0\n1\nt\n");
     says_compact(&patient, &[]);
-    let run = patient.examine();
-    assert_eq!(run.code, Some(1), "{}", run.stderr);
+    let run = patient.examine().exits(1);
     assert_eq!(run.stderr.lines().count(), 1, "{}", run.stderr);
-    assert!(run.text().contains(r#""id":"atime""#), "{}", run.text());
+    run.assert_stdout(r#""id":"atime""#);
 }
 
 #[test]
@@ -475,4 +462,12 @@ fn doctor_rejects_a_non_kafka_directory() {
     let dir = scratch(&[("x/y", b"")]);
     assert_eq!(run(dir.path(), &["doctor", "x"]).code, Some(2));
     assert_eq!(run(Path::new("/"), &["doctor", "/nowhere"]).code, Some(2));
+}
+
+/// Returns the IDs of the pitfalls that `doctor` checks, in its order.
+pub(crate) fn pitfall_ids() -> Vec<String> {
+    let app = alluvium::command();
+    let doctor = app.find_subcommand("doctor").unwrap();
+    let ignore = doctor.get_arguments().find(|arg| arg.get_id() == "ignore").unwrap();
+    ignore.get_possible_values().iter().map(|id| id.get_name().to_owned()).collect()
 }

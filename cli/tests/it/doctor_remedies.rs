@@ -13,8 +13,7 @@ fn remount(patient: &mut Patient) {
 }
 
 fn alluvium(patient: &Patient, args: &[&str]) {
-    let run = run(patient.dir.path(), &[args, &["disk/t-0"]].concat());
-    assert_eq!(run.code, Some(0), "{args:?}: {}", run.stderr);
+    run(patient.dir.path(), &[args, &["disk/t-0"]].concat()).exits(0);
 }
 
 /// Rolls the log as a broker would, and lets retention delete the old segment.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use testkit::three_batches;
 
 use crate::disk::{BROKER, TOPIC, metadata, metadata_of};
-use crate::doctor::{Patient, says_of_broker, uncleaned};
+use crate::doctor::{METADATA_LOG, Patient, says_of_broker, uncleaned};
 
 /// The corrupt batch may hold any config, so the absence of findings proves nothing.
 #[test]
@@ -13,12 +13,11 @@ fn metadata_log_corruption_is_reported_without_other_findings() {
     let patient = Patient::healthy();
     let mut log = metadata(&["t"], &[("t", "flush.messages", "1")]);
     *log.last_mut().unwrap() ^= 1;
-    patient.write("disk/__cluster_metadata-0/00000000000000000000.log", log);
-    let run = patient.examine();
-    assert_eq!(run.code, Some(1), "{}", run.stderr);
-    assert!(run.stderr.contains("00000000000000000000.log: byte 17: "), "{}", run.stderr);
+    patient.write(METADATA_LOG, log);
+    let run = patient.examine().exits(1);
+    run.assert_stderr("00000000000000000000.log: byte 17: ");
     assert_eq!(run.stderr.lines().count(), 1, "{}", run.stderr);
-    assert!(run.text().contains(r#""findings":0"#), "{}", run.text());
+    run.assert_stdout(r#""findings":0"#);
 }
 
 /// Kafka accepts some values that Alluvium rejects.
@@ -37,10 +36,8 @@ fn a_setting_that_is_refused_is_named_once_and_hides_nothing_else() {
         (TOPIC, "t", "max.compaction.lag.ms", "4"),
         (TOPIC, "t", "segment.ms", "1000"),
     ];
-    let path = "disk/__cluster_metadata-0/00000000000000000000.log";
-    patient.write(path, metadata_of(&["t"], &settings));
-    let run = patient.examine();
-    assert_eq!(run.code, Some(2), "{}", run.stderr);
+    patient.write(METADATA_LOG, metadata_of(&["t"], &settings));
+    let run = patient.examine().exits(2);
     let refused: Vec<_> = run.stderr.lines().map(|line| line.split('`').nth(1).unwrap()).collect();
     let expected = ["log.roll.ms", "log.retention.ms", "min.cleanable.dirty.ratio"];
     assert_eq!(refused, [&expected[..], &["min.compaction.lag.ms"]].concat(), "{}", run.stderr);

@@ -19,8 +19,7 @@ fn every_partition_gives_what_a_consumer_saw_in_both_isolation_levels() {
             continue;
         }
         let args = ["dump", "--format", "jsonl", "--isolation", isolation, partition];
-        let run = run(&clean(), &args);
-        assert_eq!(run.code, Some(0), "{name}: {}", run.stderr);
+        let run = run(&clean(), &args).exits(0);
         assert!(run.stdout == fs::read(&path).unwrap(), "{name}:\n{}", run.text());
         compared += 1;
     }
@@ -51,15 +50,10 @@ fn the_view_continues_after_a_batch_with_a_wrong_checksum() {
     let mut log = three_batches();
     log[118 + 100] ^= 4;
     let dir = scratch(&[("t-0/00000000000000000000.log", &log)]);
-    let run = run(dir.path(), &["dump", "--format", "jsonl", "t-0"]);
-    assert_eq!(run.code, Some(1));
+    let run = run(dir.path(), &["dump", "--format", "jsonl", "t-0"]).exits(1);
     let offsets: Vec<_> = run.text().lines().skip(1).map(|line| &line[10..11]).collect();
     assert_eq!(offsets, ["0", "1", "2", "6", "7", "8"]);
-    assert!(
-        run.stderr.contains("t-0/00000000000000000000.log: byte 135: stored"),
-        "{}",
-        run.stderr
-    );
+    run.assert_stderr("t-0/00000000000000000000.log: byte 135: stored");
 }
 
 #[test]
@@ -69,12 +63,11 @@ fn a_batch_with_an_offset_of_a_later_segment_hides_no_later_batch() {
     log[118 + 5] = 1;
     let dir =
         scratch(&[("t-0/00000000000000000000.log", &log), ("t-0/00000000000000000009.log", b"")]);
-    let run = run(dir.path(), &["dump", "--format", "jsonl", "t-0"]);
-    assert_eq!(run.code, Some(1));
+    let run = run(dir.path(), &["dump", "--format", "jsonl", "t-0"]).exits(1);
     let offsets: Vec<_> = run.text().lines().skip(1).map(|line| &line[10..11]).collect();
     assert_eq!(offsets, ["0", "1", "2", "6", "7", "8"]);
     let what = "00000000000000000000.log: byte 118: offset 65539, but the next segment begins at 9";
-    assert!(run.stderr.contains(what), "{}", run.stderr);
+    run.assert_stderr(what);
 }
 
 #[test]
@@ -85,8 +78,6 @@ fn options_of_another_form_are_refused() {
         &["dump", "--format", "jsonl", "--print-data-log", "x"],
         &["dump", "--format", "kafka", "--batches", "x"],
     ] {
-        let run = run(&clean(), args);
-        assert_eq!(run.code, Some(2), "{args:?}");
-        assert!(run.stderr.contains("`--format"), "{}", run.stderr);
+        run(&clean(), args).exits(2).assert_stderr("`--format");
     }
 }

@@ -15,8 +15,7 @@ fn every_file_of_the_clean_disk_gives_the_text_of_kafkas_tool() {
         let Ok(expected) = fs::read(dumps.join(format!("{}.txt", name.replace('/', ".")))) else {
             continue;
         };
-        let run = run(&clean(), &["dump", "--format", "kafka", "--deep-iteration", &name]);
-        assert_eq!(run.code, Some(0), "{name}: {}", run.stderr);
+        let run = run(&clean(), &["dump", "--format", "kafka", "--deep-iteration", &name]).exits(0);
         assert!(run.stdout == expected, "{name}:\n{}", run.text());
         compared += 1;
     }
@@ -57,19 +56,16 @@ fn dump_reports_unreadable_input_and_continues() {
         run(dir.path(), &["dump", "--format", "kafka", file, "good/00000000000000000000.log"])
     };
 
-    let missing = dump("good/00000000000000000007.log");
-    assert_eq!(missing.code, Some(2));
+    let missing = dump("good/00000000000000000007.log").exits(2);
     assert!(missing.stderr.contains("cannot open good/00000000000000000007.log"));
     assert!(missing.text().contains("baseOffset: 6 lastOffset: 8"), "the next file is dumped");
 
-    let alone = dump("alone/00000000000000000000.index");
-    assert_eq!(alone.code, Some(1));
-    assert!(alone.stderr.contains("the matching .log file is missing"), "{}", alone.stderr);
+    let alone = dump("alone/00000000000000000000.index").exits(1);
+    alone.assert_stderr("the matching .log file is missing");
     assert!(alone.text().contains("offset: 5 position: 118"));
     assert_eq!(files(&dir.path().join("alone")).len(), 1, "nothing is created");
 
-    let unknown = dump("good/notes.txt");
-    assert_eq!(unknown.code, Some(0));
+    let unknown = dump("good/notes.txt").exits(0);
     assert_eq!(unknown.stderr, "Ignoring unknown file good/notes.txt\n");
 }
 
@@ -77,17 +73,15 @@ fn dump_reports_unreadable_input_and_continues() {
 fn the_index_sanity_check_passes_or_names_the_byte() {
     let index = "transactions-0/00000000000000000004.index";
     let args = ["dump", "--format", "kafka", "--index-sanity-check"];
-    let passed = run(&clean(), &[&args[..], &[index]].concat());
-    assert_eq!(passed.code, Some(0));
+    let passed = run(&clean(), &[&args[..], &[index]].concat()).exits(0);
     assert_eq!(passed.text(), format!("Dumping {index}\n{index} passed sanity check.\n"));
 
     let dir = crate::disk::scratch(&[
         ("00000000000000000000.index", &[0, 0, 0, 5, 0, 0, 0, 118, 0]),
         ("00000000000000000000.log", &testkit::three_batches()),
     ]);
-    let failed = run(dir.path(), &[&args[..], &["00000000000000000000.index"]].concat());
-    assert_eq!(failed.code, Some(1));
-    assert!(failed.stderr.contains("00000000000000000000.index: byte 8:"), "{}", failed.stderr);
+    let failed = run(dir.path(), &[&args[..], &["00000000000000000000.index"]].concat()).exits(1);
+    failed.assert_stderr("00000000000000000000.index: byte 8:");
 }
 
 fn set_read_only(dir: &Path, read_only: bool) {
@@ -118,8 +112,7 @@ fn logs_of_magic_0_and_1_give_the_text_of_kafkas_tool() {
         let expected = fs::read(golden("legacy").join(format!("{topic}.dump.txt"))).unwrap();
         let file = format!("{topic}/00000000000000000000.log");
         let args = ["dump", "--format", "kafka", "--deep-iteration", "--print-data-log", &file];
-        let run = run(&golden("legacy"), &args);
-        assert_eq!(run.code, Some(0), "{}", run.stderr);
+        let run = run(&golden("legacy"), &args).exits(0);
         assert!(run.stdout == expected, "{topic}:\n{}", run.text());
     }
 }

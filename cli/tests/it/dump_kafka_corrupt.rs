@@ -22,7 +22,7 @@ fn zeros_after_the_last_batch_are_counted() {
     let run = dump(LOG, &[three_batches(), vec![0; 64]].concat());
     assert_eq!((run.code, batch_lines(&run)), (Some(1), 3));
     assert!(run.text().ends_with(&format!("Found 64 invalid bytes at the end of {LOG}\n")));
-    assert!(run.stderr.contains("byte 354: 64 zero bytes"), "{}", run.stderr);
+    run.assert_stderr("byte 354: 64 zero bytes");
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn a_truncated_batch_is_counted_as_invalid_bytes() {
     let run = dump(LOG, &three_batches()[..178]);
     assert_eq!((run.code, batch_lines(&run)), (Some(1), 1));
     assert!(run.text().ends_with(&format!("Found 60 invalid bytes at the end of {LOG}\n")));
-    assert!(run.stderr.contains("byte 118:"), "{}", run.stderr);
+    run.assert_stderr("byte 118:");
 }
 
 #[test]
@@ -43,14 +43,13 @@ fn a_batch_with_a_bad_checksum_and_later_batches_are_shown() {
         run.text().lines().filter_map(|line| line.split_once("isvalid: ")).collect();
     assert_eq!(valid.iter().map(|split| split.1).collect::<Vec<_>>(), ["true", "false", "true"]);
     assert!(run.text().contains("| offset: 8 "));
-    assert!(run.stderr.contains("byte 135: stored checksum 0x359cfb75"), "{}", run.stderr);
+    run.assert_stderr("byte 135: stored checksum 0x359cfb75");
 }
 
 #[test]
 fn a_gap_is_reported_once_and_is_not_corruption() {
     let log = three_batches();
-    let run = dump(LOG, &[&log[..118], &log[236..]].concat());
-    assert_eq!(run.code, Some(0));
+    let run = dump(LOG, &[&log[..118], &log[236..]].concat()).exits(0);
     assert_eq!(run.stderr.matches("2 is followed by 6").count(), 1);
     assert!(run.stderr.starts_with("Non-consecutive offsets in /"), "{}", run.stderr);
 }
@@ -67,18 +66,16 @@ fn an_empty_batch_is_a_line_with_count_0() {
 
 #[test]
 fn spare_bytes_of_a_transaction_index_are_named() {
-    let run = dump("00000000000000000000.txnindex", &[0; 40]);
-    assert_eq!(run.code, Some(1));
+    let run = dump("00000000000000000000.txnindex", &[0; 40]).exits(1);
     assert_eq!(run.text().lines().count(), 2);
     assert!(run.text().ends_with("lastOffset: 0 lastStableOffset: 0\n"));
-    assert!(run.stderr.contains("byte 34: 6 trailing bytes"), "{}", run.stderr);
+    run.assert_stderr("byte 34: 6 trailing bytes");
 }
 
 #[test]
 fn an_empty_snapshot_is_corrupt() {
-    let run = dump("00000000000000000009.snapshot", &[]);
-    assert_eq!(run.code, Some(1));
-    assert!(run.stderr.contains("snapshot: byte 0: the file ends early"), "{}", run.stderr);
+    let run = dump("00000000000000000009.snapshot", &[]).exits(1);
+    run.assert_stderr("snapshot: byte 0: the file ends early");
 }
 
 #[test]
@@ -86,10 +83,9 @@ fn zero_entries_are_named_as_padding() {
     let log = "00000000000000000800.log";
     let index = "00000000000000000800.index";
     let dir = scratch(&[(index, &[0; 16]), (log, &[])]);
-    let run = run(dir.path(), &["dump", "--format", "kafka", index]);
-    assert_eq!(run.code, Some(0));
+    let run = run(dir.path(), &["dump", "--format", "kafka", index]).exits(0);
     assert_eq!(run.text(), format!("Dumping {index}\noffset: 800 position: 0\n"));
-    assert!(run.stderr.contains("byte 0: 2 slots of zero padding"), "{}", run.stderr);
+    run.assert_stderr("byte 0: 2 slots of zero padding");
 }
 
 /// Kafka treats any magic above 1 as 2. The dump does too, and reports it.
@@ -100,7 +96,7 @@ fn an_unknown_magic_is_shown_and_named() {
     let run = dump(LOG, &log);
     assert_eq!((run.code, batch_lines(&run)), (Some(1), 3));
     assert!(run.text().contains("size: 118 magic: 3 compresscodec: none"));
-    assert!(run.stderr.contains("byte 134: unexpected magic 3"), "{}", run.stderr);
+    run.assert_stderr("byte 134: unexpected magic 3");
 }
 
 /// The length is corrupt, so the next batch is found by its checksum.
@@ -121,19 +117,17 @@ fn an_index_entry_that_points_nowhere_is_named_and_the_rest_is_listed() {
     let index = "00000000000000000000.index";
     let bytes = hex("00000005 00000010  00000008 000000ec  00000009 7fffffff");
     let dir = scratch(&[(index, &bytes), (LOG, &three_batches())]);
-    let run = run(dir.path(), &["dump", "--format", "kafka", index]);
-    assert_eq!(run.code, Some(1));
+    let run = run(dir.path(), &["dump", "--format", "kafka", index]).exits(1);
     assert_eq!(run.text().lines().count(), 4);
-    assert!(run.stderr.contains("index: byte 0: points to byte 16 of the log"), "{}", run.stderr);
-    assert!(run.stderr.contains("index: byte 16: points to byte 2147483647"), "{}", run.stderr);
+    run.assert_stderr("index: byte 0: points to byte 16 of the log");
+    run.assert_stderr("index: byte 16: points to byte 2147483647");
 }
 
 #[test]
 fn an_entry_with_a_wrong_offset_prints_the_kafka_mismatch_message() {
     let index = "00000000000000000000.index";
     let dir = scratch(&[(index, &hex("00000004 00000076")), (LOG, &three_batches())]);
-    let run = run(dir.path(), &["dump", "--format", "kafka", index]);
-    assert_eq!(run.code, Some(1));
+    let run = run(dir.path(), &["dump", "--format", "kafka", index]).exits(1);
     assert!(run.stderr.starts_with("Mismatches in :/"), "{}", run.stderr);
     assert!(run.stderr.ends_with("\n  Index offset: 4, log offset: 5\n"), "{}", run.stderr);
 }

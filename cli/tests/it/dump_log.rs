@@ -72,7 +72,7 @@ fn errors_name_their_cause_and_exit_with_one() {
     ] {
         let run =
             host.exits(1, &format!("dump-log {}", line.replace('@', ORDERS).replace('%', API)));
-        assert!(run.stderr.contains(cause), "{}", run.stderr);
+        run.assert_stderr(cause);
     }
 }
 

@@ -27,8 +27,7 @@ fn non_terminal_output_has_no_colour() {
 
 #[test]
 fn batches_alone_are_shown_on_demand() {
-    let run = run(&clean(), &["dump", "--batches", "codec-zstd-0"]);
-    assert_eq!(run.code, Some(0));
+    let run = run(&clean(), &["dump", "--batches", "codec-zstd-0"]).exits(0);
     assert!(run.text().contains("  zstd  ") && !run.text().contains(" = "), "{}", run.text());
 }
 
@@ -37,8 +36,7 @@ fn a_wrong_checksum_is_marked_in_its_line() {
     let mut log = three_batches();
     log[110] ^= 1;
     let dir = scratch(&[("00000000000000000000.log", &log)]);
-    let run = run(dir.path(), &["dump", "--batches", "00000000000000000000.log"]);
-    assert_eq!(run.code, Some(1));
+    let run = run(dir.path(), &["dump", "--batches", "00000000000000000000.log"]).exits(1);
     let marked: Vec<_> = run.text().lines().map(|line| line.contains("WRONG CHECKSUM")).collect();
     assert_eq!(marked, [false, false, true, false, false]);
 }
@@ -64,8 +62,6 @@ fn a_value_is_truncated_and_shown_as_text_or_hexadecimal() {
     let binary = hex("00000000000000000000003a0000000002716a618900000000000000000000000003e8
          00000000000003e8ffffffffffffffffffffffffffff0000000110000000026b02ff00");
     let dir = scratch(&[("00000000000000000000.log", &binary)]);
-    let run = run(dir.path(), &["dump", "00000000000000000000.log"]);
-    assert!(run.text().contains(r#""k" = 0xff"#), "{}", run.text());
-    let run = crate::process::run(&clean(), &["dump", "--width", "3", "plain-0"]);
-    assert!(run.text().contains(r#""... ("#), "{}", run.text());
+    run(dir.path(), &["dump", "00000000000000000000.log"]).assert_stdout(r#""k" = 0xff"#);
+    crate::process::run(&clean(), &["dump", "--width", "3", "plain-0"]).assert_stdout(r#""... ("#);
 }

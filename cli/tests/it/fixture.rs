@@ -156,9 +156,7 @@ impl Host {
 
     #[track_caller]
     pub(crate) fn exits(&self, code: i32, line: &str) -> Run {
-        let run = self.run(line);
-        assert_eq!(run.code, Some(code), "{line}\n{}{}", run.text(), run.stderr);
-        run
+        self.run(line).exits(code)
     }
 
     /// Asserts that a command fails with `reason` and leaves `d/t-0` unchanged.

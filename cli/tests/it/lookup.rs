@@ -21,8 +21,7 @@ fn every_answer_by_time_is_the_brokers() {
         for answer in &expected {
             args.extend(["--timestamp".to_owned(), answer["timestamp"].to_string()]);
         }
-        let run = run(&clean(), &args);
-        assert_eq!(run.code, Some(0), "{name}: {}", run.stderr);
+        let run = run(&clean(), &args).exits(0);
         let answers = objects(run.text());
         assert_eq!(answers.len(), expected.len(), "{name}");
         for (answer, expected) in answers.iter().zip(&expected) {
@@ -46,8 +45,7 @@ fn an_offset_leads_to_its_record_or_the_next_one() {
         ("u-0/00000000000000000000.index", &index),
     ]);
     let answer = |partition: &str, offset: &str| {
-        let run = run(dir.path(), &["lookup", partition, "--json", "--offset", offset]);
-        assert_eq!(run.code, Some(0), "{}", run.stderr);
+        let run = run(dir.path(), &["lookup", partition, "--json", "--offset", offset]).exits(0);
         objects(run.text()).remove(0)
     };
     assert_eq!(answer("t-0", "2")["offset"], 2);
@@ -70,7 +68,7 @@ fn an_index_that_leads_astray_is_named_and_the_log_scanned_instead() {
         let run = run(dir.path(), &["lookup", "t-0", "--json", "--offset", "8"]);
         assert_eq!(run.code, Some(1), "{entry}");
         assert_eq!(objects(run.text())[0]["offset"], 8, "{entry}");
-        assert!(run.stderr.contains("the log is scanned instead"), "{}", run.stderr);
+        run.assert_stderr("the log is scanned instead");
     }
 }
 
@@ -78,19 +76,15 @@ fn an_index_that_leads_astray_is_named_and_the_log_scanned_instead() {
 fn times_are_read_in_milliseconds_and_in_rfc_3339() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
     for time in ["1004", "1970-01-01T00:00:01.004Z", "1970-01-01T02:00:01.004+02:00"] {
-        let run = run(dir.path(), &["lookup", "t-0", "--timestamp", time]);
-        assert_eq!(run.code, Some(0), "{}", run.stderr);
-        assert!(run.text().contains("offset 4, 1970-01-01T00:00:01.004Z"), "{}", run.text());
+        let run = run(dir.path(), &["lookup", "t-0", "--timestamp", time]).exits(0);
+        run.assert_stdout("offset 4, 1970-01-01T00:00:01.004Z");
     }
-    let run = run(dir.path(), &["lookup", "t-0", "--timestamp", "yesterday"]);
-    assert_eq!(run.code, Some(2));
+    run(dir.path(), &["lookup", "t-0", "--timestamp", "yesterday"]).exits(2);
 }
 
 #[test]
 fn a_lookup_needs_a_target() {
-    let run = run(&clean(), &["lookup", "plain-0"]);
-    assert_eq!(run.code, Some(2));
-    assert!(run.stderr.contains("--offset"), "{}", run.stderr);
+    run(&clean(), &["lookup", "plain-0"]).exits(2).assert_stderr("--offset");
 }
 
 fn objects(text: &str) -> Vec<Value> {

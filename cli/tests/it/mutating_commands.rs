@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::time::SystemTime;
 
 use alluvium_segment::{DirLock, LockError};
-use testkit::three_batches;
+use testkit::{at_offset, three_batches};
 
 use crate::disk::{copy, files, scratch, state};
 use crate::process::{command, run};
@@ -68,9 +68,8 @@ fn a_disk_that_another_process_holds_is_refused_and_left_alone() {
     // The test holds the lock as a broker would. Reading the lock file would release it.
     let lock = DirLock::acquire(dir.path()).unwrap();
     for args in CHANGING {
-        let run = run(dir.path(), args);
-        assert_eq!(run.code, Some(2), "{args:?}: {}", run.stderr);
-        assert!(run.stderr.contains("stop the broker first"), "{args:?}: {}", run.stderr);
+        let run = run(dir.path(), args).exits(2);
+        run.assert_stderr("stop the broker first");
         assert!(run.stdout.is_empty(), "{args:?}: {}", run.text());
     }
     drop(lock);
@@ -99,8 +98,7 @@ fn salvage_holds_the_lock_of_the_disk_until_it_is_done() {
     let sound = three_batches();
     let log: Vec<u8> = (0..2000_i64)
         .flat_map(|offset| {
-            let mut batch = sound[..118].to_vec();
-            batch[..8].copy_from_slice(&(3 * offset).to_be_bytes());
+            let mut batch = at_offset(sound[..118].to_vec(), 3 * offset);
             batch[90] ^= 1;
             batch
         })
@@ -137,9 +135,8 @@ fn a_lock_that_cannot_be_opened_is_not_blamed_on_a_broker() {
     fs::remove_file(&lock).unwrap();
     fs::create_dir(&lock).unwrap();
     for args in CHANGING.iter().filter(|args| args[0] != "salvage") {
-        let run = run(dir.path(), args);
-        assert_eq!(run.code, Some(2), "{args:?}: {}", run.stderr);
-        assert!(run.stderr.contains("cannot lock"), "{args:?}: {}", run.stderr);
+        let run = run(dir.path(), args).exits(2);
+        run.assert_stderr("cannot lock");
         assert!(!run.stderr.contains("broker"), "{args:?}: {}", run.stderr);
     }
 }
@@ -153,8 +150,7 @@ fn nothing_is_read_before_the_lock_is_taken() {
     }
     let lock = DirLock::acquire(dir.path()).unwrap();
     for args in CHANGING {
-        let run = run(dir.path(), args);
-        assert_eq!(run.code, Some(2), "{args:?}: {}", run.stderr);
+        let run = run(dir.path(), args).exits(2);
         assert!(!run.stderr.contains("-offset-checkpoint"), "{args:?}: {}", run.stderr);
     }
     drop(lock);
@@ -199,11 +195,10 @@ fn a_dry_run_reports_an_unknown_lock_state_and_salvage_is_refused() {
     for args in dry() {
         let run = run(dir.path(), &args);
         assert_ne!(run.code, Some(2), "{args:?}: {}", run.stderr);
-        assert!(run.stderr.contains("cannot tell whether a broker"), "{args:?}: {}", run.stderr);
+        run.assert_stderr("cannot tell whether a broker");
     }
-    let refused = run(dir.path(), &["salvage", "plain-0", "elsewhere/rescue-0"]);
-    assert_eq!(refused.code, Some(2), "{}", refused.stderr);
-    assert!(refused.stderr.contains("cannot lock"), "{}", refused.stderr);
+    let refused = run(dir.path(), &["salvage", "plain-0", "elsewhere/rescue-0"]).exits(2);
+    refused.assert_stderr("cannot lock");
     assert!(!dir.path().join("elsewhere").exists());
 }
 
@@ -239,8 +234,7 @@ fn an_interrupted_command_leaves_no_clean_shutdown_marker() {
         }
         fs::create_dir(&obstacle).unwrap();
         let before = state(dir.path());
-        let failed = run(dir.path(), args);
-        assert_eq!(failed.code, Some(2), "{args:?}: {}", failed.text());
+        let failed = run(dir.path(), args).exits(2);
         assert!(!marker.exists(), "{args:?}: {}", failed.stderr);
         let without_marker: Vec<_> =
             before.into_iter().filter(|(name, _)| name.as_os_str() != MARKER).collect();
@@ -270,8 +264,7 @@ fn salvage_of_a_valid_partition_writes_without_the_clean_shutdown_marker() {
     let marker = dir.path().join(MARKER);
     let kept = fs::read(&marker).unwrap();
     fs::File::open(&marker).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
-    let done = run(dir.path(), &["salvage", "plain-0", "rescue-0"]);
-    assert_eq!(done.code, Some(0), "{}", done.stderr);
+    run(dir.path(), &["salvage", "plain-0", "rescue-0"]).exits(0);
     assert_eq!(fs::read(&marker).unwrap(), kept);
     let written = fs::metadata(&marker).unwrap().modified().unwrap();
     assert_ne!(written, SystemTime::UNIX_EPOCH, "removed and rewritten");

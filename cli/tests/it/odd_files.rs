@@ -82,8 +82,7 @@ fn a_non_regular_segment_file_is_reported_and_stops_every_change() {
 #[test]
 fn a_dump_continues_past_a_segment_that_is_not_a_regular_file() {
     let dir = partition("t-0/00000000000000000009.log", ODD[1].1);
-    let run = run(dir.path(), &["dump", "t-0"]);
-    assert_eq!(run.code, Some(2));
+    let run = run(dir.path(), &["dump", "t-0"]).exits(2);
     let path = "t-0/00000000000000000009.log";
     let message = format!("alluvium: {path} is a pipe, socket or device, not a regular file\n");
     assert_eq!(run.stderr, message);

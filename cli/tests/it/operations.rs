@@ -6,6 +6,8 @@ use std::path::Path;
 
 use testkit::files_below;
 
+use crate::doctor::pitfall_ids;
+
 fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
@@ -23,11 +25,7 @@ fn part(heading: &str) -> String {
 
 #[test]
 fn every_pitfall_of_the_doctor_has_an_entry_and_every_entry_a_pitfall() {
-    let app = alluvium::command();
-    let doctor = app.find_subcommand("doctor").unwrap();
-    let ignore = doctor.get_arguments().find(|arg| arg.get_id() == "ignore").unwrap();
-    let known: Vec<String> =
-        ignore.get_possible_values().iter().map(|id| id.get_name().to_owned()).collect();
+    let known: Vec<String> = pitfall_ids();
     let part = part("Pitfalls");
     let entries: Vec<&str> = part.split("\n### ").skip(1).collect();
     let headings: Vec<&str> = entries.iter().map(|entry| entry.lines().next().unwrap()).collect();

@@ -1,6 +1,6 @@
 //! The command as a process: exit codes, help, closed pipes.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,12 +8,34 @@ use std::process::{Command, Stdio};
 /// The exit code and output of a run.
 #[derive(Debug)]
 pub(crate) struct Run {
+    /// The arguments, for failure messages.
+    pub(crate) args: Vec<OsString>,
     pub(crate) code: Option<i32>,
     pub(crate) stdout: Vec<u8>,
     pub(crate) stderr: String,
 }
 
 impl Run {
+    /// Asserts the exit code. A failure shows the arguments and all output.
+    #[track_caller]
+    pub(crate) fn exits(self, code: i32) -> Self {
+        let stdout = String::from_utf8_lossy(&self.stdout);
+        assert_eq!(self.code, Some(code), "{:?}\n{stdout}{}", self.args, self.stderr);
+        self
+    }
+
+    /// Asserts that stdout contains `part`.
+    #[track_caller]
+    pub(crate) fn assert_stdout(&self, part: &str) {
+        assert!(self.text().contains(part), "{:?} lacks {part:?}:\n{}", self.args, self.text());
+    }
+
+    /// Asserts that stderr contains `part`.
+    #[track_caller]
+    pub(crate) fn assert_stderr(&self, part: &str) {
+        assert!(self.stderr.contains(part), "{:?} lacks {part:?}:\n{}", self.args, self.stderr);
+    }
+
     pub(crate) fn text(&self) -> &str {
         str::from_utf8(&self.stdout).unwrap()
     }
@@ -35,6 +57,7 @@ pub(crate) fn command<S: AsRef<OsStr>>(dir: &Path, args: &[S]) -> Command {
 pub(crate) fn run<S: AsRef<OsStr>>(dir: &Path, args: &[S]) -> Run {
     let output = command(dir, args).output().unwrap();
     Run {
+        args: args.iter().map(OsString::from).collect(),
         code: output.status.code(),
         stdout: output.stdout,
         stderr: String::from_utf8(output.stderr).unwrap(),
@@ -44,8 +67,7 @@ pub(crate) fn run<S: AsRef<OsStr>>(dir: &Path, args: &[S]) -> Run {
 #[test]
 fn wrong_usage_exits_with_2() {
     for args in [&["dump"][..], &["frobnicate"], &["dump", "--format", "xml", "x"], &[]] {
-        let run = run(Path::new("/"), args);
-        assert_eq!(run.code, Some(2), "{args:?}: {}", run.stderr);
+        let run = run(Path::new("/"), args).exits(2);
         assert!(run.stdout.is_empty(), "{args:?}");
     }
 }
@@ -64,8 +86,7 @@ fn a_log_directory_is_refused_where_a_partition_is_required() {
         &["salvage", "t-0", "bad"],
         &["dump", "/proc/self/status"],
     ] {
-        let run = run(disk.path(), args);
-        assert_eq!(run.code, Some(2), "{args:?}: {}", run.stderr);
+        let run = run(disk.path(), args).exits(2);
         assert!(run.stdout.is_empty(), "{args:?}");
     }
     assert_eq!(crate::disk::files(disk.path()), before);
@@ -73,20 +94,15 @@ fn a_log_directory_is_refused_where_a_partition_is_required() {
 
 #[test]
 fn lookup_without_a_target_names_both_options() {
-    let run = run(Path::new("/"), &["lookup", "x-0"]);
-    assert_eq!(run.code, Some(2));
-    assert!(
-        run.stderr.contains("--offset") && run.stderr.contains("--timestamp"),
-        "{}",
-        run.stderr
-    );
+    let run = run(Path::new("/"), &["lookup", "x-0"]).exits(2);
+    run.assert_stderr("--offset");
+    run.assert_stderr("--timestamp");
 }
 
 #[test]
 fn help_and_version_exit_with_0_on_standard_output() {
     for args in [&["--help"][..], &["--version"], &["help", "dump"], &["dump", "-h"]] {
-        let run = run(Path::new("/"), args);
-        assert_eq!(run.code, Some(0), "{args:?}");
+        let run = run(Path::new("/"), args).exits(0);
         assert!(!run.stdout.is_empty() && run.stderr.is_empty(), "{args:?}: {}", run.stderr);
     }
 }
@@ -94,14 +110,11 @@ fn help_and_version_exit_with_0_on_standard_output() {
 #[test]
 fn completions_and_man_pages_name_the_commands() {
     for shell in ["bash", "zsh", "fish"] {
-        let run = run(Path::new("/"), &["completions", shell]);
-        assert_eq!(run.code, Some(0));
+        let run = run(Path::new("/"), &["completions", shell]).exits(0);
         assert!(run.text().contains("verify") && run.text().contains("lookup"), "{shell}");
     }
-    let page = run(Path::new("/"), &["man"]);
-    assert!(page.text().contains(".TH alluvium 1"), "{}", page.text());
-    let page = run(Path::new("/"), &["man", "verify"]);
-    assert!(page.text().contains("torn\\-tail"), "{}", page.text());
+    run(Path::new("/"), &["man"]).assert_stdout(".TH alluvium 1");
+    run(Path::new("/"), &["man", "verify"]).assert_stdout("torn\\-tail");
     assert_eq!(run(Path::new("/"), &["man", "frobnicate"]).code, Some(2));
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use serde_json::Value;
-use testkit::three_batches;
+use testkit::{at_offset, three_batches};
 
 use crate::disk::{copy, scratch};
 use crate::process::run;
@@ -139,11 +139,7 @@ proptest! {
         raised in proptest::option::of((0..12_usize, 6..31_u8)),
         is_split in any::<bool>(),
     ) {
-        let batch = |number: usize| {
-            let mut batch = three_batches()[..118].to_vec();
-            batch[7] = u8::try_from(3 * number).unwrap();
-            batch
-        };
+        let batch = |number: i64| at_offset(three_batches()[..118].to_vec(), 3 * number);
         let whole: Vec<_> = (0..12).map(batch).collect();
         let mut log = whole.clone();
         if let Some((number, bit)) = raised {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use tempfile::TempDir;
-use testkit::three_batches;
+use testkit::{at_offset, three_batches};
 
 use crate::disk::{clean, copy, scratch, state};
 use crate::process::run;
@@ -35,8 +35,7 @@ fn reindex_replaces_what_a_rebuild_would_not_give() {
     );
     assert_eq!(fs::read(&index).unwrap(), bytes);
 
-    let wet = run(dir.path(), &args);
-    assert_eq!(wet.code, Some(0), "{}", wet.stderr);
+    run(dir.path(), &args).exits(0);
     assert_eq!(fs::read(&index).unwrap(), sound);
     assert_eq!(fs::read(index.with_extension("timeindex")).unwrap(), before);
     assert_eq!(run(dir.path(), &["verify", "transactions-0"]).code, Some(0));
@@ -45,11 +44,7 @@ fn reindex_replaces_what_a_rebuild_would_not_give() {
 /// A rebuild stops at the first corrupt header.
 #[test]
 fn reindex_leaves_the_indexes_of_a_corrupt_log_alone() {
-    let batch = |number: u8| {
-        let mut batch = three_batches()[..118].to_vec();
-        batch[7] = 3 * number;
-        batch
-    };
+    let batch = |number: i64| at_offset(three_batches()[..118].to_vec(), 3 * number);
     let log: Vec<u8> = (0..50).flat_map(batch).collect();
     let dir = scratch(&[(LOG, &log), ("t-0/00000000000000000150.log", &batch(50))]);
     let args = ["reindex", "--set", "index.interval.bytes=100", "t-0"];
@@ -62,21 +57,18 @@ fn reindex_leaves_the_indexes_of_a_corrupt_log_alone() {
     damaged[118 + 11] ^= 1;
     fs::write(dir.path().join(LOG), &damaged).unwrap();
     for more in [&["--dry-run"][..], &[]] {
-        let left = run(dir.path(), &[&args[..], more].concat());
-        assert_eq!(left.code, Some(1), "{}", left.text());
+        let left = run(dir.path(), &[&args[..], more].concat()).exits(1);
         assert_eq!(left.text(), format!("skipped the indexes of {LOG}: the segment is corrupt\n"));
-        assert!(left.stderr.contains("00000000000000000000.log: byte "), "{}", left.stderr);
+        left.assert_stderr("00000000000000000000.log: byte ");
     }
     let changed = state(dir.path()).into_iter().filter(|file| !whole.contains(file));
     assert_eq!(changed.map(|(name, _)| name).collect::<Vec<_>>(), [Path::new(LOG)]);
-    let found = run(dir.path(), &["lookup", "t-0", "--offset", "149"]);
-    assert_eq!(found.code, Some(0), "{}{}", found.text(), found.stderr);
+    run(dir.path(), &["lookup", "t-0", "--offset", "149"]).exits(0);
 
     // A partial index is better than none.
     for extension in ["index", "timeindex"] {
         fs::remove_file(dir.path().join(LOG).with_extension(extension)).unwrap();
     }
-    let made = run(dir.path(), &args);
-    assert_eq!(made.code, Some(1), "{}", made.text());
+    let made = run(dir.path(), &args).exits(1);
     assert!(made.text().starts_with("rebuilt offset and time index of "), "{}", made.text());
 }

@@ -24,17 +24,35 @@ fn torn() -> TempDir {
     ])
 }
 
+/// Returns a log directory with this log start offset and a recovery point of 9.
+fn starting_at(log_start: i64, log: &[u8]) -> TempDir {
+    scratch(&[
+        (LOG, log),
+        ("log-start-offset-checkpoint", format!("0\n1\nt 0 {log_start}\n").as_bytes()),
+        ("recovery-point-offset-checkpoint", b"0\n1\nt 0 9\n"),
+    ])
+}
+
+/// Truncates `t-0` to `to`. Asserts that a dry run and the real run both report the new `end`.
+#[track_caller]
+fn assert_truncates(dir: &TempDir, to: &str, end: i64) {
+    let dry = run(dir.path(), &["truncate", "t-0", "--to", to, "--dry-run"]);
+    let planned = format!("t-0: would truncate from offset 9 to {end}\n");
+    assert!(dry.text().starts_with(&planned), "{to}: {}", dry.text());
+    let real = run(dir.path(), &["truncate", "t-0", "--to", to]);
+    let reported = format!("t-0: truncated from offset 9 to {end}\n");
+    assert_eq!(real.text(), reported, "{}", real.stderr);
+}
+
 #[test]
 fn recover_truncates_a_torn_tail_and_a_dry_run_only_reports_it() {
     let dir = torn();
     let before = state(dir.path());
-    let dry = run(dir.path(), &["recover", "--dry-run", "t-0"]);
-    assert_eq!(dry.code, Some(1), "{}", dry.stderr);
+    let dry = run(dir.path(), &["recover", "--dry-run", "t-0"]).exits(1);
     assert!(dry.text().contains("would truncate 00000000000000000000.log from 300 to 236 bytes"));
     assert!(state(dir.path()) == before, "a dry run changes no byte");
 
-    let wet = run(dir.path(), &["recover", "--json", "t-0"]);
-    assert_eq!(wet.code, Some(1), "{}", wet.stderr);
+    let wet = run(dir.path(), &["recover", "--json", "t-0"]).exits(1);
     assert_eq!(wet.objects()[0]["cut_bytes"], 64);
     assert_eq!(fs::metadata(dir.path().join(LOG)).unwrap().len(), 236);
     let recovery = fs::read_to_string(dir.path().join("recovery-point-offset-checkpoint"));
@@ -69,9 +87,7 @@ fn a_segment_that_is_a_link_to_nothing_fails_every_command_and_loses_no_file() {
         &["recover", "t-0"],
         &["recover", "--all", "."],
     ] {
-        let run = run(dir.path(), args);
-        assert_eq!(run.code, Some(2), "{args:?} {} {}", run.text(), run.stderr);
-        assert!(run.stderr.contains("00000000000000000009.log"), "{args:?} {}", run.stderr);
+        run(dir.path(), args).exits(2).assert_stderr("00000000000000000009.log");
         let left: Vec<_> = files(dir.path()).into_iter().filter(|f| names.contains(f)).collect();
         assert_eq!(left, names, "{args:?}");
     }
@@ -79,8 +95,7 @@ fn a_segment_that_is_a_link_to_nothing_fails_every_command_and_loses_no_file() {
 
 #[test]
 fn a_disk_that_was_closed_cleanly_needs_no_recovery() {
-    let dry = run(&clean(), &["recover", "--dry-run", "--json", "."]);
-    assert_eq!(dry.code, Some(0), "{}", dry.stderr);
+    let dry = run(&clean(), &["recover", "--dry-run", "--json", "."]).exits(0);
     for partition in dry.objects() {
         assert_eq!(partition["cut_bytes"], 0, "{partition}");
         assert_eq!(partition["scanned_bytes"], 0, "{partition}");
@@ -102,8 +117,7 @@ fn truncate_removes_whole_batches_and_lowers_checkpoints() {
     );
     assert!(state(dir.path()) == before, "no byte changes");
 
-    let wet = run(dir.path(), &["truncate", "t-0", "--to", "4"]);
-    assert_eq!(wet.code, Some(0), "{}", wet.stderr);
+    let wet = run(dir.path(), &["truncate", "t-0", "--to", "4"]).exits(0);
     assert!(dry.text().starts_with("t-0: would truncate from offset 9 to 3\n"), "{}", dry.text());
     assert_eq!(wet.text(), "t-0: truncated from offset 9 to 3\n");
     assert_eq!(fs::metadata(dir.path().join(LOG)).unwrap().len(), 118);
@@ -130,16 +144,7 @@ fn truncate_leaves_the_end_that_the_next_startup_finds() {
     ] {
         let checkpoint = b"0\n1\nt 0 9\n";
         let dir = scratch(&[(LOG, log), ("recovery-point-offset-checkpoint", checkpoint)]);
-        let dry = run(dir.path(), &["truncate", "t-0", "--to", to, "--dry-run"]);
-        let text = format!("t-0: would truncate from offset 9 to {end}\n");
-        assert!(dry.text().starts_with(&text), "{to}: {}", dry.text());
-        let cut = run(dir.path(), &["truncate", "t-0", "--to", to]);
-        assert_eq!(
-            cut.text(),
-            format!("t-0: truncated from offset 9 to {end}\n"),
-            "{}",
-            cut.stderr
-        );
+        assert_truncates(&dir, to, end);
         assert!(dir.path().join(format!("t-0/{base:020}.log")).exists(), "{to}");
         let listed = Run::objects(&run(dir.path(), &["checkpoints", "--json", "."]));
         assert_eq!(
@@ -157,21 +162,8 @@ fn truncate_leaves_the_end_that_the_next_startup_finds() {
 #[test]
 fn truncate_reports_the_end_of_a_log_that_starts_in_the_removed_batch() {
     for (to, end) in [("3", 3), ("4", 4), ("5", 4), ("6", 6), ("2", 2)] {
-        let dir = scratch(&[
-            (LOG, &three_batches()),
-            ("log-start-offset-checkpoint", b"0\n1\nt 0 4\n"),
-            ("recovery-point-offset-checkpoint", b"0\n1\nt 0 9\n"),
-        ]);
-        let dry = run(dir.path(), &["truncate", "t-0", "--to", to, "--dry-run"]);
-        let cut = run(dir.path(), &["truncate", "t-0", "--to", to]);
-        assert_eq!(
-            cut.text(),
-            format!("t-0: truncated from offset 9 to {end}\n"),
-            "{}",
-            cut.stderr
-        );
-        let told = format!("t-0: would truncate from offset 9 to {end}\n");
-        assert!(dry.text().starts_with(&told), "{to}: {}", dry.text());
+        let dir = starting_at(4, &three_batches());
+        assert_truncates(&dir, to, end);
         let starts = dir.path().join("log-start-offset-checkpoint");
         let start = end.min(4);
         assert_eq!(fs::read_to_string(starts).unwrap(), format!("0\n1\nt 0 {start}\n"), "{to}");
@@ -186,15 +178,8 @@ fn truncate_leaves_no_log_that_ends_below_its_start() {
     let batches = three_batches();
     let gap = [&batches[..118], &batches[236..]].concat();
     // The remaining batches end at 3, below the log start offset 5.
-    let dir = scratch(&[
-        (LOG, &gap),
-        ("log-start-offset-checkpoint", b"0\n1\nt 0 5\n"),
-        ("recovery-point-offset-checkpoint", b"0\n1\nt 0 9\n"),
-    ]);
-    let dry = run(dir.path(), &["truncate", "t-0", "--to", "6", "--dry-run"]);
-    assert!(dry.text().starts_with("t-0: would truncate from offset 9 to 5\n"), "{}", dry.text());
-    let cut = run(dir.path(), &["truncate", "t-0", "--to", "6"]);
-    assert_eq!(cut.text(), "t-0: truncated from offset 9 to 5\n", "{}", cut.stderr);
+    let dir = starting_at(5, &gap);
+    assert_truncates(&dir, "6", 5);
     let left = files(&dir.path().join("t-0"));
     let names: Vec<_> = left.iter().filter_map(|file| file.to_str()).collect();
     assert!(names.contains(&"00000000000000000005.log"), "{names:?}");
@@ -208,11 +193,7 @@ fn truncate_leaves_no_log_that_ends_below_its_start() {
 #[test]
 fn truncate_and_retain_reject_a_log_that_startup_would_truncate() {
     let torn = torn();
-    let starts_late = scratch(&[
-        (LOG, &three_batches()),
-        ("log-start-offset-checkpoint", b"0\n1\nt 0 20\n"),
-        ("recovery-point-offset-checkpoint", b"0\n1\nt 0 9\n"),
-    ]);
+    let starts_late = starting_at(20, &three_batches());
     let unlocked = |dir: &TempDir| state_but_lock(dir.path());
     for (dir, reason) in [
         (&torn, "the segment is corrupt at byte 236"),
@@ -228,31 +209,25 @@ fn truncate_and_retain_reject_a_log_that_startup_would_truncate() {
             let refused = run(dir.path(), args);
             if args[0] == "retain" && dir.path() == torn.path() {
                 // A full disk leaves a torn tail, so `retain` works around it.
-                assert!(refused.stderr.contains("has a torn tail"), "{}", refused.stderr);
+                refused.assert_stderr("has a torn tail");
                 assert!(unlocked(dir) == before, "{args:?}: no byte changes");
                 continue;
             }
             assert_eq!(refused.code, Some(2), "{args:?}: {}", refused.text());
             assert!(refused.stderr.contains(reason), "{args:?}: {}", refused.stderr);
-            assert!(refused.stderr.contains("run alluvium recover first"), "{}", refused.stderr);
+            refused.assert_stderr("run alluvium recover first");
             assert!(unlocked(dir) == before, "{args:?}: no byte changes");
         }
         run(dir.path(), &["recover", "t-0"]);
-        let done = run(dir.path(), &["truncate", "t-0", "--to", "1000"]);
-        assert_eq!(done.code, Some(0), "{}", done.stderr);
+        run(dir.path(), &["truncate", "t-0", "--to", "1000"]).exits(0);
     }
 }
 
 #[test]
 fn truncate_lowers_the_checkpointed_log_start_first() {
-    let dir = scratch(&[
-        (LOG, &three_batches()),
-        ("log-start-offset-checkpoint", b"0\n1\nt 0 4\n"),
-        ("recovery-point-offset-checkpoint", b"0\n1\nt 0 9\n"),
-    ]);
+    let dir = starting_at(4, &three_batches());
     fs::create_dir(dir.path().join("log-start-offset-checkpoint.tmp")).unwrap();
-    let failed = run(dir.path(), &["truncate", "t-0", "--to", "3"]);
-    assert_eq!(failed.code, Some(2), "{}", failed.text());
+    run(dir.path(), &["truncate", "t-0", "--to", "3"]).exits(2);
     assert!(fs::read(dir.path().join(LOG)).unwrap() == three_batches(), "nothing is cut");
 }
 
@@ -266,15 +241,13 @@ fn the_marker_of_a_clean_stop_stays_away_from_checkpoints_beyond_the_end() {
     // An unwritable checkpoint simulates a crash before the write.
     let obstacle = dir.path().join("replication-offset-checkpoint.tmp");
     fs::create_dir(&obstacle).unwrap();
-    let failed = run(dir.path(), &["truncate", "t-0", "--to", "4"]);
-    assert_eq!(failed.code, Some(2), "{}", failed.text());
+    run(dir.path(), &["truncate", "t-0", "--to", "4"]).exits(2);
     assert_eq!(fs::metadata(dir.path().join(LOG)).unwrap().len(), 118, "it is cut");
     assert!(!dir.path().join(MARKER).exists());
 
     fs::remove_dir(&obstacle).unwrap();
     fs::write(dir.path().join(MARKER), br#"{"version":0,"brokerEpoch":7}"#).unwrap();
-    let done = run(dir.path(), &["truncate", "t-0", "--to", "3"]);
-    assert_eq!(done.code, Some(0), "{}", done.stderr);
+    run(dir.path(), &["truncate", "t-0", "--to", "3"]).exits(0);
     assert!(dir.path().join(MARKER).exists(), "it comes back when all is done");
 }
 
@@ -284,8 +257,7 @@ fn salvage_keeps_every_valid_batch_and_lists_what_is_lost() {
     log[118 + 90] ^= 1;
     let dir = scratch(&[(LOG, &log)]);
     let before = state(dir.path());
-    let saved = run(dir.path(), &["salvage", "--json", "t-0", "out/t-0"]);
-    assert_eq!(saved.code, Some(1), "{}", saved.stderr);
+    let saved = run(dir.path(), &["salvage", "--json", "t-0", "out/t-0"]).exits(1);
     let lines = saved.objects();
     assert_eq!((&lines[0]["first_offset"], &lines[0]["last_offset"]), (&3.into(), &5.into()));
     assert_eq!(lines[1]["summary"]["kept_batches"], 2);
@@ -308,8 +280,7 @@ fn salvage_that_is_refused_leaves_no_directory_behind() {
         &["salvage", "--set", "index.interval.bites=1", "t-0", "out/t-0"][..],
         &["salvage", "t-0", "used/t-0"],
     ] {
-        let run = run(dir.path(), args);
-        assert_eq!(run.code, Some(2), "{args:?}: {}", run.stderr);
+        run(dir.path(), args).exits(2);
         assert!(!dir.path().join(args.last().unwrap()).exists(), "{args:?}");
     }
     drop(lock);
@@ -332,10 +303,9 @@ fn salvage_leaves_out_a_topic_id_that_kafka_cannot_read() {
     assert_eq!(fs::read(to.join("t-0/partition.metadata")).unwrap(), sound);
 
     fs::write(from, b"version: 0\ntopic_id: xx\n").unwrap();
-    let saved = run(dir.path(), &["salvage", "t-0", "out/t-1"]);
-    assert_eq!(saved.code, Some(1), "{}", saved.text());
-    assert!(saved.stderr.contains("t-0/partition.metadata: byte 11"), "{}", saved.stderr);
-    assert!(saved.text().contains("1 loss"), "{}", saved.text());
+    let saved = run(dir.path(), &["salvage", "t-0", "out/t-1"]).exits(1);
+    saved.assert_stderr("t-0/partition.metadata: byte 11");
+    saved.assert_stdout("1 loss");
     assert!(!to.join("t-1/partition.metadata").exists());
     assert_eq!(run(dir.path(), &["verify", "out/t-1"]).code, Some(0));
 }
@@ -361,8 +331,7 @@ fn salvage_continues_after_corrupt_lengths_in_every_segment() {
     let mut bytes = fs::read(&log).unwrap();
     bytes[8] = 0x7f;
     fs::write(&log, bytes).unwrap();
-    let saved = run(dir.path(), &["salvage", "--json", "plain-0", "rescue/plain-0"]);
-    assert_eq!(saved.code, Some(1), "{}", saved.stderr);
+    let saved = run(dir.path(), &["salvage", "--json", "plain-0", "rescue/plain-0"]).exits(1);
     let lines = saved.objects();
     assert_eq!(lines.len(), 2, "{lines:?}");
     assert_eq!(run(dir.path(), &["verify", "rescue/plain-0"]).code, Some(0));
@@ -385,8 +354,7 @@ fn epochs_producers_and_checkpoints_are_listed() {
     assert_eq!(trimmed["log_start_offset"], 37);
     assert_eq!(trimmed["log_end_offset"], trimmed["recovery_point"]);
 
-    let producers = run(&dir, &["producers", "--json", "transactions-0"]);
-    assert_eq!(producers.code, Some(0), "{}", producers.stderr);
+    run(&dir, &["producers", "--json", "transactions-0"]).exits(0);
     let open = run(&dir, &["producers", "--open", "--json", "."]);
     let open = open.objects();
     assert_eq!(open.len(), 1, "{open:?}");
@@ -413,8 +381,7 @@ fn recover_exits_with_1_if_it_deletes_records_that_are_not_corrupt() {
         // As in Kafka, only indexed batches are compared: here all but the first.
         let recover = ["recover", "--set", "index.interval.bytes=100", "t-0"];
         for args in [[&recover[..], &["--dry-run"]].concat(), recover.to_vec()] {
-            let run = run(dir.path(), &args);
-            assert_eq!(run.code, Some(1), "{args:?}: {}{}", run.text(), run.stderr);
+            run(dir.path(), &args).exits(1);
         }
         assert_eq!(run(dir.path(), &recover).code, Some(0));
     }
@@ -430,9 +397,8 @@ fn repair_commands_do_not_mistake_a_log_directory_for_a_partition() {
         &["salvage", ".", "out/t-0"],
         &["salvage", "t-0", "out/nonsense"],
     ] {
-        let run = run(dir.path(), args);
-        assert_eq!(run.code, Some(2), "{args:?}");
-        assert!(run.stderr.contains("is not a partition directory"), "{}", run.stderr);
+        let run = run(dir.path(), args).exits(2);
+        run.assert_stderr("is not a partition directory");
         assert_eq!(run.stderr.contains("use TOPIC-PARTITION"), args.contains(&"out/nonsense"));
     }
     assert!(state(dir.path()) == before, "no byte changes");

@@ -26,9 +26,7 @@ fn cold() -> Option<TempDir> {
 }
 
 fn objects(dir: &Path, args: &[&str]) -> Vec<Value> {
-    let run = run(dir, &[&["residency", "--json"][..], args].concat());
-    assert_eq!(run.code, Some(0), "{}", run.stderr);
-    run.objects()
+    run(dir, &[&["residency", "--json"][..], args].concat()).exits(0).objects()
 }
 
 #[test]
@@ -42,8 +40,8 @@ fn a_log_that_was_just_written_is_in_memory() {
     assert_eq!(total["logs"]["resident_bytes"], 10_000, "the last page counts as far as the file");
     assert_eq!(total["indexes"]["resident_pages"], 1);
     let text = run(dir.path(), &["residency", "."]);
-    assert!(text.text().contains("100 %"), "{}", text.text());
-    assert!(text.text().contains("[███]\n"), "{}", text.text());
+    text.assert_stdout("100 %");
+    text.assert_stdout("[███]\n");
     assert!(text.text().ends_with("9.7 KiB of 9.7 KiB of logs in memory, 1 segment\n"));
 }
 
@@ -70,9 +68,7 @@ fn the_strip_shows_where_the_pages_are_and_asking_brings_none() {
 #[test]
 fn residency_accepts_an_empty_log_and_rejects_a_non_kafka_directory() {
     let dir = scratch(&[(LOG, b""), ("x/y", b"")]);
-    let text = run(dir.path(), &["residency", "t-0"]);
-    assert_eq!(text.code, Some(0), "{}", text.stderr);
-    assert!(text.text().contains("[]\n"), "{}", text.text());
+    run(dir.path(), &["residency", "t-0"]).exits(0).assert_stdout("[]\n");
     assert_eq!(run(dir.path(), &["residency", "x"]).code, Some(2));
     assert_eq!(run(dir.path(), &["residency", "--width", "0", "t-0"]).code, Some(2));
     fs::remove_file(dir.path().join(LOG)).unwrap();

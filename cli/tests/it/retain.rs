@@ -3,10 +3,11 @@
 use std::fs;
 
 use serde_json::Value;
-use testkit::three_batches;
+use testkit::{at_offset, three_batches};
 
 use crate::disk::{
     BROKER, TOPIC, clean, copy, files, metadata, metadata_of, scratch, state, state_but_lock,
+    write_metadata,
 };
 use crate::process::{Run, run};
 
@@ -81,7 +82,7 @@ fn settings_come_from_a_file_of_the_broker_and_the_command_line_wins() {
     let base = ["retain", "--dry-run", "--json", "--now", A_DAY_AFTER];
     let file = ["--config", "server.properties", "plain-0"];
     let by_file = run(dir.path(), &[&base[..], &file].concat());
-    assert!(by_file.stderr.contains("did you mean log.retention.bytes?"), "{}", by_file.stderr);
+    by_file.assert_stderr("did you mean log.retention.bytes?");
     assert_eq!(dropped(&objects(&by_file)[0]).len(), 2);
     let both = [&base[..], &["--set", "retention.ms=-1"], &file].concat();
     assert_eq!(dropped(&objects(&run(dir.path(), &both))[0]).len(), 0);
@@ -106,8 +107,7 @@ fn nothing_is_deleted_if_the_high_watermark_is_unreadable() {
     fs::write(dir.path().join("replication-offset-checkpoint"), "0\n3\nplain 0 21").unwrap();
     for more in [&["--dry-run"][..], &[]] {
         let base = ["retain", "--json", "--now", A_DAY_AFTER, "--set", "retention.ms=1"];
-        let kept = run(dir.path(), &[&base[..], more, &["plain-0"]].concat());
-        assert_eq!(kept.code, Some(1), "{}", kept.stderr);
+        let kept = run(dir.path(), &[&base[..], more, &["plain-0"]].concat()).exits(1);
         let plan: Value = serde_json::from_str(kept.text().trim()).unwrap();
         assert_eq!(dropped(&plan), [], "{more:?}");
     }
@@ -120,15 +120,14 @@ fn a_partition_that_fails_keeps_retain_from_no_other() {
     fs::remove_dir_all(dir.path().join("compacted-0")).unwrap();
     fs::create_dir_all(log).unwrap();
     let args = ["retain", "--now", A_DAY_AFTER, "--set", "retention.ms=86400000", "."];
-    let done = run(dir.path(), &args);
-    assert_eq!(done.code, Some(2), "{}", done.text());
-    assert!(done.stderr.contains("compacted-0"), "{}", done.stderr);
+    let done = run(dir.path(), &args).exits(2);
+    done.assert_stderr("compacted-0");
     assert!(
         !files(&dir.path().join("plain-0"))
             .iter()
             .any(|file| file.starts_with("0000000000000000000"))
     );
-    assert!(done.text().contains("plain-0: "), "{}", done.text());
+    done.assert_stdout("plain-0: ");
 }
 
 #[test]
@@ -169,8 +168,7 @@ fn a_run_matches_its_dry_run_and_advances_the_log_start() {
         .filter(|name| name.starts_with('0'))
         .collect();
     assert!(left.iter().all(|name| name.starts_with("000000000000000002")), "{left:?}");
-    let checked = run(dir.path(), &["verify", "."]);
-    assert_eq!(checked.code, Some(0), "{}{}", checked.text(), checked.stderr);
+    run(dir.path(), &["verify", "."]).exits(0);
     let stat = objects(&run(dir.path(), &["stat", "--json", "plain-0"])).remove(0);
     assert_eq!((&stat["log_start_offset"], &stat["log_end_offset"]), (&214.into(), &240.into()));
 }
@@ -179,11 +177,7 @@ fn a_run_matches_its_dry_run_and_advances_the_log_start() {
 #[test]
 fn many_segments_are_deleted_only_after_the_log_start_is_checkpointed() {
     let log = three_batches();
-    let batch = |base: u8| {
-        let mut bytes = log[..118].to_vec();
-        bytes[7] = base;
-        bytes
-    };
+    let batch = |base: i64| at_offset(log[..118].to_vec(), base);
     let bases = [0, 3, 6, 9, 12, 15];
     let segments = bases.map(|base| (format!("t-0/{base:020}.log"), batch(base)));
     let files = segments.each_ref().map(|(name, bytes)| (name.as_str(), &bytes[..]));
@@ -191,16 +185,13 @@ fn many_segments_are_deleted_only_after_the_log_start_is_checkpointed() {
     let obstacle = dir.path().join("log-start-offset-checkpoint.tmp");
     fs::create_dir(&obstacle).unwrap();
     let args = ["retain", "--set", "retention.bytes=118", "--set", "retention.ms=-1", "t-0"];
-    let failed = run(dir.path(), &args);
-    assert_eq!(failed.code, Some(2), "{}", failed.text());
-    assert!(failed.stderr.contains("log-start-offset-checkpoint"), "{}", failed.stderr);
+    run(dir.path(), &args).exits(2).assert_stderr("log-start-offset-checkpoint");
     for (name, bytes) in &segments {
         assert!(fs::read(dir.path().join(name)).unwrap() == *bytes, "{name}");
     }
 
     fs::remove_dir(&obstacle).unwrap();
-    let done = run(dir.path(), &args);
-    assert!(done.text().contains("deleted 5 (590 B); log start 15"), "{}", done.text());
+    run(dir.path(), &args).assert_stdout("deleted 5 (590 B); log start 15");
     let kept = fs::read_to_string(dir.path().join("log-start-offset-checkpoint")).unwrap();
     assert_eq!(kept, "0\n1\nt 0 15\n");
     assert_eq!(run(dir.path(), &["verify", "."]).code, Some(0));
@@ -210,9 +201,8 @@ fn many_segments_are_deleted_only_after_the_log_start_is_checkpointed() {
 #[test]
 fn deleting_the_last_segment_keeps_the_log_end_offset() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
-    let wet = run(dir.path(), &["retain", "--set", "retention.ms=1", "t-0"]);
-    assert_eq!(wet.code, Some(0), "{}", wet.stderr);
-    assert!(wet.text().contains("deleted 1 (354 B); log start 9"), "{}", wet.text());
+    let wet = run(dir.path(), &["retain", "--set", "retention.ms=1", "t-0"]).exits(0);
+    wet.assert_stdout("deleted 1 (354 B); log start 9");
     let stat = objects(&run(dir.path(), &["stat", "--json", "t-0"])).remove(0);
     assert_eq!((&stat["log_start_offset"], &stat["log_end_offset"]), (&9.into(), &9.into()));
 }
@@ -221,8 +211,7 @@ fn deleting_the_last_segment_keeps_the_log_end_offset() {
 fn a_record_from_the_future_is_named() {
     let dir = scratch(&[("t-0/00000000000000000000.log", &three_batches())]);
     let args = ["retain", "--dry-run", "--explain", "--now", "8", "t-0"];
-    let text = run(dir.path(), &args);
-    assert!(text.text().contains("1970-01-01T00:00:01.008Z, 1 s in the future"), "{}", text.text());
+    run(dir.path(), &args).assert_stdout("1970-01-01T00:00:01.008Z, 1 s in the future");
 }
 
 /// Kafka's default of a week need not be what the topic has.
@@ -231,9 +220,8 @@ fn without_a_setting_of_retention_nothing_is_dropped() {
     let dir = copy("disk/clean");
     let before = state(dir.path());
     for settings in [&[][..], &["--set", "segment.ms=5"]] {
-        let run = run(dir.path(), &[&["retain"][..], settings, &["plain-0"]].concat());
-        assert_eq!(run.code, Some(2));
-        assert!(run.stderr.contains("--set retention.ms"), "{}", run.stderr);
+        let run = run(dir.path(), &[&["retain"][..], settings, &["plain-0"]].concat()).exits(2);
+        run.assert_stderr("--set retention.ms");
     }
     assert!(state_but_lock(dir.path()) == before, "no byte changes");
     fs::write(dir.path().join("server.properties"), "log.retention.hours=1\n").unwrap();
@@ -245,16 +233,13 @@ fn without_a_setting_of_retention_nothing_is_dropped() {
 
 #[test]
 fn config_precedence_is_command_line_then_topic_then_broker() {
-    let dir = copy("disk/clean");
     let settings = [
         ("plain", "retention.ms", "-1"),
         ("trimmed", "retention.ms", "1"),
         ("compacted", "cleanup.policy", "compact"),
     ];
     let log = metadata(&["plain", "trimmed", "compacted", "transactions", "codec-zstd"], &settings);
-    let to = dir.path().join("__cluster_metadata-0");
-    fs::create_dir(&to).unwrap();
-    fs::write(to.join("00000000000000000000.log"), log).unwrap();
+    let dir = with_metadata(&log);
     fs::write(dir.path().join("server.properties"), "log.retention.hours=1000000\n").unwrap();
     let dropped = |args: &[&str]| -> Vec<String> {
         let all = [&["retain", "--dry-run", "--json"][..], args, &["."]].concat();
@@ -269,10 +254,9 @@ fn config_precedence_is_command_line_then_topic_then_broker() {
     assert_eq!(dropped(&now), all);
 
     // A topic-level limit is sufficient.
-    let wet = run(dir.path(), &["retain", "--explain", "trimmed-0"]);
-    assert_eq!(wet.code, Some(0), "{}", wet.stderr);
-    assert!(wet.text().contains("  topic overrides: retention.ms=1\n"), "{}", wet.text());
-    assert!(wet.text().contains("deleted 1"), "{}", wet.text());
+    let wet = run(dir.path(), &["retain", "--explain", "trimmed-0"]).exits(0);
+    wet.assert_stdout("  topic overrides: retention.ms=1\n");
+    wet.assert_stdout("deleted 1");
 }
 
 /// `log.cleanup.policy` is only a default, which these topics may override.
@@ -300,9 +284,7 @@ fn a_brokers_default_policy_takes_nothing_from_a_compacted_or_internal_partition
 /// A copy of the golden disk with a metadata log.
 fn with_metadata(log: &[u8]) -> tempfile::TempDir {
     let dir = copy("disk/clean");
-    let to = dir.path().join("__cluster_metadata-0");
-    fs::create_dir(&to).unwrap();
-    fs::write(to.join("00000000000000000000.log"), log).unwrap();
+    write_metadata(dir.path(), log);
     dir
 }
 
@@ -311,9 +293,7 @@ fn with_metadata(log: &[u8]) -> tempfile::TempDir {
 fn a_topic_that_sets_nothing_itself_is_left_to_the_brokers_settings() {
     let dir = with_metadata(&metadata(&["plain"], &[("plain", "segment.ms", "5")]));
     let before = state(dir.path());
-    let run = run(dir.path(), &["retain", "plain-0"]);
-    assert_eq!(run.code, Some(2), "{}", run.text());
-    assert!(run.stderr.contains("--set retention.ms"), "{}", run.stderr);
+    run(dir.path(), &["retain", "plain-0"]).exits(2).assert_stderr("--set retention.ms");
     assert!(state_but_lock(dir.path()) == before, "no byte changes");
 }
 
@@ -358,13 +338,11 @@ fn nothing_is_changed_by_the_settings_of_a_corrupt_metadata_log() {
             &["retain", "--set", "retention.ms=1", "."],
             &["compact", "--set", "cleanup.policy=compact", "plain-0"],
         ] {
-            let refused = run(dir.path(), args);
-            assert_eq!(refused.code, Some(2), "{args:?}: {}", refused.text());
+            let refused = run(dir.path(), args).exits(2);
             assert!(refused.stderr.contains(&format!("log: byte {byte}:")), "{}", refused.stderr);
             assert!(state_but_lock(dir.path()) == before, "{args:?}: no byte changes");
         }
-        let dry = run(dir.path(), &["retain", "--dry-run", "plain-0"]);
-        assert_eq!(dry.code, Some(1), "{}", dry.stderr);
+        let dry = run(dir.path(), &["retain", "--dry-run", "plain-0"]).exits(1);
         assert!(dry.text().starts_with("plain-0: "), "{}", dry.text());
     }
 }
@@ -374,16 +352,10 @@ fn nothing_is_changed_by_the_settings_of_a_corrupt_metadata_log() {
 fn a_rejected_setting_is_reported_with_its_source() {
     let bad = "expected a whole number from -1 to 9223372036854775807";
     let refused = |file: &str, args: &[&str], settings: &[(u8, &str, &str, &str)]| {
-        let dir = copy("disk/clean");
-        let to = dir.path().join("__cluster_metadata-0");
-        fs::create_dir(&to).unwrap();
-        let log = metadata_of(&["plain"], settings);
-        fs::write(to.join("00000000000000000000.log"), log).unwrap();
+        let dir = with_metadata(&metadata_of(&["plain"], settings));
         fs::write(dir.path().join("server.properties"), file).unwrap();
         let all = ["retain", "--dry-run", "--config", "server.properties", "plain-0"];
-        let run = run(dir.path(), &[&all[..], args].concat());
-        assert_eq!(run.code, Some(2), "{}", run.text());
-        run.stderr
+        run(dir.path(), &[&all[..], args].concat()).exits(2).stderr
     };
     let whence = |text: &str| format!("alluvium: invalid config {text}: ");
     let file = refused("retention.ms=-2", &[], &[]);

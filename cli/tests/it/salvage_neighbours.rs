@@ -1,7 +1,7 @@
 //! `alluvium salvage` validates offsets and epochs against adjacent batches.
 
 use serde_json::Value;
-use testkit::three_batches;
+use testkit::{at_offset, three_batches};
 
 use crate::disk::scratch;
 use crate::fixture::{abort, batch, transactional};
@@ -94,13 +94,8 @@ fn the_next_segment_bounds_a_batch_where_nothing_in_it_is_valid() {
 }
 
 /// Batches at 0, 3, 6 and so on, in leader epoch 0.
-fn many(count: u8) -> Vec<Vec<u8>> {
-    let batch = |number| {
-        let [mut batch, ..] = batches();
-        batch[7] = 3 * number;
-        batch
-    };
-    (0..count).map(batch).collect()
+fn many(count: i64) -> Vec<Vec<u8>> {
+    (0..count).map(|number| at_offset(batches()[0].clone(), 3 * number)).collect()
 }
 
 #[test]

@@ -10,8 +10,7 @@ use crate::fixture::{Host, STARTS, abort, batch, file, transactional};
 
 fn offsets(host: &Host, flags: &str) -> Vec<i64> {
     let run = host.exits(0, &format!("dump --format jsonl {flags}"));
-    let lines = run.text().lines().map(|line| line.parse::<serde_json::Value>().unwrap());
-    lines.filter_map(|line| line["offset"].as_i64()).collect()
+    run.objects().iter().filter_map(|line| line["offset"].as_i64()).collect()
 }
 
 /// Every 50th record arrives late.

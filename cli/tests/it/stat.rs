@@ -8,9 +8,7 @@ use crate::disk::{clean, copy, scratch};
 use crate::process::run;
 
 fn objects(dir: &std::path::Path, args: &[&str]) -> Vec<Value> {
-    let run = run(dir, &[&["stat", "--json"][..], args].concat());
-    assert_eq!(run.code, Some(0), "{}", run.stderr);
-    run.objects()
+    run(dir, &[&["stat", "--json"][..], args].concat()).exits(0).objects()
 }
 
 #[test]
@@ -90,10 +88,9 @@ fn an_open_transaction_is_shown() {
 fn corruption_is_counted_and_the_rest_measured() {
     let log = three_batches();
     let dir = scratch(&[("t-0/00000000000000000000.log", &log[..300])]);
-    let run = run(dir.path(), &["stat", "t-0"]);
-    assert_eq!(run.code, Some(1));
-    assert!(run.text().contains("  records     6 in 2 batches\n"), "{}", run.text());
-    assert!(run.text().contains("  corruption  1 place:"), "{}", run.text());
+    let run = run(dir.path(), &["stat", "t-0"]).exits(1);
+    run.assert_stdout("  records     6 in 2 batches\n");
+    run.assert_stdout("  corruption  1 place:");
 }
 
 #[test]

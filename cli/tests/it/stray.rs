@@ -34,15 +34,13 @@ fn a_stray_shares_nothing_with_the_partition_that_took_its_place() {
         &["recover", "--all", "."],
         &["retain", "--set", "retention.ms=-1", "."],
     ] {
-        let run = run(dir.path(), args);
-        assert_eq!(run.code, Some(0), "{args:?}: {}{}", run.text(), run.stderr);
+        run(dir.path(), args).exits(0);
         assert!(state(&dir.path().join(stray)) == of_stray, "{args:?}");
         let noted = |name| fs::read_to_string(dir.path().join(name)).unwrap();
         assert_eq!((&*noted(points), &*noted(starts)), ("0\n1\nt 0 109\n", "0\n1\nt 0 103\n"));
     }
     // An explicitly named stray is processed without the live partition's checkpoints.
-    let recovered = run(dir.path(), &["recover", "--all", stray]);
-    assert_eq!(recovered.code, Some(0), "{}", recovered.stderr);
+    run(dir.path(), &["recover", "--all", stray]).exits(0);
     let kept = fs::read(dir.path().join(&stray_log)).unwrap();
     assert!(kept == three_batches(), "the live log start drops nothing");
     assert_eq!(fs::read_to_string(dir.path().join(points)).unwrap(), "0\n1\nt 0 109\n");

@@ -34,8 +34,7 @@ fn a_kraft_node_without_its_metadata_log_needs_explicit_values() {
             host.refuses(&format!("{command} {flags} d/t-0"), "--metadata-log-dir");
         }
         host.refuses(&format!("{command} --metadata-log-dir typo d/t-0"), "typo");
-        let dry = host.exits(0, &format!("{command} --dry-run d/t-0"));
-        assert!(dry.stderr.contains("a real run would stop"), "{}", dry.stderr);
+        host.exits(0, &format!("{command} --dry-run d/t-0")).assert_stderr("a real run would stop");
     }
     // The file's time limit does not come along, and one run does not block the next.
     for (bytes, first) in [(400, 3), (1, 6)] {

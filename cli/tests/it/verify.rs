@@ -92,8 +92,8 @@ fn a_broken_batch_does_not_hide_the_next_one() {
         let dir = scratch(&[(LOG, &log), (INDEX, &[]), (TIME_INDEX, &[])]);
         let (run, found) = findings(dir.path(), &["t-0"]);
         assert_eq!(found, [format!("batch-broken {LOG}:{at}")], "{byte}");
-        assert!(run.text().contains("118 bytes are lost"), "{}", run.text());
-        assert!(run.text().contains(r#""batches":2,"#), "{}", run.text());
+        run.assert_stdout("118 bytes are lost");
+        run.assert_stdout(r#""batches":2,"#);
     }
 }
 
@@ -385,8 +385,7 @@ fn a_batch_that_counts_no_record_of_those_that_it_holds_is_named() {
 #[test]
 fn the_text_report_names_the_file_byte_and_remedy() {
     let dir = scratch(&[(LOG, &three_batches()[..300]), (INDEX, &[]), (TIME_INDEX, &[])]);
-    let run = run(dir.path(), &["verify", "t-0"]);
-    assert_eq!(run.code, Some(1));
+    let run = run(dir.path(), &["verify", "t-0"]).exits(1);
     let lines: Vec<_> = run.text().lines().collect();
     assert_eq!(lines[0], format!("damage torn-tail {LOG}, byte 236"));
     assert_eq!(lines[1], "  the last 64 bytes are an incomplete batch");
@@ -406,9 +405,8 @@ fn the_help_explains_every_finding() {
 fn verify_rejects_a_non_kafka_path() {
     let dir = scratch(&[("x/readme.txt", b"x")]);
     for path in ["x", "x/readme.txt", "missing"] {
-        let run = run(dir.path(), &["verify", path]);
-        assert_eq!(run.code, Some(2), "{path}");
-        assert!(run.stderr.contains(path), "{}", run.stderr);
+        let run = run(dir.path(), &["verify", path]).exits(2);
+        run.assert_stderr(path);
     }
 }
 
