@@ -1,7 +1,7 @@
 //! A log directory with one partition, locked by this process.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use alluvium_segment::{DirLock, FilePool, Io, PartitionDir};
@@ -48,12 +48,13 @@ impl Disk {
 
     /// All files with their content.
     pub(crate) fn files(&self) -> BTreeMap<String, Vec<u8>> {
-        files(&self.path())
+        let read = |name: &String| std::fs::read(self.path().join(name)).unwrap_or_default();
+        self.names().iter().map(|name| (name.clone(), read(name))).collect()
     }
 
     /// The names of all files.
     pub(crate) fn names(&self) -> Vec<String> {
-        self.files().into_keys().collect()
+        testkit::names(self.path())
     }
 }
 
@@ -61,14 +62,4 @@ impl Disk {
 fn temporary() -> TempDir {
     let in_memory = TempDir::new_in("/dev/shm");
     in_memory.unwrap_or_else(|_| TempDir::new().unwrap())
-}
-
-fn files(path: &Path) -> BTreeMap<String, Vec<u8>> {
-    let entries = std::fs::read_dir(path).unwrap().map(Result::unwrap);
-    entries
-        .map(|entry| {
-            let name = entry.file_name().into_string().unwrap();
-            (name, std::fs::read(entry.path()).unwrap_or_default())
-        })
-        .collect()
 }

@@ -95,10 +95,6 @@ fn an_entry_with_an_open_transaction_and_no_batch_is_encoded_as_by_kafka() {
     let expected = "00014ab003350000000100000000000000070003ffffffffffffffffffffffff00000000\
                     0000018bcfe56805000000090000000000000064";
     let bytes = encode_snapshot([&entry]);
-    let expected: Vec<u8> = (0..expected.len())
-        .step_by(2)
-        .map(|i| u8::from_str_radix(&expected[i..i + 2], 16).unwrap())
-        .collect();
-    assert_eq!(bytes, expected);
+    assert_eq!(bytes, testkit::hex(expected));
     assert_eq!(ProducerSnapshot::parse(&bytes).unwrap().entries().len(), 1);
 }

@@ -1,13 +1,12 @@
 //! A disk that fails, and the order in which files are made durable.
 
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_recovery::{
     CheckpointKind, CleanShutdown, FileAction, FileError, LeaderEpochCache, LoadError,
-    OffsetCheckpoint, TopicPartition, load, replace_file,
+    OffsetCheckpoint, TopicPartition, replace_file,
 };
 use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
 use testkit::three_batches;
@@ -106,7 +105,7 @@ fn a_disk_that_is_full_fails_the_load_and_a_later_one_succeeds() {
     let disk = Disk::with_io(faulty.io());
     disk.segment_with_indexes(0, &three_batches()[..340]);
     let before = disk.files()["00000000000000000000.log"].clone();
-    let error = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(())).unwrap_err();
+    let error = disk.try_load(&unclean()).unwrap_err();
     let LoadError::File { source, .. } = error else { panic!("a file could not be written") };
     assert!(matches!(source, FileError::Io { action: FileAction::Write, .. }), "{source:?}");
     assert_eq!(disk.files()["00000000000000000000.log"], before);
@@ -148,7 +147,7 @@ fn a_leftover_file_that_cannot_be_removed_fails_the_load_by_its_name() {
     let disk = Disk::with_io(faulty.io());
     disk.segment_with_indexes(0, &three_batches());
     disk.write("00000000000000000000.timeindex.tmp", b"0\n");
-    let error = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(())).unwrap_err();
+    let error = disk.try_load(&unclean()).unwrap_err();
     let LoadError::File { source, .. } = error else { panic!("{error}") };
     assert!(matches!(source, FileError::Io { action: FileAction::Remove, .. }), "{source:?}");
     assert!(source.path().ends_with("00000000000000000000.timeindex.tmp"));
@@ -158,15 +157,14 @@ fn a_leftover_file_that_cannot_be_removed_fails_the_load_by_its_name() {
 #[cfg(unix)]
 #[test]
 fn a_log_that_is_a_dangling_symlink_fails_the_load_and_loses_no_file() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &three_batches());
+    let disk = Disk::with_segment(&three_batches());
     for extension in ["index", "timeindex", "snapshot"] {
         disk.write(&format!("{:020}.{extension}", 9), b"");
     }
     let names = disk.names();
     let link = disk.path().join(format!("{:020}.log", 9));
     std::os::unix::fs::symlink("/nowhere/9.log", &link).unwrap();
-    let error = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(())).unwrap_err();
+    let error = disk.try_load(&unclean()).unwrap_err();
     let LoadError::File { source, .. } = error else { panic!("{error}") };
     assert_eq!((source.path(), source.is_not_found()), (link.as_path(), true));
     std::fs::remove_file(&link).unwrap();

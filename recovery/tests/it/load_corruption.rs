@@ -10,8 +10,8 @@ use testkit::three_batches;
 use crate::batches::TestBatch;
 use crate::directory::Disk;
 use crate::logs::{
-    L3_INDEX, L3_TIME_INDEX, NOW, append_and_read, batches, clean, epochs, l3, segments, snapshots,
-    unclean,
+    L3_INDEX, L3_TIME_INDEX, NOW, append_and_read, batches, clean, epochs, flip, l3, segments,
+    snapshots, unclean,
 };
 
 /// The end offset comes from the header of the last batch, records or none.
@@ -21,12 +21,10 @@ fn a_batch_without_records_keeps_its_offsets() {
         "0000000000000000000000310000000002c53ffb6b00000000000900000000000003e800000000000003e8ffffffffffffffffffffffffffff00000000",
     );
     for config in [clean(10), unclean()] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &empty);
+        let disk = Disk::with_segment(&empty);
         assert_eq!(disk.load(&config).log_end_offset.get(), 10);
     }
-    let disk = Disk::new();
-    disk.segment(0, &[&empty[..], &at_offset(l3(0), 10)].concat());
+    let disk = Disk::without_indexes(&[&empty[..], &at_offset(l3(0), 10)].concat());
     let log = disk.load(&unclean());
     assert_eq!(batches(&log), [(0, 9), (10, 12)]);
 }
@@ -77,8 +75,7 @@ fn a_torn_tail_is_removed_after_an_unclean_shutdown() {
 /// Kafka appends after the torn batch.
 #[test]
 fn a_torn_tail_is_removed_although_the_shutdown_looks_clean() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &three_batches()[..353]);
+    let disk = Disk::with_segment(&three_batches()[..353]);
     let log = disk.load(&clean(9));
     assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 236)], 6));
     assert_eq!(append_and_read(&disk, &clean(6)), [(0, 2), (3, 5), (6, 6)]);
@@ -88,10 +85,8 @@ fn a_torn_tail_is_removed_although_the_shutdown_looks_clean() {
 #[test]
 fn corruption_in_the_middle_leaves_no_hole_with_the_index_or_without() {
     for has_index in [true, false] {
-        let mut corrupt = three_batches();
-        corrupt[118 + 116] ^= 1;
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &corrupt);
+        let corrupt = flip(three_batches(), 118 + 116, 1);
+        let disk = Disk::with_segment(&corrupt);
         disk.segment_with_indexes(9, &at_offset(l3(0), 9));
         disk.write("00000000000000000009.snapshot", &alluvium_recovery::encode_snapshot([]));
         if !has_index {
@@ -111,8 +106,7 @@ fn a_flipped_magic_byte_is_corrupt_for_every_reader() {
     for magic in [0x03, 0x00, 0x01, 0xff] {
         let mut corrupt = three_batches();
         corrupt[118 + 16] = magic;
-        let disk = Disk::new();
-        disk.segment(0, &corrupt);
+        let disk = Disk::without_indexes(&corrupt);
         let log = disk.load(&unclean());
         assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 118)], 3), "{magic}");
     }
@@ -141,16 +135,14 @@ fn leftovers_of_a_replacement_are_finished_or_undone() {
         assert_eq!(disk.names().into_iter().filter(in_use).count(), 6);
     }
 
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &three_batches());
+    let disk = Disk::with_segment(&three_batches());
     disk.write("00000000000000000000.log.cleaned", &l3(0));
     disk.write("00000000000000000003.log.swap", &l3(1));
     let log = disk.load(&unclean());
     assert_eq!(segments(&log), [(0, 354)]);
     assert!(disk.names().iter().all(|name| !name.contains(".log.")));
 
-    let disk = Disk::new();
-    disk.segment(0, &three_batches());
+    let disk = Disk::without_indexes(&three_batches());
     disk.write("00000000000000000000.index.swap", &L3_INDEX);
     disk.write("00000000000000000000.timeindex.swap", &L3_TIME_INDEX);
     let log = disk.load(&clean(9));
@@ -165,21 +157,14 @@ fn a_replacement_keeps_the_snapshots_of_segments_that_stay() {
     disk.segment_with_indexes(3, &l3(1));
     disk.segment_with_indexes(6, &l3(2));
     disk.write("00000000000000000003.log.swap", &l3(1));
-    for offset in [3, 6, 9] {
-        let empty = alluvium_recovery::encode_snapshot([]);
-        disk.write(&format!("{offset:020}.snapshot"), &empty);
-    }
+    disk.empty_snapshots(&[3, 6, 9]);
     let log = disk.load(&clean(9));
     assert_eq!(snapshots(&log), [6, 9], "a snapshot at the log start is of no use");
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &l3(0));
+    let disk = Disk::with_segment(&l3(0));
     disk.segment_with_indexes(3, &l3(1));
     disk.segment_with_indexes(6, &l3(2));
     disk.write("00000000000000000003.log.swap", &l3(1));
-    for offset in [3, 6, 9] {
-        let empty = alluvium_recovery::encode_snapshot([]);
-        disk.write(&format!("{offset:020}.snapshot"), &empty);
-    }
+    disk.empty_snapshots(&[3, 6, 9]);
     assert_eq!(snapshots(&disk.load(&clean(9))), [3, 6, 9]);
 }
 
@@ -195,8 +180,7 @@ fn names_that_only_look_like_segments_are_left_alone() {
         "notes.txt",
     ];
     for config in [clean(3), unclean()] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &l3(0));
+        let disk = Disk::with_segment(&l3(0));
         disk.write("alluvium-remote-segments", b"any");
         for name in foreign {
             disk.write(name, b"any");
@@ -218,8 +202,7 @@ fn names_that_only_look_like_segments_are_left_alone() {
 /// The indexes show that the directory has replaced a segment.
 #[test]
 fn a_log_file_that_is_a_directory_with_indexes_fails_the_load_before_any_change() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &l3(0));
+    let disk = Disk::with_segment(&l3(0));
     disk.segment_with_indexes(3, &l3(1));
     disk.write("00000000000000000003.snapshot.tmp", b"torn");
     let log = disk.path().join("00000000000000000003.log");
@@ -241,8 +224,7 @@ fn a_log_file_that_is_a_directory_with_indexes_fails_the_load_before_any_change(
 
 #[test]
 fn an_index_that_is_a_directory_fails_the_load_of_its_log() {
-    let disk = Disk::new();
-    disk.segment(0, &l3(0));
+    let disk = Disk::without_indexes(&l3(0));
     std::fs::create_dir(disk.path().join("00000000000000000000.index")).unwrap();
     let mut progress = |_| std::ops::ControlFlow::Continue(());
     let before = disk.names();
@@ -261,23 +243,20 @@ fn a_segment_whose_offsets_do_not_fit_is_split() {
     let far = at_offset(one_record(), FAR);
     let two = at_offset(l3(1), FAR + 1);
     for config in [unclean(), clean(FAR + 4)] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &[l3(0), far.clone(), two.clone()].concat());
+        let disk = Disk::with_segment(&[l3(0), far.clone(), two.clone()].concat());
         let log = disk.load(&config);
         assert_eq!(segments(&log), [(0, 118), (FAR, 188)]);
         assert_eq!(log.log_end_offset.get(), FAR + 4);
         assert_eq!(batches(&log), [(0, 2), (FAR, FAR), (FAR + 1, FAR + 3)]);
         assert!(log.deleted.iter().any(|name| disk.has(&name.to_string())));
 
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &far);
+        let disk = Disk::with_segment(&far);
         let log = disk.load(&config);
         assert_eq!(segments(&log), [(FAR, 70)]);
         assert_eq!(log.log_start_offset.get(), FAR);
 
         // An intact sealed segment.
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &[l3(0), far.clone()].concat());
+        let disk = Disk::with_segment(&[l3(0), far.clone()].concat());
         disk.segment_with_indexes(FAR + 1, &two);
         let log = disk.load(&config);
         assert_eq!(segments(&log), [(0, 118), (FAR, 70), (FAR + 1, 118)]);
@@ -299,10 +278,8 @@ fn a_segment_with_a_torn_tail_is_truncated_before_it_is_split() {
 
 #[test]
 fn silent_corruption_in_sealed_data_does_not_hide_what_follows() {
-    let mut corrupt = three_batches();
-    corrupt[118 + 100] ^= 1;
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &corrupt);
+    let corrupt = flip(three_batches(), 118 + 100, 1);
+    let disk = Disk::with_segment(&corrupt);
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));
     let log = disk.load(&unclean().recovery_point(Offset::new(9)));
     assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 354), (9, 118)], 12));
@@ -314,8 +291,7 @@ fn silent_corruption_in_sealed_data_does_not_hide_what_follows() {
 fn corrupt_leader_epochs_are_rebuilt_from_all_batches() {
     for text in ["0\n1\n", "0\n2\n0 0\n", "1\n1\n0 0\n", "junk", "\0\0\0\0"] {
         for config in [clean(12), unclean(), unclean().recovery_point(Offset::new(9))] {
-            let disk = Disk::new();
-            disk.segment_with_indexes(0, &three_batches());
+            let disk = Disk::with_segment(&three_batches());
             disk.segment_with_indexes(9, &at_offset(l3(2), 9));
             disk.write("00000000000000000000.index", &L3_INDEX);
             disk.write("leader-epoch-checkpoint", text.as_bytes());
@@ -331,8 +307,7 @@ fn corrupt_leader_epochs_are_rebuilt_from_all_batches() {
 #[test]
 fn without_a_file_the_epochs_of_unsynced_batches_are_found() {
     let disk = Disk::new();
-    let no_epoch = TestBatch::new(9, 1).bytes();
-    let mut no_epoch = no_epoch;
+    let mut no_epoch = TestBatch::new(9, 1).bytes();
     no_epoch[12..16].copy_from_slice(&(-1_i32).to_be_bytes());
     disk.segment(0, &[three_batches(), no_epoch].concat());
     let log = disk.load(&unclean());
@@ -342,8 +317,7 @@ fn without_a_file_the_epochs_of_unsynced_batches_are_found() {
 
 #[test]
 fn epochs_are_trimmed_to_the_log() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &three_batches());
+    let disk = Disk::with_segment(&three_batches());
     disk.write("leader-epoch-checkpoint", b"0\n3\n0 0\n1 6\n5 9\n");
     let log = disk.load(&clean(9).log_start_offset(Offset::new(7)));
     assert_eq!(epochs(&log), [(1, 7)]);
@@ -366,8 +340,7 @@ fn a_long_segment_is_recovered_alike_by_one_thread_and_by_many() {
     let torn = &log[..log.len() - 5];
     let len = u32::try_from(torn.len()).unwrap();
     for chunks in [1, 2, 7] {
-        let disk = Disk::new();
-        disk.segment(0, torn);
+        let disk = Disk::without_indexes(torn);
         let scan = ScanConfig::new().threads(2).chunk_bytes(len.div_ceil(chunks));
         let log = disk.load(&unclean().scan(scan));
         assert_eq!(log.log_end_offset.get(), 49);
@@ -380,8 +353,7 @@ fn a_long_segment_is_recovered_alike_by_one_thread_and_by_many() {
 #[test]
 fn a_sealed_segment_that_cannot_be_split_is_kept_and_reported() {
     let log = [l3(0), at_offset(l3(1), 3_000_000_000), at_offset(l3(2), 7)].concat();
-    let disk = Disk::new();
-    disk.segment(0, &log);
+    let disk = Disk::without_indexes(&log);
     disk.segment_with_indexes(20, &at_offset(l3(0), 20));
     let loaded = disk.load(&clean(23));
     assert_eq!((segments(&loaded), loaded.log_end_offset.get()), (vec![(0, 354), (20, 118)], 23));
@@ -417,10 +389,8 @@ fn batches_below_the_base_of_their_segment_are_truncated() {
 
 #[test]
 fn corruption_below_the_log_start_costs_nothing_above_it() {
-    let mut corrupt = three_batches();
-    corrupt[118 + 100] ^= 1;
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &corrupt);
+    let corrupt = flip(three_batches(), 118 + 100, 1);
+    let disk = Disk::with_segment(&corrupt);
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));
     let log = disk.load(&unclean().log_start_offset(Offset::new(10)));
     assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 354), (9, 118)], 12));
@@ -429,8 +399,7 @@ fn corruption_below_the_log_start_costs_nothing_above_it() {
 
 #[test]
 fn a_rebuilt_index_after_a_clean_shutdown_costs_no_snapshot() {
-    let disk = Disk::new();
-    disk.segment(0, &three_batches());
+    let disk = Disk::without_indexes(&three_batches());
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));
     // Producers whose batches the log does not hold any more.
     let mut gone = alluvium_recovery::ProducerEntry::new(

@@ -15,7 +15,7 @@ use testkit::three_batches;
 
 use crate::directory::Disk;
 use crate::load_swaps::{swap, three_segments};
-use crate::logs::{clean, epochs, l3, segments, unclean};
+use crate::logs::{clean, epochs, flip, l3, segments, unclean};
 
 /// Simulates a crash by failing every change after a given number.
 #[derive(Default)]
@@ -77,7 +77,7 @@ impl IoHook for Crash {
 type Outcome = (BTreeMap<String, Vec<u8>>, Vec<(i64, u32)>, [Offset; 3], Vec<(i32, i64)>);
 
 fn finish(disk: &Disk, config: &LoadConfig) -> Outcome {
-    let mut log = load(disk.dir(), config, &mut |_| ControlFlow::Continue(())).unwrap();
+    let mut log = disk.try_load(config).unwrap();
     log.epochs.flush(&Io::new(), &disk.path()).unwrap();
     let mut files = disk.files();
     files.retain(|name, _| !name.ends_with(".deleted"));
@@ -118,7 +118,7 @@ fn crash_once(
     let disk = Disk::with_io(Io::with_hook(Arc::clone(&hook) as Arc<dyn IoHook>));
     make(&disk);
     hook.after(Some(crash_at));
-    let stopped = load(disk.dir(), config, &mut |_| ControlFlow::Continue(()));
+    let stopped = disk.try_load(config);
     let is_through = stopped.is_ok();
     assert!(is_through || hook.changes() == crash_at);
     drop(stopped);
@@ -141,9 +141,7 @@ fn a_torn_tail() {
 #[test]
 fn corruption_in_the_middle() {
     let make = |disk: &Disk| {
-        let mut corrupt = three_batches();
-        corrupt[118 + 100] ^= 1;
-        disk.segment_with_indexes(0, &corrupt);
+        disk.segment_with_indexes(0, &flip(three_batches(), 118 + 100, 1));
         disk.segment_with_indexes(9, &at_offset(l3(0), 9));
         disk.segment_with_indexes(12, &at_offset(l3(1), 12));
         disk.write("00000000000000000009.snapshot", &alluvium_recovery::encode_snapshot([]));
@@ -225,8 +223,7 @@ fn a_missing_index_of_a_sealed_segment() {
 
 #[test]
 fn an_interrupted_load_is_reported_and_can_be_retried() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &three_batches()[..340]);
+    let disk = Disk::with_segment(&three_batches()[..340]);
     disk.segment_with_indexes(9, &at_offset(l3(0), 9));
     let mut told = Vec::new();
     let error = load(disk.dir(), &unclean(), &mut |progress| {
@@ -236,7 +233,7 @@ fn an_interrupted_load_is_reported_and_can_be_retried() {
     });
     assert!(matches!(error, Err(LoadError::Interrupted { .. })), "{error:?}");
     assert!(matches!(told[0], Progress::Started { segments: 2, bytes: 458, .. }), "{told:?}");
-    let log = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(())).unwrap();
+    let log = disk.try_load(&unclean()).unwrap();
     assert_eq!(log.log_end_offset.get(), 6);
 }
 

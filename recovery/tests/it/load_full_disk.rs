@@ -1,12 +1,11 @@
 //! `LoadConfig::defer_writes`: loading and reading while no file can be created or written.
 
 use std::io::{self, ErrorKind};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::{LoadedLog, Warning, load};
+use alluvium_recovery::{LoadedLog, Warning};
 use alluvium_segment::{ActiveSegment, Birth, Io, IoCall, IoHook, IoVerdict};
 use testkit::at_offset;
 use testkit::one_record;
@@ -16,7 +15,7 @@ use crate::directory::Disk;
 use crate::logs::{L3_INDEX, NOW, snapshots, unclean};
 
 /// Fails the writes that need a block while the flag is set.
-struct Full(AtomicBool);
+pub(crate) struct Full(AtomicBool);
 
 impl IoHook for Full {
     fn before(&self, call: &IoCall<'_>) -> IoVerdict {
@@ -27,14 +26,14 @@ impl IoHook for Full {
     }
 }
 
-fn full_disk() -> (Disk, Arc<Full>) {
+pub(crate) fn full_disk() -> (Disk, Arc<Full>) {
     let full = Arc::new(Full(AtomicBool::new(true)));
     (Disk::with_io(Io::with_hook(Arc::clone(&full) as _)), full)
 }
 
 fn load_deferring(disk: &Disk) -> LoadedLog {
     let config = unclean().defer_writes(true);
-    let log = load(disk.dir(), &config, &mut |_| ControlFlow::Continue(())).unwrap();
+    let log = disk.try_load(&config).unwrap();
     assert!(log.report.warnings.iter().any(|it| matches!(it, Warning::WritesDeferred(_))));
     log
 }
@@ -94,6 +93,6 @@ fn a_transaction_index_is_served_from_memory_and_written_by_the_next_flush() {
 fn a_full_disk_fails_the_load_by_default() {
     let (disk, _full) = full_disk();
     disk.segment(0, &three_batches());
-    let loaded = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(()));
+    let loaded = disk.try_load(&unclean());
     assert!(loaded.unwrap_err().is_storage_full());
 }

@@ -7,7 +7,7 @@ use testkit::at_offset;
 use testkit::one_record;
 
 use crate::directory::Disk;
-use crate::logs::{append_and_read, batches, clean, l3, segments, unclean};
+use crate::logs::{append_and_read, batches, clean, flip, l3, segments, unclean};
 
 /// A base offset that does not fit into segment 0.
 const FAR: i64 = 3_000_000_000;
@@ -21,9 +21,7 @@ fn backwards(base_offset: i64) -> Vec<u8> {
 
 /// A batch with one bit of its last value flipped.
 fn flipped(base_offset: i64) -> Vec<u8> {
-    let mut batch = at_offset(l3(0), base_offset);
-    batch[110] ^= 1;
-    batch
+    flip(at_offset(l3(0), base_offset), 110, 1)
 }
 
 /// An index entry every 4,096 bytes, as is the default: none in these logs.
@@ -54,8 +52,7 @@ fn a_log_of_one_batch_with_an_invalid_header_becomes_an_empty_segment_of_the_sam
 fn a_last_batch_with_an_offset_and_a_checksum_that_are_wrong_is_truncated_and_not_split_off() {
     for batch in [backwards(FAR), flipped(FAR)] {
         for config in [clean(6), unclean()] {
-            let disk = Disk::new();
-            disk.segment_with_indexes(0, &[l3(0), l3(1), batch.clone()].concat());
+            let disk = Disk::with_segment(&[l3(0), l3(1), batch.clone()].concat());
             let log = disk.load(&config);
             assert_eq!((segments(&log), log.log_end_offset.get()), (vec![(0, 236)], 6));
             assert_eq!(disk.files()["00000000000000000000.index"].len(), 8);
@@ -70,8 +67,7 @@ fn a_part_of_a_split_takes_no_other_segments_place() {
     let wide = [l3(0), at_offset(l3(1), FAR)].concat();
     let next = at_offset(l3(2), FAR);
     for config in [clean(FAR + 3), unclean().recovery_point(Offset::new(FAR))] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &wide);
+        let disk = Disk::with_segment(&wide);
         disk.segment_with_indexes(FAR, &next);
         let log = disk.load(&config);
         assert_eq!(segments(&log), [(0, 236), (FAR, 118)]);
@@ -88,8 +84,7 @@ fn the_log_end_never_falls_below_a_batch_that_is_there() {
         for falling in [l3(0), at_offset(l3(2), 1), at_offset(l3(2), 3)] {
             let log = [l3(0), l3(1), falling, tail.clone()].concat();
             for config in [clean(6), unclean(), sparse(clean(6)), sparse(unclean())] {
-                let disk = Disk::new();
-                disk.segment_with_indexes(0, &log);
+                let disk = Disk::with_segment(&log);
                 let loaded = disk.load(&config);
                 let end = loaded.log_end_offset.get();
                 assert_eq!((segments(&loaded), end), (vec![(0, 236)], 6));
@@ -109,8 +104,7 @@ fn a_kept_batch_that_falls_back_costs_the_indexes_no_entry_but_its_own() {
     let filler = |n: i64| at_offset(l3(0), 3 * n);
     let valid: Vec<u8> = (0..50).flat_map(filler).collect();
     let late = at_offset(l3(2), 60);
-    let disk = Disk::new();
-    disk.segment(0, &[valid, late, at_offset(l3(0), 150)].concat());
+    let disk = Disk::without_indexes(&[valid, late, at_offset(l3(0), 150)].concat());
     disk.segment_with_indexes(153, &at_offset(l3(1), 153));
     let log = disk.load(&sparse(clean(156)));
     assert_eq!((segments(&log).len(), log.log_end_offset.get()), (2, 156));

@@ -16,8 +16,7 @@ fn padded_truncated_and_misaligned_indexes_are_rebuilt() {
     let indexes = [vec![0; 1024], vec![0; 8], vec![0, 0, 0, 5], [&L3_INDEX[..8], &[0; 4]].concat()];
     for index in indexes {
         for config in [clean(9), unclean()] {
-            let disk = Disk::new();
-            disk.segment_with_indexes(0, &three_batches());
+            let disk = Disk::with_segment(&three_batches());
             disk.write("00000000000000000000.index", &index);
             let log = disk.load(&config);
             assert_eq!(log.log_end_offset.get(), 9);
@@ -32,8 +31,7 @@ fn padded_truncated_and_misaligned_indexes_are_rebuilt() {
 #[test]
 fn an_index_entry_with_a_wrong_position_is_only_a_hint() {
     for entry in ["000000057fffffff", "0000000500000010", "0000000800000162", "0000000200000076"] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &three_batches());
+        let disk = Disk::with_segment(&three_batches());
         disk.write("00000000000000000000.index", &hex(entry));
         let log = disk.load(&clean(9));
         assert_eq!(log.log_end_offset.get(), 9, "{entry}");
@@ -45,8 +43,7 @@ fn an_index_entry_with_a_wrong_position_is_only_a_hint() {
 /// Older brokers stored the last offset of an append with the position of its first batch.
 #[test]
 fn an_index_of_an_older_broker_does_not_cause_a_log_scan() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &three_batches());
+    let disk = Disk::with_segment(&three_batches());
     disk.write("00000000000000000000.index", &hex("0000000800000076"));
     let log = disk.load(&clean(9));
     assert_eq!((log.log_end_offset.get(), log.report.scanned_bytes()), (9, 0));
@@ -63,8 +60,7 @@ fn a_transaction_index_that_cannot_be_read_is_rebuilt() {
     let valid = hex("00000000000000000009000000000000000000000000000000020000000000000003");
     for corrupt in [vec![0; 40], [vec![0, 1], vec![0; 32]].concat(), valid[..33].to_vec()] {
         for config in [clean(3), unclean()] {
-            let disk = Disk::new();
-            disk.segment_with_indexes(0, &log);
+            let disk = Disk::with_segment(&log);
             disk.write("00000000000000000000.txnindex", &corrupt);
             disk.load(&config);
             assert_eq!(disk.files()["00000000000000000000.txnindex"], valid);
@@ -85,8 +81,7 @@ fn a_transaction_index_longer_than_its_log_is_rebuilt_and_not_read() {
     };
     let entries: Vec<u8> = (0..6).flat_map(entry).collect();
     for config in [clean(1), unclean()] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &log);
+        let disk = Disk::with_segment(&log);
         disk.write("00000000000000000000.txnindex", &entries);
         let loaded = disk.load(&config);
         assert_eq!(loaded.log_end_offset.get(), 1);
@@ -112,8 +107,7 @@ fn a_sealed_segment_with_corruption_keeps_the_indexes_that_it_has() {
     assert_ne!(indexes[&names[2]].len(), 0);
     log[corrupt + 8..][..4].copy_from_slice(&[0; 4]);
     for lost in [0, 2] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &log);
+        let disk = Disk::with_segment(&log);
         disk.segment_with_indexes(6, &next);
         for name in &names {
             disk.write(name, &indexes[name]);
@@ -135,8 +129,7 @@ fn a_sealed_segment_with_corruption_keeps_the_indexes_that_it_has() {
 /// The transactions open at the base offset are replayed without changing any snapshot.
 #[test]
 fn a_segment_recovered_after_a_clean_shutdown_knows_the_transactions_before_it() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &TestBatch::new(0, 1).producer(9, 0, 0).transactional().bytes());
+    let disk = Disk::with_segment(&TestBatch::new(0, 1).producer(9, 0, 0).transactional().bytes());
     disk.segment_with_indexes(1, &marker(1, (9, 0), TxnOutcome::Abort, 0));
     disk.segment_with_indexes(2, &TestBatch::new(2, 1).bytes());
     disk.load(&unclean());
@@ -207,8 +200,7 @@ fn the_time_index_names_the_first_batch_that_reached_the_maximum() {
         }
         builder.finish().unwrap().to_vec()
     };
-    let disk = Disk::new();
-    disk.segment(0, &[timed(0, [1, 9, 3]), timed(3, [9, 2, 2])].concat());
+    let disk = Disk::without_indexes(&[timed(0, [1, 9, 3]), timed(3, [9, 2, 2])].concat());
     disk.load(&unclean());
     let expected = hex("000000000000000900000002");
     assert_eq!(disk.files()["00000000000000000000.timeindex"], expected);

@@ -32,8 +32,7 @@ fn answer(log: &LoadedLog, sequence: i32) -> Result<&'static str, i16> {
 #[test]
 fn after_a_restart_a_retry_of_the_last_batch_is_known() {
     for config in [clean(6), unclean()] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &numbered(1000));
+        let disk = Disk::with_segment(&numbered(1000));
         disk.load(&unclean());
         let log = disk.load(&config);
         assert_eq!(answer(&log, 5), Ok("duplicate"));
@@ -46,8 +45,7 @@ fn after_a_restart_a_retry_of_the_last_batch_is_known() {
 /// Expiry uses record timestamps.
 #[test]
 fn after_a_restart_producers_of_old_records_are_forgotten() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &numbered(1000));
+    let disk = Disk::with_segment(&numbered(1000));
     disk.load(&unclean());
     let mut later = clean(6);
     later.now = Timestamp::new(1000 + 86_400_000);
@@ -58,8 +56,7 @@ fn after_a_restart_producers_of_old_records_are_forgotten() {
 
 #[test]
 fn after_a_restart_producers_are_kept_as_long_as_the_load_is_reported() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &numbered(1000));
+    let disk = Disk::with_segment(&numbered(1000));
     let short = ProducerStateConfig::new().producer_id_expiration_ms(2000);
     let mut config = unclean().producers(short);
     config.now = Timestamp::new(2999);
@@ -72,8 +69,7 @@ fn after_a_restart_producers_are_kept_as_long_as_the_load_is_reported() {
 fn a_corrupt_or_misplaced_snapshot_costs_a_replay_and_nothing_else() {
     let log = [numbered(1000), three_batches()[..0].to_vec()].concat();
     for damage in [vec![], vec![0, 1, 0xde, 0xad, 0xbe, 0xef, 0, 0, 0, 0], vec![0, 0x63]] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &log);
+        let disk = Disk::with_segment(&log);
         disk.write("00000000000000000006.snapshot", &damage);
         disk.write("00000000000000000500.snapshot", &encode_snapshot([]));
         let loaded = disk.load(&clean(6));
@@ -89,8 +85,7 @@ fn a_corrupt_or_misplaced_snapshot_costs_a_replay_and_nothing_else() {
 
 #[test]
 fn a_clean_log_without_snapshots_is_replayed() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &numbered(1000));
+    let disk = Disk::with_segment(&numbered(1000));
     disk.segment_with_indexes(6, &TestBatch::new(6, 1).producer(9, 0, 6).bytes());
     let log = disk.load(&clean(7));
     assert_eq!(log.producers.producers().len(), 1);
@@ -106,8 +101,7 @@ fn an_open_transaction_is_found_again_and_an_ended_one_is_not() {
     ]
     .concat();
     for config in [clean(3), unclean()] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &log);
+        let disk = Disk::with_segment(&log);
         disk.load(&unclean());
         let loaded = disk.load(&config);
         let open: Vec<_> =
@@ -120,8 +114,7 @@ fn an_open_transaction_is_found_again_and_an_ended_one_is_not() {
 
 #[test]
 fn after_a_truncation_the_state_is_rebuilt_up_to_its_offset() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &numbered(1000));
+    let disk = Disk::with_segment(&numbered(1000));
     let mut log = disk.load(&unclean());
     let replay = Replay::new(Offset::new(0), Offset::new(4), Timestamp::new(5000));
     let mut state = log.producers;
@@ -141,8 +134,7 @@ fn batches_that_no_leader_would_take_are_skipped_with_a_warning() {
         TestBatch::new(1, 1).producer(9, 0, 1).bytes(),
     ]
     .concat();
-    let disk = Disk::new();
-    disk.segment(0, &log);
+    let disk = Disk::without_indexes(&log);
     let loaded = disk.load(&unclean());
     assert_eq!(loaded.log_end_offset.get(), 2);
     assert_eq!(loaded.report.warnings.len(), 1);
@@ -158,8 +150,7 @@ fn corruption_that_ends_a_replay_of_producers_is_reported() {
     corrupt[length_at..length_at + 4].fill(0xff);
     for has_snapshot in [false, true] {
         for config in [clean(13), unclean().recovery_point(Offset::new(12))] {
-            let disk = Disk::new();
-            disk.segment_with_indexes(0, &valid);
+            let disk = Disk::with_segment(&valid);
             disk.segment_with_indexes(6, &corrupt);
             disk.segment_with_indexes(12, &batch(6));
             if has_snapshot {
@@ -181,8 +172,7 @@ fn batches_that_a_replay_of_producers_skips_are_reported() {
     let record_at = unknown.len() - 17;
     unknown[record_at..].fill(0x7f);
     for (second, is_unknown) in [(outside, false), (unknown, true)] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &[first.clone(), second].concat());
+        let disk = Disk::with_segment(&[first.clone(), second].concat());
         disk.segment_with_indexes(6, &TestBatch::new(6, 1).bytes());
         let loaded = disk.load(&unclean().recovery_point(Offset::new(6)));
         let found = |it: &&Warning| match it {

@@ -1,16 +1,14 @@
 //! Recovery quarantines every valid batch that it removes.
 
-use std::io::ErrorKind;
 use std::ops::ControlFlow;
 use std::os::unix::fs::PermissionsExt;
-use std::sync::Arc;
 
-use alluvium_recovery::{LoadError, QuarantineName, list_quarantine, load, plan};
-use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
+use alluvium_recovery::{LoadError, QuarantineName, list_quarantine, plan};
 use testkit::at_offset;
 use testkit::three_batches;
 
 use crate::directory::Disk;
+use crate::load_full_disk::full_disk;
 use crate::logs::{flip, l3, segments, unclean};
 
 #[test]
@@ -19,8 +17,7 @@ fn no_flipped_bit_loses_a_later_batch_or_moves_an_offset() {
     for at in (0..354).filter(|at| at % 118 < 30) {
         for mask in [1, 4, 0x80] {
             let corrupt = flip(three_batches(), at, mask);
-            let disk = Disk::new();
-            disk.segment(0, &corrupt);
+            let disk = Disk::without_indexes(&corrupt);
             disk.segment(9, &next);
             let log = disk.load(&unclean());
             if (12..16).contains(&(at % 118)) {
@@ -55,8 +52,7 @@ fn a_torn_tail_is_not_quarantined() {
 fn a_batch_after_a_hole_is_found_across_read_boundaries() {
     for hole in (65_518..65_538).chain([300_000]) {
         let tail = [vec![0; hole], l3(2)].concat();
-        let disk = Disk::new();
-        disk.segment(0, &[l3(0), tail.clone()].concat());
+        let disk = Disk::without_indexes(&[l3(0), tail.clone()].concat());
         disk.load(&unclean());
         assert!(disk.quarantined() == [tail], "{hole}");
     }
@@ -94,20 +90,11 @@ fn an_applied_plan_quarantines_with_the_mode_of_the_segment() {
 
 #[test]
 fn a_full_disk_fails_the_load_before_anything_is_removed() {
-    struct Full;
-    impl IoHook for Full {
-        fn before(&self, call: &IoCall<'_>) -> IoVerdict {
-            match call {
-                IoCall::Write { .. } => IoVerdict::Fail(ErrorKind::StorageFull.into()),
-                _ => IoVerdict::Proceed,
-            }
-        }
-    }
-    let disk = Disk::with_io(Io::with_hook(Arc::new(Full)));
+    let (disk, _full) = full_disk();
     disk.segment_with_indexes(0, &flip(three_batches(), 100, 1));
     disk.segment_with_indexes(9, &at_offset(l3(2), 9));
     let before = disk.files();
-    let error = load(disk.dir(), &unclean(), &mut |_| ControlFlow::Continue(())).unwrap_err();
+    let error = disk.try_load(&unclean()).unwrap_err();
     assert!(error.is_storage_full(), "{error:?}");
     assert_eq!(disk.files(), before);
 }

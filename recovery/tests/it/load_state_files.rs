@@ -16,8 +16,7 @@ const CHECKPOINT: &str = "leader-epoch-checkpoint";
 fn with_epochs(epochs: [i32; 6], checkpoint: &str) -> Disk {
     let batch = |(offset, epoch)| TestBatch { epoch, ..TestBatch::new(offset, 1) }.bytes();
     let batches: Vec<_> = (0..).zip(epochs).map(batch).collect();
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &batches[..3].concat());
+    let disk = Disk::with_segment(&batches[..3].concat());
     disk.segment_with_indexes(3, &batches[3..].concat());
     disk.write(CHECKPOINT, checkpoint.as_bytes());
     disk
@@ -55,14 +54,12 @@ fn a_lost_or_wrong_epoch_checkpoint_is_rebuilt() {
 fn a_flipped_base_offset_of_the_last_batch_is_quarantined_or_reported() {
     for byte in [1, 6] {
         let corrupt = flip(three_batches(), 236 + byte, 1);
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &corrupt);
+        let disk = Disk::with_segment(&corrupt);
         disk.write("00000000000000000009.snapshot", &encode_snapshot([]));
         assert_eq!(disk.load(&clean(9)).log_end_offset.get(), 6);
         assert_eq!(disk.quarantined(), [&corrupt[236..]]);
 
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &corrupt);
+        let disk = Disk::with_segment(&corrupt);
         let warnings = disk.load(&unclean()).report.warnings;
         assert!(matches!(warnings[..], [Warning::OffsetGap { .. }]), "{warnings:?}");
     }
@@ -71,8 +68,7 @@ fn a_flipped_base_offset_of_the_last_batch_is_quarantined_or_reported() {
 #[test]
 fn a_flipped_base_offset_in_a_flushed_segment_does_not_move_the_log_end() {
     for at in [6, 118 + 6, 236 + 6] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &flip(three_batches(), at, 1));
+        let disk = Disk::with_segment(&flip(three_batches(), at, 1));
         disk.segment_with_indexes(9, &at_offset(l3(2), 9));
         let log = disk.load(&clean(12));
         assert_eq!(log.log_end_offset.get(), 12);
@@ -107,8 +103,7 @@ fn a_snapshot_that_describes_later_offsets_is_rebuilt() {
 
 #[test]
 fn derived_files_that_are_dangling_symlinks_are_rebuilt() {
-    let disk = Disk::new();
-    disk.segment(0, &three_batches());
+    let disk = Disk::without_indexes(&three_batches());
     let names = ["0.index", "0.timeindex", "9.snapshot"].map(|end| format!("{:019}{end}", 0));
     for name in &names {
         std::os::unix::fs::symlink("missing/file", disk.path().join(name)).unwrap();
@@ -140,8 +135,7 @@ fn a_transaction_index_is_rebuilt_across_segments() {
         AbortedTxn::new(id, Offset::new(0), Offset::new(1), Offset::new(2)).to_bytes()
     };
     let abort = marker(1, (7, 0), TxnOutcome::Abort, 0);
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &TestBatch::new(0, 1).producer(7, 0, 0).transactional().bytes());
+    let disk = Disk::with_segment(&TestBatch::new(0, 1).producer(7, 0, 0).transactional().bytes());
     disk.segment_with_indexes(1, &abort);
     disk.segment_with_indexes(2, &TestBatch::new(2, 1).bytes());
     let check = |rebuild, case| {

@@ -13,8 +13,7 @@ use crate::logs::{NOW, batches, clean, l3, unclean};
 
 #[test]
 fn an_empty_last_segment_at_the_previous_end_offset_is_not_an_overlap() {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &TestBatch::new(0, 1).bytes());
+    let disk = Disk::with_segment(&TestBatch::new(0, 1).bytes());
     disk.segment_with_indexes(1, b"");
     disk.write("leader-epoch-checkpoint", b"0\n1\n0 0\n");
     for config in [unclean(), clean(1)] {
@@ -29,8 +28,7 @@ fn a_stray_segment_does_not_take_the_log_end_back_into_the_one_before_it() {
     for (config, stray) in
         [(clean(1), vec![]), (unclean(), vec![]), (clean(2), at_offset(l3(0), 1))]
     {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &three_batches());
+        let disk = Disk::with_segment(&three_batches());
         disk.segment_with_indexes(1, &stray);
         let config = config.recovery_point(Offset::new(9));
         let log = disk.load(&config);
@@ -49,8 +47,7 @@ fn a_stray_segment_does_not_take_the_log_end_back_into_the_one_before_it() {
 fn stray_segments_without_a_record_hide_no_end_however_many_there_are() {
     for strays in [&[3, 5][..], &[1, 3, 4, 5, 8]] {
         for config in [clean(1), unclean()] {
-            let disk = Disk::new();
-            disk.segment_with_indexes(0, &three_batches());
+            let disk = Disk::with_segment(&three_batches());
             for base in strays {
                 disk.segment_with_indexes(*base, b"");
             }
@@ -70,8 +67,7 @@ fn stray_segments_without_a_record_hide_no_end_however_many_there_are() {
 fn a_stray_segment_with_records_does_not_hide_where_the_one_before_it_ends() {
     for strays in [&[1][..], &[1, 3]] {
         for config in [clean(5), unclean(), unclean().recovery_point(Offset::new(9))] {
-            let disk = Disk::new();
-            disk.segment_with_indexes(0, &three_batches());
+            let disk = Disk::with_segment(&three_batches());
             for base in strays {
                 disk.segment_with_indexes(*base, &TestBatch::new(*base, 1).bytes());
             }
@@ -89,8 +85,7 @@ fn a_stray_segment_with_records_does_not_hide_where_the_one_before_it_ends() {
 #[test]
 fn a_segment_that_reaches_into_the_next_one_is_reported_where_the_log_ends_after_both() {
     for config in [clean(12), unclean(), unclean().recovery_point(Offset::new(9))] {
-        let disk = Disk::new();
-        disk.segment_with_indexes(0, &three_batches());
+        let disk = Disk::with_segment(&three_batches());
         disk.segment_with_indexes(4, &TestBatch::new(4, 2).bytes());
         disk.segment_with_indexes(9, &at_offset(l3(0), 9));
         let mut before = disk.files();

@@ -9,7 +9,7 @@ use alluvium_record_format::{
 use alluvium_recovery::{LoadConfig, Warning};
 
 use crate::directory::Disk;
-use crate::logs::{NOW, batches, clean, epochs, segments, snapshots, unclean};
+use crate::logs::{NOW, batches, clean, epochs, flip, segments, snapshots, unclean};
 
 /// One record in 172 bytes.
 fn batch(offset: i64) -> Vec<u8> {
@@ -36,17 +36,13 @@ fn four_segments() -> Disk {
         disk.segment_with_indexes(base, &range(base..base + 3));
         disk.write(&format!("{base:020}.index"), &INDEX);
     }
-    for base in [3, 6, 9, 12] {
-        disk.write(&format!("{base:020}.snapshot"), &alluvium_recovery::encode_snapshot([]));
-    }
+    disk.empty_snapshots(&[3, 6, 9, 12]);
     disk.write("leader-epoch-checkpoint", b"0\n1\n0 0\n");
     disk
 }
 
 fn one_segment(tail: &[u8]) -> Disk {
-    let disk = Disk::new();
-    disk.segment_with_indexes(0, &[&range(0..6), tail].concat());
-    disk
+    Disk::with_segment(&[&range(0..6), tail].concat())
 }
 
 #[test]
@@ -72,10 +68,8 @@ fn zeros_after_the_last_batch_are_truncated_after_a_clean_shutdown_too() {
 
 #[test]
 fn a_flipped_byte_truncates_the_log_at_its_batch() {
-    let mut bytes = range(0..6);
-    bytes[3 * 172 + 100] ^= 1;
-    let disk = Disk::new();
-    disk.segment(0, &bytes);
+    let bytes = flip(range(0..6), 3 * 172 + 100, 1);
+    let disk = Disk::without_indexes(&bytes);
     let log = disk.load(&unclean());
     assert_eq!(segments(&log), [(0, 516)]);
     assert_eq!(log.log_end_offset.get(), 3);
@@ -86,8 +80,7 @@ fn a_flipped_byte_truncates_the_log_at_its_batch() {
 fn a_changed_magic_truncates_the_log_at_its_batch() {
     let mut bytes = range(0..6);
     bytes[3 * 172 + 16] = 5;
-    let disk = Disk::new();
-    disk.segment(0, &bytes);
+    let disk = Disk::without_indexes(&bytes);
     let log = disk.load(&unclean());
     assert_eq!(segments(&log), [(0, 516)]);
 }
@@ -219,8 +212,7 @@ fn a_log_start_beyond_the_end_leaves_one_empty_segment_there() {
 #[test]
 fn corruption_in_the_middle_takes_all_later_segments_with_it() {
     let disk = four_segments();
-    let mut bytes = range(3..6);
-    bytes[172 + 100] ^= 1;
+    let bytes = flip(range(3..6), 172 + 100, 1);
     disk.segment(3, &bytes);
     let log = disk.load(&unclean());
     assert_eq!(segments(&log), [(0, 516), (3, 172)]);
@@ -232,8 +224,7 @@ fn corruption_in_the_middle_takes_all_later_segments_with_it() {
 #[test]
 fn corruption_below_the_recovery_point_is_left_alone() {
     let disk = four_segments();
-    let mut bytes = range(3..6);
-    bytes[172 + 100] ^= 1;
+    let bytes = flip(range(3..6), 172 + 100, 1);
     disk.segment(3, &bytes);
     let log = disk.load(&unclean().recovery_point(Offset::new(6)));
     assert_eq!(segments(&log), [(0, 516), (3, 516), (6, 516), (9, 516)]);
@@ -246,8 +237,7 @@ fn corruption_below_the_recovery_point_is_left_alone() {
 #[test]
 fn corruption_in_a_sealed_segment_without_index_is_reported_and_kept() {
     let disk = four_segments();
-    let mut bytes = range(3..6);
-    bytes[172 + 100] ^= 1;
+    let bytes = flip(range(3..6), 172 + 100, 1);
     disk.segment(3, &bytes);
     std::fs::remove_file(disk.path().join("00000000000000000003.index")).unwrap();
     let log = disk.load(&clean(12));

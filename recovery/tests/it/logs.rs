@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_recovery::{LoadConfig, LoadedLog, list_quarantine, load, plan};
+use alluvium_recovery::{LoadConfig, LoadError, LoadedLog, list_quarantine, load, plan};
 use alluvium_segment::{ActiveSegment, Birth, SegmentConfig};
 use testkit::at_offset;
 use testkit::one_record;
@@ -38,12 +38,31 @@ pub(crate) fn clean(recovery_point: i64) -> LoadConfig {
 }
 
 impl Disk {
+    /// Creates a partition with one segment at offset 0 and empty indexes.
+    pub(crate) fn with_segment(log: &[u8]) -> Self {
+        let disk = Self::new();
+        disk.segment_with_indexes(0, log);
+        disk
+    }
+
+    /// Like [`with_segment`](Self::with_segment), without the index files.
+    pub(crate) fn without_indexes(log: &[u8]) -> Self {
+        let disk = Self::new();
+        disk.segment(0, log);
+        disk
+    }
+
+    /// Loads the partition without planning it first.
+    pub(crate) fn try_load(&self, config: &LoadConfig) -> Result<LoadedLog, LoadError> {
+        load(self.dir(), config, &mut |_| ControlFlow::Continue(()))
+    }
+
     /// Plans and then loads the partition. The plan must change nothing and predict the load.
     pub(crate) fn load(&self, config: &LoadConfig) -> LoadedLog {
         let before = self.files();
         let planned = plan(self.dir(), config, &mut |_| ControlFlow::Continue(())).unwrap();
         assert_eq!(self.files(), before, "a plan changes nothing");
-        let log = load(self.dir(), config, &mut |_| ControlFlow::Continue(())).unwrap();
+        let log = self.try_load(config).unwrap();
         assert_eq!(planned.report().steps, log.report.steps);
         assert_eq!(planned.is_empty(), log.report.steps.is_empty());
         assert_eq!(planned.report().recovered, log.report.recovered);
@@ -72,13 +91,18 @@ impl Disk {
         self.write(&format!("{base:020}.timeindex"), b"");
     }
 
+    /// Writes a producer snapshot without producers at each offset.
+    pub(crate) fn empty_snapshots(&self, offsets: &[i64]) {
+        for offset in offsets {
+            self.write(&format!("{offset:020}.snapshot"), &alluvium_recovery::encode_snapshot([]));
+        }
+    }
+
     /// Copies the files of a golden directory.
     pub(crate) fn copy_golden(&self, case: &str) {
         let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/4.4.0").join(case);
-        for entry in std::fs::read_dir(from).unwrap() {
-            let entry = entry.unwrap();
-            let name = entry.file_name().into_string().unwrap();
-            self.write(&name, &std::fs::read(entry.path()).unwrap());
+        for name in testkit::names(&from) {
+            self.write(&name, &std::fs::read(from.join(&name)).unwrap());
         }
     }
 }

@@ -16,6 +16,13 @@ use crate::directory::Disk;
 
 const NOW: Timestamp = Timestamp::new(2000);
 
+/// Returns an empty partition, its snapshot directory and an empty producer state.
+fn empty() -> (Disk, SnapshotDir, ProducerState) {
+    let disk = Disk::new();
+    let snapshots = SnapshotDir::open(disk.dir()).unwrap();
+    (disk, snapshots, ProducerState::default())
+}
+
 fn append(state: &mut ProducerState, batch: TestBatch) {
     let batch = batch.facts();
     let request = AppendRequest::new(AppendOrigin::Replication);
@@ -32,9 +39,7 @@ fn offsets(snapshots: &SnapshotDir) -> Vec<i64> {
 
 #[test]
 fn a_snapshot_is_taken_only_when_the_state_has_moved_on() {
-    let disk = Disk::new();
-    let mut snapshots = SnapshotDir::open(disk.dir()).unwrap();
-    let mut state = ProducerState::default();
+    let (disk, mut snapshots, mut state) = empty();
     assert_eq!(state.take_snapshot(&mut snapshots, true).unwrap(), None);
     append(&mut state, TestBatch::new(0, 3).producer(9, 0, 0));
     assert_eq!(state.take_snapshot(&mut snapshots, false).unwrap(), Some(Offset::new(3)));
@@ -65,9 +70,7 @@ fn a_snapshot_of_the_same_producers_has_the_same_bytes() {
 
 #[test]
 fn a_restart_restores_the_last_batch_and_the_open_transaction() {
-    let disk = Disk::new();
-    let mut snapshots = SnapshotDir::open(disk.dir()).unwrap();
-    let mut state = ProducerState::default();
+    let (_disk, mut snapshots, mut state) = empty();
     append(&mut state, TestBatch::new(0, 1).producer(9, 0, 0));
     append(&mut state, TestBatch::new(1, 2).producer(9, 0, 1).transactional());
     state.take_snapshot(&mut snapshots, true).unwrap();
@@ -85,9 +88,7 @@ fn a_restart_restores_the_last_batch_and_the_open_transaction() {
 #[test]
 fn a_corrupt_snapshot_is_deleted_and_the_one_before_is_taken() {
     for damage in [&b""[..], &[0, 1, 0xde, 0xad, 0xbe, 0xef, 0, 0, 0, 0], &[0, 0x63]] {
-        let disk = Disk::new();
-        let mut snapshots = SnapshotDir::open(disk.dir()).unwrap();
-        let mut state = ProducerState::default();
+        let (disk, mut snapshots, mut state) = empty();
         append(&mut state, TestBatch::new(0, 3).producer(9, 0, 0));
         state.take_snapshot(&mut snapshots, true).unwrap();
         std::fs::write(snapshots.path(Offset::new(9)), damage).unwrap();
@@ -107,9 +108,7 @@ fn a_corrupt_snapshot_is_deleted_and_the_one_before_is_taken() {
 
 #[test]
 fn without_a_snapshot_the_state_begins_at_the_log_start() {
-    let disk = Disk::new();
-    let mut snapshots = SnapshotDir::open(disk.dir()).unwrap();
-    let mut state = ProducerState::default();
+    let (_disk, mut snapshots, mut state) = empty();
     append(&mut state, TestBatch::new(0, 3).producer(9, 0, 0));
     state.truncate_and_reload(&mut snapshots, Offset::new(2), Offset::new(9), NOW).unwrap();
     assert_eq!(state.map_end_offset(), Offset::new(2));
@@ -118,9 +117,7 @@ fn without_a_snapshot_the_state_begins_at_the_log_start() {
 
 #[test]
 fn a_state_that_is_at_the_log_end_already_is_kept() {
-    let disk = Disk::new();
-    let mut snapshots = SnapshotDir::open(disk.dir()).unwrap();
-    let mut state = ProducerState::default();
+    let (_disk, mut snapshots, mut state) = empty();
     append(&mut state, TestBatch::new(0, 3).producer(9, 0, 0));
     state.truncate_and_reload(&mut snapshots, Offset::new(1), Offset::new(3), NOW).unwrap();
     assert_eq!(state.producers().len(), 1);
@@ -130,9 +127,7 @@ fn a_state_that_is_at_the_log_end_already_is_kept() {
 /// Expiry uses record timestamps.
 #[test]
 fn a_restart_forgets_producers_whose_records_are_older_than_the_expiry() {
-    let disk = Disk::new();
-    let mut snapshots = SnapshotDir::open(disk.dir()).unwrap();
-    let mut state = ProducerState::default();
+    let (_disk, mut snapshots, mut state) = empty();
     append(&mut state, TestBatch::new(0, 1).producer(9, 0, 0).timestamp(1000));
     append(&mut state, TestBatch::new(1, 1).producer(8, 0, 0).timestamp(86_400_000));
     append(&mut state, TestBatch::new(2, 1).producer(7, 0, 0).timestamp(1000).transactional());
