@@ -10,8 +10,7 @@ use crate::support::{Fixture, base_at, birth, every_batch, moved, ranges};
 
 #[test]
 fn appended_records_are_read_back_from_every_offset() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (fixture, mut active) = Fixture::with_active();
     assert_eq!(active.append(&three_batches()).unwrap(), Position::new(0));
     assert_eq!(active.append(&moved(&one_record(), 9)).unwrap(), Position::new(354));
     let segment = active.segment();
@@ -53,9 +52,7 @@ fn an_append_of_many_batches_gets_the_entries_of_many_appends() {
 
 #[test]
 fn a_sealed_segment_continues_after_a_reopen() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (fixture, active) = Fixture::with_three_batches();
     drop(active.seal().unwrap());
     let mut active = fixture.reopen(0);
     assert_eq!(active.next_offset(), Offset::new(9));
@@ -67,8 +64,7 @@ fn a_sealed_segment_continues_after_a_reopen() {
 
 #[test]
 fn a_segment_has_one_writer_and_one_object() {
-    let fixture = Fixture::new();
-    let active = fixture.create(0, every_batch());
+    let (fixture, active) = Fixture::with_active();
     let again = fixture.open(0);
     assert!(std::sync::Arc::ptr_eq(&again, active.segment()));
     let second =
@@ -78,8 +74,7 @@ fn a_segment_has_one_writer_and_one_object() {
 
 #[test]
 fn incomplete_batches_are_refused_before_any_write() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (fixture, mut active) = Fixture::with_active();
     let whole = three_batches();
     for len in [1, 17, 60, 117, 119, 353] {
         let result = active.append(&whole[..len]);
@@ -91,9 +86,7 @@ fn incomplete_batches_are_refused_before_any_write() {
 
 #[test]
 fn offsets_that_do_not_rise_are_refused_before_a_byte_is_written() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (_fixture, mut active) = Fixture::with_three_batches();
     let result = active.append(&moved(&one_record(), 8));
     assert!(matches!(result, Err(SegmentError::OutOfOrder { .. })));
     let twice = [moved(&one_record(), 9), moved(&one_record(), 9)].concat();
@@ -104,9 +97,7 @@ fn offsets_that_do_not_rise_are_refused_before_a_byte_is_written() {
 
 #[test]
 fn the_index_entry_of_an_offset_is_the_one_at_or_below_it() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (_fixture, active) = Fixture::with_three_batches();
     let entry = |offset| active.segment().index_entry(Offset::new(offset)).unwrap();
     assert_eq!(entry(4), None);
     assert_eq!(entry(5).map(|entry| entry.position), Some(Position::new(118)));
@@ -116,8 +107,7 @@ fn the_index_entry_of_an_offset_is_the_one_at_or_below_it() {
 
 #[test]
 fn offsets_in_a_byte_range_are_below_the_first_entry_after_it() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (_fixture, mut active) = Fixture::with_active();
     for batch in three_batches().chunks(118) {
         active.append(batch).unwrap();
     }

@@ -12,10 +12,7 @@ use testkit::heap::peak_of;
 use testkit::hex;
 use testkit::three_batches;
 
-use crate::support::{Fixture, birth, every_batch};
-
-const LOG: &str = "00000000000000000000.log";
-const INDEX: &str = "00000000000000000000.index";
+use crate::support::{Fixture, INDEX, LOG, birth, every_batch, recover};
 
 /// Exercises every operation on a segment, ignoring errors.
 fn use_all(segment: &Segment) {
@@ -55,7 +52,7 @@ fn any_changed_byte_and_any_truncation_is_survived() {
         }
         let segment = fixture.open(0);
         use_all(&segment);
-        let scan = segment.recover(&mut |_| ControlFlow::Continue(())).unwrap();
+        let scan = recover(&segment);
         if matches!(scan.stop, Some(ScanStop::OffsetOverflow(_))) {
             // This segment needs a split rather than a truncation.
             assert!(byte.is_some_and(|byte| byte % 118 < 8));
@@ -88,8 +85,7 @@ fn any_bytes_as_an_index_leave_every_offset_readable() {
                 u8::try_from(state >> 33 & 0x07).unwrap()
             })
             .collect();
-        let fixture = Fixture::new();
-        fixture.put(LOG, &three_batches());
+        let fixture = Fixture::with_log(&three_batches());
         fixture.put(INDEX, &bytes);
         let segment = fixture.open(0);
         for offset in 0..9 {
@@ -143,8 +139,7 @@ fn a_wrong_length_costs_no_memory() {
 /// In a read-only directory, the log's size bounds how much of an index is read.
 #[test]
 fn a_giant_index_for_a_small_log_costs_no_memory() {
-    let fixture = Fixture::new();
-    fixture.put(LOG, &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     for end in ["index", "timeindex"] {
         let file = File::create(fixture.path(&format!("00000000000000000000.{end}"))).unwrap();
         file.set_len(1 << 40).unwrap();
@@ -159,8 +154,7 @@ fn a_giant_index_for_a_small_log_costs_no_memory() {
 /// In a locked directory, an oversized index is rebuilt.
 #[test]
 fn a_giant_index_in_a_writable_directory_is_rebuilt() {
-    let fixture = Fixture::new();
-    fixture.put(LOG, &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     let file = File::create(fixture.path(INDEX)).unwrap();
     file.set_len(1 << 40).unwrap();
     let segment = fixture.open(0);

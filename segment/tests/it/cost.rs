@@ -1,43 +1,36 @@
 //! System call and memory costs of reads and idle segments.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_segment::{ActiveSegment, FilePool, Io, IoCall, IoHook, IoVerdict, SegmentConfig};
+use alluvium_segment::{ActiveSegment, FilePool, Io, IoCall, SegmentConfig};
 use testkit::heap::retained_by;
 use testkit::one_record;
 
-use crate::support::{Fixture, base_at, batch_at, moved, read};
+use crate::support::{Counter, Fixture, base_at, batch_at, moved, read};
+use crate::times::find;
 
-/// Counts reads.
-#[derive(Default)]
-struct Counter(AtomicUsize);
-
-impl IoHook for Counter {
-    fn before(&self, call: &IoCall<'_>) -> IoVerdict {
-        if let IoCall::Read { .. } = call {
-            self.0.fetch_add(1, Ordering::Relaxed);
-        }
-        IoVerdict::Proceed
-    }
+/// Creates an empty active segment whose reads are counted.
+fn counted_segment() -> (Arc<Counter>, Fixture, ActiveSegment) {
+    let counter = Counter::of(|call| matches!(call, IoCall::Read { .. }));
+    let fixture = Fixture::with_io(Io::with_hook(counter.clone()));
+    let active = fixture.create(0, SegmentConfig::new());
+    (counter, fixture, active)
 }
 
 /// A read costs at most one `pread` for any uniform batch size.
 #[test]
 fn a_read_costs_no_more_than_one_pread() {
     for value_bytes in [100, 1000, 3000, 16 * 1024, 100 * 1024] {
-        let counter = Arc::new(Counter::default());
-        let fixture = Fixture::with_io(Io::with_hook(counter.clone()));
-        let mut active = fixture.create(0, SegmentConfig::new());
+        let (counter, _fixture, mut active) = counted_segment();
         for base in (0..200).step_by(2) {
             active.append(&batch_at(base, &[1000, 1001], value_bytes / 2)).unwrap();
         }
         for segment in [active.segment().clone(), active.seal().unwrap()] {
             for offset in 0..200 {
-                counter.0.store(0, Ordering::Relaxed);
+                counter.take();
                 assert_eq!(base_at(&segment, offset), Some(offset / 2 * 2));
-                let reads = counter.0.load(Ordering::Relaxed);
+                let reads = counter.count();
                 assert!(reads <= 1, "{reads} reads for {offset}, batches of {value_bytes} bytes");
             }
         }
@@ -47,9 +40,7 @@ fn a_read_costs_no_more_than_one_pread() {
 /// A verified index entry saves the `pread` until a truncation invalidates it.
 #[test]
 fn a_read_of_a_batch_that_was_read_before_costs_no_pread() {
-    let counter = Arc::new(Counter::default());
-    let fixture = Fixture::with_io(Io::with_hook(counter.clone()));
-    let mut active = fixture.create(0, SegmentConfig::new());
+    let (counter, _fixture, mut active) = counted_segment();
     let append = |active: &mut ActiveSegment, size: usize| {
         let base = active.next_offset().get();
         active.append(&batch_at(base, &[1000, 1001, 1002], size)).unwrap();
@@ -59,7 +50,7 @@ fn a_read_of_a_batch_that_was_read_before_costs_no_pread() {
     }
     let segment = active.segment().clone();
     let reads_for = |offset: i64, size: usize| {
-        counter.0.store(0, Ordering::Relaxed);
+        counter.take();
         let slice = read(&segment, offset).unwrap();
         let batch = segment.batch_of(Offset::new(offset)).unwrap().unwrap();
         let found = (slice.base_offset(), slice.position(), slice.first_batch_bytes());
@@ -68,7 +59,7 @@ fn a_read_of_a_batch_that_was_read_before_costs_no_pread() {
             usize::try_from(slice.first_batch_bytes()).unwrap() > 3 * size,
             "a batch of this size"
         );
-        counter.0.load(Ordering::Relaxed) - 1
+        counter.count() - 1
     };
     assert_eq!([30, 31, 32].map(|offset| reads_for(offset, 5000)), [1, 0, 0]);
     // The first batch has no entry, and the last has no following entry.
@@ -89,21 +80,15 @@ fn a_read_of_a_batch_that_was_read_before_costs_no_pread() {
 #[test]
 fn a_time_before_the_first_one_costs_one_pread_and_none_from_then_on() {
     for value_bytes in [100, 6_000] {
-        let counter = Arc::new(Counter::default());
-        let fixture = Fixture::with_io(Io::with_hook(counter.clone()));
-        let mut active = fixture.create(0, SegmentConfig::new());
+        let (counter, _fixture, mut active) = counted_segment();
         for base in (0..40).step_by(2) {
             active.append(&batch_at(base, &[1000 + base, 1001 + base], value_bytes / 2)).unwrap();
         }
         let segment = active.seal().unwrap();
         for (time, most) in [(0, 1 + usize::from(value_bytes > 1000)), (999, 0), (1000, 0)] {
-            counter.0.store(0, Ordering::Relaxed);
-            let found = segment
-                .find_by_timestamp(Timestamp::new(time), Offset::new(0), usize::MAX)
-                .unwrap()
-                .unwrap();
-            assert_eq!((found.offset.get(), found.timestamp.get()), (0, 1000));
-            let reads = counter.0.load(Ordering::Relaxed);
+            counter.take();
+            assert_eq!(find(&segment, time, 0), Some((0, 1000)));
+            let reads = counter.count();
             assert!(reads <= most, "{reads} reads for {time}");
         }
     }
@@ -113,11 +98,7 @@ fn a_time_before_the_first_one_costs_one_pread_and_none_from_then_on() {
 fn a_first_record_that_was_truncated_is_not_found() {
     let fixture = Fixture::new();
     let mut active = fixture.create(0, SegmentConfig::new());
-    let found = |active: &ActiveSegment| {
-        let found =
-            active.segment().find_by_timestamp(Timestamp::new(5), Offset::new(0), usize::MAX);
-        found.unwrap().map(|found| (found.offset.get(), found.timestamp.get()))
-    };
+    let found = |active: &ActiveSegment| find(active.segment(), 5, 0);
     active.append(&batch_at(0, &[1000], 10)).unwrap();
     assert_eq!([found(&active), found(&active)], [Some((0, 1000)); 2]);
     active.truncate_to(Offset::new(0), Timestamp::new(0)).unwrap();
@@ -131,18 +112,16 @@ fn a_first_record_that_was_truncated_is_not_found() {
 /// Batches of mixed sizes may need two.
 #[test]
 fn a_read_among_batches_of_all_sizes_costs_two_preads_at_most() {
-    let counter = Arc::new(Counter::default());
-    let fixture = Fixture::with_io(Io::with_hook(counter.clone()));
-    let mut active = fixture.create(0, SegmentConfig::new());
+    let (counter, _fixture, mut active) = counted_segment();
     let sizes = [10, 20_000, 30, 500, 9000, 100, 100, 4000, 70_000, 1];
     for (offset, size) in (0..).zip(sizes.iter().cycle().take(300)) {
         active.append(&batch_at(offset, &[1000], *size)).unwrap();
     }
     let mut all = 0;
     for offset in 0..300 {
-        counter.0.store(0, Ordering::Relaxed);
+        counter.take();
         assert_eq!(base_at(active.segment(), offset), Some(offset));
-        let reads = counter.0.load(Ordering::Relaxed);
+        let reads = counter.count();
         assert!(reads <= 2, "{reads} reads for {offset}");
         all += reads;
     }
@@ -201,9 +180,7 @@ fn no_more_indexes_are_mapped_than_the_pool_allows_and_lookups_stay_right() {
 #[test]
 fn a_timestamp_lookup_sizes_its_read_from_the_time_index() {
     for (power, most) in [(1, 1), (4, 3)] {
-        let counter = Arc::new(Counter::default());
-        let fixture = Fixture::with_io(Io::with_hook(counter.clone()));
-        let mut active = fixture.create(0, SegmentConfig::new());
+        let (counter, _fixture, mut active) = counted_segment();
         let time = |offset: i64| offset / 32 * 32_i64.pow(power) + (offset % 32 + 1).pow(power);
         for base in (0..160).step_by(32) {
             let times: Vec<_> = (base..base + 32).map(time).collect();
@@ -211,11 +188,11 @@ fn a_timestamp_lookup_sizes_its_read_from_the_time_index() {
         }
         let segment = active.seal().unwrap();
         for offset in 64..95 {
-            counter.0.store(0, Ordering::Relaxed);
+            counter.take();
             let target = Timestamp::new(time(offset));
             let found = segment.find_by_timestamp(target, Offset::new(0), usize::MAX).unwrap();
             assert_eq!(found.unwrap().offset.get(), offset);
-            let reads = counter.0.load(Ordering::Relaxed);
+            let reads = counter.count();
             assert!(reads <= most, "{reads} reads for {offset}, power {power}");
         }
     }

@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_record_format::{Offset, ProducerId, Timestamp};
-use alluvium_segment::{FilePool, Io, IoCall, IoHook, IoOp, IoVerdict, SegmentError, Suffix};
+use alluvium_segment::{
+    ActiveSegment, FilePool, Io, IoCall, IoHook, IoOp, IoVerdict, SegmentError, Suffix,
+};
 use alluvium_sparse_index::AbortedTxn;
 use parking_lot::Mutex;
 use testkit::one_record;
 use testkit::three_batches;
 
-use crate::support::{Fixture, every_batch, moved, ranges, recover};
-
-const LOG: &str = "00000000000000000000.log";
+use crate::support::{Fixture, LOG, every_batch, moved, ranges, recover};
 
 /// A test's fault-injection rule.
 type Decide = Box<dyn FnMut(&IoCall<'_>) -> IoVerdict + Send>;
@@ -43,6 +43,14 @@ impl IoHook for Shim {
     fn before(&self, call: &IoCall<'_>) -> IoVerdict {
         (self.0.lock())(call)
     }
+}
+
+/// Creates an empty active segment whose system calls pass through the returned shim.
+fn empty_segment() -> (Arc<Shim>, Fixture, ActiveSegment) {
+    let shim = Shim::new();
+    let fixture = shim.fixture();
+    let active = fixture.create(0, every_batch());
+    (shim, fixture, active)
 }
 
 fn fail(kind: io::ErrorKind) -> IoVerdict {
@@ -85,9 +93,7 @@ fn short_and_interrupted_transfers_change_nothing() {
 /// A zero-length write result is an error rather than an endless loop.
 #[test]
 fn a_write_that_moves_nothing_is_an_error() {
-    let shim = Shim::new();
-    let fixture = shim.fixture();
-    let mut active = fixture.create(0, every_batch());
+    let (shim, _fixture, mut active) = empty_segment();
     shim.set(|call| match call {
         IoCall::Write { .. } => IoVerdict::Limit(0),
         _ => IoVerdict::Proceed,
@@ -113,9 +119,7 @@ fn torn_write(len: usize) -> impl FnMut(&IoCall<'_>) -> IoVerdict {
 /// An append that fails after 50 of 118 bytes changes nothing and can be retried.
 #[test]
 fn a_write_that_fails_half_way_is_truncated_and_can_be_tried_again() {
-    let shim = Shim::new();
-    let fixture = shim.fixture();
-    let mut active = fixture.create(0, every_batch());
+    let (shim, fixture, mut active) = empty_segment();
     let batches: Vec<_> = three_batches().chunks(118).map(<[u8]>::to_vec).collect();
     active.append(&batches[0]).unwrap();
     shim.set(torn_write(118));
@@ -137,9 +141,7 @@ fn a_write_that_fails_half_way_is_truncated_and_can_be_tried_again() {
 /// The directory goes offline only if the truncation that undoes a write fails too.
 #[test]
 fn a_failed_write_whose_truncation_fails_leaves_the_segment_in_doubt() {
-    let shim = Shim::new();
-    let fixture = shim.fixture();
-    let mut active = fixture.create(0, every_batch());
+    let (shim, fixture, mut active) = empty_segment();
     let batches: Vec<_> = three_batches().chunks(118).map(<[u8]>::to_vec).collect();
     active.append(&batches[0]).unwrap();
     let mut torn = torn_write(118);
@@ -178,9 +180,7 @@ fn a_failed_write_into_a_preallocated_file_leaves_zeros() {
 #[test]
 fn after_a_failed_sync_nothing_is_taken_for_durable() {
     for failing in [LOG, "00000000000000000000.index", "00000000000000000000.timeindex"] {
-        let shim = Shim::new();
-        let fixture = shim.fixture();
-        let mut active = fixture.create(0, every_batch());
+        let (shim, _fixture, mut active) = empty_segment();
         active.append(&three_batches()).unwrap();
         shim.set(move |call| match call {
             IoCall::Sync { path, .. } if path.ends_with(failing) => fail(io::ErrorKind::Other),
@@ -227,8 +227,7 @@ fn a_flush_syncs_the_files_and_the_directory_once() {
 /// Index space is reserved before the log file is written.
 #[test]
 fn without_room_for_an_index_entry_nothing_is_appended() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (fixture, mut active) = Fixture::with_active();
     active.append(&three_batches()[..118]).unwrap();
     // Make the index unusable, so that the next entry cannot be stored.
     std::fs::create_dir(fixture.path("00000000000000000000.index")).unwrap();
@@ -288,9 +287,7 @@ fn a_sync_that_fails_in_the_pool_is_not_forgotten() {
 
 #[test]
 fn a_rename_that_fails_leaves_the_old_name_in_use() {
-    let shim = Shim::new();
-    let fixture = shim.fixture();
-    let mut active = fixture.create(0, every_batch());
+    let (shim, _fixture, mut active) = empty_segment();
     active.append(&three_batches()).unwrap();
     let segment = active.seal().unwrap();
     shim.set(|call| match call {
@@ -311,9 +308,7 @@ fn is_log(path: &Path) -> bool {
 /// A failed transaction index write leaves the log file unchanged.
 #[test]
 fn a_failed_entry_of_an_aborted_transaction_is_not_there() {
-    let shim = Shim::new();
-    let fixture = shim.fixture();
-    let mut active = fixture.create(0, every_batch());
+    let (shim, fixture, mut active) = empty_segment();
     active.append(&three_batches()).unwrap();
     let [first, last, stable] = [0, 5, 6].map(Offset::new);
     let txn = AbortedTxn::new(ProducerId::new(7), first, last, stable);

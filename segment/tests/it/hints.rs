@@ -12,11 +12,9 @@ use testkit::one_record;
 use testkit::open_files;
 use testkit::three_batches;
 
-use crate::support::{Fixture, base_at, birth, every_batch, moved, ranges, recover};
-
-const INDEX: &str = "00000000000000000000.index";
-const LOG: &str = "00000000000000000000.log";
-const TIME_INDEX: &str = "00000000000000000000.timeindex";
+use crate::support::{
+    Fixture, INDEX, LOG, TIME_INDEX, base_at, birth, every_batch, moved, ranges, recover,
+};
 
 fn check_three(segment: &Segment) {
     assert_eq!(segment.next_offset().unwrap(), Offset::new(9));
@@ -30,8 +28,7 @@ fn check_three(segment: &Segment) {
 #[test]
 fn an_entry_at_the_wrong_byte_makes_the_index_be_built_again() {
     for index in ["00000005 7fffffff", "00000005 00000010", "00000008 00000162"] {
-        let fixture = Fixture::new();
-        fixture.put(LOG, &three_batches());
+        let fixture = Fixture::with_log(&three_batches());
         fixture.put(INDEX, &hex(index));
         fixture.put(TIME_INDEX, b"");
         let mut active = fixture.reopen(0);
@@ -48,8 +45,7 @@ fn an_entry_at_the_wrong_byte_makes_the_index_be_built_again() {
 #[test]
 fn a_read_that_meets_a_wrong_entry_finds_its_batch_and_repairs_the_index() {
     for index in ["00000005 7fffffff", "00000003 00000010", "00000004 00000000 00000005 00000010"] {
-        let fixture = Fixture::new();
-        fixture.put(LOG, &three_batches());
+        let fixture = Fixture::with_log(&three_batches());
         fixture.put(INDEX, &hex(index));
         fixture.put(TIME_INDEX, b"");
         let segment = fixture.open(0);
@@ -66,8 +62,7 @@ fn a_read_that_meets_a_wrong_entry_finds_its_batch_and_repairs_the_index() {
 fn a_padded_or_truncated_index_leaves_every_offset_readable() {
     let padded = vec![0; 1024];
     for index in [&padded[..], &[0; 8], &hex("00000005"), &hex("00000005 00000076 00000000")] {
-        let fixture = Fixture::new();
-        fixture.put(LOG, &three_batches());
+        let fixture = Fixture::with_log(&three_batches());
         fixture.put(INDEX, index);
         let segment = fixture.open(0);
         check_three(&segment);
@@ -92,8 +87,7 @@ fn check_three_and_two(segment: &Segment) {
 
 #[test]
 fn a_missing_index_is_rebuilt_on_the_first_read() {
-    let fixture = Fixture::new();
-    fixture.put(LOG, &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     let segment = fixture.open(0);
     check_three(&segment);
     assert_eq!(fixture.bytes(INDEX), hex("00000005 00000076 | 00000008 000000ec"));
@@ -105,8 +99,7 @@ fn a_missing_index_is_rebuilt_on_the_first_read() {
 #[test]
 fn an_index_of_an_old_broker_is_kept_and_every_offset_found() {
     let batches: Vec<_> = (0..8).map(|base| moved(&one_record(), base)).collect();
-    let fixture = Fixture::new();
-    fixture.put(LOG, &batches.concat());
+    let fixture = Fixture::with_log(&batches.concat());
     // Appends of 2, 3 and 3 batches.
     let index = hex("00000004 0000008c | 00000007 0000015e");
     fixture.put(INDEX, &index);
@@ -122,8 +115,7 @@ fn an_index_of_an_old_broker_is_kept_and_every_offset_found() {
 /// An inconsistent index is not mistaken for an old broker's.
 #[test]
 fn an_entry_with_an_offset_that_no_batch_ends_at_is_wrong() {
-    let fixture = Fixture::new();
-    fixture.put(LOG, &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     fixture.put(INDEX, &hex("00000007 00000076"));
     let segment = fixture.open(0);
     assert_eq!(base_at(&segment, 8), Some(6));
@@ -184,8 +176,7 @@ fn a_batch_that_falls_back_gets_no_entry_and_hides_nothing_after_it() {
 /// Reopening for appends detects a torn tail even after a clean shutdown.
 #[test]
 fn a_segment_with_a_torn_tail_is_not_opened_for_writing() {
-    let fixture = Fixture::new();
-    fixture.put(LOG, &three_batches()[..353]);
+    let fixture = Fixture::with_log(&three_batches()[..353]);
     fixture.put(INDEX, b"");
     fixture.put(TIME_INDEX, b"");
     let segment = fixture.open(0);
@@ -206,8 +197,7 @@ fn a_segment_with_a_torn_tail_is_not_opened_for_writing() {
 #[test]
 fn a_read_only_directory_is_read_and_left_unchanged() {
     for index in ["", "00000005 7fffffff", "00000005 00000010", "00000008 00000162", "00000005"] {
-        let fixture = Fixture::new();
-        fixture.put(LOG, &three_batches());
+        let fixture = Fixture::with_log(&three_batches());
         fixture.put(INDEX, &hex(index));
         let path = fixture.dir.path();
         let dir = PartitionDir::read_only(&path, &FilePool::new(10));
@@ -237,9 +227,7 @@ fn a_read_only_directory_is_read_and_left_unchanged() {
 /// Sixteen threads open the same lazy indexes concurrently with an append.
 #[test]
 fn many_threads_open_one_index_once() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (fixture, active) = Fixture::with_three_batches();
     active.seal().unwrap();
     let mut next = 9;
     let mut active = fixture.create(next, every_batch());

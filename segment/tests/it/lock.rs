@@ -13,7 +13,6 @@ use alluvium_segment::{
     SegmentError,
 };
 use testkit::one_record;
-use testkit::three_batches;
 
 use crate::support::{Fixture, base_at, birth, every_batch, moved};
 
@@ -89,9 +88,7 @@ fn a_partition_directory_is_opened_for_writing_once_and_under_its_own_lock() {
 /// A partition directory is renamed for deletion while it is in use.
 #[test]
 fn a_directory_can_be_renamed_under_its_segments() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (fixture, mut active) = Fixture::with_three_batches();
     let before = fixture.dir.path();
     fixture.dir.rename("t-0.0123456789abcdef0123456789abcdef-delete").unwrap();
     assert!(!before.exists());

@@ -25,11 +25,8 @@ fn segments_are_opened_without_a_descriptor_each() {
             let base = segment.base_offset().get();
             assert_eq!(base_at(segment, base), Some(base), "round {round}");
         }
-        assert!(
-            open_files(&fixture.dir.path()) <= 20,
-            "{} are open",
-            open_files(&fixture.dir.path())
-        );
+        let open = open_files(&fixture.dir.path());
+        assert!(open <= 20, "{open} are open");
     }
 }
 
@@ -43,11 +40,8 @@ fn active_segments_share_few_descriptors_too() {
             let next = segment.next_offset().get();
             segment.append(&moved(&one_record(), next)).unwrap();
         }
-        assert!(
-            open_files(&fixture.dir.path()) <= 5,
-            "{} are open in round {round}",
-            open_files(&fixture.dir.path())
-        );
+        let open = open_files(&fixture.dir.path());
+        assert!(open <= 5, "{open} are open in round {round}");
     }
     for segment in active {
         let base = segment.segment().base_offset().get();

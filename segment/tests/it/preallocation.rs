@@ -1,18 +1,13 @@
 //! Block preallocation, which must not affect a file's length or content.
 
 use std::fs::{self, File};
-use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_segment::{ActiveSegment, FilePool, Io, IoCall, IoHook, IoVerdict, SegmentConfig};
+use alluvium_segment::{ActiveSegment, FilePool, Io, IoCall, SegmentConfig};
 
-use crate::support::{Fixture, batch_at, birth};
-
-const LOG: &str = "00000000000000000000.log";
+use crate::support::{Counter, Fixture, LOG, batch_at, birth, recover};
 
 /// Appends 4 MB, in 40 batches.
 fn append(active: &mut ActiveSegment, bytes: &mut Vec<u8>) {
@@ -114,7 +109,7 @@ fn recovery_frees_what_a_crash_left_preallocated() {
     let (path, bytes, active) = grown(&fixture);
     drop(active);
     assert_some_ahead(&path);
-    let scan = fixture.open(0).recover(&mut |_| ControlFlow::Continue(())).unwrap();
+    let scan = recover(&fixture.open(0));
     assert_eq!(scan.truncated_bytes(), 0);
     assert_none_ahead(&path);
     assert_eq!(fixture.bytes(LOG), bytes);
@@ -123,32 +118,20 @@ fn recovery_frees_what_a_crash_left_preallocated() {
 /// A needless truncation would cost a system call and a sync.
 #[test]
 fn a_log_that_has_no_preallocated_blocks_is_not_truncated_when_it_is_sealed() {
-    let cuts = Arc::new(Cuts::default());
-    let io = Io::with_hook(Arc::<Cuts>::clone(&cuts));
+    let cuts =
+        Counter::of(|call| matches!(call, IoCall::SetLen { path, .. } if path.ends_with(LOG)));
+    let io = Io::with_hook(cuts.clone());
     let fixture = Fixture::on_disk_with(&FilePool::with_io(100, io));
     let mut active = fixture.create(0, SegmentConfig::new());
     append(&mut active, &mut Vec::new());
-    let before = cuts.0.load(Ordering::Relaxed);
+    let before = cuts.count();
     drop(active.seal().unwrap());
-    let first = cuts.0.load(Ordering::Relaxed) - before;
+    let first = cuts.count() - before;
     assert_eq!(first > 0, is_ext4(&fixture.path(LOG)));
-    let before = cuts.0.load(Ordering::Relaxed);
+    let before = cuts.count();
     drop(reopen(&fixture).seal().unwrap());
     if is_ext4(&fixture.path(LOG)) {
-        assert_eq!(cuts.0.load(Ordering::Relaxed), before);
-    }
-}
-
-/// Counts truncations of the log file.
-#[derive(Default)]
-struct Cuts(AtomicUsize);
-
-impl IoHook for Cuts {
-    fn before(&self, call: &IoCall<'_>) -> IoVerdict {
-        if matches!(call, IoCall::SetLen { path, .. } if path.ends_with(LOG)) {
-            self.0.fetch_add(1, Ordering::Relaxed);
-        }
-        IoVerdict::Proceed
+        assert_eq!(cuts.count(), before);
     }
 }
 

@@ -5,6 +5,7 @@ use alluvium_segment::{ActiveSegment, Segment, SegmentConfig};
 use proptest::prelude::*;
 
 use crate::support::{Fixture, base_at, batch_at, birth, ranges, read, recover};
+use crate::times::find;
 
 #[derive(Clone, Debug)]
 enum Operation {
@@ -160,11 +161,7 @@ impl Model {
         assert_eq!(found.map(|entry| entry.timestamp.get()), largest);
         for target in [0, 1, 250, 500, 900, 999, 1001] {
             let expected = records().find(|(_, time)| *time >= target);
-            let found = segment
-                .find_by_timestamp(Timestamp::new(target), Offset::new(0), usize::MAX)
-                .unwrap()
-                .map(|found| (found.offset.get(), found.timestamp.get()));
-            assert_eq!(found, expected, "at or after {target}");
+            assert_eq!(find(segment, target, 0), expected, "at or after {target}");
         }
     }
 }

@@ -63,8 +63,7 @@ fn a_position_beyond_the_end_gives_no_more_than_the_segment_has() {
 /// A read in a gap starts at the next batch. A read inside a batch starts at that batch.
 #[test]
 fn a_read_in_a_gap_begins_with_the_next_batch() {
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three_batches()[..118]);
+    let fixture = Fixture::with_log(&three_batches()[..118]);
     fixture.put("00000000000000000006.log", &three_batches()[236..]);
     let (first, second) = (fixture.open(0), fixture.open(6));
     assert_eq!(base_at(&first, 0), Some(0));
@@ -88,8 +87,7 @@ fn an_empty_segment_answers_no_read() {
 fn a_read_after_the_last_record_of_a_batch_gives_that_batch_and_its_end() {
     let mut sparse = batch_at(0, &[1000], 10);
     sparse[23..27].copy_from_slice(&9_i32.to_be_bytes());
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &[sparse, moved(&one_record(), 10)].concat());
+    let fixture = Fixture::with_log(&[sparse, moved(&one_record(), 10)].concat());
     let segment = fixture.open(0);
     for offset in 0..10 {
         let batch = segment.batch_of(Offset::new(offset)).unwrap().unwrap();
@@ -102,8 +100,7 @@ fn a_read_after_the_last_record_of_a_batch_gives_that_batch_and_its_end() {
 #[test]
 fn a_batch_without_records_is_read_like_any_other() {
     for batch in [EMPTY, EMPTY_ZSTD] {
-        let fixture = Fixture::new();
-        fixture.put("00000000000000000000.log", &hex(batch));
+        let fixture = Fixture::with_log(&hex(batch));
         let segment = fixture.open(0);
         assert_eq!(segment.next_offset().unwrap(), Offset::new(10));
         assert_eq!(base_at(&segment, 7), Some(0));
@@ -122,8 +119,7 @@ fn a_batch_without_records_is_read_like_any_other() {
 
 #[test]
 fn a_slice_stays_readable_after_its_segment_is_deleted() {
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     let segment = fixture.open(0);
     let slice =
         segment.read(Offset::new(3), 1000, Some(Position::new(354)), true).unwrap().unwrap();
@@ -139,8 +135,7 @@ fn a_slice_stays_readable_after_its_segment_is_deleted() {
 
 #[test]
 fn a_deleted_segment_reports_its_deletion() {
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     let segment = fixture.open(0);
     segment.delete_files().unwrap();
     let result = segment.read(Offset::new(0), 1, Some(Position::new(354)), true);
@@ -150,9 +145,7 @@ fn a_deleted_segment_reports_its_deletion() {
 /// A segment is deleted during a read, and another segment reuses its name.
 #[test]
 fn a_deleted_segment_does_not_read_the_one_that_got_its_name() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (fixture, active) = Fixture::with_three_batches();
     let old = active.seal().unwrap();
     old.delete_files().unwrap();
     let mut active = fixture.create(0, every_batch());

@@ -11,11 +11,9 @@ use testkit::hex;
 use testkit::one_record;
 use testkit::three_batches;
 
-use crate::support::{Fixture, batch_at, birth, every_batch, moved, ranges, recover};
-
-const INDEX: &str = "00000000000000000000.index";
-const LOG: &str = "00000000000000000000.log";
-const TIME_INDEX: &str = "00000000000000000000.timeindex";
+use crate::support::{
+    Fixture, INDEX, LOG, TIME_INDEX, batch_at, birth, every_batch, moved, ranges, recover,
+};
 
 /// Covers trailing zeros and an incomplete batch, with and without index files.
 #[test]
@@ -32,8 +30,7 @@ fn a_torn_tail_is_truncated_and_the_indexes_are_rebuilt() {
     ];
     for (log, len, batches) in cases {
         for stale in [None, Some(vec![7; 24])] {
-            let fixture = Fixture::new();
-            fixture.put(LOG, &log);
+            let fixture = Fixture::with_log(&log);
             if let Some(stale) = stale {
                 fixture.put(INDEX, &stale);
                 fixture.put(TIME_INDEX, &stale);
@@ -59,8 +56,7 @@ fn a_torn_tail_is_truncated_and_the_indexes_are_rebuilt() {
 fn everything_after_a_corrupt_batch_is_truncated() {
     let mut log = three_batches();
     log[234] ^= 1;
-    let fixture = Fixture::new();
-    fixture.put(LOG, &log);
+    let fixture = Fixture::with_log(&log);
     let scan = recover(&fixture.open(0));
     assert_eq!((scan.valid_bytes, scan.next_offset.get(), scan.batch_count), (118, 3, 1));
     let Some(ScanStop::Damaged(damage)) = scan.stop else { panic!("{:?}", scan.stop) };
@@ -75,8 +71,7 @@ fn a_flipped_magic_byte_is_corruption() {
     for magic in [3, 0, 1, 0xff] {
         let mut log = three_batches();
         log[118 + 16] = magic;
-        let fixture = Fixture::new();
-        fixture.put(LOG, &log);
+        let fixture = Fixture::with_log(&log);
         let segment = fixture.open(0);
         let walked = segment.walk(Position::new(0)).unwrap();
         assert_eq!(count_and_damage(walked), (1, Some(CorruptClass::Corrupt)), "magic {magic}");
@@ -99,8 +94,7 @@ fn a_file_and_a_buffer_get_the_same_verdict_on_a_lying_length() {
             Ok(_) => panic!("magic 2"),
             Err(damage) => damage.class(),
         };
-        let fixture = Fixture::new();
-        fixture.put(LOG, &bytes);
+        let fixture = Fixture::with_log(&bytes);
         let walker = fixture.open(0).walk(Position::new(0)).unwrap().verifying();
         assert_eq!(count_and_damage(walker), (0, Some(in_memory)), "length {length}");
         let incomplete = length.starts_with("7f");
@@ -174,8 +168,7 @@ fn the_largest_timestamp_gets_the_same_entry_on_every_path() {
 
 #[test]
 fn the_visitor_sees_every_valid_batch_and_can_refuse_one() {
-    let fixture = Fixture::new();
-    fixture.put(LOG, &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     let segment = fixture.open(0);
     let mut seen = Vec::new();
     let scan = segment
@@ -224,9 +217,7 @@ fn a_batch_below_the_segment_base_offset_is_corrupt() {
 
 #[test]
 fn a_segment_that_is_written_to_is_not_recovered() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (_fixture, active) = Fixture::with_three_batches();
     let result = active.segment().recover(&mut |_| ControlFlow::Continue(()));
     assert!(matches!(result, Err(SegmentError::Busy { .. })));
 }
@@ -262,8 +253,9 @@ fn a_batch_whose_checksum_is_zero_is_valid() {
     let rest = "ffffffffffffffff ffff ffffffff 00000001 16000000026b08606aada300";
     let zero_crc = [header, times, rest].map(hex).concat();
     assert_eq!((zero_crc.len(), &zero_crc[17..21]), (73, &[0; 4][..]));
-    let fixture = Fixture::new();
-    fixture.put(LOG, &[three_batches(), moved(&zero_crc, 9), moved(&one_record(), 10)].concat());
+    let fixture = Fixture::with_log(
+        &[three_batches(), moved(&zero_crc, 9), moved(&one_record(), 10)].concat(),
+    );
     let segment = fixture.open(0);
     assert_eq!(recover(&segment).stop, None);
     assert_eq!(ranges(&segment), [(0, 2), (3, 5), (6, 8), (9, 9), (10, 10)]);

@@ -3,20 +3,18 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use alluvium_record_format::{Offset, Timestamp};
 use alluvium_segment::replace::{
     FileStep, ReplaceStep, Replacement, plan_leftovers, split_overflowed,
 };
 use alluvium_segment::{
-    ActiveSegment, FileKind, Io, IoCall, IoHook, IoVerdict, Segment, SegmentError, SegmentFileName,
-    Suffix,
+    ActiveSegment, FileKind, Io, IoCall, Segment, SegmentError, SegmentFileName, Suffix,
 };
 use testkit::one_record;
 use testkit::three_batches;
 
-use crate::support::{Fixture, batch, batch_at, birth, every_batch, moved, ranges};
+use crate::support::{Counter, Fixture, batch, batch_at, birth, every_batch, moved, ranges};
 
 /// Resolves leftover files as the loader does, and returns the resulting segments.
 fn load(fixture: &Fixture) -> Vec<(i64, Vec<(i64, i64)>)> {
@@ -122,29 +120,10 @@ fn a_crash_after_any_step_leaves_all_old_or_all_new_segments() {
     assert!(outcomes[turn..].iter().all(|is_new| *is_new));
 }
 
-/// Counts the syncs of directories.
-#[derive(Default)]
-struct DirSyncs(AtomicUsize);
-
-impl DirSyncs {
-    fn take(&self) -> usize {
-        self.0.swap(0, Ordering::Relaxed)
-    }
-}
-
-impl IoHook for DirSyncs {
-    fn before(&self, call: &IoCall<'_>) -> IoVerdict {
-        if let IoCall::SyncDir { .. } = call {
-            self.0.fetch_add(1, Ordering::Relaxed);
-        }
-        IoVerdict::Proceed
-    }
-}
-
 /// The last directory sync is deferred because the caller holds a lock.
 #[test]
 fn old_segments_retire_without_the_last_sync_and_are_done_with_it() {
-    let syncs = Arc::new(DirSyncs::default());
+    let syncs = Counter::of(|call| matches!(call, IoCall::SyncDir { .. }));
     let fixture = Fixture::with_io(Io::with_hook(syncs.clone()));
     let mut replacement = replacement_in(&fixture);
     replacement.to_swap().unwrap();
@@ -194,8 +173,7 @@ fn left_overs_of_a_crash_are_finished_or_undone() {
     assert!(!fixture.path("00000000000000000060.log.deleted").exists());
     assert_eq!(fixture.bytes("00000000000000000003.snapshot"), b"kept");
 
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     fixture.put("00000000000000000000.log.cleaned", merged);
     fixture.put("00000000000000000003.log.swap", &three_batches()[118..236]);
     assert_eq!(load(&fixture), [(0, vec![(0, 2), (3, 5), (6, 8)])]);
@@ -206,8 +184,7 @@ fn left_overs_of_a_crash_are_finished_or_undone() {
     fixture.put("00000000000000000006.log.cleaned", &three_batches()[236..]);
     assert_eq!(load(&fixture), merged_ranges);
 
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     fixture.put("00000000000000000000.index.swap", b"");
     fixture.put("00000000000000000000.timeindex.swap", b"");
     load(&fixture);
@@ -302,8 +279,7 @@ fn a_part_that_takes_several_writes_is_whole() {
 /// If even the first batch overflows, the whole segment gets a new base offset.
 #[test]
 fn a_segment_whose_first_batch_does_not_fit_is_renamed() {
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &moved(&one_record(), FAR));
+    let fixture = Fixture::with_log(&moved(&one_record(), FAR));
     let old = fixture.open(0);
     let new = split_overflowed(&old, every_batch()).unwrap();
     let mut replacement = Replacement::new(&fixture.dir, new, vec![old]).unwrap();

@@ -121,8 +121,7 @@ fn an_uncached_write_is_read_back_and_evicted_once_it_is_on_disk() {
 
 #[test]
 fn a_segment_reports_the_residency_of_each_file() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (_fixture, mut active) = Fixture::with_active();
     active.append(&one_record()).unwrap();
     let segment = active.seal().unwrap();
     let log = segment.residency().unwrap();
@@ -135,16 +134,14 @@ fn a_segment_reports_the_residency_of_each_file() {
 
 #[test]
 fn an_empty_segment_has_no_pages() {
-    let fixture = Fixture::new();
-    let active = fixture.create(0, every_batch());
+    let (_fixture, active) = Fixture::with_active();
     let log = active.segment().residency().unwrap();
     assert_eq!((log.page_count, log.resident.len()), (0, 0));
 }
 
 #[test]
 fn a_segment_reports_a_missing_log_file() {
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &one_record());
+    let fixture = Fixture::with_log(&one_record());
     let segment = fixture.open(0);
     std::fs::remove_file(fixture.path("00000000000000000000.log")).unwrap();
     let error = segment.residency().unwrap_err();

@@ -1,7 +1,7 @@
 //! Roll conditions.
 
 use alluvium_record_format::{Offset, Timestamp};
-use alluvium_segment::{ActiveSegment, Birth, RollInput, RollReason, SegmentConfig, SegmentError};
+use alluvium_segment::{ActiveSegment, Birth, RollInput, RollReason, SegmentError};
 use testkit::hex;
 use testkit::one_record;
 use testkit::three_batches;
@@ -9,7 +9,7 @@ use testkit::three_batches;
 use crate::support::{Fixture, batch, birth, every_batch, moved};
 
 /// An append of 70 bytes that gives no reason to roll.
-const fn input() -> RollInput {
+pub(crate) const fn input() -> RollInput {
     RollInput {
         append_bytes: 70,
         max_timestamp: Some(Timestamp::new(1000)),
@@ -20,16 +20,9 @@ const fn input() -> RollInput {
     }
 }
 
-fn with_three(config: SegmentConfig) -> (Fixture, ActiveSegment) {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, config);
-    active.append(&three_batches()).unwrap();
-    (fixture, active)
-}
-
 #[test]
 fn a_segment_may_be_filled_exactly() {
-    let (_fixture, mut active) = with_three(every_batch());
+    let (_fixture, mut active) = Fixture::with_three_batches();
     let exact = RollInput { segment_bytes: 424, ..input() };
     assert_eq!(active.should_roll(&exact).unwrap(), None);
     let short = RollInput { segment_bytes: 423, ..input() };
@@ -41,8 +34,7 @@ fn a_segment_may_be_filled_exactly() {
 /// A segment's age is measured from its first batch, not its last.
 #[test]
 fn time_is_that_from_the_first_batch_to_the_append() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (fixture, mut active) = Fixture::with_active();
     let mut rolls = Vec::new();
     for (offset, time) in (0..).zip([5000, 10, 5001, 20, 6001]) {
         let append = RollInput {
@@ -62,7 +54,7 @@ fn time_is_that_from_the_first_batch_to_the_append() {
 
 #[test]
 fn time_is_read_from_the_file_after_a_reopen() {
-    let (fixture, active) = with_three(every_batch());
+    let (fixture, active) = Fixture::with_three_batches();
     active.seal().unwrap();
     let mut active = fixture.reopen(0);
     // The first batch holds 1000 to 1002.
@@ -75,8 +67,7 @@ fn time_is_read_from_the_file_after_a_reopen() {
 /// Without record timestamps, the wall-clock age applies.
 #[test]
 fn without_timestamps_the_age_of_the_segment_counts() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (_fixture, mut active) = Fixture::with_active();
     active.append(&batch(0, 1, -1)).unwrap();
     let at = |now| RollInput { max_timestamp: None, now: Timestamp::new(now), ..input() };
     assert_eq!(active.should_roll(&at(1000)).unwrap(), None);
@@ -86,8 +77,7 @@ fn without_timestamps_the_age_of_the_segment_counts() {
 /// As in Kafka, a negative timestamp counts as missing.
 #[test]
 fn a_first_batch_from_before_1970_leaves_it_to_the_clock() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (_fixture, mut active) = Fixture::with_active();
     let mut batch = batch(0, 1, 0);
     // Its base and its largest timestamp.
     batch[27..35].copy_from_slice(&(-5000_i64).to_be_bytes());
@@ -113,8 +103,7 @@ fn jitter_makes_a_segment_roll_early() {
 /// An empty segment rolls only for an offset that is out of range.
 #[test]
 fn an_empty_segment_that_was_closed_and_truncated_does_not_look_full() {
-    let fixture = Fixture::new();
-    let active = fixture.create(0, every_batch());
+    let (fixture, active) = Fixture::with_active();
     active.seal().unwrap();
     assert_eq!(fixture.bytes("00000000000000000000.index").len(), 0);
     let mut active = fixture.reopen(0);
@@ -187,8 +176,7 @@ fn a_full_index_is_a_reason_to_roll() {
 /// `segment.index.bytes` was lowered since.
 #[test]
 fn a_segment_with_more_entries_than_an_index_may_hold_now_opens_and_is_due_to_roll() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (fixture, mut active) = Fixture::with_active();
     for offset in 0..5 {
         active.append(&batch(offset, 1, 100 + offset)).unwrap();
     }
@@ -233,8 +221,7 @@ fn an_offset_that_does_not_fit_is_refused_and_a_reason_to_roll() {
 
 #[test]
 fn a_log_with_bytes_in_it_is_not_taken_for_a_new_segment() {
-    let fixture = Fixture::new();
-    fixture.put("00000000000000000000.log", &one_record());
+    let fixture = Fixture::with_log(&one_record());
     let result = ActiveSegment::create(&fixture.dir, Offset::new(0), every_batch(), birth());
     assert!(matches!(result, Err(SegmentError::Io { .. })));
     assert_eq!(fixture.bytes("00000000000000000000.log"), one_record());

@@ -4,15 +4,20 @@ use std::fs;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, Offset, Position, SimpleRecord, Timestamp,
 };
 use alluvium_segment::{
-    ActiveSegment, Birth, DirLock, FilePool, Io, PartitionDir, Scan, Segment, SegmentConfig,
-    SegmentSlice,
+    ActiveSegment, Birth, DirLock, FilePool, Io, IoCall, IoHook, IoVerdict, PartitionDir, Scan,
+    Segment, SegmentConfig, SegmentSlice,
 };
 use tempfile::TempDir;
+
+pub(crate) const LOG: &str = "00000000000000000000.log";
+pub(crate) const INDEX: &str = "00000000000000000000.index";
+pub(crate) const TIME_INDEX: &str = "00000000000000000000.timeindex";
 
 /// A log directory with one partition, locked.
 pub(crate) struct Fixture {
@@ -24,6 +29,27 @@ pub(crate) struct Fixture {
 impl Fixture {
     pub(crate) fn new() -> Self {
         Self::with_pool(&FilePool::new(100))
+    }
+
+    /// Creates an empty active segment at offset 0.
+    pub(crate) fn with_active() -> (Self, ActiveSegment) {
+        let fixture = Self::new();
+        let active = fixture.create(0, every_batch());
+        (fixture, active)
+    }
+
+    /// Creates an active segment at offset 0 that contains [`testkit::three_batches`].
+    pub(crate) fn with_three_batches() -> (Self, ActiveSegment) {
+        let (fixture, mut active) = Self::with_active();
+        active.append(&testkit::three_batches()).unwrap();
+        (fixture, active)
+    }
+
+    /// Writes `log` as the log file of segment 0, without indexes.
+    pub(crate) fn with_log(log: &[u8]) -> Self {
+        let fixture = Self::new();
+        fixture.put(LOG, log);
+        fixture
     }
 
     pub(crate) fn with_io(io: Io) -> Self {
@@ -86,6 +112,34 @@ impl Fixture {
     }
 }
 
+/// A hook that counts the system calls that match a predicate.
+pub(crate) struct Counter {
+    matches: fn(&IoCall<'_>) -> bool,
+    count: AtomicUsize,
+}
+
+impl Counter {
+    pub(crate) fn of(matches: fn(&IoCall<'_>) -> bool) -> Arc<Self> {
+        Arc::new(Self { matches, count: AtomicUsize::new(0) })
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Returns the count and resets it.
+    pub(crate) fn take(&self) -> usize {
+        self.count.swap(0, Ordering::Relaxed)
+    }
+}
+
+impl IoHook for Counter {
+    fn before(&self, call: &IoCall<'_>) -> IoVerdict {
+        self.count.fetch_add((self.matches)(call).into(), Ordering::Relaxed);
+        IoVerdict::Proceed
+    }
+}
+
 /// Returns a config with small indexes and an entry for every batch except the first.
 pub(crate) const fn every_batch() -> SegmentConfig {
     SegmentConfig::new().index_interval_bytes(1).max_index_bytes(1024)
@@ -143,7 +197,5 @@ pub(crate) fn recover(segment: &Segment) -> Scan {
 
 /// The batch with another base offset. The checksum does not cover it.
 pub(crate) fn moved(batch: &[u8], base: i64) -> Vec<u8> {
-    let mut moved = batch.to_vec();
-    moved[..8].copy_from_slice(&base.to_be_bytes());
-    moved
+    testkit::at_offset(batch.to_vec(), base)
 }

@@ -10,19 +10,16 @@ use alluvium_segment::{Segment, SegmentError};
 use testkit::hex;
 use testkit::three_batches;
 
-use crate::support::{Fixture, batch_at, every_batch, moved, recover};
+use crate::support::{Fixture, LOG, batch_at, moved, recover};
 
-const LOG: &str = "00000000000000000000.log";
-
-fn find(segment: &Segment, target: i64, start: i64) -> Option<(i64, i64)> {
+pub(crate) fn find(segment: &Segment, target: i64, start: i64) -> Option<(i64, i64)> {
     let found = segment.find_by_timestamp(Timestamp::new(target), Offset::new(start), usize::MAX);
     found.unwrap().map(|found| (found.offset.get(), found.timestamp.get()))
 }
 
 #[test]
 fn the_first_record_at_or_after_a_time_is_found() {
-    let fixture = Fixture::new();
-    fixture.put(LOG, &three_batches());
+    let fixture = Fixture::with_log(&three_batches());
     let segment = fixture.open(0);
     assert_eq!(find(&segment, 0, 0), Some((0, 1000)));
     for offset in 0..9 {
@@ -62,14 +59,12 @@ fn decreasing_timestamps_give_the_first_record_by_offset() {
 fn append_time_and_missing_timestamps_follow_the_header() {
     let append_time = "00000000000000000000003a0000000002fcfbdb4800080000000000000000000003e8\
         0000000000001388ffffffffffffffffffffffffffff0000000110000e00026b027600";
-    let fixture = Fixture::new();
-    fixture.put(LOG, &hex(append_time));
+    let fixture = Fixture::with_log(&hex(append_time));
     assert_eq!(find(&fixture.open(0), 4000, 0), Some((0, 5000)));
 
     let max_missing = "00000000000000000000003a000000000277e482af00000000000000000000000003e8\
         ffffffffffffffffffffffffffffffffffffffffffff0000000110000000026b027600";
-    let fixture = Fixture::new();
-    fixture.put(LOG, &hex(max_missing));
+    let fixture = Fixture::with_log(&hex(max_missing));
     let segment = fixture.open(0);
     recover(&segment);
     assert_eq!(find(&segment, 0, 0), None);
@@ -88,8 +83,7 @@ fn messages_of_magic_1_are_found_by_their_times() {
         000000000000000000000018b82b07240100ffffffffffffffff000000016b0000000176\
         000000000000000100000018e4e321bc010000000000000003e8000000016b0000000176\
         000000000000000200000018be2d254301000000000000000384000000016b0000000176";
-    let fixture = Fixture::new();
-    fixture.put(LOG, &hex(times_missing_1000_and_900));
+    let fixture = Fixture::with_log(&hex(times_missing_1000_and_900));
     let segment = fixture.open(0);
     assert_eq!(find(&segment, 0, 0), Some((1, 1000)));
     assert_eq!(find(&segment, 0, 2), Some((2, 900)));
@@ -110,8 +104,7 @@ fn zeros(codec: Codec, len: usize) -> Vec<u8> {
 /// A decompression bomb is rejected at the limit and accepted under a higher one.
 #[test]
 fn a_record_above_the_ceiling_is_corrupt() {
-    let fixture = Fixture::new();
-    fixture.put(LOG, &zeros(Codec::Zstd, 64 << 20));
+    let fixture = Fixture::with_log(&zeros(Codec::Zstd, 64 << 20));
     let segment = fixture.open(0);
     let with_limit =
         |limit| segment.find_by_timestamp(Timestamp::new(1), Offset::new(0), limit).map(|_| ());
@@ -141,9 +134,7 @@ fn every_codec_is_searched() {
 /// The time index is empty but the log has timestamps. Kafka would use the modification time.
 #[test]
 fn a_lost_time_index_does_not_lose_the_largest_timestamp() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (fixture, active) = Fixture::with_three_batches();
     drop(active.seal().unwrap());
     fixture.put("00000000000000000000.timeindex", b"");
     let segment = fixture.open(0);
@@ -159,9 +150,7 @@ fn a_lost_time_index_does_not_lose_the_largest_timestamp() {
 
 #[test]
 fn a_set_time_is_that_of_the_log_and_both_indexes() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (fixture, active) = Fixture::with_three_batches();
     let segment = active.seal().unwrap();
     segment.set_modified(Timestamp::new(1_600_000_000_123)).unwrap();
     assert_eq!(segment.modified().unwrap(), Timestamp::new(1_600_000_000_123));

@@ -9,10 +9,8 @@ use testkit::hex;
 use testkit::one_record;
 use testkit::three_batches;
 
-use crate::support::{Fixture, base_at, batch, birth, every_batch, moved, ranges};
-
-const INDEX: &str = "00000000000000000000.index";
-const LOG: &str = "00000000000000000000.log";
+use crate::roll::input;
+use crate::support::{Fixture, INDEX, LOG, base_at, batch, birth, every_batch, moved, ranges};
 
 fn truncate(active: &mut ActiveSegment, offset: i64) -> u32 {
     active.truncate_to(Offset::new(offset), Timestamp::new(7777)).unwrap()
@@ -30,8 +28,7 @@ fn a_truncation_removes_whole_batches() {
         (three_batches(), 100, 354, 9),
         (three_batches(), 6, 236, 6),
     ] {
-        let fixture = Fixture::new();
-        fixture.put(LOG, &log);
+        let fixture = Fixture::with_log(&log);
         let mut active = fixture.reopen(0);
         let removed = truncate(&mut active, target);
         assert_eq!(removed as usize, log.len() - len, "to {target}");
@@ -50,9 +47,7 @@ fn a_truncation_removes_whole_batches() {
 
 #[test]
 fn truncation_removes_later_entries() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (fixture, mut active) = Fixture::with_three_batches();
     truncate(&mut active, 7);
     let segment = active.seal().unwrap();
     assert_eq!(fixture.bytes(INDEX), hex("00000005 00000076"));
@@ -63,28 +58,19 @@ fn truncation_removes_later_entries() {
 /// A segment truncated to empty restarts its roll timer.
 #[test]
 fn an_emptied_segment_is_as_old_as_the_truncation() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
+    let (_fixture, mut active) = Fixture::with_active();
     active.append(&batch(0, 1, -1)).unwrap();
     truncate(&mut active, 0);
     active.append(&batch(0, 1, -1)).unwrap();
-    let at = |now| RollInput {
-        append_bytes: 70,
-        max_timestamp: None,
-        max_offset: Offset::new(1),
-        segment_bytes: 1024 * 1024,
-        max_age_ms: 1000,
-        now: Timestamp::new(now),
-    };
+    let untimed = RollInput { max_timestamp: None, max_offset: Offset::new(1), ..input() };
+    let at = |now| RollInput { now: Timestamp::new(now), ..untimed };
     assert_eq!(active.should_roll(&at(8777)).unwrap(), None);
     assert!(active.should_roll(&at(8778)).unwrap().is_some());
 }
 
 #[test]
 fn truncation_removes_later_aborted_transactions() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (fixture, mut active) = Fixture::with_three_batches();
     for (first, last) in [(0, 2), (3, 5), (6, 8)] {
         let offset = |raw| Offset::new(raw);
         let txn =
@@ -105,9 +91,7 @@ fn truncation_removes_later_aborted_transactions() {
 /// A sealed segment becomes active again when the later segments are truncated away.
 #[test]
 fn a_sealed_segment_can_be_truncated_after_a_reopen() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (_fixture, active) = Fixture::with_three_batches();
     let segment = active.seal().unwrap();
     assert_eq!(base_at(&segment, 8), Some(6));
     let mut active = ActiveSegment::reopen(segment.clone(), every_batch(), birth()).unwrap();
@@ -121,9 +105,7 @@ fn a_sealed_segment_can_be_truncated_after_a_reopen() {
 /// Readers see only complete batches during concurrent truncations and appends.
 #[test]
 fn readers_see_valid_batches_while_the_end_is_truncated_and_written_again() {
-    let fixture = Fixture::new();
-    let mut active = fixture.create(0, every_batch());
-    active.append(&three_batches()).unwrap();
+    let (_fixture, mut active) = Fixture::with_three_batches();
     let segment = active.segment().clone();
     let stop = AtomicBool::new(false);
     let read_all = || {

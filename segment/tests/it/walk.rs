@@ -4,9 +4,7 @@ use alluvium_record_format::{CorruptClass, Position};
 use alluvium_segment::{BatchWalker, SegmentError};
 use testkit::three_batches;
 
-use crate::support::{Fixture, batch_at};
-
-const LOG: &str = "00000000000000000000.log";
+use crate::support::{Fixture, LOG, batch_at};
 
 /// Returns the remaining entries and the final position.
 fn entries(mut walker: BatchWalker) -> (Vec<Vec<u8>>, u32) {
@@ -23,8 +21,7 @@ fn a_walk_gives_every_entry_of_a_long_log_from_any_of_them_on() {
     let batches: Vec<_> =
         (0..40).zip(1..).map(|(base, size)| batch_at(base, &[1000], 1500 * size)).collect();
     let log = batches.concat();
-    let fixture = Fixture::new();
-    fixture.put(LOG, &log);
+    let fixture = Fixture::with_log(&log);
     let segment = fixture.open(0);
     assert!(log.len() > 1024 * 1024);
     for from in [0, 1, 13, 39, 40] {
@@ -37,8 +34,7 @@ fn a_walk_gives_every_entry_of_a_long_log_from_any_of_them_on() {
 
 #[test]
 fn a_walk_ends_at_a_truncated_entry_and_reports_it() {
-    let fixture = Fixture::new();
-    fixture.put(LOG, &three_batches()[..300]);
+    let fixture = Fixture::with_log(&three_batches()[..300]);
     let mut walker = fixture.open(0).walk(Position::new(0)).unwrap();
     for _ in 0..2 {
         assert!(walker.next_entry().unwrap().is_some());
