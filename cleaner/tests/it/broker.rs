@@ -74,6 +74,13 @@ impl Broker {
         Self::with(disks, compacted())
     }
 
+    /// Creates one log directory in which `t-0` is [`dirty`](Self::dirty) in `segments` segments.
+    pub(crate) fn with_dirty_log(segments: usize) -> (Self, Log) {
+        let broker = Self::new(1);
+        let log = broker.dirty(0, segments);
+        (broker, log)
+    }
+
     /// Like [`new`](Self::new), with one directory that stays online when it is full.
     pub(crate) fn retrying() -> Self {
         let root = tempfile::tempdir().unwrap();
@@ -139,8 +146,7 @@ impl Broker {
     pub(crate) fn dirty(&self, number: i32, segments: usize) -> Log {
         let log = self.logs.get_or_create(&t(number), &NewLog::new()).unwrap();
         for value in 0..segments {
-            append(&log, &[("k", Some(&*value.to_string()))]);
-            log.roll().unwrap();
+            append_and_roll(&log, &[("k", Some(&*value.to_string()))]);
         }
         log
     }
@@ -209,6 +215,12 @@ pub(crate) fn append(log: &Log, pairs: &[Pair<'_>]) -> i64 {
     let appended = log.append_as_leader(&mut bytes, request).unwrap();
     log.update_high_watermark(log.log_end_offset()).unwrap();
     appended.first_offset.unwrap().get()
+}
+
+/// Like [`append`], and then seals the segment.
+pub(crate) fn append_and_roll(log: &Log, pairs: &[Pair<'_>]) {
+    append(log, pairs);
+    log.roll().unwrap();
 }
 
 /// Consumes the log up to the high watermark and returns the latest value of each key.

@@ -8,6 +8,7 @@ use alluvium_record_format::{
 };
 use alluvium_segment::FileKind;
 
+use crate::invalid_batches::with_crc;
 use crate::support::{Fixture, NOW, RETENTION, aborted, batch_of, marker, options, options_at};
 
 /// Builds a batch of four records, with repeated keys, unique keys and tombstones.
@@ -81,11 +82,9 @@ fn the_first_corrupt_batch_is_reported_in_either_pass() {
     // The CRC is valid, but the record count is too high.
     let mut invalid = mixed(3);
     invalid[60] += 1;
-    let crc = crc32c(&invalid[21..]);
-    invalid[17..21].copy_from_slice(&crc.to_be_bytes());
     let mut bad_crc = mixed(5);
     bad_crc[17] ^= 1;
-    let bytes = [mixed(1), invalid, bad_crc].concat();
+    let bytes = [mixed(1), with_crc(invalid), bad_crc].concat();
     for first_dirty in [0, 28] {
         assert!(!compare(1 << 16, &[options(first_dirty, 32)], |log| {
             let segment = log.sealed(0, &[1, 3, 5].map(mixed));

@@ -137,8 +137,7 @@ fn the_pool_can_shrink_and_grow_immediately() {
 /// At one byte per second, only cancellation ends the throttle's sleep.
 #[test]
 fn a_log_that_is_deleted_ends_the_cleaning_that_waits_for_its_rate() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     broker.cleaner.reconfigure(settings().max_bytes_per_second(Some(1))).unwrap();
     broker.cleaner.start_threads().unwrap();
     within::<30>(|| broker.gate.in_progress() == [t(0)]);
@@ -150,8 +149,7 @@ fn a_log_that_is_deleted_ends_the_cleaning_that_waits_for_its_rate() {
 
 #[test]
 fn shutdown_ends_a_throttled_cleaning() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     broker.cleaner.reconfigure(settings().max_bytes_per_second(Some(1))).unwrap();
     broker.cleaner.start_threads().unwrap();
     within::<30>(|| broker.gate.in_progress() == [t(0)]);

@@ -13,7 +13,9 @@ use alluvium_record_format::{Offset, Timestamp, TxnOutcome::Abort};
 use alluvium_recovery::{LoadConfig, load};
 use alluvium_segment::{Io, IoCall, IoHook, IoVerdict};
 
-use crate::broker::{Broker, append, bases, compacted, t, values, without_cleaner};
+use crate::broker::{
+    Broker, append, append_and_roll, bases, compacted, t, values, without_cleaner,
+};
 use crate::support::{Fixture, NOW, aborted, batch, config, marker, options, transactional};
 
 /// Simulates a crash: allows `left` modifying system calls and fails all later ones.
@@ -180,11 +182,9 @@ fn truncation_without_a_cleaner_does_not_resurrect_keys() {
     let dirs = [fs::canonicalize(root.path()).unwrap().join("d1")];
     let broker = Broker::at(dirs.to_vec(), compacted());
     let log = broker.logs.get_or_create(&t(0), &NewLog::new()).unwrap();
-    append(&log, &[("deleted", Some("1"))]);
-    log.roll().unwrap();
+    append_and_roll(&log, &[("deleted", Some("1"))]);
     append(&log, &[("k", Some("1"))]);
-    append(&log, &[("k", Some("2"))]);
-    log.roll().unwrap();
+    append_and_roll(&log, &[("k", Some("2"))]);
     while !broker.cleaner.tick().is_idle() {}
     assert_eq!(broker.checkpoint(1, &t(0)), Some(3));
     drop((broker, log));
@@ -193,10 +193,8 @@ fn truncation_without_a_cleaner_does_not_resurrect_keys() {
     logs.truncate_to(&t(0), Offset::new(1)).unwrap();
     let log = logs.log(&t(0)).unwrap();
     append(&log, &[("deleted", None)]);
-    append(&log, &[("k", Some("3"))]);
-    log.roll().unwrap();
-    append(&log, &[("k", Some("4"))]);
-    log.roll().unwrap();
+    append_and_roll(&log, &[("k", Some("3"))]);
+    append_and_roll(&log, &[("k", Some("4"))]);
     log.flush(true).unwrap();
     assert!(!values(&log).contains_key(&b"deleted"[..]));
     drop((logs, log)); // killed
@@ -204,8 +202,7 @@ fn truncation_without_a_cleaner_does_not_resurrect_keys() {
     let broker = Broker::at(dirs.to_vec(), compacted());
     let log = broker.logs.log(&t(0)).unwrap();
     for value in ["5", "6", "7"] {
-        append(&log, &[("k", Some(value))]);
-        log.roll().unwrap();
+        append_and_roll(&log, &[("k", Some(value))]);
         broker.clock.advance_ms(1000);
         while !broker.cleaner.tick().is_idle() {}
     }

@@ -11,6 +11,7 @@ use alluvium_log_manager::Shortage;
 use alluvium_platform::file::disk_space;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, TxnOutcome};
 
+use crate::invalid_batches::with_crc;
 use crate::support::{
     Fixture, NOW, RETENTION, aborted, batch, marker, offsets, options, options_at, transactional,
 };
@@ -213,9 +214,7 @@ fn a_range_with_more_keys_than_offsets_is_mapped_whole() {
     let record_bytes = (bytes.len() - 61) / 4;
     (0..4).for_each(|index| bytes[61 + index * record_bytes + 3] = 0);
     bytes[23..27].fill(0);
-    let crc = alluvium_record_format::crc32c(&bytes[21..]);
-    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
-    log.sealed(0, &[bytes]);
+    log.sealed(0, &[with_crc(bytes)]);
     log.sealed(1, &[]);
     let report = log.clean(&options(0, 1).dry_run(true)).unwrap();
     assert_eq!((report.key_count, report.is_map_full), (4, false));

@@ -18,9 +18,7 @@ fn a_log_that_ends_at_the_maximum_offset_is_compacted() {
 
 #[test]
 fn the_delete_horizon_saturates() {
-    let fixture = Fixture::new();
-    fixture.sealed(0, &[batch(0, &[("a", None)])]);
-    fixture.sealed(1, &[]);
+    let fixture = Fixture::with_sealed(&[batch(0, &[("a", None)])], 1);
     for now in [NOW, i64::MAX - 1] {
         fixture.clean(&options_at(0, 1, now).delete_retention_ms(i64::MAX)).unwrap();
         assert_eq!(offsets(&fixture.records()), [0]);

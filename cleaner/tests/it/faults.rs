@@ -14,7 +14,7 @@ use alluvium_segment::{IoCall, IoVerdict};
 use crate::broker::{Broker, compacted, files, t, values};
 
 /// Flips a byte in the records of the first segment.
-fn corrupt(log: &Log) {
+pub(crate) fn corrupt(log: &Log) {
     let path = log.dir().path().join("00000000000000000000.log");
     testkit::flip_last(&path);
 }
@@ -71,8 +71,7 @@ fn a_corrupt_log_is_retried_with_backoff() {
 
 #[test]
 fn clearing_the_mark_allows_an_immediate_retry() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     corrupt(&log);
     assert!(matches!(broker.cleaner.tick().outcome, Outcome::Failed(_)));
     corrupt(&log); // flips it back
@@ -155,8 +154,7 @@ fn a_checkpoint_that_cannot_be_written_takes_its_disk_offline() {
 /// `cleanup.policy` changes during a run.
 #[test]
 fn a_log_that_is_no_longer_compacted_ends_its_cleaning_and_leaves_no_file() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     let other = log.clone();
     broker.faults.set(move |call| {
         if is_new_log(call, "t-0") {
@@ -177,8 +175,7 @@ fn a_log_that_is_no_longer_compacted_ends_its_cleaning_and_leaves_no_file() {
 /// An externally deleted file must not cause an endless retry loop.
 #[test]
 fn a_log_with_a_missing_file_is_marked_and_the_others_are_cleaned() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     broker.dirty(1, 2);
     fs::remove_file(log.dir().path().join("00000000000000000001.log")).unwrap();
     let round = broker.cleaner.tick();
@@ -193,8 +190,7 @@ fn a_log_with_a_missing_file_is_marked_and_the_others_are_cleaned() {
 /// A leftover `.cleaned` file would make recovery roll back a later swap.
 #[test]
 fn a_panic_in_the_middle_of_a_group_leaves_no_file_of_it() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     broker.faults.set(|call| match call {
         IoCall::Write { path, .. } if path.to_string_lossy().ends_with(".log.cleaned") => {
             std::panic::resume_unwind(Box::new("injected panic"))

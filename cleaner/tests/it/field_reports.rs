@@ -25,9 +25,7 @@ fn bomb() -> Vec<u8> {
 /// The decompression limit applies to each record.
 #[test]
 fn a_record_above_the_ceiling_ends_the_cleaning_and_one_below_is_kept() {
-    let fixture = Fixture::new();
-    fixture.sealed(0, &[bomb()]);
-    fixture.sealed(1, &[]);
+    let fixture = Fixture::with_sealed(&[bomb()], 1);
     let before = fixture.files();
     let error = fixture.clean(&options(0, 1).max_record_bytes(1 << 20)).unwrap_err();
     let CleanError::Corrupt { source, .. } = error else { panic!("{error:?}") };
@@ -52,9 +50,7 @@ fn a_cleaned_file_has_no_zero_tail_where_segments_are_preallocated() {
 /// Files left by an interrupted run must not leak into the next one.
 #[test]
 fn leftovers_of_an_earlier_cleaning_are_replaced() {
-    let fixture = Fixture::new();
-    fixture.sealed(0, &[batch(0, &[("a", Some("1"))])]);
-    fixture.sealed(1, &[]);
+    let fixture = Fixture::with_sealed(&[batch(0, &[("a", Some("1"))])], 1);
     for kind in ["log", "index", "timeindex", "txnindex"] {
         let name = format!("{:020}.{kind}.cleaned", 0);
         fs::write(fixture.dir.path().join(name), [7; 100]).unwrap();
@@ -105,10 +101,7 @@ fn corruption_in_sealed_data_ends_the_cleaning_and_keeps_the_files() {
     fixture.sealed(2, &[batch(2, &[("a", Some("3"))])]);
     fixture.sealed(3, &[]);
     let path = fixture.dir.path().join("00000000000000000000.log");
-    let mut bytes = fs::read(&path).unwrap();
-    let at = bytes.len() - 2;
-    bytes[at] ^= 1;
-    fs::write(&path, bytes).unwrap();
+    testkit::flip(&path, fs::read(&path).unwrap().len() - 2, 1);
     let before = fixture.files();
     // In the dirty range, then in the clean range.
     for first_dirty in [0, 2] {
@@ -126,9 +119,10 @@ fn corruption_in_sealed_data_ends_the_cleaning_and_keeps_the_files() {
 #[test]
 fn offsets_that_fall_or_leave_the_segment_end_the_cleaning() {
     for (at, bit) in [(0, 0x40), (7, 0x08)] {
-        let fixture = Fixture::new();
-        fixture.sealed(0, &[batch(0, &[("a", Some("1"))]), batch(1, &[("b", Some("2"))])]);
-        fixture.sealed(2, &[]);
+        let fixture = Fixture::with_sealed(
+            &[batch(0, &[("a", Some("1"))]), batch(1, &[("b", Some("2"))])],
+            2,
+        );
         let path = fixture.dir.path().join("00000000000000000000.log");
         testkit::flip(&path, at, bit);
         let before = fixture.files();
@@ -212,9 +206,7 @@ fn aborted_data_beyond_a_full_map_does_not_turn_committed() {
 /// Merging must not overflow relative offsets or leave empty segments behind.
 #[test]
 fn groups_stay_within_reach_of_their_base_and_empty_segments_vanish() {
-    let fixture = Fixture::new();
-    fixture.sealed(0, &[batch(0, &[("a", Some("1"))])]);
-    fixture.sealed(2_147_483_647, &[]);
+    let fixture = Fixture::with_sealed(&[batch(0, &[("a", Some("1"))])], 2_147_483_647);
     fixture.sealed(2_147_483_700, &[batch(2_147_483_700, &[("b", Some("1"))])]);
     fixture.sealed(4_294_967_400, &[]);
     fixture.sealed(4_294_967_500, &[]);
@@ -328,9 +320,8 @@ impl CleanHost for Stopping {
 /// Cancellation takes effect at the next progress report.
 #[test]
 fn a_stopped_cleaning_removes_what_it_wrote() {
-    let fixture = Fixture::new();
-    fixture.sealed(0, &[batch(0, &[("a", Some("1"))]), batch(1, &[("a", Some("2"))])]);
-    fixture.sealed(2, &[]);
+    let fixture =
+        Fixture::with_sealed(&[batch(0, &[("a", Some("1"))]), batch(1, &[("a", Some("2"))])], 2);
     let before = fixture.files();
     for reports in 0..2 {
         let mut cleaner = Cleaner::new(CleanerConfig::new().map_bytes(1024));

@@ -39,7 +39,7 @@ fn uncounted(mut bytes: Vec<u8>) -> Vec<u8> {
     with_crc(bytes)
 }
 
-fn with_crc(mut bytes: Vec<u8>) -> Vec<u8> {
+pub(crate) fn with_crc(mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = Batch::parse(&bytes, Position::new(0)).unwrap().compute_crc();
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     bytes

@@ -2,13 +2,15 @@
 
 use std::fs;
 use std::io;
+use std::path::PathBuf;
 
 use alluvium_cleaner::Outcome;
 use alluvium_log_manager::{Isolation, Log, LogManager};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_segment::{IoCall, IoVerdict};
 
-use crate::broker::{Broker, append, compacted, t, values};
+use crate::broker::{Broker, append_and_roll, compacted, t, values};
+use crate::faults::corrupt;
 
 /// Replicates the log to its future replica up to `end`.
 fn copy_to(log: &Log, copy: &Log, end: Offset) {
@@ -23,10 +25,8 @@ fn copy_to(log: &Log, copy: &Log, end: Offset) {
 /// Writes a value for `k`, a tombstone for `k`, and another key.
 fn deleted_key(broker: &Broker) -> Log {
     let log = broker.dirty(0, 1);
-    append(&log, &[("k", None)]);
-    log.roll().unwrap();
-    append(&log, &[("other", Some("x"))]);
-    log.roll().unwrap();
+    append_and_roll(&log, &[("k", None)]);
+    append_and_roll(&log, &[("other", Some("x"))]);
     assert!(!values(&log).contains_key(&b"k"[..]));
     log
 }
@@ -34,8 +34,7 @@ fn deleted_key(broker: &Broker) -> Log {
 /// Alternates appends and compaction several times.
 fn clean_often(broker: &Broker, log: &Log) {
     for _ in 0..4 {
-        append(log, &[("other", Some("y"))]);
-        log.roll().unwrap();
+        append_and_roll(log, &[("other", Some("y"))]);
         broker.clock.advance_ms(1000);
         broker.cleaner.tick();
     }
@@ -51,8 +50,7 @@ fn a_deleted_key_does_not_come_back_when_a_cleaning_is_due_during_a_move() {
             let case = format!("{copied_before} copied before, restarted: {is_restarted}");
             let mut broker = Broker::new(2);
             let mut log = deleted_key(&broker);
-            let home = broker.logs.dir_of(&t(0)).unwrap();
-            let to = broker.logs.live_dirs().into_iter().find(|dir| *dir != home).unwrap();
+            let to = other_dir(&broker.logs);
             let mut copy = broker.logs.create_future(&t(0), &to).unwrap();
             copy_to(&log, &copy, Offset::new(copied_before));
             if is_restarted {
@@ -74,12 +72,16 @@ fn a_deleted_key_does_not_come_back_when_a_cleaning_is_due_during_a_move() {
 }
 
 /// Moves a log to the other disk.
-fn move_away(logs: &LogManager, log: &Log) {
-    let home = logs.dir_of(&t(0)).unwrap();
-    let to = logs.live_dirs().into_iter().find(|dir| *dir != home).unwrap();
-    let copy = logs.create_future(&t(0), to).unwrap();
+pub(crate) fn move_away(logs: &LogManager, log: &Log) -> Log {
+    let copy = logs.create_future(&t(0), other_dir(logs)).unwrap();
     copy.truncate_fully_and_start_at(log.log_end_offset(), None).unwrap();
-    logs.promote_future(&t(0)).unwrap();
+    logs.promote_future(&t(0)).unwrap()
+}
+
+/// Returns a log directory that does not contain `t-0`.
+fn other_dir(logs: &LogManager) -> PathBuf {
+    let home = logs.dir_of(&t(0)).unwrap();
+    logs.live_dirs().into_iter().find(|dir| *dir != home).unwrap()
 }
 
 /// An I/O error belongs to the directory that was read, not the partition's current one.
@@ -96,7 +98,7 @@ fn a_disk_that_fails_while_a_log_leaves_it_goes_offline_and_not_the_other_one() 
         _ => IoVerdict::Proceed,
     });
     let logs = broker.logs.clone();
-    broker.faults.before_failure(move || move_away(&logs, &log));
+    broker.faults.before_failure(move || drop(move_away(&logs, &log)));
     broker.cleaner.tick();
     let offline: Vec<_> = broker.logs.offline_dirs().into_iter().map(|(dir, _)| dir).collect();
     assert_eq!(offline, [home]);
@@ -108,8 +110,7 @@ fn a_disk_that_fails_while_a_log_leaves_it_goes_offline_and_not_the_other_one() 
 fn an_uncleanable_log_is_reported_in_its_new_directory() {
     let broker = Broker::new(2);
     let log = broker.dirty(0, 2);
-    let path = log.dir().path().join("00000000000000000000.log");
-    testkit::flip_last(&path);
+    corrupt(&log);
     assert!(matches!(broker.cleaner.tick().outcome, Outcome::Failed(_)));
     let before = broker.cleaner.uncleanable()[0].dir.clone();
     assert_eq!(before, broker.logs.dir_of(&t(0)).unwrap());
@@ -125,8 +126,7 @@ fn a_log_is_cleaned_again_once_its_copy_is_given_up_or_removed_while_the_broker_
     for is_by_hand in [false, true] {
         let broker = Broker::new(2);
         let log = broker.dirty(0, 2);
-        let home = broker.logs.dir_of(&t(0)).unwrap();
-        let to = broker.logs.live_dirs().into_iter().find(|dir| *dir != home).unwrap();
+        let to = other_dir(&broker.logs);
         let copy = broker.logs.create_future(&t(0), to).unwrap().dir().path();
         drop(log);
         // The move is not resumed after the restart.

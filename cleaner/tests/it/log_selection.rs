@@ -7,7 +7,8 @@ use alluvium_log_manager::{CleaningGate, CleanupPolicy, ManagerError};
 use alluvium_record_format::Offset;
 use alluvium_segment::{IoCall, IoVerdict};
 
-use crate::broker::{Broker, append, bases, compacted, t, values};
+use crate::broker::{Broker, append, append_and_roll, bases, compacted, t, values};
+use crate::log_moves::move_away;
 use crate::support::NOW;
 
 #[test]
@@ -25,8 +26,7 @@ fn the_filthiest_log_is_cleaned_first() {
 
 #[test]
 fn the_checkpoint_moves_to_the_active_segment_and_is_found_after_a_restart() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     let round = broker.cleaner.tick();
     assert_eq!(round.report().unwrap().next_dirty_offset, Offset::new(3));
     assert_eq!(broker.checkpoint(1, &t(0)), Some(3));
@@ -47,11 +47,9 @@ fn a_log_is_left_alone_until_it_is_dirty_enough() {
     let log = broker.dirty(0, 4);
     assert!(!broker.cleaner.tick().is_idle());
     // One clean and one dirty record give a ratio of exactly 0.5, which is not enough.
-    append(&log, &[("k", Some("9"))]);
-    log.roll().unwrap();
+    append_and_roll(&log, &[("k", Some("9"))]);
     assert!(broker.cleaner.tick().is_idle());
-    append(&log, &[("k", Some("9"))]);
-    log.roll().unwrap();
+    append_and_roll(&log, &[("k", Some("9"))]);
     assert!(!broker.cleaner.tick().is_idle());
 }
 
@@ -109,8 +107,7 @@ fn a_cleaner_that_does_not_work_leaves_retention_to_the_log_manager() {
 /// The segment that contains the high watermark is not cleanable.
 #[test]
 fn an_uncommitted_record_replaces_nothing() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 1);
+    let (broker, log) = Broker::with_dirty_log(1);
     append(&log, &[("k", Some("1")), ("x", Some("1"))]);
     log.update_high_watermark(Offset::new(2)).unwrap();
     log.roll().unwrap();
@@ -138,8 +135,7 @@ fn a_log_start_in_the_active_segment_leaves_nothing_to_clean() {
 /// A checkpoint past the last sealed segment is valid and must not be reset.
 #[test]
 fn a_checkpoint_in_the_active_segment_leaves_nothing_to_clean() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 2);
+    let (broker, log) = Broker::with_dirty_log(2);
     append(&log, &[("k", Some("2"))]);
     append(&log, &[("k", Some("3"))]);
     drop(log);
@@ -166,8 +162,7 @@ fn a_checkpoint_outside_of_the_log_starts_again_at_its_start() {
 
 #[test]
 fn a_malformed_checkpoint_is_ignored() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 2);
+    let (broker, log) = Broker::with_dirty_log(2);
     let path = log.dir().path().parent().unwrap().join("cleaner-offset-checkpoint");
     drop(log);
     std::fs::write(path, "7\nwhat").unwrap();
@@ -191,8 +186,7 @@ fn a_paused_log_waits_until_it_is_resumed() {
 
 #[test]
 fn a_truncation_lowers_the_checkpoint_to_the_base_of_the_active_segment() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     for offset in 3..6 {
         assert_eq!(log.log_end_offset(), Offset::new(offset));
         append(&log, &[("k", Some("old"))]);
@@ -204,8 +198,7 @@ fn a_truncation_lowers_the_checkpoint_to_the_base_of_the_active_segment() {
     // The merged segment is now the active segment.
     assert_eq!(log.segments().last().unwrap().0, Offset::new(0));
     assert_eq!(broker.checkpoint(1, &t(0)), Some(0));
-    append(&log, &[("k", Some("new"))]);
-    log.roll().unwrap();
+    append_and_roll(&log, &[("k", Some("new"))]);
     assert!(!broker.cleaner.tick().is_idle());
     assert_eq!(values(&log)[&b"k"[..]], b"new");
 }
@@ -214,8 +207,7 @@ fn a_truncation_lowers_the_checkpoint_to_the_base_of_the_active_segment() {
 /// as clean.
 #[test]
 fn the_checkpoint_is_lowered_before_truncating() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     broker.cleaner.tick();
     assert_eq!(broker.checkpoint(1, &t(0)), Some(3));
     let calls = Arc::new(Mutex::new(Vec::new()));
@@ -247,8 +239,7 @@ fn the_checkpoint_is_lowered_before_truncating() {
 
 #[test]
 fn truncation_fails_if_the_checkpoint_cannot_be_lowered() {
-    let broker = Broker::new(1);
-    let log = broker.dirty(0, 3);
+    let (broker, log) = Broker::with_dirty_log(3);
     broker.cleaner.tick();
     broker.faults.set(|call| match call {
         IoCall::Rename { to, .. } if to.ends_with("cleaner-offset-checkpoint") => {
@@ -295,14 +286,10 @@ fn a_log_that_moves_to_another_disk_takes_its_checkpoint_along() {
     broker.cleaner.tick();
     let home = broker.logs.dir_of(&t(0)).unwrap();
     let from = if home.ends_with("d1") { 1 } else { 2 };
-    let to = broker.logs.live_dirs().into_iter().find(|dir| *dir != home).unwrap();
     assert_eq!(broker.checkpoint(from, &t(0)), Some(2));
 
-    let copy = broker.logs.create_future(&t(0), to).unwrap();
-    copy.truncate_fully_and_start_at(log.log_end_offset(), None).unwrap();
-    let moved = broker.logs.promote_future(&t(0)).unwrap();
-    append(&moved, &[("k", Some("2"))]);
-    moved.roll().unwrap();
+    let moved = move_away(&broker.logs, &log);
+    append_and_roll(&moved, &[("k", Some("2"))]);
     assert!(!broker.cleaner.tick().is_idle());
     assert_eq!(broker.checkpoint(3 - from, &t(0)), Some(3));
     broker.dirty(1, 1);

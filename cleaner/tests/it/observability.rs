@@ -7,6 +7,7 @@ use alluvium_cleaner::metrics::{
 use testkit::{Values, traced};
 
 use crate::broker::Broker;
+use crate::faults::corrupt;
 
 #[test]
 fn counters_are_initialized_to_zero() {
@@ -25,8 +26,7 @@ fn metrics_report_successes_and_failures() {
         let broker = Broker::new(1);
         broker.dirty(0, 4);
         let bad = broker.dirty(1, 2);
-        let path = bad.dir().path().join("00000000000000000000.log");
-        testkit::flip_last(&path);
+        corrupt(&bad);
         while !broker.cleaner.tick().is_idle() {}
         assert_eq!((values.of(CLEANINGS), values.of(FAILURES)), (1, 1));
         assert_eq!((values.of(RECORDS_DROPPED), values.of(UNCLEANABLE)), (3, 1));

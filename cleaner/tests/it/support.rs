@@ -31,6 +31,14 @@ impl Fixture {
         Self::with_io(Io::new())
     }
 
+    /// Creates a sealed segment of `batches` at offset 0, and an empty segment at `end`.
+    pub(crate) fn with_sealed(batches: &[Vec<u8>], end: i64) -> Self {
+        let fixture = Self::new();
+        fixture.sealed(0, batches);
+        fixture.sealed(end, &[]);
+        fixture
+    }
+
     pub(crate) fn with_io(io: Io) -> Self {
         let log_dir = tempfile::tempdir().unwrap();
         let path = log_dir.path().join("t-0");

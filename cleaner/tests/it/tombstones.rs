@@ -9,9 +9,10 @@ use crate::support::{
 
 #[test]
 fn a_tombstone_is_removed_in_the_first_pass_at_its_horizon() {
-    let fixture = Fixture::new();
-    fixture.sealed(0, &[batch(0, &[("a", Some("1")), ("b", Some("2"))]), batch(2, &[("a", None)])]);
-    fixture.sealed(3, &[]);
+    let fixture = Fixture::with_sealed(
+        &[batch(0, &[("a", Some("1")), ("b", Some("2"))]), batch(2, &[("a", None)])],
+        3,
+    );
     let pass = |now| fixture.clean(&options_at(0, 3, now)).unwrap();
 
     pass(NOW);
@@ -55,9 +56,8 @@ fn the_last_batch_of_an_active_producer_stays_without_records() {
 
 #[test]
 fn a_dry_run_reports_the_same_and_changes_nothing() {
-    let fixture = Fixture::new();
-    fixture.sealed(0, &[batch(0, &[("a", Some("1"))]), batch(1, &[("a", None)])]);
-    fixture.sealed(2, &[]);
+    let fixture =
+        Fixture::with_sealed(&[batch(0, &[("a", Some("1"))]), batch(1, &[("a", None)])], 2);
     let before = fixture.files();
     let planned = fixture.clean(&options(0, 2).dry_run(true)).unwrap();
     assert_eq!(fixture.files(), before);
@@ -68,9 +68,7 @@ fn a_dry_run_reports_the_same_and_changes_nothing() {
 
 #[test]
 fn a_zero_capacity_map_is_an_error() {
-    let fixture = Fixture::new();
-    fixture.sealed(0, &[batch(0, &[("a", Some("1"))])]);
-    fixture.sealed(1, &[]);
+    let fixture = Fixture::with_sealed(&[batch(0, &[("a", Some("1"))])], 1);
     let memory = alluvium_cleaner::CleanerConfig::new().map_bytes(10);
     let error = fixture.clean_with(memory, &options(0, 1)).unwrap_err();
     assert!(matches!(error, CleanError::MapTooSmall));
@@ -79,9 +77,7 @@ fn a_zero_capacity_map_is_an_error() {
 
 #[test]
 fn a_failed_map_allocation_is_an_error() {
-    let fixture = Fixture::new();
-    fixture.sealed(0, &[batch(0, &[("a", Some("1"))])]);
-    fixture.sealed(1, &[]);
+    let fixture = Fixture::with_sealed(&[batch(0, &[("a", Some("1"))])], 1);
     for bytes in [usize::MAX, usize::MAX / 2, usize::MAX / 4] {
         let memory = alluvium_cleaner::CleanerConfig::new().map_bytes(bytes);
         let error = fixture.clean_with(memory, &options(0, 1)).unwrap_err();
