@@ -11,6 +11,15 @@ fn at(millis: i64) -> SimpleRecord<'static> {
     SimpleRecord::new().timestamp(Timestamp::new(millis)).value(b"v")
 }
 
+/// Returns a builder that holds one record per timestamp.
+fn builder_with(settings: BatchSettings, times: &[i64]) -> BatchBuilder {
+    let mut builder = BatchBuilder::new(settings);
+    for millis in times {
+        builder.append(&at(*millis)).unwrap();
+    }
+    builder
+}
+
 fn header(builder: &mut BatchBuilder) -> BatchHeader {
     let batch = Batch::parse(builder.finish().unwrap(), Position::new(0)).unwrap();
     batch.verify_crc().unwrap();
@@ -65,8 +74,7 @@ fn data_records_stay_out_of_a_control_batch() {
 
 #[test]
 fn a_transaction_needs_a_producer() {
-    let mut builder = BatchBuilder::new(BASE.transactional(true));
-    builder.append(&at(1)).unwrap();
+    let mut builder = builder_with(BASE.transactional(true), &[1]);
     assert_eq!(builder.finish(), Err(BuildError::NoProducerId));
 }
 
@@ -74,8 +82,7 @@ fn a_transaction_needs_a_producer() {
 fn a_producer_needs_an_epoch_and_a_sequence() {
     let producer = |epoch, sequence: Option<i32>| {
         let (id, epoch) = (ProducerId::new(7), ProducerEpoch::new(epoch));
-        let mut builder = BatchBuilder::new(BASE.producer(id, epoch, sequence.map(Sequence::new)));
-        builder.append(&at(1)).unwrap();
+        let mut builder = builder_with(BASE.producer(id, epoch, sequence.map(Sequence::new)), &[1]);
         builder.finish().map(<[u8]>::len)
     };
     assert_eq!(producer(-1, Some(0)), Err(BuildError::NoProducerEpoch));
@@ -85,8 +92,7 @@ fn a_producer_needs_an_epoch_and_a_sequence() {
 
 #[test]
 fn a_refused_record_leaves_the_batch_as_it_was() {
-    let mut builder = BatchBuilder::new(BASE);
-    builder.append(&at(5)).unwrap();
+    let mut builder = builder_with(BASE, &[5]);
     let before = builder.finish().unwrap().to_vec();
     builder.append(&at(-9)).unwrap_err();
     builder.append_with_offset(Offset::new(3), &at(900)).unwrap_err();
@@ -95,10 +101,7 @@ fn a_refused_record_leaves_the_batch_as_it_was() {
 
 #[test]
 fn the_first_record_gives_the_base_and_the_largest_the_max_timestamp() {
-    let mut builder = BatchBuilder::new(BASE);
-    for millis in [50, 80, -1, 20] {
-        builder.append(&at(millis)).unwrap();
-    }
+    let mut builder = builder_with(BASE, &[50, 80, -1, 20]);
     let header = header(&mut builder);
     assert_eq!(header.base_timestamp_raw(), 50);
     assert_eq!(header.max_timestamp(), Some(Timestamp::new(80)));
@@ -108,10 +111,7 @@ fn the_first_record_gives_the_base_and_the_largest_the_max_timestamp() {
 /// A timestamp delta is a 64-bit varint and must not be narrowed.
 #[test]
 fn timestamp_deltas_take_all_64_bits() {
-    let mut builder = BatchBuilder::new(BASE);
-    for millis in [0, 1_787_086_231_121, i64::MAX, -1] {
-        builder.append(&at(millis)).unwrap();
-    }
+    let mut builder = builder_with(BASE, &[0, 1_787_086_231_121, i64::MAX, -1]);
     assert_eq!(times(&mut builder), [0, 1_787_086_231_121, i64::MAX, -1]);
 
     builder.reset(BASE);
@@ -123,10 +123,7 @@ fn timestamp_deltas_take_all_64_bits() {
 
 #[test]
 fn append_time_is_the_time_of_every_record() {
-    let mut builder = BatchBuilder::new(BASE.log_append_time(Timestamp::new(7000)));
-    for millis in [50, 9000] {
-        builder.append(&at(millis)).unwrap();
-    }
+    let mut builder = builder_with(BASE.log_append_time(Timestamp::new(7000)), &[50, 9000]);
     let header = header(&mut builder);
     assert_eq!(header.attributes().timestamp_type(), TimestampType::LogAppendTime);
     assert_eq!(header.base_timestamp_raw(), 50);
@@ -135,10 +132,7 @@ fn append_time_is_the_time_of_every_record() {
 
 #[test]
 fn a_delete_horizon_is_the_base_of_the_deltas() {
-    let mut builder = BatchBuilder::new(BASE.delete_horizon(Timestamp::new(99_000)));
-    for millis in [50, 80] {
-        builder.append(&at(millis)).unwrap();
-    }
+    let mut builder = builder_with(BASE.delete_horizon(Timestamp::new(99_000)), &[50, 80]);
     let header = header(&mut builder);
     assert_eq!(header.delete_horizon(), Some(Timestamp::new(99_000)));
     assert_eq!(header.max_timestamp(), Some(Timestamp::new(80)));
@@ -147,8 +141,7 @@ fn a_delete_horizon_is_the_base_of_the_deltas() {
 
 #[test]
 fn a_delete_horizon_may_be_0_and_not_below() {
-    let mut builder = BatchBuilder::new(BASE.delete_horizon(Timestamp::new(0)));
-    builder.append(&at(5)).unwrap();
+    let mut builder = builder_with(BASE.delete_horizon(Timestamp::new(0)), &[5]);
     assert_eq!(header(&mut builder).delete_horizon(), Some(Timestamp::new(0)));
     builder.reset(BASE.delete_horizon(Timestamp::new(-1)));
     builder.append(&at(5)).unwrap();
@@ -178,8 +171,7 @@ fn settings_of_a_batch_build_the_same_header() {
         .transactional(true)
         .log_append_time(Timestamp::new(4))
         .delete_horizon(Timestamp::new(5));
-    let mut builder = BatchBuilder::new(settings);
-    builder.append(&at(1)).unwrap();
+    let mut builder = builder_with(settings, &[1]);
     let built = header(&mut builder);
     assert_eq!(built.last_sequence(), Some(Sequence::new(i32::MAX)));
     assert_eq!(BatchSettings::of(&built), settings);
@@ -187,15 +179,13 @@ fn settings_of_a_batch_build_the_same_header() {
 
 #[test]
 fn a_reset_builder_is_as_good_as_new() {
-    let mut builder = BatchBuilder::new(BASE.delete_horizon(Timestamp::new(1)));
-    builder.append(&at(77)).unwrap();
+    let mut builder = builder_with(BASE.delete_horizon(Timestamp::new(1)), &[77]);
     builder.finish().unwrap();
     builder.reset(BASE);
     builder.append(&at(5)).unwrap();
     let again = builder.finish().unwrap().to_vec();
 
-    let mut fresh = BatchBuilder::new(BASE.codec(Codec::None));
-    fresh.append(&at(5)).unwrap();
+    let mut fresh = builder_with(BASE.codec(Codec::None), &[5]);
     assert_eq!(fresh.finish().unwrap(), again);
 }
 
@@ -204,8 +194,7 @@ fn the_size_of_a_record_is_known_before_it_is_built() {
     for len in [0, 1, 63, 64, 8191, 8192, 100_000] {
         let value = vec![b'v'; len];
         let record = SimpleRecord::new().timestamp(Timestamp::new(1 << 40)).value(&value);
-        let mut builder = BatchBuilder::new(BASE);
-        builder.append(&at(0)).unwrap();
+        let mut builder = builder_with(BASE, &[0]);
         let before = builder.size_bytes();
         builder.append_with_offset(Offset::new(1300), &record).unwrap();
         assert_eq!(builder.size_bytes() - before, record.size_bytes(300, 1 << 40), "{len}");
