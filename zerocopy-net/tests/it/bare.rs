@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 
 use alluvium_zerocopy_net::{CopyReason, Progress, Response, SendPath, SocketSender};
 
-use crate::support::{file_of, narrow, pattern, reader, slice, tcp_pair};
+use crate::support::{drain, file_of, narrow, pattern, reader, slice, tcp_pair};
 
 #[test]
 fn headers_and_slices_arrive_in_order_over_tcp() {
@@ -103,10 +103,7 @@ fn a_full_socket_blocks_and_continues_when_it_is_read() {
         let mut blocked = 0;
         while sender.send_turn(&server, &mut response).unwrap() != Progress::Done {
             blocked += 1;
-            let mut buffer = [0; 16_000];
-            while let Ok(count) = client.read(&mut buffer) {
-                received.extend_from_slice(&buffer[..count]);
-            }
+            drain(&client, &mut received);
         }
         drop(server);
         client.set_nonblocking(false).unwrap();

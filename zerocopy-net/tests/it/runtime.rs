@@ -81,32 +81,28 @@ impl TokioSocket for Bottomless<'_> {
     }
 }
 
-#[tokio::test]
-async fn a_connection_that_is_never_full_leaves_turns_to_others() {
+/// Sends on connections `a` and `b` concurrently, each given as (slice length, bytes per turn).
+/// Returns the order of their writes.
+async fn turns_of(a: (u64, u64), b: (u64, u64)) -> String {
     let file = file_of(&pattern(1_000_000));
     let turns = Mutex::new(String::new());
-    let send = async |name, turn_bytes| {
+    let send = async |name, (len, turn_bytes)| {
         let null = OpenOptions::new().write(true).open("/dev/null").unwrap();
         let socket = Bottomless { null, name, turns: &turns };
-        let mut response = Response::new().slice(slice(&file, 0, 1_000_000));
+        let mut response = Response::new().slice(slice(&file, 0, len));
         let mut sender = SocketSender::new().turn_bytes(turn_bytes);
         sender.send_async(&socket, &mut response).await.unwrap();
     };
-    tokio::join!(biased; send('a', 250_000), send('b', 500_000));
-    assert_eq!(*turns.lock().unwrap(), "ababaa");
+    tokio::join!(biased; send('a', a), send('b', b));
+    turns.into_inner().unwrap()
+}
+
+#[tokio::test]
+async fn a_connection_that_is_never_full_leaves_turns_to_others() {
+    assert_eq!(turns_of((1_000_000, 250_000), (1_000_000, 500_000)).await, "ababaa");
 }
 
 #[tokio::test]
 async fn a_remainder_slightly_larger_than_a_turn_is_sent_in_that_turn() {
-    let file = file_of(&pattern(1_000_000));
-    let turns = Mutex::new(String::new());
-    let send = async |name, len| {
-        let null = OpenOptions::new().write(true).open("/dev/null").unwrap();
-        let socket = Bottomless { null, name, turns: &turns };
-        let mut response = Response::new().slice(slice(&file, 0, len));
-        let mut sender = SocketSender::new().turn_bytes(800_000);
-        sender.send_async(&socket, &mut response).await.unwrap();
-    };
-    tokio::join!(biased; send('a', 900_000), send('b', 900_001));
-    assert_eq!(*turns.lock().unwrap(), "abb");
+    assert_eq!(turns_of((900_000, 800_000), (900_001, 800_000)).await, "abb");
 }
