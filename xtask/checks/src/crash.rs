@@ -21,7 +21,6 @@ mod workload;
 
 use std::env;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -123,30 +122,26 @@ fn recorded(seed: u64) -> Result<Vec<Event>> {
 fn recorded_by(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Vec<Event>> {
     let dir = thread_dir("crash");
     workspace::empty_dir(&dir)?;
-    let (root, record) = (dir.join("disk"), dir.join("record"));
     for part in ["a", "b"] {
-        fs::create_dir_all(root.join(part))?;
+        fs::create_dir_all(dir.join("disk").join(part))?;
     }
-    let mut strace = strace(&record);
-    strace.arg(program).args(["crash", "--seed", &seed.to_string(), "--workload"]).arg(&root);
-    if let Some(mutant) = mutant {
-        strace.env(durability::VARIABLE, mutant);
-    }
-    workspace::run(&mut strace)?;
-    let text = fs::read_to_string(&record)?;
-    let mut events: Vec<_> =
-        ["a", "b"].map(|part| Event::Mkdir { path: part.into() }).into_iter().collect();
+    let mut events = Vec::from(["a", "b"].map(|part| Event::Mkdir { path: part.into() }));
     events.push(Event::Sync { path: PathBuf::new() });
-    events.extend(trace::read(&text, &root, MARKS)?);
-    fs::remove_dir_all(&dir)?;
+    events.extend(traced(&dir, program, &["--seed", &seed.to_string(), "--workload"], mutant)?);
     Ok(events)
 }
 
-/// Returns an `strace` command that records file modifications with their data.
-fn strace(record: &Path) -> Command {
+/// Runs `program crash ARGS DIR/disk` under strace, with an optional mutant enabled. Returns its
+/// file modifications with their data, and deletes `dir`.
+fn traced(dir: &Path, program: &Path, args: &[&str], mutant: Option<&str>) -> Result<Vec<Event>> {
+    let (root, record) = (dir.join("disk"), dir.join("record"));
     let mut strace = workspace::command("strace");
-    strace.args(["-f", "-y", "-xx", "-s", "2000000", "-e", trace::CALLS, "-o"]).arg(record);
-    strace
+    strace.args(["-f", "-y", "-xx", "-s", "2000000", "-e", trace::CALLS, "-o"]).arg(&record);
+    strace.arg(program).arg("crash").args(args).arg(&root);
+    workspace::run(strace.envs(mutant.map(|name| (durability::VARIABLE, name))))?;
+    let events = trace::read(&fs::read_to_string(&record)?, &root, MARKS)?;
+    fs::remove_dir_all(dir)?;
+    Ok(events)
 }
 
 /// Returns a tmpfs directory if there is one. Durability is modelled, so real fsyncs only cost

@@ -13,10 +13,10 @@ use xtask_rig::rng::Rng;
 use super::disk::{Disk, State};
 use super::history::History;
 use super::logs::Logs;
-use super::marks::{MARKS, Marks};
-use super::trace::{self, Event};
+use super::marks::Marks;
+use super::trace::Event;
 use super::workload::{NOW, TOPICS};
-use super::{strace, tmpfs};
+use super::{tmpfs, traced};
 
 /// The number of crash points sampled per recovery.
 const CUTS: u64 = 24;
@@ -57,16 +57,11 @@ pub(super) fn explore(
 fn recorded(state: &State) -> Result<Vec<Event>> {
     let dir = tmpfs().join(format!("alluvium-recovery-{}", std::process::id()));
     workspace::empty_dir(&dir)?;
-    let (root, record) = (dir.join("disk"), dir.join("record"));
+    let root = dir.join("disk");
     fs::create_dir_all(&root)?;
     state.write(&root)?;
     let program = std::env::current_exe().context("cannot find this program")?;
-    let mut strace = strace(&record);
-    workspace::run(strace.arg(program).args(["crash", "--recover"]).arg(&root))?;
-    let text = fs::read_to_string(&record)?;
-    let events = trace::read(&text, &root, MARKS)?;
-    fs::remove_dir_all(&dir)?;
-    Ok(events)
+    traced(&dir, &program, &["--recover"], None)
 }
 
 /// Runs the traced child: recovers the logs, flushes them and writes the checkpoints.

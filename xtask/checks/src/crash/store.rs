@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use alluvium_store::Store;
 use anyhow::{Context, Result};
 use fs_err as fs;
-use xtask::patch::durability;
 use xtask::workspace;
 use xtask_rig::rng::Rng;
 
@@ -17,8 +16,8 @@ use self::model::Model;
 pub(super) use self::workload::run as workload;
 use super::crash_points::CrashPoints;
 use super::disk::{Disk, State};
-use super::trace::{self, Event};
-use super::{MARKS, strace, thread_dir};
+use super::trace::Event;
+use super::{thread_dir, traced};
 
 /// The store's directory within the traced one.
 const STORE: &str = "store";
@@ -92,15 +91,10 @@ fn record(
     mutant: Option<&str>,
 ) -> Result<Vec<Event>> {
     let dir = thread_dir("store-trace");
-    let (root, record) = (dir.join("disk"), dir.join("record"));
+    let root = dir.join("disk");
     workspace::empty_dir(&root)?;
     state.write(&root)?;
-    let mut strace = strace(&record);
-    strace.arg(program).args(["crash", "--store", "--seed", &seed.to_string(), flag]).arg(&root);
-    workspace::run(strace.envs(mutant.map(|name| (durability::VARIABLE, name))))?;
-    let events = trace::read(&fs::read_to_string(&record)?, &root, MARKS)?;
-    fs::remove_dir_all(&dir)?;
-    Ok(events)
+    traced(&dir, program, &["--store", "--seed", &seed.to_string(), flag], mutant)
 }
 
 fn check(state: &State, model: &Model) -> Result<()> {
