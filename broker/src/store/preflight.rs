@@ -67,6 +67,8 @@ pub(crate) enum Unsupported {
     Replicated(String),
     #[error("partition {0} is in a log directory that is missing from `log.dirs`")]
     MissingDir(String),
+    #[error("the log directory with ID {0}, which this broker used, is missing from `log.dirs`")]
+    MissingOwnDir(Uuid),
 }
 
 /// Reads the node model, applies its dynamic broker configs to `settings`, and checks it.
@@ -144,6 +146,7 @@ fn check_metadata(node: &Node, log: &MetadataLog, settings: &mut Settings) -> Ve
         found.push(Unsupported::DynamicConfig(Box::new(error)));
     }
     found.extend(check_assignments(node, log).err());
+    found.extend(node.absent_broker_dirs().map(Unsupported::MissingOwnDir));
     found
 }
 

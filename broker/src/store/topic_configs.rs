@@ -50,14 +50,17 @@ impl TopicConfigs {
         configs.extend(lost.map(|topic| (topic.clone(), node.topic_config(topic))));
         for (topic, config) in configs {
             let mut overrides = overrides_of(&config);
-            let TieringEvidence { stated_by, has_catalog, .. } = config.tiering();
+            let TieringEvidence { stated_by, has_catalog, starts_below_local, .. } =
+                config.tiering();
             let is_stored = stored.get(&topic).is_some_and(|it| it.contains_key(REMOTE_STORAGE));
             let is_own = node.kind() == NodeKind::Standalone && (is_stored || has_catalog);
             let is_stated = stated_by.is_some();
             if config.is_tiered() && !is_own {
                 return Err(DiskError::Tiered(topic));
             }
-            match (has_catalog, settings.tiered.is_some()) {
+            // Without tiering, loading would raise the log start offset past a lost catalog.
+            let is_catalog_lost = starts_below_local && settings.tiered.is_none();
+            match (has_catalog || is_catalog_lost, settings.tiered.is_some()) {
                 (true, false) => return Err(DiskError::TieringDisabled(topic)),
                 (true, true) => {
                     overrides.insert(REMOTE_STORAGE.into(), "true".into());
@@ -130,7 +133,12 @@ impl TopicConfigs {
     /// Records the log directories, so that the loss of a disk or of every config is noticed.
     pub(super) fn list_log_dirs(&self) {
         let dirs: Vec<_> = self.node.log_dirs().iter().map(|dir| dir.path().into()).collect();
-        if let Err(error) = BrokerLogDirs::write(&Io::new(), &dirs) {
+        let write = match self.node.metadata_log() {
+            Some(_) => BrokerLogDirs::join_kafka,
+            None if self.is_kafka_disk() => return,
+            None => BrokerLogDirs::write,
+        };
+        if let Err(error) = write(&Io::new(), &dirs) {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(error, "failed to record the log directories");
         }

@@ -43,6 +43,17 @@ fn metadata(extra: &[Message]) -> Vec<Message> {
 }
 
 #[test]
+fn a_directory_that_extends_a_kafka_node_is_never_served_apart_from_it() {
+    let disk = kafka_disk(&[]);
+    assert!(disk.start("d1,d2,added", &[]).stop());
+    disk.assert_refused("added", &[ONE_HOUR], "metadata log was not found");
+    disk.assert_refused("unmounted,added", &[ONE_HOUR], "metadata log was not found");
+    disk.assert_refused("d1,d2", &[], "which this broker used");
+    assert!(disk.start("d1,d2", &[ALLOW]).stop());
+    assert!(disk.start("d1,d2", &[]).stop());
+}
+
+#[test]
 fn topic_configs_apply_and_the_metadata_log_is_untouched() {
     let disk = kafka_disk(&[]);
     disk.partition("d2", "unlisted");

@@ -138,12 +138,19 @@ impl Node {
     pub fn absent_directory_ids(&self) -> Vec<Uuid> {
         let broker =
             self.metadata.as_ref().zip(self.id).and_then(|(log, id)| log.image().broker(id));
-        let own = self.evidence.broker_log_dirs.iter().flatten().copied();
-        let mut absent = broker.map_or_else(|| own.collect(), |it| it.log_dirs.clone());
+        let mut absent = broker.map_or_else(Vec::new, |it| it.log_dirs.clone());
+        let own = self.evidence.broker_log_dirs.iter().flatten();
+        absent.extend(own.filter(|id| broker.is_none_or(|it| !it.log_dirs.contains(id))));
         for id in self.log_dirs.iter().filter_map(LogDir::directory_id) {
             absent.retain(|it| *it != id);
         }
         absent
+    }
+
+    /// Returns the [absent directories](Self::absent_directory_ids) that [`BrokerLogDirs`] lists.
+    pub fn absent_broker_dirs(&self) -> impl Iterator<Item = Uuid> {
+        let is_listed = |id: &Uuid| self.evidence.broker_log_dirs.iter().any(|it| it.contains(id));
+        self.absent_directory_ids().into_iter().filter(is_listed)
     }
 
     /// Returns whether Kafka's default retention time for this node is unknown, because it is in a

@@ -47,10 +47,13 @@ impl Topics {
         report: &StartReport,
         recreate: bool,
     ) -> Result<(), TopicError> {
+        let is_online = report.dirs.iter().all(|dir| dir.failure.is_none());
         if self.configs.is_kafka_disk() {
+            if is_online {
+                self.configs.list_log_dirs();
+            }
             return Ok(());
         }
-        let is_online = report.dirs.iter().all(|dir| dir.failure.is_none());
         let not_loaded = || report.dirs.iter().flat_map(|dir| &dir.not_loaded);
         let is_lost = |partition: &TopicPartition| {
             self.manager.log(partition).is_err() && !not_loaded().any(|it| it.0 == *partition)

@@ -3,10 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use alluvium_record_format::Uuid;
-use alluvium_recovery::{FileError, Properties, replace_file};
+use alluvium_recovery::{FileError, MetaProperties, Properties, replace_file};
 use alluvium_segment::{Io, files};
 
-use super::LogDir;
+use super::evidence::formatted_by;
+use super::probe::Probe;
+use super::{LogDir, NodeKind};
 
 const KEY: &str = "directory.ids";
 
@@ -25,13 +27,43 @@ impl BrokerLogDirs {
     ///
     /// Returns the first failure, after trying every directory.
     pub fn write(io: &Io, log_dirs: &[PathBuf]) -> Result<(), FileError> {
+        let has_topics =
+            |dir: &Path| dir.join(files::BROKER_TOPICS).metadata().is_ok_and(|it| it.len() > 0);
+        Self::write_where(io, log_dirs, has_topics)
+    }
+
+    /// Ties the directories that the broker formatted to the Kafka node that they extend, so that
+    /// neither part passes for a whole node. Leaves a node without such directories as it is.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first failure.
+    pub fn join_kafka(io: &Io, log_dirs: &[PathBuf]) -> Result<(), FileError> {
+        let (probe, mut is_extended) = (Probe::default(), false);
+        for dir in log_dirs {
+            is_extended |= probe.exists(&dir.join(files::BROKER_LOG_DIRS));
+            if formatted_by(&probe, dir) == Some(NodeKind::Standalone)
+                && let Some(meta) = MetaProperties::read(io, dir)?
+            {
+                // Like Kafka's date comment, this line says that the configs are in a metadata log.
+                let text = format!("#Extends a Kafka node\n{}", meta.to_text());
+                replace_file(io, &dir.join(MetaProperties::FILE_NAME), text.as_bytes())?;
+                is_extended = true;
+            }
+        }
+        Self::write_where(io, log_dirs, |_| is_extended)
+    }
+
+    fn write_where(
+        io: &Io,
+        log_dirs: &[PathBuf],
+        is_wanted: impl Fn(&Path) -> bool,
+    ) -> Result<(), FileError> {
         let ids: Vec<_> =
             log_dirs.iter().filter_map(|dir| LogDir::new(dir).directory_id()).collect();
         let text = ids.iter().map(Uuid::to_string).collect::<Vec<_>>().join(",");
         let mut result = Ok(());
-        let has_topics =
-            |dir: &&PathBuf| dir.join(files::BROKER_TOPICS).metadata().is_ok_and(|it| it.len() > 0);
-        for dir in log_dirs.iter().filter(has_topics) {
+        for dir in log_dirs.iter().filter(|dir| is_wanted(dir)) {
             if Self::read(io, dir).ok().flatten().as_ref() != Some(&ids) {
                 let path = dir.join(files::BROKER_LOG_DIRS);
                 result = result.and(replace_file(io, &path, format!("{KEY}={text}\n").as_bytes()));
