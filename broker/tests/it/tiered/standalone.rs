@@ -76,6 +76,7 @@ fn lost_state_files_delete_no_remote_segment() {
     fs::remove_file(disk.path(CATALOG)).unwrap();
     let refusal = crate::cluster::refusal(disk.settings("d", &bucket.settings()));
     assert!(refusal.contains(CATALOG), "{refusal}");
+    disk.assert_refused("d", &[], "uses tiered storage");
 }
 
 #[test]

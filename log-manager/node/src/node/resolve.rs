@@ -59,8 +59,9 @@ impl Node {
             |found: Result<bool, NodeError>| found.map_err(|it| errors.push(it)) != Ok(false);
         let has_catalog =
             partition.is_some_and(|it| checked(it.has_catalog().map_err(NodeError::file)));
+        let is_stated = values.0.get(REMOTE_STORAGE).is_some_and(|it| it.value == "true");
         let starts_below_local = partition.is_some_and(|it| {
-            !in_metadata && checked(self.starts_below_local(&probe, it, is_foreign))
+            !in_metadata && checked(self.starts_below_local(&probe, it, is_foreign, is_stated))
         });
         errors.extend(probe.finish().err());
         let facts = Facts {
@@ -166,6 +167,7 @@ impl Node {
         probe: &Probe,
         partition: &PartitionPath,
         is_foreign: bool,
+        is_stated: bool,
     ) -> Result<bool, NodeError> {
         let is_kafka = is_foreign || self.kind != NodeKind::Standalone;
         if let Some(source) = self.evidence.unreadable_log_start.clone()
@@ -188,7 +190,7 @@ impl Node {
         let Some(key) = key.filter(|it| self.evidence.with_log_start.contains(it.topic())) else {
             return Ok(false);
         };
-        if self.evidence.has_remote_storage || !is_kafka {
+        if self.evidence.has_remote_storage || !(is_kafka || is_stated) {
             return Ok(self.evidence.has_remote_storage);
         }
         let read = || {
