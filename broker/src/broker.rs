@@ -320,6 +320,7 @@ impl Storage {
         // Everything above is read-only.
         let identity = Identity::establish(&dirs, settings.node_id, settings.cluster_id.as_deref())
             .map_err(fail("determine its node ID", Reason::Identity))?;
+        crate::store::set_aside_empty_duplicates(own_dirs);
         if let Some(dir) = metadata_log {
             options = options.metadata_log_dir(dir);
         }

@@ -1,6 +1,7 @@
 //! A standalone broker's persistent state: topics, topic configs and producer IDs.
 
 mod config_file;
+mod duplicates;
 mod offsets_topic;
 mod partition_counts;
 mod preflight;
@@ -9,6 +10,7 @@ mod topic_configs;
 mod topics;
 
 pub(crate) use config_file::ConfigFile;
+pub(crate) use duplicates::set_aside_empty_duplicates;
 pub(crate) use offsets_topic::OffsetsTopic;
 pub(crate) use partition_counts::PartitionCounts;
 pub(crate) use preflight::{DiskError, inspect};

@@ -310,7 +310,9 @@ impl Topics {
                 log.is_some_and(|it| it.log_end_offset().get() == 0)
                     && self.delete_log(&topic, index).is_ok()
             };
-            if topic.partitions().skip(present).all(remove) {
+            // An offline disk can hold the partition that failed.
+            let is_removed = topic.partitions().skip(present).all(remove);
+            if is_removed && self.manager.offline_dirs().is_empty() {
                 drop(self.disown(counts, &topic, None));
             }
             return Err(error);

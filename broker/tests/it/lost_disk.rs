@@ -162,3 +162,18 @@ fn no_partition_is_created_in_the_mount_point_of_an_unmounted_disk() {
     broker.client().create("new", 2);
     assert!(fs::exists(disk.path("d1/new-1")).unwrap());
 }
+
+#[test]
+fn only_an_empty_duplicate_partition_is_set_aside() {
+    let disk = Disk::new();
+    let broker = disk.start("d1,d2", &[]);
+    broker.client().create("t", 1);
+    broker.client().append("t", &["kept"]);
+    assert!(broker.stop());
+    disk.write(&format!("d2/t-0/{:020}.log", 0), "");
+    let broker = disk.start("d2,d1", &[]);
+    assert_eq!((broker.client().append("t", &["next"]), strays(&disk, "d2")), (1, 1));
+    assert!(broker.stop());
+    disk.partition("d2", "t");
+    assert!(crate::cluster::refusal(disk.settings("d1,d2", &[])).contains("exists in both"));
+}
