@@ -52,6 +52,9 @@ pub struct LoadConfig {
     /// Whether a full disk postpones writing indexes and producer snapshots instead of failing the
     /// load. Defaults to `false`.
     pub defer_writes: bool,
+    /// Whether a log with one segment and no producers is left without a producer snapshot until
+    /// its next roll or close. Defaults to `false`, as in Kafka.
+    pub defer_empty_snapshot: bool,
 }
 
 impl LoadConfig {
@@ -70,6 +73,7 @@ impl LoadConfig {
             rebuild_indexes: false,
             keep_corruption: false,
             defer_writes: false,
+            defer_empty_snapshot: false,
         }
     }
 
@@ -119,6 +123,12 @@ impl LoadConfig {
     #[must_use]
     pub const fn defer_writes(self, defer_writes: bool) -> Self {
         Self { defer_writes, ..self }
+    }
+
+    /// Sets whether a log with one segment and no producers gets no producer snapshot.
+    #[must_use]
+    pub const fn defer_empty_snapshot(self, defer_empty_snapshot: bool) -> Self {
+        Self { defer_empty_snapshot, ..self }
     }
 
     /// Sets the recovery point.

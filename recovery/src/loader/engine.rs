@@ -345,6 +345,13 @@ impl<'p> Loader<'p> {
         // A clean shutdown leaves a snapshot. If it is lost, only a replay finds open transactions.
         let skips_replay = self.config.clean_shutdown && log_end_offset <= local_start;
         self.replay(&mut producers, log_end_offset, skips_replay)?;
+        // After a crash with thousands of small logs, creating these files is the largest cost.
+        if self.config.defer_empty_snapshot
+            && (bases.len() == 1 && producers.is_empty())
+            && self.directory.discard_first_snapshot(log_end_offset)
+        {
+            producers.set_snapshot_offset(log_start_offset);
+        }
         self.directory.commit_snapshots().map_err(|e| self.failed(e))?;
         if !self.directory.deferred.is_empty() {
             // A snapshot that was not written is still due.

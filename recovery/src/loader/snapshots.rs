@@ -92,6 +92,17 @@ impl Directory {
         Ok(())
     }
 
+    /// Discards the pending write at `offset` if the log has and had no other snapshot. Returns
+    /// whether it did.
+    pub(super) fn discard_first_snapshot(&mut self, offset: Offset) -> bool {
+        let is_first = self.snapshots.in_view.len() == 1
+            && self.snapshots.dropped.is_empty()
+            && !self.exists(snapshot_name(offset));
+        is_first
+            && self.snapshots.take_pending(offset).is_some()
+            && self.snapshots.in_view.remove(&offset)
+    }
+
     /// Applies one pending write, unless the file is already up to date.
     fn commit_snapshot(&mut self, offset: Offset) -> Result<(), FileError> {
         if let Some(bytes) = self.snapshots.take_pending(offset)

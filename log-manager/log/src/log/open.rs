@@ -156,6 +156,7 @@ impl LogOptions {
             .rebuild_indexes(self.rebuild_indexes)
             .keep_corruption(self.keep_corruption)
             .defer_writes(self.health.as_ref().is_none_or(|health| health.tolerates(&disk_full)))
+            .defer_empty_snapshot(self.journal.is_some())
             .producers(self.producers)
             .scan(self.scan)
             .clean_shutdown(state.clean)
