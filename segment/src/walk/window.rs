@@ -11,6 +11,8 @@ use crate::io::Io;
 /// The read size. A block stays in the CPU cache between the read and the CRC.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
 
+const CACHE_LINE_BYTES: usize = 64;
+
 /// The byte range of a file that is being read.
 #[derive(Debug)]
 pub(super) struct Source {
@@ -47,7 +49,9 @@ impl Source {
 #[derive(Debug, Default)]
 pub(super) struct Window {
     buffer: Vec<u8>,
-    /// The position of the start of the buffer.
+    /// The index of the first buffered byte.
+    head: usize,
+    /// The position of the first buffered byte.
     start: u32,
     filled: usize,
 }
@@ -69,11 +73,11 @@ impl Window {
         let len = len.min(source.left(position));
         let index = position.checked_sub(self.start).map_or(usize::MAX, to_usize);
         if index.saturating_add(len) <= self.filled {
-            return Ok(&self.buffer[index..index + len]);
+            return Ok(&self.buffer[self.head + index..][..len]);
         }
         let kept = self.filled.saturating_sub(index);
         self.slide(source, position, kept, len.max(kept + block))?;
-        Ok(&self.buffer[..len.min(self.filled)])
+        Ok(&self.buffer[self.head..][..len.min(self.filled)])
     }
 
     /// Computes a checksum of `len` bytes block by block. Returns `None` if the file ends first.
@@ -105,17 +109,22 @@ impl Window {
         kept: usize,
         len: usize,
     ) -> Result<(), SegmentError> {
-        self.buffer.copy_within(self.filled - kept..self.filled, 0);
-        (self.start, self.filled) = (position, kept);
         let len = len.min(source.left(position));
+        let slack = if len < BLOCK_BYTES { 0 } else { CACHE_LINE_BYTES - 1 };
         if self.buffer.is_empty() {
             // Every `resync` starts a window, and `resize` fills byte by byte in debug builds.
-            self.buffer = vec![0; len];
-        } else if self.buffer.len() < len {
-            self.buffer.resize(len, 0);
+            self.buffer = vec![0; len + slack];
+        } else if self.buffer.len() < len + slack {
+            self.buffer.resize(len + slack, 0);
         }
+        // The kernel copies slowly to an address that is just past that of the source in its page.
+        let wanted = usize::try_from(source.origin).unwrap_or(0).wrapping_add(to_usize(position));
+        let head = wanted.wrapping_sub(self.buffer.as_ptr().addr()) & slack;
+        let end = self.head + self.filled;
+        self.buffer.copy_within(end - kept..end, head);
+        (self.head, self.start, self.filled) = (head, position, kept);
         let from = position + u32::try_from(kept).unwrap_or(0);
-        self.filled += source.read(&mut self.buffer[kept..len], from)?;
+        self.filled += source.read(&mut self.buffer[head + kept..head + len], from)?;
         Ok(())
     }
 }
