@@ -302,6 +302,15 @@ impl Log {
         Offset::new(self.shared.recovery_point.load(Ordering::Acquire))
     }
 
+    /// Checks that the log is in service.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Closed` or `Offline`.
+    pub fn check_open(&self) -> Result<(), LogError> {
+        self.shared.check_open()
+    }
+
     /// Returns the base offset and size in bytes of each segment, oldest first.
     #[must_use]
     pub fn segments(&self) -> Vec<(Offset, u32)> {

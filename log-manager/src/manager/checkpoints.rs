@@ -24,6 +24,16 @@ impl LogManager {
         }
         self.shared.retire_failed_dirs();
     }
+
+    /// Durably stores the log start offsets of all logs, so that deleted records stay deleted.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Stopped`, or the first failure to write a checkpoint.
+    pub fn checkpoint_log_start_offsets(&self) -> Result<(), ManagerError> {
+        let write = |dir| self.shared.write_checkpoint(dir, CheckpointKind::LogStart);
+        self.shared.dirs.iter().try_for_each(write)
+    }
 }
 
 impl Shared {
