@@ -143,7 +143,7 @@ fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
     for partition in &partitions {
         engine.gate.abort_and_pause(partition);
     }
-    let logs = snapshot(engine, &partitions);
+    let logs = snapshot(engine);
     drop(no_creation);
     let copied =
         logs.and_then(|logs| logs.into_iter().map(|mut log| log.copy(to).map(|()| log)).collect());
@@ -153,7 +153,7 @@ fn copy_logs(engine: &Engine, to: &Path) -> Result<Vec<Snapshot>> {
     copied
 }
 
-fn snapshot(engine: &Engine, partitions: &[TopicPartition]) -> Result<Vec<Snapshot>> {
+fn snapshot(engine: &Engine) -> Result<Vec<Snapshot>> {
     let _no_appends = engine.core.reserve.block_appends();
     let snapshot = |partition: &TopicPartition| {
         let log = engine.core.manager.log(partition)?;
@@ -161,7 +161,8 @@ fn snapshot(engine: &Engine, partitions: &[TopicPartition]) -> Result<Vec<Snapsh
         let segment_sizes = view.segments.iter().map(|segment| segment.size_bytes()).collect();
         Ok(Snapshot { partition: partition.clone(), log, view, segment_sizes })
     };
-    partitions.iter().map(snapshot).collect()
+    // The state log can be created up to here.
+    engine.core.manager.partitions().iter().map(snapshot).collect()
 }
 
 impl Snapshot {
@@ -185,8 +186,10 @@ impl Snapshot {
             }
         }
         self.log.copy_gap_evidence(&self.view, &dir)?;
-        let config =
-            self.view.config.to_builder().remote_storage(false).tiering(TieringConfig::default());
+        let mut config = self.view.config.to_builder();
+        if self.view.config.remote_storage() {
+            config = config.remote_storage(false).tiering(TieringConfig::default());
+        }
         // This also fsyncs the directory.
         Ok(StoredConfig::write(&Io::new(), &dir, &config.build()?)?)
     }

@@ -1,5 +1,7 @@
 //! The commit thread, which writes async appends in order and commits them together.
 
+mod worker;
+
 use std::collections::BTreeMap;
 use std::mem;
 use std::ops::Range;
@@ -9,16 +11,13 @@ use std::task::{Context, Poll, Waker};
 use std::thread::{self, JoinHandle};
 
 use alluvium_log_manager::Log as RawLog;
-use alluvium_record_format::{BatchBuilder, BatchSettings, Offset};
 use parking_lot::{Condvar, Mutex};
 
+use self::worker::Worker;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::{LogState, publish, sync};
+use crate::log::LogState;
 use crate::maintenance::Core;
-use crate::merge::merge;
-use crate::producers::request;
 use crate::tiering::Tiering;
-use crate::units::{from_offset, to_offset};
 
 /// The most bytes of appends that proceed even if their futures are dropped.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
@@ -30,6 +29,10 @@ const JOB_BYTES: usize = 256;
 pub(crate) enum Work {
     /// Appends the batch and replies once it is committed.
     Append(Vec<u8>),
+    /// Like `Append`, but only if the log ends at this offset.
+    AppendAt(Vec<u8>, u64),
+    /// Acknowledges an offset for the consumer with this key, and replies once that is committed.
+    Ack(String, u64),
     /// Appends the batch, replies, and then commits it.
     AppendDeferred(Vec<u8>),
     /// Replies once the records below this offset are on disk, whatever the store's durability.
@@ -46,14 +49,27 @@ struct Job {
     reply: Reply,
     /// The offsets to commit, once the job is written.
     offsets: Option<Range<u64>>,
+    /// Whether the job waits for room in its log.
+    is_parked: bool,
 }
 
 impl Job {
     fn batch(&self) -> Option<&[u8]> {
         match &self.work {
-            Work::Append(batch) | Work::AppendDeferred(batch) => Some(batch),
-            Work::Sync(_) | Work::Commit => None,
+            Work::Append(batch) | Work::AppendAt(batch, _) | Work::AppendDeferred(batch) => {
+                Some(batch)
+            }
+            Work::Ack(..) | Work::Sync(_) | Work::Commit => None,
         }
+    }
+
+    /// Returns whether the job must follow the earlier appends to its log.
+    fn is_ordered(&self) -> bool {
+        self.batch().is_some() || matches!(self.work, Work::Sync(u64::MAX))
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.reply.0.as_ref().is_some_and(|slot| Arc::strong_count(slot) > 1)
     }
 
     /// Records the result of the write. Only a failure or a deferred append replies at once.
@@ -196,7 +212,14 @@ impl CommitQueue {
     /// Queues a job behind all earlier ones.
     pub(crate) fn submit(&self, log: RawLog, state: Arc<LogState>, work: Work) -> Result<Ticket> {
         let slot = Arc::<Mutex<Slot>>::default();
-        let job = Job { log, state, work, reply: Reply(Some(Arc::clone(&slot))), offsets: None };
+        let job = Job {
+            log,
+            state,
+            work,
+            reply: Reply(Some(Arc::clone(&slot))),
+            offsets: None,
+            is_parked: false,
+        };
         let jobs = &mut *self.queue.jobs.lock();
         self.start_locked(jobs)?;
         let mut waiting = None;
@@ -215,7 +238,14 @@ impl CommitQueue {
     pub(crate) fn request_commit(&self, log: &RawLog, state: &Arc<LogState>) {
         if !state.is_commit_queued.swap(true, Ordering::AcqRel) {
             let (log, state) = (log.clone(), Arc::clone(state));
-            let job = Job { log, state, work: Work::Commit, reply: Reply(None), offsets: None };
+            let job = Job {
+                log,
+                state,
+                work: Work::Commit,
+                reply: Reply(None),
+                offsets: None,
+                is_parked: false,
+            };
             let mut jobs = self.queue.jobs.lock();
             // Closing the store commits every log.
             if !jobs.is_closed {
@@ -237,102 +267,6 @@ impl CommitQueue {
             // The panic hook has already reported any panic.
             drop(thread.join());
         }
-    }
-}
-
-struct Worker {
-    queue: Arc<Queue>,
-    core: Arc<Core>,
-    tiering: Option<Arc<Tiering>>,
-}
-
-impl Worker {
-    fn run(&self) {
-        let _guard = Closing(&self.queue);
-        let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-        while let Some(mut jobs) = self.next_round() {
-            // Every write precedes the first commit, which then covers them all.
-            for mut rest in jobs.chunk_by_mut(|one, other| Arc::ptr_eq(&one.state, &other.state)) {
-                while !rest.is_empty() {
-                    let count = self.write_leading(rest, &mut builder);
-                    rest = &mut rest[count..];
-                }
-            }
-            for mut job in jobs {
-                let Some(offsets) = job.offsets.take() else { continue };
-                let end = to_offset(offsets.end);
-                let committed = match job.work {
-                    Work::Sync(_) => sync(&job.log, end),
-                    _ => publish(&job.log, self.core.durability, end),
-                };
-                job.state.enforce_size(&self.core, &job.log, self.tiering.as_deref());
-                // Without a reply, the next call that waits for these records reports a failure.
-                job.reply.send(|| committed.map(|()| offsets));
-            }
-        }
-    }
-
-    fn next_round(&self) -> Option<Vec<Job>> {
-        let mut jobs = self.queue.jobs.lock();
-        self.queue.has_work.wait_while(&mut jobs, |it| it.admitted.is_empty() && !it.is_closed);
-        Some(jobs.take()).filter(|round| !round.is_empty())
-    }
-
-    /// Writes at least the first of these jobs of one log, and returns how many.
-    fn write_leading(&self, jobs: &mut [Job], builder: &mut BatchBuilder) -> usize {
-        let (log, state) = (&jobs[0].log, &jobs[0].state);
-        let counts = (jobs.len() > 1)
-            .then(|| merge(&log.config(), jobs.iter().map_while(Job::batch), builder))
-            .flatten();
-        let Some(counts) = counts else {
-            self.write(&mut jobs[0]);
-            return 1;
-        };
-        let merged = builder.finish_mut().map_err(Error::from);
-        let written = merged.and_then(|batch| state.write(&self.core, log, batch, request(log)));
-        let mut next = written.as_ref().map_or(0, |offsets| offsets.start);
-        for (job, count) in jobs.iter_mut().zip(&counts) {
-            match &written {
-                Ok(_) => job.written(Ok(next..next + count)),
-                Err(error) if error.must_reopen() => {
-                    job.written(Err(
-                        Error::new(error.kind(), error.to_string()).needing_reopen(true)
-                    ));
-                }
-                // Nothing was written, and one job must not fail the others.
-                Err(_) => self.write(job),
-            }
-            next += count;
-        }
-        counts.len()
-    }
-
-    fn write(&self, job: &mut Job) {
-        let Job { log, state, work, .. } = job;
-        let written = match work {
-            Work::Sync(end) => Ok(*end..*end),
-            Work::Commit => {
-                state.is_commit_queued.swap(false, Ordering::AcqRel);
-                Ok(0..from_offset(log.log_end_offset()))
-            }
-            Work::Append(batch) | Work::AppendDeferred(batch) => {
-                state.write(&self.core, log, batch, request(log))
-            }
-        };
-        job.written(written);
-    }
-}
-
-/// Guard that fails the remaining jobs if the thread panics.
-struct Closing<'a>(&'a Queue);
-
-impl Drop for Closing<'_> {
-    fn drop(&mut self) {
-        let mut jobs = self.0.jobs.lock();
-        jobs.is_closed = true;
-        let abandoned = (mem::take(&mut jobs.admitted), mem::take(&mut jobs.waiting));
-        drop(jobs);
-        drop(abandoned);
     }
 }
 

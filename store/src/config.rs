@@ -5,10 +5,11 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use alluvium_log_manager::{CleanupPolicy, LogConfig};
+use alluvium_log_manager::{CleanupPolicy, LogConfig, TieringConfig};
 use alluvium_record_format::Codec;
 
 use crate::error::{Error, Result};
+use crate::limits::{Limits, WhenFull};
 use crate::units::signed;
 
 /// The range of `max.message.bytes`. A transaction marker must fit, and a reader must be able to
@@ -36,6 +37,7 @@ const BATCH_BYTES: RangeInclusive<u32> = 128..=256 << 20;
 #[must_use]
 pub struct Config {
     is_compacted: bool,
+    pub(crate) limits: Limits,
     values: BTreeMap<String, String>,
 }
 
@@ -51,6 +53,28 @@ impl Config {
     /// older values. A tombstone is removed one day after it is first compacted.
     pub fn compacted() -> Self {
         Self { is_compacted: true, ..Self::default() }
+    }
+
+    /// Creates a config that deletes the records that every [consumer](crate::Log::consumer) has
+    /// acknowledged. Without a consumer, it keeps every record.
+    ///
+    /// The deletion runs once per second, and when an append reaches the
+    /// [size cap](Self::max_bytes).
+    pub fn queue() -> Self {
+        Self { limits: Limits { is_queue: true, ..Limits::default() }, ..Self::default() }
+    }
+
+    /// Caps the disk space of the log's directory, including indexes and preallocation.
+    ///
+    /// The cap must be at least 4 MiB, and four [segments](Self::segment_bytes). Segments default
+    /// to an eighth of it, from 1 to 64 MiB, and an append must fit in one. One segment's worth is
+    /// kept free, and space returns one segment at a time.
+    ///
+    /// A capped log cannot be compacted, and is not tiered.
+    #[doc(alias = "max_size", alias = "capacity", alias = "backpressure")]
+    pub const fn max_bytes(mut self, bytes: u64, when_full: WhenFull) -> Self {
+        self.limits.cap = Some((bytes, when_full));
+        self
     }
 
     /// Deletes a segment once all its record timestamps are older than `age`.
@@ -122,7 +146,7 @@ impl Config {
         let values = || self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let defaults = LogConfig::builder()
             .retention_ms(None)
-            .max_message_bytes(16 << 20)
+            .max_message_bytes(self.capped_segment_bytes().min(16 << 20))
             .flush_ms(1_000)
             .file_delete_delay_ms(0);
         // Local retention is validated only for a tiered log.
@@ -138,7 +162,34 @@ impl Config {
             let message = format!("`max.message.bytes` is {bytes}; use 128 bytes to 256 MiB");
             return Err(Error::invalid(message));
         }
-        Ok(config)
+        self.apply_limits(config)
+    }
+
+    /// Returns the segment size that the cap suggests, or that is set next to a cap.
+    fn capped_segment_bytes(&self) -> u32 {
+        let Some((cap, _)) = self.limits.cap else { return u32::MAX };
+        let given = self.values.get("segment.bytes").and_then(|it| it.trim().parse().ok());
+        given.unwrap_or_else(|| u32::try_from(cap / 8).unwrap_or(u32::MAX).clamp(1 << 20, 64 << 20))
+    }
+
+    fn apply_limits(&self, config: LogConfig) -> Result<LogConfig> {
+        if self.limits != Limits::default() && config.cleanup_policy().compacts() {
+            return Err(Error::invalid("a compacted log cannot be a queue or have `max_bytes`"));
+        }
+        let Some((cap, _)) = self.limits.cap else { return Ok(config) };
+        let (segment, mut tiering) = (u64::from(config.segment_bytes()), config.tiering());
+        if cap < 4 * segment {
+            return Err(Error::invalid(format!(
+                "`max_bytes` is {cap}, but must hold four segments of {segment} bytes; raise it, \
+                 or lower `segment_bytes` and `max_batch_bytes`"
+            )));
+        }
+        if tiering != TieringConfig::default() || config.preallocate() {
+            return Err(Error::invalid("`max_bytes` excludes local retention and `preallocate`"));
+        }
+        // This keeps a store with a bucket from tiering the log.
+        tiering.copy_disable = true;
+        Ok(config.to_builder().tiering(tiering).build()?)
     }
 
     /// Chooses the policy and the segment limits. Retention deletes whole segments, so a segment
@@ -150,7 +201,8 @@ impl Config {
             (false, _) => CleanupPolicy::DELETE,
         };
         let bytes = given.local_retention_bytes().and_then(|bytes| u32::try_from(bytes).ok());
-        let bytes = bytes.unwrap_or(u32::MAX).clamp(1 << 20, 64 << 20);
+        let bytes =
+            bytes.unwrap_or(u32::MAX).min(self.capped_segment_bytes()).clamp(1 << 20, 64 << 20);
         let ms = given.local_retention_ms().unwrap_or(u64::MAX).max(1_000);
         let derived = given
             .to_builder()

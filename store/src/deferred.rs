@@ -10,14 +10,13 @@ use alluvium_record_format::{BatchSettings, Offset};
 use crate::commit_queue::Work;
 use crate::encode::encode;
 use crate::error::Result;
-use crate::log::{Log, sync};
+use crate::log::{Condition, Log, sync};
 use crate::options::Durability;
-use crate::producers::request;
 use crate::record::Record;
 use crate::units::{from_offset, to_offset};
 
 /// `impl Future` would capture the iterator's type, and could not outlive borrowed records.
-type Boxed<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
+pub(crate) type Boxed<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
 
 impl Log {
     /// Appends like [`append`](Self::append), without blocking. Works on any async runtime.
@@ -27,7 +26,8 @@ impl Log {
     /// can also share a batch.
     ///
     /// A queued append proceeds even if its future is dropped. The queue holds 8 MiB. Beyond that,
-    /// futures wait in the order of their first poll, and dropping one withdraws its append.
+    /// futures wait in the order of their first poll, and dropping one withdraws its append. The same
+    /// holds while a log waits at its [size cap](crate::Config::max_bytes).
     ///
     /// # Errors
     ///
@@ -45,6 +45,21 @@ impl Log {
     pub fn append_async<'a, I: IntoIterator<Item = Record<'a>>>(&self, records: I) -> Boxed<u64> {
         let (log, batch) = (self.clone(), self.encode(records));
         Box::pin(async move { Ok(log.submit(Work::Append(batch?)).await?.start) })
+    }
+
+    /// The async form of [`append_at`](Self::append_at). It is queued like
+    /// [`append_async`](Self::append_async), so one task can pipeline consecutive offsets.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `append_at`.
+    pub fn append_at_async<'a, I: IntoIterator<Item = Record<'a>>>(
+        &self,
+        offset: u64,
+        records: I,
+    ) -> Boxed<u64> {
+        let (log, batch) = (self.clone(), self.encode(records));
+        Box::pin(async move { Ok(log.submit(Work::AppendAt(batch?, offset)).await?.start) })
     }
 
     /// Appends `records` without waiting for the disk. [`PendingAppend`] waits for that later.
@@ -79,7 +94,7 @@ impl Log {
         if is_synced {
             engine.commits.start()?;
         }
-        let write = |batch: &mut [u8], _| self.write(batch, request(&self.raw));
+        let write = |batch: &mut [u8], _| self.write(batch, Condition::Anywhere, true);
         let offsets = encode(&self.raw.config(), settings, records, write)?;
         if is_synced {
             engine.commits.request_commit(&self.raw, &self.state);
@@ -124,7 +139,7 @@ impl Log {
         encode(&self.raw.config(), settings, records, |batch, _| Ok(batch.to_vec()))
     }
 
-    async fn submit(&self, work: Work) -> Result<Range<u64>> {
+    pub(crate) async fn submit(&self, work: Work) -> Result<Range<u64>> {
         let ticket = self.engine.commits.submit(self.raw.clone(), Arc::clone(&self.state), work)?;
         poll_fn(|context| ticket.poll(context)).await
     }

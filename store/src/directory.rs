@@ -13,13 +13,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// the directory's lock.
 pub(crate) fn prepare(path: &Path) -> Result<(PathBuf, DirLock)> {
     let path = create_dir(path)?;
-    if path.join(files::META_PROPERTIES).exists() {
-        // The store would expose unreplicated records and abort the broker's transactions.
-        return Err(Error::invalid(format!(
-            "{} belongs to a Kafka broker (it has meta.properties); use `read_partition`",
-            path.display()
-        )));
-    }
+    refuse_broker(&path)?;
     let partitions = list_partitions(&path).map_err(Error::io("list", &path))?;
     // Recovery would delete and truncate files in a directory such as `reports-2024`.
     if let Some((dir, _)) = partitions.iter().find(|(_, name)| name.partition != 0) {
@@ -49,6 +43,18 @@ pub(crate) fn prepare(path: &Path) -> Result<(PathBuf, DirLock)> {
         }
     }
     Ok((path, lock))
+}
+
+/// Fails for a broker's directory. The store would expose unreplicated records and abort the
+/// broker's transactions.
+pub(crate) fn refuse_broker(path: &Path) -> Result<()> {
+    if path.join(files::META_PROPERTIES).exists() {
+        return Err(Error::invalid(format!(
+            "{} belongs to a Kafka broker (it has meta.properties); use `read_partition`",
+            path.display()
+        )));
+    }
+    Ok(())
 }
 
 /// Creates a directory and its missing parents durably, and returns its canonical path.

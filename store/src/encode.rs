@@ -16,6 +16,9 @@ const MAX_CACHED_BYTES: usize = 2 << 20;
 /// Bounds the lengths, deltas and attributes, per key, value and header.
 const MAX_FRAMING_BYTES: usize = 18;
 
+/// Bounds the batch header, a codec's framing and a transaction marker.
+const MAX_BATCH_FRAMING_BYTES: usize = 256;
+
 thread_local! {
     static BUILDER: Cell<Option<Box<BatchBuilder>>> = const { Cell::new(None) };
 }
@@ -62,11 +65,21 @@ pub(crate) fn encode<'a, T>(
 /// Returns whether [`push`] accepts the record and adds at most `room` bytes.
 #[inline]
 fn is_certain_to_fit(record: &Record<'_>, room: usize) -> bool {
+    record.timestamp.is_none_or(|time| to_timestamp(time).is_some()) && max_bytes(record) <= room
+}
+
+/// Returns a bound on the size of a batch of these records, even if compression expands it.
+pub(crate) fn size_bound(records: &[Record<'_>]) -> usize {
+    let bytes: usize = records.iter().map(max_bytes).sum();
+    if records.is_empty() { 0 } else { bytes + bytes / 32 + MAX_BATCH_FRAMING_BYTES }
+}
+
+#[inline]
+fn max_bytes(record: &Record<'_>) -> usize {
     let len = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len) + MAX_FRAMING_BYTES;
     let headers = record.headers.inline.iter().flatten().chain(&record.headers.rest);
     let headers: usize = headers.map(|(name, value)| name.len() + len(Some(value))).sum();
-    record.timestamp.is_none_or(|time| to_timestamp(time).is_some())
-        && len(record.key.as_deref()) + len(record.value.as_deref()) + headers <= room
+    len(record.key.as_deref()) + len(record.value.as_deref()) + headers
 }
 
 #[inline]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use alluvium_cleaner::{CleanerGate, LogCleaner, LogCleanerConfig};
 use alluvium_log_manager::{BrokerConfig, CleanShutdown, LogManager, ShortagePolicy, StartReport};
+use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
 
 use crate::commit_queue::CommitQueue;
@@ -16,6 +17,7 @@ use crate::log::LogState;
 use crate::maintenance::{Core, Maintenance};
 use crate::options::{Durability, Options};
 use crate::reserve::Reserve;
+use crate::state_log::{self, StateLog};
 use crate::tiering::{self, Tiering};
 use crate::units::signed;
 
@@ -57,12 +59,14 @@ impl Engine {
             .start()?;
         // A short process never reaches the timer. The task board has any failure.
         drop(manager.remove_deleted_logs());
+        let state = StateLog::load(&manager).inspect_err(|_| drop(stop_manager(&manager)))?;
         let core = Arc::new(Core {
             durability: options.durability,
             manager: manager.clone(),
             deletion_lock: RwLock::default(),
             logs: Mutex::default(),
             reserve,
+            state,
         });
         // A clean stop spares the next attempt a recovery.
         Self::start_tasks(path, core, (report, gate), options)
@@ -79,8 +83,12 @@ impl Engine {
         // Before any append.
         let tiering = tiering::start(&path, manager, options)?.map(Arc::new);
         let mut logs = BTreeMap::new();
-        for partition in manager.partitions().iter().filter(|it| it.partition() == 0) {
-            let state = LogState::recover(&manager.log(partition)?)?;
+        let is_log = |it: &&TopicPartition| it.partition() == 0 && it.topic() != state_log::NAME;
+        for partition in manager.partitions().iter().filter(is_log) {
+            let log = manager.log(partition)?;
+            let state = LogState::recover(&core, &log, partition.topic())?;
+            // A queue's start offset is not stored with each deletion. The timer retries a failure.
+            drop(core.delete_acknowledged(&log, &state, 0));
             logs.insert(partition.topic().to_owned(), Arc::new(state));
         }
         core.reserve.set_log_count(logs.len());

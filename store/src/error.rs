@@ -1,10 +1,13 @@
 //! The crate's error type, and the classification of lower-level errors.
 
 use std::error::Error as StdError;
+use std::ops::Range;
 use std::path::Path;
 use std::{fmt, io, iter};
 
-use alluvium_log_manager::{AppendError, ConfigError, LogError, ManagerError, ReadError, Shortage};
+use alluvium_log_manager::{
+    AppendError, ConfigError, LogError, ManagerError, NodeError, ReadError, Shortage,
+};
 use alluvium_platform::shortage::is_storage_full;
 use alluvium_record_format::BuildError;
 use alluvium_recovery::FileError;
@@ -29,6 +32,8 @@ pub struct Error {
     kind: ErrorKind,
     must_reopen: bool,
     context: Option<&'static str>,
+    /// The offsets of a corrupt batch, or an empty range at the actual offset of a conflict.
+    offsets: Option<Box<Range<u64>>>,
     inner: Box<dyn StdError + Send + Sync>,
 }
 
@@ -42,12 +47,16 @@ pub enum ErrorKind {
     Locked,
     /// The store was closed, or the log was deleted.
     Closed,
-    /// The offset is outside the log, for example because retention deleted it.
+    /// The offset is outside the log, for example because retention or a truncation deleted it.
     OutOfRange,
-    /// A stored batch is corrupt, or records are lost. See [`Error::missing_offsets`].
+    /// A stored batch is corrupt, or records are lost. See [`Error::unreadable_offsets`].
     Corrupt,
     /// A file operation failed. See [`Error::shortage`] and [`Error::must_reopen`].
     Storage,
+    /// The log or a consumer is not in the expected state. See [`Error::actual_offset`].
+    Conflict,
+    /// The log has reached its [size cap](crate::Config::max_bytes).
+    Full,
 }
 
 impl Error {
@@ -79,6 +88,20 @@ impl Error {
         self.must_reopen
     }
 
+    /// Returns the log's end offset or the consumer's position, for a `Conflict`.
+    #[must_use]
+    pub fn actual_offset(&self) -> Option<u64> {
+        self.offsets.as_ref().filter(|_| self.kind == ErrorKind::Conflict).map(|it| it.end)
+    }
+
+    /// Returns the offsets that a read could not get, because they are corrupt or
+    /// [lost](Self::missing_offsets). A read can resume at the end of the range.
+    #[must_use]
+    pub fn unreadable_offsets(&self) -> Option<Range<u64>> {
+        let corrupt = self.offsets.as_deref().filter(|_| self.kind == ErrorKind::Corrupt);
+        corrupt.cloned().or_else(|| self.missing_offsets())
+    }
+
     /// Returns the underlying error, for downcasting or walking its sources.
     #[must_use]
     pub fn get_ref(&self) -> &(dyn StdError + 'static) {
@@ -86,7 +109,7 @@ impl Error {
     }
 
     pub(crate) fn new(kind: ErrorKind, inner: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
-        Self { kind, must_reopen: false, context: None, inner: inner.into() }
+        Self { kind, must_reopen: false, context: None, offsets: None, inner: inner.into() }
     }
 
     /// Puts `context` in front of the message. The underlying error keeps its type.
@@ -103,6 +126,14 @@ impl Error {
     pub(crate) fn needing_reopen(mut self, is_needed: bool) -> Self {
         self.must_reopen |= is_needed && self.kind == ErrorKind::Storage;
         self
+    }
+
+    pub(crate) fn at_offsets(self, offsets: Range<u64>) -> Self {
+        Self { offsets: Some(Box::new(offsets)), ..self }
+    }
+
+    pub(crate) fn conflict(message: String, actual: u64) -> Self {
+        Self::new(ErrorKind::Conflict, message).at_offsets(actual..actual)
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -180,6 +211,7 @@ macro_rules! classify {
 
 classify! {
     io::Error {}
+    NodeError {}
     FileError { FileError::Unreplayed { .. } => Corrupt, }
     BuildError { _ => InvalidInput, }
     ConfigError { _ => InvalidInput, }

@@ -99,9 +99,13 @@ impl Store {
             let ranges = unreadable(log, engine.tiering.as_deref());
             ranges.into_iter().map(|offsets| (partition.topic().to_owned(), offsets))
         });
+        let suspended = core.open_logs().into_iter().filter(|it| it.1.usage.limits().is_suspended);
+        let why =
+            "the store's state log lost records; check its consumers, and set its config again";
+        let suspended = suspended.map(|(_, state)| (state.name().to_owned(), why.to_owned()));
         Health {
             unreadable_offsets: unreadable.collect(),
-            unknown_configs: unknown.collect(),
+            unknown_configs: unknown.chain(suspended).collect(),
             failure: engine.check_open().err(),
             unavailable_logs: not_loaded.chain(stuck).collect(),
             tasks: core.manager.tasks().all(),
@@ -159,7 +163,7 @@ impl fmt::Display for Health {
 }
 
 /// Sums the space of the files in `dir` and `depth` levels of subdirectories.
-fn used_bytes(dir: &Path, depth: u32) -> io::Result<u64> {
+pub(crate) fn used_bytes(dir: &Path, depth: u32) -> io::Result<u64> {
     let mut total = 0;
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();

@@ -1,16 +1,20 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod atomic;
 mod backup;
 mod commit_queue;
 mod compaction;
 mod config;
+mod consumer;
+mod cursor;
 mod deferred;
 mod directory;
 mod encode;
 mod engine;
 mod error;
 mod health;
+mod limits;
 mod log;
 mod maintenance;
 mod merge;
@@ -18,8 +22,10 @@ mod missing;
 mod options;
 mod producers;
 mod read;
+mod read_only;
 mod record;
 mod reserve;
+mod state_log;
 mod store;
 mod stored_record;
 #[cfg(feature = "tokio")]
@@ -27,6 +33,10 @@ mod stream;
 mod tail;
 mod tiering;
 mod transaction;
+mod trim;
+mod truncate;
+#[cfg(feature = "tokio")]
+mod unblocked;
 mod units;
 
 /// The layer below this crate. See [`Log::raw`].
@@ -35,13 +45,17 @@ pub use alluvium_log_manager::{Shortage, TaskFailure, TaskKind, TaskStatus};
 /// The batch format and the unit types that [`log_manager`] uses.
 pub use alluvium_record_format as record_format;
 pub use alluvium_record_format::{Codec, Header, Headers};
+pub use atomic::AtomicWrite;
 pub use config::Config;
+pub use consumer::Consumer;
 pub use deferred::PendingAppend;
 pub use error::{Error, ErrorKind, Result};
 pub use health::{DiskUse, Health};
+pub use limits::WhenFull;
 pub use log::Log;
 pub use options::{Durability, Options};
 pub use read::{Records, read_partition};
+pub use read_only::{ReadOnlyLog, ReadOnlyStore};
 pub use record::{IntoBytes, Record};
 pub use store::Store;
 pub use stored_record::{RecordRef, StoredRecord};

@@ -6,19 +6,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::SystemTime;
 
-use alluvium_log_manager::{LeaderRequest, Log as RawLog, OffsetQuery};
+use alluvium_log_manager::{Log as RawLog, LogError, OffsetQuery};
 use alluvium_record_format::{BatchSettings, Offset};
-use parking_lot::Mutex;
+use alluvium_recovery::TopicPartition;
+use parking_lot::{Mutex, RwLock};
 
 use crate::encode::encode;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
+use crate::limits::{Limits, Usage};
 use crate::maintenance::Core;
 use crate::options::Durability;
-use crate::producers::{ProducerPool, request};
+use crate::producers::{ProducerPool, TRANSACTION_VERSION, request};
 use crate::read::committed;
 use crate::record::Record;
+use crate::state_log::key;
 use crate::tiering::Tiering;
+use crate::truncate::{History, Truncation};
 use crate::units::{from_offset, signed, to_offset, to_timestamp};
 
 /// An ordered, append-only sequence of records.
@@ -45,8 +49,18 @@ pub struct Log {
 }
 
 /// The state that the handles of one log share.
-#[derive(Debug)]
+///
+/// Locks are taken in this order: the deletion lock, `trimming`, `gate`, the reserve, `producers`.
+#[derive(Debug, Default)]
 pub(crate) struct LogState {
+    name: String,
+    /// Held while the start offset rises or a consumer moves back. Holds a queue's slowest position
+    /// if a record is known to follow it.
+    pub(crate) trimming: Mutex<Option<u64>>,
+    /// Shared by writes. Exclusive for a conditional write, and for a truncation, which it holds.
+    pub(crate) gate: RwLock<Option<Truncation>>,
+    pub(crate) history: History,
+    pub(crate) usage: Usage,
     pub(crate) producers: Mutex<ProducerPool>,
     /// The bytes that can be appended before the size limit needs checking.
     unchecked_bytes: AtomicI64,
@@ -56,12 +70,53 @@ pub(crate) struct LogState {
     pub(crate) is_commit_queued: AtomicBool,
 }
 
+/// The kind of a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Anywhere,
+    /// Only if the log ends at this offset.
+    At(u64),
+    /// A transaction marker, which no size cap refuses.
+    Marker,
+}
+
 impl LogState {
-    /// See [`ProducerPool::recover`].
-    pub(crate) fn recover(log: &RawLog) -> Result<Self> {
-        let producers = ProducerPool::recover(log)?.into();
-        let (unchecked_bytes, checking, is_commit_queued) = Default::default();
-        Ok(Self { producers, unchecked_bytes, checking, is_commit_queued })
+    /// Completes what a crash interrupted, then syncs the log and makes all of it readable. After
+    /// a shortage, the rest is left for the next call or the maintenance thread.
+    pub(crate) fn recover(core: &Core, log: &RawLog, name: &str) -> Result<Self> {
+        let defer = |error: Error| error.shortage().map(drop).ok_or(error);
+        let state = Self { name: name.to_owned(), ..Self::default() };
+        let entries = core.state.entries();
+        state.usage.set_limits(Limits::read(&entries, name));
+        let truncation = Truncation::recover(&entries, log, name);
+        drop(entries);
+        if truncation.is_some() {
+            state.history.begin(u64::MAX);
+            *state.gate.write() = truncation;
+            state.settle(core, log).or_else(defer)?;
+        }
+        let mut producers = state.producers.lock();
+        producers.adopt_open(log, &core.state, name)?;
+        if !state.history.is_truncating() {
+            producers.end_abandoned(log).or_else(defer)?;
+        }
+        let is_decided = !producers.has_abandoned();
+        drop(producers);
+        sync(log, log.log_end_offset())?;
+        log.track_start();
+        if is_decided {
+            // A decision that remains is below the end offset, and matches no later transaction.
+            drop(core.state.write(&|entries| Ok(entries.removal(key::decision(name, "")))));
+        }
+        Ok(state)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn partition(&self) -> TopicPartition {
+        TopicPartition::new(&self.name, 0)
     }
 
     /// Makes the next append check the size limit.
@@ -69,16 +124,32 @@ impl LogState {
         self.unchecked_bytes.store(0, Ordering::Relaxed);
     }
 
-    /// Writes a batch to the page cache and returns its offsets.
+    /// Writes a batch to the page cache and returns its offsets. The caller has room for it.
     pub(crate) fn write(
         &self,
         core: &Core,
         log: &RawLog,
         batch: &mut [u8],
-        request: LeaderRequest,
+        condition: Condition,
     ) -> Result<Range<u64>> {
+        let expected = if let Condition::At(offset) = condition { Some(offset) } else { None };
+        let _gate = loop {
+            self.settle(core, log)?;
+            let gate = match expected {
+                None => (Some(self.gate.read()), None),
+                Some(_) => (None, Some(self.gate.write())),
+            };
+            if !self.history.is_truncating() {
+                break gate;
+            }
+        };
         let _writing = core.reserve.admit_append();
-        self.producers.lock().abort_abandoned(log)?;
+        self.producers.lock().end_abandoned(log)?;
+        check_end(log, &self.name, expected)?;
+        let request = match condition {
+            Condition::Marker => request(log).coordinator(TRANSACTION_VERSION),
+            _ => request(log),
+        };
         let appended = (log.append_as_leader(batch, request))
             .map_err(|error| Error::from(error).needing_reopen(log.needs_recovery()))?;
         self.unchecked_bytes.fetch_sub(signed(batch.len()), Ordering::Relaxed);
@@ -116,9 +187,49 @@ impl Log {
     /// Returns `InvalidInput` and writes nothing if the batch is too large, a timestamp is out of
     /// range, or a record for a compacted log has no key. A [shortage](Error::shortage) also writes
     /// nothing. If the store [must be reopened](Error::must_reopen), the batch is either complete
-    /// or absent.
+    /// or absent. A log at its [size cap](crate::Config::max_bytes) waits, or returns `Full`.
     pub fn append<'a>(&self, records: impl IntoIterator<Item = Record<'a>>) -> Result<u64> {
-        let write = |batch: &mut [u8], _| self.write(batch, request(&self.raw));
+        self.append_if(Condition::Anywhere, records)
+    }
+
+    /// Appends like [`append`](Self::append), but only if the log ends at `offset`.
+    ///
+    /// Of concurrent calls with the same `offset`, one succeeds. The check does not wait for a
+    /// sync, so conditional appends share syncs like any others.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Conflict` and writes nothing if the [end offset](Self::end_offset) differs; see
+    /// [`Error::actual_offset`]. Otherwise fails like `append`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_store::{Record, Store};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let cart = Store::open(&dir)?.log("cart-7")?;
+    /// cart.append_at(0, [Record::unkeyed("created")])?;
+    /// let conflict = cart.append_at(0, [Record::unkeyed("created")]).unwrap_err();
+    /// assert_eq!(conflict.actual_offset(), Some(1));
+    /// # Ok::<(), alluvium_store::Error>(())
+    /// ```
+    #[doc(alias = "append_if", alias = "expected_version", alias = "compare_and_append")]
+    pub fn append_at<'a>(
+        &self,
+        offset: u64,
+        records: impl IntoIterator<Item = Record<'a>>,
+    ) -> Result<u64> {
+        self.append_if(Condition::At(offset), records)
+    }
+
+    #[inline]
+    fn append_if<'a>(
+        &self,
+        condition: Condition,
+        records: impl IntoIterator<Item = Record<'a>>,
+    ) -> Result<u64> {
+        let write = |batch: &mut [u8], _| self.write(batch, condition, true);
         let offsets =
             encode(&self.raw.config(), BatchSettings::new(Offset::new(0)), records, write)?;
         self.publish(offsets.end)?;
@@ -134,22 +245,20 @@ impl Log {
     /// [shortage](Error::shortage).
     #[doc(alias = "flush", alias = "fsync")]
     pub fn sync(&self) -> Result<()> {
-        self.raw.increment_high_watermark(self.raw.commit(self.raw.log_end_offset())?)?;
-        Ok(())
+        self.raw.check_open()?;
+        sync(&self.raw, self.raw.log_end_offset())
     }
 
     /// Returns the name of the log.
     #[must_use]
     pub fn name(&self) -> &str {
-        let dir_name = self.raw.name();
-        dir_name.strip_suffix("-0").unwrap_or(dir_name)
+        self.state.name()
     }
 
-    /// Returns the first offset that retention has not deleted.
+    /// Returns the first offset that retention or a trim has not deleted.
     #[must_use]
     pub fn start_offset(&self) -> u64 {
-        let lost = self.raw.missing_start().map(|missing| missing.offsets.start);
-        from_offset(lost.unwrap_or_else(|| self.raw.log_start_offset()))
+        start_offset(&self.raw)
     }
 
     /// Returns the offset that the next appended record will get.
@@ -190,8 +299,20 @@ impl Log {
     }
 
     /// Writes a batch to the page cache and returns its offsets.
-    pub(crate) fn write(&self, batch: &mut [u8], request: LeaderRequest) -> Result<Range<u64>> {
-        self.state.write(&self.engine.core, &self.raw, batch, request)
+    #[inline]
+    pub(crate) fn write(
+        &self,
+        batch: &mut [u8],
+        condition: Condition,
+        may_wait: bool,
+    ) -> Result<Range<u64>> {
+        let core = &self.engine.core;
+        let _room = core.wait_for_room(&self.raw, &self.state, batch.len(), may_wait)?;
+        self.state.write(core, &self.raw, batch, condition)
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.state, &other.state)
     }
 
     /// Makes the records below `end` as durable as configured, and then visible to readers.
@@ -202,6 +323,24 @@ impl Log {
     pub(crate) fn enforce_size(&self) {
         self.state.enforce_size(&self.engine.core, &self.raw, self.engine.tiering.as_deref());
     }
+}
+
+/// See [`Log::start_offset`].
+pub(crate) fn start_offset(log: &RawLog) -> u64 {
+    let lost = log.missing_start().map(|missing| missing.offsets.start);
+    from_offset(lost.unwrap_or_else(|| log.log_start_offset()))
+}
+
+/// Fails unless the log ends at the expected offset, if there is one.
+#[inline]
+pub(crate) fn check_end(log: &RawLog, name: &str, expected: Option<u64>) -> Result<()> {
+    let Some(expected) = expected else { return Ok(()) };
+    log.check_open()?;
+    let end = from_offset(log.log_end_offset());
+    if end == expected {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("log `{name}` ends at offset {end}, not at {expected}"), end))
 }
 
 /// See [`Log::publish`].
@@ -221,7 +360,8 @@ fn raise_high_watermark(log: &RawLog, visible: Offset) -> Result<()> {
     }
     match log.increment_high_watermark(visible) {
         // The records were written before a concurrent close, so the append succeeded.
-        Ok(_) | Err(alluvium_log_manager::LogError::Closed { .. }) => Ok(()),
+        // The same holds for a concurrent truncation.
+        Ok(_) | Err(LogError::Closed { .. } | LogError::IllegalOffset { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }

@@ -17,6 +17,7 @@ use crate::log::{LogState, publish};
 use crate::missing::lost_active_segment;
 use crate::options::Durability;
 use crate::reserve::Reserve;
+use crate::state_log::StateLog;
 use crate::tiering::Tiering;
 
 /// The bounds on the bytes appended between two checks of a size limit.
@@ -32,6 +33,7 @@ pub(crate) struct Core {
     /// The lock also serializes log creation and deletion.
     pub(crate) logs: Mutex<BTreeMap<String, Arc<LogState>>>,
     pub(crate) reserve: Reserve,
+    pub(crate) state: StateLog,
 }
 
 /// The maintenance thread. Dropping the sender stops it.
@@ -88,12 +90,14 @@ impl Core {
         room().clamp(MIN_CHECK_BYTES, MAX_CHECK_BYTES)
     }
 
-    /// Aborts the transactions whose marker could not be written, so that readers can pass them.
-    pub(crate) fn abort_abandoned(&self, log: &RawLog, state: &LogState) -> Result<()> {
+    /// Completes a truncation and the transactions that a shortage interrupted.
+    pub(crate) fn finish_interrupted(&self, log: &RawLog, state: &LogState) -> Result<()> {
+        state.settle(self, log)?;
         if !state.producers.lock().has_abandoned() {
             return Ok(());
         }
-        let abort = || state.producers.lock().abort_abandoned(log);
+        let _gate = state.gate.read();
+        let abort = || state.producers.lock().end_abandoned(log);
         let admitted = self.reserve.admit_append();
         let first = abort();
         drop(admitted);
@@ -130,9 +134,16 @@ impl Core {
             if flushes.contains(log.name()) {
                 drop(self.reserve.retry_if_full(|| Ok(log.flush(false)?)));
             }
-            if let Err(error) = self.abort_abandoned(&log, &state) {
-                tracing::warn!(log = log.name(), %error, "cannot abort a transaction; will retry");
+            if let Err(error) = self.finish_interrupted(&log, &state) {
+                tracing::warn!(log = log.name(), %error, "cannot end a transaction; will retry");
             }
+            if let Err(error) = self.delete_acknowledged(&log, &state, 0) {
+                self.manager.tasks().failed(TaskKind::Retention, log.name(), error.get_ref());
+            }
+            state.usage.remeasure();
+        }
+        if let Err(error) = self.shrink_state() {
+            tracing::warn!(%error, "cannot rewrite the state log; will retry");
         }
         self.reserve.try_refill();
     }

@@ -7,6 +7,8 @@ use alluvium_record_format::{
 };
 
 use crate::error::Result;
+use crate::state_log::{StateLog, key};
+use crate::units::from_offset;
 
 /// Kafka allocates producer ids from 0, so these do not collide if a broker adopts the log.
 const FIRST_ID: i64 = 1 << 62;
@@ -23,71 +25,79 @@ pub(crate) struct Producer {
 }
 
 /// A log's idle producers. Reuse keeps the producer state from growing with each transaction.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ProducerPool {
     idle: Vec<Producer>,
     /// Producers whose transaction is still open because its marker could not be written.
-    /// Each comes with the coordinator epoch for that marker.
-    abandoned: Vec<(Producer, i32)>,
+    abandoned: Vec<(Producer, EndTxnMarker)>,
+    /// The number of producers that a transaction holds.
+    lent: usize,
     next_id: i64,
 }
 
 impl ProducerPool {
-    /// Aborts the transactions that an earlier process left open, then syncs the log and makes all
-    /// of it readable. After a shortage, the aborts are left for the maintenance thread.
-    pub(crate) fn recover(log: &Log) -> Result<Self> {
-        let mut pool = Self { idle: Vec::new(), abandoned: Vec::new(), next_id: FIRST_ID };
-        for entry in log.active_producers()? {
-            pool.next_id = pool.next_id.max(entry.producer_id.get().saturating_add(1));
-            if entry.current_txn_first_offset.is_some() {
-                let (id, epoch) = (entry.producer_id, entry.producer_epoch);
-                let producer = Producer { id, epoch, ..Producer::default() };
-                pool.abandoned.push((producer, entry.coordinator_epoch.unwrap_or(0)));
+    /// Takes over the transactions that are open in the log. Each is to be aborted, unless the
+    /// state log has its commit decision.
+    pub(crate) fn adopt_open(&mut self, log: &Log, state: &StateLog, name: &str) -> Result<()> {
+        let producers = log.active_producers()?;
+        self.abandoned.clear();
+        for entry in producers {
+            let (id, epoch) = (entry.producer_id, entry.producer_epoch);
+            self.next_id = self.next_id.max(id.get().saturating_add(1));
+            if let Some(first) = entry.current_txn_first_offset {
+                let last_decided = state.entries().number(&key::decision(name, id.get()));
+                let is_decided = last_decided.is_some_and(|last| from_offset(first) <= last);
+                let outcome = if is_decided { TxnOutcome::Commit } else { TxnOutcome::Abort };
+                let marker = EndTxnMarker::new(outcome, entry.coordinator_epoch.unwrap_or(0));
+                self.abandoned.push((Producer { id, epoch, ..Producer::default() }, marker));
             }
         }
-        pool.abort_abandoned(log).or_else(|error| error.shortage().map(drop).ok_or(error))?;
-        log.commit(log.log_end_offset())?;
-        log.increment_high_watermark(log.log_end_offset())?;
-        log.track_start();
-        Ok(pool)
+        Ok(())
     }
 
     pub(crate) fn acquire(&mut self) -> Producer {
+        self.lent += 1;
         self.idle.pop().unwrap_or_else(|| {
-            let id = ProducerId::new(self.next_id);
-            self.next_id = self.next_id.saturating_add(1);
-            Producer { id, ..Producer::default() }
+            let id = self.next_id.max(FIRST_ID);
+            self.next_id = id.saturating_add(1);
+            Producer { id: ProducerId::new(id), ..Producer::default() }
         })
     }
 
-    pub(crate) fn release(&mut self, producer: Producer) {
-        self.idle.push(producer);
+    /// Takes a producer back, or with `None` counts it as gone.
+    pub(crate) fn release(&mut self, producer: Option<Producer>) {
+        self.lent -= 1;
+        self.idle.extend(producer);
     }
 
-    pub(crate) fn abandon(&mut self, producer: Producer) {
-        self.abandoned.push((producer, 0));
+    /// Drops the idle producers, whose sequences a truncation outdates. Returns `false` instead if
+    /// a transaction exists.
+    pub(crate) fn retire_all(&mut self) -> bool {
+        let is_idle = self.lent == 0 && self.abandoned.is_empty();
+        if is_idle {
+            self.idle.clear();
+        }
+        is_idle
+    }
+
+    pub(crate) fn abandon(&mut self, producer: Producer, outcome: TxnOutcome) {
+        self.abandoned.push((producer, EndTxnMarker::new(outcome, 0)));
     }
 
     pub(crate) const fn has_abandoned(&self) -> bool {
         !self.abandoned.is_empty()
     }
 
-    /// Aborts the abandoned transactions, which would hide all later records from readers.
-    pub(crate) fn abort_abandoned(&mut self, log: &Log) -> Result<()> {
-        while let Some(&(producer, coordinator_epoch)) = self.abandoned.last() {
+    /// Writes the missing markers. Until then, readers stop at these transactions.
+    pub(crate) fn end_abandoned(&mut self, log: &Log) -> Result<()> {
+        while let Some(&(Producer { id, epoch, .. }, marker)) = self.abandoned.last() {
             log.prepare_commit()?;
-            abort(log, producer.id, producer.epoch, coordinator_epoch)?;
+            let request = request(log).coordinator(TRANSACTION_VERSION);
+            log.append_as_leader(&mut marker_batch(id, epoch, marker)?, request)?;
             self.abandoned.pop();
         }
         Ok(())
     }
-}
-
-fn abort(log: &Log, id: ProducerId, epoch: ProducerEpoch, coordinator_epoch: i32) -> Result<()> {
-    let marker = EndTxnMarker::new(TxnOutcome::Abort, coordinator_epoch);
-    let mut batch = marker_batch(id, epoch, marker)?;
-    log.append_as_leader(&mut batch, request(log).coordinator(TRANSACTION_VERSION))?;
-    Ok(())
 }
 
 /// Returns a client append request that continues the log's leader epoch.

@@ -1,12 +1,12 @@
 //! Reads of committed records by offset range.
 
 use std::iter::FusedIterator;
-use std::ops::{Bound, ControlFlow, RangeBounds};
+use std::ops::{Bound, ControlFlow, Range, RangeBounds};
 use std::path::Path;
 
-use alluvium_log_manager::{Isolation, OwnedRecords, ReadOptions, RecordReader};
-use alluvium_record_format::Timestamp;
+use alluvium_log_manager::{Isolation, ReadOptions, RecordReader};
 
+use crate::cursor::{Backward, Cursor, Source};
 use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::stored_record::{RecordRef, StoredRecord};
@@ -15,14 +15,62 @@ use crate::units::{from_offset, to_offset};
 /// An iterator over committed records in offset order. It ends after the first error.
 ///
 /// Memory use depends on the largest batch, not on the size of the log.
+///
+/// `rev` reads backwards, in windows of 16 offsets that grow to about 1 MiB and hold at most
+/// 32 MiB. Its cost depends on the records returned, not on the size of the log.
 #[derive(Debug)]
 #[must_use = "iterators are lazy"]
 pub struct Records {
-    inner: Option<OwnedRecords>,
-    /// The error that follows the last record.
-    last: Option<Error>,
-    /// Keeps the store open.
-    _log: Option<Log>,
+    cursor: Cursor,
+    back: Backward,
+    is_exhausted: bool,
+}
+
+impl Records {
+    pub(crate) fn new(cursor: Cursor) -> Self {
+        Self { cursor, back: Backward::default(), is_exhausted: false }
+    }
+
+    /// Continues after corrupt or lost records, instead of ending.
+    ///
+    /// Each loss is still returned as an error, whose [`Error::unreadable_offsets`] has the
+    /// skipped range. Any other error ends the iterator.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// let log = alluvium_store::Store::open(&dir)?.log("events")?;
+    /// for record in log.records(..).skip_corrupt() {
+    ///     match record {
+    ///         Ok(record) => println!("{record:?}"),
+    ///         Err(error) => eprintln!("lost {:?}", error.unreadable_offsets().ok_or(error)?),
+    ///     }
+    /// }
+    /// # Ok::<(), alluvium_store::Error>(())
+    /// ```
+    pub const fn skip_corrupt(mut self) -> Self {
+        self.cursor.skip_corrupt();
+        self
+    }
+
+    pub(crate) fn newest(self, count: usize) -> Result<Vec<StoredRecord>> {
+        let mut records = self.rev().take(count).collect::<Result<Vec<_>>>()?;
+        records.reverse();
+        Ok(records)
+    }
+
+    pub(crate) fn unreadable(self) -> Result<Vec<Range<u64>>> {
+        let mut ranges: Vec<Range<u64>> = Vec::new();
+        for error in self.skip_corrupt().filter_map(Result::err) {
+            let range = error.unreadable_offsets().ok_or(error)?;
+            match ranges.last_mut() {
+                Some(last) if last.end >= range.start => last.end = range.end,
+                _ => ranges.push(range),
+            }
+        }
+        Ok(ranges)
+    }
 }
 
 impl Iterator for Records {
@@ -30,13 +78,20 @@ impl Iterator for Records {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let error = match self.inner.as_mut().and_then(Iterator::next) {
-            Some(Ok(record)) => return Some(Ok(StoredRecord::new(record))),
-            Some(Err(error)) => Some(error.into()),
-            None => self.last.take(),
-        };
-        (self.inner, self.last) = (None, None);
-        error.map(Err)
+        if self.is_exhausted {
+            return None;
+        }
+        let item = self.cursor.next().or_else(|| self.back.next(&mut self.cursor));
+        self.is_exhausted = item.is_none();
+        item
+    }
+}
+
+impl DoubleEndedIterator for Records {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        let item = (!self.is_exhausted).then(|| self.back.next_back(&mut self.cursor)).flatten();
+        self.is_exhausted = item.is_none();
+        item
     }
 }
 
@@ -80,8 +135,7 @@ impl Log {
     /// This is not a snapshot: compaction can remove a record whose key is overwritten during the
     /// read. Use [`tail`](Self::tail) to maintain a table while other threads write.
     pub fn records(&self, offsets: impl RangeBounds<u64>) -> Records {
-        let (reader, last) = self.reader(&offsets);
-        Records { inner: reader.map(RecordReader::into_iter), last, _log: Some(self.clone()) }
+        Records::new(self.cursor(&offsets))
     }
 
     /// Returns the committed record at `offset`, if there is one.
@@ -106,39 +160,110 @@ impl Log {
         offsets: impl RangeBounds<u64>,
         mut visit: impl FnMut(RecordRef<'_>),
     ) -> Result<()> {
-        let (reader, last) = self.reader(&offsets);
-        let result = last.map_or(Ok(()), Err);
-        let Some(mut reader) = reader else { return result };
-        reader.visit(|record| {
-            visit(RecordRef {
-                offset: from_offset(record.offset),
-                timestamp_ms: record.timestamp.map(Timestamp::get),
-                key: record.key,
-                value: record.value,
-                headers: record.headers,
-            });
+        let visited = self.cursor(&offsets).visit(|record| {
+            visit(record);
             ControlFlow::<()>::Continue(())
-        })?;
-        result
+        });
+        visited.map(drop)
     }
 
-    /// Returns a reader for the readable part of the range, if it has one, and the reason that the
+    /// Like [`scan`](Self::scan), but `visit` can stop with a value, or fail.
+    ///
+    /// Reads at most 1 MiB or one batch past the last record visited.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of `visit`, or fails like `scan`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::ops::ControlFlow::{Break, Continue};
+    /// use alluvium_store::{Record, Store};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let log = Store::open(&dir)?.log("readings")?;
+    /// log.append(["7", "42", "9"].map(Record::unkeyed))?;
+    /// let first_high = log.try_scan(.., |record| {
+    ///     let reading: u32 = str::from_utf8(record.value.unwrap_or_default())?.parse()?;
+    ///     let step = if reading > 10 { Break(record.offset) } else { Continue(()) };
+    ///     Ok::<_, Box<dyn std::error::Error>>(step)
+    /// })?;
+    /// assert_eq!(first_high, Some(1));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn try_scan<B, E: From<Error>>(
+        &self,
+        offsets: impl RangeBounds<u64>,
+        mut visit: impl FnMut(RecordRef<'_>) -> Result<ControlFlow<B>, E>,
+    ) -> Result<Option<B>, E> {
+        let visited = self.cursor(&offsets).visit(|record| match visit(record) {
+            Ok(step) => step.map_break(Ok),
+            Err(error) => ControlFlow::Break(Err(error)),
+        });
+        visited?.transpose()
+    }
+
+    /// Returns the last `count` committed records, oldest first.
+    ///
+    /// Reads the batches of up to twice as many records, whatever the size of the log.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`records`](Self::records).
+    pub fn last(&self, count: usize) -> Result<Vec<StoredRecord>> {
+        self.records(..).newest(count)
+    }
+
+    /// Returns the latest committed record with `key`, or `None` if it is absent or a tombstone.
+    ///
+    /// There is no index by key. This reads backwards to the record, and the whole log for an
+    /// absent key. For frequent lookups, keep a map up to date from a [`tail`](Self::tail).
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`records`](Self::records).
+    pub fn latest(&self, key: impl AsRef<[u8]>) -> Result<Option<StoredRecord>> {
+        latest(|it| self.records(it), || Ok(self.readable_end_offset()), key.as_ref())
+    }
+
+    /// Reads every committed record, also from the bucket, and returns the offsets that are corrupt
+    /// or lost.
+    ///
+    /// Checks each batch's CRC and decodes its records. `alluvium verify` also checks the indexes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be read for another reason, or retention overtakes the read.
+    #[doc(alias = "scrub", alias = "check")]
+    pub fn verify(&self) -> Result<Vec<Range<u64>>> {
+        self.records(..).unreadable()
+    }
+
+    /// Returns a cursor over the readable part of the range, which ends with the reason that the
     /// rest cannot be read.
-    fn reader(&self, offsets: &impl RangeBounds<u64>) -> (Option<RecordReader>, Option<Error>) {
-        let below = |end: u64| {
-            let range = (offsets.start_bound().cloned(), Bound::Excluded(end));
-            range.contains(&end.checked_sub(1)?).then_some(range)
-        };
-        let requested = match offsets.end_bound() {
-            Bound::Included(last) => Some(last.saturating_add(1)),
-            Bound::Excluded(end) => Some(*end),
-            Bound::Unbounded => None,
-        };
+    fn cursor(&self, offsets: &impl RangeBounds<u64>) -> Cursor {
+        let ((start, requested), source) = (bounds(offsets), Source::Open(self.clone()));
+        loop {
+            let (epoch, (end, error)) = match source.settled_epoch() {
+                Ok(epoch) => (epoch, self.readable_below(start, requested)),
+                Err(error) => {
+                    return Cursor::new(Source::Raw(self.raw.clone()), None, Some(0))
+                        .ending_with(Some(error), 0);
+                }
+            };
+            if self.state.history.epoch() == epoch {
+                return Cursor::new(source, start, Some(end)).ending_with(error, epoch);
+            }
+        }
+    }
+
+    fn readable_below(&self, start: Option<u64>, requested: Option<u64>) -> (u64, Option<Error>) {
         let (log_end, mut readable) = (self.end_offset(), self.readable_end_offset());
         let mut error = None;
         if let Some(end) = requested.map(|end| end.min(log_end))
             && readable < end
-            && below(end).is_some()
+            && start.unwrap_or(0) < end
         {
             // The marker that decides a record in the range can be after the range.
             error = self.publish(log_end).err();
@@ -151,8 +276,7 @@ impl Log {
                 error = None;
             }
         }
-        let range = below(requested.map_or(readable, |end| end.min(readable)));
-        (range.map(|range| self.open_reader(committed(&range))), error)
+        (requested.map_or(readable, |end| end.min(readable)), error)
     }
 
     /// Returns a reader that includes the remote segments, if there are any.
@@ -187,8 +311,47 @@ impl Log {
 /// # Ok::<(), alluvium_store::Error>(())
 /// ```
 pub fn read_partition(dir: impl AsRef<Path>, offsets: impl RangeBounds<u64>) -> Result<Records> {
-    let reader = RecordReader::open(dir.as_ref(), committed(&offsets))?;
-    Ok(Records { inner: Some(reader.into_iter()), last: None, _log: None })
+    let ((start, end), source) = (bounds(&offsets), Source::Dir(dir.as_ref().into()));
+    if end.is_some_and(|end| end <= start.unwrap_or(0)) {
+        // An empty range opens no reader.
+        source.reader(ReadOptions::new())?;
+    }
+    Ok(Records::new(Cursor::new(source, start, end).opened()?))
+}
+
+/// Returns the first offset of a range and the one after it, if they are bounded.
+pub(crate) fn bounds(offsets: &impl RangeBounds<u64>) -> (Option<u64>, Option<u64>) {
+    let after = |bound: Bound<&u64>, is_start| match (bound, is_start) {
+        (Bound::Unbounded, _) => None,
+        (Bound::Included(offset), true) | (Bound::Excluded(offset), false) => Some(*offset),
+        (Bound::Included(offset) | Bound::Excluded(offset), _) => Some(offset.saturating_add(1)),
+    };
+    (after(offsets.start_bound(), true), after(offsets.end_bound(), false))
+}
+
+/// Searches `records` backwards for `key`, and then the records that were appended meanwhile.
+///
+/// Compaction can remove the key's record ahead of the search, but only for a newer one.
+pub(crate) fn latest(
+    records: impl Fn((Bound<u64>, Bound<u64>)) -> Records,
+    end_offset: impl Fn() -> Result<u64>,
+    key: &[u8],
+) -> Result<Option<StoredRecord>> {
+    let has_key = |it: &Result<StoredRecord>| {
+        it.as_ref().map_or(true, |record| record.key.as_deref() == Some(key))
+    };
+    let (mut start, mut end) = (None, end_offset()?);
+    let mut found = None;
+    // Each pass covers the appends during the previous one, so the last ends before a compaction.
+    for _ in 0..3 {
+        let range = (start.map_or(Bound::Unbounded, Bound::Included), Bound::Excluded(end));
+        found = records(range).rfind(has_key).transpose()?.or(found);
+        (start, end) = (Some(end), end_offset()?);
+        if start >= Some(end) {
+            break;
+        }
+    }
+    Ok(found.filter(|record| record.value.is_some()))
 }
 
 pub(crate) fn committed(offsets: &impl RangeBounds<u64>) -> ReadOptions {

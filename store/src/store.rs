@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use alluvium_log_manager::{Log as RawLog, LogConfig, NewLog, StartReport};
+use alluvium_log_manager::{Log as RawLog, LogConfig, ManagerError, NewLog, StartReport};
 use alluvium_recovery::TopicPartition;
 use alluvium_segment::validate_topic;
 
@@ -13,9 +13,11 @@ use crate::compaction::Attempts;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
+use crate::limits::Limits;
 use crate::log::{Log, LogState};
 use crate::maintenance::free_space;
 use crate::options::Options;
+use crate::state_log::{self, key};
 use crate::tiering::{self, Tiering};
 
 /// A directory of named logs. Flushing, retention and compaction run in the background.
@@ -88,7 +90,28 @@ impl Store {
     /// Fails like [`log`](Self::log), or with `InvalidInput` if the config is invalid. After an
     /// error, the previous config stays in effect and no log is created.
     pub fn log_with(&self, name: &str, config: Config) -> Result<Log> {
-        self.open_log(name, Some(config.build()?))
+        let limits = config.limits;
+        self.open_log(name, Some((config.build()?, limits)))
+    }
+
+    /// Opens a log if it exists. Creates nothing.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`log`](Self::log).
+    #[doc(alias = "open_log", alias = "get_log")]
+    pub fn existing_log(&self, name: &str) -> Result<Option<Log>> {
+        check_name(name)?;
+        self.engine.check_open()?;
+        let (core, engine) = (&self.engine.core, Arc::clone(&self.engine));
+        let logs = core.logs.lock();
+        match core.manager.log(&TopicPartition::new(name, 0)) {
+            Err(ManagerError::Unknown { .. }) => Ok(None),
+            Err(error) => Err(error.into()),
+            Ok(raw) => {
+                Ok(logs.get(name).map(|state| Log { raw, state: Arc::clone(state), engine }))
+            }
+        }
     }
 
     /// Returns the names of all loaded logs, sorted.
@@ -97,7 +120,7 @@ impl Store {
         self.engine.core.logs.lock().keys().cloned().collect()
     }
 
-    /// Deletes a log with its records and config, and frees its disk space.
+    /// Deletes a log with its records, config and consumers, and frees its disk space.
     ///
     /// Remote segments, and files that a shortage leaves behind, are removed in the background.
     ///
@@ -106,6 +129,7 @@ impl Store {
     /// Returns `InvalidInput` if the log does not exist. After a shortage, the log is unchanged.
     pub fn delete_log(&self, name: &str) -> Result<()> {
         self.engine.check_open()?;
+        check_name(name)?;
         let core = &self.engine.core;
         let _no_backup = core.deletion_lock.write();
         let mut logs = core.logs.lock();
@@ -118,6 +142,8 @@ impl Store {
         self.engine.cleaner.clear_uncleanable(&partition);
         // The log is deleted regardless. The task board has any failure.
         drop(core.manager.remove_deleted_logs());
+        // Creating a log with this name repeats it.
+        drop(core.write_state(|entries| Ok(entries.removal(key::all(name)))));
         Ok(())
     }
 
@@ -140,8 +166,10 @@ impl Store {
         result = result.and(core.manager.remove_deleted_logs().map_err(Error::from));
         let logs = core.open_logs();
         for (log, state) in &logs {
-            result = result.and(core.abort_abandoned(log, state)).and(core.retain(log));
+            result = result.and(core.finish_interrupted(log, state));
+            result = result.and(core.delete_acknowledged(log, state, 0)).and(core.retain(log));
         }
+        result = result.and(core.shrink_state());
         for waiting in engine.cleaner.uncleanable().iter().filter(|it| it.shortage().is_some()) {
             engine.cleaner.clear_uncleanable(&waiting.partition);
         }
@@ -184,20 +212,28 @@ impl Store {
         self.engine.stop()
     }
 
-    fn open_log(&self, name: &str, config: Option<LogConfig>) -> Result<Log> {
-        validate_topic(name)?;
+    fn open_log(&self, name: &str, config: Option<(LogConfig, Limits)>) -> Result<Log> {
+        check_name(name)?;
         self.engine.check_open()?;
         let (core, partition) = (&self.engine.core, TopicPartition::new(name, 0));
         let mut logs = core.logs.lock();
         let (has_bucket, existing) =
             (self.engine.tiering.is_some(), core.manager.log(&partition).ok());
-        let configure = |config| tiering::configure(config, has_bucket, existing.as_ref());
+        let configure = |(config, limits): (LogConfig, Limits)| match limits.cap {
+            None => Ok((tiering::configure(config, has_bucket, existing.as_ref())?, limits)),
+            Some(_) if existing.as_ref().is_some_and(|it| it.config().remote_storage()) => {
+                Err(Error::invalid(format!("log `{name}` is tiered, and cannot have `max_bytes`")))
+            }
+            Some(_) => Ok((config, limits)),
+        };
         let config = config.map(configure).transpose()?;
         if let Some(state) = logs.get(name) {
             let raw = core.manager.get_or_create(&partition, &NewLog::new())?;
-            if let Some(config) = config {
+            if let Some((config, limits)) = config {
                 // A shorter retention is a way out of a full disk.
-                core.reserve.retry_if_full(|| self.set_config(name, &raw, &config))?;
+                let set = || core.reserve.retry_if_full(|| self.set_config(name, &raw, &config));
+                self.with_limits(name, limits, set)?;
+                state.usage.set_limits(limits);
                 state.config_changed();
             }
             return Ok(Log { raw, state: Arc::clone(state), engine: Arc::clone(&self.engine) });
@@ -207,11 +243,34 @@ impl Store {
             let message = format!("log name `{name}` differs from `{other}` only by case");
             return Err(Error::invalid(message));
         }
-        let config = config.map_or_else(|| configure(Config::new().build()?), Ok)?;
-        let (raw, state) = self.create_log(&partition, &config)?;
+        let default = || configure((Config::new().build()?, Limits::default()));
+        let (config, limits) = config.map_or_else(default, Ok)?;
+        if !self.path().join(partition.to_string()).try_exists()? {
+            // The entries of a deleted log must not return after a crash.
+            core.commit_state(|entries| Ok(entries.removal(key::all(name))))?;
+        }
+        let (raw, state) =
+            self.with_limits(name, limits, || self.create_log(&partition, &config))?;
         let state = Arc::clone(logs.entry(name.to_owned()).or_insert(Arc::new(state)));
         core.reserve.set_log_count(logs.len());
         Ok(Log { raw, state, engine: Arc::clone(&self.engine) })
+    }
+
+    /// Stores a log's limits, and restores the previous ones if `apply` then fails.
+    fn with_limits<T>(
+        &self,
+        name: &str,
+        limits: Limits,
+        apply: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let core = &self.engine.core;
+        let before = Limits::read(&core.state.entries(), name);
+        if before == limits {
+            return apply();
+        }
+        let store = |limits: Limits| core.commit_state(|it| Ok(limits.changes(it, name)));
+        store(limits)?;
+        apply().inspect_err(|_| drop(store(before)))
     }
 
     fn create_log(
@@ -219,14 +278,14 @@ impl Store {
         partition: &TopicPartition,
         config: &LogConfig,
     ) -> Result<(RawLog, LogState)> {
-        let manager = &self.engine.core.manager;
+        let core = &self.engine.core;
         // Set first, so that it applies to the first segment. Creating the log stores it.
-        manager.commit_topic_config(partition.topic(), config.clone())?;
-        let raw = manager.get_or_create(partition, &NewLog::new())?;
+        core.manager.commit_topic_config(partition.topic(), config.clone())?;
+        let raw = core.manager.get_or_create(partition, &NewLog::new())?;
         if let Some(tiering) = &self.engine.tiering {
             tiering.attach_new(partition, &raw);
         }
-        Ok((raw.clone(), LogState::recover(&raw)?))
+        Ok((raw.clone(), LogState::recover(core, &raw, partition.topic())?))
     }
 
     fn set_config(&self, name: &str, log: &RawLog, config: &LogConfig) -> Result<()> {
@@ -234,6 +293,13 @@ impl Store {
         let _catalog = tiering.map(|it| it.prepare_config(log, config)).transpose()?;
         Ok(self.engine.core.manager.commit_topic_config(name, config.clone())?)
     }
+}
+
+fn check_name(name: &str) -> Result<()> {
+    if name.eq_ignore_ascii_case(state_log::NAME) {
+        return Err(Error::invalid(format!("log name `{name}` is reserved for the store")));
+    }
+    Ok(validate_topic(name)?)
 }
 
 /// Returns a key that equals `name` but for case. Follows only the spellings that some key starts

@@ -1,16 +1,18 @@
 //! Async tailing. All file I/O runs on tokio's blocking pool.
 
+use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::{fmt, panic};
 
 use futures_core::Stream;
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::consumer::Consumer;
+use crate::error::Result;
 use crate::log::Log;
 use crate::stored_record::StoredRecord;
 use crate::tail::Tail;
+use crate::unblocked::unblock;
 
 type Item = Option<Result<StoredRecord>>;
 type Fetch = Pin<Box<dyn Future<Output = Result<(Tail, Item)>> + Send>>;
@@ -18,7 +20,23 @@ type Fetch = Pin<Box<dyn Future<Output = Result<(Tail, Item)>> + Send>>;
 impl Log {
     /// Follows the log from `offset`, like [`tail`](Self::tail). Requires the `tokio` feature.
     pub fn stream(&self, offset: u64) -> RecordStream {
-        RecordStream { idle: Some(self.tail(offset)), fetch: None }
+        self.tail(offset).into_stream()
+    }
+}
+
+impl Consumer {
+    /// Follows the log from the position, like [`tail`](Self::tail). Requires the `tokio` feature.
+    pub fn stream(&self) -> RecordStream {
+        self.tail().into_stream()
+    }
+}
+
+impl Tail {
+    /// Converts the tail to its async form. Requires the `tokio` feature.
+    ///
+    /// The stream of a read-only log occupies a thread of the blocking pool while it waits.
+    pub const fn into_stream(self) -> RecordStream {
+        RecordStream { idle: Some(self), fetch: None }
     }
 }
 
@@ -57,7 +75,7 @@ impl Stream for RecordStream {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Item> {
         if let Some(tail) = &mut self.idle
-            && tail.records.as_ref().is_none_or(|records| records.buffered() > 0)
+            && tail.cursor.is_ready()
             && let Poll::Ready(item) = tail.read()
         {
             return Poll::Ready(item);
@@ -82,21 +100,14 @@ impl fmt::Debug for RecordStream {
 
 async fn fetch(mut tail: Tail) -> Result<(Tail, Item)> {
     loop {
-        let changed = tail.log.raw.changed(tail.log.raw.version());
+        let changed = tail.cursor.source.raw().map(|log| log.changed(log.version()));
         let polled;
-        (polled, tail) = unblock(move || (tail.read(), tail)).await?;
+        (polled, tail) = unblock(move || (tail.read_or_pause(), tail)).await?;
         if let Poll::Ready(item) = polled {
             return Ok((tail, item));
         }
-        changed.await;
+        if let Some(changed) = changed {
+            changed.await;
+        }
     }
-}
-
-async fn unblock<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    let runtime = tokio::runtime::Handle::try_current()
-        .map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
-    runtime.spawn_blocking(work).await.map_err(|error| match error.try_into_panic() {
-        Ok(payload) => panic::resume_unwind(payload),
-        Err(_) => Error::new(ErrorKind::Closed, "the tokio runtime is shutting down"),
-    })
 }

@@ -4,12 +4,14 @@ use std::iter::FusedIterator;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use alluvium_log_manager::{LogError, OwnedRecords, ReadError};
-
-use crate::error::Result;
+use crate::cursor::{Cursor, Source};
+use crate::error::{ErrorKind, Result};
 use crate::log::Log;
-use crate::read::committed;
 use crate::stored_record::StoredRecord;
+use crate::units::from_offset;
+
+/// How often the tail of a read-only log checks for new records.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An iterator that blocks until the next record is committed.
 ///
@@ -32,9 +34,7 @@ use crate::stored_record::StoredRecord;
 #[derive(Debug)]
 #[must_use = "iterators are lazy"]
 pub struct Tail {
-    /// `None` once the tail has ended.
-    pub(crate) records: Option<OwnedRecords>,
-    pub(crate) log: Log,
+    pub(crate) cursor: Cursor,
 }
 
 impl Log {
@@ -43,14 +43,21 @@ impl Log {
     /// The [`Tail`] returns `OutOfRange` unless `offset` is between the start and end offsets.
     #[doc(alias = "follow", alias = "subscribe")]
     pub fn tail(&self, offset: u64) -> Tail {
-        Tail {
-            records: Some(self.open_reader(committed(&(offset..))).into_iter()),
-            log: self.clone(),
-        }
+        Tail::new(Source::Open(self.clone()), offset)
     }
 }
 
 impl Tail {
+    pub(crate) fn new(source: Source, offset: u64) -> Self {
+        Self { cursor: Cursor::new(source, Some(offset), None) }
+    }
+
+    /// Continues after corrupt or lost records. See [`Records::skip_corrupt`](crate::Records).
+    pub const fn skip_corrupt(mut self) -> Self {
+        self.cursor.skip_corrupt();
+        self
+    }
+
     /// Like `next`, but also returns `None` if no record arrives within `timeout`.
     pub fn next_timeout(&mut self, timeout: Duration) -> Option<Result<StoredRecord>> {
         self.next_until(Instant::now().checked_add(timeout))
@@ -59,35 +66,50 @@ impl Tail {
     /// Returns whether the tail has ended, as opposed to having timed out.
     #[must_use]
     pub const fn is_finished(&self) -> bool {
-        self.records.is_none()
+        self.cursor.is_finished()
     }
 
     fn next_until(&mut self, deadline: Option<Instant>) -> Option<Result<StoredRecord>> {
         loop {
-            let seen = self.log.raw.version();
+            let seen = self.cursor.source.raw().map(alluvium_log_manager::Log::version);
             if let Poll::Ready(item) = self.read() {
                 return item;
             }
             // A busy log can keep changing without committing a record.
-            let is_late = deadline.is_some_and(|deadline| Instant::now() >= deadline);
-            if is_late || !self.log.raw.wait_for_change(seen, deadline) {
-                return None;
+            let left = deadline.map(|it| it.saturating_duration_since(Instant::now()));
+            match self.cursor.source.raw().zip(seen) {
+                _ if left.is_some_and(|it| it.is_zero()) => return None,
+                Some((log, seen)) if !log.wait_for_change(seen, deadline) => return None,
+                Some(_) => {}
+                None => std::thread::sleep(left.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL)),
             }
         }
     }
 
+    /// Like [`read`](Self::read), but waits for one interval if nothing announces a change.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn read_or_pause(&mut self) -> Poll<Option<Result<StoredRecord>>> {
+        let polled = self.read();
+        if polled.is_pending() && self.cursor.source.raw().is_none() {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        polled
+    }
+
     /// Reads the next record, or returns `Pending` if the tail has caught up.
     pub(crate) fn read(&mut self) -> Poll<Option<Result<StoredRecord>>> {
-        let Some(records) = &mut self.records else { return Poll::Ready(None) };
-        let error = match records.next() {
-            None => return Poll::Pending,
-            Some(Ok(record)) => return Poll::Ready(Some(Ok(StoredRecord::new(record)))),
-            Some(Err(error)) => error,
+        let item = self.cursor.next();
+        let is_complete = || {
+            let end = self.cursor.source.raw().map(|log| from_offset(log.last_stable_offset()));
+            self.cursor.position() >= end
         };
-        let is_complete = matches!(error, ReadError::Log(LogError::Closed { .. }))
-            && records.next_offset() >= Some(self.log.raw.last_stable_offset());
-        self.records = None;
-        Poll::Ready((!is_complete).then(|| Err(error.into())))
+        match item {
+            None if !self.is_finished() => Poll::Pending,
+            Some(Err(error)) if error.kind() == ErrorKind::Closed && is_complete() => {
+                Poll::Ready(None)
+            }
+            item => Poll::Ready(item),
+        }
     }
 }
 

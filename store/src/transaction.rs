@@ -1,14 +1,16 @@
 //! Atomic multi-batch writes to one log.
 
 use std::mem;
+use std::ops::Range;
 
 use alluvium_record_format::{BatchSettings, EndTxnMarker, Offset, TxnOutcome};
 
 use crate::encode::encode;
-use crate::error::{Error, Result};
-use crate::log::Log;
-use crate::producers::{Producer, TRANSACTION_VERSION, marker_batch, request};
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::{Condition, Log};
+use crate::producers::{Producer, marker_batch};
 use crate::record::Record;
+use crate::state_log::{Change, key, set};
 
 /// A group of appends to one log that become visible together or not at all.
 ///
@@ -39,14 +41,23 @@ pub struct Transaction {
     log: Log,
     producer: Producer,
     needs_marker: bool,
+    /// The offset of the last record.
+    last_offset: u64,
     has_failed: bool,
 }
 
 impl Log {
-    /// Begins a [`Transaction`]. A single [`append`](Self::append) is atomic without one.
+    /// Begins a [`Transaction`]. A single [`append`](Self::append) is atomic without one. For
+    /// several logs, use [`Store::atomic`](crate::Store::atomic).
     pub fn transaction(&self) -> Transaction {
         let producer = self.state.producers.lock().acquire();
-        Transaction { log: self.clone(), producer, needs_marker: false, has_failed: false }
+        Transaction {
+            log: self.clone(),
+            producer,
+            needs_marker: false,
+            last_offset: 0,
+            has_failed: false,
+        }
     }
 }
 
@@ -55,20 +66,63 @@ impl Transaction {
     ///
     /// # Errors
     ///
-    /// Fails like [`Log::append`]. After a failure, the transaction can only be aborted.
+    /// Fails like [`Log::append`]. After a failure, the transaction can only be aborted. At the
+    /// log's size cap, only the first append waits; a later one returns `Full`.
     pub fn append<'a>(&mut self, records: impl IntoIterator<Item = Record<'a>>) -> Result<u64> {
+        // Consumers cannot pass the first record, so they may never make room.
+        let may_wait = !self.needs_marker;
+        self.write(records, |log, batch| log.write(batch, Condition::Anywhere, may_wait))
+    }
+
+    /// Like [`append`](Self::append), for a caller that has reserved room under the size cap.
+    pub(crate) fn append_with_room(
+        &mut self,
+        records: Vec<Record<'_>>,
+        expected: Option<u64>,
+    ) -> Result<u64> {
+        let condition = expected.map_or(Condition::Anywhere, Condition::At);
+        self.write(records, |log, it| log.state.write(&log.engine.core, &log.raw, it, condition))
+    }
+
+    fn write<'a>(
+        &mut self,
+        records: impl IntoIterator<Item = Record<'a>>,
+        write: impl FnOnce(&Log, &mut [u8]) -> Result<Range<u64>>,
+    ) -> Result<u64> {
         self.check_usable()?;
         let Producer { id, epoch, sequence } = self.producer;
         let settings = BatchSettings::new(Offset::new(0)).producer(id, epoch, Some(sequence));
         // Stays set if the append fails or the caller's iterator panics.
         self.has_failed = true;
         encode(&self.log.raw().config(), settings.transactional(true), records, |batch, count| {
-            self.needs_marker |= count > 0;
-            let offsets = self.log.write(batch, request(self.log.raw()))?;
+            let written = write(&self.log, batch);
+            let is_refused =
+                |it: &Error| matches!(it.kind(), ErrorKind::Conflict | ErrorKind::Full);
+            self.needs_marker |= count > 0 && !written.as_ref().is_err_and(is_refused);
+            let offsets = written?;
+            if count > 0 {
+                self.last_offset = offsets.end - 1;
+            }
             self.producer.sequence = sequence.wrapping_add(count);
             self.has_failed = false;
             Ok(offsets.start)
         })
+    }
+
+    /// Returns the entry of the state log that commits the transaction, if it has records.
+    pub(crate) fn decision(&self) -> Option<Change> {
+        let key = key::decision(self.log.name(), self.producer.id.get());
+        self.needs_marker.then(|| set(key, self.last_offset))
+    }
+
+    /// Writes the marker of a decided transaction, or leaves that for later. Returns its end.
+    pub(crate) fn mark_committed(mut self) -> Option<u64> {
+        self.mark(TxnOutcome::Commit, TxnOutcome::Commit).ok().flatten()
+    }
+
+    /// Leaves the transaction open, for recovery to decide.
+    pub(crate) fn leave_in_doubt(mut self) {
+        (self.needs_marker, self.has_failed) = (false, true);
     }
 
     /// Commits the transaction with the store's [`Durability`](crate::Durability).
@@ -103,17 +157,26 @@ impl Transaction {
     }
 
     fn end(&mut self, outcome: TxnOutcome) -> Result<()> {
+        let Some(end) = self.mark(outcome, TxnOutcome::Abort)? else { return Ok(()) };
+        self.log.publish(end).inspect_err(|_| self.has_failed = true)?;
+        self.log.enforce_size();
+        Ok(())
+    }
+
+    /// Writes the marker, if one is needed, and returns the offset after it. After a failure, the
+    /// pool writes a marker with the outcome `otherwise`.
+    fn mark(&mut self, outcome: TxnOutcome, otherwise: TxnOutcome) -> Result<Option<u64>> {
         if !mem::take(&mut self.needs_marker) {
-            return Ok(());
+            return Ok(None);
         }
-        let Producer { id, epoch, .. } = self.producer;
-        let request = request(self.log.raw()).coordinator(TRANSACTION_VERSION);
-        marker_batch(id, epoch, EndTxnMarker::new(outcome, 0))
-            .and_then(|mut batch| self.log.write(&mut batch, request))
-            .inspect_err(|_| self.log.state.producers.lock().abandon(self.producer))
-            .and_then(|offsets| self.log.publish(offsets.end))
-            .inspect(|()| self.log.enforce_size())
-            .inspect_err(|_| self.has_failed = true)
+        let (Producer { id, epoch, .. }, Log { raw, state, engine }) = (self.producer, &self.log);
+        let written = marker_batch(id, epoch, EndTxnMarker::new(outcome, 0))
+            .and_then(|mut batch| state.write(&engine.core, raw, &mut batch, Condition::Marker));
+        if written.is_err() {
+            state.producers.lock().abandon(self.producer, otherwise);
+            self.has_failed = true;
+        }
+        written.map(|offsets| Some(offsets.end))
     }
 }
 
@@ -123,8 +186,6 @@ impl Drop for Transaction {
             tracing::warn!(log = self.log.name(), %error, "cannot abort a transaction");
         }
         // A failed producer has an unknown sequence, and its next commit could cover these records.
-        if !self.has_failed {
-            self.log.state.producers.lock().release(self.producer);
-        }
+        self.log.state.producers.lock().release((!self.has_failed).then_some(self.producer));
     }
 }

@@ -134,6 +134,8 @@ impl Worker {
     fn enable(&self, partition: &TopicPartition, log: &RawLog) -> Result<()> {
         let config = match self.manager.unknown_config(partition) {
             Some(_) => None,
+            // The log has a size cap.
+            None if log.config().tiering().copy_disable && !log.config().remote_storage() => None,
             None => Some(super::configure(log.config(), true, Some(log))?),
         };
         let config = config.filter(LogConfig::remote_storage);

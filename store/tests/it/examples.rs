@@ -4,6 +4,8 @@
 mod compacted_table;
 #[path = "../../examples/event_store.rs"]
 mod event_store;
+#[path = "../../examples/projection.rs"]
+mod projection;
 #[path = "../../examples/quickstart.rs"]
 mod quickstart;
 #[path = "../../examples/read_kafka.rs"]
@@ -11,6 +13,8 @@ mod read_kafka;
 #[cfg(feature = "tokio")]
 #[path = "../../examples/tokio_tail.rs"]
 mod tokio_tail;
+#[path = "../../examples/work_queue.rs"]
+mod work_queue;
 
 use crate::support::{child_argument, run_child};
 
@@ -20,6 +24,8 @@ fn examples_run() {
         return match argument.as_str() {
             "quickstart" => quickstart::main().unwrap(),
             "event_store" => event_store::main().unwrap(),
+            "projection" => projection::main().unwrap(),
+            "work_queue" => work_queue::main().unwrap(),
             "compacted_table" => compacted_table::main().unwrap(),
             #[cfg(feature = "tokio")]
             "tokio_tail" => tokio_tail::main().unwrap(),
@@ -32,6 +38,8 @@ fn examples_run() {
         assert!(run("quickstart").contains("read offset 2: order-1 shipped"));
         assert_eq!(run("event_store").matches("cart-7").count(), 3 * round);
         assert_eq!(run("target/example-data/events-0").matches("cart-7").count(), 3 * round);
+        assert!(run("projection").contains(&format!("balance: {}\n", 70 * round)));
+        assert_eq!(run("work_queue").matches("resize").count(), 100);
         run("compacted_table"); // Asserts its own result.
         #[cfg(feature = "tokio")]
         assert_eq!(run("tokio_tail").matches("resize").count(), 1);
@@ -48,5 +56,14 @@ fn examples_need_at_most_15_lines_and_3_imports() {
         assert!(source.lines().count() <= 15, "{source}");
         let imports: String = source.lines().filter(|line| line.starts_with("use ")).collect();
         assert!(imports.matches([',', ';']).count() <= 3 && !imports.contains('*'), "{imports}");
+    }
+}
+
+#[test]
+fn applications_need_at_most_40_lines_and_no_raw_log() {
+    for source in
+        [include_str!("../../examples/work_queue.rs"), include_str!("../../examples/projection.rs")]
+    {
+        assert!(source.lines().count() <= 40 && !source.contains("raw()"), "{source}");
     }
 }

@@ -1,9 +1,12 @@
 //! Integration tests of the public API.
 
+mod atomic_writes;
 mod backup;
+mod backward;
 #[cfg(feature = "tiered")]
 mod bucket_outage;
 mod configs;
+mod consumers;
 mod corruption;
 mod deferred;
 mod examples;
@@ -14,13 +17,18 @@ mod journal;
 mod kill;
 mod lifecycle;
 mod memory;
+mod model;
 mod ranges;
+mod read_only;
 mod records;
 #[cfg(feature = "tiered")]
 mod remote_losses;
+mod size_cap;
 mod support;
 mod tailing;
 #[cfg(feature = "tiered")]
 mod tiered;
 mod tight_resources;
 mod transactions;
+mod truncation;
+mod unreadable;

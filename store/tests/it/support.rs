@@ -1,11 +1,13 @@
 //! Shared fixtures.
 
-use std::env;
-use std::path::Path;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+use std::{env, fs};
 
-use alluvium_store::{Config, Durability, Log, Store};
+use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Result, Store, StoredRecord};
 use tempfile::TempDir;
 
 const CHILD: &str = "ALLUVIUM_TEST_CHILD";
@@ -55,4 +57,38 @@ pub(crate) fn run_child(test: &str, dir: &Path, argument: &str) -> String {
 #[track_caller]
 pub(crate) fn eventually(condition: impl FnMut() -> bool) {
     testkit::within::<120>(condition);
+}
+
+/// Returns one record per number, with that number as its value.
+pub(crate) fn numbered(numbers: Range<u64>) -> impl Iterator<Item = Record<'static>> {
+    numbers.map(|number| Record::unkeyed(number.to_string()))
+}
+
+pub(crate) fn offsets(records: impl Iterator<Item = Result<StoredRecord>>) -> Vec<u64> {
+    records.map(|record| record.unwrap().offset).collect()
+}
+
+#[track_caller]
+pub(crate) fn kind<T: std::fmt::Debug>(result: Result<T>) -> ErrorKind {
+    result.unwrap_err().kind()
+}
+
+/// Returns the space that the files of the log `name` occupy.
+pub(crate) fn disk_bytes(store: &Store, name: &str) -> u64 {
+    let files = fs::read_dir(store.path().join(format!("{name}-0"))).unwrap();
+    files.filter_map(|file| Some(file.ok()?.metadata().ok()?.blocks() * 512)).sum()
+}
+
+pub(crate) fn first_segment(store: &Path, name: &str) -> PathBuf {
+    store.join(format!("{name}-0/{:020}.log", 0))
+}
+
+/// Copies an idle store's files, which is what a kill leaves.
+pub(crate) fn killed(store: &Store) -> TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    let mut command = Command::new("cp");
+    assert!(
+        command.arg("-R").arg(store.path().join(".")).arg(copy.path()).status().unwrap().success()
+    );
+    copy
 }

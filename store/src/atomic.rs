@@ -1,0 +1,172 @@
+//! Atomic writes across logs and consumer positions.
+//!
+//! Each log gets a transaction. Once their records are durable, one batch in the state log commits
+//! them all and moves the positions. Recovery writes the markers that a crash has left out.
+
+use std::sync::Arc;
+
+use crate::consumer::Consumer;
+use crate::encode::size_bound;
+use crate::error::{Error, Result};
+use crate::log::{Log, check_end};
+use crate::record::Record;
+use crate::state_log::{Change, Entries};
+use crate::store::Store;
+use crate::transaction::Transaction;
+
+/// Appends to several logs and acknowledgements that take effect together or not at all.
+///
+/// It holds its records in memory and touches no file before [`commit`](Self::commit). Dropping it
+/// discards them. As in any transaction, a marker takes the offset after each log's records.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_store::{Record, Store};
+///
+/// let dir = tempfile::tempdir()?;
+/// let store = Store::open(&dir)?;
+/// let (orders, invoices) = (store.log("orders")?, store.log("invoices")?);
+/// let offset = orders.append([Record::new("order-1", "placed")])?;
+///
+/// let billing = orders.consumer("billing")?;
+/// let write = store.atomic().append(&invoices, [Record::new("order-1", "due")]);
+/// write.ack(&billing, offset).commit()?;
+/// assert_eq!((invoices.records(..).count(), billing.lag()), (1, 0));
+/// # Ok::<(), alluvium_store::Error>(())
+/// ```
+#[derive(Debug)]
+#[must_use = "nothing is written until this is committed"]
+#[doc(alias = "WriteBatch")]
+pub struct AtomicWrite {
+    store: Store,
+    appends: Vec<Append>,
+    acks: Vec<(Consumer, u64)>,
+}
+
+#[derive(Debug)]
+struct Append {
+    log: Log,
+    expected: Option<u64>,
+    records: Vec<Record<'static>>,
+}
+
+impl Store {
+    /// Begins an [`AtomicWrite`].
+    pub fn atomic(&self) -> AtomicWrite {
+        AtomicWrite { store: self.clone(), appends: Vec::new(), acks: Vec::new() }
+    }
+}
+
+impl AtomicWrite {
+    /// Adds one batch for `log`.
+    pub fn append<'a>(self, log: &Log, records: impl IntoIterator<Item = Record<'a>>) -> Self {
+        self.push(log, None, records)
+    }
+
+    /// Adds one batch that must start at `offset`. See [`Log::append_at`].
+    pub fn append_at<'a>(
+        self,
+        log: &Log,
+        offset: u64,
+        records: impl IntoIterator<Item = Record<'a>>,
+    ) -> Self {
+        self.push(log, Some(offset), records)
+    }
+
+    /// Adds an acknowledgement. The commit fails if `offset` is already acknowledged, so two
+    /// workers cannot both process it.
+    pub fn ack(mut self, consumer: &Consumer, offset: u64) -> Self {
+        self.acks.push((consumer.clone(), offset));
+        self
+    }
+
+    /// Commits the write, and returns the first offset of each append in the order of the calls.
+    ///
+    /// Takes three syncs, which it shares with concurrent writers, or two in a buffered store.
+    /// Readers can see one log's records shortly before another's.
+    ///
+    /// # Errors
+    ///
+    /// Returns `Conflict` if a log or a consumer has moved, and `InvalidInput` if one belongs to
+    /// another store. Fails like [`Log::append`] and [`Consumer::ack`]. Nothing takes effect then,
+    /// unless the store [must be reopened](Error::must_reopen), which decides the outcome.
+    pub fn commit(mut self) -> Result<Vec<u64>> {
+        let core = Arc::clone(&self.store.engine.core);
+        let logs = self.check()?;
+        let room_for = |log: &'_ Log| {
+            let appends = self.appends.iter().filter(|it| it.log.is_same(log));
+            appends.map(|it| size_bound(&it.records)).sum()
+        };
+        let rooms =
+            logs.iter().map(|it| core.wait_for_room(&it.raw, &it.state, room_for(it), true));
+        let rooms = rooms.collect::<Result<Vec<_>>>()?;
+        let mut transactions: Vec<_> = logs.iter().map(Log::transaction).collect();
+        let mut offsets = Vec::new();
+        for Append { log, expected, records } in std::mem::take(&mut self.appends) {
+            if let Some(index) = logs.iter().position(|it| it.is_same(&log)) {
+                offsets.push(transactions[index].append_with_room(records, expected)?);
+            }
+        }
+        drop(rooms);
+        logs.iter().try_for_each(Log::sync)?;
+        let decisions: Vec<_> = transactions.iter().filter_map(Transaction::decision).collect();
+        let decided =
+            core.commit_state(|it| Ok([self.ack_changes(it)?, decisions.clone()].concat()));
+        if let Err(error) = decided {
+            if error.must_reopen() {
+                transactions.into_iter().for_each(Transaction::leave_in_doubt);
+            }
+            return Err(error);
+        }
+        // Every marker precedes the first sync, which then covers them all.
+        let ends: Vec<_> = transactions.into_iter().map(Transaction::mark_committed).collect();
+        for (log, end) in logs.iter().zip(ends) {
+            // The write is committed. Maintenance or recovery adds a marker that is missing.
+            drop(end.map(|end| log.publish(end)));
+            log.enforce_size();
+        }
+        Ok(offsets)
+    }
+
+    fn push<'a>(
+        mut self,
+        log: &Log,
+        expected: Option<u64>,
+        records: impl IntoIterator<Item = Record<'a>>,
+    ) -> Self {
+        let records = records.into_iter().map(Record::into_owned).collect();
+        self.appends.push(Append { log: log.clone(), expected, records });
+        self
+    }
+
+    /// Returns the distinct logs. Fails for what is already known to be wrong, so that an aborted
+    /// write does not use up offsets.
+    fn check(&self) -> Result<Vec<Log>> {
+        let engine = &self.store.engine;
+        engine.check_open()?;
+        let all = self.appends.iter().map(|it| &it.log).chain(self.acks.iter().map(|it| &it.0.log));
+        if let Some(log) = all.into_iter().find(|log| !Arc::ptr_eq(&log.engine, engine)) {
+            return Err(Error::invalid(format!("log `{}` belongs to another store", log.name())));
+        }
+        let mut logs: Vec<Log> = Vec::new();
+        for Append { log, expected, .. } in &self.appends {
+            if !logs.iter().any(|it| it.is_same(log)) {
+                log.state.settle(&engine.core, &log.raw)?;
+                check_end(&log.raw, log.name(), *expected)?;
+                logs.push(log.clone());
+            }
+        }
+        self.ack_changes(&engine.core.state.entries())?;
+        // Writers that wait for room take it in the same order.
+        logs.sort_by(|one, other| one.name().cmp(other.name()));
+        Ok(logs)
+    }
+
+    fn ack_changes(&self, entries: &Entries) -> Result<Vec<Change>> {
+        let mut acks: Vec<_> = self.acks.iter().collect();
+        // The highest offset of a consumer comes last, and wins.
+        acks.sort_by_key(|(_, offset)| *offset);
+        acks.into_iter().map(|(consumer, offset)| consumer.first_ack(entries, *offset)).collect()
+    }
+}

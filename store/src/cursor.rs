@@ -1,0 +1,187 @@
+//! The forward read that iterators, scans and tails share.
+
+mod backward;
+mod source;
+
+use std::ops::{Bound, ControlFlow};
+
+use alluvium_log_manager::{OwnedRecords, RecordReader};
+use alluvium_record_format::Timestamp;
+
+pub(crate) use self::backward::Backward;
+pub(crate) use self::source::Source;
+use crate::error::{Error, ErrorKind, Result};
+use crate::read::committed;
+use crate::stored_record::{RecordRef, StoredRecord};
+use crate::units::from_offset;
+
+/// Reads committed records, and notices a truncation before it returns a buffered one.
+#[derive(Debug)]
+pub(crate) struct Cursor {
+    pub(crate) source: Source,
+    /// Opened on demand, and again after a truncation or a skipped corruption.
+    records: Option<OwnedRecords>,
+    /// The offset after the last record returned, or `None` for wherever the log starts.
+    next: Option<u64>,
+    end: Option<u64>,
+    /// The error that follows the last record.
+    last: Option<Error>,
+    /// The source's epoch that `records` and `end` are valid for.
+    epoch: u64,
+    skips_corrupt: bool,
+    is_finished: bool,
+}
+
+impl Cursor {
+    /// Creates a cursor without any I/O. Without an `end`, it also returns later appends.
+    pub(crate) fn new(source: Source, next: Option<u64>, end: Option<u64>) -> Self {
+        // A running truncation counts as a later one.
+        let epoch = source.epoch() & !1;
+        let (records, last) = (None, None);
+        Self { source, records, next, end, last, epoch, skips_corrupt: false, is_finished: false }
+    }
+
+    /// Sets the error that follows the last record, and the epoch in which `end` was chosen.
+    pub(crate) fn ending_with(self, last: Option<Error>, epoch: u64) -> Self {
+        Self { last, epoch, ..self }
+    }
+
+    /// Opens the reader now, so that the caller gets that failure.
+    pub(crate) fn opened(self) -> Result<Self> {
+        Ok(Self { records: self.open()?.map(RecordReader::into_iter), ..self })
+    }
+
+    pub(crate) const fn skip_corrupt(&mut self) {
+        self.skips_corrupt = true;
+    }
+
+    pub(crate) const fn is_finished(&self) -> bool {
+        self.is_finished
+    }
+
+    /// Returns whether [`next`](Self::next) needs no I/O.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn is_ready(&self) -> bool {
+        let is_buffered = self.records.as_ref().is_some_and(|it| it.buffered() > 0);
+        self.is_finished || (is_buffered && !self.is_outdated())
+    }
+
+    /// Returns the next offset to read, if it is known.
+    pub(crate) fn position(&self) -> Option<u64> {
+        self.records.as_ref().and_then(OwnedRecords::next_offset).map(from_offset).or(self.next)
+    }
+
+    /// Returns the next record, or `None` if there is none now or the cursor is finished.
+    #[inline]
+    pub(crate) fn next(&mut self) -> Option<Result<StoredRecord>> {
+        while !self.is_finished {
+            let item = match &mut self.records {
+                Some(records) => records.next().map(|it| it.map_err(Error::from)),
+                None => match self.open() {
+                    Ok(Some(reader)) => {
+                        self.records = Some(reader.into_iter());
+                        continue;
+                    }
+                    other => other.err().map(Err),
+                },
+            };
+            let error = match item {
+                _ if self.is_outdated() => match self.follow_truncation() {
+                    Ok(()) => continue,
+                    Err(error) => error,
+                },
+                Some(Ok(record)) => {
+                    let record = StoredRecord::new(record);
+                    self.next = Some(record.offset + 1);
+                    return Some(Ok(record));
+                }
+                Some(Err(error)) => self.located(error, self.position()),
+                None => self.last.take()?,
+            };
+            return Some(Err(self.fail(error)));
+        }
+        None
+    }
+
+    /// Passes the records to `visit` without copying them, until it breaks.
+    pub(crate) fn visit<B>(
+        mut self,
+        mut visit: impl FnMut(RecordRef<'_>) -> ControlFlow<B>,
+    ) -> Result<Option<B>> {
+        loop {
+            let mut reader = self.open()?;
+            let (source, epoch, next) = (&self.source, self.epoch, &mut self.next);
+            let checked = |record: alluvium_log_manager::RecordRef<'_>| {
+                if source.epoch() != epoch {
+                    return ControlFlow::Break(None);
+                }
+                let offset = from_offset(record.offset);
+                *next = Some(offset + 1);
+                let timestamp_ms = record.timestamp.map(Timestamp::get);
+                let (key, value, headers) = (record.key, record.value, record.headers);
+                visit(RecordRef { offset, timestamp_ms, key, value, headers }).map_break(Some)
+            };
+            let visited = reader.as_mut().map_or(Ok(None), |reader| reader.visit(checked));
+            let position = reader.and_then(|it| it.position()).map(from_offset);
+            match visited {
+                Ok(Some(Some(value))) => return Ok(Some(value)),
+                _ if self.is_outdated() => self.follow_truncation()?,
+                Ok(_) => return self.last.map_or(Ok(None), Err),
+                Err(error) => return Err(self.located(error.into(), position)),
+            }
+        }
+    }
+
+    /// Returns a reader of the remaining offsets, if there are any.
+    fn open(&self) -> Result<Option<RecordReader>> {
+        if self.end.is_some_and(|end| self.next.unwrap_or(0) >= end) {
+            return Ok(None);
+        }
+        let start = self.next.map_or(Bound::Unbounded, Bound::Included);
+        let end = self.end.map_or(Bound::Unbounded, Bound::Excluded);
+        self.source.reader(committed(&(start, end))).map(Some)
+    }
+
+    #[inline]
+    fn is_outdated(&self) -> bool {
+        self.source.epoch() != self.epoch
+    }
+
+    /// Drops the buffered records. Fails if a returned record no longer exists.
+    #[cold]
+    fn follow_truncation(&mut self) -> Result<()> {
+        let epoch = self.source.settled_epoch()?;
+        let lowest = self.source.truncated_since(self.epoch).unwrap_or(u64::MAX);
+        (self.epoch, self.records) = (epoch, None);
+        if self.next.is_some_and(|next| next > lowest) {
+            return Err(truncated(lowest));
+        }
+        if self.end.is_some_and(|end| end > lowest) {
+            (self.end, self.last) = (Some(lowest), Some(truncated(lowest)));
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn located(&self, error: Error, position: Option<u64>) -> Error {
+        match position.or_else(|| self.source.start_offset().ok()) {
+            Some(position) => self.source.locate(error, position),
+            None => error,
+        }
+    }
+
+    /// Finishes the cursor, or moves it past a corruption.
+    #[cold]
+    fn fail(&mut self, error: Error) -> Error {
+        let position = self.position();
+        let resume = error.unreadable_offsets().map(|it| it.end);
+        let resume = resume.filter(|end| self.skips_corrupt && Some(*end) > position);
+        (self.is_finished, self.records, self.next) = (resume.is_none(), None, resume.or(position));
+        error
+    }
+}
+
+fn truncated(offset: u64) -> Error {
+    let message = format!("the log was truncated at offset {offset} during the read");
+    Error::new(ErrorKind::OutOfRange, message)
+}

@@ -1,0 +1,199 @@
+//! Reads a store without locking or changing it.
+
+use std::ops::{Range, RangeBounds};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use alluvium_log_manager::{DirLock, LogDir, PartitionPath};
+use alluvium_recovery::TopicPartition;
+use alluvium_segment::{PartitionDirState, files, validate_topic};
+
+use crate::consumer::consumers;
+use crate::cursor::{Cursor, Source};
+use crate::error::{Error, ErrorKind, Result};
+use crate::read::{Records, bounds, latest};
+use crate::state_log::{self, Entries};
+use crate::store::Store;
+use crate::stored_record::StoredRecord;
+use crate::tail::Tail;
+use crate::truncate::unrestored;
+
+/// A store that another process may have open, or that is on a read-only file system.
+///
+/// It takes no lock and writes nothing. It sees a record once the writer has written it, which can
+/// be before its sync.
+///
+/// # Examples
+///
+/// ```
+/// use alluvium_store::{Record, Store};
+///
+/// let dir = tempfile::tempdir()?;
+/// let events = Store::open(&dir)?.log("events")?;
+///
+/// let mut tail = Store::open_read_only(&dir)?.log("events")?.tail(0);
+/// events.append([Record::unkeyed("opened")])?;
+/// assert_eq!(tail.next().unwrap()?.value_str(), Some("opened"));
+/// # Ok::<(), alluvium_store::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct ReadOnlyStore {
+    path: PathBuf,
+}
+
+/// A log of a [`ReadOnlyStore`]. Its methods work like those of [`Log`](crate::Log), except that
+/// finding the end offset takes a binary search of the last segment.
+#[derive(Clone, Debug)]
+pub struct ReadOnlyLog {
+    store: ReadOnlyStore,
+    name: String,
+    source: Source,
+}
+
+impl Store {
+    /// Opens an existing store for reading. See [`ReadOnlyStore`].
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidInput` if `path` is not a store, and `Storage` if it cannot be read.
+    pub fn open_read_only(path: impl AsRef<Path>) -> Result<ReadOnlyStore> {
+        let path = path.as_ref();
+        let store = ReadOnlyStore { path: path.canonicalize().map_err(Error::io("open", path))? };
+        crate::directory::refuse_broker(&store.path)?;
+        let is_used = files::is_managed(&store.path) || store.path.join(files::RESERVE).exists();
+        if store.log_names()?.is_empty() && !is_used {
+            return Err(Error::invalid(format!("{} is not a store", path.display())));
+        }
+        Ok(store)
+    }
+}
+
+impl ReadOnlyStore {
+    /// Returns the names of all logs, sorted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be listed.
+    pub fn log_names(&self) -> Result<Vec<String>> {
+        let partitions = LogDir::new(&self.path).partitions()?;
+        let names = partitions.iter().filter_map(PartitionPath::name);
+        let logs = names.filter(|it| it.partition == 0 && it.state == PartitionDirState::Current);
+        let mut names: Vec<_> = logs.map(|it| it.topic.to_string()).collect();
+        names.retain(|name| name != state_log::NAME);
+        names.sort();
+        Ok(names)
+    }
+
+    /// Opens an existing log.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidInput` if the log does not exist or uses tiered storage. Returns `Corrupt`
+    /// if a crash has left records that only [`Store::open`] can restore.
+    pub fn log(&self, name: &str) -> Result<ReadOnlyLog> {
+        let refusal =
+            |why| Error::invalid(format!("log `{name}` in {} {why}", self.path.display()));
+        let dir = self.dir(name)?.filter(|_| name != state_log::NAME);
+        let dir = dir.ok_or_else(|| refusal("does not exist"))?;
+        if PartitionPath::listed(dir.to_path_buf()).has_catalog()? {
+            return Err(refusal("uses tiered storage, which needs `Store::open`"));
+        }
+        let log = ReadOnlyLog { store: self.clone(), name: name.into(), source: Source::Dir(dir) };
+        log.start_offset()?;
+        let is_live = DirLock::holder(&self.path).is_ok_and(|holder| holder.is_some());
+        let entries = if is_live { Entries::default() } else { self.entries()? };
+        if unrestored(&entries, name, 0).is_some()
+            && unrestored(&entries, name, log.end_offset()?).is_some()
+        {
+            let message = format!("a crash interrupted the truncation of `{name}`; open the store");
+            return Err(Error::new(ErrorKind::Corrupt, message));
+        }
+        Ok(log)
+    }
+
+    fn dir(&self, name: &str) -> Result<Option<Arc<Path>>> {
+        validate_topic(name)?;
+        let dir = self.path.join(TopicPartition::new(name, 0).to_string());
+        Ok(dir.try_exists().map_err(Error::io("open", &dir))?.then(|| dir.into()))
+    }
+
+    fn entries(&self) -> Result<Entries> {
+        let Some(dir) = self.dir(state_log::NAME)? else { return Ok(Entries::default()) };
+        let read = || Ok::<_, Error>(Entries::read(Source::Dir(Arc::clone(&dir)))?.0);
+        // The writer rewrites the log at most once per second.
+        read().or_else(
+            |error| if error.kind() == ErrorKind::OutOfRange { read() } else { Err(error) },
+        )
+    }
+}
+
+impl ReadOnlyLog {
+    /// Returns the first offset that has not been deleted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be read.
+    pub fn start_offset(&self) -> Result<u64> {
+        self.source.start_offset()
+    }
+
+    /// Returns the offset that the next appended record will get.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be read.
+    pub fn end_offset(&self) -> Result<u64> {
+        self.source.end_offset()
+    }
+
+    /// Iterates over the committed records in `offsets`. Forward, it stops at an open transaction.
+    /// Backward, it skips that transaction's records.
+    pub fn records(&self, offsets: impl RangeBounds<u64>) -> Records {
+        let (start, end) = bounds(&offsets);
+        Records::new(Cursor::new(self.source.clone(), start, end))
+    }
+
+    /// Follows the log from `offset`, checking for new records every 10 ms.
+    ///
+    /// The tail continues while the writer restarts. It fails if the log is deleted, or truncated
+    /// in or before the last batch read.
+    pub fn tail(&self, offset: u64) -> Tail {
+        Tail::new(self.source.clone(), offset)
+    }
+
+    /// Returns the last `count` committed records, oldest first.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`records`](Self::records).
+    pub fn last(&self, count: usize) -> Result<Vec<StoredRecord>> {
+        self.records(..).newest(count)
+    }
+
+    /// Returns the latest committed record with `key`, or `None` if it is absent or a tombstone.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`records`](Self::records).
+    pub fn latest(&self, key: impl AsRef<[u8]>) -> Result<Option<StoredRecord>> {
+        latest(|it| self.records(it), || self.end_offset(), key.as_ref())
+    }
+
+    /// Reads every committed record, and returns the offsets that are corrupt or lost.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be read for another reason.
+    pub fn verify(&self) -> Result<Vec<Range<u64>>> {
+        self.records(..).unreadable()
+    }
+
+    /// Returns the names and positions of the log's consumers, sorted by name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store's state log cannot be read.
+    pub fn consumers(&self) -> Result<Vec<(String, u64)>> {
+        Ok(consumers(&self.store.entries()?, &self.name))
+    }
+}

@@ -1,0 +1,267 @@
+//! The log in which a store keeps consumer positions, limits and commit decisions.
+//!
+//! It is a table with text keys: `docs/format/store-state.md`. Its writes share the syncs of the
+//! other logs, and every tool that copies a store's partitions also copies it.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use alluvium_log_manager::{Log as RawLog, LogManager, ManagerError, NewLog};
+use alluvium_record_format::{BatchSettings, Offset};
+use alluvium_recovery::TopicPartition;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::config::Config;
+use crate::cursor::{Cursor, Source};
+use crate::encode::encode;
+use crate::error::{Error, Result};
+use crate::limits;
+use crate::log::{publish, sync};
+use crate::maintenance::{Core, free_space};
+use crate::producers::request;
+use crate::record::Record;
+
+/// The name of the log, which applications cannot open.
+pub(crate) const NAME: &str = "__alluvium_state";
+
+/// The log is rewritten once it exceeds both this size and four times its live entries.
+const MIN_REWRITE_BYTES: u64 = 1 << 20;
+const ENTRIES_PER_BATCH: usize = 4096;
+
+/// A key and its new value, or `None` to remove it.
+pub(crate) type Change = (String, Option<Vec<u8>>);
+
+/// The latest value of each key.
+#[derive(Debug, Default)]
+pub(crate) struct Entries(BTreeMap<String, Vec<u8>>);
+
+impl Entries {
+    /// Reads the log. Also returns whether it has lost records.
+    pub(crate) fn read(source: Source) -> Result<(Self, bool)> {
+        let (mut entries, mut has_loss) = (Self::default(), false);
+        let mut cursor = Cursor::new(source, None, None);
+        cursor.skip_corrupt();
+        while let Some(record) = cursor.next() {
+            match record {
+                Ok(record) => entries.apply((record.key_str().unwrap_or("").into(), record.value)),
+                Err(error) if error.unreadable_offsets().is_some() => has_loss = true,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((entries, has_loss))
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&[u8]> {
+        self.0.get(key).map(Vec::as_slice)
+    }
+
+    pub(crate) fn number(&self, key: &str) -> Option<u64> {
+        parse(self.get(key)?)
+    }
+
+    /// Iterates over the entries whose key starts with `prefix`.
+    pub(crate) fn under(&self, prefix: String) -> impl Iterator<Item = (&String, &[u8])> {
+        let rest = self.0.range::<String, _>((Bound::Included(&prefix), Bound::Unbounded));
+        rest.take_while(move |it| it.0.starts_with(&prefix)).map(|(key, it)| (key, it.as_slice()))
+    }
+
+    /// Like [`under`](Self::under), for offsets. An invalid value counts as 0.
+    pub(crate) fn offsets(&self, prefix: String) -> impl Iterator<Item = (&String, u64)> {
+        self.under(prefix).map(|(key, value)| (key, parse(value).unwrap_or(0)))
+    }
+
+    /// Returns the changes that remove the keys with `prefix`.
+    pub(crate) fn removal(&self, prefix: String) -> Vec<Change> {
+        self.under(prefix).map(|(key, _)| (key.clone(), None)).collect()
+    }
+
+    fn apply(&mut self, (key, value): Change) {
+        match value {
+            Some(value) => self.0.insert(key, value),
+            None => self.0.remove(&key),
+        };
+    }
+}
+
+fn parse(value: &[u8]) -> Option<u64> {
+    str::from_utf8(value).ok()?.parse().ok()
+}
+
+/// Returns the change that sets `key` to a number.
+pub(crate) fn set(key: String, number: u64) -> Change {
+    (key, Some(number.to_string().into_bytes()))
+}
+
+/// The table, and the way to its log. The log is created by the first change.
+pub(crate) struct StateLog {
+    /// Holds no handle of the log, which would keep a closed store locked.
+    manager: LogManager,
+    partition: TopicPartition,
+    /// Also serializes the writes. Taken after every other lock.
+    entries: Mutex<Entries>,
+}
+
+impl StateLog {
+    /// Reads the table. After a loss, suspends the limits that delete records and drops the
+    /// corrupt segments.
+    pub(crate) fn load(manager: &LogManager) -> Result<Self> {
+        let partition = TopicPartition::new(NAME, 0);
+        let this = Self { manager: manager.clone(), partition, entries: Mutex::default() };
+        let Some(log) = this.log()? else { return Ok(this) };
+        sync(&log, log.log_end_offset())?;
+        log.track_start();
+        let (mut entries, has_loss) = Entries::read(Source::Raw(log.clone()))?;
+        if has_loss {
+            tracing::error!("{NAME} has lost records; consumers may repeat records or be unknown");
+            for change in limits::suspend_all(entries.0.keys()) {
+                entries.apply(change);
+            }
+            // The next open repeats this.
+            rewrite(&log, &entries).or_else(|error| error.shortage().map(drop).ok_or(error))?;
+        }
+        *this.entries.lock() = entries;
+        Ok(this)
+    }
+
+    pub(crate) fn entries(&self) -> MutexGuard<'_, Entries> {
+        self.entries.lock()
+    }
+
+    /// Blocks until every change is on disk.
+    pub(crate) fn sync(&self) -> Result<()> {
+        self.log()?.map_or(Ok(()), |log| sync(&log, log.log_end_offset()))
+    }
+
+    /// Writes the changes that `decide` returns to the page cache, as one batch. The caller has
+    /// been admitted by the reserve, or has borrowed it.
+    pub(crate) fn write(&self, decide: &dyn Fn(&Entries) -> Result<Vec<Change>>) -> Result<()> {
+        let entries = &mut *self.entries.lock();
+        let changes = decide(entries)?;
+        if !changes.is_empty() {
+            let log = self.log()?.map_or_else(|| self.create(), Ok)?;
+            append(&log, changes.iter().map(|(key, value)| (key, value.as_ref())))?;
+        }
+        for change in changes {
+            entries.apply(change);
+        }
+        Ok(())
+    }
+
+    fn log(&self) -> Result<Option<RawLog>> {
+        match self.manager.log(&self.partition) {
+            Err(ManagerError::Unknown { .. }) => Ok(None),
+            log => Ok(Some(log?)),
+        }
+    }
+
+    fn create(&self) -> Result<RawLog> {
+        // The store rewrites the log itself. The policy keeps retention and tiering away from it.
+        let config = Config::compacted().set("min.compaction.lag.ms", i64::MAX).build()?;
+        let config = config.to_builder().segment_bytes(1 << 30).max_message_bytes(512 << 20);
+        self.manager.commit_topic_config(NAME, config.build()?)?;
+        let log = self.manager.get_or_create(&self.partition, &NewLog::new())?;
+        log.track_start();
+        Ok(log)
+    }
+}
+
+impl Core {
+    /// Writes to the state log, if necessary with the reserve's space: an acknowledgement or a new
+    /// limit can be the way out of a full disk.
+    pub(crate) fn write_state(
+        &self,
+        decide: impl Fn(&Entries) -> Result<Vec<Change>>,
+    ) -> Result<()> {
+        let admitted = self.reserve.admit_append();
+        let written = self.state.write(&decide);
+        drop(admitted);
+        match written {
+            Err(error) if error.is_storage_full() && !error.must_reopen() => {
+                self.reserve.lend(|| self.state.write(&decide))
+            }
+            written => written,
+        }
+    }
+
+    /// Like [`write_state`](Self::write_state), and blocks until the changes are on disk.
+    pub(crate) fn commit_state(
+        &self,
+        decide: impl Fn(&Entries) -> Result<Vec<Change>>,
+    ) -> Result<()> {
+        self.write_state(decide)?;
+        self.state.sync().map_err(|error| error.needing_reopen(true))
+    }
+
+    /// Makes the state log as durable as the store's appends.
+    pub(crate) fn publish_state(&self) -> Result<()> {
+        self.state.log()?.map_or(Ok(()), |log| publish(&log, self.durability, log.log_end_offset()))
+    }
+
+    /// Rewrites the state log if most of it is outdated. The caller holds the deletion lock.
+    pub(crate) fn shrink_state(&self) -> Result<()> {
+        let log = self.state.log()?.filter(|it| it.size_bytes() > MIN_REWRITE_BYTES);
+        let Some(log) = log else { return Ok(()) };
+        self.reserve.retry_if_full(|| {
+            let entries = self.state.entries();
+            let live: usize = entries.0.iter().map(|(key, value)| key.len() + value.len()).sum();
+            if log.size_bytes() > 4 * live as u64 { rewrite(&log, &entries) } else { Ok(()) }
+        })
+    }
+}
+
+/// Copies the entries into a new segment, and deletes the earlier segments.
+fn rewrite(log: &RawLog, entries: &Entries) -> Result<()> {
+    let start = log.log_end_offset();
+    if log.segments().last().is_some_and(|(base, _)| *base < start) {
+        log.roll()?;
+    }
+    let all: Vec<_> = entries.0.iter().map(|(key, value)| (key, Some(value))).collect();
+    all.chunks(ENTRIES_PER_BATCH).try_for_each(|chunk| append(log, chunk.iter().copied()))?;
+    sync(log, log.log_end_offset())?;
+    if let Some(lost) = log.missing_start() {
+        log.accept_missing(lost.offsets)?;
+    }
+    log.increment_log_start_offset(start)?;
+    log.delete_old_segments()?;
+    free_space(log)
+}
+
+fn append<'a>(
+    log: &RawLog,
+    changes: impl Iterator<Item = (&'a String, Option<&'a Vec<u8>>)>,
+) -> Result<()> {
+    let records = changes.map(|(key, value)| match value {
+        Some(value) => Record::new(key.as_str(), value.as_slice()),
+        None => Record::tombstone(key.as_str()),
+    });
+    encode(&log.config(), BatchSettings::new(Offset::new(0)), records, |batch, _| {
+        let appended = log.append_as_leader(batch, request(log));
+        appended.map(drop).map_err(|error| Error::from(error).needing_reopen(log.needs_recovery()))
+    })
+}
+
+/// The keys of the table. Each starts with the name of its log and a slash.
+pub(crate) mod key {
+    pub(crate) fn all(log: &str) -> String {
+        format!("{log}/")
+    }
+
+    /// Returns the prefix of all consumers if `name` is empty.
+    pub(crate) fn consumer(log: &str, name: &str) -> String {
+        format!("{log}/consumer/{name}")
+    }
+
+    /// Returns the prefix of all decisions if `producer` is empty.
+    pub(crate) fn decision(log: &str, producer: impl std::fmt::Display) -> String {
+        format!("{log}/commit/{producer}")
+    }
+
+    /// Returns the prefix of all limits if `name` is empty.
+    pub(crate) fn limit(log: &str, name: &str) -> String {
+        format!("{log}/limit/{name}")
+    }
+
+    pub(crate) fn kept_batch(log: &str) -> String {
+        format!("{log}/truncation")
+    }
+}

@@ -1,0 +1,132 @@
+//! Deletes the oldest records: on request, and once a queue's consumers have acknowledged them.
+
+use alluvium_log_manager::Log as RawLog;
+
+use crate::cursor::{Cursor, Source};
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::{Log, LogState, sync};
+use crate::maintenance::Core;
+use crate::state_log::{key, set};
+use crate::units::{from_offset, to_offset};
+
+/// An active segment of this size is sealed once it holds trimmed records.
+const ROLL_BYTES: u32 = 1 << 20;
+/// A queue that keeps catching up does not pay for a roll to free less than this.
+const QUEUE_ROLL_BYTES: u32 = 64 << 10;
+
+impl Log {
+    /// Durably deletes the records below `offset`, which becomes the start offset.
+    ///
+    /// Frees every segment that holds no later record, including the last one. The bucket's
+    /// segments are deleted in the background. An `offset` below the start offset changes nothing.
+    /// Costs two syncs, and up to six more if it frees a segment.
+    ///
+    /// Readers and consumers below `offset` get `OutOfRange`.
+    ///
+    /// # Errors
+    ///
+    /// Returns `OutOfRange` if `offset` is past the end offset or an open transaction. After a
+    /// [shortage](Error::shortage), repeat the call: the records can return after a crash.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use alluvium_store::{Record, Store};
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let log = Store::open(&dir)?.log("wal")?;
+    /// log.append([Record::unkeyed("applied"), Record::unkeyed("pending")])?;
+    /// log.trim(1)?;
+    /// assert_eq!((log.start_offset(), log.records(..).count()), (1, 1));
+    /// # Ok::<(), alluvium_store::Error>(())
+    /// ```
+    #[doc(alias = "purge", alias = "truncate_front", alias = "delete_records")]
+    pub fn trim(&self, offset: u64) -> Result<()> {
+        let _no_backup = self.engine.core.deletion_lock.read();
+        let _trimming = self.state.trimming.lock();
+        self.state.settle(&self.engine.core, &self.raw)?;
+        self.trim_locked(offset)
+    }
+
+    /// The caller holds the deletion lock and the log's trim lock.
+    pub(crate) fn trim_locked(&self, offset: u64) -> Result<()> {
+        self.sync()?;
+        let (core, readable) = (&self.engine.core, self.readable_end_offset());
+        if offset > readable {
+            let name = self.name();
+            let message =
+                format!("cannot trim log `{name}` to {offset}: it is readable to {readable}");
+            return Err(Error::new(ErrorKind::OutOfRange, message));
+        }
+        // Freeing space comes first, because the checkpoint needs some.
+        let trimmed = core.trim(&self.raw, offset, 1);
+        core.reserve.retry_if_full(|| Ok(core.manager.checkpoint_log_start_offsets()?))?;
+        trimmed
+    }
+}
+
+impl Core {
+    /// Raises the start offset in memory, and deletes the segments below it. Rolls a log that
+    /// becomes empty if its active segment has `roll_bytes`.
+    ///
+    /// The caller holds the deletion lock and the log's trim lock.
+    pub(crate) fn trim(&self, log: &RawLog, offset: u64, roll_bytes: u32) -> Result<()> {
+        let offset = to_offset(offset);
+        // A power failure must not end the log before its start.
+        sync(log, offset)?;
+        if let Some(lost) = log.missing_start().filter(|it| it.offsets.start < offset) {
+            log.accept_missing(lost.offsets.start..offset.min(lost.offsets.end))?;
+        }
+        log.increment_log_start_offset(offset)?;
+        self.retain(log)?;
+        let (start, Some(&(base, bytes))) = (log.log_start_offset(), log.segments().last()) else {
+            return Ok(());
+        };
+        let is_empty = start >= log.log_end_offset();
+        if base < start && bytes >= if is_empty { roll_bytes.min(ROLL_BYTES) } else { ROLL_BYTES } {
+            self.reserve.retry_if_full(|| Ok(log.roll()?))?;
+            self.retain(log)?;
+        }
+        Ok(())
+    }
+
+    /// Trims a queue to its slowest consumer, if that one has reached `min_offset`. The caller
+    /// holds the deletion lock.
+    pub(crate) fn delete_acknowledged(
+        &self,
+        log: &RawLog,
+        state: &LogState,
+        min_offset: u64,
+    ) -> Result<()> {
+        let limits = state.usage.limits();
+        if !limits.is_queue || limits.is_suspended {
+            return Ok(());
+        }
+        let mut unread = state.trimming.lock();
+        state.settle(self, log)?;
+        let consumers = || key::consumer(state.name(), "");
+        let slowest = self.state.entries().offsets(consumers()).map(|it| it.1).min();
+        let Some(mut slowest) = slowest else { return Ok(()) };
+        let end = from_offset(log.last_stable_offset());
+        if slowest < end && *unread != Some(slowest) {
+            let mut rest = Cursor::new(Source::Raw(log.clone()), Some(slowest), Some(end));
+            if rest.next().is_some() {
+                *unread = Some(slowest);
+            } else {
+                // Only markers and aborted records are left, which no consumer acknowledges.
+                self.write_state(|entries| {
+                    let passed = entries.offsets(consumers()).filter(|it| it.1 < end);
+                    Ok(passed.map(|(key, _)| set(key.clone(), end)).collect())
+                })?;
+                slowest = end;
+            }
+        }
+        let start = log.log_start_offset();
+        let has_dead_segment = log.segments().get(1).is_some_and(|(base, _)| *base <= start);
+        if slowest < min_offset || (slowest <= from_offset(start) && !has_dead_segment) {
+            return Ok(());
+        }
+        self.state.sync()?;
+        self.trim(log, slowest.min(end), QUEUE_ROLL_BYTES)
+    }
+}
