@@ -20,7 +20,7 @@ fn one_of_several_conditional_appends_wins_each_offset() {
         }
     };
     thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(write))));
-    assert_eq!(values(&log), Vec::from_iter((0..200).map(|it| it.to_string())));
+    assert_eq!(values(&log), (0..200).map(|it| it.to_string()).collect::<Vec<_>>());
 }
 
 #[test]

@@ -218,10 +218,13 @@ impl World {
             }
             return;
         }
-        assert_eq!(Vec::from_iter(log.last(view.len()).unwrap().iter().map(entry_of)), view);
+        assert_eq!(log.last(view.len()).unwrap().iter().map(entry_of).collect::<Vec<_>>(), view);
         if index == PLAIN {
             let other = Store::open_read_only(self.store.path()).unwrap().log("plain").unwrap();
-            assert_eq!(Vec::from_iter(other.last(usize::MAX).unwrap().iter().map(entry_of)), view);
+            assert_eq!(
+                other.last(usize::MAX).unwrap().iter().map(entry_of).collect::<Vec<_>>(),
+                view
+            );
             assert_eq!(log.verify().unwrap(), []);
         }
     }

@@ -20,7 +20,7 @@ fn a_tail_follows_rolls_and_a_restart_of_the_writer() {
         for batch in 0..6 {
             log.append(numbered(batch * 500..batch * 500 + 500)).unwrap();
         }
-        assert_eq!(offsets(tail.by_ref().take(3_000)), Vec::from_iter(first..first + 3_000));
+        assert_eq!(offsets(tail.by_ref().take(3_000)), (first..first + 3_000).collect::<Vec<_>>());
     }
     open().truncate(10).unwrap();
     assert_eq!(kind(tail.next().unwrap()), ErrorKind::OutOfRange);
@@ -40,7 +40,7 @@ fn it_sees_trims_positions_and_only_committed_records() {
     assert_eq!(store.log_names().unwrap(), ["log"]);
     let log = store.log("log").unwrap();
     assert_eq!(log.start_offset().unwrap()..log.end_offset().unwrap(), 5..44);
-    assert_eq!(offsets(log.records(..)), Vec::from_iter(5..40));
+    assert_eq!(offsets(log.records(..)), (5..40).collect::<Vec<_>>());
     assert_eq!(offsets(log.last(3).unwrap().into_iter().map(Ok)), [38, 39, 43]);
     assert_eq!(
         (log.consumers().unwrap(), log.latest("k").unwrap()),

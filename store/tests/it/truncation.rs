@@ -16,7 +16,7 @@ fn trimmed_records_stay_deleted_after_a_kill() {
     assert_eq!(kind(log.get(3)), ErrorKind::OutOfRange);
     let copy = killed(&store);
     let log = Store::open(&copy).unwrap().log("log").unwrap();
-    assert_eq!(offsets(log.records(..)), Vec::from_iter(4..10));
+    assert_eq!(offsets(log.records(..)), (4..10).collect::<Vec<_>>());
 }
 
 #[test]
