@@ -334,6 +334,10 @@ impl ActiveSegment {
 
     /// Appends the final time index entry and trims both indexes.
     fn trim_indexes(&mut self) -> Result<(), SegmentError> {
+        let is_new = self.indexes.is_none() && self.reopened_at == 0 && !self.needs_reindex;
+        if is_new && self.segment.seal_empty_indexes(self.rule.max_timestamp()) {
+            return Ok(());
+        }
         let indexes = self.indexes()?.clone();
         if let (Some(time), Some(entry)) = (indexes.time.mapped(), self.rule.max_timestamp()) {
             match time.append_final(entry) {

@@ -91,9 +91,7 @@ impl IndexBuilder {
         if !check_time(self.last_time, entry)? {
             return Ok(());
         }
-        for word in entry.pack(self.base)? {
-            self.built.time_index.extend_from_slice(&word.to_be_bytes());
-        }
+        self.built.time_index.extend_from_slice(&entry.to_bytes(self.base)?);
         self.last_time = Some(entry);
         Ok(())
     }

@@ -98,6 +98,17 @@ impl TimeEntry {
         }
     }
 
+    /// Encodes the entry as it is stored in the time index of the segment at `base`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the offset is not in that segment's range.
+    pub fn to_bytes(self, base: Offset) -> Result<[u8; 12], Refusal> {
+        let mut bytes = [0; 12];
+        bytes.copy_from_slice(self.pack(base)?.map(u32::to_be_bytes).as_flattened());
+        Ok(bytes)
+    }
+
     /// Encodes the entry as three native-endian words.
     pub(crate) fn pack(self, base: Offset) -> Result<[u32; 3], Refusal> {
         let relative = relative(base, self.offset)?;

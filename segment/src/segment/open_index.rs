@@ -1,12 +1,16 @@
 //! Opens the offset and time indexes on first use, and rebuilds lost ones.
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use alluvium_platform::Shortage;
-use alluvium_sparse_index::{IndexError, OffsetIndex, OffsetIndexFile, TimeIndex, TimeIndexFile};
+use alluvium_sparse_index::{
+    IndexError, OffsetIndex, OffsetIndexFile, TimeEntry, TimeIndex, TimeIndexFile,
+};
 use arc_swap::Guard;
 
 use super::Segment;
@@ -113,6 +117,20 @@ impl Segment {
         let kept = TimeIndex::new(self.base, &bytes).without_padding().len();
         bytes.truncate(kept * TimeIndex::ENTRY_LEN);
         Ok(Hints::Foreign { base: self.base, bytes })
+    }
+
+    /// Writes the final entry into index files that are empty and not open, without mapping them.
+    /// Returns `false` if the caller must seal them through their mappings, which reports failures.
+    pub(crate) fn seal_empty_indexes(&self, last: Option<TimeEntry>) -> bool {
+        let gates = (self.offset_index.hold(), self.time_index.hold());
+        let is_empty = |kind| self.path(kind).metadata().is_ok_and(|it| it.len() == 0);
+        let write = |entry: TimeEntry| {
+            let file = File::options().write(true).open(self.path(FileKind::TimeIndex)).ok()?;
+            file.write_all_at(&entry.to_bytes(self.base).ok()?, 0).ok()
+        };
+        (gates.0.strong_count() == 0 && gates.1.strong_count() == 0)
+            && (is_empty(FileKind::OffsetIndex) && is_empty(FileKind::TimeIndex))
+            && last.is_none_or(|entry| entry.timestamp.get() >= 0 && write(entry).is_some())
     }
 
     /// Creates the index if it is missing and the segment is active.
