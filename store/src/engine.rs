@@ -154,10 +154,14 @@ impl Drop for Engine {
 
 pub(crate) fn broker_config(path: &Path, options: &Options) -> Result<BrokerConfig> {
     let interval_ms = signed(options.maintenance_interval.as_millis()).unsigned_abs();
+    // These threads load and close the logs. At least two, because each also waits for the disk.
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get);
+    let threads = u32::try_from(cores).unwrap_or(u32::MAX).clamp(2, 8);
     let config = BrokerConfig::builder()
         .log_dirs(vec![path.into()])
         .log_defaults(Config::new().build()?)
         .transaction_verification(false)
+        .recovery_threads(threads)
         .initial_delay_ms(interval_ms)
         .retention_check_interval_ms(interval_ms)
         // Write it once: opening the store moves each high watermark to the log end anyway.
