@@ -139,6 +139,8 @@ impl StateLog {
         let changes = decide(entries)?;
         if !changes.is_empty() {
             let log = self.log()?.map_or_else(|| self.create(), Ok)?;
+            // A lack of descriptors must fail the change before it is written.
+            log.prepare_commit()?;
             append(&log, changes.iter().map(|(key, value)| (key, value.as_ref())))?;
         }
         for change in changes {
