@@ -4,29 +4,17 @@ use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
-use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
-    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest,
-    DeleteTopicsRequest, DescribeConfigsRequest, DescribeLogDirsRequest,
-    IncrementalAlterConfigsRequest, OffsetForLeaderEpochRequest,
+    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DescribeLogDirsRequest,
+    OffsetForLeaderEpochRequest,
 };
-use kafka_protocol::protocol::StrBytes;
 
-use crate::client::{Client, TestBroker, batch, name};
-
-fn text(text: &'static str) -> StrBytes {
-    StrBytes::from_static_str(text)
-}
+use crate::client::{
+    Client, TestBroker, alter_config, batch, delete_records, describe_configs, name,
+};
 
 #[test]
 fn invalid_topics_get_kafkas_error_codes() {
@@ -37,8 +25,9 @@ fn invalid_topics_get_kafkas_error_codes() {
             .with_num_partitions(partitions)
             .with_replication_factor(replicas)
     };
-    let config =
-        CreatableTopicConfig::default().with_name(text("segment.byte")).with_value(Some(text("5")));
+    let config = CreatableTopicConfig::default()
+        .with_name("segment.byte".into())
+        .with_value(Some("5".into()));
     let elsewhere = CreatableReplicaAssignment::default()
         .with_partition_index(0)
         .with_broker_ids(vec![BrokerId(77)]);
@@ -77,20 +66,15 @@ fn deleted_topic_can_be_recreated() {
     let (disk, _broker, mut client) = TestBroker::with_topic(1);
     client.append("t", &["a"]);
     let id = client.metadata("t").topic_id;
-    let by_name = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
-    assert_eq!(client.call(5, &by_name).responses[0].error_code, 0);
-    assert_eq!(client.call(5, &by_name).responses[0].error_code, 3);
+    assert_eq!(client.delete(5, "t"), 0);
+    assert_eq!(client.delete(5, "t"), 3);
     assert!(!disk.path().join("t-0").exists());
     client.create("t", 1);
     let again = client.metadata("t").topic_id;
     assert_ne!(again, id);
     assert_eq!(client.append("t", &["b"]), 0);
-    let by_id = |topic_id| {
-        let topic = DeleteTopicState::default().with_name(None).with_topic_id(topic_id);
-        DeleteTopicsRequest::default().with_topics(vec![topic])
-    };
-    assert_eq!(client.call(6, &by_id(id)).responses[0].error_code, 100);
-    assert_eq!(client.call(6, &by_id(again)).responses[0].error_code, 0);
+    assert_eq!(client.delete_by_id(id), 100);
+    assert_eq!(client.delete_by_id(again), 0);
 }
 
 #[test]
@@ -112,12 +96,7 @@ fn deleted_records_are_out_of_range() {
     let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     client.append("t", &["a", "b", "c", "d"]);
     for (version, offset, code, low) in [(0, 2, 0, 2), (1, 9, 1, -1), (2, -1, 0, 4)] {
-        let partition =
-            DeleteRecordsPartition::default().with_partition_index(0).with_offset(offset);
-        let topic =
-            DeleteRecordsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
-        let request = DeleteRecordsRequest::default().with_topics(vec![topic]);
-        let response = client.call(version, &request);
+        let response = client.call(version, &delete_records("t", offset));
         let result = &response.topics[0].partitions[0];
         assert_eq!((result.error_code, result.low_watermark), (code, low));
     }
@@ -146,12 +125,7 @@ fn an_epoch_ends_at_the_log_end() {
 }
 
 fn described(client: &mut Client, key: &str) -> (String, i8) {
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(2)
-        .with_resource_name(text("t"))
-        .with_configuration_keys(None);
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let response = client.call(4, &request);
+    let response = client.call(4, &describe_configs(2, "t"));
     let config = response.results[0].configs.iter().find(|config| config.name.as_str() == key);
     let config = config.unwrap();
     (config.value.as_ref().unwrap().to_string(), config.config_source)
@@ -161,22 +135,13 @@ fn described(client: &mut Client, key: &str) -> (String, i8) {
 fn valid_config_changes_apply_immediately_and_invalid_ones_fail() {
     let (disk, broker, mut client) = TestBroker::with_topic(1);
     assert_eq!(described(&mut client, "max.message.bytes"), ("1048588".into(), 5));
-    let alter = |client: &mut Client, version, key, operation, value: Option<&'static str>| {
-        let config = AlterableConfig::default()
-            .with_name(text(key))
-            .with_config_operation(operation)
-            .with_value(value.map(text));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(2)
-            .with_resource_name(text("t"))
-            .with_configs(vec![config]);
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        client.call(version, &request).responses[0].error_code
+    let alter = |client: &mut Client, version, key, operation, value| {
+        client.call(version, &alter_config("t", key, operation, value)).responses[0].error_code
     };
     assert_eq!(alter(&mut client, 0, "max.message.bytes", 0, Some("100")), 0);
     assert_eq!(described(&mut client, "max.message.bytes"), ("100".into(), 1));
     let long = "x".repeat(200);
-    assert_eq!(client.produce("t", crate::client::batch(&[&long])).error_code, 10);
+    assert_eq!(client.produce("t", batch(&[&long])).error_code, 10);
     assert_eq!(alter(&mut client, 1, "max.message.bytes", 0, Some("many")), 40);
     assert_eq!(alter(&mut client, 1, "no.such.key", 0, Some("1")), 40);
     assert_eq!(alter(&mut client, 1, "cleanup.policy", 2, Some("compact")), 0);
@@ -195,13 +160,7 @@ fn every_version_describes_topic_and_broker_configs() {
         for (kind, resource_name, code) in
             [(2, "t", 0), (2, "nowhere", 3), (4, "1", 0), (4, "9", 42), (8, "1", 42)]
         {
-            let resource = DescribeConfigsResource::default()
-                .with_resource_type(kind)
-                .with_resource_name(text(resource_name))
-                .with_configuration_keys(None);
-            let request = DescribeConfigsRequest::default()
-                .with_resources(vec![resource])
-                .with_include_synonyms(true);
+            let request = describe_configs(kind, resource_name).with_include_synonyms(true);
             let response = client.call(version, &request);
             assert_eq!(response.results[0].error_code, code, "{kind} {resource_name}");
         }
@@ -215,7 +174,7 @@ fn describe_log_dirs_reports_partition_sizes() {
     for version in 1..=4 {
         let response = client.call(version, &DescribeLogDirsRequest::default().with_topics(None));
         let [dir] = &response.results[..] else { panic!("{response:?}") };
-        let size = i64::try_from(crate::client::batch(&["a"]).len()).unwrap();
+        let size = i64::try_from(batch(&["a"]).len()).unwrap();
         assert_eq!(dir.topics[0].partitions[0].partition_size, size);
         // Version 4 adds the disk capacity.
         let (total, usable) = (dir.total_bytes, dir.usable_bytes);
@@ -227,15 +186,8 @@ fn describe_log_dirs_reports_partition_sizes() {
 /// Tools trust the metadata log, so clients must not be able to write to it.
 #[test]
 fn metadata_log_name_is_reserved() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
-    let topic = CreatableTopic::default()
-        .with_name(name("__cluster_metadata"))
-        .with_num_partitions(1)
-        .with_replication_factor(1);
-    let created = client.call(7, &CreateTopicsRequest::default().with_topics(vec![topic]));
-    assert_eq!(created.topics[0].error_code, 17);
+    let (disk, _broker, mut client) = TestBroker::empty();
+    assert_eq!(client.try_create("__cluster_metadata", 1), 17);
     assert_eq!(client.metadata("__cluster_metadata").error_code, 17);
     assert_eq!(client.produce("__cluster_metadata", batch(&["a"])).error_code, 3);
     assert!(!disk.path().join("__cluster_metadata-0").exists());
@@ -246,9 +198,6 @@ fn colliding_topic_names_are_rejected() {
     let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     client.create("a.b_c", 1);
     for (topic, code) in [("a_b.c", 17), ("a_b_c", 17), ("a-b_c", 0), ("a.b_cd", 0)] {
-        let new = CreatableTopic::default().with_name(name(topic)).with_num_partitions(1);
-        let new = new.with_replication_factor(1);
-        let created = client.call(7, &CreateTopicsRequest::default().with_topics(vec![new]));
-        assert_eq!(created.topics[0].error_code, code, "{topic}");
+        assert_eq!(client.try_create(topic, 1), code, "{topic}");
     }
 }

@@ -11,8 +11,13 @@ use alluvium_record_format::{
     BatchBuilder, BatchSettings, Codec, Offset, ProducerEpoch, ProducerId, Sequence, SimpleRecord,
     Timestamp,
 };
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -23,11 +28,12 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{
-    ApiKey, BrokerId, CreateTopicsRequest, FetchRequest, FetchResponse,
-    IncrementalAlterConfigsRequest, MetadataRequest, ProduceRequest, RequestHeader, ResponseHeader,
-    TopicName,
+    ApiKey, BrokerId, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    DescribeConfigsRequest, FetchRequest, IncrementalAlterConfigsRequest, MetadataRequest,
+    ProduceRequest, RequestHeader, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
+use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
@@ -42,11 +48,21 @@ pub(crate) struct TestBroker {
 
 impl TestBroker {
     /// Starts a broker on a new disk, with the topic `t`.
-    pub(crate) fn with_topic(partitions: i32) -> (tempfile::TempDir, Self, Client) {
-        let disk = tempfile::tempdir().unwrap();
-        let broker = Self::start(disk.path());
-        let mut client = broker.client();
+    pub(crate) fn with_topic(partitions: i32) -> (TempDir, Self, Client) {
+        let (disk, broker, mut client) = Self::empty();
         client.create("t", partitions);
+        (disk, broker, client)
+    }
+
+    /// Starts a broker on a new disk, and connects to it.
+    pub(crate) fn empty() -> (TempDir, Self, Client) {
+        Self::empty_with(|_settings| {})
+    }
+
+    pub(crate) fn empty_with(change: impl FnOnce(&mut Settings)) -> (TempDir, Self, Client) {
+        let disk = tempfile::tempdir().unwrap();
+        let broker = Self::start_with(disk.path(), change);
+        let client = broker.client();
         (disk, broker, client)
     }
 
@@ -130,20 +146,17 @@ impl<S: Read + Write> Client<S> {
     }
 
     /// Encodes a request with its length prefix.
-    pub(crate) fn frame<Q: Request>(&mut self, version: i16, request: &Q) -> BytesMut {
+    pub(crate) fn frame<Q: Request>(&mut self, version: i16, request: &Q) -> Vec<u8> {
         self.correlation_id += 1;
         let header = RequestHeader::default()
             .with_request_api_key(Q::KEY)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation_id)
             .with_client_id(Some(StrBytes::from_static_str("test")));
-        let mut frame = BytesMut::new();
-        frame.put_i32(0);
+        let mut frame = Vec::new();
         header.encode(&mut frame, Q::header_version(version)).unwrap();
         request.encode(&mut frame, version).unwrap();
-        let len = u32::try_from(frame.len() - 4).unwrap();
-        frame[..4].copy_from_slice(&len.to_be_bytes());
-        frame
+        framed(&frame)
     }
 
     pub(crate) fn receive<Q: Request>(&mut self, version: i16) -> Q::Response {
@@ -158,11 +171,7 @@ impl<S: Read + Write> Client<S> {
     }
 
     pub(crate) fn receive_frame(&mut self) -> Bytes {
-        let mut length = [0; 4];
-        self.socket.read_exact(&mut length).unwrap();
-        let mut body = vec![0; usize::try_from(u32::from_be_bytes(length)).unwrap()];
-        self.socket.read_exact(&mut body).unwrap();
-        Bytes::from(body)
+        read_frame(&mut self.socket).unwrap()
     }
 
     /// Returns whether the broker closes the connection without sending more. Panics on timeout.
@@ -173,41 +182,46 @@ impl<S: Read + Write> Client<S> {
         }
     }
 
+    /// Sends raw bytes and returns whether the broker then closes the connection.
+    pub(crate) fn is_closed_by(&mut self, bytes: &[u8]) -> bool {
+        self.socket.write_all(bytes).unwrap();
+        self.is_closed()
+    }
+
     /// Sends a request and returns whether the broker disconnects instead of responding.
     pub(crate) fn is_closed_now(&mut self) -> bool {
         let request = MetadataRequest::default().with_topics(Some(Vec::new()));
         let frame = self.frame(12, &request);
-        self.socket.write_all(&frame).is_err() || self.is_closed_before_answer()
-    }
-
-    fn is_closed_before_answer(&mut self) -> bool {
-        let mut length = [0; 4];
-        if let Err(error) = self.socket.read_exact(&mut length) {
-            return is_end(&error);
-        }
-        let mut body = vec![0; usize::try_from(u32::from_be_bytes(length)).unwrap()];
-        self.socket.read_exact(&mut body).is_err_and(|error| is_end(&error))
+        self.socket.write_all(&frame).is_err()
+            || read_frame(&mut self.socket).is_err_and(|error| is_end(&error))
     }
 
     pub(crate) fn create(&mut self, topic: &str, partitions: i32) {
-        let topic = CreatableTopic::default()
-            .with_name(name(topic))
-            .with_num_partitions(partitions)
-            .with_replication_factor(1);
-        let response = self.call(7, &CreateTopicsRequest::default().with_topics(vec![topic]));
+        let response = self.call(7, &create_topic(topic, partitions));
         assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+    }
+
+    /// Creates a topic and returns the error code.
+    pub(crate) fn try_create(&mut self, topic: &str, partitions: i32) -> i16 {
+        self.call(7, &create_topic(topic, partitions)).topics[0].error_code
+    }
+
+    /// Deletes a topic by name and returns the error code.
+    pub(crate) fn delete(&mut self, version: i16, topic: &str) -> i16 {
+        let request = DeleteTopicsRequest::default().with_topic_names(vec![name(topic)]);
+        self.call(version, &request).responses[0].error_code
+    }
+
+    /// Deletes a topic by ID and returns the error code.
+    pub(crate) fn delete_by_id(&mut self, id: uuid::Uuid) -> i16 {
+        let topic = DeleteTopicState::default().with_name(None).with_topic_id(id);
+        self.call(6, &DeleteTopicsRequest::default().with_topics(vec![topic])).responses[0]
+            .error_code
     }
 
     /// Sets a topic config and returns the error code.
     pub(crate) fn set_config(&mut self, topic: &str, key: &str, value: &str) -> i16 {
-        let text = |text: &str| StrBytes::from_string(text.to_owned());
-        let config = AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(2)
-            .with_resource_name(text(topic))
-            .with_configs(vec![config]);
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        self.call(1, &request).responses[0].error_code
+        self.call(1, &alter_config(topic, key, 0, Some(value))).responses[0].error_code
     }
 
     pub(crate) fn metadata(&mut self, topic: &str) -> MetadataResponseTopic {
@@ -217,8 +231,16 @@ impl<S: Read + Write> Client<S> {
     }
 
     pub(crate) fn produce(&mut self, topic: &str, records: Bytes) -> PartitionProduceResponse {
-        let mut response = self.call(9, &produce(topic, -1, records));
-        response.responses.remove(0).partition_responses.remove(0)
+        self.produce_one(9, &produce(topic, -1, records))
+    }
+
+    /// Sends a Produce request and returns the result of its first partition.
+    pub(crate) fn produce_one(
+        &mut self,
+        version: i16,
+        request: &ProduceRequest,
+    ) -> PartitionProduceResponse {
+        self.call(version, request).responses.remove(0).partition_responses.remove(0)
     }
 
     /// Appends a batch of records with these values, and returns the offset of the first.
@@ -229,9 +251,27 @@ impl<S: Read + Write> Client<S> {
     }
 
     pub(crate) fn fetch(&mut self, topic: &str, offset: i64) -> PartitionData {
-        let mut response: FetchResponse = self.call(12, &fetch(topic, offset));
-        response.responses.remove(0).partitions.remove(0)
+        self.fetch_one(12, &fetch(topic, offset))
     }
+
+    /// Sends a Fetch request and returns the result of its first partition.
+    pub(crate) fn fetch_one(&mut self, version: i16, request: &FetchRequest) -> PartitionData {
+        self.call(version, request).responses.remove(0).partitions.remove(0)
+    }
+}
+
+/// Adds the length prefix to a request or response.
+pub(crate) fn framed(body: &[u8]) -> Vec<u8> {
+    [&u32::try_from(body.len()).unwrap().to_be_bytes(), body].concat()
+}
+
+/// Reads a request or response, and removes its length prefix.
+pub(crate) fn read_frame(socket: &mut impl Read) -> io::Result<Bytes> {
+    let mut length = [0; 4];
+    socket.read_exact(&mut length)?;
+    let mut body = vec![0; usize::try_from(u32::from_be_bytes(length)).unwrap()];
+    socket.read_exact(&mut body)?;
+    Ok(body.into())
 }
 
 /// Asserts that the error is a disconnect and not a timeout.
@@ -243,6 +283,47 @@ fn is_end(error: &io::Error) -> bool {
 
 pub(crate) fn name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
+}
+
+/// Builds a `CreateTopics` request with a replication factor of 1.
+pub(crate) fn create_topic(topic: &str, partitions: i32) -> CreateTopicsRequest {
+    let topic = CreatableTopic::default()
+        .with_name(name(topic))
+        .with_num_partitions(partitions)
+        .with_replication_factor(1);
+    CreateTopicsRequest::default().with_topics(vec![topic])
+}
+
+pub(crate) fn alter_config(
+    topic: &str,
+    key: &str,
+    operation: i8,
+    value: Option<&str>,
+) -> IncrementalAlterConfigsRequest {
+    let config = AlterableConfig::default()
+        .with_name(key.to_owned().into())
+        .with_config_operation(operation)
+        .with_value(value.map(|value| value.to_owned().into()));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(2)
+        .with_resource_name(name(topic).0)
+        .with_configs(vec![config]);
+    IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
+}
+
+/// Builds a `DescribeConfigs` request for every key of one resource.
+pub(crate) fn describe_configs(kind: i8, resource: &'static str) -> DescribeConfigsRequest {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(resource.into())
+        .with_configuration_keys(None);
+    DescribeConfigsRequest::default().with_resources(vec![resource])
+}
+
+pub(crate) fn delete_records(topic: &str, offset: i64) -> DeleteRecordsRequest {
+    let partitions = vec![DeleteRecordsPartition::default().with_offset(offset)];
+    let topic = DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(partitions);
+    DeleteRecordsRequest::default().with_topics(vec![topic])
 }
 
 pub(crate) fn produce(topic: &str, acks: i16, records: Bytes) -> ProduceRequest {
@@ -293,12 +374,23 @@ pub(crate) fn batch_in(codec: Codec, values: &[&str]) -> Bytes {
 }
 
 pub(crate) fn batch_with(settings: BatchSettings, first_ms: i64, values: &[&str]) -> Bytes {
+    let records = (first_ms..).zip(values).map(|(time, value)| record(value.as_bytes(), time));
+    encode_batch(settings, records).into()
+}
+
+pub(crate) fn record(value: &[u8], time_ms: i64) -> SimpleRecord<'_> {
+    SimpleRecord::new().value(value).timestamp(Timestamp::new(time_ms))
+}
+
+pub(crate) fn encode_batch<'a>(
+    settings: BatchSettings,
+    records: impl IntoIterator<Item = SimpleRecord<'a>>,
+) -> Vec<u8> {
     let mut builder = BatchBuilder::new(settings);
-    for (time, value) in (first_ms..).zip(values) {
-        let record = SimpleRecord::new().value(value.as_bytes()).timestamp(Timestamp::new(time));
+    for record in records {
         builder.append(&record).unwrap();
     }
-    Bytes::copy_from_slice(builder.finish().unwrap())
+    builder.finish().unwrap().to_vec()
 }
 
 /// A timestamp older than the default retention time.

@@ -14,20 +14,15 @@ use alluvium_record_format::Uuid;
 use alluvium_recovery::{CleanShutdown, PartitionMetadata};
 use clap::Parser;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
 use kafka_protocol::messages::{
-    ApiVersionsRequest, DescribeConfigsRequest, FindCoordinatorRequest,
-    IncrementalAlterConfigsRequest, InitProducerIdRequest, MetadataRequest,
+    ApiVersionsRequest, FindCoordinatorRequest, InitProducerIdRequest, MetadataRequest,
 };
 use tempfile::tempdir;
 use testkit::eventually;
 use tokio::runtime::Runtime;
 
-use crate::client::{Client, TestBroker};
-use crate::controller::{CLUSTER_ID, Quorum, feature};
+use crate::client::{Client, TestBroker, alter_config, describe_configs};
+use crate::controller::{CLUSTER_ID, Quorum, feature, partition_change};
 use crate::groups::{commit, commit_request, committed};
 
 pub(crate) fn settings(quorum: &Quorum, node_id: i32, dirs: &Path, extra: &[&str]) -> Settings {
@@ -225,19 +220,14 @@ fn dynamic_broker_configs_are_validated_and_secrets_are_hidden() {
     let keys = ["log.retention.ms", "plugin.token", "ssl.key.password"];
     quorum.commit(keys.map(|key| Message::broker_config(None, key, Some("5"))));
     let broker = start(&quorum, disk.path());
-    let resource =
-        DescribeConfigsResource::default().with_resource_type(4).with_configuration_keys(None);
-    let described =
-        broker.client().call(4, &DescribeConfigsRequest::default().with_resources(vec![resource]));
+    let described = broker.client().call(4, &describe_configs(4, ""));
     let values: Vec<_> =
         described.results[0].configs.iter().map(|it| it.value.as_deref()).collect();
     assert_eq!(values, [Some("5"), None, None]);
 
-    let config = AlterableConfig::default().with_name(keys[0].into()).with_value(Some("1h".into()));
-    let resource = AlterConfigsResource::default().with_resource_type(4).with_configs(vec![config]);
-    let altered = broker
-        .client()
-        .call(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]));
+    let mut request = alter_config("", keys[0], 0, Some("1h"));
+    request.resources[0].resource_type = 4;
+    let altered = broker.client().call(1, &request);
     assert!(altered.responses[0].error_message.as_ref().unwrap().contains("is 1h"));
 }
 
@@ -291,8 +281,7 @@ fn offsets_are_committed_by_the_isr_and_follow_the_leader() {
     let two = start(2, disks[1].path());
     eventually(|| store(&one, 7).is_none());
 
-    let change = Message::new(&schemas::PARTITION_CHANGE_RECORD).with("TopicId", id(2));
-    quorum.commit([change.with("PartitionId", 0).with("Leader", 2)]);
+    quorum.commit([partition_change(id(2), 0).with("Leader", 2)]);
     eventually(|| committed(&mut two.client(), 1, "g") == 7);
     eventually(|| store(&one, 8) == Some(ResponseError::NotCoordinator));
     let find = || two.client().call(2, &FindCoordinatorRequest::default()).node_id;

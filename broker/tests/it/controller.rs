@@ -1,15 +1,13 @@
 //! A mock KRaft quorum. Tests write its metadata log and inspect the requests that it received.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use alluvium_metadata::{Message, Struct, schemas};
-use alluvium_record_format::{
-    BatchBuilder, BatchSettings, LeaderEpoch, Offset, SimpleRecord, Timestamp, Uuid,
-};
+use alluvium_record_format::{BatchSettings, LeaderEpoch, Offset, Uuid};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
@@ -27,6 +25,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request};
 use parking_lot::{Mutex, MutexGuard};
+
+use crate::client::{encode_batch, framed, read_frame, record};
 
 pub(crate) const CLUSTER_ID: &str = "bW9jay1jbHVzdGVyLWlkAA";
 
@@ -93,16 +93,12 @@ fn accept(listener: &TcpListener, id: i32, state: &Arc<Mutex<State>>) {
 
 fn serve(mut socket: TcpStream, id: i32, state: &Mutex<State>) -> io::Result<()> {
     loop {
-        let mut len = [0; 4];
-        socket.read_exact(&mut len)?;
-        let mut frame = vec![0; u32::from_be_bytes(len) as usize];
-        socket.read_exact(&mut frame)?;
+        let frame = read_frame(&mut socket)?;
         // Stands in for the long poll of a fetch.
         thread::sleep(Duration::from_millis(10));
         if state.lock().active == id {
-            let response = state.lock().respond(frame.into());
-            let len = u32::try_from(response.len()).unwrap().to_be_bytes();
-            socket.write_all(&[&len[..], &response].concat())?;
+            let response = state.lock().respond(frame);
+            socket.write_all(&framed(&response))?;
         }
     }
 }
@@ -118,9 +114,7 @@ impl State {
 
     fn batch(&self, value: &[u8]) -> Vec<u8> {
         let settings = BatchSettings::new(Offset::new(self.end()));
-        let mut batch = BatchBuilder::new(settings.leader_epoch(LeaderEpoch::new(self.active)));
-        batch.append(&SimpleRecord::new().value(value).timestamp(Timestamp::new(1))).unwrap();
-        batch.finish().unwrap().to_vec()
+        encode_batch(settings.leader_epoch(LeaderEpoch::new(self.active)), [record(value, 1)])
     }
 
     fn respond(&mut self, mut frame: Bytes) -> Bytes {
@@ -244,9 +238,7 @@ impl State {
             let mut results = alter_partition_response::TopicData::default();
             for wanted in &topic.partitions {
                 let isr = wanted.new_isr_with_epochs.iter().map(|it| it.broker_id);
-                let record = Message::new(&schemas::PARTITION_CHANGE_RECORD)
-                    .with("TopicId", id(topic.topic_id))
-                    .with("PartitionId", wanted.partition_index)
+                let record = partition_change(id(topic.topic_id), wanted.partition_index)
                     .with("Isr", isr.clone().map(|it| it.0).collect::<Vec<_>>());
                 self.append(&record);
                 let result = alter_partition_response::PartitionData::default()
@@ -307,4 +299,11 @@ const fn id(id: uuid::Uuid) -> Uuid {
 
 pub(crate) fn feature(name: &str, level: i16) -> Message {
     Message::new(&schemas::FEATURE_LEVEL_RECORD).with("Name", name).with("FeatureLevel", level)
+}
+
+/// Returns a partition change that changes no field yet.
+pub(crate) fn partition_change(topic_id: Uuid, index: i32) -> Message {
+    Message::new(&schemas::PARTITION_CHANGE_RECORD)
+        .with("TopicId", topic_id)
+        .with("PartitionId", index)
 }

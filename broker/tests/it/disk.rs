@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::str::FromStr;
 
 use alluvium_broker::{Args, Settings};
 use alluvium_metadata::Message;
-use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp, Uuid};
+use alluvium_record_format::{BatchSettings, Offset, Uuid};
 use clap::Parser;
 
-use crate::client::{Client, TIME, TestBroker};
+use crate::client::{Client, TIME, TestBroker, encode_batch, record};
 
 /// Records in each fixture partition, all older than the default retention time.
 const RECORDS: i64 = 3;
@@ -101,8 +102,8 @@ impl Disk {
             .spawn()
             .unwrap();
         let mut output = String::new();
-        for line in BufReader::new(child.stderr.take().unwrap()).lines() {
-            output += &line.unwrap();
+        for line in stderr_lines(&mut child) {
+            output += &line;
             if output.contains("listening=") {
                 child.kill().unwrap();
             }
@@ -114,18 +115,25 @@ impl Disk {
     }
 }
 
+/// Returns the lines that a child process writes to its piped standard error.
+pub(crate) fn stderr_lines(child: &mut Child) -> impl Iterator<Item = String> + use<> {
+    BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap)
+}
+
+/// Reads the log up to the next line with `field`, and returns the field's value.
+pub(crate) fn logged<T: FromStr>(log: &mut impl Iterator<Item = String>, field: &str) -> T {
+    let value = log.find_map(|line| line.split_once(field)?.1.split(' ').next()?.parse().ok());
+    value.unwrap_or_else(|| panic!("the broker never logged `{field}`"))
+}
+
 /// Derives a stable ID from a name.
 pub(crate) fn id(name: &str) -> Uuid {
     Uuid::from_bytes(*format!("{name:16}").as_bytes().first_chunk().unwrap())
 }
 
 fn batch(offset: i64, values: &[Vec<u8>]) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(offset)));
-    for value in values {
-        let record = SimpleRecord::new().key(value).value(value).timestamp(Timestamp::new(TIME));
-        builder.append(&record).unwrap();
-    }
-    builder.finish().unwrap().to_vec()
+    let records = values.iter().map(|value| record(value, TIME).key(value));
+    encode_batch(BatchSettings::new(Offset::new(offset)), records)
 }
 
 /// Waits until retention has emptied `topic` twice, so that a full pass over all logs is complete.

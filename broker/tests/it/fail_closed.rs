@@ -1,9 +1,6 @@
 //! Security and safety settings are enforced, or they stop startup before any write.
 
-use kafka_protocol::messages::DeleteTopicsRequest;
-use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-
-use crate::client::{batch, name, produce};
+use crate::client::{batch, produce};
 use crate::disk::Disk;
 
 #[test]
@@ -154,13 +151,10 @@ fn disabled_topic_deletion_is_enforced_in_every_version() {
     let broker = disk.start("d", &["delete.topic.enable= False "]);
     let mut client = broker.client();
     let id = client.metadata("t").topic_id;
-    let by_name = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]);
     for (version, code) in [(1, 42), (2, 42), (3, 73), (4, 73), (5, 73)] {
-        assert_eq!(client.call(version, &by_name).responses[0].error_code, code);
+        assert_eq!(client.delete(version, "t"), code);
     }
-    let topic = DeleteTopicState::default().with_name(None).with_topic_id(id);
-    let by_id = DeleteTopicsRequest::default().with_topics(vec![topic]);
-    assert_eq!(client.call(6, &by_id).responses[0].error_code, 73);
+    assert_eq!(client.delete_by_id(id), 73);
     assert_eq!(client.metadata("t").topic_id, id);
 }
 
@@ -171,8 +165,7 @@ fn min_insync_replicas_applies_unless_the_topic_overrides_it() {
     let mut client = broker.client();
     client.create("t", 1);
     assert_eq!(client.produce("t", batch(&["a"])).error_code, 19);
-    let leader_only = client.call(9, &produce("t", 1, batch(&["a"])));
-    assert_eq!(leader_only.responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(client.produce_one(9, &produce("t", 1, batch(&["a"]))).error_code, 0);
     assert_eq!(client.set_config("t", "min.insync.replicas", "two"), 40);
     assert_eq!(client.set_config("t", "min.insync.replicas", " 1"), 0);
     assert_eq!(client.append("t", &["b"]), 1);

@@ -121,11 +121,10 @@ fn partition_errors_return_immediately_and_are_isolated() {
     let codes: Vec<_> = response.responses[0].partitions.iter().map(|it| it.error_code).collect();
     assert_eq!(codes, [0, 1, 1, 3]);
     assert!(records_of(&response, 0) > 0);
-    let unknown = client.call(12, &fetch("nowhere", 0));
-    assert_eq!(unknown.responses[0].partitions[0].error_code, 3);
+    assert_eq!(client.fetch("nowhere", 0).error_code, 3);
     let mut by_id = fetch("", 0);
     by_id.topics[0].topic_id = uuid::Uuid::from_u128(3);
-    assert_eq!(client.call(13, &by_id).responses[0].partitions[0].error_code, 100);
+    assert_eq!(client.fetch_one(13, &by_id).error_code, 100);
 }
 
 #[test]
@@ -133,7 +132,7 @@ fn another_leader_epoch_is_fenced() {
     let (_disk, _broker, mut client) = TestBroker::with_topic(2);
     let mut request = fetch("t", 0);
     request.topics[0].partitions[0].current_leader_epoch = 3;
-    assert_eq!(client.call(12, &request).responses[0].partitions[0].error_code, 75);
+    assert_eq!(client.fetch_one(12, &request).error_code, 75);
 }
 
 #[test]

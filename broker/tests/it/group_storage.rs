@@ -2,20 +2,18 @@
 
 mod failover;
 
-use std::time::Duration;
-
 use alluvium_log_manager::{ReadOptions, RecordReader};
 use alluvium_metadata::{Message, Struct, schemas};
 use alluvium_record_format::{
     BatchBuilder, BatchSettings, EndTxnMarker, Offset, ProducerEpoch, ProducerId, Sequence,
-    SimpleRecord, Timestamp, TxnOutcome,
+    Timestamp, TxnOutcome,
 };
 use kafka_protocol::messages::{
     DeleteGroupsRequest, DeleteTopicsRequest, FindCoordinatorRequest, OffsetFetchRequest,
 };
 use testkit::eventually;
 
-use crate::client::{TIME, name};
+use crate::client::{TIME, encode_batch, name, record};
 use crate::disk::{Disk, id};
 use crate::groups::{commit, commit_request, committed, group, join, start};
 
@@ -37,21 +35,13 @@ impl Segment {
 
     fn push(&mut self, transaction: Option<i64>, key: &Message, value: &Message) {
         let (key, value) = (key.encode().unwrap(), value.encode().unwrap());
-        let mut batch = BatchBuilder::new(self.settings(transaction));
-        batch
-            .append(&SimpleRecord::new().key(&key).value(&value).timestamp(Timestamp::new(TIME)))
-            .unwrap();
-        self.0.push(batch.finish().unwrap().to_vec());
+        self.0.push(encode_batch(self.settings(transaction), [record(&value, TIME).key(&key)]));
     }
 
     /// Adds a commit that is older than any retention time.
     fn commit(&mut self, transaction: Option<i64>, id: &str, offset: i64) {
-        let key = Message::new(&schemas::OFFSET_COMMIT_KEY).with("group", id).with("topic", "t");
-        self.push(
-            transaction,
-            &key,
-            &Message::new(&schemas::OFFSET_COMMIT_VALUE).with("offset", offset),
-        );
+        let value = Message::new(&schemas::OFFSET_COMMIT_VALUE).with("offset", offset);
+        self.push(transaction, &commit_key(id), &value);
     }
 
     fn end(&mut self, producer: i64, outcome: TxnOutcome) {
@@ -61,6 +51,10 @@ impl Segment {
             .unwrap();
         self.0.push(batch.finish().unwrap().to_vec());
     }
+}
+
+fn commit_key(id: &str) -> Message {
+    Message::new(&schemas::OFFSET_COMMIT_KEY).with("group", id).with("topic", "t")
 }
 
 fn all_offsets(id: &str) -> OffsetFetchRequest {
@@ -118,10 +112,7 @@ fn only_committed_transactions_count_and_unresolved_groups_never_expire() {
     assert_eq!(std::fs::read(disk.path(SEGMENT)).unwrap(), segment.0.concat());
 
     let (_broker, mut client) = start(&disk, &[EXPIRE_AT_ONCE, "offsets.retention.minutes=1"]);
-    assert!((0..6000).any(|_| {
-        std::thread::sleep(Duration::from_millis(10));
-        committed(&mut client, 9, "committed") == -1
-    }));
+    eventually(|| committed(&mut client, 9, "committed") == -1);
     assert_eq!(ids.map(|id| committed(&mut client, 9, id)), [-1, -1, 1, 1, 1]);
 }
 
@@ -159,7 +150,7 @@ fn deletion_covers_offsets_in_an_open_transaction() {
     let (broker, mut client) = start(&disk, &["log.roll.hours=1000000"]);
     let delete = DeleteGroupsRequest::default().with_groups_names(vec![group("g")]);
     let codes = [(); 2].map(|()| client.call(2, &delete).results[0].error_code);
-    client.call(5, &DeleteTopicsRequest::default().with_topic_names(vec![name("t")]));
+    client.delete(5, "t");
     assert!(broker.stop());
 
     segment.0.resize(10, Vec::new());
@@ -175,9 +166,8 @@ fn deletion_covers_offsets_in_an_open_transaction() {
 fn a_deletion_larger_than_a_batch_is_complete() {
     let (disk, mut segment) = (Disk::new(), Segment::default());
     for partition in 0..1020 {
-        let key = Message::new(&schemas::OFFSET_COMMIT_KEY).with("group", "g").with("topic", "t");
         let value = Message::new(&schemas::OFFSET_COMMIT_VALUE);
-        segment.push(None, &key.with("partition", partition), &value);
+        segment.push(None, &commit_key("g").with("partition", partition), &value);
     }
     disk.write(SEGMENT, segment.0.concat());
     let (_broker, mut client) = start(&disk, &["message.max.bytes=8000"]);
@@ -251,8 +241,11 @@ fn every_stored_version_loads() {
     let ids = ["0", "1", "2", "3", "4"];
     for (version, id) in (0..).zip(ids) {
         let value = |schema| Message::new(schema).with_version(version);
-        let key = Message::new(&schemas::OFFSET_COMMIT_KEY).with("group", id).with("topic", "t");
-        segment.push(None, &key, &value(&schemas::OFFSET_COMMIT_VALUE).with("offset", 7));
+        segment.push(
+            None,
+            &commit_key(id),
+            &value(&schemas::OFFSET_COMMIT_VALUE).with("offset", 7),
+        );
         let key = Message::new(&schemas::GROUP_METADATA_KEY).with("group", id);
         let members = vec![Struct::new().with("memberId", "a")];
         segment.push(None, &key, &value(&schemas::GROUP_METADATA_VALUE).with("members", members));

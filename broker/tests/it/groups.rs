@@ -1,7 +1,5 @@
 //! The group APIs in every version.
 
-use std::io::Write;
-
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::offset_commit_request::{
@@ -203,9 +201,7 @@ fn an_array_count_beyond_the_frame_closes_only_that_connection() {
         client.frame(0, &DeleteGroupsRequest::default()),
     ] {
         *frame.last_chunk_mut().unwrap() = i32::MAX.to_be_bytes();
-        let mut other = broker.client();
-        other.socket.write_all(&frame).unwrap();
-        assert!(other.is_closed());
+        assert!(broker.client().is_closed_by(&frame));
     }
     assert_eq!(committed(&mut client, 9, "g"), -1);
 }

@@ -4,22 +4,19 @@ use std::io::Write;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest, ListOffsetsRequest,
     MetadataRequest,
 };
-use kafka_protocol::protocol::StrBytes;
 
-use crate::client::{Client, TestBroker, batch, fetch, name, produce};
+use crate::client::{Client, TestBroker, batch, create_topic, fetch, framed, name, produce};
 
-fn started() -> (tempfile::TempDir, TestBroker) {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start_with(disk.path(), |settings| settings.stall_ms = 100);
-    broker.client().create("t", 1);
-    (disk, broker)
+fn started() -> (tempfile::TempDir, TestBroker, Client) {
+    let (disk, broker, mut client) = TestBroker::empty_with(|settings| settings.stall_ms = 100);
+    client.create("t", 1);
+    (disk, broker, client)
 }
 
 fn assert_good_round_trip(broker: &TestBroker) {
@@ -37,16 +34,9 @@ fn header(key: i16, version: i16) -> BytesMut {
     bytes
 }
 
-fn framed(body: &[u8]) -> Vec<u8> {
-    let mut bytes = u32::try_from(body.len()).unwrap().to_be_bytes().to_vec();
-    bytes.extend_from_slice(body);
-    bytes
-}
-
 #[test]
 fn invalid_frames_close_only_their_connection() {
-    let (_disk, broker) = started();
-    let mut bystander = broker.client();
+    let (_disk, broker, mut bystander) = started();
     let cases: Vec<(&str, Vec<u8>)> = vec![
         ("garbage", (0..200_u8).map(|at| at.wrapping_mul(37) ^ 0x5a).collect()),
         ("a length of 2 GiB - 1", vec![0x7f, 0xff, 0xff, 0xff, 0, 0]),
@@ -61,9 +51,7 @@ fn invalid_frames_close_only_their_connection() {
         ("an old version of Produce", framed(&header(0, 2))),
     ];
     for (what, bytes) in cases {
-        let mut client = broker.client();
-        client.socket.write_all(&bytes).unwrap();
-        assert!(client.is_closed(), "{what}");
+        assert!(broker.client().is_closed_by(&bytes), "{what}");
         assert_good_round_trip(&broker);
     }
     assert_eq!(bystander.metadata("t").error_code, 0);
@@ -71,23 +59,20 @@ fn invalid_frames_close_only_their_connection() {
 
 #[test]
 fn partial_frame_times_out() {
-    let (_disk, broker) = started();
-    let mut client = broker.client();
+    let (_disk, broker, mut client) = started();
     let frame = client.frame(9, &produce("t", 1, batch(&["a"])));
-    client.socket.write_all(&frame[..frame.len() / 2]).unwrap();
-    assert!(client.is_closed());
+    assert!(client.is_closed_by(&frame[..frame.len() / 2]));
     assert_good_round_trip(&broker);
 }
 
 /// The clients declare large frames but send only a few bytes.
 #[test]
 fn declared_frame_length_reserves_no_memory() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start_with(disk.path(), |settings| {
+    let (_disk, broker, mut client) = TestBroker::empty_with(|settings| {
         settings.max_request_bytes = 1 << 20;
         settings.max_in_flight_bytes = 1 << 20;
     });
-    broker.client().create("t", 1);
+    client.create("t", 1);
     let slow: Vec<Client> = std::iter::repeat_with(|| broker.client()).take(3).collect();
     for client in &slow {
         let mut socket = &client.socket;
@@ -100,8 +85,7 @@ fn declared_frame_length_reserves_no_memory() {
 
 #[test]
 fn trickled_frame_times_out() {
-    let (_disk, broker) = started();
-    let mut client = broker.client();
+    let (_disk, broker, mut client) = started();
     client.socket.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
     client.socket.write_all(&(100_u32 << 10).to_be_bytes()).unwrap();
     let closed = (0..100).any(|_drop| {
@@ -117,7 +101,7 @@ fn trickled_frame_times_out() {
 /// The decoders allocate from declared counts, so counts must be validated first.
 #[test]
 fn huge_array_counts_are_rejected_without_allocation() {
-    let (_disk, broker) = started();
+    let (_disk, broker, _client) = started();
     let huge = i32::MAX.to_be_bytes();
     // The varint of 2^32 - 1.
     let compact = [0xff, 0xff, 0xff, 0xff, 0x0f];
@@ -138,10 +122,8 @@ fn huge_array_counts_are_rejected_without_allocation() {
         ("epochs", 23, 2, huge.to_vec()),
     ];
     for (what, key, version, body) in cases {
-        let mut client = broker.client();
         let frame = framed(&[&header(key, version)[..], &body].concat());
-        client.socket.write_all(&frame).unwrap();
-        assert!(client.is_closed(), "{what}");
+        assert!(broker.client().is_closed_by(&frame), "{what}");
         assert_good_round_trip(&broker);
     }
 }
@@ -149,9 +131,7 @@ fn huge_array_counts_are_rejected_without_allocation() {
 #[test]
 fn exceeding_the_element_limit_closes_only_that_connection() {
     // Use the default timeouts so that each request arrives in full.
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    broker.client().create("t", 1);
+    let (_disk, broker, _client) = TestBroker::with_topic(1);
     let many = 100_001_u32;
     let count = many.to_be_bytes();
     let names = vec![0; 2 * 100_001];
@@ -166,23 +146,19 @@ fn exceeding_the_element_limit_closes_only_that_connection() {
         ("produce", framed(&[&header(0, 3)[..], &produce, &partitions].concat())),
     ];
     for (what, frame) in cases {
-        let mut client = broker.client();
-        client.socket.write_all(&frame).unwrap();
-        assert!(client.is_closed(), "{what}");
+        assert!(broker.client().is_closed_by(&frame), "{what}");
     }
     assert_good_round_trip(&broker);
 }
 
 #[test]
 fn duplicate_request_entries_get_one_result() {
-    let (_disk, broker) = started();
-    let mut client = broker.client();
+    let (_disk, _broker, mut client) = started();
     let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
     let request = MetadataRequest::default().with_topics(Some(vec![topic; 1000]));
     assert_eq!(client.call(12, &request).topics.len(), 1);
-    let resource = |kind, name| {
-        let name = StrBytes::from_static_str(name);
-        DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(name)
+    let resource = |kind, name: &'static str| {
+        DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(name.into())
     };
     let mut resources = vec![resource(2, "t"), resource(4, "1")];
     resources.extend(resources.clone());
@@ -194,22 +170,18 @@ fn duplicate_request_entries_get_one_result() {
 
 #[test]
 fn exceeding_the_topic_limit_rejects_every_topic() {
-    let (_disk, broker) = started();
-    let topic = |number| {
-        let topic = CreatableTopic::default().with_name(name(&format!("n{number}")));
-        topic.with_num_partitions(1).with_replication_factor(1)
-    };
-    let topics = (0..10_001).map(topic).collect();
-    let request = CreateTopicsRequest::default().with_topics(topics).with_validate_only(true);
-    let response = broker.client().call(7, &request);
+    let (_disk, _broker, mut client) = started();
+    let topics = (0..10_001).flat_map(|number| create_topic(&format!("n{number}"), 1).topics);
+    let request =
+        CreateTopicsRequest::default().with_topics(topics.collect()).with_validate_only(true);
+    let response = client.call(7, &request);
     assert!(response.topics.iter().all(|topic| topic.error_code == 44));
 }
 
 /// Truncates each request at every position and corrupts every byte.
 #[test]
 fn broker_survives_mutated_and_truncated_requests() {
-    let (_disk, broker) = started();
-    let mut maker = broker.client();
+    let (_disk, broker, mut maker) = started();
     let frames = [
         maker.frame(9, &MetadataRequest::default()),
         maker.frame(12, &fetch("t", 0).with_max_wait_ms(1)),
@@ -243,9 +215,8 @@ fn send_and_forget(broker: &TestBroker, bytes: &[u8]) {
 
 #[test]
 fn max_connections_is_enforced_and_slots_are_reused() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start_with(disk.path(), |settings| settings.max_connections = 2);
-    let mut first = broker.client();
+    let (_disk, broker, mut first) =
+        TestBroker::empty_with(|settings| settings.max_connections = 2);
     let mut second = broker.client();
     assert_eq!(first.metadata("t").error_code, 0);
     assert_eq!(second.metadata("t").error_code, 0);
@@ -256,12 +227,10 @@ fn max_connections_is_enforced_and_slots_are_reused() {
 
 #[test]
 fn client_that_does_not_read_responses_is_disconnected() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start_with(disk.path(), |settings| {
+    let (_disk, broker, mut client) = TestBroker::empty_with(|settings| {
         settings.stall_ms = 1000;
         settings.max_connections = 1;
     });
-    let mut client = broker.client();
     client.create("t", 1);
     client.append("t", &[&"x".repeat(900 << 10)]);
     for _ in 0..64 {
@@ -275,20 +244,17 @@ fn client_that_does_not_read_responses_is_disconnected() {
 
 #[test]
 fn idle_client_is_disconnected() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start_with(disk.path(), |settings| settings.max_idle_ms = 50);
-    let mut client = broker.client();
+    let (_disk, _broker, mut client) = TestBroker::empty_with(|settings| settings.max_idle_ms = 50);
     assert_eq!(std::io::Read::read(&mut client.socket, &mut [0]).unwrap(), 0);
 }
 
 fn assert_a_slot_becomes_free(broker: &TestBroker) {
-    let patience = std::time::Instant::now() + Duration::from_secs(10);
-    loop {
+    testkit::within::<10>(|| {
         let mut third = broker.client();
-        if !third.is_closed_now() {
+        let is_open = !third.is_closed_now();
+        if is_open {
             assert_eq!(third.metadata("t").error_code, 0);
-            break;
         }
-        assert!(std::time::Instant::now() < patience);
-    }
+        is_open
+    });
 }

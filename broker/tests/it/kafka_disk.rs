@@ -1,12 +1,8 @@
 //! On a Kafka disk, the broker honours the metadata log or refuses to start.
 
 use alluvium_metadata::{Message, schemas};
-use kafka_protocol::messages::DeleteRecordsRequest;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 
-use crate::client::{batch, name};
+use crate::client::{batch, delete_records};
 use crate::disk::{Disk, assert_intact, await_retention, id};
 
 const ALLOW: &str = "--allow-unsupported-metadata";
@@ -129,9 +125,7 @@ fn clients_cannot_write_to_internal_topics() {
     let mut client = broker.client();
     assert!(client.metadata(topic).is_internal);
     assert_eq!(client.produce(topic, batch(&["a"])).error_code, 17);
-    let all = vec![DeleteRecordsPartition::default().with_offset(-1)];
-    let topics = vec![DeleteRecordsTopic::default().with_name(name(topic)).with_partitions(all)];
-    let response = client.call(2, &DeleteRecordsRequest::default().with_topics(topics));
+    let response = client.call(2, &delete_records(topic, -1));
     assert_eq!(response.topics[0].partitions[0].error_code, 17);
 }
 

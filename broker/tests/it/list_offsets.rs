@@ -8,20 +8,20 @@ use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
 
 use crate::client::{Client, TIME, TestBroker, name};
 
+/// Builds a request for an offset in `t-0`.
+pub(crate) fn list_offsets(replica_id: i32, timestamp: i64) -> ListOffsetsRequest {
+    let partition = ListOffsetsPartition::default().with_timestamp(timestamp);
+    let topic = ListOffsetsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
+    ListOffsetsRequest::default().with_replica_id(BrokerId(replica_id)).with_topics(vec![topic])
+}
+
 pub(crate) fn ask(
     client: &mut Client,
     version: i16,
     timestamp: i64,
 ) -> ListOffsetsPartitionResponse {
-    let partition = ListOffsetsPartition::default()
-        .with_partition_index(0)
-        .with_current_leader_epoch(-1)
-        .with_timestamp(timestamp);
-    let topic = ListOffsetsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
-    let request =
-        ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
     // Version 11 has the same fields as 10, the last that the codec knows.
-    let mut frame = client.frame(version.min(10), &request);
+    let mut frame = client.frame(version.min(10), &list_offsets(-1, timestamp));
     frame[6..8].copy_from_slice(&version.to_be_bytes());
     client.socket.write_all(&frame).unwrap();
     client.receive::<ListOffsetsRequest>(version.min(10)).topics.remove(0).partitions.remove(0)
@@ -29,10 +29,7 @@ pub(crate) fn ask(
 
 #[test]
 fn every_version_looks_up_timestamps() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
-    client.create("t", 1);
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     client.append("t", &["a", "b", "c"]); // at TIME, TIME + 1, TIME + 2
     for version in 1..=10 {
         for (timestamp, offset, found) in [
@@ -55,10 +52,7 @@ fn every_version_looks_up_timestamps() {
 
 #[test]
 fn sentinel_from_a_later_version_is_rejected() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
-    client.create("t", 1);
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     for (version, timestamp) in [(6, -3), (7, -4), (8, -5), (10, -6), (10, -7)] {
         assert_eq!(ask(&mut client, version, timestamp).error_code, 35, "{version} {timestamp}");
     }
@@ -66,10 +60,7 @@ fn sentinel_from_a_later_version_is_rejected() {
 
 #[test]
 fn empty_log_has_start_and_end_offsets_but_no_timestamps() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
-    client.create("t", 1);
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     for (timestamp, offset) in [(-1, 0), (-2, 0), (-3, -1), (0, -1)] {
         let answer = ask(&mut client, 7, timestamp);
         assert_eq!((answer.error_code, answer.offset), (0, offset), "{timestamp}");

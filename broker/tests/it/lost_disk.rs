@@ -2,30 +2,14 @@
 
 use std::fs;
 
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
-
-use crate::client::{TestBroker, name};
+use crate::client::TestBroker;
 use crate::disk::Disk;
 
 const RECREATE: &[&str] = &["--recreate-lost-partitions"];
 const STORAGE_ERROR: i16 = 56;
 
-fn delete(broker: &TestBroker, topic: &str) {
-    let request = DeleteTopicsRequest::default().with_topic_names(vec![name(topic)]);
-    assert_eq!(broker.client().call(4, &request).responses[0].error_code, 0);
-}
-
-fn try_create(broker: &TestBroker, topic: &str, partitions: i32) -> i16 {
-    let topic = CreatableTopic::default().with_name(name(topic)).with_replication_factor(1);
-    let topics = vec![topic.with_num_partitions(partitions)];
-    broker.client().call(7, &CreateTopicsRequest::default().with_topics(topics)).topics[0]
-        .error_code
-}
-
 fn strays(disk: &Disk, dir: &str) -> usize {
-    let names = fs::read_dir(disk.path(dir)).unwrap().map(|it| it.unwrap().file_name());
-    names.filter(|it| it.to_str().unwrap().ends_with("-stray")).count()
+    testkit::names(disk.path(dir)).iter().filter(|name| name.ends_with("-stray")).count()
 }
 
 /// Returns whether each partition of a topic has a leader.
@@ -109,8 +93,8 @@ fn a_returning_disk_brings_back_no_deleted_topic() {
     }
     assert!(broker.stop());
     let broker = disk.start("d1", &[]);
-    delete(&broker, "deleted");
-    delete(&broker, "recreated");
+    assert_eq!(broker.client().delete(4, "deleted"), 0);
+    assert_eq!(broker.client().delete(4, "recreated"), 0);
     broker.client().create("recreated", 1);
     assert!(broker.stop());
     assert!(disk.start("d1", &[]).stop());
@@ -126,7 +110,7 @@ fn a_failed_or_interrupted_creation_leaves_no_topic() {
     // The directory of an earlier topic makes the third partition fail.
     let other = format!("version: 0\ntopic_id: {}", crate::disk::id("other"));
     disk.write("d1/failed-2/partition.metadata", other);
-    assert_ne!(try_create(&broker, "failed", 3), 0);
+    assert_ne!(broker.client().try_create("failed", 3), 0);
     fs::remove_dir_all(disk.path("d1/failed-2")).unwrap();
     broker.client().create("killed", 3);
     let id = alluvium_record_format::Uuid::from_bytes(
@@ -136,7 +120,7 @@ fn a_failed_or_interrupted_creation_leaves_no_topic() {
     disk.write("d1/alluvium-partitions.properties", format!("killed/{id}=0"));
     let broker = disk.start("d1", &fixed);
     assert_eq!((leaders(&broker, "failed"), leaders(&broker, "killed")), (vec![], vec![]));
-    assert_eq!((try_create(&broker, "failed", 3), strays(&disk, "d1")), (0, 3));
+    assert_eq!((broker.client().try_create("failed", 3), strays(&disk, "d1")), (0, 3));
 }
 
 #[test]
@@ -148,7 +132,7 @@ fn a_failed_creation_deletes_no_directory_that_was_copied_in() {
     fs::create_dir(&other).unwrap();
     fs::copy(&id, format!("{other}/partition.metadata")).unwrap();
     fs::remove_file(id).unwrap();
-    assert_ne!(try_create(&broker, "t", 2), 0);
+    assert_ne!(broker.client().try_create("t", 2), 0);
     assert!(fs::exists(disk.path(&format!("d1/t-0/{:020}.log", 0))).unwrap());
 }
 

@@ -13,9 +13,7 @@ use crate::client::{TestBroker, name};
 /// An unsupported version gets a version 0 response, and the connection stays open.
 #[test]
 fn unsupported_api_versions_request_gets_a_version_0_response() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
+    let (_disk, _broker, mut client) = TestBroker::empty();
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("test"))
         .with_client_software_version(StrBytes::from_static_str("1"));
@@ -36,9 +34,8 @@ fn unsupported_api_versions_request_gets_a_version_0_response() {
 
 #[test]
 fn minimum_versions_match_kafka() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let response = broker.client().call(0, &ApiVersionsRequest::default());
+    let (_disk, _broker, mut client) = TestBroker::empty();
+    let response = client.call(0, &ApiVersionsRequest::default());
     let min_of = |key| {
         response.api_keys.iter().find(|served| served.api_key == key).map(|it| it.min_version)
     };
@@ -54,9 +51,7 @@ fn minimum_versions_match_kafka() {
 
 #[test]
 fn every_metadata_version_lists_the_topic_and_a_broker_as_controller() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
+    let (_disk, broker, mut client) = TestBroker::empty();
     client.create("orders", 3);
     for version in 0..=13 {
         let wanted = MetadataRequestTopic::default().with_name(Some(name("orders")));
@@ -77,9 +72,7 @@ fn every_metadata_version_lists_the_topic_and_a_broker_as_controller() {
 
 #[test]
 fn empty_topic_list_means_all_only_in_version_0() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
+    let (_disk, _broker, mut client) = TestBroker::empty();
     client.create("a", 1);
     client.create("b", 1);
     let none = MetadataRequest::default().with_topics(Some(Vec::new()));
@@ -90,30 +83,26 @@ fn empty_topic_list_means_all_only_in_version_0() {
 
 #[test]
 fn auto_creation_requires_client_and_broker_to_allow_it() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let ask = |topic, may_create| {
+    let (_disk, _broker, mut client) = TestBroker::empty();
+    let mut ask = |topic, may_create| {
         let wanted = MetadataRequestTopic::default().with_name(Some(name(topic)));
         let request = MetadataRequest::default()
             .with_topics(Some(vec![wanted]))
             .with_allow_auto_topic_creation(may_create);
-        broker.client().call(12, &request).topics.remove(0)
+        client.call(12, &request).topics.remove(0)
     };
     assert_eq!(ask("new", false).error_code, 3);
     assert_eq!(ask("new", true).error_code, 0);
     assert_eq!(ask("new", false).error_code, 0);
     assert_eq!(ask("../new", true).error_code, 17);
 
-    let other = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start_with(other.path(), |s| s.auto_create_topics = false);
-    assert_eq!(broker.client().metadata("new").error_code, 3);
+    let (_disk, _broker, mut client) = TestBroker::empty_with(|it| it.auto_create_topics = false);
+    assert_eq!(client.metadata("new").error_code, 3);
 }
 
 #[test]
 fn a_topic_is_found_by_its_id() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
+    let (_disk, _broker, mut client) = TestBroker::empty();
     client.create("orders", 1);
     let id = client.metadata("orders").topic_id;
     assert!(!id.is_nil());
@@ -128,19 +117,16 @@ fn a_topic_is_found_by_its_id() {
 
 #[test]
 fn transaction_and_share_coordinators_get_a_fatal_error() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
+    let (_disk, _broker, mut client) = TestBroker::empty();
     for (key_type, code) in [(1, 31), (2, 42)] {
         let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str("g"));
-        assert_eq!(broker.client().call(3, &request.with_key_type(key_type)).error_code, code);
+        assert_eq!(client.call(3, &request.with_key_type(key_type)).error_code, code);
     }
 }
 
 #[test]
 fn producer_ids_differ_and_transactions_are_refused() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
+    let (_disk, _broker, mut client) = TestBroker::empty();
     let mut ids = Vec::new();
     for version in 0..=5 {
         let request = InitProducerIdRequest::default().with_transactional_id(None);
@@ -157,11 +143,10 @@ fn producer_ids_differ_and_transactions_are_refused() {
 
 #[test]
 fn the_cluster_has_one_broker() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
+    let (_disk, _broker, mut client) = TestBroker::empty();
     for version in 0..=2 {
         let request = DescribeClusterRequest::default();
-        let described = broker.client().call(version, &request);
+        let described = client.call(version, &request);
         assert_eq!((described.error_code, described.brokers.len()), (0, 1));
         assert_eq!(described.controller_id, described.brokers[0].broker_id);
     }
@@ -169,10 +154,7 @@ fn the_cluster_has_one_broker() {
 
 #[test]
 fn topic_id_with_an_empty_name_is_looked_up_by_id() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
-    client.create("t", 1);
+    let (_disk, _broker, mut client) = TestBroker::with_topic(1);
     let ids = [client.metadata("t").topic_id, uuid::Uuid::from_u128(7)];
     let wanted =
         ids.map(|id| MetadataRequestTopic::default().with_name(Some(name(""))).with_topic_id(id));

@@ -1,15 +1,16 @@
 //! The Prometheus endpoint, and the shipped alert rules against a real scrape.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use alluvium_record_format::{BatchBuilder, BatchSettings, Offset, SimpleRecord, Timestamp};
+use alluvium_record_format::{BatchSettings, Offset};
 
-use crate::client::{Client, TestBroker};
+use crate::client::{Client, TestBroker, encode_batch, record};
+use crate::disk::{logged, stderr_lines};
 
 const RULES: &str = include_str!("../../../docs/alerts/rules.yml");
 const RELEASED: &str = include_str!("../../../xtask/golden/alluvium-0.1.0/metrics.txt");
@@ -26,12 +27,12 @@ impl Process {
         command.args(["--listen=127.0.0.1:0", "--metrics=127.0.0.1:0", "--data"]).arg(data);
         command.args(flags).env("RUST_LOG", "info").stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        let log = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+        let log = stderr_lines(&mut child);
         Self { child, log: Box::new(log) }
     }
 
     fn logged_address(&mut self, field: &str) -> SocketAddr {
-        self.log.find_map(|line| line.split_once(field)?.1.split(' ').next()?.parse().ok()).unwrap()
+        logged(&mut self.log, field)
     }
 }
 
@@ -71,11 +72,8 @@ fn a_scrape_has_every_released_metric_and_every_series_in_the_rules() {
     let mut client = Client::connect(broker.logged_address("listening="));
     client.create("t", 1);
     for ms in [1_000, 2_000] {
-        let mut batch = BatchBuilder::new(BatchSettings::new(Offset::new(0)));
-        batch
-            .append(&SimpleRecord::new().key(b"k").value(b"v").timestamp(Timestamp::new(ms)))
-            .unwrap();
-        assert_eq!(client.produce("t", batch.finish().unwrap().to_vec().into()).error_code, 0);
+        let batch = encode_batch(BatchSettings::new(Offset::new(0)), [record(b"v", ms).key(b"k")]);
+        assert_eq!(client.produce("t", batch.into()).error_code, 0);
     }
     let words = RULES.split([' ', '\n', '(', ')', '[']);
     let ours = |word: &&str| {

@@ -1,13 +1,10 @@
 //! Log directory failures.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use kafka_protocol::messages::CreateTopicsRequest;
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
-
-use crate::client::{Client, name};
+use crate::client::{Client, create_topic};
+use crate::disk::{logged, stderr_lines};
 
 /// Like Kafka, the broker exits when its last log directory goes offline.
 #[test]
@@ -23,21 +20,13 @@ fn broker_exits_with_an_error_when_its_last_disk_fails() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut lines = BufReader::new(broker.stderr.take().unwrap()).lines().map_while(Result::ok);
-    let addr = lines.find_map(|line| {
-        let (_, rest) = line.split_once("listening=")?;
-        rest.split(' ').next()?.parse().ok()
-    });
-    let mut client = Client::connect(addr.expect("the broker logs its address"));
+    let mut lines = stderr_lines(&mut broker);
+    let mut client = Client::connect(logged(&mut lines, "listening="));
     client.create("t", 1);
     // Rename atomically, because the broker may create a file at any time.
     fs::rename(&data, folder.path().join("gone")).unwrap();
-    let topic = CreatableTopic::default()
-        .with_name(name("u"))
-        .with_num_partitions(1)
-        .with_replication_factor(1);
     // The broker may exit before it responds.
-    client.send(7, &CreateTopicsRequest::default().with_topics(vec![topic]));
+    client.send(7, &create_topic("u", 1));
     let output: Vec<_> = lines.collect();
     assert_eq!(broker.wait().unwrap().code(), Some(1), "{output:#?}");
     assert!(!output.iter().any(|line| line.contains("panicked")), "{output:#?}");

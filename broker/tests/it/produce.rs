@@ -2,11 +2,10 @@
 
 use alluvium_record_format::{BatchSettings, Codec, Offset};
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::{CreateTopicsRequest, InitProducerIdRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::create_topics_request::CreatableTopicConfig;
+use kafka_protocol::messages::{InitProducerIdRequest, TopicName};
 
-use crate::client::{TestBroker, batch, batch_in, batch_of, batch_with, name, produce};
+use crate::client::{TestBroker, batch, batch_in, batch_of, batch_with, create_topic, produce};
 
 #[test]
 fn every_produce_version_assigns_consecutive_offsets() {
@@ -18,8 +17,7 @@ fn every_produce_version_assigns_consecutive_offsets() {
             request.topic_data[0].name = TopicName::default();
             request.topic_data[0].topic_id = id;
         }
-        let response = client.call(version, &request);
-        let appended = &response.responses[0].partition_responses[0];
+        let appended = client.produce_one(version, &request);
         assert_eq!((appended.error_code, appended.base_offset), (0, offset), "{version}");
     }
 }
@@ -71,15 +69,10 @@ fn wrong_record_count_is_rejected_despite_a_valid_crc() {
 #[test]
 fn compacted_topic_rejects_and_reports_a_record_without_a_key() {
     let (_disk, _broker, mut client) = TestBroker::with_topic(1);
-    let policy = CreatableTopicConfig::default()
-        .with_name(StrBytes::from_static_str("cleanup.policy"))
-        .with_value(Some(StrBytes::from_static_str("compact")));
-    let topic = CreatableTopic::default()
-        .with_name(name("compacted"))
-        .with_num_partitions(1)
-        .with_replication_factor(1)
-        .with_configs(vec![policy]);
-    client.call(5, &CreateTopicsRequest::default().with_topics(vec![topic]));
+    let mut request = create_topic("compacted", 1);
+    let policy = CreatableTopicConfig::default().with_name("cleanup.policy".into());
+    request.topics[0].configs.push(policy.with_value(Some("compact".into())));
+    client.call(5, &request);
     let refused = client.produce("compacted", batch(&["no key"]));
     assert_eq!((refused.error_code, refused.record_errors.len()), (87, 1));
     assert_eq!(refused.record_errors[0].batch_index, 0);
@@ -129,8 +122,10 @@ fn producer_codec_is_preserved_and_zstd_requires_version_7() {
         // The broker assigns the base offset and leader epoch.
         assert_eq!(kept[16..], sent[16..], "{codec:?}");
     }
-    let old = client.call(6, &produce("t", 1, batch_in(Codec::Zstd, &["a"])));
-    assert_eq!(old.responses[0].partition_responses[0].error_code, 76);
+    assert_eq!(
+        client.produce_one(6, &produce("t", 1, batch_in(Codec::Zstd, &["a"]))).error_code,
+        76
+    );
 }
 
 #[test]
@@ -139,14 +134,11 @@ fn unknown_topics_partitions_and_acks_are_refused() {
     assert_eq!(client.produce("nowhere", batch(&["a"])).error_code, 3);
     let mut request = produce("t", 1, batch(&["a"]));
     request.topic_data[0].partition_data[0].index = 7;
-    let response = client.call(9, &request);
-    assert_eq!(response.responses[0].partition_responses[0].error_code, 3);
-    let response = client.call(9, &produce("t", 2, batch(&["a"])));
-    assert_eq!(response.responses[0].partition_responses[0].error_code, 21);
+    assert_eq!(client.produce_one(9, &request).error_code, 3);
+    assert_eq!(client.produce_one(9, &produce("t", 2, batch(&["a"]))).error_code, 21);
     let mut request = produce("", 1, batch(&["a"]));
     request.topic_data[0].topic_id = uuid::Uuid::from_u128(9);
-    let response = client.call(13, &request);
-    assert_eq!(response.responses[0].partition_responses[0].error_code, 100);
+    assert_eq!(client.produce_one(13, &request).error_code, 100);
 }
 
 /// Sends one request per worker thread, each of which decompresses to 2 GiB.

@@ -15,10 +15,7 @@ fn batch_of_producer() -> Bytes {
 
 #[test]
 fn shutdown_writes_the_clean_shutdown_marker_and_keeps_all_records() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
-    client.create("t", 2);
+    let (disk, broker, mut client) = TestBroker::with_topic(2);
     let id = client.metadata("t").topic_id;
     client.append("t", &["a", "b"]);
     let sent = batch_of_producer();
@@ -56,9 +53,7 @@ fn partition_number_above_the_limit_is_skipped() {
 
 #[test]
 fn partition_with_corrupt_topic_id_is_skipped() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
-    let mut client = broker.client();
+    let (disk, broker, mut client) = TestBroker::empty();
     for topic in ["valid", "corrupt"] {
         client.create(topic, 1);
         client.append(topic, &["a"]);
@@ -77,8 +72,7 @@ fn partition_with_corrupt_topic_id_is_skipped() {
 
 #[test]
 fn a_second_broker_on_the_same_directory_is_refused() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start(disk.path());
+    let (disk, broker, _client) = TestBroker::empty();
     let second = std::panic::catch_unwind(|| TestBroker::start(disk.path()));
     assert!(second.is_err());
     assert!(broker.stop());
@@ -86,11 +80,10 @@ fn a_second_broker_on_the_same_directory_is_refused() {
 
 #[test]
 fn metrics_report_idle_time_and_requests() {
-    let disk = tempfile::tempdir().unwrap();
-    let broker = TestBroker::start_with(disk.path(), |settings| {
+    let (_disk, broker, mut client) = TestBroker::empty_with(|settings| {
         settings.metrics = Some("127.0.0.1:0".parse().unwrap());
     });
-    broker.client().create("t", 1);
+    client.create("t", 1);
     let mut socket = TcpStream::connect(broker.metrics_addr()).unwrap();
     socket.write_all(b"GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();

@@ -1,6 +1,6 @@
 //! Requests that need no disk are answered while `strace` holds another request's system call.
 
-use std::io::{BufRead, BufReader, ErrorKind};
+use std::io::ErrorKind;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use std::{fs, thread};
@@ -9,6 +9,7 @@ use alluvium_record_format::Codec;
 use kafka_protocol::messages::ApiVersionsRequest;
 
 use crate::client::{Client, batch, batch_in, fetch, produce};
+use crate::disk::{logged, stderr_lines};
 
 /// A broker under `strace`. Both are killed on drop.
 struct Traced {
@@ -26,15 +27,12 @@ impl Drop for Traced {
 
 /// Holds `calls` on a segment file of topic `slow`, in a broker with one runtime thread. `stall`
 /// sends the request that makes the call. Holding `pread64` also makes the file appear uncached.
-#[expect(clippy::print_stdout, reason = "reports a skipped test")]
 fn assert_responsive(
     calls: &str,
     (segment, extension): (u64, &str),
     stall: impl FnOnce(&mut Client),
 ) {
-    let probe = Command::new("strace").args(["-o", "/dev/null", "true"]).status();
-    if !probe.is_ok_and(|status| status.success()) {
-        println!("skipped: strace is unavailable");
+    if !testkit::strace::is_available() {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
@@ -63,12 +61,9 @@ fn assert_responsive(
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut lines = BufReader::new(strace.stderr.take().unwrap()).lines().map_while(Result::ok);
-    let mut logged = |key: &str| {
-        lines.find_map(|line| Some(line.split_once(key)?.1.split(' ').next()?.to_owned())).unwrap()
-    };
-    let _traced = Traced { strace, pid: logged("pid=") };
-    let addr = logged("listening=").parse().unwrap();
+    let mut lines = stderr_lines(&mut strace);
+    let _traced = Traced { strace, pid: logged(&mut lines, "pid=") };
+    let addr = logged(&mut lines, "listening=");
     thread::spawn(move || lines.for_each(drop));
 
     let mut stalled = Client::connect(addr);

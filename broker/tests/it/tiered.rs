@@ -60,10 +60,7 @@ fn fill(client: &mut Client, from: i64) {
         let mut request =
             crate::client::produce("t", -1, batch_with(settings, TIME + 10 * offset, &[&value]));
         request.timeout_ms = 60_000;
-        assert_eq!(
-            client.call(9, &request).responses[0].partition_responses[0].base_offset,
-            offset
-        );
+        assert_eq!(client.produce_one(9, &request).base_offset, offset);
     }
     eventually(|| ask(client, 10, -4).offset == from + RECORDS);
 }
@@ -71,7 +68,7 @@ fn fill(client: &mut Client, from: i64) {
 /// Fetches with a wait that exceeds the client's timeout, so that a missed wakeup fails the test.
 fn read(client: &mut Client, offset: i64) -> PartitionData {
     let request = fetch("t", offset).with_max_wait_ms(200_000).with_min_bytes(1 << 20);
-    client.call(12, &request).responses.remove(0).partitions.remove(0)
+    client.fetch_one(12, &request)
 }
 
 fn assert_serves(client: &mut Client, offsets: std::ops::Range<i64>) {

@@ -6,25 +6,21 @@
 use std::collections::BTreeMap;
 use std::env;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{FetchResponse, RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable};
+use alluvium_record_format::{Entries, Position};
 use tempfile::TempDir;
 use testkit::strace::{self, bytes_by_call};
 
-use crate::client::{TestBroker, batch, fetch};
+use crate::client::{Client, TestBroker, batch};
+use crate::disk::{logged, stderr_lines};
 
 /// Records per batch and bytes per value, for batches of nearly 1 MiB.
 const RECORDS: usize = 64;
 const VALUE_BYTES: usize = 16_000;
-
-/// The last Fetch version that uses topic names.
-const VERSION: i16 = 12;
 
 #[test]
 fn a_plaintext_fetch_uses_sendfile() {
@@ -87,15 +83,11 @@ impl Traced {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut lines = BufReader::new(strace.stderr.take().unwrap()).lines();
-        let addr = lines.find_map(|line| {
-            let line = line.unwrap();
-            let (_, rest) = line.split_once("listening=")?;
-            rest.split(' ').next()?.parse().ok()
-        });
+        let mut lines = stderr_lines(&mut strace);
+        let addr = logged(&mut lines, "listening=");
         // Discard further log output so that the broker never blocks on the pipe.
-        std::thread::spawn(move || lines.map_while(Result::ok).for_each(drop));
-        Some(Self { addr: addr.expect("the broker logs its address"), strace, folder })
+        std::thread::spawn(move || lines.for_each(drop));
+        Some(Self { addr, strace, folder })
     }
 
     /// Stops the broker and returns the bytes transferred by each system call.
@@ -125,54 +117,19 @@ fn fill(data: &Path) {
 }
 
 /// Fetches the whole log and returns the number of record bytes received.
-fn fetch_all(mut stream: impl Read + Write) -> u64 {
+fn fetch_all(stream: impl Read + Write) -> u64 {
+    let mut client = Client::over(stream);
     let mut received = 0;
     let mut next = 0;
     loop {
-        let records = fetch_one(&mut stream, next);
+        let read = client.fetch("t", next);
+        assert_eq!(read.error_code, 0);
+        let records = read.records.unwrap_or_default();
         if records.is_empty() {
             return received;
         }
         received += u64::try_from(records.len()).unwrap();
-        next = next_offset(&records);
+        let complete = Entries::new(&records, Position::new(0)).map_while(Result::ok);
+        next += i64::try_from(complete.count() * RECORDS).unwrap();
     }
-}
-
-fn fetch_one(stream: &mut (impl Read + Write), offset: i64) -> Bytes {
-    let header = RequestHeader::default()
-        .with_request_api_key(1)
-        .with_request_api_version(VERSION)
-        .with_correlation_id(7);
-    let mut frame = BytesMut::new();
-    frame.put_i32(0);
-    header.encode(&mut frame, 2).unwrap();
-    fetch("t", offset).encode(&mut frame, VERSION).unwrap();
-    let len = u32::try_from(frame.len() - 4).unwrap();
-    frame[..4].copy_from_slice(&len.to_be_bytes());
-    stream.write_all(&frame).unwrap();
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).unwrap();
-    let mut body = vec![0; usize::try_from(u32::from_be_bytes(length)).unwrap()];
-    stream.read_exact(&mut body).unwrap();
-    let mut body = Bytes::from(body);
-    ResponseHeader::decode(&mut body, 1).unwrap();
-    let mut response = FetchResponse::decode(&mut body, VERSION).unwrap();
-    let partition = response.responses.remove(0).partitions.remove(0);
-    assert_eq!(partition.error_code, 0);
-    partition.records.unwrap_or_default()
-}
-
-/// Returns the offset after the last complete batch.
-fn next_offset(records: &[u8]) -> i64 {
-    let (mut rest, mut next) = (records, 0);
-    while rest.len() > 12 {
-        let base = i64::from_be_bytes(rest[..8].try_into().unwrap());
-        let len = u32::from_be_bytes(rest[8..12].try_into().unwrap());
-        let Some((_, behind)) = rest.split_at_checked(12 + usize::try_from(len).unwrap()) else {
-            break;
-        };
-        next = base + i64::try_from(RECORDS).unwrap();
-        rest = behind;
-    }
-    next
 }

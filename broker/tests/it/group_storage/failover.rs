@@ -1,6 +1,6 @@
 //! A new coordinator whose log ends with a commit that is not replicated yet.
 
-use alluvium_metadata::{Message, schemas};
+use alluvium_metadata::Message;
 use kafka_protocol::ResponseError;
 use tempfile::{TempDir, tempdir};
 use testkit::eventually;
@@ -8,7 +8,7 @@ use testkit::eventually;
 use super::all_offsets;
 use crate::client::TestBroker;
 use crate::cluster::settings;
-use crate::controller::Quorum;
+use crate::controller::{Quorum, partition_change};
 use crate::disk::id;
 use crate::groups::{commit, commit_request, committed};
 
@@ -32,8 +32,7 @@ fn unreplicated_commit() -> (TestBroker, Quorum, TempDir) {
 }
 
 fn shrink_isr(quorum: &Quorum) {
-    let change = Message::new(&schemas::PARTITION_CHANGE_RECORD).with("TopicId", id(OFFSETS));
-    quorum.commit([change.with("PartitionId", 0).with("Isr", vec![1])]);
+    quorum.commit([partition_change(id(OFFSETS), 0).with("Isr", vec![1])]);
 }
 
 #[test]
@@ -48,9 +47,10 @@ fn an_offset_is_served_only_after_the_high_watermark_passes_it() {
 #[test]
 fn a_topic_deleted_during_a_reload_loses_its_offsets() {
     let (broker, quorum, _disk) = unreplicated_commit();
-    let change = Message::new(&schemas::PARTITION_CHANGE_RECORD).with("TopicId", id(OFFSETS));
-    quorum
-        .commit([change.with("PartitionId", 0).with("Leader", 1), Message::remove_topic(id("t"))]);
+    quorum.commit([
+        partition_change(id(OFFSETS), 0).with("Leader", 1),
+        Message::remove_topic(id("t")),
+    ]);
     eventually(|| broker.client().fetch("t", 0).error_code != 0);
     shrink_isr(&quorum);
     eventually(|| {

@@ -15,9 +15,9 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 use tempfile::TempDir;
 use testkit::eventually;
 
-use crate::client::{Client, TestBroker, produce};
+use crate::client::{Client, TestBroker, framed, produce};
 use crate::cluster::settings;
-use crate::controller::Quorum;
+use crate::controller::{Quorum, partition_change};
 
 /// The ID of topic `t`.
 pub(super) const ID: Uuid = Uuid::from_bytes([7; 16]);
@@ -80,12 +80,12 @@ impl Fixture {
         self.quorum.commit([change().with("Leader", leader)]);
         let mut client = self.broker.client();
         let request = consume([at(0, 0).with_current_leader_epoch(epoch)]);
-        eventually(|| fetch_one(&mut client, &request).error_code != 75);
+        eventually(|| client.fetch_one(18, &request).error_code != 75);
     }
 
     /// Reports broker 2's position in partition 0.
     pub(super) fn follow(&self, offset: i64) -> PartitionData {
-        fetch_one(&mut self.broker.client(), &replicate([at(0, offset)]))
+        self.broker.client().fetch_one(18, &replicate([at(0, offset)]))
     }
 
     /// Accepts a connection from broker 1.
@@ -121,14 +121,13 @@ impl Peer {
         let header = ResponseHeader::default().with_correlation_id(self.header.correlation_id);
         header.encode(&mut frame, R::header_version(version)).unwrap();
         response.encode(&mut frame, version).unwrap();
-        let len = u32::try_from(frame.len()).unwrap().to_be_bytes();
-        self.connection.socket.write_all(&[&len[..], &frame].concat()).unwrap();
+        self.connection.socket.write_all(&framed(&frame)).unwrap();
     }
 }
 
 /// Returns an empty change of partition 0.
 pub(super) fn change() -> Message {
-    Message::new(&schemas::PARTITION_CHANGE_RECORD).with("TopicId", ID).with("PartitionId", 0)
+    partition_change(ID, 0)
 }
 
 pub(super) fn at(partition: i32, offset: i64) -> FetchPartition {
@@ -151,10 +150,6 @@ pub(super) fn replicate(partitions: impl IntoIterator<Item = FetchPartition>) ->
     request.replica_state.replica_id = 2.into();
     request.replica_state.replica_epoch = PEER_EPOCH;
     request
-}
-
-pub(super) fn fetch_one(client: &mut Client, request: &FetchRequest) -> PartitionData {
-    client.call(18, request).responses.remove(0).partitions.remove(0)
 }
 
 pub(super) fn size(data: &PartitionData) -> usize {

@@ -3,32 +3,25 @@
 use alluvium_log_manager::{Clock, SystemClock};
 use alluvium_metadata::Message;
 use bytes::Bytes;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
-    DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
-    ProduceRequest,
+    DeleteRecordsRequest, FetchRequest, OffsetForLeaderEpochRequest, ProduceRequest,
 };
 use testkit::eventually;
 
 use super::fixture::{
-    FOREVER_MS, Fixture, ID, acks_all, at, change, consume, fetch_one, outcome, produced,
-    replicate, size, write,
+    FOREVER_MS, Fixture, ID, acks_all, at, change, consume, outcome, produced, replicate, size,
+    write,
 };
-use crate::client::{Client, TestBroker, batch, batch_of, batch_with, name};
+use crate::client::{Client, TestBroker, batch, batch_of, batch_with, delete_records, name};
+use crate::list_offsets::list_offsets;
 
 const PATIENT: &str = "replica.lag.time.max.ms=600000";
 
 fn latest(client: &mut Client, version: i16, replica_id: i32) -> (i16, i64) {
-    let partition = ListOffsetsPartition::default().with_timestamp(-1);
-    let topic = ListOffsetsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
-    let request =
-        ListOffsetsRequest::default().with_replica_id(replica_id.into()).with_topics(vec![topic]);
+    let request = list_offsets(replica_id, -1);
     let found = client.call(version, &request).topics.remove(0).partitions.remove(0);
     (found.error_code, found.offset)
 }
@@ -158,10 +151,10 @@ fn a_new_epoch_fences_fetches_and_withholds_the_latest_offset() {
     let mut restarted = in_epoch(1);
     restarted.replica_state.replica_epoch -= 1;
     let codes =
-        [in_epoch(0), in_epoch(2), restarted].map(|it| fetch_one(&mut client, &it).error_code);
+        [in_epoch(0), in_epoch(2), restarted].map(|it| client.fetch_one(18, &it).error_code);
     assert_eq!(codes, [74, 75, 6]);
     let diverged = replicate([at(0, 2).with_last_fetched_epoch(0)]).with_max_wait_ms(FOREVER_MS);
-    let end = fetch_one(&mut client, &diverged).diverging_epoch;
+    let end = client.fetch_one(18, &diverged).diverging_epoch;
     assert_eq!((end.epoch, end.end_offset), (0, 1));
     let topic = OffsetForLeaderTopic::default()
         .with_topic(name("t"))
@@ -180,13 +173,11 @@ fn delete_records_waits_for_the_followers_log_start() {
     let mut client = cluster.broker.client();
     write(&mut client, 0, batch(&["a", "b"]));
     cluster.follow(2);
-    let partition = DeleteRecordsPartition::default().with_offset(1);
-    let topic = DeleteRecordsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
-    let request = DeleteRecordsRequest::default().with_topics(vec![topic]);
+    let request = delete_records("t", 1);
     assert_eq!(client.call(2, &request).topics[0].partitions[0].error_code, 7);
     assert_eq!(cluster.follow(2).log_start_offset, 1);
     client.send(2, &request.with_timeout_ms(FOREVER_MS));
-    fetch_one(&mut cluster.broker.client(), &replicate([at(0, 2).with_log_start_offset(1)]));
+    cluster.broker.client().fetch_one(18, &replicate([at(0, 2).with_log_start_offset(1)]));
     assert_eq!(client.receive::<DeleteRecordsRequest>(2).topics[0].partitions[0].low_watermark, 1);
 }
 
@@ -233,7 +224,7 @@ fn a_committed_append_is_acknowledged_after_the_leader_resigns() {
     eventually(|| latest(&mut other, 7, 2) == (0, 2));
     cluster.follow(1);
     cluster.elect(2, 1);
-    fetch_one(&mut other, &replicate([at(1, 1)]));
+    other.fetch_one(18, &replicate([at(1, 1)]));
     assert_eq!([(); 3].map(|()| produced(&mut producer).error_code), [0, 0, 6]);
 }
 
@@ -262,7 +253,7 @@ fn five_unacknowledged_batches_are_deduplicated_after_a_restart() {
         (result.error_code, result.base_offset)
     };
     assert_eq!(retry(0, &["a"]), (7, -1));
-    fetch_one(&mut broker.client(), &replicate([at(0, 10)]));
+    broker.client().fetch_one(18, &replicate([at(0, 10)]));
     for sequence in 0..5 {
         assert_eq!(retry(sequence, &["a"]), (0, 2 * i64::from(sequence)));
     }

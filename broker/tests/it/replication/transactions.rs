@@ -2,7 +2,6 @@
 
 use std::io::Write;
 
-use alluvium_record_format::{BatchSettings, Offset, ProducerEpoch, ProducerId, Sequence};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
@@ -20,18 +19,14 @@ use kafka_protocol::messages::{
     TxnOffsetCommitRequest, WriteTxnMarkersRequest,
 };
 
-use super::fixture::{Fixture, Peer, acks_all, at, consume, fetch_one, outcome, produced};
-use crate::client::{Client, TIME, batch_with, name};
+use super::fixture::{Fixture, Peer, acks_all, at, consume, outcome, produced};
+use crate::client::{Client, TIME, batch_with, name, of_producer};
 
 const PRODUCER: i64 = 42;
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 
 fn transactional(epoch: i16, sequence: i32) -> ProduceRequest {
-    let settings = BatchSettings::new(Offset::new(0)).producer(
-        ProducerId::new(PRODUCER),
-        ProducerEpoch::new(epoch),
-        Some(Sequence::new(sequence)),
-    );
+    let settings = of_producer(PRODUCER, epoch, sequence);
     acks_all(batch_with(settings.transactional(true), TIME, &["a"]))
         .with_transactional_id(Some(TransactionalId("tx".into())))
 }
@@ -65,8 +60,7 @@ fn mark(client: &mut Client, epoch: i16, commits: bool, transaction_version: u8)
         .with_producer_epoch(epoch)
         .with_transaction_result(commits)
         .with_topics(vec![topic]);
-    let mut frame =
-        client.frame(1, &WriteTxnMarkersRequest::default().with_markers(vec![marker])).to_vec();
+    let mut frame = client.frame(1, &WriteTxnMarkersRequest::default().with_markers(vec![marker]));
     if transaction_version == 2 {
         // Request version 2 adds one byte before the two empty lists of tagged fields.
         frame.insert(frame.len() - 2, transaction_version);
@@ -104,7 +98,7 @@ fn a_batch_that_overtakes_the_previous_commit_marker_is_appended_after_it() {
     let state = &described.topics[0].partitions[0].active_producers[0];
     assert_eq!((state.producer_epoch, state.current_txn_start_offset), (1, 3));
     assert_eq!(mark(&mut other, 2, false, 2), 0);
-    let read = fetch_one(&mut other, &consume([at(0, 0)]).with_isolation_level(1));
+    let read = other.fetch_one(18, &consume([at(0, 0)]).with_isolation_level(1));
     let aborted: Vec<_> =
         read.aborted_transactions.unwrap().iter().map(|it| it.first_offset).collect();
     assert_eq!((read.last_stable_offset, aborted), (5, vec![3]));
@@ -202,7 +196,8 @@ fn a_remote_fetch_lists_a_transaction_that_a_later_segment_aborted() {
     assert_eq!((produced(client).base_offset, mark(client, 1, false, 2)), (0, 0));
     testkit::eventually(|| crate::list_offsets::ask(client, 10, -4).offset == 2);
     let request = consume([at(0, 0)]).with_max_wait_ms(super::fixture::FOREVER_MS);
-    assert_eq!(fetch_one(client, &request).aborted_transactions, None);
-    let aborted = fetch_one(client, &request.with_isolation_level(1)).aborted_transactions.unwrap();
+    assert_eq!(client.fetch_one(18, &request).aborted_transactions, None);
+    let aborted =
+        client.fetch_one(18, &request.with_isolation_level(1)).aborted_transactions.unwrap();
     assert_eq!((aborted[0].producer_id.0, aborted[0].first_offset), (PRODUCER, 0));
 }

@@ -1,13 +1,13 @@
 //! Cluster members that share a bucket and `__remote_log_metadata`.
 
-use alluvium_metadata::{Message, schemas};
+use alluvium_metadata::Message;
 use alluvium_record_format::Uuid;
 use testkit::eventually;
 
 use super::{Bucket, RECORDS, assert_serves, fill, read};
 use crate::client::{TestBroker, fetch};
 use crate::cluster::settings;
-use crate::controller::Quorum;
+use crate::controller::{Quorum, partition_change};
 use crate::disk::Disk;
 use crate::list_offsets::ask;
 
@@ -36,8 +36,7 @@ impl Cluster {
     }
 
     fn change(&self, field: &'static str, value: impl Into<alluvium_metadata::Value>) {
-        let record = Message::new(&schemas::PARTITION_CHANGE_RECORD).with("TopicId", ID);
-        self.quorum.commit([record.with("PartitionId", 0).with(field, value)]);
+        self.quorum.commit([partition_change(ID, 0).with(field, value)]);
     }
 
     fn has_local_segment(&self, id: i32, base: i64) -> bool {
@@ -57,7 +56,7 @@ fn a_new_replica_is_built_from_the_bucket_and_takes_over() {
     cluster.change("Replicas", vec![1, 2]);
     let as_follower = fetch("t", 0).with_replica_id(2.into());
     eventually(|| {
-        let found = &one.client().call(12, &as_follower).responses[0].partitions[0];
+        let found = one.client().fetch_one(12, &as_follower);
         (found.error_code, found.log_start_offset) == (109, 0)
     });
     let two = cluster.start(2);
@@ -83,12 +82,8 @@ fn a_new_replica_is_built_from_the_bucket_and_takes_over() {
 fn a_restarted_leader_waits_for_the_metadata_topic() {
     let (cluster, broker) = Cluster::tiered();
     let id = broker.client().metadata("__remote_log_metadata").topic_id.into_bytes();
-    let elect = |leader: i32| {
-        let record = Message::new(&schemas::PARTITION_CHANGE_RECORD).with("PartitionId", 0);
-        cluster
-            .quorum
-            .commit([record.with("TopicId", Uuid::from_bytes(id)).with("Leader", leader)]);
-    };
+    let change = || partition_change(Uuid::from_bytes(id), 0);
+    let elect = |leader: i32| cluster.quorum.commit([change().with("Leader", leader)]);
     assert!(broker.stop());
     elect(-1);
     let broker = cluster.start(1);

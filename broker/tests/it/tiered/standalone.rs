@@ -3,14 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
-use kafka_protocol::messages::{DeleteRecordsRequest, DeleteTopicsRequest};
 use testkit::eventually;
 
 use super::{Bucket, RECORDS, assert_serves, fill, read};
-use crate::client::{TestBroker, fetch, name};
+use crate::client::{TestBroker, delete_records, fetch};
 use crate::disk::Disk;
 use crate::list_offsets::ask;
 
@@ -35,14 +31,12 @@ fn remote_records_are_served_after_a_restart_until_they_are_deleted() {
     let client = &mut broker.client();
     assert_serves(client, 0..RECORDS);
 
-    let partition = DeleteRecordsPartition::default().with_offset(2);
-    let topic = DeleteRecordsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
-    client.call(2, &DeleteRecordsRequest::default().with_topics(vec![topic]));
+    client.call(2, &delete_records("t", 2));
     eventually(|| bucket.objects("log").len() == 2);
     assert_eq!(read(client, 1).error_code, 1);
     assert_serves(client, 2..RECORDS);
 
-    client.call(5, &DeleteTopicsRequest::default().with_topic_names(vec![name("t")]));
+    client.delete(5, "t");
     eventually(|| bucket.objects("log").is_empty());
     assert!(broker.stop());
 }
@@ -111,7 +105,7 @@ fn a_missing_or_stalled_object_affects_only_its_readers() {
 
     // Opening a FIFO blocks until it has a writer.
     assert!(Command::new("mkfifo").arg(&objects[0]).status().unwrap().success());
-    let stalled = &client.call(12, &fetch("t", 0).with_max_wait_ms(100)).responses[0].partitions[0];
+    let stalled = client.fetch_one(12, &fetch("t", 0).with_max_wait_ms(100));
     assert_eq!((stalled.error_code, stalled.records.as_deref()), (0, Some(&[][..])));
     client.create("local", 1);
     client.append("local", &["a"]);
