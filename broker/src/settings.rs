@@ -400,12 +400,10 @@ fn positive(key: &'static str, text: &str) -> Result<u32, SettingsError> {
 
 /// Parses the idle timeout. As in Kafka, a negative value disables it.
 fn idle_ms(text: &str) -> Result<u64, SettingsError> {
-    let parsed = text.trim().parse::<i64>().map_err(|_no_number| SettingsError::Value {
-        key: "connections.max.idle.ms",
-        value: text.to_owned(),
-        expected: "milliseconds",
-    });
-    Ok(u64::try_from(parsed?).unwrap_or(u64::MAX))
+    let invalid =
+        |_no_number| SettingsError::value("connections.max.idle.ms", text, "milliseconds");
+    let parsed = text.trim().parse::<i64>().map_err(invalid)?;
+    Ok(u64::try_from(parsed).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep_until};
 
 use self::request::{Request, TopicKey};
 use super::epoch;
+use super::replicated::deadline_after;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::replicas::{FetchPartition, Found, diverging, visible_end};
@@ -42,8 +43,7 @@ pub(super) async fn handle(
     if request.session_id != 0 {
         return Ok(response::refused(header, ResponseError::FetchSessionIdNotFound.code()));
     }
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT);
-    let deadline = Instant::now() + wait;
+    let deadline = deadline_after(request.max_wait_ms);
     let job = Job::new(state, topics, peer, &request);
     loop {
         let waits: Vec<_> = job.logs().map(|log| log.changed(log.version())).collect();
@@ -87,9 +87,7 @@ async fn any_of(mut waits: Vec<Changed>) {
 }
 
 /// The result of reading one partition.
-struct PartitionRead {
-    outcome: Result<Found, ApiError>,
-}
+type PartitionRead = Result<Found, ApiError>;
 
 struct Reads {
     /// One entry per partition, in request order.
@@ -124,17 +122,12 @@ impl<'a> Job<'a> {
                 topics.by_name(name).ok_or(ResponseError::UnknownTopicOrPartition)
             }
         };
-        let isolation = match (request.replica_id, request.isolation_level) {
-            (-1, 1) => Isolation::TxnCommitted,
-            (-1, _) => Isolation::HighWatermark,
-            _ => Isolation::LogEnd,
-        };
         Self {
             state,
             peer,
             request,
             topics: request.topics.iter().map(find).collect(),
-            isolation,
+            isolation: isolation(request.replica_id, request.isolation_level),
             max_bytes: at_least_0(request.max_bytes).min(state.settings.max_fetch_bytes),
             min_bytes: u64::from(at_least_0(request.min_bytes)),
         }
@@ -155,7 +148,7 @@ impl<'a> Job<'a> {
         let mut reads = reads.iter();
         for (requested, topic) in self.request.topics.iter().zip(&self.topics) {
             for (requested, read) in requested.partitions.iter().zip(&mut reads) {
-                let (Ok(topic), Ok(found)) = (topic, &read.outcome) else { continue };
+                let (Ok(topic), Ok(found)) = (topic, read) else { continue };
                 let fetched = found.fetched.as_ref();
                 if let Some(slice) = fetched.and_then(|fetched| fetched.slice.as_ref()) {
                     peer.readers.note(topic.id, requested.partition, slice);
@@ -190,7 +183,7 @@ impl<'a> Job<'a> {
                     }
                     Err(_) => reads.has_error = true,
                 }
-                reads.partitions.push(PartitionRead { outcome });
+                reads.partitions.push(outcome);
             }
         }
         reads
@@ -217,6 +210,15 @@ impl<'a> Job<'a> {
             let wanted = Wanted { topic_id: topic.id, log, at: requested, client, response };
             self.peer.remote.fetch(self.state.tiering.as_ref(), wanted, ApiError::from(&error))
         })
+    }
+}
+
+/// Returns the isolation of a Fetch or `ListOffsets` request. Only consumers have replica ID -1.
+pub(super) const fn isolation(replica_id: i32, isolation_level: i8) -> Isolation {
+    match (replica_id, isolation_level) {
+        (-1, 1) => Isolation::TxnCommitted,
+        (-1, _) => Isolation::HighWatermark,
+        _ => Isolation::LogEnd,
     }
 }
 

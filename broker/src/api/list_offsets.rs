@@ -5,8 +5,8 @@ use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alluvium_log_manager::{FoundOffset, Log, OffsetQuery};
-use alluvium_record_format::{Offset, Timestamp};
+use alluvium_log_manager::{FoundOffset, Isolation, OffsetQuery};
+use alluvium_record_format::Timestamp;
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -18,10 +18,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::epoch::{self, Served};
-use super::fetch::MAX_WAIT;
+use super::fetch::{MAX_WAIT, isolation};
 use super::{codes, decode, encode, schema_version};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
+use crate::replicas::visible_end;
 use crate::state::BrokerState;
 use crate::tiered::Tiering;
 use crate::topic::leader_epoch;
@@ -88,7 +89,7 @@ fn respond(
     mut searched: HashMap<usize, Searched>,
 ) -> ListOffsetsResponse {
     let mut searched = (0..).map(|position| searched.remove(&position));
-    let bound = Bound::of(request);
+    let isolation = isolation(request.replica_id.0, request.isolation_level);
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut searched).map(|(partition, searched)| {
             let name = (topic.name.as_str(), partition.partition_index);
@@ -97,7 +98,7 @@ fn respond(
                 name,
                 partition.current_leader_epoch,
                 request.replica_id.0,
-                |served| look_up(served, version, bound, partition, searched),
+                |served| look_up(served, version, isolation, partition, searched),
             );
             describe(version, partition, found)
         });
@@ -108,39 +109,13 @@ fn respond(
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
-/// The upper bound of the offsets visible to the client.
-#[derive(Clone, Copy, Debug)]
-enum Bound {
-    LogEnd,
-    HighWatermark,
-    LastStable,
-}
-
-impl Bound {
-    fn of(request: &ListOffsetsRequest) -> Self {
-        match (request.replica_id.0, request.isolation_level) {
-            (-1, 1) => Self::LastStable,
-            (-1, _) => Self::HighWatermark,
-            _ => Self::LogEnd,
-        }
-    }
-
-    fn in_log(self, log: &Log) -> Offset {
-        match self {
-            Self::LogEnd => log.log_end_offset(),
-            Self::HighWatermark => log.high_watermark(),
-            Self::LastStable => log.last_stable_offset(),
-        }
-    }
-}
-
 /// The timestamp, offset and leader epoch found, if any.
 type Found = Option<(i64, i64, i32)>;
 
 fn look_up(
     Served { log, is_settled, .. }: Served<'_>,
     version: i16,
-    bound: Bound,
+    isolation: Isolation,
     partition: &ListOffsetsPartition,
     searched: Option<Searched>,
 ) -> Result<Found, ApiError> {
@@ -148,10 +123,10 @@ fn look_up(
         return Err(ResponseError::UnsupportedVersion.into());
     }
     let query = OffsetQuery::from_kafka(partition.timestamp);
-    let end = bound.in_log(log);
+    let end = visible_end(log, isolation);
     // Just after an election, the end may be below one that the previous leader reported.
     let check_end = || match version {
-        _ if is_settled || matches!(bound, Bound::LogEnd) => Ok(()),
+        _ if is_settled || isolation == Isolation::LogEnd => Ok(()),
         ..=4 => Err(ResponseError::LeaderNotAvailable),
         _ => Err(ResponseError::OffsetNotAvailable),
     };

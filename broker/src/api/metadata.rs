@@ -77,8 +77,8 @@ fn describe(
         .with_port(port)
         .with_rack(None);
     let topics = match wanted(version, request) {
-        Wanted::All => topics.all().iter().map(|topic| found(state, topic)).collect(),
-        Wanted::These(wanted) => deduplicate(wanted)
+        None => topics.all().iter().map(|topic| found(state, topic)).collect(),
+        Some(wanted) => deduplicate(wanted)
             .map(|topic| look_up(state, topics, topic, request.allow_auto_topic_creation))
             .collect::<Vec<_>>(),
     };
@@ -114,18 +114,9 @@ pub(super) fn respond(
         .with_cluster_authorized_operations(cluster_operations)
 }
 
-pub(super) enum Wanted<'a> {
-    All,
-    These(&'a [MetadataRequestTopic]),
-}
-
-/// Returns the requested topics. In version 0, an empty list means all topics.
-pub(super) fn wanted(version: i16, request: &MetadataRequest) -> Wanted<'_> {
-    match request.topics.as_deref() {
-        None => Wanted::All,
-        Some([]) if version == 0 => Wanted::All,
-        Some(topics) => Wanted::These(topics),
-    }
+/// Returns the requested topics, or `None` for all. In version 0, an empty list means all topics.
+pub(super) fn wanted(version: i16, request: &MetadataRequest) -> Option<&[MetadataRequestTopic]> {
+    request.topics.as_deref().filter(|topics| version > 0 || !topics.is_empty())
 }
 
 /// Deduplicates the requested topics, as Kafka does.

@@ -109,10 +109,7 @@ impl Request {
         let transactional_id = reader.string()?.map(str::to_owned);
         let acks = reader.i16()?;
         let timeout_ms = reader.i32()?;
-        let mut topics = Vec::new();
-        for _ in 0..reader.count()?.unwrap_or(0) {
-            topics.push(TopicData::read(header, &mut reader)?);
-        }
+        let topics = reader.list(|reader| TopicData::read(header, reader))?;
         reader.tagged_fields()?;
         Ok(Self { transactional_id, acks, timeout_ms, topics })
     }
@@ -151,12 +148,11 @@ impl TopicData {
         } else {
             reader.string()?.unwrap_or_default().clone_into(&mut name);
         }
-        let mut partitions = Vec::new();
-        for _ in 0..reader.count()?.unwrap_or(0) {
+        let partitions = reader.list(|reader| {
             let (index, records) = (reader.i32()?, reader.bytes()?);
             reader.tagged_fields()?;
-            partitions.push(PartitionData { index, records });
-        }
+            Ok(PartitionData { index, records })
+        })?;
         reader.tagged_fields()?;
         Ok(Self { name, id, partitions })
     }

@@ -85,23 +85,19 @@ struct Marker<'a> {
 fn read<'a>(header: &Header, frame: &'a [u8]) -> Result<Vec<Marker<'a>>, Malformed> {
     let mut reader = Reader::new(frame, true);
     reader.skip(header.len)?;
-    let mut markers = Vec::new();
-    for _ in 0..reader.count()?.unwrap_or(0) {
+    reader.list(|reader| {
         let (producer_id, producer_epoch) = (reader.i64()?, ProducerEpoch::new(reader.i16()?));
         let outcome = if reader.i8()? == 0 { TxnOutcome::Abort } else { TxnOutcome::Commit };
-        let mut topics = Vec::new();
-        for _ in 0..reader.count()?.unwrap_or(0) {
-            let name = reader.string()?.unwrap_or_default();
-            let indexes = (0..reader.count()?.unwrap_or(0)).map(|_| reader.i32());
-            topics.push((name, indexes.collect::<Result<_, _>>()?));
+        let topics = reader.list(|reader| {
+            let topic = (reader.string()?.unwrap_or_default(), reader.list(Reader::i32)?);
             reader.tagged_fields()?;
-        }
+            Ok(topic)
+        })?;
         let end = EndTxnMarker::new(outcome, reader.i32()?);
         let transaction_version = if header.version >= 2 { reader.i8()?.into() } else { 0 };
         reader.tagged_fields()?;
-        markers.push(Marker { producer_id, producer_epoch, end, transaction_version, topics });
-    }
-    Ok(markers)
+        Ok(Marker { producer_id, producer_epoch, end, transaction_version, topics })
+    })
 }
 
 impl Marker<'_> {

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use alluvium_zerocopy_net::{SendError, SocketSender};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::Reply;
@@ -49,6 +49,17 @@ impl Stream {
         }
     }
 
+    /// Shuts down the write half. A TLS stream first sends `close_notify`.
+    pub(crate) async fn shutdown(&mut self) -> io::Result<()> {
+        match self {
+            Self::Plain(socket) => socket.shutdown().await,
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => stream.shutdown().await,
+            #[cfg(feature = "tls")]
+            Self::KernelTls(stream) => stream.shutdown().await,
+        }
+    }
+
     /// Waits until the client has closed the connection and no unread bytes remain.
     pub(crate) async fn closed(&self) {
         let has_data = match self {
@@ -74,42 +85,6 @@ impl AsyncRead for Stream {
             Self::Tls(stream) => Pin::new(stream).poll_read(context, out),
             #[cfg(feature = "tls")]
             Self::KernelTls(stream) => Pin::new(stream).poll_read(context, out),
-        }
-    }
-}
-
-impl AsyncWrite for Stream {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_write(context, bytes),
-            #[cfg(feature = "tls")]
-            Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
-            #[cfg(feature = "tls")]
-            Self::KernelTls(stream) => Pin::new(stream).poll_write(context, bytes),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_flush(context),
-            #[cfg(feature = "tls")]
-            Self::Tls(stream) => Pin::new(stream).poll_flush(context),
-            #[cfg(feature = "tls")]
-            Self::KernelTls(stream) => Pin::new(stream).poll_flush(context),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_shutdown(context),
-            #[cfg(feature = "tls")]
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
-            #[cfg(feature = "tls")]
-            Self::KernelTls(stream) => Pin::new(stream).poll_shutdown(context),
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::partition::Key;
 use super::{Partition, Replicas, metrics};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, wire_id};
 use crate::error::chain;
 
 /// Partitions per request. The controller commits a request as one batch of limited size.
@@ -124,9 +124,7 @@ fn request(cluster: &Cluster, batch: &Batch) -> AlterPartitionRequest {
         topics.entry(id).or_default().push(data);
     }
     let topics = topics.into_iter().map(|(id, partitions)| {
-        TopicData::default()
-            .with_topic_id(uuid::Uuid::from_bytes(id.into_bytes()))
-            .with_partitions(partitions)
+        TopicData::default().with_topic_id(wire_id(id)).with_partitions(partitions)
     });
     AlterPartitionRequest::default()
         .with_broker_id(BrokerId(cluster.node_id))

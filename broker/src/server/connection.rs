@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use alluvium_zerocopy_net::SocketSender;
 use kafka_protocol::messages::ApiKey;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 

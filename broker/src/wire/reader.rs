@@ -126,6 +126,14 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
+    /// Reads an array with one call of `element` per element. A null array is empty.
+    pub(crate) fn list<T>(
+        &mut self,
+        mut element: impl FnMut(&mut Self) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, Malformed> {
+        (0..self.count()?.unwrap_or(0)).map(|_| element(self)).collect()
+    }
+
     fn spend(&mut self, elements: usize) -> Option<()> {
         self.elements_left = self.elements_left.checked_sub(elements)?;
         Some(())

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 };
 
 use crate::api::describe_cluster;
-use crate::api::metadata::{Wanted, deduplicate, name_of, respond, wanted};
+use crate::api::metadata::{deduplicate, name_of, respond, wanted};
 use crate::cluster::plan::has_online_dir;
 use crate::cluster::{Cluster, INTERNAL_TOPICS};
 use crate::state::BrokerState;
@@ -39,8 +39,8 @@ impl View<'_> {
     ) -> MetadataResponse {
         let may_create = request.allow_auto_topic_creation && state.settings.auto_create_topics;
         let topics = match wanted(version, request) {
-            Wanted::All => self.image.topics().map(|topic| self.topic(topic)).collect(),
-            Wanted::These(all) => deduplicate(all).map(|it| self.look_up(it, may_create)).collect(),
+            None => self.image.topics().map(|topic| self.topic(topic)).collect(),
+            Some(all) => deduplicate(all).map(|it| self.look_up(it, may_create)).collect(),
         };
         let brokers = self.brokers(false).map(|(broker, endpoint)| {
             MetadataResponseBroker::default()

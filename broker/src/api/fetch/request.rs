@@ -51,10 +51,7 @@ impl Request {
         let (max_bytes, isolation_level) = (reader.i32()?, reader.i8()?);
         let session_id = if version >= 7 { reader.i32()? } else { 0 };
         let session_epoch = if version >= 7 { reader.i32()? } else { -1 };
-        let mut topics = Vec::new();
-        for _ in 0..reader.count()?.unwrap_or(0) {
-            topics.push(FetchTopic::read(version, &mut reader)?);
-        }
+        let topics = reader.list(|reader| FetchTopic::read(version, reader))?;
         let forgotten =
             if version >= 7 { read_forgotten(version, &mut reader)? } else { Vec::new() };
         if version >= 11 {
@@ -110,10 +107,7 @@ impl Request {
 impl FetchTopic {
     fn read(version: i16, reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let key = TopicKey::read(version, reader)?;
-        let mut partitions = Vec::new();
-        for _ in 0..reader.count()?.unwrap_or(0) {
-            partitions.push(FetchPartition::read(version, reader)?);
-        }
+        let partitions = reader.list(|reader| FetchPartition::read(version, reader))?;
         reader.tagged_fields()?;
         Ok(Self { key, partitions })
     }

@@ -33,7 +33,7 @@ pub(super) fn build(header: &Header, request: &Request, reads: &[PartitionRead])
     for topic in &request.topics {
         topic_head(&mut reply, version, &topic.key, topic.partitions.len());
         for (requested, read) in topic.partitions.iter().zip(&mut reads) {
-            partition(&mut reply, version, requested.partition, &read.outcome, None);
+            partition(&mut reply, version, requested.partition, read, None);
         }
         Writer::new(&mut reply.bytes, is_flexible).no_tagged_fields();
     }

@@ -10,6 +10,7 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use tokio::time::Instant;
 
+use crate::cluster::wire_id;
 use crate::replicas::partition::Key;
 use crate::replicas::{Partition, ReplicaSettings, next_session_epoch};
 
@@ -125,16 +126,16 @@ impl Session {
         for key in take(&mut self.changed) {
             let Some(partition) = self.position_to_send(key) else { continue };
             match topics.last_mut() {
-                Some(topic) if topic.topic_id == topic_id(key) => topic.partitions.push(partition),
+                Some(topic) if topic.topic_id == wire_id(key.0) => topic.partitions.push(partition),
                 _ => topics.push(
                     FetchTopic::default()
-                        .with_topic_id(topic_id(key))
+                        .with_topic_id(wire_id(key.0))
                         .with_partitions(vec![partition]),
                 ),
             }
         }
         let forgotten = take(&mut self.forgotten).into_iter().map(|key| {
-            ForgottenTopic::default().with_topic_id(topic_id(key)).with_partitions(vec![key.1])
+            ForgottenTopic::default().with_topic_id(wire_id(key.0)).with_partitions(vec![key.1])
         });
         let longest = self.settings.fetch_wait;
         let wait = self.next_retry().map_or(longest, |at| longest.min(at - Instant::now()));
@@ -194,8 +195,4 @@ impl Session {
         self.forgotten.insert(key);
         entry.failures
     }
-}
-
-fn topic_id((id, _): Key) -> uuid::Uuid {
-    uuid::Uuid::from_bytes(id.into_bytes())
 }
