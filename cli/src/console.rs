@@ -149,7 +149,7 @@ impl Console {
         what: impl fmt::Display,
     ) -> Result<(), CliError> {
         self.damaged = true;
-        self.message(path, byte.into(), &what)
+        self.note(path, byte, what)
     }
 
     /// Reports a corrupt batch or index entry and sets exit code 1.
@@ -229,7 +229,11 @@ impl Console {
         byte: impl Into<Option<u64>>,
         what: impl fmt::Display,
     ) -> Result<(), CliError> {
-        self.message(path, byte.into(), &what)
+        let path = self.shown(path);
+        match byte.into() {
+            Some(byte) => self.report(format_args!("alluvium: {path}: byte {byte}: {what}")),
+            None => self.report(format_args!("alluvium: {path}: {what}")),
+        }
     }
 
     /// Warns that a dry run continues on assumptions where a real run would stop.
@@ -258,18 +262,5 @@ impl Console {
     /// Returns 2 after a failure, 1 after corruption, and 0 otherwise.
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(if self.failed { 2 } else { u8::from(self.damaged) })
-    }
-
-    fn message(
-        &mut self,
-        path: &Path,
-        byte: Option<u64>,
-        what: &dyn fmt::Display,
-    ) -> Result<(), CliError> {
-        let path = self.shown(path);
-        match byte {
-            Some(byte) => self.report(format_args!("alluvium: {path}: byte {byte}: {what}")),
-            None => self.report(format_args!("alluvium: {path}: {what}")),
-        }
     }
 }

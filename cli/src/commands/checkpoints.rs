@@ -7,6 +7,7 @@ use alluvium_recovery::CheckpointKind;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
+use crate::columns::cell;
 use crate::console::Console;
 use crate::data_dir::{data_dir, log_start_of, partition_paths};
 use crate::each::{each, each_of};
@@ -63,8 +64,7 @@ fn run_in(args: &CheckpointsArgs, dir: &Path, console: &mut Console) -> Result<(
         } else {
             console.print(format_args!("{:<32}", key.to_string()));
             for (_, offset) in offsets {
-                let text = offset.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
-                console.print(format_args!("  {text:>14}"));
+                console.print(format_args!("  {:>14}", cell(offset)));
             }
             console.print(format_args!("  {end:>14}\n"));
         }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use alluvium_log_manager::inspect::{ReplicaDiff, diff};
-use alluvium_log_manager::{DirKind, OwnedRecord, PartitionPath};
+use alluvium_log_manager::{OwnedRecord, PartitionPath};
 use alluvium_tiered::archive::{ArchivedLog, Selection};
 use clap::Args;
 use serde_json::{Value, json};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::bucket::{BucketArgs, Incarnations, as_url, report_damage};
 use crate::columns::{self, cell};
 use crate::console::Console;
+use crate::data_dir::must_be_partition;
 use crate::disks::report;
 use crate::error::CliError;
 use crate::live::recheck_any;
@@ -99,9 +100,7 @@ fn run_once(
 ) -> Result<(), CliError> {
     let mut is_compacted = false;
     for dir in dirs {
-        if DirKind::of(dir)? != DirKind::Partition {
-            return Err(CliError::NotAPartition { path: dir.into() });
-        }
+        must_be_partition(dir)?;
         let node = args.config.open_checked(dir, console)?;
         let config = node.config(&node.partition(dir)?);
         is_compacted |= config.config().cleanup_policy().compacts() || config.looks_compacted();

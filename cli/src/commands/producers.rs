@@ -9,6 +9,7 @@ use alluvium_recovery::{LoadConfig, ProducerEntry, Warning};
 use clap::Args;
 use serde_json::json;
 
+use crate::columns::cell;
 use crate::console::Console;
 use crate::data_dir::{log_start_of, partition_paths, plan_load};
 use crate::each::{each, each_of};
@@ -99,14 +100,13 @@ fn json(partition: &str, entry: &ProducerEntry, console: &mut Console) {
 
 fn text(entry: &ProducerEntry, console: &mut Console) {
     let last = entry.last_batch();
-    let number = |number: Option<i64>| number.map_or_else(|| "-".to_owned(), |n| n.to_string());
     console.print(format_args!(
         "  {:>12}  {:>5}  {:<24}  {:>12}  {:>20}  {}\n",
         entry.producer_id,
         entry.producer_epoch,
         Time(entry.last_timestamp.get()),
-        number(last.map(|batch| batch.last_sequence.get().into())),
-        number(last.map(|batch| batch.last_offset.get())),
-        number(entry.current_txn_first_offset.map(Offset::get)),
+        cell(last.map(|batch| batch.last_sequence.get())),
+        cell(last.map(|batch| batch.last_offset.get())),
+        cell(entry.current_txn_first_offset.map(Offset::get)),
     ));
 }

@@ -56,16 +56,15 @@ struct Sum {
 }
 
 impl Sum {
-    fn add(&mut self, bytes: u64, found: &Residency) {
-        self.bytes += bytes;
-        self.pages += found.page_count;
-        self.resident_pages += found.resident_count();
-        // The last page may reach beyond the file.
-        self.resident_bytes += (found.resident_count() * found.page_bytes).min(bytes);
-        self.dirty_pages = match (self.dirty_pages, found.dirty_count) {
-            (None, None) => None,
-            (sum, count) => Some(sum.unwrap_or(0) + count.unwrap_or(0)),
-        };
+    fn of(bytes: u64, found: &Residency) -> Self {
+        Self {
+            bytes,
+            pages: found.page_count,
+            resident_pages: found.resident_count(),
+            // The last page may reach beyond the file.
+            resident_bytes: (found.resident_count() * found.page_bytes).min(bytes),
+            dirty_pages: found.dirty_count,
+        }
     }
 
     fn merge(&mut self, other: &Self) {
@@ -128,8 +127,7 @@ fn show(
     }
     for (files, log) in partition.logs() {
         let found = query(log)?;
-        let mut of_log = Sum::default();
-        of_log.add(log.bytes, &found);
+        let of_log = Sum::of(log.bytes, &found);
         let of_indexes = ask_indexes(files)?;
         if args.json {
             let name = partition.path.display().to_string();
@@ -155,7 +153,7 @@ fn query(info: &FileInfo) -> Result<Residency, CliError> {
 fn ask_indexes(files: &SegmentFiles) -> Result<Sum, CliError> {
     let mut sum = Sum::default();
     for info in [&files.index, &files.time_index, &files.txn_index].into_iter().flatten() {
-        sum.add(info.bytes, &query(info)?);
+        sum.merge(&Sum::of(info.bytes, &query(info)?));
     }
     Ok(sum)
 }

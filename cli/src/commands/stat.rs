@@ -82,7 +82,7 @@ pub(crate) fn run(args: &StatArgs, console: &mut Console) -> Result<(), CliError
     run_ordered(args.jobs.unwrap_or_else(default_jobs), &jobs, work, |done| {
         progress.draw();
         match done {
-            Some((index, Ok(segment))) => stats[jobs[index].partition].add(&segment),
+            Some((index, Ok(segment))) => stats[jobs[index].partition].merge(&segment),
             Some((index, Err(error)))
                 if partitions[jobs[index].partition].is_live && error.is_not_found() =>
             {
@@ -130,7 +130,7 @@ fn remeasure(
             SegmentJob { partition: 0, files: files.clone(), log: log.path.clone(), is_quick };
         match measure::segment(&job, progress) {
             Err(error) if error.is_not_found() => {}
-            measured => stat.add(&measured?),
+            measured => stat.merge(&measured?),
         }
     }
     Ok(stat)

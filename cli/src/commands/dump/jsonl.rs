@@ -254,21 +254,20 @@ fn push_value(value: Option<&[u8]>, values: Values, out: &mut Vec<u8>) {
             let (len, crc) = (bytes.len(), crc32c(bytes));
             out.extend_from_slice(format!("{{\"len\":{len},\"crc32c\":{crc}}}").as_bytes());
         }
-        Values::Base64 => push_base64(value, out),
+        Values::Base64 => push_base64(bytes, out),
         Values::Utf8 => match str::from_utf8(bytes) {
             Ok(text) => push_json_string(text, out),
             Err(_not_text) => {
                 out.extend_from_slice(b"{\"base64\":");
-                push_base64(value, out);
+                push_base64(bytes, out);
                 out.push(b'}');
             }
         },
     }
 }
 
-/// Appends bytes as a JSON string in base64, or null.
-fn push_base64(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
-    let Some(bytes) = bytes else { return out.extend_from_slice(b"null") };
+/// Appends bytes as a JSON string in base64.
+fn push_base64(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     out.extend_from_slice(BASE64_STANDARD.encode(bytes).as_bytes());
     out.push(b'"');

@@ -35,23 +35,7 @@ pub(super) struct CodecStat {
     pub(super) decompressed: u64,
 }
 
-/// The statistics of a segment.
-#[derive(Clone, Debug, Default)]
-pub(super) struct SegmentStat {
-    log_bytes: u64,
-    batches: u64,
-    records: u64,
-    earliest: Option<Timestamp>,
-    latest: Option<Timestamp>,
-    codecs: BTreeMap<&'static str, CodecStat>,
-    producers: BTreeSet<ProducerId>,
-    index_entries: u64,
-    /// Records with a key and no value.
-    tombstones: u64,
-    damage: u64,
-}
-
-/// The statistics of one or more partitions.
+/// The statistics of a segment, or of one or more partitions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PartitionStat {
     pub(super) segments: u64,
@@ -68,6 +52,7 @@ pub(super) struct PartitionStat {
     pub(super) producers: BTreeSet<ProducerId>,
     pub(super) open_txns: BTreeMap<ProducerId, Offset>,
     pub(super) index_entries: u64,
+    /// Records with a key and no value.
     pub(super) tombstones: u64,
     /// The cleanable range, if the partition has a cleaner checkpoint.
     pub(super) cleaning: Option<CleaningRange>,
@@ -80,7 +65,7 @@ pub(super) struct PartitionStat {
 }
 
 impl PartitionStat {
-    /// Starts with the index and snapshot sizes. [`add`](Self::add) supplies the rest.
+    /// Starts with the index and snapshot sizes. [`merge`](Self::merge) supplies the rest.
     pub(super) fn new(partition: &Partition) -> Self {
         let logs = partition.logs();
         let indexes = logs.map(|(files, log)| files.bytes() - log.bytes).sum::<u64>();
@@ -88,43 +73,21 @@ impl PartitionStat {
         Self { other_bytes: indexes + snapshots, ..Self::default() }
     }
 
-    /// Adds a segment.
-    pub(super) fn add(&mut self, segment: &SegmentStat) {
-        self.segments += 1;
-        self.log_bytes += segment.log_bytes;
-        self.batches += segment.batches;
-        self.records += segment.records;
-        self.widen(segment.earliest, segment.latest);
-        self.codecs_of(&segment.codecs);
-        self.producers.extend(&segment.producers);
-        self.index_entries += segment.index_entries;
-        self.tombstones += segment.tombstones;
-        self.damage += segment.damage;
-    }
-
-    /// Adds another partition, except for its offsets.
+    /// Adds a segment or another partition, except for its offsets.
     pub(super) fn merge(&mut self, other: &Self) {
         self.segments += other.segments;
         self.log_bytes += other.log_bytes;
         self.other_bytes += other.other_bytes;
         self.batches += other.batches;
         self.records += other.records;
-        self.widen(other.earliest, other.latest);
-        self.codecs_of(&other.codecs);
+        self.earliest = [self.earliest, other.earliest].into_iter().flatten().min();
+        self.latest = self.latest.max(other.latest);
         self.producers.extend(&other.producers);
         self.open_txns.extend(&other.open_txns);
         self.index_entries += other.index_entries;
         self.tombstones += other.tombstones;
         self.damage += other.damage;
-    }
-
-    fn widen(&mut self, earliest: Option<Timestamp>, latest: Option<Timestamp>) {
-        self.earliest = [self.earliest, earliest].into_iter().flatten().min();
-        self.latest = self.latest.max(latest);
-    }
-
-    fn codecs_of(&mut self, codecs: &BTreeMap<&'static str, CodecStat>) {
-        for (name, other) in codecs {
+        for (name, other) in &other.codecs {
             let codec = self.codecs.entry(name).or_default();
             codec.batches += other.batches;
             codec.stored += other.stored;
@@ -134,9 +97,10 @@ impl PartitionStat {
 }
 
 /// Measures one segment.
-pub(super) fn segment(job: &SegmentJob, progress: &Progress) -> Result<SegmentStat, CliError> {
+pub(super) fn segment(job: &SegmentJob, progress: &Progress) -> Result<PartitionStat, CliError> {
     let file = LogFile::open(&job.log)?;
-    let mut stat = SegmentStat { log_bytes: file.size_bytes(), ..SegmentStat::default() };
+    let mut stat =
+        PartitionStat { segments: 1, log_bytes: file.size_bytes(), ..PartitionStat::default() };
     if let Some(index) = &job.files.index {
         let bytes = LogFile::open(&index.path)?.read_index()?;
         let real = OffsetIndex::new(job.files.base, &bytes).without_padding();
@@ -166,7 +130,7 @@ pub(super) fn segment(job: &SegmentJob, progress: &Progress) -> Result<SegmentSt
     Ok(stat)
 }
 
-impl SegmentStat {
+impl PartitionStat {
     /// Counts the fields of an entry's header.
     fn head(&mut self, head: &EntryHead) {
         self.batches += 1;

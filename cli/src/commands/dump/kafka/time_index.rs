@@ -41,8 +41,7 @@ impl IndexDump<'_, '_> {
         if let (Some(log), Some(checker)) = (&log, checker)
             && let Some(damage) = checker.damage()?
         {
-            let at = u64::from(damage.position().get());
-            self.console.damage(log.path(), at, damage.kind())?;
+            self.console.corruption(log.path(), damage)?;
         }
         self.report_padding(index.len() - real, real * TimeIndex::ENTRY_LEN)?;
         self.report_trailing_bytes(index.spare_bytes())

@@ -5,6 +5,7 @@ use alluvium_record_format::Offset;
 use alluvium_recovery::ProducerSnapshot;
 use alluvium_sparse_index::{OffsetIndex, TimeIndex, TransactionIndex};
 
+use crate::columns::cell;
 use crate::console::Console;
 use crate::error::CliError;
 use crate::readable::Time;
@@ -76,15 +77,14 @@ pub(super) fn producers(file: &LogFile, console: &mut Console) -> Result<(), Cli
     ));
     for entry in snapshot.entries() {
         let last = entry.last_batch();
-        let text = |number: Option<i64>| number.map_or_else(|| "-".into(), |n| n.to_string());
         console.print(format_args!(
             "{:>12}  {:>5}  {:<24}  {:>12}  {:>20}  {}\n",
             entry.producer_id(),
             entry.producer_epoch(),
             Time(entry.last_timestamp().get()),
-            text(last.map(|batch| batch.last_sequence.get().into())),
-            text(last.map(|batch| batch.last_offset.get())),
-            text(entry.current_txn_first_offset().map(Offset::get)),
+            cell(last.map(|batch| batch.last_sequence.get())),
+            cell(last.map(|batch| batch.last_offset.get())),
+            cell(entry.current_txn_first_offset().map(Offset::get)),
         ));
         console.spill()?;
     }

@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 use alluvium_log_manager::repair::{LogFile, Scanner};
 use alluvium_log_manager::{RecordDecoder, RecordRef};
 use alluvium_metadata::InternalLog;
-use alluvium_record_format::{Batch, Entry, LegacyEntry, Offset, Timestamp, TimestampType};
+use alluvium_record_format::{
+    Batch, Corruption, Entry, LegacyEntry, Offset, Timestamp, TimestampType,
+};
 use anstyle::{AnsiColor, Style};
 
 use super::Options;
@@ -88,12 +90,7 @@ impl Table<'_> {
         for (_, flag) in flags.iter().filter(|(is_set, _)| *is_set) {
             self.console.print(format_args!("{flag}"));
         }
-        let crc = batch.verify_crc();
-        self.end_of_line(crc.is_ok());
-        if let Err(corruption) = crc {
-            self.console.corruption(self.file.path(), corruption)?;
-        }
-        Ok(())
+        self.end_of_line(batch.verify_crc())
     }
 
     fn legacy(&mut self, entry: &LegacyEntry<'_>) -> Result<(), CliError> {
@@ -109,12 +106,7 @@ impl Table<'_> {
             "",
             entry.magic(),
         ));
-        let crc = entry.verify_crc();
-        self.end_of_line(crc.is_ok());
-        if let Err(corruption) = crc {
-            self.console.corruption(self.file.path(), corruption)?;
-        }
-        Ok(())
+        self.end_of_line(entry.verify_crc())
     }
 
     fn records(&mut self, entry: &Entry<'_>) -> Result<(), CliError> {
@@ -133,12 +125,13 @@ impl Table<'_> {
     }
 
     /// Ends a batch line, with a warning if the checksum is wrong.
-    fn end_of_line(&mut self, is_valid: bool) {
-        if !is_valid {
+    fn end_of_line(&mut self, crc: Result<(), Corruption>) -> Result<(), CliError> {
+        if crc.is_err() {
             let red = self.console.style(AnsiColor::Red.on_default().bold());
             self.console.print(format_args!(" {red}WRONG CHECKSUM{red:#}"));
         }
         self.console.buffer().push(b'\n');
+        crc.or_else(|corruption| self.console.corruption(self.file.path(), corruption))
     }
 }
 
