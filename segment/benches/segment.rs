@@ -82,25 +82,21 @@ fn append(dir: &Arc<PartitionDir>, temp: &Path) {
     let mut next = 0;
     let mut active = new_active(dir, 0);
     let mut bare = Bare::new(temp);
-    let ours = |batch: &mut Vec<u8>, next: &mut i64, active: &mut ActiveSegment| {
-        let start = Instant::now();
-        for _ in 0..BATCHES {
-            batch[..8].copy_from_slice(&next.to_be_bytes());
-            black_box(active.append(batch).expect("an append"));
-            *next += 1;
-        }
-        start.elapsed()
-    };
     let mut ratios = Ratios::default();
     for slice in 0..slices {
         if slice > 0 && slice % 100 == 0 {
             active = new_active(dir, next);
             bare = Bare::new(temp);
         }
-        let a = bare.run(&batch, BATCHES);
-        let b = ours(&mut batch, &mut next, &mut active);
-        let c = bare.run(&batch, BATCHES);
-        ratios.add(a, b, c);
+        let before = timed(|| bare.run(&batch, BATCHES));
+        let ours = timed(|| {
+            for _ in 0..BATCHES {
+                batch[..8].copy_from_slice(&next.to_be_bytes());
+                black_box(active.append(&batch).expect("an append"));
+                next += 1;
+            }
+        });
+        ratios.add(before, ours, timed(|| bare.run(&batch, BATCHES)));
     }
     ratios.print("append of 16 KiB batches: bare / ours", true);
     drop(active);
@@ -127,13 +123,11 @@ impl Bare {
         Self { file, at: 0 }
     }
 
-    fn run(&mut self, batch: &[u8], count: usize) -> Duration {
-        let start = Instant::now();
+    fn run(&mut self, batch: &[u8], count: usize) {
         for _ in 0..count {
             self.file.write_all_at(batch, self.at).expect("a write");
             self.at += batch.len() as u64;
         }
-        start.elapsed()
     }
 }
 
@@ -151,26 +145,19 @@ fn read(dir: &Arc<PartitionDir>, batch_bytes: usize) {
     for _ in 0..600 {
         let offsets: Vec<i64> = (0..READS).map(|_| random.below(count)).collect();
         let bare = || {
-            let start = Instant::now();
             let mut header = [0; 61];
             for offset in &offsets {
                 let at = offset.cast_unsigned() * step;
                 black_box(file.read_at(&mut header, at).expect("a read"));
             }
-            start.elapsed()
         };
         let ours = || {
-            let start = Instant::now();
             for offset in &offsets {
                 let slice = segment.read(Offset::new(*offset), 1024 * 1024, end, true);
                 black_box(slice.expect("a read"));
             }
-            start.elapsed()
         };
-        let a = bare();
-        let b = ours();
-        let c = bare();
-        ratios.add(a, b, c);
+        ratios.add(timed(bare), timed(ours), timed(bare));
     }
     ratios.print(&format!("read among batches of {batch_bytes} bytes: ours / bare"), false);
     segment.delete_files().expect("removal");
@@ -184,25 +171,21 @@ fn scan(dir: &Arc<PartitionDir>) {
     let mut ratios = Ratios::default();
     let mut buffer = vec![0; 256 * 1024];
     let mut bare = || {
-        let start = Instant::now();
         let mut at = 0;
         while at < u64::from(size) {
             let count = file.read_at(&mut buffer, at).expect("a read");
             black_box(crc32c(&buffer[..count]));
             at += count as u64;
         }
-        start.elapsed()
     };
-    for _ in 0..100 {
-        let a = bare();
-        let start = Instant::now();
+    let ours = || {
         let mut walker = segment.walk(Position::new(0)).expect("a walk").verifying();
         while let Some(entry) = walker.next_entry().expect("a sound batch") {
             black_box(entry);
         }
-        let b = start.elapsed();
-        let c = bare();
-        ratios.add(a, b, c);
+    };
+    for _ in 0..100 {
+        ratios.add(timed(&mut bare), timed(ours), timed(&mut bare));
     }
     ratios.print("scan of 16 KiB batches with CRC: bare / ours", true);
     segment.delete_files().expect("removal");
@@ -260,6 +243,12 @@ impl Ratios {
             median(&mut b) * 1e6
         );
     }
+}
+
+fn timed(work: impl FnOnce()) -> Duration {
+    let start = Instant::now();
+    work();
+    start.elapsed()
 }
 
 fn median(values: &mut [f64]) -> f64 {
