@@ -18,13 +18,14 @@ const FIXTURES: [Stage; 3] =
     [("conformance", "conformance"), ("replay", "replay"), ("compaction", "replay-compaction")];
 
 /// The stages of `--full` that share the CPU with [`COMPILE_ONLY`].
-const SLOW: [Stage; 15] = [
+const SLOW: [Stage; 16] = [
     ("lint", "lint"),
     ("docs", "docs"),
     ("schedules", "schedules"),
     ("features", "features"),
     ("fallbacks", "fallbacks"),
     ("packaged", "packaged"),
+    ("lint-tools", "raft-example"),
     ("schemas", "schemas --check"),
     ("oracle", "oracle"),
     ("live", "live"),

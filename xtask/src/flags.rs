@@ -28,6 +28,8 @@ xflags::xflags! {
         cmd lint {}
         /// Runs clippy on the separate workspaces under xtask/. Warnings fail.
         cmd lint-tools {}
+        /// Runs rustfmt, clippy and the tests on the openraft example in store/examples-raft.
+        cmd raft-example {}
         /// Builds the documentation of all crates. Warnings fail.
         cmd docs {}
         /// Checks that dependencies point down and that manifests are complete.
@@ -139,7 +141,7 @@ xflags::xflags! {
         cmd bench {
             /// Compares with Kafka's log in a warm JVM instead, using the same batches.
             optional --vs-kafka
-            /// Compares with commitlog, raft-engine, okaywal and kafka-protocol instead.
+            /// Compares with commitlog, raft-engine, okaywal, SQLite and kafka-protocol instead.
             optional --vs-peers
             /// Runs the crates' criterion benchmarks instead. Takes only `--only` and `--smoke`.
             optional --micro

@@ -20,6 +20,7 @@ mod micro;
 mod mutants;
 mod packaged;
 mod portable;
+mod raft_example;
 mod schedules;
 mod semver;
 mod shortages;
@@ -55,6 +56,7 @@ fn run(command: Cmd, args: &[OsString]) -> Result<()> {
         Cmd::Fmt(fmt) => fmt::run(fmt.check),
         Cmd::Lint(_) => lint::run(),
         Cmd::LintTools(_) => lint::tools(),
+        Cmd::RaftExample(_) => raft_example::run(),
         Cmd::Docs(_) => docs::run(),
         Cmd::Layers(_) => layers::run(),
         Cmd::Conventions(_) => conventions::run(),
