@@ -50,13 +50,19 @@ const DETAILS: [[(&str, &str); 2]; 4] = [
 const IMAGE_MIB: usize = 1024;
 
 pub(super) fn run(bench: &Bench, results: &mut Results<'_>) -> Result<()> {
-    let binary = || super::build_tool("peers", "release");
-    results.measure_with(|| Ok(Rig { bench: bench.clone(), binary: binary()? }), BENCHES)
+    results.measure_with(|| Rig::build(bench), BENCHES)
 }
 
-struct Rig {
-    bench: Bench,
-    binary: PathBuf,
+/// The run's settings, and the `xtask/peers` executable that takes the turns.
+pub(super) struct Rig {
+    pub(super) bench: Bench,
+    pub(super) binary: PathBuf,
+}
+
+impl Rig {
+    pub(super) fn build(bench: &Bench) -> Result<Self> {
+        Ok(Self { bench: bench.clone(), binary: super::build_tool("peers", "release")? })
+    }
 }
 
 fn compare(rig: &mut Rig, name: &'static str) -> Result<Outcome> {

@@ -30,6 +30,7 @@ mod lookup;
 mod many_partitions;
 mod outcome;
 mod pair;
+mod queue;
 mod read;
 mod recover;
 mod results;
@@ -86,6 +87,7 @@ fn run(flags: &flags::Bench) -> Result<()> {
     if flags.all || flags.vs_peers {
         vs_peers::run(&bench, &mut results)?;
         durable::run(&bench, &mut results)?;
+        queue::run(&bench, &mut results)?;
     }
     if flags.all {
         broker::run(&bench, &mut results)?;
@@ -133,6 +135,8 @@ const GROUPS: &[&[(&str, Run)]] = &[
 fn build_tool(name: &str, profile: &str) -> Result<PathBuf> {
     let (mut cargo, target) = (workspace::cargo(), workspace::target().join(name));
     cargo.args(["build", "--quiet", "--profile", profile, "--target-dir"]).arg(&target);
+    // The bundled SQLite otherwise calls `fsync`, which is slower than the store's `fdatasync`.
+    cargo.env("LIBSQLITE3_FLAGS", "-DHAVE_FDATASYNC=1");
     workspace::run(cargo.arg("--manifest-path").arg(format!("xtask/{name}/Cargo.toml")))?;
     let dir = if profile == "dev" { "debug" } else { profile };
     Ok(target.join(dir).join(format!("alluvium-{name}")))

@@ -153,7 +153,7 @@ fn measure<E: Engine>(shape: Shape, dir: &Path) -> Result<()> {
 }
 
 /// Returns the cache flushes and the written bytes of the block device that holds `dir`.
-fn device_counts(dir: &Path) -> Result<[u64; 2]> {
+pub(crate) fn device_counts(dir: &Path) -> Result<[u64; 2]> {
     let device = dir.metadata()?.dev();
     let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xf_ff00));
     let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat"))

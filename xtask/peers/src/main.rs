@@ -7,8 +7,10 @@ mod batches;
 mod corpus;
 mod durable;
 mod engines;
+mod last;
 mod limit;
 mod logs;
+mod queue;
 
 use std::time::Instant;
 
@@ -25,6 +27,12 @@ fn main() -> Result<()> {
     let dir = tempfile::tempdir_in(scratch)?;
     if let Some(shape) = work.strip_prefix("durable-") {
         return durable::run(shape, side, dir.path());
+    }
+    if let Some(shape) = work.strip_prefix("queue-") {
+        return queue::run(shape, side, dir.path());
+    }
+    if work == "last" {
+        return last::run(side, dir.path());
     }
     let (seconds, bytes) = match (work.as_str(), side.as_str()) {
         ("build" | "decode", _) => batches::run(work, side, codec)?,
