@@ -55,6 +55,13 @@ pub struct LoadConfig {
     /// Whether a log with one segment and no producers is left without a producer snapshot until
     /// its next roll or close. Defaults to `false`, as in Kafka.
     pub defer_empty_snapshot: bool,
+    /// The offset at which the log starts if it has no segment, as after an interrupted full
+    /// truncation. Applies only if it exceeds the log start offset. Defaults to 0.
+    pub start_if_empty: Offset,
+    /// The offset from which the log has no deliberate gap, if that is known. An unsynced segment
+    /// that ends there or later, but before the next segment, then ends the log. Requires
+    /// `keep_corruption`. Defaults to `None`.
+    pub gapless_from: Option<Offset>,
 }
 
 impl LoadConfig {
@@ -74,6 +81,8 @@ impl LoadConfig {
             keep_corruption: false,
             defer_writes: false,
             defer_empty_snapshot: false,
+            start_if_empty: Offset::new(0),
+            gapless_from: None,
         }
     }
 
@@ -135,6 +144,18 @@ impl LoadConfig {
     #[must_use]
     pub const fn recovery_point(self, offset: Offset) -> Self {
         Self { recovery_point: offset, ..self }
+    }
+
+    /// Sets the offset at which a log without segments starts.
+    #[must_use]
+    pub const fn start_if_empty(self, offset: Offset) -> Self {
+        Self { start_if_empty: offset, ..self }
+    }
+
+    /// Sets the offset from which the log has no deliberate gap.
+    #[must_use]
+    pub const fn gapless_from(self, offset: Option<Offset>) -> Self {
+        Self { gapless_from: offset, ..self }
     }
 
     /// Sets the log start offset.

@@ -17,6 +17,9 @@ impl Loader<'_> {
         if self.directory.has_durable_offset {
             self.durable = DurableOffset::read(self.directory.dir().io(), self.directory.path())?;
         }
+        if self.directory.last_base().is_none() && !self.config.tiered {
+            self.log_start_offset = self.log_start_offset.max(self.config.start_if_empty);
+        }
         let mut names = self.directory.names();
         names.retain(|name| name.suffix == Suffix::None);
         // A checkpoint entry for an empty directory belongs to an earlier log of the same name.
@@ -53,7 +56,7 @@ impl Loader<'_> {
     }
 
     /// Returns whether a power failure lost the unsynced end of a segment that was just rolled.
-    /// The empty segments after it would leave a gap.
+    /// The segments after it would leave a gap. If the gap may be deliberate, they must be empty.
     ///
     /// Only a log that was open at the time has a durable offset file. In any other, such as the
     /// output of a salvage, the gap is deliberate.
@@ -72,6 +75,9 @@ impl Loader<'_> {
             || self.directory.next_base(base).is_none_or(|next| next <= end)
         {
             return Ok(false);
+        }
+        if self.config.gapless_from.is_some_and(|from| from <= end) {
+            return Ok(true);
         }
         for later in self.directory.bases().into_iter().filter(|later| *later > base) {
             let file = self.directory.open_log(SegmentFileName::new(later, FileKind::Log))?;

@@ -171,9 +171,9 @@ impl Shared {
         drop(current);
         let io = self.dir.io();
         let start_saved = start.map_or(Ok(()), |start| {
-            // After a crash, only a start that is too low would report a loss.
+            // A stale start would report a loss, or misplace a log that has no segment.
             let (is_raised, dir) = (stored.is_some_and(|old| old < start), self.dir.path());
-            let written = StartFile::write(io, &dir, start, is_raised);
+            let written = StartFile::write(io, &dir, start, stored.is_some());
             if written.is_ok() {
                 saved.file = Some(StartFile::at(start));
             } else if is_raised && StartFile::remove(io, &dir).is_ok() {

@@ -105,7 +105,7 @@ impl LogOptions {
         let config = self.resolve_config(&path)?;
         let (state, store) = StateStore::open(pool.io(), &path, &lock, &self, is_new)?;
         let gaps = Gaps::read(pool.io(), &path, state, &self)?;
-        let loaded = load(&partition, &self.load_config(&config, state), progress)
+        let loaded = load(&partition, &self.load_config(&config, state, &gaps), progress)
             .map_err(|source| LogError::Load { source })?;
         let health = self.health.clone().unwrap_or_else(|| DirHealth::new(path.log_dir()));
         // New appends must not land below the stored recovery point.
@@ -148,7 +148,9 @@ impl LogOptions {
         Ok((log, report))
     }
 
-    fn load_config(&self, config: &LogConfig, state: LogState) -> LoadConfig {
+    fn load_config(&self, config: &LogConfig, state: LogState, gaps: &Gaps) -> LoadConfig {
+        // Only a log with a start file has a complete ledger.
+        let start = gaps.saved.lock().file.and_then(|file| file.start);
         let disk_full = std::io::Error::from(std::io::ErrorKind::StorageFull);
         LoadConfig::new(self.clock.now())
             .segment(config.segment())
@@ -162,6 +164,8 @@ impl LogOptions {
             .clean_shutdown(state.clean)
             .recovery_point(state.recovery_point)
             .log_start_offset(state.log_start_offset)
+            .start_if_empty(start.unwrap_or_default())
+            .gapless_from(start.map(|_| gaps.current.lock().ledger.gapless_from()))
     }
 
     fn start(self, opening: Opening, loaded: LoadedLog) -> Result<Log, LogError> {

@@ -104,6 +104,11 @@ impl Ledger {
         parts.find(|part| !part.is_empty() && part.end > offset)
     }
 
+    /// Returns the offset from which neither compaction nor an accepted range explains a gap.
+    pub fn gapless_from(&self) -> Offset {
+        self.accepted.last().map(|it| it.end).unwrap_or_default().max(self.compacted_below)
+    }
+
     /// Returns whether compaction or an accepted range explains all of `gap`.
     pub fn explains(&self, gap: Range<Offset>) -> bool {
         gap.start < self.compacted_below || self.unaccepted(gap.clone(), gap.start).is_none()
