@@ -19,6 +19,7 @@ mod power_cut;
 mod replay;
 mod replay_compaction;
 mod schemas;
+mod store_calls;
 mod test_data;
 mod tiered;
 

@@ -4,6 +4,7 @@
 //! The `crash` task explores every disk state that the crash model allows. This task checks the
 //! store, its background threads and the kernel together.
 
+mod calls;
 mod child;
 mod counts;
 mod disk;
@@ -44,7 +45,8 @@ pub(crate) fn run(flags: &flags::PowerCut) -> Result<()> {
     let (seed, budget) = (flags.seed.unwrap_or(1), flags.budget.unwrap_or(BUDGET));
     if let Some(mount_point) = &flags.write_in {
         let durability = if flags.buffered { Durability::Buffered } else { Durability::Synced };
-        return child::run(mount_point, durability, flags.create, seed);
+        let run = if mount_point.ends_with(calls::STORE) { calls::run_child } else { child::run };
+        return run(mount_point, durability, flags.create, seed);
     }
     if !flags.in_namespace {
         return run_in_namespace(seed, budget);
@@ -56,10 +58,14 @@ pub(crate) fn run(flags: &flags::PowerCut) -> Result<()> {
         for durability in modes {
             let name = format!("{file_system}, {durability:?}");
             let disk = Disk::format(&workspace::scratch().join("power-cut"), file_system)?;
-            let counts = cut_repeatedly(&disk, durability, share, &mut rng)
+            let (counts, (cuts, calls)) = cut_repeatedly(&disk, durability, share / 2, &mut rng)
+                .and_then(|counts| {
+                    Ok((counts, calls::cut_repeatedly(&disk, durability, share / 2, &mut rng)?))
+                })
                 .with_context(|| format!("{name}, seed {seed}"))
                 .with_context(|| format!("file system image kept in {}", disk.image().display()))?;
             println!("{name}: {counts}");
+            println!("{name}: {cuts} power cuts in {calls} calls with truncations and consumers");
             fs::remove_file(disk.image())?;
         }
     }

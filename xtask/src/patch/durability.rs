@@ -22,7 +22,11 @@ pub fn patches() -> Vec<Patch> {
         let on = format!("std::env::var_os({VARIABLE:?}).is_some_and(|name| name == {name:?})");
         Patch { file, old, new: new.replace("$old", old).replace("$on", &on) }
     };
-    WRITE_FAULTS.iter().chain(RECOVERY_FAULTS).chain(JOURNAL_FAULTS).map(patch).collect()
+    [WRITE_FAULTS, RECOVERY_FAULTS, JOURNAL_FAULTS, STORE_FAULTS]
+        .into_iter()
+        .flatten()
+        .map(patch)
+        .collect()
 }
 
 /// Faults in the write path.
@@ -138,5 +142,23 @@ pub const JOURNAL_FAULTS: &[Fault] = &[
         file: "log-manager/log/src/log/journal/member.rs",
         old: "let laps = member.coverage.lock().laps;",
         new: "if $on { return Ok(()); } $old",
+    },
+];
+
+/// Faults in a store's truncations and atomic writes.
+pub const STORE_FAULTS: &[Fault] = &[
+    Fault {
+        name: "early-decision",
+        description: "an atomic write is committed before its records are synced",
+        file: "store/src/atomic.rs",
+        old: "logs.iter().try_for_each(Log::sync)?;",
+        new: "if !$on { $old }",
+    },
+    Fault {
+        name: "unsaved-kept-batch",
+        description: "a batch is split before the part that stays is saved",
+        file: "store/src/truncate.rs",
+        old: "core.commit_state(|_| Ok(vec![(key::kept_batch(name), Some(kept.clone()))]))?;",
+        new: "if !$on { $old }",
     },
 ];

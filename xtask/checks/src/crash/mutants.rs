@@ -9,7 +9,7 @@ use std::thread;
 
 use anyhow::{Context, Result, ensure};
 use xtask::patch::durability::{
-    Fault, JOURNAL_FAULTS, RECOVERY_FAULTS, VARIABLE, WRITE_FAULTS, patches,
+    Fault, JOURNAL_FAULTS, RECOVERY_FAULTS, STORE_FAULTS, VARIABLE, WRITE_FAULTS, patches,
 };
 use xtask::{patch, workspace};
 
@@ -53,15 +53,20 @@ pub(super) fn explore(seed: u64) -> Result<()> {
             None => missed.push(format!("{name} ({SECONDS} s)")),
         }
     }
-    for Fault { name, description, .. } in JOURNAL_FAULTS {
-        let mut traces = (seed..).take(TRACES).map(|it| store::explore(&program, it, Some(name)));
+    let journal = JOURNAL_FAULTS.iter().map(|fault| (fault, false));
+    for (Fault { name, description, .. }, needs_calls) in
+        journal.chain(STORE_FAULTS.iter().map(|fault| (fault, true)))
+    {
+        let seeds = (seed..).filter(|it| store::calls_durability(*it).is_some() == needs_calls);
+        let mut traces = seeds.take(TRACES).map(|it| store::explore(&program, it, Some(name)));
         match traces.find(|trace| !matches!(trace, Ok(Ok(_)))).transpose()? {
             Some(Err(error)) => println!("  {name} ({description}): found\n      {error:#}"),
             _ => missed.push(format!("{name} ({TRACES} traces)")),
         }
     }
     ensure!(missed.is_empty(), "surviving mutants: {}", missed.join("; "));
-    let count = WRITE_FAULTS.len() + RECOVERY_FAULTS.len() + JOURNAL_FAULTS.len();
+    let count =
+        WRITE_FAULTS.len() + RECOVERY_FAULTS.len() + JOURNAL_FAULTS.len() + STORE_FAULTS.len();
     println!("crash: all {count} mutants caught; seed {seed}");
     Ok(())
 }

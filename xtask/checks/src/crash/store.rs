@@ -1,5 +1,8 @@
 //! Explores the states that a power failure leaves of a store and its commit journal.
+//!
+//! Odd seeds run a workload for the journal, and even seeds the one of `store_calls`.
 
+mod calls;
 mod model;
 mod workload;
 
@@ -12,18 +15,45 @@ use fs_err as fs;
 use xtask::workspace;
 use xtask_rig::rng::Rng;
 
-use self::model::Model;
-pub(super) use self::workload::run as workload;
+pub(super) use self::calls::durability as calls_durability;
 use super::crash_points::CrashPoints;
 use super::disk::{Disk, State};
 use super::trace::Event;
 use super::{thread_dir, traced};
+use crate::store_calls;
 
 /// The store's directory within the traced one.
 const STORE: &str = "store";
 const STATES_PER_TRACE: u64 = 150;
 /// One state in this many is also cut during its replay, this many times.
 const NESTED: (u64, usize) = (25, 8);
+
+/// The model of either workload.
+enum Model {
+    Journal(model::Model),
+    Calls(store_calls::Model),
+}
+
+impl Model {
+    fn new(seed: u64) -> Self {
+        let calls = calls::durability(seed).map(store_calls::Model::new);
+        calls.map_or_else(|| Self::Journal(model::Model::default()), Self::Calls)
+    }
+
+    fn take(&mut self, mark: &str) -> Result<()> {
+        match self {
+            Self::Journal(model) => model.take(mark),
+            Self::Calls(model) => model.take(calls::parse(mark)?),
+        }
+    }
+
+    fn check(&self, store: &Store) -> Result<()> {
+        match self {
+            Self::Journal(model) => model.check(store),
+            Self::Calls(model) => model.check(&store_calls::observe(store)?),
+        }
+    }
+}
 
 /// Explores traces until the budget is used, and prints the totals.
 pub(super) fn run(seed: u64, budget: Duration) -> Result<()> {
@@ -37,6 +67,12 @@ pub(super) fn run(seed: u64, budget: Duration) -> Result<()> {
     Ok(())
 }
 
+/// Runs the workload that `seed` selects in a traced directory.
+pub(super) fn workload(root: &Path, seed: u64) -> Result<()> {
+    calls::durability(seed)
+        .map_or_else(|| workload::run(root, seed), |it| calls::run(root, it, seed))
+}
+
 /// Opens the store in a traced directory.
 pub(super) fn recover(root: &Path) -> Result<()> {
     Ok(Store::open(root.join(STORE))?.close()?)
@@ -46,11 +82,13 @@ pub(super) fn recover(root: &Path) -> Result<()> {
 pub(super) fn explore(program: &Path, seed: u64, mutant: Option<&str>) -> Result<Result<u64>> {
     let events = record(program, &State::default(), ("--workload", seed), mutant)?;
     let (points, mut rng, mut states) = (CrashPoints::of(&events), Rng::new(seed), 0);
-    let (mut disk, mut model) = (Disk::new(), Model::default());
+    let (mut disk, mut model) = (Disk::new(), Model::new(seed));
     for (at, event) in events.iter().enumerate() {
         disk.apply(event).with_context(|| format!("event {at}: {event:.200?}"))?;
         if let Event::Mark(mark) = event {
-            model.take(mark)?;
+            if let Err(error) = model.take(mark) {
+                return Ok(Err(error.context(format!("at event {at} with seed {seed}"))));
+            }
         }
         for _ in 0..points.samples(at, STATES_PER_TRACE, &mut rng) {
             let mut all = vec![disk.after_power_cut(&mut rng)];

@@ -6,6 +6,7 @@ use alluvium_store::Log;
 use serde::{Deserialize, Serialize};
 
 use super::records::{LogKind, Stamp};
+use crate::store_calls::Mark;
 
 /// Something that the child did or saw before the power cut.
 #[derive(Debug, Deserialize, Serialize)]
@@ -17,6 +18,8 @@ pub(super) enum Event {
     /// The new state of a write, which replaces its earlier state.
     Wrote(LogKind, Write),
     Promised(LogKind, Promises),
+    /// A report from the workload of [`calls`](super::calls).
+    Marked(Mark),
     /// An error or a panic.
     Failed(String),
 }

@@ -52,7 +52,8 @@ impl Subject {
         let event_count = if rng.one_in(5) { 1 } else { 2 + rng.index(MAX_EVENTS) };
         let delay = Duration::from_millis(rng.below(30));
         let events = disk.mounted(|mount_point| {
-            cut_after(disk, self.command(mount_point, rng.next())?, event_count, delay)
+            let command = command(mount_point, self.durability, !self.is_created, rng.next())?;
+            cut_after(disk, command, event_count, delay)
         })?;
         let has_recovered = events.iter().any(|event| matches!(event, Event::Recovered(_)));
         events.into_iter().try_for_each(|event| self.apply(event, counts))?;
@@ -75,17 +76,9 @@ impl Subject {
         })
     }
 
-    fn command(&self, mount_point: &Path, seed: u64) -> Result<Command> {
-        let mut command = workspace::command(env::current_exe()?);
-        command.args(["power-cut", "--seed", &seed.to_string(), "--write-in"]).arg(mount_point);
-        command.args((self.durability == Durability::Buffered).then_some("--buffered"));
-        command.args((!self.is_created).then_some("--create"));
-        Ok(command)
-    }
-
     fn apply(&mut self, event: Event, counts: &mut Counts) -> Result<()> {
         match event {
-            Event::Opening => {}
+            Event::Opening | Event::Marked(_) => {}
             Event::Recovered(found) => self.check(&found, counts)?,
             Event::Wrote(kind, write) => {
                 let model = &mut self.models[kind as usize];
@@ -111,8 +104,22 @@ impl Subject {
     }
 }
 
+/// Returns the command that starts the child process.
+pub(super) fn command(
+    dir: &Path,
+    durability: Durability,
+    create: bool,
+    seed: u64,
+) -> Result<Command> {
+    let mut command = workspace::command(env::current_exe()?);
+    command.args(["power-cut", "--seed", &seed.to_string(), "--write-in"]).arg(dir);
+    command.args((durability == Durability::Buffered).then_some("--buffered"));
+    command.args(create.then_some("--create"));
+    Ok(command)
+}
+
 /// Cuts the power `delay` after the given number of events, kills the child and returns them all.
-fn cut_after(
+pub(super) fn cut_after(
     disk: &Disk,
     mut command: Command,
     event_count: usize,

@@ -1,0 +1,21 @@
+//! A workload of trims, truncations, consumers and atomic writes on a store, and its checker.
+//!
+//! The crash explorer and the power-cut test share both. One thread makes the calls, so a power
+//! failure interrupts at most one.
+
+mod mark;
+mod model;
+mod workload;
+
+pub(crate) use self::mark::{Call, Mark, observe};
+pub(crate) use self::model::Model;
+pub(crate) use self::workload::{Workload, open};
+
+/// Deletes the records that its consumers have acknowledged.
+const QUEUE: &str = "queue";
+/// Deletes its oldest segment at its size cap.
+const RING: &str = "ring";
+/// Has no limits.
+const RAFT: &str = "raft";
+/// Has large batches. Splitting them makes the store rewrite its state log.
+const LARGE: &str = "large";
