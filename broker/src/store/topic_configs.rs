@@ -54,7 +54,6 @@ impl TopicConfigs {
                 config.tiering();
             let is_stored = stored.get(&topic).is_some_and(|it| it.contains_key(REMOTE_STORAGE));
             let is_own = node.kind() == NodeKind::Standalone && (is_stored || has_catalog);
-            let is_stated = stated_by.is_some();
             if config.is_tiered() && !is_own {
                 return Err(DiskError::Tiered(topic));
             }
@@ -64,7 +63,7 @@ impl TopicConfigs {
                 (true, false) => return Err(DiskError::TieringDisabled(topic)),
                 (true, true) => {
                     overrides.insert(REMOTE_STORAGE.into(), "true".into());
-                    if !is_stated {
+                    if stated_by.is_none() {
                         // The config was lost. Store one that deletes nothing.
                         let keep = KEEP_EVERYTHING.into_iter().chain([(REMOTE_STORAGE, "true")]);
                         stored
@@ -82,7 +81,7 @@ impl TopicConfigs {
                 _ if !BrokerTopics::agree([Some(&*first), Some(&overrides)]) => {
                     "the copies of its config disagree".to_owned()
                 }
-                _ if has_catalog && !is_stated => "its config was lost".to_owned(),
+                _ if has_catalog && stated_by.is_none() => "its config was lost".to_owned(),
                 // The file is authoritative: a client has changed the topic's cleanup policy.
                 Some(UnknownConfig::LooksCompacted)
                     if node.kind() == NodeKind::Standalone && file.copies().next().is_some() =>
