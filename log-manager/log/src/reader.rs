@@ -266,7 +266,7 @@ impl RecordReader {
         // The CRC does not cover the offset, so check a jump against the following entry.
         let overlaps_next = || {
             let next = Prefix::parse(&rest[entry.bytes().len()..], entry.position());
-            next.is_ok_and(|next| (from..=meta.last_offset).contains(&next.offset()))
+            next.is_ok_and(|next| next.offset() <= meta.last_offset)
         };
         if meta.last_offset < from || (meta.base_offset > from && overlaps_next()) {
             return Err(CorruptKind::out_of_range(meta.last_offset.get()).at(entry.position()));

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use alluvium_record_format::{BatchHeader, CorruptKind, Entry, Offset, ProducerId, Timestamp};
+use alluvium_record_format::{BatchHeader, Entry, Offset, ProducerId, Timestamp};
 use alluvium_segment::{BatchWalker, FileKind, SegmentFileName, SegmentSlice, WalkStep};
 
 use super::error::ReadError;
@@ -111,29 +111,12 @@ impl Local<'_> {
             }
         };
         read.map_err(ReadError::corrupt(&chunk.path))?;
-        self.check_last_offset(&slice, chunk)?;
+        let end = u64::from(slice.position().get()) + u64::from(slice.len());
+        if let Some(next) = self.0.base_after(slice.segment_base(), end) {
+            chunk.end_before(next).map_err(ReadError::corrupt(&chunk.path))?;
+        }
         for txn in fetched.aborted.into_iter().flatten() {
             chunk.aborted.insert(txn.producer_id, txn.first_offset..=Offset::MAX);
-        }
-        Ok(())
-    }
-
-    /// Ends the chunk before a batch that overlaps the next segment, and fails if it is the first.
-    ///
-    /// The CRC does not cover the offset, and a segment's last batch has no successor in the chunk.
-    fn check_last_offset(&self, slice: &SegmentSlice, chunk: &mut Chunk) -> Result<(), ReadError> {
-        let end = u64::from(slice.position().get()) + u64::from(slice.len());
-        let Some(next) = self.0.base_after(slice.segment_base(), end) else { return Ok(()) };
-        let mut index = 0;
-        while let Ok(entry) = chunk.entry(index) {
-            if entry.last_offset() >= next && index == 0 {
-                let offset = CorruptKind::out_of_range(entry.last_offset().get());
-                return Err(ReadError::corrupt(&chunk.path)(offset.at(entry.position())));
-            } else if entry.last_offset() >= next {
-                chunk.bytes.truncate(index);
-                break;
-            }
-            index += entry.bytes().len();
         }
         Ok(())
     }

@@ -3,7 +3,9 @@
 use std::fmt::Debug;
 use std::path::PathBuf;
 
-use alluvium_record_format::{BatchHeader, Corruption, Entry, Offset, Position, Timestamp};
+use alluvium_record_format::{
+    BatchHeader, CorruptKind, Corruption, Entry, Offset, Position, Timestamp,
+};
 
 use super::abort_filter::AbortFilter;
 use super::error::ReadError;
@@ -100,6 +102,25 @@ impl Chunk {
     #[inline]
     pub(super) fn entry(&self, index: usize) -> Result<Entry<'_>, Corruption> {
         Entry::parse(&self.bytes[index..], self.position.saturating_add_len(index))
+    }
+
+    /// Ends the chunk before a batch that overlaps the next segment, and fails if it is the first.
+    ///
+    /// The CRC does not cover the offset, and a segment's last batch has no successor in the chunk.
+    pub(super) fn end_before(&mut self, next: Offset) -> Result<(), Corruption> {
+        let mut index = 0;
+        while let Ok(entry) = self.entry(index) {
+            if entry.last_offset() >= next && index == 0 {
+                return Err(
+                    CorruptKind::out_of_range(entry.last_offset().get()).at(entry.position())
+                );
+            } else if entry.last_offset() >= next {
+                self.bytes.truncate(index);
+                break;
+            }
+            index += entry.bytes().len();
+        }
+        Ok(())
     }
 
     /// Parses the entry that starts at `index` and verifies its CRC.

@@ -227,10 +227,11 @@ impl Segments {
             self.hints.truncate(HINTS - 1);
             self.hints.insert(0, hint);
         }
+        let next = self.files.get(index + 1).filter(|_| self.files.iter().all(|it| !it.is_swap));
         let corruption = match step {
             WalkStep::End => return Ok(Found::End(end)),
             WalkStep::Corrupt(corruption) => corruption,
-            WalkStep::Entry(head) => match read(&mut walker, &head, out)? {
+            WalkStep::Entry(head) => match read(&mut walker, &head, next.map(|it| it.base), out)? {
                 Ok(()) => return Ok(Found::Batch(head.header)),
                 Err(corruption) => corruption,
             },
@@ -293,10 +294,12 @@ impl Segments {
 fn read(
     walker: &mut BatchWalker,
     head: &EntryHead,
+    next: Option<Offset>,
     out: &mut Output<'_>,
 ) -> Result<Result<(), Corruption>, ReadError> {
     let Some((chunk, max_bytes)) = out else { return Ok(Ok(())) };
     (chunk.path, chunk.position) = (walker.path().into(), head.position);
     let read = walker.read_from(head, *max_bytes, &mut chunk.bytes)?;
-    Ok(read.and_then(|()| chunk.verified(0).map(drop)))
+    let read = read.and_then(|()| chunk.verified(0).map(drop));
+    Ok(read.and_then(|()| next.map_or(Ok(()), |next| chunk.end_before(next))))
 }
