@@ -64,6 +64,8 @@ pub const PRODUCER_IDS: &str = "alluvium-producer-ids.properties";
 pub const CLUSTER_MARKER: &str = "alluvium-cluster.properties";
 /// The two files of a store's commit journal.
 pub const JOURNAL: [&str; 2] = ["alluvium-journal-0", "alluvium-journal-1"];
+/// The topic of the log with a store's consumer positions, limits and commit decisions.
+pub const STORE_STATE_TOPIC: &str = "__alluvium_state";
 /// The disk space that a store sets aside.
 pub const RESERVE: &str = "alluvium-reserve";
 /// The identity of a store's directory bucket.

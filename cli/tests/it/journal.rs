@@ -45,3 +45,22 @@ fn readers_report_pending_records_and_recover_restores_them() {
     host.exits(0, "verify crashed");
     assert_eq!(host.offsets("crashed/short-0"), [0, 1]);
 }
+
+#[test]
+fn a_store_with_consumers_is_backed_up_only_while_it_is_closed() {
+    let host = Host::new();
+    let log = Store::open(host.path("store")).unwrap().log("log").unwrap();
+    log.append(["a", "b", "c", "d"].map(Record::unkeyed)).unwrap();
+    log.consumer("c").unwrap().ack(1).unwrap();
+    log.trim(1).and_then(|()| log.truncate(3)).unwrap();
+    assert!(host.exits(2, "backup store bucket").stderr.contains("`Store::backup`"));
+    drop(log);
+    for command in ["verify store", "backup store bucket", "restore bucket copy", "verify copy"] {
+        host.exits(0, command);
+    }
+    let log = Store::open(host.path("copy")).unwrap().log("log").unwrap();
+    assert_eq!(
+        (log.start_offset()..log.end_offset(), log.consumers()),
+        (1..3, vec![("c".into(), 2)])
+    );
+}

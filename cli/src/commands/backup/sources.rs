@@ -101,6 +101,12 @@ fn select(
             return Err(CliError::Unsupported { path: partition.path.clone(), reason });
         }
     }
+    let is_live_state = |it: &&Partition| it.is_live && it.topic() == files::STORE_STATE_TOPIC;
+    if let Some(state) = partitions.iter().find(is_live_state) {
+        let reason = "its store is running, so the copied consumer positions would not match the \
+                      copied logs; use `Store::backup`, close the store, or pass --topic";
+        return Err(CliError::Unsupported { path: state.path.clone(), reason: reason.into() });
+    }
     partitions.sort_by_key(|it| BackupRun::order(it.topic()));
     Ok(())
 }
