@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::consumer::Consumer;
-use crate::encode::size_bound;
+use crate::encode::{check_records, size_bound};
 use crate::error::{Error, Result};
 use crate::log::{Log, check_end};
 use crate::record::Record;
@@ -90,17 +90,22 @@ impl AtomicWrite {
     ///
     /// Returns `Conflict` if a log or a consumer has moved, and `InvalidInput` if one belongs to
     /// another store. Fails like [`Log::append`] and [`Consumer::ack`]. Nothing takes effect then,
-    /// unless the store [must be reopened](Error::must_reopen), which decides the outcome.
+    /// unless the store [must be reopened](Error::must_reopen), which decides the outcome. A write
+    /// that loses a race after its first append still uses up offsets, like an aborted transaction.
+    ///
+    /// Returns `Full` instead of waiting for room in a log that the write also acknowledges.
     pub fn commit(mut self) -> Result<Vec<u64>> {
         let core = Arc::clone(&self.store.engine.core);
         let logs = self.check()?;
-        let room_for = |log: &'_ Log| {
+        let rooms = logs.iter().map(|log| {
             let appends = self.appends.iter().filter(|it| it.log.is_same(log));
-            appends.map(|it| size_bound(&it.records)).sum()
-        };
-        let rooms =
-            logs.iter().map(|it| core.wait_for_room(&it.raw, &it.state, room_for(it), true));
-        let rooms = rooms.collect::<Result<Vec<_>>>()?;
+            let bytes = appends.map(|it| size_bound(&it.records)).sum();
+            // The room may depend on this write's own acknowledgement.
+            let may_wait = self.acks.iter().all(|(consumer, _)| !consumer.log.is_same(log));
+            core.wait_for_room(&log.raw, &log.state, bytes, may_wait)
+        });
+        // Held until the markers are written, so that other writers wait for this one to end.
+        let _rooms = rooms.collect::<Result<Vec<_>>>()?;
         let mut transactions: Vec<_> = logs.iter().map(Log::transaction).collect();
         let mut offsets = Vec::new();
         for Append { log, expected, records } in std::mem::take(&mut self.appends) {
@@ -108,8 +113,9 @@ impl AtomicWrite {
                 offsets.push(transactions[index].append_with_room(records, expected)?);
             }
         }
-        drop(rooms);
         logs.iter().try_for_each(Log::sync)?;
+        // A power failure must not keep the output and lose the input that it acknowledges.
+        self.acks.iter().try_for_each(|(consumer, _)| consumer.log.sync())?;
         let decisions: Vec<_> = transactions.iter().filter_map(Transaction::decision).collect();
         let decided =
             core.commit_state(|it| Ok([self.ack_changes(it)?, decisions.clone()].concat()));
@@ -149,14 +155,19 @@ impl AtomicWrite {
         if let Some(log) = all.into_iter().find(|log| !Arc::ptr_eq(&log.engine, engine)) {
             return Err(Error::invalid(format!("log `{}` belongs to another store", log.name())));
         }
-        let mut logs: Vec<Log> = Vec::new();
-        for Append { log, expected, .. } in &self.appends {
-            if !logs.iter().any(|it| it.is_same(log)) {
-                log.state.settle(&engine.core, &log.raw)?;
-                check_end(&log.raw, log.name(), *expected)?;
-                logs.push(log.clone());
-            }
+        // Each log, and the number of records that the earlier appends add to it.
+        let mut counts: Vec<(Log, u64)> = Vec::new();
+        for Append { log, expected, records } in &self.appends {
+            let index = counts.iter().position(|it| it.0.is_same(log)).unwrap_or_else(|| {
+                counts.push((log.clone(), 0));
+                counts.len() - 1
+            });
+            log.state.settle(&engine.core, &log.raw)?;
+            check_end(&log.raw, log.name(), *expected, counts[index].1)?;
+            check_records(&log.raw.config(), records)?;
+            counts[index].1 += records.len() as u64;
         }
+        let mut logs: Vec<_> = counts.into_iter().map(|(log, _)| log).collect();
         self.ack_changes(&engine.core.state.entries())?;
         // Writers that wait for room take it in the same order.
         logs.sort_by(|one, other| one.name().cmp(other.name()));

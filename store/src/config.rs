@@ -66,9 +66,9 @@ impl Config {
 
     /// Caps the disk space of the log's directory, including indexes and preallocation.
     ///
-    /// The cap must be at least 4 MiB, and four [segments](Self::segment_bytes). Segments default
-    /// to an eighth of it, from 1 to 64 MiB, and an append must fit in one. One segment's worth is
-    /// kept free, and space returns one segment at a time.
+    /// The cap must be at least 8 MiB, and eight [segments](Self::segment_bytes). Segments default
+    /// to a sixteenth of it, from 1 to 64 MiB, and an append must fit in one. Two segments' worth
+    /// is kept free for preallocation, and space returns one segment at a time.
     ///
     /// A capped log cannot be compacted, and is not tiered.
     #[doc(alias = "max_size", alias = "capacity", alias = "backpressure")]
@@ -169,7 +169,8 @@ impl Config {
     fn capped_segment_bytes(&self) -> u32 {
         let Some((cap, _)) = self.limits.cap else { return u32::MAX };
         let given = self.values.get("segment.bytes").and_then(|it| it.trim().parse().ok());
-        given.unwrap_or_else(|| u32::try_from(cap / 8).unwrap_or(u32::MAX).clamp(1 << 20, 64 << 20))
+        given
+            .unwrap_or_else(|| u32::try_from(cap / 16).unwrap_or(u32::MAX).clamp(1 << 20, 64 << 20))
     }
 
     fn apply_limits(&self, config: LogConfig) -> Result<LogConfig> {
@@ -177,10 +178,10 @@ impl Config {
             return Err(Error::invalid("a compacted log cannot be a queue or have `max_bytes`"));
         }
         let Some((cap, _)) = self.limits.cap else { return Ok(config) };
-        let (segment, mut tiering) = (u64::from(config.segment_bytes()), config.tiering());
-        if cap < 4 * segment {
+        let (segment, mut tiering) = (u64::from(config.roll_bytes()), config.tiering());
+        if cap < 8 * segment {
             return Err(Error::invalid(format!(
-                "`max_bytes` is {cap}, but must hold four segments of {segment} bytes; raise it, \
+                "`max_bytes` is {cap}, but must hold eight segments of {segment} bytes; raise it, \
                  or lower `segment_bytes` and `max_batch_bytes`"
             )));
         }

@@ -49,7 +49,8 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Returns `InvalidInput` unless `name` has 1 to 249 bytes. Fails like [`append`](Self::append).
+    /// Returns `InvalidInput` unless `name` has 1 to 249 bytes, and `Corrupt` after
+    /// [a loss](crate::Store::accept_lost_state). Fails like [`append`](Self::append).
     pub fn consumer(&self, name: &str) -> Result<Consumer> {
         if !(1..=MAX_NAME_BYTES).contains(&name.len()) {
             let message = format!("a consumer name has {} bytes; use 1 to 249", name.len());
@@ -57,6 +58,7 @@ impl Log {
         }
         let consumer = Consumer { log: self.clone(), key: key::consumer(self.name(), name) };
         self.change_consumers(|entries| {
+            entries.check_complete()?;
             let start = || set(consumer.key.clone(), self.start_offset());
             Ok(entries.get(&consumer.key).is_none().then(start).into_iter().collect())
         })?;

@@ -51,6 +51,17 @@ impl Cursor {
         Ok(Self { records: self.open()?.map(RecordReader::into_iter), ..self })
     }
 
+    /// Reads the batch before the cursor's offset, so that the reader of a directory notices if
+    /// it is replaced. A failure is left for the first read.
+    pub(crate) fn anchored(self) -> Self {
+        let anchored = || {
+            let mut reader = self.source.reader(committed(&(self.next?.checked_sub(1)?..))).ok()?;
+            reader.next_batch().ok()?;
+            (reader.position().map(from_offset) == self.next).then(|| reader.into_iter())
+        };
+        Self { records: anchored(), ..self }
+    }
+
     pub(crate) const fn skip_corrupt(&mut self) {
         self.skips_corrupt = true;
     }

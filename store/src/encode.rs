@@ -4,7 +4,9 @@ use std::cell::Cell;
 
 use alluvium_log_manager::{Clock, CompressionType, LogConfig, SystemClock};
 use alluvium_platform::cache::prefetch;
-use alluvium_record_format::{BatchBuilder, BatchSettings, Header, SimpleRecord, Timestamp};
+use alluvium_record_format::{
+    BatchBuilder, BatchSettings, Header, Offset, SimpleRecord, Timestamp,
+};
 
 use crate::error::{Error, Result};
 use crate::record::{HeaderPair, Headers, Record};
@@ -66,6 +68,19 @@ pub(crate) fn encode<'a, T>(
 #[inline]
 fn is_certain_to_fit(record: &Record<'_>, room: usize) -> bool {
     record.timestamp.is_none_or(|time| to_timestamp(time).is_some()) && max_bytes(record) <= room
+}
+
+/// Fails for the records that an append is certain to refuse. Encodes them only if in doubt.
+pub(crate) fn check_records(config: &LogConfig, records: &[Record<'_>]) -> Result<()> {
+    if config.cleanup_policy().compacts() && records.iter().any(|it| it.key.is_none()) {
+        return Err(Error::invalid("a record for a compacted log has no key"));
+    }
+    if size_bound(records) <= config.max_message_bytes() as usize
+        && records.iter().all(|record| is_certain_to_fit(record, usize::MAX))
+    {
+        return Ok(());
+    }
+    encode(config, BatchSettings::new(Offset::new(0)), records.iter().cloned(), |_, _| Ok(()))
 }
 
 /// Returns a bound on the size of a batch of these records, even if compression expands it.

@@ -10,6 +10,7 @@ use alluvium_platform::file::disk_space;
 use crate::error::Error;
 use crate::missing::{lost_active_segment, unreadable};
 use crate::reserve::allocated_bytes;
+use crate::state_log;
 use crate::store::Store;
 use crate::tiering::Tiering;
 
@@ -99,15 +100,13 @@ impl Store {
             let ranges = unreadable(log, engine.tiering.as_deref());
             ranges.into_iter().map(|offsets| (partition.topic().to_owned(), offsets))
         });
-        let suspended = core.open_logs().into_iter().filter(|it| it.1.usage.limits().is_suspended);
-        let why =
-            "the store's state log lost records; check its consumers, and set its config again";
-        let suspended = suspended.map(|(_, state)| (state.name().to_owned(), why.to_owned()));
+        let state_loss = core.state.entries().check_complete().err();
+        let state_loss = state_loss.map(|error| (state_log::NAME.to_owned(), error.to_string()));
         Health {
             unreadable_offsets: unreadable.collect(),
-            unknown_configs: unknown.chain(suspended).collect(),
+            unknown_configs: unknown.collect(),
             failure: engine.check_open().err(),
-            unavailable_logs: not_loaded.chain(stuck).collect(),
+            unavailable_logs: not_loaded.chain(stuck).chain(state_loss).collect(),
             tasks: core.manager.tasks().all(),
             pending_remote_deletions: engine
                 .tiering

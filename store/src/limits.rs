@@ -18,7 +18,6 @@ pub(crate) const ROOM_POLL: Duration = Duration::from_millis(10);
 
 const QUEUE: &str = "queue";
 const CAP: &str = "max.bytes";
-const SUSPENDED: &str = "suspended";
 
 /// What an append does when its log has reached [`Config::max_bytes`](crate::Config::max_bytes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,8 +41,6 @@ impl WhenFull {
 pub(crate) struct Limits {
     pub(crate) is_queue: bool,
     pub(crate) cap: Option<(u64, WhenFull)>,
-    /// Whether the state log has lost records, so that these limits may be outdated.
-    pub(crate) is_suspended: bool,
 }
 
 impl Limits {
@@ -53,8 +50,7 @@ impl Limits {
             let known = WhenFull::NAMES.into_iter().find(|it| it.1 == name);
             Some((bytes.parse().ok()?, known.map_or(WhenFull::Fail, |it| it.0)))
         });
-        let has = |name| entries.get(&key::limit(log, name)).is_some();
-        Self { is_queue: has(QUEUE), cap, is_suspended: has(SUSPENDED) }
+        Self { is_queue: entries.get(&key::limit(log, QUEUE)).is_some(), cap }
     }
 
     /// Returns the changes that store these limits.
@@ -63,19 +59,10 @@ impl Limits {
             let (_, name) = WhenFull::NAMES.into_iter().find(|it| it.0 == when_full)?;
             Some(format!("{bytes} {name}").into_bytes())
         });
-        let flag = |is_set: bool| is_set.then(|| b"true".to_vec());
-        let all = [(QUEUE, flag(self.is_queue)), (CAP, cap), (SUSPENDED, flag(self.is_suspended))];
+        let all = [(QUEUE, self.is_queue.then(|| b"true".to_vec())), (CAP, cap)];
         let all = all.into_iter().map(|(name, value)| (key::limit(log, name), value));
         all.filter(|(key, value)| entries.get(key) != value.as_deref()).collect()
     }
-}
-
-/// Returns the changes that suspend the limits among `keys`.
-pub(crate) fn suspend_all<'a>(keys: impl Iterator<Item = &'a String>) -> Vec<Change> {
-    let logs = keys.filter_map(|it| {
-        it.split_once('/').map(|it| it.0).filter(|log| it.starts_with(&key::limit(log, "")))
-    });
-    logs.map(|log| (key::limit(log, SUSPENDED), Some(b"true".to_vec()))).collect()
 }
 
 /// A log's limits, and its disk use as far as they need it.
@@ -129,8 +116,8 @@ impl Usage {
             log.delete_pending_files()?;
             let dir = log.dir().path();
             let used = used_bytes(&dir, 0).map_err(Error::io("measure", &dir))?;
-            // The log and the file system preallocate up to this much after the measurement.
-            let margin = u64::from(log.config().segment_bytes());
+            // After the measurement, XFS can preallocate up to twice the size of a segment.
+            let margin = 2 * u64::from(log.config().roll_bytes());
             counts.free = cap.saturating_sub(used + margin + counts.granted);
         }
         Ok(counts.free.checked_sub(bytes).map(|free| {
@@ -171,7 +158,7 @@ impl Core {
                 None if may_wait => {
                     _ = log.wait_for_change(log.version(), Instant::now().checked_add(ROOM_POLL));
                 }
-                None => return Err(full(state, "an open transaction cannot wait for room")),
+                None => return Err(full(state, "this write would wait for itself")),
             }
         }
     }
@@ -192,7 +179,8 @@ impl Core {
             if bytes > cap / 2 {
                 return Err(full(state, "the write needs more than half of that; split it"));
             }
-            let drops = when_full == WhenFull::DropOldest && !limits.is_suspended;
+            let drops =
+                when_full == WhenFull::DropOldest && self.state.entries().check_complete().is_ok();
             // A backup or a close holds the lock.
             let Some(_no_backup) = self.deletion_lock.try_read() else {
                 return if drops || when_full == WhenFull::Wait {
@@ -201,6 +189,11 @@ impl Core {
                     Err(full(state, "a backup delays deletion"))
                 };
             };
+            if before.last().is_some_and(|(_, bytes)| *bytes > log.config().roll_bytes()) {
+                // The segment predates the cap.
+                log.roll()?;
+                continue;
+            }
             let next = before.get(1).map(|(base, _)| from_offset(*base));
             self.delete_acknowledged(log, state, next.unwrap_or(0))?;
             if let Some(next) = next.filter(|_| drops) {
@@ -215,7 +208,8 @@ impl Core {
             let is_busy = state.usage.counts.lock().granted > 0;
             return match (when_full, next) {
                 (WhenFull::Wait, Some(_)) => Ok(None),
-                (WhenFull::Wait | WhenFull::DropOldest, None) if is_busy => Ok(None),
+                (WhenFull::Wait, None) if is_busy => Ok(None),
+                _ if drops && is_busy => Ok(None),
                 (_, None) => Err(full(state, "other files in its directory use the space")),
                 _ if drops => Err(full(state, "an open transaction holds the oldest records")),
                 _ => Err(full(state, "trim it, or let its consumers catch up")),

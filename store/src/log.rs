@@ -145,7 +145,7 @@ impl LogState {
         };
         let _writing = core.reserve.admit_append();
         self.producers.lock().end_abandoned(log)?;
-        check_end(log, &self.name, expected)?;
+        check_end(log, &self.name, expected, 0)?;
         let request = match condition {
             Condition::Marker => request(log).coordinator(TRANSACTION_VERSION),
             _ => request(log),
@@ -331,13 +331,18 @@ pub(crate) fn start_offset(log: &RawLog) -> u64 {
     from_offset(lost.unwrap_or_else(|| log.log_start_offset()))
 }
 
-/// Fails unless the log ends at the expected offset, if there is one.
+/// Fails unless the log ends at the expected offset, if there is one, after `earlier` more records.
 #[inline]
-pub(crate) fn check_end(log: &RawLog, name: &str, expected: Option<u64>) -> Result<()> {
+pub(crate) fn check_end(
+    log: &RawLog,
+    name: &str,
+    expected: Option<u64>,
+    earlier: u64,
+) -> Result<()> {
     let Some(expected) = expected else { return Ok(()) };
     log.check_open()?;
     let end = from_offset(log.log_end_offset());
-    if end == expected {
+    if end + earlier == expected {
         return Ok(());
     }
     Err(Error::conflict(format!("log `{name}` ends at offset {end}, not at {expected}"), end))

@@ -5,18 +5,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alluvium_log_manager::{DirLock, LogDir, PartitionPath};
-use alluvium_recovery::TopicPartition;
-use alluvium_segment::{PartitionDirState, files, validate_topic};
+use alluvium_recovery::{CheckpointKind, TopicPartition};
+use alluvium_segment::{Io, PartitionDirState, files, validate_topic};
 
 use crate::consumer::consumers;
 use crate::cursor::{Cursor, Source};
 use crate::error::{Error, ErrorKind, Result};
 use crate::read::{Records, bounds, latest};
-use crate::state_log::{self, Entries};
+use crate::state_log::{self, Entries, key};
 use crate::store::Store;
 use crate::stored_record::StoredRecord;
 use crate::tail::Tail;
 use crate::truncate::unrestored;
+use crate::units::from_offset;
 
 /// A store that another process may have open, or that is on a read-only file system.
 ///
@@ -89,7 +90,8 @@ impl ReadOnlyStore {
     /// # Errors
     ///
     /// Returns `InvalidInput` if the log does not exist or uses tiered storage. Returns `Corrupt`
-    /// if a crash has left records that only [`Store::open`] can restore.
+    /// if the log's newest records need the recovery of [`Store::open`], after a crash or
+    /// corruption. [`read_partition`](crate::read_partition) still reads the others.
     pub fn log(&self, name: &str) -> Result<ReadOnlyLog> {
         let refusal =
             |why| Error::invalid(format!("log `{name}` in {} {why}", self.path.display()));
@@ -100,12 +102,11 @@ impl ReadOnlyStore {
         }
         let log = ReadOnlyLog { store: self.clone(), name: name.into(), source: Source::Dir(dir) };
         log.start_offset()?;
-        let is_live = DirLock::holder(&self.path).is_ok_and(|holder| holder.is_some());
-        let entries = if is_live { Entries::default() } else { self.entries()? };
-        if unrestored(&entries, name, 0).is_some()
-            && unrestored(&entries, name, log.end_offset()?).is_some()
-        {
-            let message = format!("a crash interrupted the truncation of `{name}`; open the store");
+        let is_live = || DirLock::holder(&self.path).is_ok_and(|holder| holder.is_some());
+        let problem = if is_live() { None } else { log.unrecovered()? };
+        // A store that has opened in the meantime may have changed the files.
+        if let Some(problem) = problem.filter(|_| !is_live()) {
+            let message = format!("log `{name}` {problem}; recover it with `Store::open`");
             return Err(Error::new(ErrorKind::Corrupt, message));
         }
         Ok(log)
@@ -128,6 +129,32 @@ impl ReadOnlyStore {
 }
 
 impl ReadOnlyLog {
+    /// Returns the reason that a read would end early or at a wrong offset, in an idle store.
+    fn unrecovered(&self) -> Result<Option<String>> {
+        let (entries, offsets) = (self.store.entries()?, self.start_offset()?..self.end_offset()?);
+        let checkpoints = LogDir::new(&self.store.path).checkpoints(&Io::new())?;
+        let flushed =
+            checkpoints.offset(CheckpointKind::RecoveryPoint, &TopicPartition::new(&*self.name, 0));
+        let is_clean = checkpoints.clean_shutdown().is_some();
+        if let Some(flushed) = flushed.map(from_offset)
+            && (offsets.end < flushed || (is_clean && offsets.end > flushed))
+        {
+            return Ok(Some(format!("ends at offset {}, but ended at {flushed}", offsets.end)));
+        }
+        if unrestored(&entries, &self.name, offsets.end).is_some() {
+            return Ok(Some("has an interrupted truncation".into()));
+        }
+        for (_, last) in entries.offsets(key::decision(&self.name, "")) {
+            // Only an open transaction keeps the reader from passing its record.
+            let mut cursor = Cursor::new(self.source.clone(), Some(last), Some(last + 1));
+            if offsets.contains(&last) && cursor.next().is_none() && cursor.position() == Some(last)
+            {
+                return Ok(Some("has a committed atomic write without its marker".into()));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the first offset that has not been deleted.
     ///
     /// # Errors
@@ -158,7 +185,7 @@ impl ReadOnlyLog {
     /// The tail continues while the writer restarts. It fails if the log is deleted, or truncated
     /// in or before the last batch read.
     pub fn tail(&self, offset: u64) -> Tail {
-        Tail::new(self.source.clone(), offset)
+        Tail { cursor: Cursor::new(self.source.clone(), Some(offset), None).anchored() }
     }
 
     /// Returns the last `count` committed records, oldest first.
@@ -194,6 +221,7 @@ impl ReadOnlyLog {
     ///
     /// Fails if the store's state log cannot be read.
     pub fn consumers(&self) -> Result<Vec<(String, u64)>> {
-        Ok(consumers(&self.store.entries()?, &self.name))
+        let entries = self.store.entries()?;
+        entries.check_complete().map(|()| consumers(&entries, &self.name))
     }
 }

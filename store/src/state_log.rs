@@ -14,18 +14,23 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::config::Config;
 use crate::cursor::{Cursor, Source};
 use crate::encode::encode;
-use crate::error::{Error, Result};
-use crate::limits;
+use crate::error::{Error, ErrorKind, Result};
 use crate::log::{publish, sync};
 use crate::maintenance::{Core, free_space};
 use crate::producers::request;
 use crate::record::Record;
+use crate::store::Store;
 
 /// The name of the log, which applications cannot open.
-pub(crate) const NAME: &str = "__alluvium_state";
+pub(crate) const NAME: &str = alluvium_segment::files::STORE_STATE_TOPIC;
+
+/// The key that marks a table which has lost entries. No log has an empty name.
+const LOST: &str = "/lost";
 
 /// The log is rewritten once it exceeds both this size and four times its live entries.
 const MIN_REWRITE_BYTES: u64 = 1 << 20;
+/// The same on a full disk, where the log grows into the reserve.
+const FULL_REWRITE_BYTES: u64 = 32 << 10;
 const ENTRIES_PER_BATCH: usize = 4096;
 
 /// A key and its new value, or `None` to remove it.
@@ -36,7 +41,7 @@ pub(crate) type Change = (String, Option<Vec<u8>>);
 pub(crate) struct Entries(BTreeMap<String, Vec<u8>>);
 
 impl Entries {
-    /// Reads the log. Also returns whether it has lost records.
+    /// Reads the log. Also returns whether it has lost records, which marks the table.
     pub(crate) fn read(source: Source) -> Result<(Self, bool)> {
         let (mut entries, mut has_loss) = (Self::default(), false);
         let mut cursor = Cursor::new(source, None, None);
@@ -48,7 +53,17 @@ impl Entries {
                 Err(error) => return Err(error),
             }
         }
+        if has_loss {
+            entries.apply(set(LOST.into(), 1));
+        }
         Ok((entries, has_loss))
+    }
+
+    /// Fails if entries have been lost, so that a position or a limit may be outdated or missing.
+    pub(crate) fn check_complete(&self) -> Result<()> {
+        let message = "the store's state log has lost records, so consumers and limits may be \
+                       outdated or missing; check them, and call `Store::accept_lost_state`";
+        self.get(LOST).map_or(Ok(()), |_| Err(Error::new(ErrorKind::Corrupt, message)))
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&[u8]> {
@@ -102,20 +117,16 @@ pub(crate) struct StateLog {
 }
 
 impl StateLog {
-    /// Reads the table. After a loss, suspends the limits that delete records and drops the
-    /// corrupt segments.
+    /// Reads the table. After a loss, marks it and drops the corrupt segments.
     pub(crate) fn load(manager: &LogManager) -> Result<Self> {
         let partition = TopicPartition::new(NAME, 0);
         let this = Self { manager: manager.clone(), partition, entries: Mutex::default() };
         let Some(log) = this.log()? else { return Ok(this) };
         sync(&log, log.log_end_offset())?;
         log.track_start();
-        let (mut entries, has_loss) = Entries::read(Source::Raw(log.clone()))?;
+        let (entries, has_loss) = Entries::read(Source::Raw(log.clone()))?;
         if has_loss {
-            tracing::error!("{NAME} has lost records; consumers may repeat records or be unknown");
-            for change in limits::suspend_all(entries.0.keys()) {
-                entries.apply(change);
-            }
+            tracing::error!("{NAME} has lost records; see `Store::accept_lost_state`");
             // The next open repeats this.
             rewrite(&log, &entries).or_else(|error| error.shortage().map(drop).ok_or(error))?;
         }
@@ -149,6 +160,14 @@ impl StateLog {
         Ok(())
     }
 
+    /// Rewrites the log if it exceeds `min_bytes`, and most of it is outdated.
+    fn shrink(&self, min_bytes: u64) -> Result<()> {
+        let Some(log) = self.log()?.filter(|it| it.size_bytes() > min_bytes) else { return Ok(()) };
+        let entries = self.entries();
+        let live: usize = entries.0.iter().map(|(key, value)| key.len() + value.len()).sum();
+        if log.size_bytes() > 4 * live as u64 { rewrite(&log, &entries) } else { Ok(()) }
+    }
+
     fn log(&self) -> Result<Option<RawLog>> {
         match self.manager.log(&self.partition) {
             Err(ManagerError::Unknown { .. }) => Ok(None),
@@ -179,7 +198,12 @@ impl Core {
         drop(admitted);
         match written {
             Err(error) if error.is_storage_full() && !error.must_reopen() => {
-                self.reserve.lend(|| self.state.write(&decide))
+                let no_backup = self.deletion_lock.try_read_recursive();
+                self.reserve.lend(|| {
+                    // Otherwise acknowledgements would use up the reserve before they free a segment.
+                    drop(no_backup.as_ref().map(|_| self.state.shrink(FULL_REWRITE_BYTES)));
+                    self.state.write(&decide)
+                })
             }
             written => written,
         }
@@ -201,13 +225,24 @@ impl Core {
 
     /// Rewrites the state log if most of it is outdated. The caller holds the deletion lock.
     pub(crate) fn shrink_state(&self) -> Result<()> {
-        let log = self.state.log()?.filter(|it| it.size_bytes() > MIN_REWRITE_BYTES);
-        let Some(log) = log else { return Ok(()) };
-        self.reserve.retry_if_full(|| {
-            let entries = self.state.entries();
-            let live: usize = entries.0.iter().map(|(key, value)| key.len() + value.len()).sum();
-            if log.size_bytes() > 4 * live as u64 { rewrite(&log, &entries) } else { Ok(()) }
-        })
+        self.reserve.retry_if_full(|| self.state.shrink(MIN_REWRITE_BYTES))
+    }
+}
+
+impl Store {
+    /// Durably accepts that the store's state log has lost records.
+    ///
+    /// Until then, [`health`](Self::health) reports the loss, opening a consumer fails, and neither
+    /// queues nor size caps delete records. Afterwards a consumer may resume at an earlier offset
+    /// or be unknown. Give each queue `Config::new()` first, and its own config once its consumers
+    /// are open again.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Log::append`](crate::Log::append).
+    pub fn accept_lost_state(&self) -> Result<()> {
+        self.engine.check_open()?;
+        self.engine.core.commit_state(|entries| Ok(entries.removal(LOST.into())))
     }
 }
 
@@ -258,7 +293,6 @@ pub(crate) mod key {
         format!("{log}/commit/{producer}")
     }
 
-    /// Returns the prefix of all limits if `name` is empty.
     pub(crate) fn limit(log: &str, name: &str) -> String {
         format!("{log}/limit/{name}")
     }

@@ -43,15 +43,11 @@ impl Log {
     /// The [`Tail`] returns `OutOfRange` unless `offset` is between the start and end offsets.
     #[doc(alias = "follow", alias = "subscribe")]
     pub fn tail(&self, offset: u64) -> Tail {
-        Tail::new(Source::Open(self.clone()), offset)
+        Tail { cursor: Cursor::new(Source::Open(self.clone()), Some(offset), None) }
     }
 }
 
 impl Tail {
-    pub(crate) fn new(source: Source, offset: u64) -> Self {
-        Self { cursor: Cursor::new(source, Some(offset), None) }
-    }
-
     /// Continues after corrupt or lost records. See [`Records::skip_corrupt`](crate::Records).
     pub const fn skip_corrupt(mut self) -> Self {
         self.cursor.skip_corrupt();

@@ -98,8 +98,7 @@ impl Core {
         state: &LogState,
         min_offset: u64,
     ) -> Result<()> {
-        let limits = state.usage.limits();
-        if !limits.is_queue || limits.is_suspended {
+        if !state.usage.limits().is_queue || self.state.entries().check_complete().is_err() {
             return Ok(());
         }
         let mut unread = state.trimming.lock();

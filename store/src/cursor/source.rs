@@ -77,8 +77,7 @@ impl Source {
         if let Some(log) = self.raw() {
             return Ok(from_offset(log.log_end_offset()));
         }
-        let mut reader =
-            self.reader(ReadOptions::new().isolation(Isolation::LogEnd).fetch_bytes(1))?;
+        let mut reader = self.reader(ReadOptions::new().control_records(true).fetch_bytes(1))?;
         let mut corruption = None;
         let end = first_failing(self.start_offset()?..MAX_OFFSET, |offset| {
             reader.seek(to_offset(offset));

@@ -18,8 +18,12 @@ pub(super) fn plan(log: &Log, offset: u64) -> Result<Truncation> {
     if offset <= start {
         return Ok(Truncation { cut: Some(Cut::Restart(offset)), ..Truncation::default() });
     }
-    let active = raw.segments().last().map_or(0, |(base, _)| from_offset(*base));
-    if raw.config().cleanup_policy().compacts() && offset < active {
+    let compacted = if raw.config().cleanup_policy().compacts() {
+        raw.segments().last().map(|(active, _)| *active)
+    } else {
+        log.engine.core.manager.cleaner_checkpoint(&log.state.partition())?
+    };
+    if let Some(active) = compacted.map(from_offset).filter(|it| offset < *it) {
         let reason =
             format!("compaction may have removed the values that records below {active} replace");
         return Err(refusal(log, offset, &reason));
@@ -27,7 +31,10 @@ pub(super) fn plan(log: &Log, offset: u64) -> Result<Truncation> {
     if splits_transaction(log, start, offset)? {
         return Err(refusal(log, offset, "that is inside a transaction"));
     }
-    let whole = Truncation { cut: Some(Cut::From(offset)), ..Truncation::default() };
+    let interval = raw.config().index_interval_bytes();
+    let segment = raw.segments().into_iter().rfind(|(base, _)| from_offset(*base) <= offset);
+    let needs_roll = segment.is_some_and(|(_, bytes)| bytes > interval);
+    let whole = Truncation { cut: Some(Cut::From(offset)), kept: None, needs_roll };
     let mut last = reader(log, offset - 1..offset);
     let Some(batch) = last.next_batch()? else {
         return Ok(Truncation { needs_roll: true, ..whole });
@@ -54,7 +61,7 @@ pub(super) fn plan(log: &Log, offset: u64) -> Result<Truncation> {
     failure.map_or(Ok(()), Err)?;
     kept.set_last_offset(to_offset(offset - 1))?;
     let cut = if base < from { Cut::Restart(from) } else { Cut::From(from) };
-    Ok(Truncation { cut: Some(cut), kept: Some(kept.finish()?.to_vec()), needs_roll: false })
+    Ok(Truncation { cut: Some(cut), kept: Some(kept.finish()?.to_vec()), needs_roll })
 }
 
 /// Returns whether a transaction has records below `offset`, and its marker at or after it.

@@ -44,7 +44,7 @@ fn a_refused_part_undoes_the_whole_write() {
         [conflict, conflict, conflict, invalid, invalid]
     );
     assert_eq!((values(&output).len(), values(&log).len(), consumer.position()), (0, 2, 1));
-    assert_eq!(output.readable_end_offset(), output.end_offset());
+    assert_eq!((output.end_offset(), log.end_offset()), (0, 2));
 }
 
 #[test]
@@ -80,6 +80,7 @@ fn recovery_commits_a_decided_write_and_no_later_transaction() {
     file.set_len(file.metadata().unwrap().len() - MARKER_BYTES).unwrap();
     // A background flush can have recorded that the marker was durable.
     drop(fs::remove_file(copy.path().join("output-0/alluvium-durable-offset")));
+    assert_eq!(kind(Store::open_read_only(&copy).unwrap().log("output")), ErrorKind::Corrupt);
     let store = Store::open(&copy).unwrap();
     for name in ["log", "output"] {
         assert_eq!(values(&store.log(name).unwrap()), ["0"]);

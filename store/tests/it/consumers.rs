@@ -1,6 +1,7 @@
 //! Named consumers, queues, and the state log that holds their positions.
 
 use std::fs;
+use std::path::Path;
 
 use alluvium_store::{Config, ErrorKind, Record, Store};
 
@@ -88,29 +89,41 @@ fn the_state_log_stays_small() {
 }
 
 #[test]
-fn a_corrupt_state_log_suspends_deletion_until_the_config_is_set() {
-    let (dir, store, log) = open();
-    drop(log);
-    let queue = store.log_with("queue", Config::queue()).unwrap();
-    queue.append(numbered(0..5)).unwrap();
-    queue.consumer("forgotten").unwrap();
-    queue.consumer("fast").unwrap().ack(4).unwrap();
-    drop((queue, store));
-    let path = first_segment(dir.path(), STATE);
-    let mut bytes = fs::read(&path).unwrap();
-    let at = bytes.windows(9).position(|it| it == b"forgotten").unwrap();
-    bytes[at] ^= 1;
-    fs::write(path, bytes).unwrap();
-    for _ in 0..2 {
+fn a_loss_in_the_state_log_stops_consumers_and_deletion_until_it_is_accepted() {
+    let corrupt: fn(&Path) = |path| {
+        let mut bytes = fs::read(path).unwrap();
+        let at = bytes.windows(9).position(|it| it == b"forgotten").unwrap();
+        bytes[at] ^= 1;
+        fs::write(path, bytes).unwrap();
+    };
+    let delete: fn(&Path) = |path| fs::remove_file(path).unwrap();
+    let empty: fn(&Path) = |path| fs::write(path, "").unwrap();
+    for lose in [corrupt, delete, empty, |path| fs::remove_dir_all(path.parent().unwrap()).unwrap()]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let queue = Store::open(&dir).unwrap().log_with("queue", Config::queue()).unwrap();
+        queue.append(numbered(0..5)).unwrap();
+        queue.consumer("forgotten").unwrap();
+        queue.consumer("fast").unwrap().ack(4).unwrap();
+        drop(queue);
+        lose(&first_segment(dir.path(), STATE));
+        for accepts in [false, true] {
+            let store = Store::open(&dir).unwrap();
+            let queue = store.log_with("queue", Config::queue()).unwrap();
+            store.run_maintenance().unwrap();
+            assert_eq!(
+                (queue.start_offset(), kind(queue.consumer("new"))),
+                (0, ErrorKind::Corrupt)
+            );
+            assert!(store.health().to_string().contains("accept_lost_state"));
+            if accepts {
+                store.accept_lost_state().unwrap();
+            }
+        }
         let store = Store::open(&dir).unwrap();
-        store.run_maintenance().unwrap();
-        assert_eq!(store.log("queue").unwrap().records(..).count(), 5);
-        assert_eq!(store.health().unknown_configs.len(), 1);
+        store.log("queue").unwrap().consumer("forgotten").unwrap();
+        assert!(store.health().is_healthy(), "{}", store.health());
     }
-    let store = Store::open(&dir).unwrap();
-    let queue = store.log_with("queue", Config::queue()).unwrap();
-    store.run_maintenance().unwrap();
-    assert_eq!((queue.start_offset(), store.health().to_string()), (5, "healthy".into()));
 }
 
 #[cfg(feature = "tokio")]

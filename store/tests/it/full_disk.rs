@@ -185,3 +185,17 @@ fn maintenance_and_health_report_a_log_that_cannot_be_compacted() {
     let health = store.health().to_string();
     assert!(health.contains("compaction is failing for table-0") && health.contains("corrupt"));
 }
+
+#[test]
+fn a_queue_on_a_full_disk_drains_one_acknowledgement_at_a_time() {
+    if !is_on_small_disk("full_disk::a_queue_on_a_full_disk_drains_one_acknowledgement_at_a_time") {
+        return;
+    }
+    let store = open();
+    let log = store.log_with("jobs", Config::queue()).unwrap();
+    let worker = log.consumer("worker").unwrap();
+    log.append((0..8_000).map(|_| Record::unkeyed([0; 100]))).unwrap();
+    fill_disk(0);
+    (0..8_000).for_each(|offset| worker.ack(offset).unwrap());
+    eventually(|| put(&log, 300_000).is_ok());
+}

@@ -1,5 +1,6 @@
 //! Reading a store that another handle has open.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
@@ -46,6 +47,54 @@ fn it_sees_trims_positions_and_only_committed_records() {
         (log.consumers().unwrap(), log.latest("k").unwrap()),
         (vec![("c".into(), 10)], None)
     );
+}
+
+#[test]
+fn an_idle_tail_notices_a_truncation() {
+    let (dir, store, log) = open();
+    store.atomic().append(&log, numbered(0..5)).commit().unwrap();
+    let other = Store::open_read_only(&dir).unwrap().log("log").unwrap();
+    assert_eq!(other.end_offset().unwrap(), 6);
+    let mut tail = other.tail(6);
+    log.truncate(0).unwrap();
+    log.append(numbered(0..9)).unwrap();
+    assert_eq!(kind(tail.next().unwrap()), ErrorKind::OutOfRange);
+}
+
+#[test]
+fn a_changed_base_offset_hides_no_record_silently() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Store::open(&dir).unwrap().log("log").unwrap();
+    for first in (10..70).step_by(10) {
+        log.append(numbered(first..first + 10)).unwrap();
+        if first == 40 {
+            log.raw().roll().unwrap();
+        }
+    }
+    drop(log);
+    for (base, count, batch) in [(0, 4, 1), (0, 4, 3), (40, 2, 1)] {
+        let path = dir.path().join(format!("log-0/{base:020}.log"));
+        let intact = fs::read(&path).unwrap();
+        let mut bytes = intact.clone();
+        bytes[intact.len() / count * batch + 7] += 64;
+        fs::write(&path, bytes).unwrap();
+        match Store::open_read_only(&dir).unwrap().log("log") {
+            Ok(log) => {
+                let records = || log.records(..).skip_corrupt();
+                for items in [records().collect::<Vec<_>>(), records().rev().collect()] {
+                    let covered = items.into_iter().flat_map(|item| {
+                        item.map_or_else(
+                            |it| it.unreadable_offsets().unwrap(),
+                            |it| it.offset..it.offset + 1,
+                        )
+                    });
+                    assert_eq!(covered.collect::<BTreeSet<_>>(), (0..60).collect());
+                }
+            }
+            Err(error) => assert_eq!((base, error.kind()), (40, ErrorKind::Corrupt)),
+        }
+        fs::write(&path, intact).unwrap();
+    }
 }
 
 #[test]

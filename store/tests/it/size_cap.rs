@@ -7,7 +7,7 @@ use alluvium_store::{Config, ErrorKind, Log, Record, Store, WhenFull};
 
 use crate::support::{disk_bytes, kind, open_busy};
 
-const CAP: u64 = 4 << 20;
+const CAP: u64 = 8 << 20;
 
 fn record() -> [Record<'static>; 1] {
     [Record::unkeyed(vec![7; 50_000])]
@@ -55,7 +55,7 @@ fn concurrent_writers_never_exceed_the_cap() {
             let count = if when_full == WhenFull::Wait { 800 } else { 0 };
             consumer.tail().take(count).for_each(|it| consumer.ack(it.unwrap().offset).unwrap());
         });
-        assert!(peak.into_inner() <= CAP && log.start_offset() > 700);
+        assert!(peak.into_inner() <= CAP && log.start_offset() > 640);
         assert_eq!((log.end_offset(), consumer.lag() == 0), (800, when_full == WhenFull::Wait));
     }
 }
@@ -65,7 +65,7 @@ fn closing_the_store_ends_a_wait() {
     let (_dir, store, log) = capped(Config::queue(), WhenFull::Wait);
     thread::scope(|scope| {
         let writer = scope.spawn(|| (0..1_000).find_map(|_| log.append(record()).err()));
-        crate::support::eventually(|| log.end_offset() > 45);
+        crate::support::eventually(|| log.end_offset() > 70);
         store.close().unwrap();
         assert_eq!(writer.join().unwrap().unwrap().kind(), ErrorKind::Closed);
     });
@@ -76,10 +76,10 @@ fn closing_the_store_ends_a_wait() {
 async fn async_appends_wait_in_order_and_delay_no_other_log() {
     let (_dir, store, log) = capped(Config::queue(), WhenFull::Wait);
     let consumer = log.consumer("c").unwrap();
-    let appends: Vec<_> = (0..120).map(|_| tokio::spawn(log.append_async(record()))).collect();
+    let appends: Vec<_> = (0..200).map(|_| tokio::spawn(log.append_async(record()))).collect();
     tokio::task::yield_now().await;
     store.log("other").unwrap().append_async(record()).await.unwrap();
-    assert!(log.end_offset() < 80);
+    assert!(log.end_offset() < 160);
     let mut stream = consumer.stream();
     for (expected, append) in (0..).zip(appends) {
         consumer.ack_async(stream.next().await.unwrap().unwrap().offset).await.unwrap();
@@ -99,9 +99,27 @@ fn unsupported_limits_are_refused() {
         assert_eq!(kind(store.log_with("new", config)), ErrorKind::InvalidInput);
     }
     // Neither can ever get room, so neither may wait.
-    let huge = (0..100).fold(store.atomic(), |write, _| write.append(&log, record()));
+    let huge = (0..200).fold(store.atomic(), |write, _| write.append(&log, record()));
     assert_eq!(kind(huge.commit()), ErrorKind::Full);
     let mut transaction = log.transaction();
-    let error = (0..100).find_map(|_| transaction.append(record()).err());
+    let error = (0..200).find_map(|_| transaction.append(record()).err());
     assert_eq!(error.unwrap().kind(), ErrorKind::Full);
+}
+
+#[test]
+fn a_write_does_not_wait_for_its_own_acknowledgement() {
+    let (_dir, store, log) = capped(Config::queue(), WhenFull::Fail);
+    let (consumer, _slow) = (log.consumer("c").unwrap(), log.consumer("slow").unwrap());
+    while log.append(record()).is_ok() {}
+    store.log_with("log", Config::queue().max_bytes(CAP, WhenFull::Wait)).unwrap();
+    let requeue = store.atomic().append(&log, record()).ack(&consumer, 0);
+    assert_eq!(kind(requeue.commit()), ErrorKind::Full);
+}
+
+#[test]
+fn a_cap_applies_to_a_segment_that_predates_it() {
+    let (_dir, store, log) = crate::support::open();
+    log.append([Record::unkeyed(vec![0; 10 << 20])]).unwrap();
+    store.log_with("log", Config::new().max_bytes(CAP, WhenFull::DropOldest)).unwrap();
+    assert_eq!((log.append(record()).unwrap(), log.start_offset()), (1, 1));
 }

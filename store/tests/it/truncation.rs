@@ -116,6 +116,9 @@ fn a_compacted_log_is_truncated_only_in_its_active_segment() {
     assert_eq!(kind(table.truncate(2)), ErrorKind::InvalidInput);
     table.truncate(5).unwrap();
     assert_eq!(table.latest("key").unwrap().unwrap().offset, 4);
+    store.run_maintenance().unwrap();
+    store.log_with("table", Config::new()).unwrap();
+    assert_eq!(kind(table.truncate(1)), ErrorKind::InvalidInput);
 }
 
 #[test]
