@@ -1,4 +1,4 @@
-//! A durable job queue compared with SQLite, and `Log::last` on logs of two sizes.
+//! A durable job queue compared with `rusqlite`, and `Log::last` on logs of two sizes.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ const BENCHES: &[(&str, RunWith<Rig>)] = &[
     ("queue-last-scale", last),
 ];
 
-/// The figures that a turn prints after its time, for Alluvium and for SQLite.
+/// The figures that a turn prints after its time, for Alluvium and for the baseline.
 const DETAILS: [[(&str, &str); 2]; 2] = [
     [("flushes", "syncs per job"), ("peer_flushes", "for SQLite")],
     [("batch", "jobs per acknowledgement"), ("peer_batch", "for SQLite")],
