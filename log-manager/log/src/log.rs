@@ -315,11 +315,7 @@ impl Log {
     #[must_use]
     pub fn segments(&self) -> Vec<(Offset, u32)> {
         let segments = self.shared.segments.load();
-        let of = |segment: &Arc<_>| -> (Offset, u32) {
-            let segment: &alluvium_segment::Segment = segment;
-            (segment.base_offset(), segment.size_bytes())
-        };
-        segments.all().map(of).collect()
+        segments.all().map(|segment| (segment.base_offset(), segment.size_bytes())).collect()
     }
 
     /// Returns the number of segments, including the active one.

@@ -93,9 +93,7 @@ impl Log {
             clean,
         })
     }
-}
 
-impl Log {
     /// Closes the log without writing, trimming or syncing, in preparation for deleting it.
     ///
     /// Preallocated space stays allocated. Waits for segment renames in progress.

@@ -62,20 +62,15 @@ impl Effects {
         if segments.is_empty() && snapshots.is_empty() {
             return;
         }
-        let mut waiting = self.0.iter_mut();
-        let same = waiting.find_map(|effect| match effect {
-            Effect::Delete { delay_ms: other, segments, snapshots } if *other == delay_ms => {
-                Some((segments, snapshots))
+        for effect in &mut self.0 {
+            if let Effect::Delete { delay_ms: other, segments: merged, snapshots: paths } = effect
+                && *other == delay_ms
+            {
+                merged.extend(segments);
+                return paths.extend(snapshots);
             }
-            _ => None,
-        });
-        match same {
-            Some((others, other_snapshots)) => {
-                others.extend(segments);
-                other_snapshots.extend(snapshots);
-            }
-            None => self.0.push(Effect::Delete { delay_ms, segments, snapshots }),
         }
+        self.0.push(Effect::Delete { delay_ms, segments, snapshots });
     }
 
     /// Schedules the work. The caller must not hold the log's locks, because it may run inline.

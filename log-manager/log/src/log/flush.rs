@@ -38,9 +38,7 @@ impl Log {
         self.shared.flush(if inclusive { offset_after(end, 1) } else { end }, end)?;
         self.shared.defer(TaskKind::Checkpoint, self.shared.save_state_if_due())
     }
-}
 
-impl Log {
     /// Flushes if `flush.ms` has elapsed since the last flush, and returns whether it had.
     ///
     /// Calling this is optional: an append also schedules a flush on the background executor.
