@@ -26,8 +26,8 @@ impl Log {
     /// can also share a batch.
     ///
     /// A queued append proceeds even if its future is dropped. The queue holds 8 MiB. Beyond that,
-    /// futures wait in the order of their first poll, and dropping one withdraws its append. The same
-    /// holds while a log waits at its [size cap](crate::Config::max_bytes).
+    /// futures wait in the order of their first poll, and dropping one withdraws its append. The
+    /// same holds while a log waits at its [size cap](crate::Config::max_bytes).
     ///
     /// # Errors
     ///

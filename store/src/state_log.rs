@@ -200,7 +200,7 @@ impl Core {
             Err(error) if error.is_storage_full() && !error.must_reopen() => {
                 let no_backup = self.deletion_lock.try_read_recursive();
                 self.reserve.lend(|| {
-                    // Otherwise acknowledgements would use up the reserve before they free a segment.
+                    // Otherwise acknowledgements could use up the reserve before freeing any space.
                     drop(no_backup.as_ref().map(|_| self.state.shrink(FULL_REWRITE_BYTES)));
                     self.state.write(&decide)
                 })

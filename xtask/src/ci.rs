@@ -25,7 +25,7 @@ const SLOW: [Stage; 16] = [
     ("features", "features"),
     ("fallbacks", "fallbacks"),
     ("packaged", "packaged"),
-    ("lint-tools", "raft-example"),
+    ("raft-example", "raft-example"),
     ("schemas", "schemas --check"),
     ("oracle", "oracle"),
     ("live", "live"),
