@@ -18,14 +18,13 @@ const FIXTURES: [Stage; 3] =
     [("conformance", "conformance"), ("replay", "replay"), ("compaction", "replay-compaction")];
 
 /// The stages of `--full` that share the CPU with [`COMPILE_ONLY`].
-const SLOW: [Stage; 16] = [
+const SLOW: [Stage; 15] = [
     ("lint", "lint"),
     ("docs", "docs"),
     ("schedules", "schedules"),
     ("features", "features"),
     ("fallbacks", "fallbacks"),
     ("packaged", "packaged"),
-    ("raft-example", "raft-example"),
     ("schemas", "schemas --check"),
     ("oracle", "oracle"),
     ("live", "live"),
@@ -38,8 +37,9 @@ const SLOW: [Stage; 16] = [
 ];
 
 /// The stages that run in the background. Their reported time is only the final wait.
-const COMPILE_ONLY: [Stage; 4] = [
+const COMPILE_ONLY: [Stage; 5] = [
     ("lint-tools", "lint-tools"),
+    ("raft-example", "raft-example"),
     ("semver", "semver"),
     ("fuzz", "fuzz --build-only"),
     ("macos", "macos"),
