@@ -50,12 +50,17 @@ impl Shared {
         Ok(())
     }
 
-    /// Deletes the stored durable offset ahead of a truncation to `offset`.
+    /// Clears the stored durable offset ahead of a truncation to `offset`.
     pub(super) fn lower_durable_offset(&self, offset: Offset) -> Result<(), LogError> {
         if offset >= self.log_end() {
             return Ok(());
         }
-        DurableOffset::remove(self.dir.io(), &self.dir.path()).map_err(|error| self.failed(error))
+        DurableOffset::remove(self.dir.io(), &self.dir.path()).map_err(|it| self.failed(it))?;
+        // Recovery detects an interrupted roll only in a log that has the file.
+        if self.keeps_corruption {
+            drop(DurableOffset::write(self.dir.io(), &self.dir.path(), Offset::new(0)));
+        }
+        Ok(())
     }
 
     /// Deletes the stored durable offset once the final producer snapshot records the log end.
