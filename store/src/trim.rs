@@ -71,13 +71,7 @@ impl Core {
     ///
     /// The caller holds the deletion lock and the log's trim lock.
     pub(crate) fn trim(&self, log: &RawLog, offset: u64, roll_bytes: u32) -> Result<()> {
-        let offset = to_offset(offset);
-        // A power failure must not end the log before its start.
-        sync(log, offset)?;
-        if let Some(lost) = log.missing_start().filter(|it| it.offsets.start < offset) {
-            log.accept_missing(lost.offsets.start..offset.min(lost.offsets.end))?;
-        }
-        log.increment_log_start_offset(offset)?;
+        raise_start(log, offset)?;
         self.retain(log)?;
         let (start, Some(&(base, bytes))) = (log.log_start_offset(), log.segments().last()) else {
             return Ok(());
@@ -128,4 +122,16 @@ impl Core {
         self.state.sync()?;
         self.trim(log, slowest.min(end), QUEUE_ROLL_BYTES)
     }
+}
+
+/// Raises the start offset in memory. Deletes no file.
+pub(crate) fn raise_start(log: &RawLog, offset: u64) -> Result<()> {
+    let offset = to_offset(offset);
+    // A power failure must not end the log before its start.
+    sync(log, offset)?;
+    if let Some(lost) = log.missing_start().filter(|it| it.offsets.start < offset) {
+        log.accept_missing(lost.offsets.start..offset.min(lost.offsets.end))?;
+    }
+    log.increment_log_start_offset(offset)?;
+    Ok(())
 }

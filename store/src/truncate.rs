@@ -6,6 +6,8 @@
 
 mod history;
 mod plan;
+#[cfg(test)]
+mod tests;
 
 use alluvium_log_manager::Log as RawLog;
 use alluvium_record_format::{Batch, LeaderEpoch, Position};
@@ -15,6 +17,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, LogState, sync};
 use crate::maintenance::Core;
 use crate::state_log::{Change, Entries, key, set};
+use crate::trim::raise_start;
 use crate::units::{from_offset, to_offset};
 
 /// The steps that a truncation has left. Appends and reads first complete them.
@@ -23,7 +26,8 @@ pub(crate) struct Truncation {
     cut: Option<Cut>,
     /// The records that stay of a split batch.
     kept: Option<Vec<u8>>,
-    /// Whether the log ends after a gap, so that only a new segment records its end offset.
+    /// Whether to seal the segment, which drops its stale index entries. The new segment also
+    /// records an end offset that follows a gap.
     needs_roll: bool,
 }
 
@@ -124,6 +128,10 @@ impl Log {
         }
         self.change_end(|| {
             // Otherwise a crash could bring back trimmed records, or keep some of the others.
+            // The checkpoint comes first, because a trim deletes one segment at a time.
+            let core = &self.engine.core;
+            raise_start(&self.raw, self.end_offset())?;
+            core.reserve.retry_if_full(|| Ok(core.manager.checkpoint_log_start_offsets()?))?;
             self.trim_locked(self.end_offset())?;
             let restart = Truncation { cut: Some(Cut::Restart(offset)), ..Truncation::default() };
             Ok((offset != self.end_offset()).then_some((offset, restart)))
