@@ -85,10 +85,10 @@ pub(super) fn explore(program: &Path, seed: u64, mutant: Option<&str>) -> Result
     let (mut disk, mut model) = (Disk::new(), Model::new(seed));
     for (at, event) in events.iter().enumerate() {
         disk.apply(event).with_context(|| format!("event {at}: {event:.200?}"))?;
-        if let Event::Mark(mark) = event {
-            if let Err(error) = model.take(mark) {
-                return Ok(Err(error.context(format!("at event {at} with seed {seed}"))));
-            }
+        if let Event::Mark(mark) = event
+            && let Err(error) = model.take(mark)
+        {
+            return Ok(Err(error.context(format!("at event {at} with seed {seed}"))));
         }
         for _ in 0..points.samples(at, STATES_PER_TRACE, &mut rng) {
             let mut all = vec![disk.after_power_cut(&mut rng)];

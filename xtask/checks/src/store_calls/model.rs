@@ -262,6 +262,10 @@ impl Expected {
                 (Some(one), Some(other)) if is_queue => {
                     self.records.range(one.min(other)..one.max(other)).next().is_none()
                 }
+                // Recovery lowers a position to the end offset before it adds a missing marker.
+                (Some(one), Some(other)) if one == end && other + 1 == end => {
+                    self.markers.contains_key(&other)
+                }
                 (one, other) => one == other,
             };
             ensure!(

@@ -186,14 +186,15 @@ impl<'a> Workload<'a> {
         call: Call,
         run: impl FnOnce() -> alluvium_store::Result<T>,
     ) -> Result<()> {
-        (self.report)(Mark::Calling(call.clone()))?;
+        let failure = format!("{call:?} failed");
+        (self.report)(Mark::Calling(call))?;
         let Err(error) = run() else { return self.starts().and_then(|it| self.returned(it)) };
         if error.kind() == ErrorKind::InvalidInput
             && error.to_string().contains("inside a transaction")
         {
             return (self.report)(Mark::Refused);
         }
-        Err(error).with_context(|| format!("{call:?} failed"))
+        Err(error).context(failure)
     }
 
     fn starts(&self) -> Result<[(String, u64); 2]> {
