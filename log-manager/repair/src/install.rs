@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use alluvium_node::{LogDir, Node, NodeKind, NodeOptions, PartitionPath, StoredConfig};
 use alluvium_record_format::Offset;
 use alluvium_recovery::{
-    CheckpointKind, CleanShutdown, OffsetCheckpoint, PartitionMetadata, sync_directory,
+    CheckpointKind, CleanShutdown, OffsetCheckpoint, PartitionMetadata, read_epochs, sync_directory,
 };
 use alluvium_segment::{DirLock, Io, PartitionDirState, files, ownership};
 
@@ -89,7 +89,7 @@ impl Installer {
         for dir in node.log_dirs().iter().filter(|dir| files::is_managed(dir.path())) {
             // A corrupt checkpoint must fail the command before it has changed anything.
             for kind in CheckpointKind::ALL {
-                read_checkpoint(dir.path(), kind)?;
+                OffsetCheckpoint::read(&Io::new(), kind, dir.path())?;
             }
             futures.extend(dir.partitions()?);
         }
@@ -122,7 +122,7 @@ impl Installer {
     /// is never deleted: [`Incoming::replace`] renames it.
     pub fn install(&self, incoming: &Incoming, staged: &Path) -> Result<Plan, InstallError> {
         let io = Io::new();
-        let epochs = adapt::epochs_or_none(&io, staged)?;
+        let epochs = read_epochs(&io, staged)?;
         let mut plan = self.plan_with(incoming, epochs.last().map(|it| it.epoch))?;
         adapt::run(incoming, &mut plan, staged)?;
         if let Some(id) = plan.topic_id {
@@ -206,20 +206,13 @@ fn edit_checkpoint(
     plan: &Plan,
     edit: impl FnOnce(Option<Offset>) -> Option<Offset>,
 ) -> Result<(), InstallError> {
-    let mut checkpoint = read_checkpoint(dir, kind)?;
+    let mut checkpoint = OffsetCheckpoint::read(&Io::new(), kind, dir)?;
     let listed = checkpoint.offset(&plan.key);
     if let Some(offset) = edit(listed).filter(|offset| Some(*offset) != listed) {
         checkpoint.insert(plan.key.clone(), offset);
         alluvium_node::LogDir::new(dir).write_checkpoint(&Io::new(), kind, checkpoint)?;
     }
     Ok(())
-}
-
-fn read_checkpoint(dir: &Path, kind: CheckpointKind) -> Result<OffsetCheckpoint, InstallError> {
-    match OffsetCheckpoint::read(&Io::new(), kind, dir) {
-        Err(error) if error.is_not_found() => Ok(OffsetCheckpoint::default()),
-        read => Ok(read?),
-    }
 }
 
 /// Renames an existing partition to a stray one, which Kafka keeps, or deletes it if it is empty.

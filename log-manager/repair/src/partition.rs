@@ -222,11 +222,7 @@ impl Partition {
             });
         }
         let Some(key) = self.key() else { return Ok(None) };
-        match OffsetCheckpoint::read(&Io::new(), kind, self.location.log_dir()) {
-            Ok(checkpoint) => Ok(checkpoint.offset(&key)),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error),
-        }
+        Ok(OffsetCheckpoint::read(&Io::new(), kind, self.location.log_dir())?.offset(&key))
     }
 
     /// Returns the largest timestamp of the batch that contains `offset`.

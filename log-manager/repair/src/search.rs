@@ -10,7 +10,7 @@ use std::num::NonZeroUsize;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
 
-use alluvium_record_format::{Codec, Corruption, Entry, Offset};
+use alluvium_record_format::{Codec, Corruption, Offset};
 use alluvium_segment::EntryHead;
 
 pub use self::filter::RecordFilter;
@@ -248,7 +248,8 @@ impl Piece<'_> {
                 }
                 emit(start..end, SearchEvent::Record(record, codec))
             };
-            stop = match walk.entry(&head)?.and_then(checked).map(|it| decoder.visit(&it, visit)) {
+            let entry = walk.entry(&head)?.and_then(|it| it.verify_crc().map(|()| it));
+            stop = match entry.map(|it| decoder.visit(&it, visit)) {
                 Ok(Ok(stop)) => stop,
                 Ok(Err(fault)) | Err(fault) => {
                     emit(start..end, SearchEvent::Corrupt(fault)).break_value()
@@ -257,13 +258,4 @@ impl Piece<'_> {
         }
         Ok(stop)
     }
-}
-
-fn checked(entry: Entry<'_>) -> Result<Entry<'_>, Corruption> {
-    match &entry {
-        Entry::Batch(batch) => batch.verify_crc()?,
-        Entry::Legacy(message) => message.verify_crc()?,
-        _ => {}
-    }
-    Ok(entry)
 }

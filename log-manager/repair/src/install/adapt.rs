@@ -123,19 +123,11 @@ pub(crate) fn prepend_epochs(earlier: &[EpochEntry], dir: &Path) -> Result<(), F
         return Ok(());
     }
     let (io, mut epochs) = (Io::new(), LeaderEpochCache::default());
-    let own = epochs_or_none(&io, dir)?;
+    let own = read_epochs(&io, dir)?;
     for entry in earlier.iter().chain(&own) {
         if epochs.latest().is_none_or(|latest| entry.epoch > latest.epoch) {
             epochs.assign(entry.epoch, entry.start_offset);
         }
     }
     epochs.flush(&io, dir)
-}
-
-/// Reads the leader epochs of the partition in `dir`. A missing checkpoint has none.
-pub(super) fn epochs_or_none(io: &Io, dir: &Path) -> Result<Vec<EpochEntry>, FileError> {
-    match read_epochs(io, dir) {
-        Err(error) if error.is_not_found() => Ok(Vec::new()),
-        read => read,
-    }
 }

@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 use alluvium_metadata::{InternalLog, MetadataImage, PartitionImage, TopicImage};
 use alluvium_node::{LogConfig, LogDir, MetadataLog, NodeKind, PartitionPath};
 use alluvium_record_format::{LeaderEpoch, Offset, Uuid};
-use alluvium_recovery::{CheckpointKind, EpochEntry, TopicPartition, read_epochs};
+use alluvium_recovery::{
+    CheckpointKind, EpochEntry, OffsetCheckpoint, TopicPartition, read_epochs,
+};
 use alluvium_segment::{Io, PartitionDirName, files};
 
-use super::{InstallError, Installer, parent, read_checkpoint};
+use super::{InstallError, Installer, parent};
 use crate::Partition;
 
 /// What the source of a new partition says about it.
@@ -264,8 +266,9 @@ impl Installer {
         if start.get() == 0 || !(is_tiered_here || (incoming.is_tiered && is_kafkas)) {
             return Ok(());
         }
-        let listed = read_checkpoint(parent(old), CheckpointKind::LogStart)?.offset(&plan.key);
-        let remote_start = incoming.checkpoint.or(listed).unwrap_or_default();
+        let starts = OffsetCheckpoint::read(&Io::new(), CheckpointKind::LogStart, parent(old))?;
+        let remote_start =
+            incoming.checkpoint.or_else(|| starts.offset(&plan.key)).unwrap_or_default();
         if remote_start >= start {
             return Ok(());
         }

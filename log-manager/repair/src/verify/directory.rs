@@ -161,10 +161,8 @@ fn epochs(dir: &Path, end: Offset, findings: &mut Findings) -> Result<(), Repair
 pub(super) fn log_dir(dir: &Path, ends: &Ends, findings: &mut Findings) -> Result<(), RepairError> {
     meta_properties(dir, findings)?;
     for kind in CheckpointKind::ALL {
-        let read = match OffsetCheckpoint::read(&Io::new(), kind, dir) {
-            Err(error) if error.is_not_found() => continue,
-            read => or_report(read, FindingKind::Checkpoint, findings)?,
-        };
+        let read = OffsetCheckpoint::read(&Io::new(), kind, dir);
+        let read = or_report(read, FindingKind::Checkpoint, findings)?;
         let path = kind.path(dir);
         let mut unknown = Vec::new();
         for (partition, offset) in read.iter().flat_map(OffsetCheckpoint::iter) {
