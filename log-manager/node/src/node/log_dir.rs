@@ -180,7 +180,6 @@ impl LogDir {
         for kind in CheckpointKind::ALL {
             match OffsetCheckpoint::read(io, kind, &self.path) {
                 Ok(checkpoint) => found.files.push((kind, Some(checkpoint))),
-                Err(error) if error.is_not_found() => {}
                 Err(error) if error.damage().is_some() => {
                     found.files.push((kind, None));
                     found.errors.push(error);
