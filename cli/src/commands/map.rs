@@ -169,10 +169,8 @@ fn local_map(replica: &Replica, disks: &Disks, console: &mut Console) -> Result<
     let stated = partition.checkpoint(CheckpointKind::LogStart).ok().flatten().unwrap_or_default();
     let log_start = if config.is_tiered() { stated.min(start) } else { start };
     let missing = partition.missing_offsets(Some(&config))?.into_iter().map(|it| it.offsets);
-    let epochs = match read_epochs(&Io::new(), &partition.path) {
-        Err(error) if error.is_not_found() => Vec::new(),
-        read => read.or_else(|error| console.file_error(error).map(|()| Vec::new()))?,
-    };
+    let epochs = read_epochs(&Io::new(), &partition.path)
+        .or_else(|error| console.file_error(error).map(|()| Vec::new()))?;
     Ok(Map {
         log_start,
         remote: without(log_start..start, Vec::new()),
