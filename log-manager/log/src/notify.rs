@@ -156,10 +156,8 @@ mod tests {
         let notifier = Arc::new(Notifier::default());
         let seen = notifier.version();
         let count = Arc::new(Count::default());
-        let waker = Waker::from(Arc::clone(&count));
-        let mut context = Context::from_waker(&waker);
         let mut future = Changed::new(Arc::clone(&notifier), seen);
-        assert!(Pin::new(&mut future).poll(&mut context).is_pending());
+        assert!(poll(&mut future, &count).is_pending());
         let thread = thread::spawn({
             let notifier = Arc::clone(&notifier);
             move || notifier.wait(seen, None)
@@ -167,7 +165,7 @@ mod tests {
         notifier.notify();
         assert!(thread.join().unwrap());
         assert_eq!(count.0.load(Ordering::SeqCst), 1);
-        assert!(Pin::new(&mut future).poll(&mut context).is_ready());
+        assert!(poll(&mut future, &count).is_ready());
     }
 
     fn poll(future: &mut Changed, count: &Arc<Count>) -> Poll<LogVersion> {
