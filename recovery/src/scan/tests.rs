@@ -4,7 +4,6 @@
 
 use std::ops::ControlFlow;
 use std::panic::AssertUnwindSafe;
-use std::path::Path;
 use std::sync::Arc;
 
 use alluvium_record_format::{
@@ -27,11 +26,17 @@ struct Seen {
     damage: Option<Corruption>,
 }
 
-fn see(path: &Path, config: ScanConfig) -> Seen {
-    let len = u32::try_from(std::fs::metadata(path).unwrap().len()).unwrap();
-    let file = LogFile::open(&Io::new(), path, 0, len).unwrap();
+/// Writes `bytes` to a temporary file and opens it.
+fn written(io: &Io, bytes: &[u8]) -> (TempDir, LogFile) {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("log");
+    std::fs::write(&path, bytes).unwrap();
+    (dir, LogFile::open(io, &path, 0, u32::try_from(bytes.len()).unwrap()).unwrap())
+}
+
+fn see(file: &LogFile, config: ScanConfig) -> Seen {
     let mut batches = Vec::new();
-    let end = scan(&file, Offset::new(0), config, &mut |batch, damage| {
+    let end = scan(file, Offset::new(0), config, &mut |batch, damage| {
         batches.push((batch.position.get(), batch.last_offset().get(), damage));
         ControlFlow::Continue(())
     })
@@ -41,15 +46,13 @@ fn see(path: &Path, config: ScanConfig) -> Seen {
 
 /// Scans with 1, 2 and 7 chunks and one to three threads, and compares all.
 fn see_all(bytes: &[u8]) -> Seen {
-    let dir = TempDir::new().unwrap();
-    let path = dir.path().join("log");
-    std::fs::write(&path, bytes).unwrap();
-    let in_order = see(&path, ScanConfig::new());
+    let (_dir, file) = written(&Io::new(), bytes);
+    let in_order = see(&file, ScanConfig::new());
     let len = u32::try_from(bytes.len()).unwrap();
     for chunks in [1, 2, 7] {
         for threads in [1, 2, 3] {
             let config = ScanConfig::new().threads(threads).chunk_bytes(len.div_ceil(chunks));
-            assert_eq!(see(&path, config), in_order, "{chunks} chunks, {threads} threads");
+            assert_eq!(see(&file, config), in_order, "{chunks} chunks, {threads} threads");
         }
     }
     in_order
@@ -118,12 +121,9 @@ fn a_torn_tail_ends_the_scan_at_its_batch() {
 
 #[test]
 fn a_visitor_that_stops_is_not_called_again() {
-    let dir = TempDir::new().unwrap();
-    let path = dir.path().join("log");
     let log: Vec<u8> = (0..100).flat_map(|n| batch(n, &[b"value"])).collect();
-    std::fs::write(&path, &log).unwrap();
     let len = u32::try_from(log.len()).unwrap();
-    let file = LogFile::open(&Io::new(), &path, 0, len).unwrap();
+    let (_dir, file) = written(&Io::new(), &log);
     for threads in [1, 3] {
         let config = ScanConfig::new().threads(threads).chunk_bytes(200);
         let mut left = 10;
@@ -185,10 +185,7 @@ fn messages_of_an_old_format_give_offset_time_and_checksum_at_any_size() {
     assert_eq!(seen.batches.iter().filter(|(_, _, damage)| damage.is_some()).count(), 1);
     assert_eq!(seen.batches[2].2.unwrap().position().get(), seen.batches[2].0 + 12);
 
-    let dir = TempDir::new().unwrap();
-    let path = dir.path().join("log");
-    std::fs::write(&path, &log).unwrap();
-    let file = LogFile::open(&Io::new(), &path, 0, u32::try_from(log.len()).unwrap()).unwrap();
+    let (_dir, file) = written(&Io::new(), &log);
     for mut walk in [Walk::headers(&file, 0), Walk::content(&file, 0)] {
         for (offset, time) in [(0, None), (1, Some(0)), (2, Some(1))] {
             let Step::Batch(batch) = walk.step().unwrap() else { panic!("{offset} is valid") };
@@ -200,12 +197,9 @@ fn messages_of_an_old_format_give_offset_time_and_checksum_at_any_size() {
 
 /// 100 batches in chunks of two.
 fn many_chunks(io: &Io, visit: &mut Visit<'_>) -> Result<ScanEnd, FileError> {
-    let dir = TempDir::new().unwrap();
-    let path = dir.path().join("log");
     let log: Vec<u8> = (0..100).flat_map(|n| batch(n, &[b"value"])).collect();
-    std::fs::write(&path, &log).unwrap();
     let len = u32::try_from(log.len()).unwrap();
-    let file = LogFile::open(io, &path, 0, len).unwrap();
+    let (_dir, file) = written(io, &log);
     scan(&file, Offset::new(0), ScanConfig::new().threads(2).chunk_bytes(len / 50), visit)
 }
 
