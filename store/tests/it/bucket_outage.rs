@@ -8,7 +8,8 @@ use alluvium_log_manager::StoredConfig;
 use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Result, Store, TaskKind};
 use tempfile::TempDir;
 
-use crate::support::{eventually, small_segments, values};
+use crate::support::{eventually, values};
+use crate::tiered::config;
 
 const CATALOG: &str = "alluvium-remote-segments";
 
@@ -80,10 +81,6 @@ impl Disk {
         }
         self.rename("away", "bucket");
     }
-}
-
-fn config() -> Config {
-    small_segments(Config::new()).local_retention_bytes(16 << 10)
 }
 
 fn fill(log: &Log) {

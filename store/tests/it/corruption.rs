@@ -9,6 +9,9 @@ use alluvium_recovery::{DurableOffset, Io, Warning, journal};
 use alluvium_store::{Config, Durability, ErrorKind, Log, Record, Store};
 use tempfile::TempDir;
 
+use crate::gaps::{reopen, segment};
+use crate::support::edit;
+
 const COUNT: u64 = 30;
 
 /// The size of each batch that [`fill`] appends. Twelve fit in a segment.
@@ -49,9 +52,7 @@ impl Image {
     }
 
     fn open(&self) -> (Store, Log) {
-        let store = Store::open(&self.0).unwrap();
-        let log = store.log("log").unwrap();
-        (store, log)
+        reopen(&self.0)
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -59,10 +60,7 @@ impl Image {
     }
 
     fn edit(&self, base: u64, change: impl FnOnce(&mut Vec<u8>)) {
-        let path = self.file(&format!("{base:020}.log"));
-        let mut bytes = fs::read(&path).unwrap();
-        change(&mut bytes);
-        fs::write(path, bytes).unwrap();
+        edit(segment(&self.0, base), change);
     }
 
     /// Flips bits in the batch at `offset` of a log that [`fill`] wrote.
@@ -372,9 +370,7 @@ fn backup_refuses_a_corrupt_log_and_retention_deletes_the_corruption() {
 
 #[test]
 fn every_active_segment_is_preallocated_and_its_zeros_are_not_corruption() {
-    let length = |image: &Image, base: u64| {
-        fs::metadata(image.file(&format!("{base:020}.log"))).unwrap().len()
-    };
+    let length = |image: &Image, base| fs::metadata(segment(&image.0, base)).unwrap().len();
     let options = || (Durability::Synced, config().set("preallocate", true));
     let [new, _] = Image::written(options(), |_| {});
     assert_eq!(length(&new, 0), 8192);

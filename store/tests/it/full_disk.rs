@@ -4,10 +4,10 @@
 use std::fs;
 use std::time::{Duration, SystemTime};
 
-use alluvium_store::{Config, Durability, Error, ErrorKind, Log, Record, Store, TaskKind};
+use alluvium_store::{Config, Error, ErrorKind, Log, Record, Store, TaskKind};
 
 use crate::support::{eventually, values};
-use crate::tight_resources::{fill_disk, is_on_small_disk};
+use crate::tight_resources::{fill_disk, is_on_small_disk, options};
 
 const PATH: &str = "disk/store";
 const MIB: u64 = 1 << 20;
@@ -139,8 +139,7 @@ fn a_size_limit_bounds_disk_use_however_fast_the_writer_is() {
     // The second delay is the one that earlier releases stored by default.
     for delay_ms in [0, 60_000] {
         let dir = tempfile::tempdir().unwrap();
-        let options = Store::options().maintenance_interval(Duration::from_hours(1));
-        let store = options.durability(Durability::Buffered).open(&dir).unwrap();
+        let store = options().open(&dir).unwrap();
         let config = segments().retention_bytes(2 * MIB).set("file.delete.delay.ms", delay_ms);
         let log = store.log_with("events", config).unwrap();
         for _ in 0..80 {
@@ -156,8 +155,7 @@ fn a_size_limit_bounds_disk_use_however_fast_the_writer_is() {
 #[test]
 fn a_size_limit_also_bounds_aborted_transactions() {
     let dir = tempfile::tempdir().unwrap();
-    let options = Store::options().maintenance_interval(Duration::from_hours(1));
-    let store = options.durability(Durability::Buffered).open(&dir).unwrap();
+    let store = options().open(&dir).unwrap();
     let log = store.log_with("events", segments().retention_bytes(2 * MIB)).unwrap();
     for _ in 0..80 {
         let mut transaction = log.transaction();

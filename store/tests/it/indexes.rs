@@ -8,18 +8,12 @@ use alluvium_store::{Config, ErrorKind, Log, Record, Store};
 use tempfile::TempDir;
 
 use crate::gaps::{closed, reopen, segment};
-use crate::support::{small_segments, values};
+use crate::support::{edit, small_segments, values};
 
 fn fill(log: &Log) {
     for key in 0..18 {
         log.append([Record::new(format!("filler {key}"), "x".repeat(4000))]).unwrap();
     }
-}
-
-fn change(path: &Path, edit: impl FnOnce(&mut Vec<u8>)) {
-    let mut bytes = fs::read(path).unwrap();
-    edit(&mut bytes);
-    fs::write(path, bytes).unwrap();
 }
 
 /// Returns a closed store in which an aborted record has the key of a committed one.
@@ -47,8 +41,8 @@ fn with_abort(is_marker_in_active_segment: bool) -> (TempDir, std::path::PathBuf
 fn a_lost_or_changed_transaction_index_exposes_no_aborted_record() {
     let faults: [fn(&Path); 3] = [
         |path| fs::remove_file(path).unwrap(),
-        |path| change(path, Vec::clear),
-        |path| change(path, |bytes| bytes[8] ^= 0x55),
+        |path| edit(path, Vec::clear),
+        |path| edit(path, |bytes| bytes[8] ^= 0x55),
     ];
     for (fault, is_late) in faults.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let (dir, index) = with_abort(is_late);
@@ -74,7 +68,7 @@ fn a_changed_time_index_does_not_expire_new_records() {
     let dir = tempfile::tempdir().unwrap();
     let config = small_segments(Config::new().retention(Duration::from_hours(1)));
     fill(&Store::open(&dir).unwrap().log_with("log", config).unwrap());
-    change(&segment(&dir, 0).with_extension("timeindex"), |bytes| {
+    edit(segment(&dir, 0).with_extension("timeindex"), |bytes| {
         let last = bytes.len() - 12;
         bytes[last + 2] = 0;
     });
@@ -86,7 +80,7 @@ fn a_changed_time_index_does_not_expire_new_records() {
 #[test]
 fn a_changed_offset_at_the_end_of_a_segment_is_corruption() {
     let dir = closed(Config::new());
-    change(&segment(&dir, 0), |bytes| {
+    edit(segment(&dir, 0), |bytes| {
         let last = bytes.len() / 4 * 3;
         bytes[last + 7] = 11;
     });

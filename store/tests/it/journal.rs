@@ -1,7 +1,7 @@
 //! The commit journal: what a replay restores, and what it must leave alone.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use alluvium_recovery::journal::JournalOutcome::{self, Conflict, Repaired, Restored};
 use alluvium_store::log_manager::{self, BrokerConfig, LogManager};
@@ -10,7 +10,7 @@ use alluvium_store::{Config, ErrorKind, Log, Record, Store, read_partition};
 use tempfile::TempDir;
 
 use crate::gaps::{reopen, segment};
-use crate::support::small_segments;
+use crate::support::{edit, small_segments};
 
 const JOURNALS: [&str; 2] = ["alluvium-journal-0", "alluvium-journal-1"];
 
@@ -46,12 +46,6 @@ fn killed(store: &Store) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     testkit::copy_dir(store.path(), dir.path(), |name| name != ".lock");
     dir
-}
-
-fn edit(path: impl AsRef<Path>, change: impl FnOnce(&mut Vec<u8>)) {
-    let mut bytes = fs::read(&path).unwrap();
-    change(&mut bytes);
-    fs::write(path, bytes).unwrap();
 }
 
 fn journal_in_use(dir: &TempDir) -> PathBuf {

@@ -83,6 +83,12 @@ pub(crate) fn first_segment(store: &Path, name: &str) -> PathBuf {
     store.join(format!("{name}-0/{:020}.log", 0))
 }
 
+pub(crate) fn edit(path: impl AsRef<Path>, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = fs::read(&path).unwrap();
+    change(&mut bytes);
+    fs::write(path, bytes).unwrap();
+}
+
 /// Copies an idle store's files, which is what a kill leaves.
 pub(crate) fn killed(store: &Store) -> TempDir {
     let copy = tempfile::tempdir().unwrap();

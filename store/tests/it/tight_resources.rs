@@ -10,7 +10,7 @@ use alluvium_store::{Config, Durability, Options, Record, Store};
 
 use crate::support::{child, child_argument, eventually, run_child};
 
-fn options() -> Options {
+pub(crate) fn options() -> Options {
     Store::options().durability(Durability::Buffered).maintenance_interval(Duration::from_hours(1))
 }
 
