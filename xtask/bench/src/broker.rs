@@ -64,20 +64,13 @@ impl Brokers {
         seconds(|| (0..requests).try_for_each(|_| self.clients[turn as usize].produce()))
     }
 
-    /// Writes back dirty pages, so that earlier load does not disturb a measurement.
-    fn settle(&self) {
-        if !self.bench.is_smoke() {
-            rustix::fs::sync();
-        }
-    }
-
     fn mib_per_turn(&self) -> f64 {
         self.clients[0].batch_mib * f64::from(self.requests)
     }
 }
 
 fn produce(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
-    brokers.settle();
+    brokers.bench.settle();
     let contest = Contest::rate(&brokers.bench, name, brokers.mib_per_turn(), "MiB/s");
     contest.rounds(0, 5).with_limit().run(|turn| brokers.saturate(turn, brokers.requests))
 }
@@ -95,7 +88,7 @@ fn cpu(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
 /// Produces on a fixed schedule at half of the slower broker's rate.
 fn latency(brokers: &mut Brokers, name: &'static str) -> Result<Outcome> {
     let requests = brokers.requests;
-    brokers.settle();
+    brokers.bench.settle();
     let slower =
         brokers.saturate(Turn::Ours, requests)?.max(brokers.saturate(Turn::Baseline, requests)?);
     let interval = Duration::from_secs_f64(2.0 * slower) / requests;

@@ -81,9 +81,7 @@ impl Clusters {
 
     /// Writes back dirty pages, so that earlier load does not disturb a measurement.
     fn settled(&mut self, turn: Turn) -> &mut Side {
-        if !self.bench.is_smoke() {
-            rustix::fs::sync();
-        }
+        self.bench.settle();
         &mut self.sides[turn as usize]
     }
 

@@ -13,6 +13,7 @@ use super::batches::{Batches, ONE_RECORD};
 use super::io_count::IoCount;
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Slice, Target};
+use super::units::float;
 use super::workers::Workers;
 
 /// This module's benchmarks.
@@ -38,13 +39,12 @@ fn shared(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let mut baseline = Workers::start(baselines.collect());
     ours.run()?;
     let before = count.syncs();
-    let work = f64::from(u32::try_from(WRITERS * APPENDS)?);
+    let work = float(WRITERS * APPENDS);
     let bench = bench.fewer(72);
     let appends_before = log.log_end_offset();
     let outcome = bench.sides(name, (work, "/s"), Target(10.0), &mut ours, &mut baseline)?;
-    let records = log.log_end_offset().get() - appends_before.get();
-    let appends = f64::from(u32::try_from(records)?);
-    let syncs = f64::from(u32::try_from(count.syncs() - before)?);
+    let appends = float(log.log_end_offset().get() - appends_before.get());
+    let syncs = float(count.syncs() - before);
     Ok(outcome.at_least(("appends a sync", "appends per fsync"), appends / syncs, 24.0))
 }
 
@@ -60,13 +60,8 @@ fn alone(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let mut baseline = locked_writer(&Arc::new(Mutex::new((file, 0))), batches.bytes.clone());
     ours()?;
     let (syncs_before, appends_before) = (count.syncs(), log.log_end_offset());
-    let outcome = bench.fewer(8).pair(
-        name,
-        (f64::from(u32::try_from(APPENDS)?), "/s"),
-        Target(0.9),
-        &mut ours,
-        &mut baseline,
-    )?;
+    let work = (float(APPENDS), "/s");
+    let outcome = bench.fewer(8).pair(name, work, Target(0.9), &mut ours, &mut baseline)?;
     let appends = log.log_end_offset().get() - appends_before.get();
     ensure!(
         i64::try_from(count.syncs() - syncs_before)? == appends,

@@ -22,6 +22,7 @@ use super::corpus::Corpus;
 use super::crc_pass::{LOG, corrupt};
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Slice, Target, ensure_rejected};
+use super::units::mib;
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[("compact-1GiB", run), ("compact-1GiB-zstd", run)];
@@ -50,9 +51,8 @@ fn run(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let peak = peak_mib(&dir)?;
     let mut ours = Ours { dir: &dir, cleaner: Cleaner::new(CleanerConfig::new()) };
     let mut baseline = Baseline { dir: &dir };
-    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
-    let mib = bytes as f64 / f64::from(1 << 20);
-    let outcome = bench.fewer(167).sides(name, (mib, "MiB/s"), target, &mut ours, &mut baseline)?;
+    let work = (mib(bytes), "MiB/s");
+    let outcome = bench.fewer(167).sides(name, work, target, &mut ours, &mut baseline)?;
     Ok(outcome.at_most(("MiB of memory at most", "MiB peak memory"), peak, 128.0 + 16.0 + 1.0))
 }
 

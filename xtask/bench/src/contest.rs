@@ -14,6 +14,17 @@ pub(super) enum Turn {
     Limit,
 }
 
+impl Turn {
+    /// Returns the side's name on the command line of `xtask/peers`.
+    pub(super) const fn side(self, peer: &str) -> &str {
+        match self {
+            Self::Ours => "alluvium",
+            Self::Baseline => peer,
+            Self::Limit => "limit",
+        }
+    }
+}
+
 /// The settings of one comparison.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contest {

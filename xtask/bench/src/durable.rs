@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use xtask::workspace;
 
-use super::contest::{Contest, Turn};
+use super::contest::Contest;
 use super::outcome::Quartiles;
 use super::pair::{Bench, Outcome};
 use super::results::{Results, RunWith};
@@ -89,12 +89,7 @@ fn compare(rig: &mut Rig, name: &'static str) -> Result<Outcome> {
             command = workspace::command("unshare");
             command.args(["--mount", "sh", "-c", script]).arg(image).arg(&rig.binary);
         }
-        let side = match turn {
-            Turn::Ours => "alluvium",
-            Turn::Baseline => peer,
-            Turn::Limit => "limit",
-        };
-        command.args([&format!("durable-{shape}"), side, "none"]).arg(home.path());
+        command.args([&format!("durable-{shape}"), turn.side(peer), "none"]).arg(home.path());
         let text = String::from_utf8(workspace::output(&mut command)?)?;
         let figures = text.split_whitespace().map(str::parse).collect::<Result<Vec<f64>, _>>()?;
         details[turn as usize].push(figures.clone());

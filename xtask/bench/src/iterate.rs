@@ -9,6 +9,7 @@ use xtask_rig::rng::Rng;
 use super::Run;
 use super::batches::{BATCH_BYTES, Batches};
 use super::pair::{Bench, Outcome, Target, ensure_rejected};
+use super::units::float;
 use crate::allocations;
 
 /// This module's benchmarks.
@@ -43,14 +44,8 @@ fn run(bench: &Bench, name: &'static str, batches: &Batches) -> Result<Outcome> 
     let payloads: Vec<&[u8]> = views.iter().map(Batch::payload).collect();
     let allocations = allocations::during(|| iterate(&views))?;
     ensure!(allocations == 0, "iterating allocates {allocations} times");
-    let count = u32::try_from(batches.records)?;
-    bench.pair(
-        name,
-        (f64::from(count) / 1e6, "M/s"),
-        Target(0.5),
-        || iterate(&views),
-        || skip(&payloads),
-    )
+    let work = (float(batches.records) / 1e6, "M/s");
+    bench.pair(name, work, Target(0.5), || iterate(&views), || skip(&payloads))
 }
 
 /// Checks that validation is active: a record length that is off by one must be rejected.

@@ -170,7 +170,7 @@ fn start(dir: &Path, pool: Arc<FilePool>) -> Result<(LogManager, StartReport)> {
 }
 
 /// Returns Kafka's default config without time-based retention.
-fn config(dir: &Path) -> Result<BrokerConfig> {
+pub(crate) fn config(dir: &Path) -> Result<BrokerConfig> {
     let defaults = LogConfig::builder().retention_ms(None).build()?;
     Ok(BrokerConfig::builder().log_dirs(vec![dir.to_path_buf()]).log_defaults(defaults).build()?)
 }

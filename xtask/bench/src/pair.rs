@@ -39,6 +39,13 @@ impl Bench {
         self.is_smoke
     }
 
+    /// Writes back dirty pages, so that earlier load does not disturb a measurement.
+    pub(super) fn settle(&self) {
+        if !self.is_smoke {
+            rustix::fs::sync();
+        }
+    }
+
     /// Returns an input size: `full`, or 1/64 of it in a smoke run.
     pub(super) fn size<T: Div<Output = T> + From<u8>>(&self, full: T) -> T {
         if self.is_smoke { full / T::from(64) } else { full }
@@ -162,7 +169,9 @@ pub(super) trait Slice {
     /// # Errors
     ///
     /// Returns any setup error.
-    fn prepare(&mut self) -> Result<()>;
+    fn prepare(&mut self) -> Result<()> {
+        Ok(())
+    }
 
     /// Runs one slice of work.
     ///
@@ -187,10 +196,6 @@ pub(super) trait Slice {
 struct NoSetup<F>(F);
 
 impl<F: FnMut() -> Result<u64>> Slice for NoSetup<F> {
-    fn prepare(&mut self) -> Result<()> {
-        Ok(())
-    }
-
     fn run(&mut self) -> Result<u64> {
         (self.0)()
     }

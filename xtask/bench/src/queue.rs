@@ -31,8 +31,7 @@ fn compare(rig: &Rig, name: &'static str, work: &str, target: f64) -> Result<Out
     let mut details = [Vec::new(), Vec::new()];
     let contest = Contest::rate(&rig.bench, name, 1e-3, "k/s").rounds(0, 5).target(target);
     let mut outcome = contest.run(|turn| {
-        let side = if turn == Turn::Ours { "alluvium" } else { "sqlite" };
-        let (seconds, rest) = take_turn(&rig.binary, work, side)?;
+        let (seconds, rest) = take_turn(&rig.binary, work, turn.side("sqlite"))?;
         details[turn as usize].push(rest);
         Ok(seconds)
     })?;

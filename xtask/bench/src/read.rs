@@ -15,6 +15,7 @@ use super::batches::{BATCH_BYTES, Batches, ONE_RECORD};
 use super::io_count::IoCount;
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Target};
+use super::units::float;
 use super::workers::Workers;
 
 /// This module's benchmarks.
@@ -40,28 +41,25 @@ const COUNT_OF_TWO: usize = 4_000;
 const OURS_TO_ONE: usize = 6;
 
 fn one_thread(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let filled = Filled::make(Io::new(), bench.size(LOG_BYTES), BATCH_BYTES)?;
-    let outcome = bench.pair(
-        name,
-        (f64::from(u32::try_from(COUNT)?) / 1e6, "M/s"),
-        Target(1.0 / 1.6),
-        filled.reader(COUNT, 3),
-        filled.baseline_reader(COUNT, 5),
-    )?;
-    Ok(outcome.at_most(("preads a read", "preads per read"), preads(BATCH_BYTES)?, 1.0))
+    run(bench, name, LOG_BYTES, BATCH_BYTES, Target(1.0 / 1.6))
 }
 
 /// Uses single-record batches, about seven per index entry. Has no speed target.
 fn small_batches(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    let filled = Filled::make(Io::new(), bench.size(LOG_BYTES / 4), ONE_RECORD)?;
-    let outcome = bench.pair(
-        name,
-        (f64::from(u32::try_from(COUNT)?) / 1e6, "M/s"),
-        Target::NONE,
-        filled.reader(COUNT, 3),
-        filled.baseline_reader(COUNT, 5),
-    )?;
-    Ok(outcome.at_most(("preads a read", "preads per read"), preads(ONE_RECORD)?, 1.0))
+    run(bench, name, LOG_BYTES / 4, ONE_RECORD, Target::NONE)
+}
+
+fn run(
+    bench: &Bench,
+    name: &'static str,
+    log_bytes: u64,
+    batch_bytes: usize,
+    target: Target,
+) -> Result<Outcome> {
+    let filled = Filled::make(Io::new(), bench.size(log_bytes), batch_bytes)?;
+    let (ours, baseline) = (filled.reader(COUNT, 3), filled.baseline_reader(COUNT, 5));
+    let outcome = bench.pair(name, (float(COUNT) / 1e6, "M/s"), target, ours, baseline)?;
+    Ok(outcome.at_most(("preads a read", "preads per read"), preads(batch_bytes)?, 1.0))
 }
 
 fn two_threads(bench: &Bench, name: &'static str) -> Result<Outcome> {
@@ -75,16 +73,11 @@ fn two_threads(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let mut bare_two = Workers::start_pinned(bare_two.into_iter().collect())?;
     bench.fewer(8).scaling(
         name,
-        ([2 * count, 2 * COUNT_OF_TWO].map(millions), "M/s"),
+        ([2 * count, 2 * COUNT_OF_TWO].map(|reads| float(reads) / 1e6), "M/s"),
         Target(0.9),
         [&mut ours, &mut ours_two],
         [&mut bare, &mut bare_two],
     )
-}
-
-#[expect(clippy::cast_precision_loss, reason = "the count is small")]
-fn millions(count: usize) -> f64 {
-    count as f64 / 1e6
 }
 
 /// Returns the mean number of `pread` calls per read.
@@ -95,8 +88,7 @@ fn preads(batch_bytes: usize) -> Result<f64> {
     read()?; // maps the indexes
     let before = count.reads();
     read()?;
-    let reads = u32::try_from(count.reads() - before)?;
-    Ok(f64::from(reads) / f64::from(u32::try_from(COUNT)?))
+    Ok(float(count.reads() - before) / float(COUNT))
 }
 
 /// A populated log, with its batch positions for the baseline.

@@ -14,6 +14,7 @@ use super::batches::{BATCH_BYTES, Batches};
 use super::crc_pass::{CHUNK_BYTES, Crc, LOG, corrupt, read_range, sum};
 use super::log_dir::{LogDir, append_all};
 use super::pair::{Bench, Outcome, Target};
+use super::units::mib;
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
@@ -32,12 +33,10 @@ fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Ou
     check_validation(&dir, threads)?;
     let log = path.join(LOG);
     let bytes = fs::metadata(&log).context("cannot stat the log")?.len();
-    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
-    let mib = bytes as f64 / f64::from(1 << 20);
     let target = if threads == 1 { Target(0.8) } else { Target(0.9) };
     bench.fewer(101).pair(
         name,
-        (mib, "MiB/s"),
+        (mib(bytes), "MiB/s"),
         target,
         || {
             let recovered = recover(&dir, &path, threads)?;

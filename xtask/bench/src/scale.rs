@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::Duration;
 
-use alluvium_log_manager::{BrokerConfig, LogConfig, LogManager};
+use alluvium_log_manager::LogManager;
 use alluvium_record_format::{
     BatchBuilder, BatchMut, BatchSettings, Offset, Position, ProducerEpoch, ProducerId, Sequence,
 };
@@ -20,6 +20,7 @@ use super::log_dir::{LogDir, append_all};
 use super::pair::{Bench, Outcome};
 use super::units::{float, mib, seconds};
 use crate::allocations;
+use crate::many_partitions::config;
 use crate::many_partitions::disk::{self, Layout};
 
 /// This module's benchmarks.
@@ -91,9 +92,7 @@ fn partitions(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let mut heap = 0.0;
     let outcome = Contest::cost(bench, name, "us").rounds(1, 3).run(|turn| {
         let count = if turn == Turn::Ours { 10 * usual } else { usual };
-        let defaults = LogConfig::builder().retention_ms(None).build()?;
-        let config = BrokerConfig::builder().log_dirs(vec![path(count)]).log_defaults(defaults);
-        let options = LogManager::options(config.build()?);
+        let options = LogManager::options(config(&path(count))?);
         let (before, start) = (allocations::live_bytes(), std::time::Instant::now());
         let (manager, _) = options.start()?;
         let elapsed = start.elapsed();

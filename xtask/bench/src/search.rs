@@ -5,15 +5,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
-use alluvium_record_format::{
-    BatchBuilder, BatchSettings, Header, Offset, SimpleRecord, Timestamp,
-};
+use alluvium_record_format::{BatchBuilder, BatchSettings, Offset};
 use alluvium_segment::SegmentConfig;
 use anyhow::{Context, Result, anyhow, ensure};
 use xtask_rig::kafka::Kafka;
 use xtask_rig::procfs;
 
 use super::Run;
+use super::batches::encode;
 use super::corpus::{Corpus, FIRST_TIMESTAMP};
 use super::log_dir::LogDir;
 use super::outcome::{Outcome, Quartiles, Target};
@@ -109,19 +108,16 @@ fn range(bench: &Bench, name: &'static str, flags: fn(i64) -> String) -> Result<
 /// Writes one segment of uncompressed 16 KiB batches, repeating 16 MiB of the corpus.
 fn fill(dir: &LogDir, partition: &str, bytes: usize) -> Result<PathBuf> {
     let mut corpus = Corpus::default();
-    let batches: Vec<_> = (0..1024).map(|_| corpus.batch(16 << 10)).collect();
+    let mut batches: Vec<_> = (0..1024).map(|_| corpus.batch(16 << 10)).collect();
     let mut segment = dir.segment(partition, SegmentConfig::new())?;
     let (mut offset, mut written) = (0, 0);
-    for events in batches.iter().cycle() {
+    for index in (0..batches.len()).cycle() {
         let mut builder = BatchBuilder::new(BatchSettings::new(Offset::new(offset)));
-        for event in events {
-            let headers = event.headers.each_ref();
-            let headers = headers.map(|(key, it)| Header::new(key.as_bytes(), Some(it.as_bytes())));
-            let record = SimpleRecord::new().timestamp(Timestamp::new(FIRST_TIMESTAMP + offset));
-            let record = record.key(event.key.as_bytes()).value(event.value.as_bytes());
-            builder.append(&record.headers(&headers))?;
+        for event in &mut batches[index] {
+            event.timestamp = FIRST_TIMESTAMP + offset;
             offset += 1;
         }
+        encode(&mut builder, &batches[index])?;
         written += builder.size_bytes();
         if written > bytes {
             break;

@@ -25,6 +25,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::Run;
 use super::crc_pass::page_aligned;
 use super::pair::{Bench, Outcome, Slice, Target};
+use super::units::{float, mib};
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
@@ -59,9 +60,6 @@ const WALL: Target = Target(0.95);
 /// The CPU time target: at most 1.05 times the baseline.
 const PROCESSOR: Target = Target(1.0 / 1.05);
 
-/// No target.
-const NO_TARGET: Target = Target(0.0);
-
 /// Measures the blocking sender's wall-clock time.
 fn blocking(bench: &Bench, name: &'static str) -> Result<Outcome> {
     measure(bench, name, WALL, blocking_sender, blocking_baseline)
@@ -84,7 +82,7 @@ fn tokio_processor(bench: &Bench, name: &'static str) -> Result<Outcome> {
 
 /// Compares the async sender with the blocking baseline.
 fn tokio_or_blocking(bench: &Bench, name: &'static str) -> Result<Outcome> {
-    measure(bench, name, NO_TARGET, async_sender, blocking_baseline)
+    measure(bench, name, Target::NONE, async_sender, blocking_baseline)
 }
 
 /// Sends the header without `MSG_MORE`, then calls `sendfile`.
@@ -92,7 +90,7 @@ fn pushed(bench: &Bench, name: &'static str) -> Result<Outcome> {
     let strategy = |wire: Rc<Wire>| -> Result<SendFn> {
         Ok(Box::new(move |at| bare(&wire, at, SendFlags::empty())))
     };
-    measure(bench, name, NO_TARGET, strategy, blocking_baseline)
+    measure(bench, name, Target::NONE, strategy, blocking_baseline)
 }
 
 /// Sets `TCP_CORK` around the header and `sendfile`.
@@ -104,7 +102,7 @@ fn corked(bench: &Bench, name: &'static str) -> Result<Outcome> {
             Ok(set_tcp_cork(&wire.socket, false)?)
         }))
     };
-    measure(bench, name, NO_TARGET, strategy, blocking_baseline)
+    measure(bench, name, Target::NONE, strategy, blocking_baseline)
 }
 
 /// Copies through a buffer with `pread` and `write`.
@@ -123,7 +121,7 @@ fn copied(bench: &Bench, name: &'static str) -> Result<Outcome> {
             Ok(())
         }))
     };
-    measure(bench, name, NO_TARGET, strategy, blocking_baseline)
+    measure(bench, name, Target::NONE, strategy, blocking_baseline)
 }
 
 /// Sends the fetch that starts at a file position.
@@ -230,9 +228,8 @@ fn measure(
     let side = |send| Side { wire: Rc::clone(&wire), send, by_processor, next: 0 };
     let mut ours = side(ours(Rc::clone(&wire))?);
     let mut baseline = side(baseline(Rc::clone(&wire))?);
-    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
-    let mib = (FETCHES * FETCH_BYTES / MIB) as f64;
-    bench.fewer(4).sides(name, (mib, "MiB/s"), target, &mut ours, &mut baseline)
+    let work = (mib(FETCHES * FETCH_BYTES), "MiB/s");
+    bench.fewer(4).sides(name, work, target, &mut ours, &mut baseline)
 }
 
 /// A cached file and a connection to a client that discards its input.
@@ -282,10 +279,6 @@ struct Side {
 }
 
 impl Slice for Side {
-    fn prepare(&mut self) -> Result<()> {
-        Ok(())
-    }
-
     fn run(&mut self) -> Result<u64> {
         for _ in 0..FETCHES {
             (self.send)(self.next)?;
@@ -307,7 +300,5 @@ impl Slice for Side {
 /// Returns this thread's CPU time.
 fn processor_seconds() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
-    #[expect(clippy::cast_precision_loss, reason = "some minutes in nanoseconds")]
-    let nanoseconds = (time.tv_sec * 1_000_000_000 + time.tv_nsec) as f64;
-    nanoseconds / 1e9
+    float(time.tv_sec * 1_000_000_000 + time.tv_nsec) / 1e9
 }

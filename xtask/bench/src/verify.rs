@@ -16,6 +16,7 @@ use super::batches::{BATCH_BYTES, Batches};
 use super::crc_pass::{Crc, LOG, corrupt, read_range, sum};
 use super::log_dir::LogDir;
 use super::pair::{Bench, Outcome, Target, ensure_rejected};
+use super::units::mib;
 
 /// This module's benchmarks.
 pub(super) const BENCHES: &[(&str, Run)] = &[
@@ -41,13 +42,11 @@ fn run(bench: &Bench, name: &'static str, threads: usize, crc: Crc) -> Result<Ou
         .map(|number| fill(&dir, &format!("part-{number}"), &batches))
         .collect::<Result<_>>()?;
     check_validation(&dir, &batches)?;
-    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
-    let mib = (batches.bytes.len() * PARTITIONS_PER_THREAD * threads) as f64 / f64::from(1 << 20);
     let groups: Vec<&[PathBuf]> = partitions.chunks(PARTITIONS_PER_THREAD * threads).collect();
     let (mut ours, mut baselines) = (groups.iter().cycle(), groups.iter().cycle());
     bench.fewer(16).pair(
         name,
-        (mib, "MiB/s"),
+        (mib(batches.bytes.len() * PARTITIONS_PER_THREAD * threads), "MiB/s"),
         Target(0.8),
         || check(ours.next().context("cycles")?, &batches, threads),
         || read(baselines.next().context("cycles")?, threads, crc),

@@ -22,12 +22,10 @@ fn run<const PER_BATCH: bool>(bench: &Bench, name: &'static str) -> Result<Outco
     ensure_rejected("the walk", &walk(&batches.bytes))?;
     batches.bytes[middle] ^= 1;
     let bytes = &batches.bytes;
-    #[expect(clippy::cast_precision_loss, reason = "the size is far below 2^53")]
-    let mib = bytes.len() as f64 / f64::from(1 << 20);
     let pieces = if PER_BATCH { batches.iter().collect() } else { vec![&bytes[..]] };
     bench.pair(
         name,
-        (mib, "MiB/s"),
+        (batches.mib(), "MiB/s"),
         Target(0.95),
         || walk(bytes),
         || Ok(pieces.iter().map(|piece| u64::from(crc32c::crc32c(piece))).sum()),

@@ -78,10 +78,6 @@ impl Workers {
 }
 
 impl Slice for Workers {
-    fn prepare(&mut self) -> Result<()> {
-        Ok(())
-    }
-
     fn run(&mut self) -> Result<u64> {
         self.start.wait();
         let mut sum = 0_u64;

@@ -6,8 +6,9 @@ use alluvium_log_manager::{Fetched, Isolation, Log, OffsetQuery, ReadOptions};
 use alluvium_record_format::{Batch, Offset, Position, Timestamp};
 use anyhow::{Context, Result, bail, ensure};
 
-use super::records::{FIRST_TIMESTAMP, check};
+use super::records::check;
 use super::table::Table;
+use crate::corpus::FIRST_TIMESTAMP;
 
 /// Lookups of each kind.
 const LOOKUPS: i64 = 20_000;

@@ -6,6 +6,8 @@ use alluvium_log_manager::RecordRef;
 use alluvium_record_format::{BatchBuilder, BatchSettings, Codec, Offset, SimpleRecord, Timestamp};
 use anyhow::{Context, Result, ensure};
 
+use crate::corpus::FIRST_TIMESTAMP;
+
 /// Number of records that the demo writes.
 pub(super) const RECORDS: i64 = 1_000_000;
 
@@ -15,9 +17,6 @@ pub(super) const PER_BATCH: i64 = 400;
 /// The codecs, used round-robin.
 pub(super) const CODECS: [Codec; 5] =
     [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
-
-/// The timestamp at offset 0. Records are one millisecond apart.
-pub(super) const FIRST_TIMESTAMP: i64 = 1_750_000_000_000;
 
 /// Writes the key and the value of the record at `offset` into the buffers.
 fn content(offset: i64, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<()> {

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
+use crate::crc_pass;
+
 /// The default of `num.recovery.threads.per.data.dir`.
 const THREADS: usize = 2;
 
@@ -31,15 +33,10 @@ pub(super) fn measure(dir: &Path) -> Result<Duration> {
             sum += of_partition(&partition)?;
         }
     };
-    thread::scope(|scope| {
-        let threads: Vec<_> = (0..THREADS).map(|_| scope.spawn(work)).collect();
-        threads.into_iter().try_for_each(|thread| {
-            let sum = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-            // Keep the work from being optimized away.
-            std::hint::black_box(sum);
-            anyhow::Ok(())
-        })
-    })?;
+    let sum =
+        thread::scope(|scope| crc_pass::sum((0..THREADS).map(|_| scope.spawn(work)).collect()))?;
+    // Keep the work from being optimized away.
+    std::hint::black_box(sum);
     Ok(start.elapsed())
 }
 
