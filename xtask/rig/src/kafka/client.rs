@@ -64,6 +64,18 @@ impl Client {
         (0..count).map(|_| self.0.line()).collect()
     }
 
+    /// Creates a topic with one partition. Each config has the form `key=value`.
+    pub fn create(
+        &mut self,
+        topic: &str,
+        configs: impl IntoIterator<Item: ToString>,
+    ) -> Result<()> {
+        let configs: Vec<_> = configs.into_iter().map(|it| it.to_string()).collect();
+        let mut words = vec!["create", topic];
+        words.extend(configs.iter().map(String::as_str));
+        self.run(&words).map(drop)
+    }
+
     /// Sends the records together and returns the offset and timestamp of each.
     pub fn send(
         &mut self,
