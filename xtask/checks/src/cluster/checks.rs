@@ -9,12 +9,12 @@ mod refusals;
 
 use std::path::Path;
 use std::thread;
-use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use xtask_rig::tally::Tally;
 
 use super::{CONTROLLER, Cluster, Kind, MIXED, Programs, TEST_PROPERTIES};
+use crate::tiered::report;
 
 /// A claim and the function that checks it.
 type Check = (&'static str, fn(&mut Cluster) -> Result<()>);
@@ -97,13 +97,10 @@ fn run_part(cluster: &mut Cluster, (part, checks): &Part, tally: &mut Tally) -> 
     }
     for (claim, check) in *checks {
         restore(cluster)?;
-        let start = Instant::now();
-        let result = check(cluster);
-        let result = check_processes(cluster).and(result);
-        if result.is_ok() {
-            println!("ok {:>5.1} s  {part}: {claim}", start.elapsed().as_secs_f64());
-        }
-        tally.check(&format!("{part}: {claim}"), result);
+        report(tally, part, claim, || {
+            let result = check(cluster);
+            check_processes(cluster).and(result)
+        });
     }
     Ok(())
 }

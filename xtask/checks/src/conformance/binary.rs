@@ -6,6 +6,7 @@ use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context, Result, bail};
 use xtask::workspace;
+use xtask_rig::tally::same_text;
 
 /// The built executable.
 #[derive(Debug)]
@@ -33,6 +34,12 @@ impl Alluvium {
         let stderr = String::from_utf8_lossy(&out.stderr);
         let last = stderr.lines().next_back().unwrap_or("nothing on stderr");
         bail!("{}, {last}", out.status)
+    }
+
+    /// Runs it in `dir` and compares stdout with the file `expected`.
+    pub(super) fn compare(&self, dir: &Path, args: &[&str], expected: &Path) -> Result<()> {
+        let expected = fs_err::read(expected)?;
+        same_text(&self.stdout(dir, args)?, &expected)
     }
 
     /// Runs it in `dir` and returns its output, regardless of the exit code.

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Result, anyhow};
-use fs_err as fs;
 use xtask::workspace::{entries, name};
-use xtask_rig::tally::{Tally, same_text};
+use xtask_rig::tally::Tally;
 
 use super::binary::Alluvium;
 
@@ -23,17 +22,12 @@ pub(super) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Resul
             }
             let path = format!("{}/{}", name(&partition), name(&file));
             let theirs = dir.join("dump").join(&text);
-            tally.check(&format!("dump of {path}"), compare(alluvium, &clean, &path, &theirs));
+            let args = ["dump", "--format", "kafka", "--deep-iteration", &path];
+            tally.check(&format!("dump of {path}"), alluvium.compare(&clean, &args, &theirs));
         }
     }
     for text in texts {
         tally.check(&format!("dump/{text}"), Err(anyhow!("has no file in clean/")));
     }
     Ok(())
-}
-
-fn compare(alluvium: &Alluvium, clean: &Path, path: &str, theirs: &Path) -> Result<()> {
-    let theirs = fs::read(theirs)?;
-    let ours = alluvium.stdout(clean, &["dump", "--format", "kafka", "--deep-iteration", path])?;
-    same_text(&ours, &theirs)
 }

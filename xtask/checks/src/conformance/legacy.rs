@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use anyhow::Result;
-use fs_err as fs;
 use xtask::workspace::{entries, name};
-use xtask_rig::tally::{Tally, same_text};
+use xtask_rig::tally::Tally;
 
 use super::binary::Alluvium;
 
@@ -18,14 +17,9 @@ pub(super) fn check(alluvium: &Alluvium, dir: &Path, tally: &mut Tally) -> Resul
         let Some(partition) = text_name.strip_suffix(SUFFIX) else { continue };
         for log in xtask::workspace::segments(&dir.join(partition))? {
             let path = format!("{partition}/{}", name(&log));
-            tally.check(&format!("dump of {path}"), compare(alluvium, dir, &path, &text));
+            let args = ["dump", "--format", "kafka", "--deep-iteration", "--print-data-log", &path];
+            tally.check(&format!("dump of {path}"), alluvium.compare(dir, &args, &text));
         }
     }
     Ok(())
-}
-
-fn compare(alluvium: &Alluvium, dir: &Path, path: &str, theirs: &Path) -> Result<()> {
-    let theirs = fs::read(theirs)?;
-    let flags = ["dump", "--format", "kafka", "--deep-iteration", "--print-data-log", path];
-    same_text(&alluvium.stdout(dir, &flags)?, &theirs)
 }

@@ -98,7 +98,7 @@ fn resume(log: &Log, ours: &Path, theirs: &Path, unclean: &Path) -> Result<()> {
 fn last_written(disk: &Path) -> Result<Timestamp> {
     let mut last = Timestamp::new(0);
     for partition in entries(disk)?.into_iter().filter(|path| path.is_dir()) {
-        for log in entries(&partition)?.iter().filter(|path| kind(path) == "log") {
+        for log in workspace::segments(&partition)? {
             let bytes = fs::read(log)?;
             // A torn tail ends the walk.
             for entry in Entries::new(&bytes, Position::new(0)).map_while(Result::ok) {
@@ -150,10 +150,8 @@ fn kind(path: &Path) -> String {
 }
 
 fn compare_file(ours: &Path, theirs: &Path) -> Result<()> {
-    let read = |path: &Path| fs::read(path).with_context(|| format!("no {}", path.display()));
-    let (our, their) = (read(ours)?, read(theirs)?);
     if kind(ours) != "snapshot" {
-        return same_bytes(&our, &their);
+        return same_bytes(&fs::read(ours)?, &fs::read(theirs)?);
     }
     let entries = |path: &Path| -> Result<BTreeSet<String>> {
         let entries = alluvium_recovery::read_snapshot(&Io::new(), path)?;

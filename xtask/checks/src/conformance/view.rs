@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use anyhow::Result;
-use fs_err as fs;
 use xtask::workspace::{entries, name};
-use xtask_rig::tally::{Tally, same_text};
+use xtask_rig::tally::Tally;
 
 use super::binary::Alluvium;
 
@@ -22,21 +21,10 @@ pub(super) fn check(
             let Some(partition) = file.strip_suffix(&format!(".{isolation}.jsonl")) else {
                 continue;
             };
-            let result = compare(alluvium, disk, partition, isolation, &view);
+            let args = ["dump", "--format", "jsonl", "--isolation", isolation, partition];
+            let result = alluvium.compare(disk, &args, &view);
             tally.check(&format!("{} view of {partition}, {isolation}", name(disk)), result);
         }
     }
     Ok(())
-}
-
-fn compare(
-    alluvium: &Alluvium,
-    disk: &Path,
-    partition: &str,
-    isolation: &str,
-    theirs: &Path,
-) -> Result<()> {
-    let theirs = fs::read(theirs)?;
-    let args = ["dump", "--format", "jsonl", "--isolation", isolation, partition];
-    same_text(&alluvium.stdout(disk, &args)?, &theirs)
 }

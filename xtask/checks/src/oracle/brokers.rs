@@ -11,9 +11,7 @@ use xtask_rig::kafka::{Client, Kafka, Seen};
 use xtask_rig::tally::{Tally, same_text};
 
 use super::plan::PlannedRecord;
-use super::scenarios;
-
-const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+use super::scenarios::{self, CODECS};
 
 /// The number of records per topic and turn.
 const RECORDS: usize = 40;
@@ -51,7 +49,7 @@ fn serve(
         let name = topic.name();
         if turn == 1 {
             let settings = ["internal.segment.bytes=6000", "index.interval.bytes=300"];
-            client.run(&[&["create", &*name], &settings[..]].concat())?;
+            client.create(&name, settings)?;
         } else {
             topic.read(&mut client, &format!("turn {turn}, after startup"), tally);
         }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use fs_err as fs;
-use xtask::workspace::{entries, name};
+use xtask::workspace::{entries, name, segments};
 use xtask_rig::kafka::copy_tree;
 
 /// The name of a corruption and the function that applies it to a segment.
@@ -25,9 +25,7 @@ pub(super) fn make(disk: &Path, to: &Path) -> Result<()> {
         for (damage, apply) in DAMAGES {
             let copy = to.join(format!("{}.{damage}-0", name(&partition)));
             copy_tree(&partition, &copy)?;
-            for log in
-                entries(&copy)?.iter().filter(|path| path.extension().is_some_and(|e| e == "log"))
-            {
+            for log in &segments(&copy)? {
                 let mut bytes = fs::read(log)?;
                 if !bytes.is_empty() {
                     apply(&mut bytes);

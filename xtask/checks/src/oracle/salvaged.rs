@@ -11,10 +11,8 @@ use xtask::workspace;
 use xtask_rig::kafka::{Client, Kafka, Seen};
 use xtask_rig::tally::{Tally, same_text};
 
-use super::scenarios;
+use super::scenarios::{self, CODECS};
 use crate::conformance::Alluvium;
-
-const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
 /// The number of transactions per topic. One in three is aborted.
 const TRANSACTIONS: i64 = 12;
@@ -61,8 +59,7 @@ impl Topic {
         let name = &*topic.name;
         let bytes = if codec == Codec::None { 6000 } else { 2000 };
         let segment = format!("internal.segment.bytes={bytes}");
-        let settings = [&*segment, "index.interval.bytes=300"];
-        client.run(&[&["create", name], &settings[..]].concat())?;
+        client.create(name, [&*segment, "index.interval.bytes=300"])?;
         let (id, codec) =
             (format!("transactional.id={name}"), format!("compression.type={}", codec.name()));
         client.run(&["open", name, &id, &codec, "linger.ms=5"])?;

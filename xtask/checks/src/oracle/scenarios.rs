@@ -7,10 +7,13 @@ use super::plan::{Content, Planned, PlannedRecord, Producer};
 /// A timestamp in 2025.
 pub(super) const DAY_ONE: i64 = 1_750_000_000_000;
 
+pub(super) const CODECS: [Codec; 5] =
+    [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+
 /// Returns all scenarios by name.
 pub(super) fn all() -> Vec<(String, Vec<Planned>)> {
     let mut scenarios = Vec::new();
-    for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+    for codec in CODECS {
         let batches = chain(40, |batch| batch.codec = codec);
         scenarios.push((format!("codec-{}", codec.name()), batches));
         let now = DAY_ONE + 77_000;

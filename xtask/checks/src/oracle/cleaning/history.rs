@@ -79,12 +79,7 @@ pub(super) fn all() -> Vec<History> {
 impl History {
     /// Creates the topic.
     pub(super) fn create(&self, client: &mut Client) -> Result<()> {
-        let settings: Vec<String> =
-            self.settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let mut words = vec!["create", self.name];
-        words.extend(settings.iter().map(String::as_str));
-        client.run(&words)?;
-        Ok(())
+        client.create(self.name, self.settings.iter().map(|(key, value)| format!("{key}={value}")))
     }
 
     /// Sends the records of a turn through a real producer.

@@ -27,7 +27,7 @@ pub(super) fn make(kafka: &Kafka, work: &Path) -> Result<Vec<u8>> {
     let records = |batch: i64| [0, 1, 2, 3, 4].map(|at| Seen::sample(5 * batch + at, DAY_ONE));
     let tiered =
         ["remote.storage.enable=true", "internal.segment.bytes=1024", "local.retention.bytes=1"];
-    client.run(&[&["create", "archive"], &tiered[..]].concat())?;
+    client.create("archive", tiered)?;
     client.run(&["create", "orders", "retention.bytes=1000000"])?;
     client.run(&["create", "payments", "segment.ms=3000000000000"])?;
     client.run(&["await", "payments", "end", "0"])?;

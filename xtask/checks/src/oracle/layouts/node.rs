@@ -115,13 +115,8 @@ impl<'a> Node<'a> {
     /// Exports a partition, and returns the file.
     pub(super) fn export(&self, dir: &Path) -> Result<PathBuf> {
         let args = ["dump", "--json", "--lossless", &dir.to_string_lossy()];
-        let (out, file) = (self.alluvium.output(&self.root, &args)?, self.root.join("export"));
-        ensure!(
-            out.status.success(),
-            "the export failed: {}",
-            String::from_utf8_lossy(&out.stderr)
-        );
-        fs::write(&file, out.stdout)?;
+        let file = self.root.join("export");
+        fs::write(&file, self.alluvium.stdout(&self.root, &args).context("the export failed")?)?;
         Ok(file)
     }
 

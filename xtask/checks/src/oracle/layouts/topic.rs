@@ -103,10 +103,7 @@ impl Topic {
     }
 
     fn create(&self, client: &mut Client) -> Result<()> {
-        let config = self.config();
-        let mut words = vec!["create", &self.name];
-        words.extend(config.iter().map(String::as_str));
-        client.run(&words)?;
+        client.create(&self.name, self.config())?;
         // Waiting for the log keeps Kafka's choice of disks in creation order.
         client.run(&["await", &self.name, "end", "0"]).map(drop)
     }

@@ -33,9 +33,8 @@ impl Clients {
     /// Creates the topics.
     pub(super) fn create(&mut self, topics: &[Topic]) -> Result<()> {
         for topic in topics {
-            let mut words = vec!["create".to_owned(), topic.name.clone()];
-            words.extend(topic.settings.iter().map(|(key, value)| format!("{key}={value}")));
-            self.run(&words)?;
+            let settings = topic.settings.iter().map(|(key, value)| format!("{key}={value}"));
+            self.client.create(&topic.name, settings)?;
         }
         Ok(())
     }
@@ -70,19 +69,19 @@ impl Clients {
             let outcome = if round == 2 { TxnOutcome::Commit } else { TxnOutcome::Abort };
             self.end(LIVE_PRODUCER, topic, outcome)?;
         }
-        self.run(&["begin", LIVE_PRODUCER])?;
+        self.client.run(&["begin", LIVE_PRODUCER])?;
         self.send(LIVE_PRODUCER, topic, true, round, now)
     }
 
     /// Runs two transactions from a new producer with the same transactional ID.
     fn again(&mut self, topic: &mut Topic, round: i64, now: i64) -> Result<()> {
         if self.open.iter().any(|open| open == AGAIN_PRODUCER) {
-            self.run(&["close", AGAIN_PRODUCER])?;
+            self.client.run(&["close", AGAIN_PRODUCER])?;
             self.open.retain(|open| open != AGAIN_PRODUCER);
         }
         self.ready(AGAIN_PRODUCER, &["transactional.id=again", "compression.type=lz4"])?;
         for outcome in [TxnOutcome::Commit, TxnOutcome::Abort] {
-            self.run(&["begin", AGAIN_PRODUCER])?;
+            self.client.run(&["begin", AGAIN_PRODUCER])?;
             self.send(AGAIN_PRODUCER, topic, true, round, now)?;
             self.end(AGAIN_PRODUCER, topic, outcome)?;
         }
@@ -95,7 +94,7 @@ impl Clients {
         let topic = topics.iter_mut().find(|topic| topic.name == LOG_START);
         let topic = topic.context("the topic is missing")?;
         let offset = topic.model.end() - 3 - round;
-        let answer = self.run(&["delete", LOG_START, &offset.to_string()])?;
+        let answer = self.client.run(&["delete", LOG_START, &offset.to_string()])?;
         ensure!(answer == [offset.to_string()], "the log starts at {answer:?}, not {offset}");
         topic.model.delete_before(offset);
         let (file, line) =
@@ -132,7 +131,7 @@ impl Clients {
 
     fn end(&mut self, producer: &str, topic: &mut Topic, outcome: TxnOutcome) -> Result<()> {
         let word = if outcome == TxnOutcome::Commit { "commit" } else { "abort" };
-        self.run(&["end", producer, word])?;
+        self.client.run(&["end", producer, word])?;
         topic.model.end_transaction(producer, outcome);
         Ok(())
     }
@@ -141,14 +140,9 @@ impl Clients {
     fn ready(&mut self, producer: &str, config: &[&str]) -> Result<()> {
         if !self.open.iter().any(|open| open == producer) {
             let words = [&["open", producer], config].concat();
-            self.run(&words)?;
+            self.client.run(&words)?;
             self.open.push(producer.to_owned());
         }
         Ok(())
-    }
-
-    fn run(&mut self, words: &[impl AsRef<str>]) -> Result<Vec<String>> {
-        let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
-        self.client.run(&words)
     }
 }
