@@ -35,7 +35,7 @@ fn fill_log(log: &Log) {
 
 #[test]
 fn a_store_that_filled_its_disk_reopens_drains_and_deletes() {
-    if !is_on_small_disk("full_disk::a_store_that_filled_its_disk_reopens_drains_and_deletes") {
+    if !is_on_small_disk() {
         return;
     }
     let store = open();
@@ -62,7 +62,7 @@ fn a_store_that_filled_its_disk_reopens_drains_and_deletes() {
 
 #[test]
 fn a_shorter_retention_frees_a_full_disk() {
-    if !is_on_small_disk("full_disk::a_shorter_retention_frees_a_full_disk") {
+    if !is_on_small_disk() {
         return;
     }
     let store = open();
@@ -78,7 +78,7 @@ fn a_shorter_retention_frees_a_full_disk() {
 /// Deleting the only segment needs space for its successor and a producer snapshot.
 #[test]
 fn retention_deletes_the_active_segment_on_a_full_disk() {
-    if !is_on_small_disk("full_disk::retention_deletes_the_active_segment_on_a_full_disk") {
+    if !is_on_small_disk() {
         return;
     }
     let store = open();
@@ -93,9 +93,7 @@ fn retention_deletes_the_active_segment_on_a_full_disk() {
 
 #[test]
 fn a_transaction_that_fills_the_disk_is_aborted_so_that_readers_continue() {
-    const NAME: &str =
-        "full_disk::a_transaction_that_fills_the_disk_is_aborted_so_that_readers_continue";
-    if !is_on_small_disk(NAME) {
+    if !is_on_small_disk() {
         return;
     }
     let store = open();
@@ -111,7 +109,7 @@ fn a_transaction_that_fills_the_disk_is_aborted_so_that_readers_continue() {
 
 #[test]
 fn a_config_that_cannot_be_stored_does_not_apply() {
-    if !is_on_small_disk("full_disk::a_config_that_cannot_be_stored_does_not_apply") {
+    if !is_on_small_disk() {
         return;
     }
     let store = open();
@@ -186,7 +184,7 @@ fn maintenance_and_health_report_a_log_that_cannot_be_compacted() {
 
 #[test]
 fn a_queue_on_a_full_disk_drains_one_acknowledgement_at_a_time() {
-    if !is_on_small_disk("full_disk::a_queue_on_a_full_disk_drains_one_acknowledgement_at_a_time") {
+    if !is_on_small_disk() {
         return;
     }
     let store = open();

@@ -14,15 +14,16 @@ pub(crate) fn options() -> Options {
     Store::options().durability(Durability::Buffered).maintenance_interval(Duration::from_hours(1))
 }
 
-/// Reruns `test` with an 8 MiB tmpfs at `disk`. Returns `true` in that child process.
+/// Reruns the calling test with an 8 MiB tmpfs at `disk`. Returns `true` in that child process.
 #[expect(clippy::print_stderr, reason = "a test that is skipped says so")]
-pub(crate) fn is_on_small_disk(test: &str) -> bool {
+pub(crate) fn is_on_small_disk() -> bool {
     if child_argument().is_some() {
         return true;
     }
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("disk")).unwrap();
-    let inner = child(test, dir.path(), "mounted");
+    // The test harness names each thread after its test.
+    let inner = child(std::thread::current().name().unwrap(), dir.path(), "mounted");
     for flags in ["-m", "-Urm"] {
         let mut command = Command::new("unshare");
         command.args([
@@ -64,9 +65,7 @@ fn put(store: &Store, keys: impl IntoIterator<Item = u32>) {
 
 #[test]
 fn compaction_frees_the_space_that_it_needs_and_waits_if_it_cannot() {
-    if !is_on_small_disk(
-        "tight_resources::compaction_frees_the_space_that_it_needs_and_waits_if_it_cannot",
-    ) {
+    if !is_on_small_disk() {
         return;
     }
     let store = options().open("disk/store").unwrap();
@@ -89,7 +88,7 @@ fn compaction_frees_the_space_that_it_needs_and_waits_if_it_cannot() {
 
 #[test]
 fn an_abort_on_a_full_disk_hides_no_later_record() {
-    if !is_on_small_disk("an_abort_on_a_full_disk_hides_no_later_record") {
+    if !is_on_small_disk() {
         return;
     }
     let store = options().open("disk/store").unwrap();
@@ -107,7 +106,7 @@ fn an_abort_on_a_full_disk_hides_no_later_record() {
 
 #[test]
 fn a_table_that_has_filled_the_disk_is_compacted() {
-    if !is_on_small_disk("a_table_that_has_filled_the_disk_is_compacted") {
+    if !is_on_small_disk() {
         return;
     }
     for (segment_bytes, in_background) in [(1 << 20, false), (6 << 20, false), (6 << 20, true)] {
@@ -135,7 +134,7 @@ fn a_table_that_has_filled_the_disk_is_compacted() {
 #[cfg(feature = "tiered")]
 #[test]
 fn a_tiered_store_drains_and_deletes_on_a_full_disk() {
-    if !is_on_small_disk("tight_resources::a_tiered_store_drains_and_deletes_on_a_full_disk") {
+    if !is_on_small_disk() {
         return;
     }
     let config = crate::support::small_segments(Config::new()).local_retention_bytes(16 << 10);
@@ -166,9 +165,7 @@ fn a_tiered_store_drains_and_deletes_on_a_full_disk() {
 #[cfg(feature = "tiered")]
 #[test]
 fn a_store_that_gets_its_bucket_on_a_full_disk_opens_and_tiers_later() {
-    if !is_on_small_disk(
-        "tight_resources::a_store_that_gets_its_bucket_on_a_full_disk_opens_and_tiers_later",
-    ) {
+    if !is_on_small_disk() {
         return;
     }
     options()
