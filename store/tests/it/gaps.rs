@@ -203,9 +203,12 @@ fn records_that_a_power_failure_lost_before_their_sync_raise_no_alarm() {
     copy(&synced.path().join("log-0"), &dir.path().join("log-0"));
     let expected = ((0..18).chain(20..26).collect::<Vec<_>>(), Vec::new());
     assert_eq!(survey_dir(&dir), expected);
-    let report = Store::open(&dir).unwrap().recovery_report().dirs[0].missing_offsets.clone();
-    assert!(matches!(&report[..], [missing] if !missing.was_flushed), "{report:?}");
-    assert_eq!(survey_log(&reopen(&dir).1), expected);
+    // A hole could hide a transaction marker, so recovery ends the log there.
+    let (store, log) = reopen(&dir);
+    assert_eq!(survey_log(&log), ((0..18).collect(), Vec::new()));
+    let report = store.recovery_report();
+    assert!(report.dirs[0].missing_offsets.is_empty() && report.quarantined().count() > 0);
+    assert!(store.health().is_healthy());
 }
 
 #[test]

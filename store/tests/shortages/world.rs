@@ -1,11 +1,15 @@
 //! A store with all its background work running, and the model that it must match.
 
+mod calls;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fs, thread};
 
 use alluvium_store::{Config, ErrorKind, Options, Record, Result, Store};
+
+use self::calls::{JOBS, Offsets, RAFT, RING};
 
 /// Has size retention.
 const QUEUE: &str = "queue";
@@ -23,8 +27,9 @@ type Entry = (String, String);
 
 pub(crate) type Step = fn(&mut World) -> Result<()>;
 
-/// Each step either succeeds or leaves the model's records and configs as they were.
-pub(crate) const STEPS: [(&str, Step); 12] = [
+/// Each step either succeeds or leaves the model's records and configs as they were. A trim or
+/// a truncation that fails is repeated.
+pub(crate) const STEPS: [(&str, Step); 20] = [
     ("append", |world| world.append(QUEUE, 4)),
     ("append to a table", |world| world.append(TABLE, 4)),
     ("commit", |world| world.transact(true)),
@@ -35,6 +40,14 @@ pub(crate) const STEPS: [(&str, Step); 12] = [
     ("create and delete", World::create_and_delete),
     ("maintain", |world| world.append(TABLE, 4).and_then(|()| world.store().run_maintenance())),
     ("idle", |world| world.append(QUEUE, 4).map(|()| thread::sleep(Duration::from_millis(10)))),
+    ("trim", World::trim),
+    ("truncate", |world| world.truncate(2)),
+    ("split a batch", |world| world.truncate(1)),
+    ("restart", World::restart),
+    ("consume", World::consume),
+    ("add and delete a consumer", World::add_and_delete_consumer),
+    ("write atomically", World::write_atomically),
+    ("append at the cap", World::append_at_cap),
     ("back up", World::back_up),
     ("reopen", World::reopen),
 ];
@@ -48,6 +61,7 @@ pub(crate) struct World {
     /// The acknowledged records of each log that exists.
     logs: BTreeMap<&'static str, BTreeMap<u64, Entry>>,
     retained_bytes: u64,
+    offsets: Offsets,
     /// The model at the instant of a backup that has not been checked.
     backed_up: Option<BTreeMap<&'static str, BTreeMap<u64, Entry>>>,
 }
@@ -59,13 +73,17 @@ impl World {
         store.log_with(QUEUE, limited(RETAINED_BYTES)).unwrap();
         store.log_with(LEDGER, limited(RETAINED_BYTES)).unwrap();
         store.log_with(TABLE, small(Config::compacted())).unwrap();
+        calls::create_logs(&store);
         Self {
             dir: dir.into(),
             options,
             store: Some(store),
             random: fastrand::Rng::with_seed(seed),
-            logs: [QUEUE, LEDGER, TABLE].map(|name| (name, BTreeMap::new())).into(),
+            logs: [QUEUE, LEDGER, TABLE, RAFT, JOBS, RING]
+                .map(|name| (name, BTreeMap::new()))
+                .into(),
             retained_bytes: RETAINED_BYTES,
+            offsets: Offsets::default(),
             backed_up: None,
         }
     }
@@ -85,6 +103,8 @@ impl World {
             assert!(Instant::now() < deadline, "no recovery: {problem}\n{report:?}");
             thread::sleep(Duration::from_millis(1));
         }
+        self.repeat_failed_edit();
+        self.compare_offsets();
         compare(self.store(), &self.logs);
         let config = self.store().log(QUEUE).unwrap().raw().config();
         assert_eq!(config.retention_bytes(), Some(self.retained_bytes));
@@ -104,11 +124,11 @@ impl World {
     fn problem(&self) -> Option<String> {
         let health = self.store().health();
         assert!(health.failure.is_none() && health.unavailable_logs.is_empty(), "{health}");
-        let ledger = self.store().log(LEDGER).unwrap();
+        let logs = [LEDGER, RAFT].map(|name| self.store().log(name).unwrap());
         if !health.is_healthy() || health.pending_remote_deletions > 0 {
             return Some(format!("{health:?}"));
         }
-        if ledger.raw().last_stable_offset() != ledger.raw().log_end_offset() {
+        if logs.iter().any(|log| log.raw().last_stable_offset() != log.raw().log_end_offset()) {
             return Some("a transaction blocks readers".into());
         }
         // The next reopen would load it.
@@ -240,6 +260,9 @@ fn read_and_compare(store: &Store, name: &str, model: &BTreeMap<u64, Entry>) -> 
         records.range(start..).map(|(offset, _)| *offset).collect()
     };
     assert_eq!(offsets(&found), offsets(model), "{name}");
+    if [RAFT, JOBS].contains(&name) {
+        return Ok(());
+    }
     // No batch is larger than a segment, so retention keeps at least this many.
     let retained = RETAINED_BYTES / SEGMENT_BYTES as u64;
     assert!(start == 0 || (name != SCRATCH && log.end_offset() - start > retained), "{log:?}");
