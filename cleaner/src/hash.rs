@@ -128,8 +128,16 @@ mod tests {
         let k0 = u64::from_le_bytes([0, 1, 2, 3, 4, 5, 6, 7]);
         let k1 = u64::from_le_bytes([8, 9, 10, 11, 12, 13, 14, 15]);
         let bytes = |input: &[u8]| SipHasher24::new_with_keys(k0, k1).hash(input).as_bytes();
-        assert_eq!(bytes(&[])[..], testkit::hex("a3817f04ba25a8e6 6df67214c7550293"));
-        assert_eq!(bytes(&[0])[..], testkit::hex("da87c1d86b99af44 347659119b22fc45"));
+        let empty = [
+            0xa3, 0x81, 0x7f, 0x04, 0xba, 0x25, 0xa8, 0xe6, 0x6d, 0xf6, 0x72, 0x14, 0xc7, 0x55,
+            0x02, 0x93,
+        ];
+        assert_eq!(bytes(&[]), empty);
+        let one = [
+            0xda, 0x87, 0xc1, 0xd8, 0x6b, 0x99, 0xaf, 0x44, 0x34, 0x76, 0x59, 0x11, 0x9b, 0x22,
+            0xfc, 0x45,
+        ];
+        assert_eq!(bytes(&[0]), one);
     }
 
     #[test]
