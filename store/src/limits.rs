@@ -109,6 +109,14 @@ impl Usage {
         self.counts.lock().free = 0;
     }
 
+    /// Grants `bytes` of the space that is known to be free.
+    fn take(&self, counts: &mut Counts, bytes: u64) -> Option<Room<'_>> {
+        counts.free = counts.free.checked_sub(bytes)?;
+        counts.granted += bytes;
+        Some(Room(Some((self, bytes))))
+    }
+
+    /// Like [`take`](Self::take), but measures the directory before it refuses.
     fn grant(&self, log: &RawLog, bytes: u64) -> Result<Option<Room<'_>>> {
         let mut counts = self.counts.lock();
         let Some((cap, _)) = counts.limits.cap else { return Ok(Some(Room(None))) };
@@ -120,10 +128,7 @@ impl Usage {
             let margin = 2 * u64::from(log.config().roll_bytes());
             counts.free = cap.saturating_sub(used + margin + counts.granted);
         }
-        Ok(counts.free.checked_sub(bytes).map(|free| {
-            (counts.free, counts.granted) = (free, counts.granted + bytes);
-            Room(Some((self, bytes)))
-        }))
+        Ok(self.take(&mut counts, bytes))
     }
 }
 
@@ -140,7 +145,9 @@ impl Core {
             return Ok(Some(Room(None)));
         }
         // Index entries add less than 1%.
-        self.make_room(log, state, (bytes + bytes / 64) as u64)
+        let bytes = (bytes + bytes / 64) as u64;
+        let room = state.usage.take(&mut state.usage.counts.lock(), bytes);
+        if room.is_some() { Ok(room) } else { self.make_room(log, state, bytes) }
     }
 
     /// Blocks until there is room for `bytes`. Without `may_wait`, fails instead.
