@@ -128,6 +128,11 @@ impl Error {
         self
     }
 
+    /// Succeeds for a shortage, whose work is retried later, and fails for any other error.
+    pub(crate) fn unless_shortage(self) -> Result<()> {
+        self.shortage().map(drop).ok_or(self)
+    }
+
     pub(crate) fn at_offsets(self, offsets: Range<u64>) -> Self {
         Self { offsets: Some(Box::new(offsets)), ..self }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::SystemTime;
 
-use alluvium_log_manager::{Log as RawLog, LogError, OffsetQuery};
+use alluvium_log_manager::{Appended, LeaderRequest, Log as RawLog, LogError, OffsetQuery};
 use alluvium_record_format::{BatchSettings, Offset};
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, RwLock};
@@ -84,7 +84,6 @@ impl LogState {
     /// Completes what a crash interrupted, then syncs the log and makes all of it readable. After
     /// a shortage, the rest is left for the next call or the maintenance thread.
     pub(crate) fn recover(core: &Core, log: &RawLog, name: &str) -> Result<Self> {
-        let defer = |error: Error| error.shortage().map(drop).ok_or(error);
         let state = Self { name: name.to_owned(), ..Self::default() };
         let entries = core.state.entries();
         state.usage.set_limits(Limits::read(&entries, name));
@@ -93,12 +92,12 @@ impl LogState {
         if truncation.is_some() {
             state.history.begin(u64::MAX);
             *state.gate.write() = truncation;
-            state.settle(core, log).or_else(defer)?;
+            state.settle(core, log).or_else(Error::unless_shortage)?;
         }
         let mut producers = state.producers.lock();
         producers.adopt_open(log, &core.state, name)?;
         if !state.history.is_truncating() {
-            producers.end_abandoned(log).or_else(defer)?;
+            producers.end_abandoned(log).or_else(Error::unless_shortage)?;
         }
         let is_decided = !producers.has_abandoned();
         drop(producers);
@@ -150,8 +149,7 @@ impl LogState {
             Condition::Marker => request(log).coordinator(TRANSACTION_VERSION),
             _ => request(log),
         };
-        let appended = (log.append_as_leader(batch, request))
-            .map_err(|error| Error::from(error).needing_reopen(log.needs_recovery()))?;
+        let appended = append_batch(log, batch, request)?;
         self.unchecked_bytes.fetch_sub(signed(batch.len()), Ordering::Relaxed);
         let end = (appended.last_offset)
             .map_or_else(|| from_offset(log.log_end_offset()), |last| from_offset(last) + 1);
@@ -323,6 +321,17 @@ impl Log {
     pub(crate) fn enforce_size(&self) {
         self.state.enforce_size(&self.engine.core, &self.raw, self.engine.tiering.as_deref());
     }
+}
+
+/// Appends a batch. A failure that leaves its outcome unknown requires a reopen.
+#[inline]
+pub(crate) fn append_batch(
+    log: &RawLog,
+    batch: &mut [u8],
+    request: LeaderRequest,
+) -> Result<Appended> {
+    let appended = log.append_as_leader(batch, request);
+    appended.map_err(|error| Error::from(error).needing_reopen(log.needs_recovery()))
 }
 
 /// See [`Log::start_offset`].

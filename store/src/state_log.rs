@@ -15,11 +15,13 @@ use crate::config::Config;
 use crate::cursor::{Cursor, Source};
 use crate::encode::encode;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::{publish, sync};
+use crate::log::{append_batch, publish, sync};
 use crate::maintenance::{Core, free_space};
 use crate::producers::request;
 use crate::record::Record;
 use crate::store::Store;
+use crate::trim::raise_start;
+use crate::units::from_offset;
 
 /// The name of the log, which applications cannot open.
 pub(crate) const NAME: &str = alluvium_segment::files::STORE_STATE_TOPIC;
@@ -128,7 +130,7 @@ impl StateLog {
         if has_loss {
             tracing::error!("{NAME} has lost records; see `Store::accept_lost_state`");
             // The next open repeats this.
-            rewrite(&log, &entries).or_else(|error| error.shortage().map(drop).ok_or(error))?;
+            rewrite(&log, &entries).or_else(Error::unless_shortage)?;
         }
         *this.entries.lock() = entries;
         Ok(this)
@@ -255,10 +257,7 @@ fn rewrite(log: &RawLog, entries: &Entries) -> Result<()> {
     let all: Vec<_> = entries.0.iter().map(|(key, value)| (key, Some(value))).collect();
     all.chunks(ENTRIES_PER_BATCH).try_for_each(|chunk| append(log, chunk.iter().copied()))?;
     sync(log, log.log_end_offset())?;
-    if let Some(lost) = log.missing_start() {
-        log.accept_missing(lost.offsets)?;
-    }
-    log.increment_log_start_offset(start)?;
+    raise_start(log, from_offset(start))?;
     log.delete_old_segments()?;
     free_space(log)
 }
@@ -272,8 +271,7 @@ fn append<'a>(
         None => Record::tombstone(key.as_str()),
     });
     encode(&log.config(), BatchSettings::new(Offset::new(0)), records, |batch, _| {
-        let appended = log.append_as_leader(batch, request(log));
-        appended.map(drop).map_err(|error| Error::from(error).needing_reopen(log.needs_recovery()))
+        append_batch(log, batch, request(log)).map(drop)
     })
 }
 

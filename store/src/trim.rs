@@ -60,12 +60,17 @@ impl Log {
         }
         // Freeing space comes first, because the checkpoint needs some.
         let trimmed = core.trim(&self.raw, offset, 1);
-        core.reserve.retry_if_full(|| Ok(core.manager.checkpoint_log_start_offsets()?))?;
+        core.store_start_offsets()?;
         trimmed
     }
 }
 
 impl Core {
+    /// Durably stores the start offsets of all logs, if necessary with the reserve's space.
+    pub(crate) fn store_start_offsets(&self) -> Result<()> {
+        self.reserve.retry_if_full(|| Ok(self.manager.checkpoint_log_start_offsets()?))
+    }
+
     /// Raises the start offset in memory, and deletes the segments below it. Rolls a log that
     /// becomes empty if its active segment has `roll_bytes`.
     ///

@@ -129,9 +129,8 @@ impl Log {
         self.change_end(|| {
             // Otherwise a crash could bring back trimmed records, or keep some of the others.
             // The checkpoint comes first, because a trim deletes one segment at a time.
-            let core = &self.engine.core;
             raise_start(&self.raw, self.end_offset())?;
-            core.reserve.retry_if_full(|| Ok(core.manager.checkpoint_log_start_offsets()?))?;
+            self.engine.core.store_start_offsets()?;
             self.trim_locked(self.end_offset())?;
             let restart = Truncation { cut: Some(Cut::Restart(offset)), ..Truncation::default() };
             Ok((offset != self.end_offset()).then_some((offset, restart)))
