@@ -1,4 +1,4 @@
-//! Public methods common to the offset and time index files.
+//! Public methods that the index types have in common.
 
 /// Implements the methods that do not depend on the entry format.
 macro_rules! shared_methods {
@@ -135,4 +135,47 @@ macro_rules! shared_methods {
     };
 }
 
-pub(crate) use shared_methods;
+/// Implements the methods of a read-only view that do not depend on the entry format.
+macro_rules! view_methods {
+    ($index:ident, $entry_len:ident) => {
+        impl<'a> $index<'a> {
+            /// The size of an entry in bytes.
+            pub const ENTRY_LEN: usize = $entry_len;
+
+            /// Creates a view of the index of the segment at `base`.
+            ///
+            /// Ignores a partial trailing entry, which [`spare_bytes`](Self::spare_bytes) reports.
+            #[must_use]
+            pub const fn new(base: Offset, bytes: &'a [u8]) -> Self {
+                let (entries, spare) = bytes.as_chunks();
+                Self { base, entries, spare_bytes: spare.len() }
+            }
+
+            /// Returns the segment's base offset.
+            #[must_use]
+            pub const fn base_offset(&self) -> Offset {
+                self.base
+            }
+
+            /// Returns the number of entries, including any padding.
+            #[must_use]
+            pub const fn len(&self) -> usize {
+                self.entries.len()
+            }
+
+            /// Returns whether the index has no entries.
+            #[must_use]
+            pub const fn is_empty(&self) -> bool {
+                self.entries.is_empty()
+            }
+
+            /// Returns the number of bytes after the last complete entry.
+            #[must_use]
+            pub const fn spare_bytes(&self) -> usize {
+                self.spare_bytes
+            }
+        }
+    };
+}
+
+pub(crate) use {shared_methods, view_methods};

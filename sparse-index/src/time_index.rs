@@ -4,6 +4,7 @@ use alluvium_record_format::{CorruptKind, Corruption, Offset, Timestamp};
 
 use crate::entry::TIME_ENTRY_LEN;
 use crate::offset_index::{check_length, position_of};
+use crate::shared_methods::view_methods;
 use crate::{TimeEntry, search};
 
 /// The size of the warm section that Kafka searches first: the last 8 KiB.
@@ -22,43 +23,9 @@ pub struct TimeIndex<'a> {
     spare_bytes: usize,
 }
 
+view_methods!(TimeIndex, TIME_ENTRY_LEN);
+
 impl<'a> TimeIndex<'a> {
-    /// The size of an entry in bytes.
-    pub const ENTRY_LEN: usize = TIME_ENTRY_LEN;
-
-    /// Creates a view of the index of the segment at `base`.
-    ///
-    /// Ignores a partial trailing entry, which [`sanity_check`](Self::sanity_check) reports.
-    #[must_use]
-    pub const fn new(base: Offset, bytes: &'a [u8]) -> Self {
-        let (entries, spare) = bytes.as_chunks();
-        Self { base, entries, spare_bytes: spare.len() }
-    }
-
-    /// Returns the segment's base offset.
-    #[must_use]
-    pub const fn base_offset(&self) -> Offset {
-        self.base
-    }
-
-    /// Returns the number of entries, including padding.
-    #[must_use]
-    pub const fn len(&self) -> usize {
-        self.entries.len()
-    }
-
-    /// Returns whether the index has no entries.
-    #[must_use]
-    pub const fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
-    /// Returns the number of bytes after the last complete entry (0 to 11).
-    #[must_use]
-    pub const fn spare_bytes(&self) -> usize {
-        self.spare_bytes
-    }
-
     /// Returns the entry in the zero-based slot `index`.
     #[must_use]
     pub fn entry(&self, index: usize) -> Option<TimeEntry> {

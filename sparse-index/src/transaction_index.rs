@@ -6,6 +6,7 @@ use alluvium_record_format::{CorruptKind, Corruption, Offset, Position};
 use crate::AbortedTxn;
 use crate::entry::{StoredTxn, TXN_ENTRY_LEN};
 use crate::offset_index::position_of;
+use crate::shared_methods::view_methods;
 
 /// A read-only view of the bytes of a `.txnindex` file.
 ///
@@ -18,41 +19,9 @@ pub struct TransactionIndex<'a> {
     spare_bytes: usize,
 }
 
+view_methods!(TransactionIndex, TXN_ENTRY_LEN);
+
 impl<'a> TransactionIndex<'a> {
-    /// The size of an entry in bytes.
-    pub const ENTRY_LEN: usize = TXN_ENTRY_LEN;
-
-    /// Creates a view of the index of the segment at `base`.
-    #[must_use]
-    pub const fn new(base: Offset, bytes: &'a [u8]) -> Self {
-        let (entries, spare) = bytes.as_chunks();
-        Self { base, entries, spare_bytes: spare.len() }
-    }
-
-    /// Returns the segment's base offset.
-    #[must_use]
-    pub const fn base_offset(&self) -> Offset {
-        self.base
-    }
-
-    /// Returns the number of entries.
-    #[must_use]
-    pub const fn len(&self) -> usize {
-        self.entries.len()
-    }
-
-    /// Returns whether the index has no entries.
-    #[must_use]
-    pub const fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
-    /// Returns the number of bytes after the last complete entry (0 to 33).
-    #[must_use]
-    pub const fn spare_bytes(&self) -> usize {
-        self.spare_bytes
-    }
-
     /// Returns the entry in the zero-based slot `index`.
     ///
     /// # Errors
