@@ -69,19 +69,7 @@ impl Decompressor {
         self.decompress_by(Framing::Current, codec, input, limit, out)
     }
 
-    /// Like [`decompress`](Self::decompress), but skips the LZ4 header checksum, as magic 0
-    /// requires.
-    pub(crate) fn decompress_magic0(
-        &mut self,
-        codec: Codec,
-        input: &[u8],
-        limit: usize,
-        out: &mut Vec<u8>,
-    ) -> Result<(), CorruptKind> {
-        self.decompress_by(Framing::Magic0, codec, input, limit, out)
-    }
-
-    fn decompress_by(
+    pub(crate) fn decompress_by(
         &mut self,
         framing: Framing,
         codec: Codec,

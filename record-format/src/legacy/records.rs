@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::{LegacyEntry, LegacyRecord};
+use crate::codec::decode::Framing;
 use crate::{Codec, CorruptKind, Corruption, Decompressor, Offset, Position};
 
 /// An iterator over the inner messages of a wrapper, or over a single uncompressed message.
@@ -127,10 +128,8 @@ impl Decompressor {
     ) -> Result<LegacyRecords<'b>, CorruptKind> {
         let [_key, value] = entry.fields()?;
         let value = value.ok_or(CorruptKind::LegacyWrapper)?;
-        match entry.magic() {
-            0 => self.decompress_magic0(codec, value, limit, buffer)?,
-            _ => self.decompress(codec, value, limit, buffer)?,
-        }
+        let framing = if entry.magic() == 0 { Framing::Magic0 } else { Framing::Current };
+        self.decompress_by(framing, codec, value, limit, buffer)?;
         LegacyRecords::wrapped(*entry, buffer)
     }
 }
