@@ -15,7 +15,7 @@ use alluvium_recovery::{CheckpointKind, OffsetCheckpoint, TopicPartition};
 use alluvium_segment::{FilePool, Io, IoCall, IoHook, IoVerdict};
 use tempfile::TempDir;
 
-use crate::support::{NOW, Pair, batch, records_of};
+use crate::support::{Found, NOW, Pair, batch, records_of};
 
 type Rule = Box<dyn FnMut(&IoCall<'_>) -> IoVerdict + Send>;
 type Watch = Box<dyn FnOnce() + Send>;
@@ -223,30 +223,28 @@ pub(crate) fn append_and_roll(log: &Log, pairs: &[Pair<'_>]) {
     log.roll().unwrap();
 }
 
-/// Consumes the log up to the high watermark and returns the latest value of each key.
-pub(crate) fn values(log: &Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let mut values = BTreeMap::new();
-    let mut next = log.log_start_offset();
-    let end = log.high_watermark();
-    while next < end {
-        let fetched = log.read(next, 1 << 16, Isolation::HighWatermark, true).unwrap();
-        let Some(slice) = fetched.slice.filter(|slice| !slice.is_empty()) else { break };
+/// Fetches the records from `next` to the high watermark, checks their CRCs and advances `next`.
+pub(crate) fn consume(log: &Log, next: &mut Offset) -> Vec<Found> {
+    let mut found = Vec::new();
+    loop {
+        let fetched = log.read(*next, 2048, Isolation::HighWatermark, true).unwrap();
+        let Some(slice) = fetched.slice.filter(|slice| !slice.is_empty()) else { return found };
         let mut bytes = Vec::new();
         slice.read_to(&mut bytes).unwrap();
         for entry in Entries::new(&bytes, Position::new(0)).map_while(Result::ok) {
             let Entry::Batch(batch) = entry else { panic!("unexpected legacy entry") };
             batch.verify_crc().unwrap();
-            next = batch.header().next_offset();
-            for record in records_of(&batch) {
-                let Some(key) = record.key else { continue };
-                match record.value {
-                    Some(value) => drop(values.insert(key, value)),
-                    None => drop(values.remove(&key)),
-                }
-            }
+            found.extend(records_of(&batch).into_iter().filter(|it| it.offset >= next.get()));
+            *next = batch.header().next_offset().max(*next);
         }
     }
-    values
+}
+
+/// Consumes the log up to the high watermark and returns the latest value of each key.
+pub(crate) fn values(log: &Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let found = consume(log, &mut log.log_start_offset()).into_iter();
+    let latest: BTreeMap<_, _> = found.filter_map(|it| Some((it.key?, it.value))).collect();
+    latest.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
 /// The base offsets of the segments.

@@ -5,52 +5,27 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use alluvium_cleaner::Outcome;
-use alluvium_log_manager::{CleaningGate, Isolation, Log, NewLog};
-use alluvium_record_format::{Entries, Entry, Offset, Position};
+use alluvium_log_manager::{CleaningGate, Log, NewLog};
+use alluvium_record_format::Offset;
 use testkit::within;
 
-use crate::broker::{Broker, append, bases, settings, t, values};
-use crate::support::records_of;
+use crate::broker::{Broker, append, bases, consume, settings, t, values};
 
 const KEYS: u64 = 20;
 const APPENDS: u64 = 3000;
 const APPENDS_A_SEGMENT: u64 = 25;
 
-/// Reads from `next` to the high watermark into `seen`. Checks CRCs, and that no key reverts to an
-/// older value.
-fn read_on(log: &Log, mut next: Offset, seen: &mut BTreeMap<Vec<u8>, u64>) -> Offset {
-    loop {
-        let fetched = log.read(next, 2048, Isolation::HighWatermark, true).unwrap();
-        let Some(slice) = fetched.slice.filter(|slice| !slice.is_empty()) else { return next };
-        let mut bytes = Vec::new();
-        slice.read_to(&mut bytes).unwrap();
-        for entry in Entries::new(&bytes, Position::new(0)).map_while(Result::ok) {
-            let Entry::Batch(batch) = entry else { panic!("unexpected legacy entry") };
-            batch.verify_crc().unwrap();
-            if batch.header().last_offset() < next {
-                continue;
-            }
-            for record in records_of(&batch) {
-                if record.offset < next.get() {
-                    continue;
-                }
-                let value = String::from_utf8(record.value.unwrap()).unwrap().parse().unwrap();
-                let before = seen.insert(record.key.unwrap(), value);
-                assert!(before.is_none_or(|before| before < value), "an old value came back");
-            }
-            next = batch.header().next_offset();
-        }
-    }
-}
-
-/// Rereads the log until the writer is done, and returns the values from a final full read.
+/// Rereads the log until the writer is done, and returns the values from a final full read. Checks
+/// that no key reverts to an older value.
 fn read_again(log: &Log, done: &AtomicBool) -> BTreeMap<Vec<u8>, u64> {
     loop {
         let is_last = done.load(Ordering::Acquire);
         let mut seen = BTreeMap::new();
         let mut next = Offset::new(0);
-        for _ in 0..3 {
-            next = read_on(log, next, &mut seen);
+        for record in (0..3).flat_map(|_| consume(log, &mut next)) {
+            let value = String::from_utf8(record.value.unwrap()).unwrap().parse().unwrap();
+            let before = seen.insert(record.key.unwrap(), value);
+            assert!(before.is_none_or(|before| before < value), "an old value came back");
         }
         if is_last {
             return seen;
