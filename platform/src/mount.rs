@@ -15,9 +15,10 @@ pub fn unmounted_above(dir: &Path) -> Option<PathBuf> {
 fn unmounted_in(dir: &Path, fstab: &str, mounts: &str) -> Option<PathBuf> {
     let dir = resolve(&std::path::absolute(dir).ok()?);
     let is_missing = |point: &PathBuf| points(mounts).all(|mounted| mounted != *point);
+    // Resolving a mounted point could block on a dead NFS server.
+    let expected = points(fstab).filter(is_missing).map(|it| resolve(&it));
     // A chroot does not list its root as mounted.
-    let expected = points(fstab).map(|it| resolve(&it)).filter(|it| it.parent().is_some());
-    expected.filter(|point| dir.starts_with(point)).find(is_missing)
+    expected.filter(|point| point.parent().is_some() && dir.starts_with(point)).find(is_missing)
 }
 
 /// Returns the mount points in a table. Source: `fstab(5)`.
