@@ -100,7 +100,12 @@ impl TopicConfigs {
             }
         }
         for (topic, is_foreign) in uncertain {
-            let keep = KEEP_EVERYTHING.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            // No partition is left to show whether the bucket has segments of the topic.
+            let may_be_tiered = settings.tiered.is_some() && !on_disk.contains(&topic);
+            let keep = KEEP_EVERYTHING
+                .into_iter()
+                .chain(may_be_tiered.then_some((REMOTE_STORAGE, "true")));
+            let keep = keep.map(|(key, value)| (key.to_owned(), value.to_owned()));
             // Persist the result: rewriting the file hides that a copy was lost or outdated.
             let is_lost = node.kind() == NodeKind::Standalone && file.copies().next().is_none();
             if is_lost

@@ -75,12 +75,18 @@ fn lost_state_files_delete_no_remote_segment() {
 
 #[test]
 fn a_lost_tiered_partition_is_not_recreated_even_without_tiering() {
-    let (disk, bucket, broker) = tiered();
-    assert!(broker.stop());
-    fs::remove_dir_all(disk.path("d/t-0")).unwrap();
-    for settings in [bucket.settings(), Vec::new()] {
-        assert!(disk.start("d", &[settings, vec!["--recreate-lost-partitions"]].concat()).stop());
-        assert!(!fs::exists(disk.path("d/t-0")).unwrap());
+    for loses_config in [false, true] {
+        let (disk, bucket, broker) = tiered();
+        assert!(broker.stop());
+        fs::remove_dir_all(disk.path("d/t-0")).unwrap();
+        if loses_config {
+            fs::remove_file(disk.path("d/alluvium-topics.properties")).unwrap();
+        }
+        for mut settings in [bucket.settings(), Vec::new()] {
+            settings.push("--recreate-lost-partitions");
+            assert!(disk.start("d", &settings).stop());
+            assert!(!fs::exists(disk.path("d/t-0")).unwrap());
+        }
     }
 }
 
