@@ -31,8 +31,8 @@ pub(crate) enum Work {
     Append(Vec<u8>),
     /// Like `Append`, but only if the log ends at this offset.
     AppendAt(Vec<u8>, u64),
-    /// Acknowledges an offset for the consumer with this key, and replies once that is committed.
-    Ack(String, u64),
+    /// Writes the acknowledgement, and replies once that is committed.
+    Ack(crate::consumer::Ack),
     /// Appends the batch, replies, and then commits it.
     AppendDeferred(Vec<u8>),
     /// Replies once the records below this offset are on disk, whatever the store's durability.

@@ -1,11 +1,14 @@
 //! Named consumers and their durable positions.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use alluvium_log_manager::Log as RawLog;
 
 use crate::commit_queue::Work;
 use crate::deferred::Boxed;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::Log;
+use crate::log::{Log, LogState};
 use crate::maintenance::Core;
 use crate::read::Records;
 use crate::state_log::{Change, Entries, key, set};
@@ -39,6 +42,16 @@ const MAX_NAME_BYTES: usize = 249;
 pub struct Consumer {
     pub(crate) log: Log,
     key: String,
+    /// The truncation epoch in which this handle, or a clone, last resumed from the position.
+    resumed: Arc<AtomicU64>,
+}
+
+/// An acknowledgement, and the truncation epoch in which its record was read.
+#[derive(Debug)]
+pub(crate) struct Ack {
+    key: String,
+    offset: u64,
+    epoch: u64,
 }
 
 impl Log {
@@ -56,7 +69,9 @@ impl Log {
             let message = format!("a consumer name has {} bytes; use 1 to 249", name.len());
             return Err(Error::invalid(message));
         }
-        let consumer = Consumer { log: self.clone(), key: key::consumer(self.name(), name) };
+        let resumed = Arc::new(AtomicU64::new(self.state.history.epoch() & !1));
+        let consumer =
+            Consumer { log: self.clone(), key: key::consumer(self.name(), name), resumed };
         self.change_consumers(|entries| {
             entries.check_complete()?;
             let start = || set(consumer.key.clone(), self.start_offset());
@@ -99,6 +114,11 @@ impl Consumer {
     /// Returns the offset at which reading resumes: the one after the last acknowledged record.
     #[must_use]
     pub fn position(&self) -> u64 {
+        self.resumed.fetch_max(self.log.state.history.epoch() & !1, Ordering::SeqCst);
+        self.stored_position()
+    }
+
+    fn stored_position(&self) -> u64 {
         let stored = self.log.engine.core.state.entries().number(&self.key);
         stored.unwrap_or_else(|| self.log.start_offset())
     }
@@ -109,7 +129,7 @@ impl Consumer {
     /// make it exceed the number of records. Reads one batch.
     #[must_use]
     pub fn lag(&self) -> u64 {
-        let (position, end) = (self.position(), self.log.readable_end_offset());
+        let (position, end) = (self.stored_position(), self.log.readable_end_offset());
         let next = self.log.records(position..end).next();
         let position = || position.max(self.log.start_offset());
         next.map_or(0, |next| end.saturating_sub(next.map_or_else(|_| position(), |it| it.offset)))
@@ -120,12 +140,16 @@ impl Consumer {
     /// Returns `OutOfRange` if some of them were deleted. [Seek](Self::seek) to the start offset to
     /// accept that.
     pub fn records(&self) -> Records {
-        self.log.records(self.position()..)
+        let mut records = self.log.records(self.position()..);
+        records.cursor.spared_until = Some(Arc::clone(&self.resumed));
+        records
     }
 
     /// Like [`records`](Self::records), but blocks for new records. See [`Log::tail`].
     pub fn tail(&self) -> Tail {
-        self.log.tail(self.position())
+        let mut tail = self.log.tail(self.position());
+        tail.cursor.spared_until = Some(Arc::clone(&self.resumed));
+        tail
     }
 
     /// Acknowledges the record at `offset` and all earlier ones, with the store's
@@ -135,11 +159,12 @@ impl Consumer {
     ///
     /// # Errors
     ///
-    /// Returns `OutOfRange` if `offset` is not readable yet, and `Closed` if the consumer or its
-    /// log was deleted. Fails like [`Log::append`].
+    /// Returns `OutOfRange` if `offset` is not readable yet, or was truncated since this handle or
+    /// a clone last resumed from the [position](Self::position). Returns `Closed` if the consumer
+    /// or its log was deleted. Fails like [`Log::append`].
     #[doc(alias = "commit")]
     pub fn ack(&self, offset: u64) -> Result<()> {
-        self.log.engine.core.write_ack(&self.log.raw, &self.key, offset)?;
+        self.log.engine.core.write_ack(&self.log.raw, &self.log.state, &self.new_ack(offset))?;
         self.log.engine.core.publish_state()
     }
 
@@ -150,8 +175,8 @@ impl Consumer {
     /// Fails like `ack`.
     #[must_use = "futures do nothing unless polled"]
     pub fn ack_async(&self, offset: u64) -> Boxed<()> {
-        let Self { log, key } = self.clone();
-        Box::pin(async move { log.submit(Work::Ack(key, offset)).await.map(drop) })
+        let (log, ack) = (self.log.clone(), self.new_ack(offset));
+        Box::pin(async move { log.submit(Work::Ack(ack)).await.map(drop) })
     }
 
     /// Durably sets the position, to read records again or to skip them.
@@ -168,13 +193,18 @@ impl Consumer {
                 let message = format!("offset {offset} is out of range ({range:?})");
                 return Err(Error::new(ErrorKind::OutOfRange, message));
             }
+            self.resumed.fetch_max(self.log.state.history.epoch(), Ordering::SeqCst);
             Ok(vec![set(self.key.clone(), offset)])
         })
     }
 
+    fn new_ack(&self, offset: u64) -> Ack {
+        Ack { key: self.key.clone(), offset, epoch: self.resumed.load(Ordering::SeqCst) }
+    }
+
     /// Returns the change that acknowledges `offset`, or `Conflict` if it is already acknowledged.
     pub(crate) fn first_ack(&self, entries: &Entries, offset: u64) -> Result<Change> {
-        ack(entries, &self.log.raw, &self.key, offset)?.ok_or_else(|| {
+        self.new_ack(offset).change(entries, &self.log.raw, &self.log.state)?.ok_or_else(|| {
             let position = entries.number(&self.key).unwrap_or(0);
             let (name, log) = (name_in(&self.key), self.log.name());
             let message = format!(
@@ -188,26 +218,32 @@ impl Consumer {
 
 impl Core {
     /// Writes an acknowledgement to the page cache.
-    pub(crate) fn write_ack(&self, log: &RawLog, key: &str, offset: u64) -> Result<()> {
-        self.write_state(|entries| Ok(ack(entries, log, key, offset)?.into_iter().collect()))
+    pub(crate) fn write_ack(&self, log: &RawLog, state: &LogState, ack: &Ack) -> Result<()> {
+        self.write_state(|entries| Ok(ack.change(entries, log, state)?.into_iter().collect()))
     }
 }
 
-/// Returns the change that acknowledges `offset`, unless that is done.
-fn ack(entries: &Entries, log: &RawLog, key: &str, offset: u64) -> Result<Option<Change>> {
-    // The name and keys of a deleted log may belong to a new one.
-    log.check_open()?;
-    entries.get(key).ok_or_else(|| unknown(key, ErrorKind::Closed))?;
-    if entries.number(key).is_some_and(|position| offset < position) {
-        return Ok(None);
+impl Ack {
+    /// Returns the change that moves the position, unless that is done.
+    fn change(&self, entries: &Entries, log: &RawLog, state: &LogState) -> Result<Option<Change>> {
+        let (key, offset) = (&self.key, self.offset);
+        // The name and keys of a deleted log may belong to a new one.
+        log.check_open()?;
+        entries.get(key).ok_or_else(|| unknown(key, ErrorKind::Closed))?;
+        if entries.number(key).is_some_and(|position| offset < position) {
+            return Ok(None);
+        }
+        let end = from_offset(log.last_stable_offset());
+        let reason = match state.history.lowest_since(self.epoch) {
+            _ if offset >= end => format!("the log is readable below {end}"),
+            Some(lowest) if lowest <= offset => {
+                format!("the log was truncated at {lowest}; resume from the consumer's position")
+            }
+            _ => return Ok(Some(set(key.clone(), offset + 1))),
+        };
+        let message = format!("cannot acknowledge offset {offset}: {reason}");
+        Err(Error::new(ErrorKind::OutOfRange, message))
     }
-    let end = from_offset(log.last_stable_offset());
-    if offset >= end {
-        let message =
-            format!("cannot acknowledge offset {offset}: the log is readable below {end}");
-        return Err(Error::new(ErrorKind::OutOfRange, message));
-    }
-    Ok(Some(set(key.to_owned(), offset + 1)))
 }
 
 /// Returns the names and positions of a log's consumers.

@@ -4,6 +4,8 @@ mod backward;
 mod source;
 
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use alluvium_log_manager::{OwnedRecords, RecordReader};
 use alluvium_record_format::Timestamp;
@@ -28,6 +30,8 @@ pub(crate) struct Cursor {
     last: Option<Error>,
     /// The source's epoch that `records` and `end` are valid for.
     epoch: u64,
+    /// Receives the epoch once a truncation is known to have spared the returned records.
+    pub(crate) spared_until: Option<Arc<AtomicU64>>,
     skips_corrupt: bool,
     is_finished: bool,
 }
@@ -37,8 +41,9 @@ impl Cursor {
     pub(crate) fn new(source: Source, next: Option<u64>, end: Option<u64>) -> Self {
         // A running truncation counts as a later one.
         let epoch = source.epoch() & !1;
-        let (records, last) = (None, None);
-        Self { source, records, next, end, last, epoch, skips_corrupt: false, is_finished: false }
+        let (records, last, spared_until) = (None, None, None);
+        let (skips_corrupt, is_finished) = (false, false);
+        Self { source, records, next, end, last, epoch, spared_until, skips_corrupt, is_finished }
     }
 
     /// Sets the error that follows the last record, and the epoch in which `end` was chosen.
@@ -166,6 +171,9 @@ impl Cursor {
         (self.epoch, self.records) = (epoch, None);
         if self.next.is_some_and(|next| next > lowest) {
             return Err(truncated(lowest));
+        }
+        if let Some(spared_until) = &self.spared_until {
+            spared_until.fetch_max(epoch, Ordering::SeqCst);
         }
         if self.end.is_some_and(|end| end > lowest) {
             (self.end, self.last) = (Some(lowest), Some(truncated(lowest)));

@@ -83,7 +83,10 @@ impl Engine {
         // Before any append.
         let tiering = tiering::start(&path, manager, options)?.map(Arc::new);
         let mut logs = BTreeMap::new();
-        let is_log = |it: &&TopicPartition| it.partition() == 0 && it.topic() != state_log::NAME;
+        let is_log = |it: &&TopicPartition| {
+            it.partition() == 0
+                && !(it.topic() == state_log::NAME && core.state.reserves(it.topic()))
+        };
         for partition in manager.partitions().iter().filter(is_log) {
             let log = manager.log(partition)?;
             let state = LogState::recover(&core, &log, partition.topic())?;

@@ -86,11 +86,8 @@ impl Store {
             Some((partition.topic().to_owned(), error.to_string()))
         });
         let stuck = logs.iter().filter_map(|(log, partition)| {
-            // An interrupted truncation has deleted the segment, and will create the next one.
             let state = core.logs.lock().get(partition.topic()).cloned();
-            let is_settled = state.is_none_or(|it| !it.history.is_truncating());
-            let lost = lost_active_segment(log)
-                .filter(|_| is_settled)
+            let lost = lost_active_segment(log, state.as_deref())
                 .map(|it| format!("{} is missing", it.display()));
             let why = log.needs_recovery().then(|| "a write failed".to_owned()).or(lost)?;
             Some((partition.topic().to_owned(), format!("{why}; reopen the store")))

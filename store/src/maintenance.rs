@@ -127,7 +127,7 @@ impl Core {
             }
             drop(free_space(&log));
             // Appends to a deleted file would be lost too. Once it is sealed, reads report it.
-            if !state.history.is_truncating() && lost_active_segment(&log).is_some() {
+            if lost_active_segment(&log, Some(&state)).is_some() {
                 drop(log.roll());
             }
             // A flush also writes the index entries that readers of a full disk wait for.

@@ -8,7 +8,7 @@ use alluvium_recovery::TopicPartition;
 use alluvium_segment::{FileKind, SegmentFileName};
 
 use crate::error::{Error, Result};
-use crate::log::Log;
+use crate::log::{Log, LogState};
 use crate::tiering::Tiering;
 use crate::units::{from_offset, to_offset};
 
@@ -85,13 +85,16 @@ pub(crate) fn unreadable(log: &RawLog, tiering: Option<&Tiering>) -> Vec<Range<u
 }
 
 /// Returns the path of the active segment if the file has been deleted.
-pub(crate) fn lost_active_segment(log: &RawLog) -> Option<PathBuf> {
+pub(crate) fn lost_active_segment(log: &RawLog, state: Option<&LogState>) -> Option<PathBuf> {
     let path = || {
         let (base, _) = *log.segments().last()?;
         Some(log.dir().file_path(SegmentFileName::new(base, FileKind::Log)))
     };
     // Between two calls, the segment can be sealed and expire, or its log can be deleted.
-    path().filter(|it| matches!(it.try_exists(), Ok(false)) && path().as_ref() == Some(it))
+    let lost =
+        path().filter(|it| matches!(it.try_exists(), Ok(false)) && path().as_ref() == Some(it));
+    // An interrupted truncation has deleted the segment, and will create the next one.
+    lost.filter(|_| state.is_none_or(|it| !it.history.is_truncating()))
 }
 
 /// Sorts `ranges`, and drops those that an earlier one contains.

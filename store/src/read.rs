@@ -21,7 +21,7 @@ use crate::units::{from_offset, to_offset};
 #[derive(Debug)]
 #[must_use = "iterators are lazy"]
 pub struct Records {
-    cursor: Cursor,
+    pub(crate) cursor: Cursor,
     back: Backward,
     is_exhausted: bool,
 }

@@ -80,7 +80,9 @@ impl ReadOnlyStore {
         let names = partitions.iter().filter_map(PartitionPath::name);
         let logs = names.filter(|it| it.partition == 0 && it.state == PartitionDirState::Current);
         let mut names: Vec<_> = logs.map(|it| it.topic.to_string()).collect();
-        names.retain(|name| name != state_log::NAME);
+        if self.state_dir()?.is_some() {
+            names.retain(|name| name != state_log::NAME);
+        }
         names.sort();
         Ok(names)
     }
@@ -95,7 +97,8 @@ impl ReadOnlyStore {
     pub fn log(&self, name: &str) -> Result<ReadOnlyLog> {
         let refusal =
             |why| Error::invalid(format!("log `{name}` in {} {why}", self.path.display()));
-        let dir = self.dir(name)?.filter(|_| name != state_log::NAME);
+        let is_state = name == state_log::NAME && self.state_dir()?.is_some();
+        let dir = self.dir(name)?.filter(|_| !is_state);
         let dir = dir.ok_or_else(|| refusal("does not exist"))?;
         if PartitionPath::listed(dir.to_path_buf()).has_catalog()? {
             return Err(refusal("uses tiered storage, which needs `Store::open`"));
@@ -118,8 +121,15 @@ impl ReadOnlyStore {
         Ok(dir.try_exists().map_err(Error::io("open", &dir))?.then(|| dir.into()))
     }
 
+    /// Returns the directory of the state log, unless an application owns a log of that name.
+    fn state_dir(&self) -> Result<Option<Arc<Path>>> {
+        let is_foreign =
+            |dir: &Arc<Path>| state_log::is_foreign(Source::Dir(Arc::clone(dir))).unwrap_or(false);
+        Ok(self.dir(state_log::NAME)?.filter(|dir| !is_foreign(dir)))
+    }
+
     fn entries(&self) -> Result<Entries> {
-        let Some(dir) = self.dir(state_log::NAME)? else { return Ok(Entries::default()) };
+        let Some(dir) = self.state_dir()? else { return Ok(Entries::default()) };
         let read = || Ok::<_, Error>(Entries::read(Source::Dir(Arc::clone(&dir)))?.0);
         // The writer rewrites the log at most once per second.
         read().or_else(

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use alluvium_log_manager::{Log as RawLog, LogManager, ManagerError, NewLog};
+use alluvium_log_manager::{Log as RawLog, LogConfig, LogManager, ManagerError, NewLog};
 use alluvium_record_format::{BatchSettings, Offset};
 use alluvium_recovery::TopicPartition;
 use parking_lot::{Mutex, MutexGuard};
@@ -100,6 +101,25 @@ impl Entries {
     }
 }
 
+fn config() -> Result<LogConfig> {
+    // The store rewrites the log itself. The policy keeps retention and tiering away from it.
+    let config = Config::compacted().set("min.compaction.lag.ms", i64::MAX).build()?;
+    Ok(config.to_builder().segment_bytes(1 << 30).max_message_bytes(512 << 20).build()?)
+}
+
+/// Returns whether the log starts with a record that is no entry of the table. Release c1e464c did
+/// not reserve [`NAME`], so an application may have written the log.
+pub(crate) fn is_foreign(source: Source) -> Result<bool> {
+    let mut cursor = Cursor::new(source, None, None);
+    cursor.skip_corrupt();
+    let is_loss = |it: &Error| it.unreadable_offsets().is_some();
+    let first = std::iter::from_fn(|| cursor.next()).find(|it| !it.as_ref().is_err_and(is_loss));
+    Ok(first.transpose()?.is_some_and(|record| {
+        let kind = record.key_str().and_then(|key| key.split('/').nth(1));
+        !matches!(kind, Some("consumer" | "limit" | "commit" | "truncation" | "lost"))
+    }))
+}
+
 fn parse(value: &[u8]) -> Option<u64> {
     str::from_utf8(value).ok()?.parse().ok()
 }
@@ -116,15 +136,26 @@ pub(crate) struct StateLog {
     partition: TopicPartition,
     /// Also serializes the writes. Taken after every other lock.
     entries: Mutex<Entries>,
+    /// Whether an application owns a log of this name, so that the table must stay empty.
+    is_foreign: AtomicBool,
 }
 
 impl StateLog {
     /// Reads the table. After a loss, marks it and drops the corrupt segments.
     pub(crate) fn load(manager: &LogManager) -> Result<Self> {
         let partition = TopicPartition::new(NAME, 0);
-        let this = Self { manager: manager.clone(), partition, entries: Mutex::default() };
+        let (manager, entries) = (manager.clone(), Mutex::default());
+        let this = Self { manager, partition, entries, is_foreign: AtomicBool::new(false) };
         let Some(log) = this.log()? else { return Ok(this) };
         sync(&log, log.log_end_offset())?;
+        if log.config().min_compaction_lag_ms() != config()?.min_compaction_lag_ms() {
+            if is_foreign(Source::Raw(log.clone()))? {
+                return Ok(Self { is_foreign: AtomicBool::new(true), ..this });
+            }
+            // A lost directory returns with the default config.
+            let restored = this.manager.commit_topic_config(NAME, config()?);
+            restored.map_err(Error::from).or_else(Error::unless_shortage)?;
+        }
         log.track_start();
         let (entries, has_loss) = Entries::read(Source::Raw(log.clone()))?;
         if has_loss {
@@ -134,6 +165,16 @@ impl StateLog {
         }
         *this.entries.lock() = entries;
         Ok(this)
+    }
+
+    /// Returns whether applications must not use the log `name`.
+    pub(crate) fn reserves(&self, name: &str) -> bool {
+        !(name == NAME && self.is_foreign.load(Ordering::SeqCst)) && name.eq_ignore_ascii_case(NAME)
+    }
+
+    /// Claims the name of a deleted log, if it is [`NAME`].
+    pub(crate) fn log_deleted(&self, name: &str) {
+        self.is_foreign.fetch_and(name != NAME, Ordering::SeqCst);
     }
 
     pub(crate) fn entries(&self) -> MutexGuard<'_, Entries> {
@@ -172,16 +213,20 @@ impl StateLog {
 
     fn log(&self) -> Result<Option<RawLog>> {
         match self.manager.log(&self.partition) {
+            _ if !self.reserves(NAME) => Ok(None),
             Err(ManagerError::Unknown { .. }) => Ok(None),
             log => Ok(Some(log?)),
         }
     }
 
     fn create(&self) -> Result<RawLog> {
-        // The store rewrites the log itself. The policy keeps retention and tiering away from it.
-        let config = Config::compacted().set("min.compaction.lag.ms", i64::MAX).build()?;
-        let config = config.to_builder().segment_bytes(1 << 30).max_message_bytes(512 << 20);
-        self.manager.commit_topic_config(NAME, config.build()?)?;
+        if !self.reserves(NAME) {
+            return Err(Error::invalid(format!(
+                "consumers, limits and atomic writes need the log name `{NAME}`; copy that log's \
+                 records to another one, and delete it"
+            )));
+        }
+        self.manager.commit_topic_config(NAME, config()?)?;
         let log = self.manager.get_or_create(&self.partition, &NewLog::new())?;
         log.track_start();
         Ok(log)

@@ -17,7 +17,7 @@ use crate::limits::Limits;
 use crate::log::{Log, LogState};
 use crate::maintenance::free_space;
 use crate::options::Options;
-use crate::state_log::{self, key};
+use crate::state_log::key;
 use crate::tiering::{self, Tiering};
 
 /// A directory of named logs. Flushing, retention and compaction run in the background.
@@ -101,7 +101,7 @@ impl Store {
     /// Fails like [`log`](Self::log).
     #[doc(alias = "open_log", alias = "get_log")]
     pub fn existing_log(&self, name: &str) -> Result<Option<Log>> {
-        check_name(name)?;
+        self.check_name(name)?;
         self.engine.check_open()?;
         let (core, engine) = (&self.engine.core, Arc::clone(&self.engine));
         let logs = core.logs.lock();
@@ -129,7 +129,7 @@ impl Store {
     /// Returns `InvalidInput` if the log does not exist. After a shortage, the log is unchanged.
     pub fn delete_log(&self, name: &str) -> Result<()> {
         self.engine.check_open()?;
-        check_name(name)?;
+        self.check_name(name)?;
         let core = &self.engine.core;
         let _no_backup = core.deletion_lock.write();
         let mut logs = core.logs.lock();
@@ -139,6 +139,7 @@ impl Store {
             Ok(core.manager.delete(&partition)?)
         })?;
         logs.remove(name);
+        core.state.log_deleted(name);
         self.engine.cleaner.clear_uncleanable(&partition);
         // The log is deleted regardless. The task board has any failure.
         drop(core.manager.remove_deleted_logs());
@@ -213,7 +214,7 @@ impl Store {
     }
 
     fn open_log(&self, name: &str, config: Option<(LogConfig, Limits)>) -> Result<Log> {
-        check_name(name)?;
+        self.check_name(name)?;
         self.engine.check_open()?;
         let (core, partition) = (&self.engine.core, TopicPartition::new(name, 0));
         let mut logs = core.logs.lock();
@@ -293,13 +294,13 @@ impl Store {
         let _catalog = tiering.map(|it| it.prepare_config(log, config)).transpose()?;
         Ok(self.engine.core.manager.commit_topic_config(name, config.clone())?)
     }
-}
 
-fn check_name(name: &str) -> Result<()> {
-    if name.eq_ignore_ascii_case(state_log::NAME) {
-        return Err(Error::invalid(format!("log name `{name}` is reserved for the store")));
+    fn check_name(&self, name: &str) -> Result<()> {
+        if self.engine.core.state.reserves(name) {
+            return Err(Error::invalid(format!("log name `{name}` is reserved for the store")));
+        }
+        Ok(validate_topic(name)?)
     }
-    Ok(validate_topic(name)?)
 }
 
 /// Returns a key that equals `name` but for case. Follows only the spellings that some key starts

@@ -133,7 +133,7 @@ impl Worker {
         };
         let written = match work {
             Work::Sync(end) => Ok(*end..*end),
-            Work::Ack(key, offset) => self.core.write_ack(log, key, *offset).map(|()| 0..0),
+            Work::Ack(ack) => self.core.write_ack(log, state, ack).map(|()| 0..0),
             Work::Commit => {
                 state.is_commit_queued.swap(false, Ordering::AcqRel);
                 Ok(0..from_offset(log.log_end_offset()))

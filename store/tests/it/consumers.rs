@@ -147,3 +147,45 @@ async fn every_call_has_an_async_form() {
     log.restart_at_async(9).await.unwrap();
     assert_eq!((log.end_offset(), log.consumers()), (9, vec![]));
 }
+
+#[test]
+fn an_acknowledgement_of_a_truncated_record_covers_no_new_record() {
+    let (_dir, _store, log) = open();
+    log.append(numbered(0..5)).unwrap();
+    let (ahead, behind) = (log.consumer("ahead").unwrap(), log.consumer("behind").unwrap());
+    let mut tail = behind.tail();
+    assert_eq!((offsets(ahead.records()).len(), offsets(tail.by_ref().take(2)).len()), (5, 2));
+    log.truncate(2).unwrap();
+    log.append(numbered(2..9)).unwrap();
+    assert_eq!((ahead.lag(), kind(ahead.ack(4))), (9, ErrorKind::OutOfRange));
+    ahead.ack(1).unwrap();
+    assert_eq!(offsets(ahead.records().take(3)), [2, 3, 4]);
+    ahead.ack(4).unwrap();
+    // This tail had not reached the truncated records.
+    behind.ack(tail.next().unwrap().unwrap().offset).unwrap();
+    assert_eq!(log.consumers(), [("ahead".into(), 5), ("behind".into(), 3)]);
+}
+
+/// Release c1e464c let an application use the name.
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the test prepares a closed store")]
+fn an_applications_log_with_the_name_of_the_state_log_opens_whole() {
+    let (dir, store, log) = open();
+    log.append(numbered(0..5)).unwrap();
+    drop(log);
+    store.close().unwrap();
+    fs::rename(dir.path().join("log-0"), dir.path().join(format!("{STATE}-0"))).unwrap();
+    fs::remove_file(dir.path().join("recovery-point-offset-checkpoint")).unwrap();
+    let read_only = Store::open_read_only(&dir).unwrap();
+    assert_eq!(read_only.log_names().unwrap(), [STATE]);
+    assert_eq!(offsets(read_only.log(STATE).unwrap().records(..)).len(), 5);
+
+    let store = Store::open(&dir).unwrap();
+    let (own, other) = (store.log(STATE).unwrap(), store.log("other").unwrap());
+    assert_eq!(kind(other.consumer("c")), ErrorKind::InvalidInput);
+    own.append(numbered(5..6)).unwrap();
+    assert_eq!(offsets(own.records(..)), [0, 1, 2, 3, 4, 5]);
+    store.delete_log(STATE).unwrap();
+    assert_eq!(other.consumer("c").unwrap().position(), 0);
+    assert_eq!(kind(store.log(STATE)), ErrorKind::InvalidInput);
+}
