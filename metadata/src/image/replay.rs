@@ -11,6 +11,22 @@ use crate::{Message, MetadataError, Struct};
 
 type Result<T = ()> = std::result::Result<T, MetadataError>;
 
+/// The record types that leave the image unchanged, because a broker has no use for them.
+const IRRELEVANT: [&str; 7] = [
+    // A token authenticates only on a SASL listener.
+    "DelegationTokenRecord",
+    "RemoveDelegationTokenRecord",
+    // It only advances the log.
+    "NoOpRecord",
+    // A broker gets its block of IDs in the controller's response.
+    "ProducerIdsRecord",
+    // A broker finds the controllers through its config and the quorum's responses.
+    "RegisterControllerRecord",
+    "UnregisterControllerRecord",
+    // Kafka 4.0 removed the migration, and ignores the record too.
+    "ZkMigrationStateRecord",
+];
+
 impl MetadataImage {
     /// Applies a committed record.
     pub(super) fn replay(&mut self, record: &Message) -> Result {
@@ -19,6 +35,7 @@ impl MetadataImage {
             "RemoveTopicRecord" => self.remove_topic(record.get("TopicId")?),
             "PartitionRecord" => self.add_partition(record)?,
             "PartitionChangeRecord" => self.change_partition(record)?,
+            "ClearElrRecord" => self.clear_elr(record.get("TopicName")?),
             "ConfigRecord" => self.set_config(record)?,
             "FeatureLevelRecord" => {
                 self.set_feature(record.get("Name")?, record.get("FeatureLevel")?);
@@ -45,7 +62,8 @@ impl MetadataImage {
                 self.scram_credentials.remove(&(record.get("Name")?, record.get("Mechanism")?));
             }
             "ClientQuotaRecord" => self.set_quota(record)?,
-            _ => {}
+            name if IRRELEVANT.contains(&name) => {}
+            _ => self.skip(),
         }
         Ok(())
     }
@@ -90,6 +108,21 @@ impl MetadataImage {
             None => self.skip(),
         }
         Ok(())
+    }
+
+    /// Clears the ELR in one topic, or in all topics if `name` is empty.
+    fn clear_elr(&mut self, name: &str) {
+        if !name.is_empty() && self.topic(name).is_none() {
+            return self.skip();
+        }
+        let named = self.topics().filter(|it| name.is_empty() || it.name == name);
+        let changed = named.filter(|it| it.partitions.values().any(|it| it.has_elr()));
+        for id in changed.map(TopicImage::id).collect::<Vec<_>>() {
+            let partitions = self.topic_mut(id).into_iter().flat_map(|it| &mut it.partitions);
+            for (_, partition) in partitions.filter(|it| it.1.has_elr()) {
+                Arc::make_mut(partition).clear_elr();
+            }
+        }
     }
 
     fn topic_mut(&mut self, id: Uuid) -> Option<&mut TopicImage> {

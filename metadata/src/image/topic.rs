@@ -52,6 +52,10 @@ pub struct PartitionImage {
     pub replicas: Vec<i32>,
     /// The in-sync replicas.
     pub isr: Vec<i32>,
+    /// The eligible leader replicas (KIP-966): out of the ISR, but with every committed record.
+    pub elr: Vec<i32>,
+    /// The replicas that left the ELR after an unclean shutdown, or the last leader.
+    pub last_known_elr: Vec<i32>,
     /// The replicas that a reassignment is adding.
     pub adding_replicas: Vec<i32>,
     /// The replicas that a reassignment is removing.
@@ -75,6 +79,8 @@ impl PartitionImage {
         Ok(Self {
             replicas: record.get("Replicas")?,
             isr: record.get("Isr")?,
+            elr: record.get::<Option<_>>("EligibleLeaderReplicas")?.unwrap_or_default(),
+            last_known_elr: record.get::<Option<_>>("LastKnownElr")?.unwrap_or_default(),
             adding_replicas: record.get("AddingReplicas")?,
             removing_replicas: record.get("RemovingReplicas")?,
             leader: (leader >= 0).then_some(leader),
@@ -90,6 +96,8 @@ impl PartitionImage {
         for (field, nodes) in [
             ("Replicas", &mut self.replicas),
             ("Isr", &mut self.isr),
+            ("EligibleLeaderReplicas", &mut self.elr),
+            ("LastKnownElr", &mut self.last_known_elr),
             ("AddingReplicas", &mut self.adding_replicas),
             ("RemovingReplicas", &mut self.removing_replicas),
         ] {
@@ -110,5 +118,16 @@ impl PartitionImage {
         }
         self.partition_epoch = self.partition_epoch.saturating_add(1);
         Ok(())
+    }
+
+    /// Returns whether a `ClearElrRecord` changes the partition.
+    pub(super) const fn has_elr(&self) -> bool {
+        !self.elr.is_empty() || !self.last_known_elr.is_empty()
+    }
+
+    /// Applies a `ClearElrRecord`, which counts as a change. Source: `TopicDelta.maybeClearElr`.
+    pub(super) fn clear_elr(&mut self) {
+        (self.elr, self.last_known_elr) = Default::default();
+        self.partition_epoch = self.partition_epoch.saturating_add(1);
     }
 }

@@ -155,3 +155,51 @@ fn features_acls_credentials_and_quotas_can_be_removed() {
     assert!(image.has_acls() && image.has_scram_credentials() && image.has_client_quotas());
     assert_eq!(replay(&log), MetadataImage::default());
 }
+
+#[test]
+fn clearing_the_elr_changes_exactly_the_partitions_that_have_one() {
+    let change = |topic, index, field, nodes: &[i32]| {
+        let change = Message::new(&schemas::PARTITION_CHANGE_RECORD).with("TopicId", topic);
+        change.with("PartitionId", index).with(field, nodes.to_vec())
+    };
+    let mut log = vec![Message::topic("a", A), Message::topic("b", B)];
+    log.extend((0..3).map(|index| Message::partition(A, index, &[1, 2])));
+    log.extend([
+        Message::partition(B, 0, &[1, 2]).with("EligibleLeaderReplicas", vec![2]),
+        change(A, 0, "EligibleLeaderReplicas", &[2]),
+        change(A, 0, "Isr", &[1]),
+        change(A, 1, "LastKnownElr", &[2]),
+    ]);
+    let states = |cleared: &[&str]| {
+        let clear = |name: &&str| Message::new(&schemas::CLEAR_ELR_RECORD).with("TopicName", *name);
+        let image = replay(&[log.clone(), cleared.iter().map(clear).collect()].concat());
+        let all = image.topics().flat_map(TopicImage::partitions);
+        let state = all.map(|(_, it)| (it.partition_epoch, it.elr.len() + it.last_known_elr.len()));
+        (state.collect::<Vec<_>>(), image.skipped_records())
+    };
+    assert_eq!(states(&[]), (vec![(2, 1), (1, 1), (0, 0), (0, 1)], 0));
+    assert_eq!(states(&["a"]), (vec![(3, 0), (2, 0), (0, 0), (0, 1)], 0));
+    assert_eq!(states(&["", "", "unknown"]), (vec![(3, 0), (2, 0), (0, 0), (1, 0)], 1));
+}
+
+/// A record type without a rule counts as skipped, and a broker refuses such metadata.
+#[test]
+fn every_record_type_is_applied_or_irrelevant() {
+    let mut checked = 0;
+    for schema in schemas::all().filter(|it| !it.name().contains("Transaction")) {
+        let value = Message::new(schema).encode().unwrap_or_default();
+        if !Message::decode_metadata(&value).is_ok_and(|it| it.schema().name() == schema.name()) {
+            continue;
+        }
+        // Every field has its default, so these are the targets of the changes.
+        let image = replay(&[
+            Message::topic("t", Uuid::default()),
+            Message::partition(Uuid::default(), -1, &[0]),
+            Message::new(&schemas::REGISTER_BROKER_RECORD),
+            Message::new(schema),
+        ]);
+        assert_eq!(image.skipped_records(), 0, "{}", schema.name());
+        checked += 1;
+    }
+    assert_eq!(checked, 24);
+}
