@@ -1,7 +1,9 @@
 //! `cluster`: runs Alluvium brokers in a Kafka cluster on loopback.
 
 mod checks;
+mod controller;
 mod faults;
+mod image;
 
 use std::thread;
 
@@ -21,7 +23,7 @@ pub(crate) fn run(flags: &flags::Cluster) -> Result<()> {
     if flags.serve {
         return serve(&Programs::ready(flags.broker.as_deref())?);
     }
-    checks::run(flags.broker.as_deref(), flags.only.as_deref())
+    checks::run(flags.broker.as_deref(), flags.only.as_deref(), flags.seed.unwrap_or(1))
 }
 
 fn serve(programs: &Programs) -> Result<()> {

@@ -4,8 +4,12 @@ mod admin;
 mod availability;
 mod clients;
 mod coordinators;
+mod eligible;
 mod movement;
 mod refusals;
+mod responses;
+mod sequence;
+mod throttles;
 
 use std::path::Path;
 use std::thread;
@@ -13,7 +17,7 @@ use std::thread;
 use anyhow::{Result, ensure};
 use xtask_rig::tally::Tally;
 
-use super::{CONTROLLER, Cluster, Kind, MIXED, Programs, TEST_PROPERTIES};
+use super::{CONTROLLER, Cluster, Kind, MIXED, Programs, TEST_PROPERTIES, image};
 use crate::tiered::report;
 
 /// A claim and the function that checks it.
@@ -25,18 +29,31 @@ type Part = (&'static str, &'static [Check]);
 /// The part that runs the client suite before its checks.
 const CLIENTS: &str = "clients";
 
+/// The part that runs a seeded sequence of operations after its checks.
+const METADATA: &str = "metadata";
+
+/// The part that runs only if `--only` names it.
+const LONG_THROTTLES: &str = "long-throttles";
+
 /// The parts that run with a Java broker. `disks` is last because it replaces that broker.
 const MIXED_PARTS: &[Part] = &[
     ("replication", movement::REPLICATION),
     ("coordinators", coordinators::ON_JAVA),
     ("admin", admin::CHECKS),
     ("availability", availability::CHECKS),
+    ("responses", responses::CHECKS),
+    ("throttles", throttles::SHORT),
+    (LONG_THROTTLES, throttles::LONG),
     (CLIENTS, &[("the client suite's topics have byte-identical replicas", clients::compare)]),
     ("disks", movement::DISKS),
 ];
 
 /// The parts that run on three Alluvium brokers. `refusals` leaves the cluster unusable.
-const NATIVE_PARTS: &[Part] = &[("native", coordinators::NATIVE), ("refusals", refusals::CHECKS)];
+const NATIVE_PARTS: &[Part] = &[
+    ("native", coordinators::NATIVE),
+    (METADATA, eligible::CHECKS),
+    ("refusals", refusals::CHECKS),
+];
 
 /// Three partitions with replication factor 3, each led by another broker.
 const SPREAD: &[&[i32]] = &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]];
@@ -47,10 +64,11 @@ const ROTATED: &[&[i32]] = &[&[2, 3, 1], &[3, 1, 2], &[1, 2, 3]];
 /// The load in records per second and partition.
 const RATE: u32 = 500;
 
-/// Runs the parts listed in `only`, or all, and prints `N passed, M failed`.
-pub(crate) fn run(broker: Option<&Path>, only: Option<&str>) -> Result<()> {
+/// Runs the parts listed in `only`, or the default ones, and prints `N passed, M failed`.
+pub(crate) fn run(broker: Option<&Path>, only: Option<&str>, seed: u64) -> Result<()> {
     let known: Vec<_> = MIXED_PARTS.iter().chain(NATIVE_PARTS).map(|it| it.0).collect();
-    let selected = only.map_or_else(|| known.clone(), |it| it.split(',').map(str::trim).collect());
+    let defaults = || known.iter().copied().filter(|it| *it != LONG_THROTTLES).collect();
+    let selected: Vec<_> = only.map_or_else(defaults, |it| it.split(',').map(str::trim).collect());
     for name in &selected {
         ensure!(known.contains(name), "unknown part `{name}`; the parts are {}", known.join(", "));
     }
@@ -60,7 +78,7 @@ pub(crate) fn run(broker: Option<&Path>, only: Option<&str>) -> Result<()> {
         let parts: Vec<_> = parts.iter().filter(|it| selected.contains(&it.0)).collect();
         if !parts.is_empty() {
             let finished = define(&programs, name, &brokers, controller).and_then(|mut cluster| {
-                parts.iter().try_for_each(|part| run_part(&mut cluster, part, &mut tally))
+                parts.iter().try_for_each(|part| run_part(&mut cluster, part, seed, &mut tally))
             });
             tally.check(&format!("the {name} cluster is available for every check"), finished);
         }
@@ -86,21 +104,35 @@ fn define(programs: &Programs, name: &str, brokers: &[Kind], controller: &str) -
     // A controller drops heartbeats that have been queued for longer than its own interval.
     cluster.node(CONTROLLER).properties =
         format!("broker.heartbeat.interval.ms=2000\n{controller}");
+    for node in cluster.nodes.values_mut().filter(|it| it.kind != Kind::Controller) {
+        node.properties = responses::rack_properties(node.id) + coordinators::PROPERTIES;
+    }
     println!("starting {brokers:?} in {}", cluster.dir.display());
     Ok(cluster)
 }
 
-fn run_part(cluster: &mut Cluster, (part, checks): &Part, tally: &mut Tally) -> Result<()> {
+fn run_part(
+    cluster: &mut Cluster,
+    (part, checks): &Part,
+    seed: u64,
+    tally: &mut Tally,
+) -> Result<()> {
     if *part == CLIENTS {
         restore(cluster)?;
         clients::run(cluster, tally)?;
     }
-    for (claim, check) in *checks {
+    let mut run_check = |claim: &str, check: &dyn Fn(&mut Cluster) -> Result<()>| {
         restore(cluster)?;
         report(tally, part, claim, || {
             let result = check(cluster);
-            check_processes(cluster).and(result)
+            check_processes(cluster).and(result).and_then(|()| image::compare(cluster).map(drop))
         });
+        Ok(())
+    };
+    checks.iter().try_for_each(|(claim, check)| run_check(claim, check))?;
+    if *part == METADATA {
+        let claim = format!("the image equals Kafka's after every operation of seed {seed}");
+        return run_check(&claim, &|cluster| sequence::run(cluster, seed));
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.core.type.TypeReference;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.OutputStream;
 import java.io.PrintStream;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -38,9 +39,11 @@ import org.apache.kafka.common.errors.TopicExistsException;
  * reassign TOPIC REPLICAS
  * elect TOPIC PARTITIONS                requests a preferred leader election
  * configure TOPIC|* KEY=VALUE...        a star is the broker default; an empty value deletes a key
+ * configure @BROKER KEY=VALUE...        the same, for one broker
  * delete TOPIC
  * delete-records TOPIC OFFSET           returns the low watermark of partition 0
  * offset TOPIC start|local-start|end    returns that offset of partition 0
+ * image DIR                             see {@link MetadataImages}
  * load TOPIC RATE, progress TOPIC, verify TOPIC                    see {@link VerifiedLoad}
  * expect-stalls TOPIC                                              precedes load if leaders will stall
  * join GROUP PROTOCOL TOPIC, drain GROUP, leave GROUP              see {@link GroupMembers}
@@ -74,6 +77,7 @@ public final class ClusterDriver {
       case "produce" -> Requests.produce(number(words[1]), words[2], number(words[3]), number(words[4]));
       case "offset" -> offset(new TopicPartition(words[1], 0), words[2]);
       case "delete-records" -> deleteRecords(new TopicPartition(words[1], 0), number(words[2]));
+      case "image" -> MetadataImages.replay(Path.of(words[1]));
       case "verify" -> loads.get(words[1]).verify();
       case "stop-transactions" -> transactions.stop();
       case "drain" -> groups.get(words[1]).drain();
@@ -134,8 +138,8 @@ public final class ClusterDriver {
   }
 
   private void configure(String topic, Map<String, String> values) throws Exception {
-    ConfigResource resource = topic.equals("*")
-        ? new ConfigResource(ConfigResource.Type.BROKER, "")
+    ConfigResource resource = topic.equals("*") || topic.startsWith("@")
+        ? new ConfigResource(ConfigResource.Type.BROKER, topic.substring(1))
         : new ConfigResource(ConfigResource.Type.TOPIC, topic);
     List<AlterConfigOp> changes = new ArrayList<>();
     values.forEach((key, value) -> changes.add(new AlterConfigOp(new ConfigEntry(key, value),

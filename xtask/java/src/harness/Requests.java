@@ -31,8 +31,8 @@ final class Requests {
           .invoke(null, new ObjectMapper().readTree(body), version);
       ApiMessage response = call(port, (ApiMessage) request, version);
       return Class.forName(prefix + "ResponseDataJsonConverter")
-          .getMethod("write", response.getClass(), short.class)
-          .invoke(null, response, version);
+          .getMethod("write", response.getClass(), short.class, boolean.class)
+          .invoke(null, response, version, false); // Reports the size of records.
     } catch (InvocationTargetException error) {
       throw new IllegalArgumentException(error.getCause());
     }

@@ -48,6 +48,11 @@ impl Driver {
         self.number(&format!("verify {topic}"))
     }
 
+    /// Returns the image that Kafka's classes build from the segments of a metadata log.
+    pub fn metadata_image(&mut self, dir: &Path) -> Result<Value> {
+        Ok(serde_json::from_str(&self.0.run(&["image", &dir.to_string_lossy()])?.concat())?)
+    }
+
     pub(super) fn call(
         &mut self,
         to: &Port,

@@ -39,6 +39,26 @@ impl Cluster {
         self.driver.call(&self.nodes[&id].port, api, version, body)
     }
 
+    /// Fetches from one broker as a consumer in `rack`, and returns the partition's response.
+    pub fn fetch(
+        &mut self,
+        broker: i32,
+        (topic, index): (&str, i32),
+        offset: i64,
+        rack: &str,
+    ) -> Result<Value> {
+        let partition = json!({
+            "partition": index, "currentLeaderEpoch": -1, "fetchOffset": offset,
+            "logStartOffset": -1, "partitionMaxBytes": 1
+        });
+        let request = json!({
+            "replicaId": -1, "maxWaitMs": 0, "minBytes": 1, "maxBytes": 1, "isolationLevel": 0,
+            "sessionId": 0, "sessionEpoch": -1, "forgottenTopicsData": [], "rackId": rack,
+            "topics": [{"topic": topic, "partitions": [partition]}]
+        });
+        Ok(self.call(broker, "Fetch", 11, &request)?["responses"][0]["partitions"][0].take())
+    }
+
     /// Creates a topic with one replica list per partition, and waits until it is in sync.
     /// `configs` has `KEY=VALUE` pairs separated by spaces.
     pub fn create(&mut self, topic: &str, replicas: &[&[i32]], configs: &str) -> Result<()> {
@@ -103,6 +123,19 @@ impl Cluster {
     /// Waits until all replicas of a topic are in the ISR.
     pub fn await_in_sync(&mut self, topic: &str) -> Result<Vec<Partition>> {
         self.await_partitions(topic, "the full ISR", Partition::is_in_sync)
+    }
+
+    /// Waits until all replicas of every topic, including the internal ones, are in the ISR.
+    pub fn await_all_in_sync(&mut self) -> Result<()> {
+        let broker = *self.live_brokers().first().context("no broker is running")?;
+        self.topics(broker)?.iter().try_for_each(|topic| self.await_in_sync(topic).map(drop))
+    }
+
+    /// Returns the names of the topics that a broker knows.
+    pub fn topics(&mut self, broker: i32) -> Result<Vec<String>> {
+        let response = self.call(broker, "Metadata", 1, &json!({"topics": null}))?;
+        let topics = response["topics"].as_array().context("no topics in the response")?;
+        topics.iter().map(|it| Ok(String::deserialize(&it["name"])?)).collect()
     }
 
     /// Waits until all replicas of an idle topic hold the same, non-empty sequence of bytes.

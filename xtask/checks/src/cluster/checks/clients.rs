@@ -2,8 +2,7 @@
 
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
-use serde_json::json;
+use anyhow::{Result, ensure};
 use xtask_rig::cluster::Cluster;
 use xtask_rig::tally::Tally;
 
@@ -26,9 +25,7 @@ pub(super) fn run(cluster: &mut Cluster, tally: &mut Tally) -> Result<()> {
 
 /// Compares the replicas of the codec matrix, which has every client's batches in every codec.
 pub(super) fn compare(cluster: &mut Cluster) -> Result<()> {
-    let response = cluster.call(2, "Metadata", 1, &json!({"topics": null}))?;
-    let topics = response["topics"].as_array().context("no topics in the response")?;
-    let mut names: Vec<_> = topics.iter().filter_map(|it| it["name"].as_str()).collect();
+    let mut names = cluster.topics(2)?;
     names.retain(|it| it.starts_with(PREFIX) && it.contains("by-"));
     ensure!(!names.is_empty(), "the codec matrix left no topics");
     names.iter().try_for_each(|it| cluster.compare_replicas(it))

@@ -64,7 +64,7 @@ fn swap_disks(cluster: &mut Cluster) -> Result<()> {
     }
     let total = cluster.driver.verify_load(topic)?;
     cluster.compare_replicas(topic)?;
-    // The committed offsets were on broker 1's disk, and must reach the new Java broker.
+    // The new Java broker takes over the coordinators, with the committed offsets.
     await_internal_topics(cluster, 2)?;
     consume(cluster, "classic", topic, total - before)
 }
