@@ -3,6 +3,7 @@
 mod campaign;
 mod links;
 mod plan;
+mod read_errors;
 mod tail;
 
 use std::collections::BTreeMap;

@@ -4,14 +4,16 @@ use std::thread;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
+use xtask::workspace;
 use xtask_rig::cluster::{CONTROLLER, Cluster, Kind, Node, Programs, TEST_PROPERTIES};
 use xtask_rig::rng::Rng;
 use xtask_rig::wait::eventually;
 
 use super::links::{Links, Outage};
-use super::plan::{Action, Fault};
-use super::tail;
-use crate::cluster::MIXED;
+use super::plan::{Action, Fault, Scope};
+use super::{read_errors, tail};
+use crate::cluster::controller::set_min_isr;
+use crate::cluster::{MIXED, image};
 
 const TOPIC: &str = "faults";
 const TRANSACTIONAL_TOPIC: &str = "transactional";
@@ -106,7 +108,8 @@ impl Campaign {
             Some(duration) => thread::sleep(duration),
             None => self.await_failover(fault).context("during the fault")?,
         }
-        self.heal().context("after the fault")
+        self.heal().context("after the fault")?;
+        image::compare(&mut self.cluster).map(drop)
     }
 
     /// Checks all records and replicas, and returns the record count.
@@ -118,6 +121,7 @@ impl Campaign {
             self.cluster.driver.run(&format!("committed {TRANSACTIONAL_TOPIC}"))?;
             println!("{count} transactions; a consumer reads exactly the committed ones");
         }
+        self.cluster.await_all_in_sync()?;
         self.setup.topics().iter().try_for_each(|topic| self.cluster.compare_replicas(topic))?;
         for node in self.cluster.nodes.values() {
             let output = std::fs::read_to_string(&node.log)?;
@@ -156,8 +160,58 @@ impl Campaign {
                 self.active_controller()?.pause()?;
                 self.cluster.node(fault.broker).kill()?;
             }
+            Action::KillTwo => self.kill_two(fault)?,
+            Action::Reconfigure(scope) => {
+                self.kill_two(fault)?;
+                self.reconfigure(fault, scope)?;
+            }
+            Action::ReplaceDisk => {
+                let node = self.cluster.node(fault.broker);
+                node.kill()?;
+                workspace::empty_dir(&node.log_dirs[0])?;
+            }
+            Action::FailReads => {
+                let led = (0..).zip(REPLICAS).filter(|it| it.1[0] == fault.broker);
+                let led: Vec<_> = led.map(|it| it.0).collect();
+                read_errors::inject(&mut self.cluster, fault.broker, TOPIC, &led)?;
+            }
         }
         Ok(())
+    }
+
+    /// Both brokers keep their page cache, so every acknowledged record survives on disk.
+    fn kill_two(&mut self, fault: Fault) -> Result<()> {
+        [fault.broker, fault.peers[0]].iter().try_for_each(|id| self.cluster.node(*id).kill())
+    }
+
+    /// Changes `min.insync.replicas` while one broker is up, which clears the ELR.
+    ///
+    /// The topic's value is 1 until that broker has acknowledged records alone. No other fault hits
+    /// the broker before its followers have those records.
+    fn reconfigure(&mut self, fault: Fault, scope: Scope) -> Result<()> {
+        self.await_shrink(fault)?;
+        for topic in self.cluster.topics(fault.peers[1])? {
+            // A slow survivor can have left an ISR before the kills. Without its ELR, such a
+            // partition would need an unclean election.
+            if self.cluster.partitions(fault.peers[1], &topic)?.iter().any(|it| it.leader < 0) {
+                println!("         skipped the config change: {topic} has an offline partition");
+                return Ok(());
+            }
+        }
+        if scope == Scope::Cluster {
+            // The topics override the value.
+            return [2, 1].iter().try_for_each(|count| self.set_min_isr(None, *count));
+        }
+        self.set_min_isr(Some(TOPIC), 1)?;
+        self.cluster.driver.await_progress(TOPIC)?;
+        self.set_min_isr(Some(TOPIC), 2)
+    }
+
+    fn set_min_isr(&mut self, topic: Option<&str>, count: usize) -> Result<()> {
+        eventually("the config change", || {
+            let controller = self.active_controller()?.id;
+            set_min_isr(&mut self.cluster, controller, topic, count)
+        })
     }
 
     fn lose_tails(&mut self, broker: i32) -> Result<()> {
@@ -199,21 +253,27 @@ impl Campaign {
         Ok(self.cluster.node(id))
     }
 
-    /// Waits until the cluster has reacted to the fault, and serves every partition despite it.
+    /// Waits until the cluster has reacted to the fault, and serves every partition if two brokers
+    /// remain.
     fn await_failover(&mut self, fault: Fault) -> Result<()> {
-        let Fault { action, broker, peers: [peer, witness], .. } = fault;
-        if matches!(action, Action::KillController | Action::PauseController) {
+        if matches!(fault.action, Action::KillController | Action::PauseController) {
             self.active_controller()?;
-            return self.cluster.driver.await_progress(TOPIC);
+        } else {
+            self.await_shrink(fault)?;
         }
+        if fault.action.hits_peer() { Ok(()) } else { self.cluster.driver.await_progress(TOPIC) }
+    }
+
+    fn await_shrink(&mut self, fault: Fault) -> Result<()> {
+        let Fault { action, broker, peers: [peer, witness], .. } = fault;
+        let has_failed = |id: &i32| *id == broker || (*id == peer && action.hits_peer());
         eventually("the ISR to shrink", || {
             let mut partitions = self.cluster.partitions(witness, TOPIC)?;
             partitions.retain(|it| action != Action::BreakPeerLink || it.leader == peer);
-            partitions.retain(|it| it.isr.contains(&broker));
+            partitions.retain(|it| it.isr.iter().any(has_failed));
             ensure!(partitions.is_empty(), "broker {witness} reports {partitions:?}");
             Ok(())
-        })?;
-        self.cluster.driver.await_progress(TOPIC)
+        })
     }
 
     fn heal(&mut self) -> Result<()> {
@@ -229,6 +289,6 @@ impl Campaign {
             }
         }
         self.cluster.start_all()?;
-        self.cluster.await_in_sync(TOPIC).map(drop)
+        self.cluster.await_all_in_sync()
     }
 }

@@ -20,6 +20,21 @@ pub(super) enum Action {
     PauseController,
     /// Kills the broker while the controllers elect a new leader.
     KillDuringFailover,
+    /// Kills the broker and its first peer.
+    KillTwo,
+    /// Kills two brokers, and changes `min.insync.replicas` while they are down.
+    Reconfigure(Scope),
+    /// Kills the broker and empties its log directory.
+    ReplaceDisk,
+    /// Fails the reads of the broker's segments with `EIO`.
+    FailReads,
+}
+
+/// The level at which a config is set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    Topic,
+    Cluster,
 }
 
 impl Action {
@@ -34,7 +49,17 @@ impl Action {
             Self::KillController => "SIGKILL of the active controller",
             Self::PauseController => "SIGSTOP of the active controller",
             Self::KillDuringFailover => "SIGKILL during a controller failover",
+            Self::KillTwo => "SIGKILL of two brokers",
+            Self::Reconfigure(Scope::Topic) => "a topic config change with two brokers down",
+            Self::Reconfigure(Scope::Cluster) => "a cluster config change with two brokers down",
+            Self::ReplaceDisk => "SIGKILL with a replaced disk",
+            Self::FailReads => "read errors",
         }
+    }
+
+    /// Returns whether the broker's first peer fails too.
+    pub(super) const fn hits_peer(self) -> bool {
+        matches!(self, Self::KillTwo | Self::Reconfigure(_))
     }
 }
 
@@ -42,7 +67,7 @@ impl Action {
 pub(super) struct Fault {
     pub(super) action: Action,
     pub(super) broker: i32,
-    /// The other two brokers. A single broken link leads to the first.
+    /// The other two brokers. A single broken link or a second kill hits the first.
     pub(super) peers: [i32; 2],
     /// Whether the broker leads a third of the partitions, or none.
     pub(super) leads: bool,
@@ -58,17 +83,25 @@ impl fmt::Display for Fault {
             let role = if self.leads { "leader" } else { "follower" };
             write!(formatter, ", {role} {}", self.broker)?;
         }
+        if self.action.hits_peer() {
+            write!(formatter, " and broker {}", self.peers[0])?;
+        }
         self.duration.map_or(Ok(()), |duration| write!(formatter, ", for {duration:?}"))
     }
 }
 
 /// Each action, and whether its broker leads. The short campaign takes the first entries.
-const ROUND: [(Action, bool); 16] = [
+const ROUND: [(Action, bool); 22] = [
     (Action::Isolate, true),
     (Action::LoseTail, true),
     (Action::Pause, true),
     (Action::Kill, false),
     (Action::PauseController, true),
+    (Action::Reconfigure(Scope::Topic), true),
+    (Action::ReplaceDisk, true),
+    (Action::FailReads, true),
+    (Action::KillTwo, true),
+    (Action::Reconfigure(Scope::Cluster), false),
     (Action::Kill, true),
     (Action::Pause, false),
     (Action::BreakPeerLink, true),
@@ -77,6 +110,7 @@ const ROUND: [(Action, bool); 16] = [
     (Action::KillDuringFailover, true),
     (Action::LoseTail, false),
     (Action::Isolate, false),
+    (Action::ReplaceDisk, false),
     (Action::BreakPeerLink, false),
     (Action::LoseTail, true),
     (Action::Kill, true),
@@ -90,9 +124,14 @@ pub(super) fn faults(seed: u64) -> impl Iterator<Item = Fault> {
             (left, is_first) = (ROUND.to_vec(), false);
         }
         let (action, leads) = left.remove(if is_first { 0 } else { rng.index(left.len()) });
-        let broker = if !is_first && rng.one_in(5) { 1 } else { [2, 3][rng.index(2)] };
+        // Broker 1 may be the Java one, whose read errors say nothing about Alluvium.
+        let is_any = !is_first && action != Action::FailReads;
+        let broker = if is_any && rng.one_in(5) { 1 } else { [2, 3][rng.index(2)] };
         let mut peers = [broker % 3 + 1, (broker + 1) % 3 + 1];
         peers.rotate_left(rng.index(2));
+        if is_first && action.hits_peer() && peers[0] == 1 {
+            peers.reverse();
+        }
         let breakage = if rng.one_in(2) { Breakage::Stall } else { Breakage::Close };
         let is_brief = !is_first && rng.one_in(4);
         let duration = is_brief.then(|| Duration::from_millis(200 + rng.below(1800)));
