@@ -60,6 +60,22 @@ impl<'a> Entry<'a> {
         }
     }
 
+    /// Returns the first offset. For a legacy wrapper, this decompresses up to `limit` bytes.
+    ///
+    /// # Errors
+    ///
+    /// See [`LegacyEntry::inflate`].
+    pub fn first_offset(&self, limit: usize) -> Result<Offset, Corruption> {
+        match self {
+            Self::Batch(batch) => Ok(batch.header().base_offset()),
+            Self::Legacy(entry) => {
+                let mut buffer = alloc::vec::Vec::new();
+                let first = entry.inflate(limit, &mut buffer)?.next().transpose()?;
+                Ok(first.map_or_else(|| entry.offset(), |record| record.offset()))
+            }
+        }
+    }
+
     /// Returns the last offset of the entry.
     #[must_use]
     pub fn last_offset(&self) -> Offset {

@@ -97,6 +97,8 @@ pub struct ActiveSegment {
     preallocation: Preallocation,
     /// Whether a shortage kept the file from being truncated to the segment's size.
     has_excess: bool,
+    /// Whether this writer has appended only magic 0 and 1 messages, starting at position 0.
+    is_legacy: bool,
     trimmed: Trimmed,
     /// A reusable buffer for the index entries of one append.
     due: Vec<DueEntries>,
@@ -226,7 +228,6 @@ impl ActiveSegment {
         segment.take_index_created();
         let mut active = Self::over(segment, config, birth)?;
         active.reopened_at = active.segment.size_bytes();
-        active.preallocation = Preallocation::of_reopened(&config);
         active.last_offset = not_empty.then_some(last_offset);
         active.rule = IndexRule::resume(config.index_interval_bytes, largest);
         active.extend_log();
@@ -258,6 +259,7 @@ impl ActiveSegment {
             uncached: false,
             preallocation: Preallocation::of(&config),
             has_excess: false,
+            is_legacy: false,
             trimmed: Trimmed::Nothing,
             due: Vec::new(),
         })

@@ -231,7 +231,7 @@ impl Scanned {
 }
 
 /// Returns the fields that the index builder needs.
-fn entry_info(entry: &Entry<'_>, at: Position) -> BatchInfo {
+pub(crate) fn entry_info(entry: &Entry<'_>, at: Position) -> BatchInfo {
     let max_timestamp = match entry {
         Entry::Batch(batch) => batch.header().max_timestamp(),
         Entry::Legacy(entry) => entry.timestamp(),

@@ -4,7 +4,9 @@ use std::fs::File;
 use std::io;
 
 use alluvium_platform::Shortage;
-use alluvium_record_format::{BatchHeader, CorruptKind, Corruption, Offset, Position, Timestamp};
+use alluvium_record_format::{
+    BatchHeader, CorruptKind, Corruption, Entry, Offset, Position, Timestamp,
+};
 use alluvium_sparse_index::{BatchInfo, IndexRule, OffsetIndexFile, TimeIndexFile};
 
 use super::{ActiveSegment, FirstTimestamp, Indexes, Preallocation};
@@ -12,16 +14,21 @@ use crate::error::{IoOp, SegmentError};
 use crate::names::FileKind;
 use crate::walk::{MAX_SEGMENT_BYTES, to_usize};
 
+/// The position of the magic byte in every message format.
+const MAGIC_AT: usize = 16;
+
 /// The effect of an append, computed before anything is changed.
 struct Plan {
     bytes: u32,
     last_offset: Offset,
     first_timestamp: Option<Timestamp>,
     rule: IndexRule,
+    is_legacy: bool,
 }
 
 impl ActiveSegment {
-    /// Appends one or more complete v2 batches and returns the position of the first.
+    /// Appends one or more complete batches and returns the position of the first. Magic 0 and 1
+    /// messages are accepted only while the segment [takes them](Self::takes_legacy).
     ///
     /// The caller assigns offsets and checksums. This parses each header and issues one `pwrite`.
     /// If the write fails, the partial data is truncated and the append can be retried.
@@ -51,7 +58,7 @@ impl ActiveSegment {
         if size == 0 {
             self.first_timestamp = FirstTimestamp::Known(plan.first_timestamp);
         }
-        self.last_offset = Some(plan.last_offset);
+        (self.last_offset, self.is_legacy) = (Some(plan.last_offset), plan.is_legacy);
         if plan.rule.max_timestamp() != self.rule.max_timestamp() {
             self.segment.set_largest(plan.rule.max_timestamp());
         }
@@ -60,6 +67,13 @@ impl ActiveSegment {
             self.add_entries(&indexes);
         }
         Ok(Position::new(size))
+    }
+
+    /// Returns whether the segment is known to have no v2 batch. Readers treat a magic 0 or 1
+    /// message after one as corruption.
+    #[must_use]
+    pub fn takes_legacy(&self) -> bool {
+        self.is_legacy || self.segment.size_bytes() == 0
     }
 
     /// Sets whether appends bypass the page cache. Off by default.
@@ -79,14 +93,18 @@ impl ActiveSegment {
         let mut last_offset = self.last_offset;
         let mut first_timestamp = None;
         self.due.clear();
-        let mut done = 0;
+        let (mut done, mut is_legacy) = (0, self.takes_legacy());
         while done < bytes.len() {
             let at = Position::new(size).saturating_add_len(done);
-            let header = whole_batch(&bytes[done..], at).map_err(|damage| {
-                SegmentError::corrupt(self.segment.path(FileKind::Log), damage)
-            })?;
-            let batch = BatchInfo::from_header(header, at);
-            self.check_offsets(header, last_offset)?;
+            let corrupt = |damage| SegmentError::corrupt(self.segment.path(FileKind::Log), damage);
+            is_legacy &= bytes.get(done + MAGIC_AT).is_some_and(|magic| *magic < 2);
+            let (first_offset, batch) = if is_legacy {
+                whole_message(&bytes[done..], at).map_err(corrupt)?
+            } else {
+                let header = whole_batch(&bytes[done..], at).map_err(corrupt)?;
+                (header.base_offset(), BatchInfo::from_header(header, at))
+            };
+            self.check_offsets([first_offset, batch.last_offset], last_offset)?;
             last_offset = Some(batch.last_offset);
             if done == 0 {
                 first_timestamp = batch.max_timestamp;
@@ -95,7 +113,7 @@ impl ActiveSegment {
             done += to_usize(batch.size_bytes);
         }
         let last_offset = last_offset.unwrap_or(self.segment.base_offset());
-        Ok(Plan { bytes: total - size, last_offset, first_timestamp, rule })
+        Ok(Plan { bytes: total - size, last_offset, first_timestamp, rule, is_legacy })
     }
 
     fn total_size(&self, bytes: &[u8], size: u32) -> Result<u32, SegmentError> {
@@ -112,20 +130,18 @@ impl ActiveSegment {
 
     fn check_offsets(
         &self,
-        header: &BatchHeader,
+        offsets @ [_, found]: [Offset; 2],
         before: Option<Offset>,
     ) -> Result<(), SegmentError> {
         let base = self.segment.base_offset();
-        for offset in [header.base_offset(), header.last_offset()] {
+        for offset in offsets {
             // The log end offset, one past the last record, must be representable too.
             if offset.relative_to(base).is_none() || offset.checked_add(1).is_none() {
                 return Err(SegmentError::OffsetOverflow { base, offset });
             }
         }
         match before {
-            Some(last) if header.last_offset() <= last => {
-                Err(SegmentError::OutOfOrder { last, found: header.last_offset() })
-            }
+            Some(last) if found <= last => Err(SegmentError::OutOfOrder { last, found }),
             _ => Ok(()),
         }
     }
@@ -207,6 +223,12 @@ impl ActiveSegment {
         let mut times = self.due.iter().filter_map(|due| due.time);
         times.all(|entry| index.is_full() || index.maybe_append(entry).is_ok())
     }
+}
+
+/// Describes the magic 0 or 1 message that `bytes` starts with.
+fn whole_message(bytes: &[u8], at: Position) -> Result<(Offset, BatchInfo), Corruption> {
+    let entry = Entry::parse(bytes, at)?;
+    Ok((entry.last_offset(), crate::recover::entry_info(&entry, at)))
 }
 
 /// Parses the first batch header and checks that `bytes` contains the whole batch.

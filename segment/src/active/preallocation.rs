@@ -33,17 +33,8 @@ impl ActiveSegment {
 pub(super) struct Preallocation {
     /// A write that ends past this position triggers the next preallocation.
     enough_until: u32,
-    allocated: Allocated,
-}
-
-/// Whether blocks are allocated past the end of the file.
-#[derive(Clone, Copy, Debug)]
-enum Allocated {
-    No,
-    /// A crash or an unsealed writer may have left some. The file's block count decides.
-    Unknown,
-    /// This writer called `fallocate`.
-    Yes,
+    /// Whether this writer called `fallocate`.
+    has_allocated: bool,
 }
 
 impl Preallocation {
@@ -51,21 +42,13 @@ impl Preallocation {
     pub(super) const fn of(config: &SegmentConfig) -> Self {
         let enough_until =
             if config.preallocate_bytes.is_some() { u32::MAX } else { MIN_FILE_BYTES };
-        Self { enough_until, allocated: Allocated::No }
-    }
-
-    /// Creates the state for an existing log file.
-    pub(super) const fn of_reopened(config: &SegmentConfig) -> Self {
-        Self { allocated: Allocated::Unknown, ..Self::of(config) }
+        Self { enough_until, has_allocated: false }
     }
 
     /// Returns whether the file may have preallocated blocks. Truncating to its length frees them.
     pub(super) fn may_have_blocks(&self, file: &Metadata) -> bool {
-        match self.allocated {
-            Allocated::No => false,
-            Allocated::Unknown => has_blocks_ahead(file),
-            Allocated::Yes => true,
-        }
+        // Others come from a crash, an unsealed writer or XFS's speculative preallocation.
+        self.has_allocated || has_blocks_ahead(file)
     }
 
     /// Preallocates, if needed, before a write extends the file from `size` to `end`.
@@ -85,7 +68,7 @@ impl Preallocation {
         // XFS preallocates speculatively by itself, and other file systems gain nothing.
         if is_on_ext4(file) {
             // A call that fails on a full disk may still have allocated some blocks.
-            self.allocated = Allocated::Yes;
+            self.has_allocated = true;
             if allocate(file, size.into(), len).unwrap_or(false) {
                 self.enough_until = until;
             }
