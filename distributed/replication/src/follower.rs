@@ -2,10 +2,14 @@
 //!
 //! Source: `AbstractFetcherThread` and `ReplicaFetcherThread` in Kafka.
 
-use alluvium_log_manager::{Batch, LeaderEpoch, Offset, Position};
+use alluvium_log_manager::record_format::Entry;
+use alluvium_log_manager::{LeaderEpoch, Offset, Position};
 
 use crate::error::{Result, code};
 use crate::{EpochEnd, FetchOutcome, FetchPosition, FetchResponse, Storage};
+
+/// The limit on a decompressed magic 0 or 1 wrapper.
+const MAX_WRAPPER_BYTES: usize = 128 << 20;
 
 pub(crate) fn position(log: &impl Storage, current_leader_epoch: LeaderEpoch) -> FetchPosition {
     FetchPosition {
@@ -55,11 +59,11 @@ fn append(log: &impl Storage, batches: &[u8], epoch: LeaderEpoch) -> Result<()> 
     // `DeleteRecords` can leave a leader's log start inside a batch. A follower that truncated to
     // that offset must move back to the base offset of the batch.
     let end = log.log_end_offset();
-    if let Ok(first) = Batch::parse(batches, Position::new(0))
-        && let base = first.header().base_offset()
+    if let Ok(first) = Entry::parse(batches, Position::new(0))
+        && let Ok(base) = first.first_offset(MAX_WRAPPER_BYTES)
         && base < end
-        && end <= first.header().last_offset()
-        && first.header().leader_epoch() <= Some(epoch)
+        && end <= first.last_offset()
+        && !matches!(first, Entry::Batch(it) if it.header().leader_epoch() > Some(epoch))
         && first.verify_crc().is_ok()
     {
         if base <= log.log_start_offset() {

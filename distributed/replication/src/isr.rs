@@ -252,7 +252,7 @@ impl IsrTracker {
         self.state.isr.contains(&node_id) || proposed.any(|(id, _)| *id == node_id)
     }
 
-    fn follower(&self, node_id: i32) -> Option<&Progress> {
+    pub(crate) fn follower(&self, node_id: i32) -> Option<&Progress> {
         self.followers.iter().find(|follower| follower.node_id == node_id)
     }
 

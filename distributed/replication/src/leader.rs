@@ -86,6 +86,29 @@ impl<S: Storage> Leader<'_, S> {
         self.leadership.epoch
     }
 
+    /// Returns the epoch since which this replica has led without interruption. A reassignment can
+    /// raise the leader epoch without changing it.
+    #[must_use]
+    pub fn first_epoch(&self) -> LeaderEpoch {
+        self.leadership.since
+    }
+
+    /// Returns whether a node is in the committed ISR.
+    #[must_use]
+    pub fn is_in_sync(&self, node_id: i32) -> bool {
+        self.leadership.isr.lock().state.isr.contains(&node_id)
+    }
+
+    /// Returns the in-sync followers that can serve a consumer at `offset` (KIP-392), each with its
+    /// log end offset.
+    #[must_use]
+    pub fn followers_at(&self, offset: Offset) -> Vec<(i32, Offset)> {
+        let isr = self.leadership.isr.lock();
+        let followers = isr.state.isr.iter().filter_map(|id| isr.follower(*id));
+        let able = followers.filter(|it| (it.log_start..=it.log_end).contains(&offset));
+        able.map(|it| (it.node_id, it.log_end)).collect()
+    }
+
     /// Runs `write`, which appends in the given epoch. The pending commit covers the whole log.
     ///
     /// # Errors

@@ -2,8 +2,9 @@
 
 use std::borrow::Borrow;
 
+use alluvium_log_manager::record_format::Entry;
 use alluvium_log_manager::{
-    AppendError, Batch, LeaderEpoch, Log, LogManager, Offset, Position, TopicPartition,
+    AppendError, LeaderEpoch, Log, LogManager, Offset, Position, TopicPartition,
 };
 
 use crate::error::Result;
@@ -158,7 +159,7 @@ fn append_fetched(log: &Log, mut batches: &[u8], epoch: LeaderEpoch) -> Result<(
         Err(AppendError::LargerThanSegment { .. }) => {}
         appended => return Ok(appended.map(drop)?),
     }
-    while let Ok(batch) = Batch::parse(batches, Position::new(0))
+    while let Ok(batch) = Entry::parse(batches, Position::new(0))
         && log.append_as_follower(batch.bytes(), epoch)?.last_offset.is_some()
     {
         batches = &batches[batch.bytes().len()..];

@@ -6,7 +6,9 @@ use alluvium_log_manager::{
     AppendError, Appended, ErrorCode, InvalidBatch, Isolation, LeaderRequest, LogError,
     ManagerError, NewLog, OffsetQuery, ValidationError,
 };
-use alluvium_record_format::{LeaderEpoch, Offset, Timestamp, TxnOutcome};
+use alluvium_record_format::{
+    Entries, Entry, LeaderEpoch, Offset, Position, Timestamp, TxnOutcome,
+};
 use alluvium_segment::SegmentError;
 use testkit::at_offset;
 use testkit::one_record;
@@ -168,44 +170,33 @@ fn reason(refused: Result<Appended, AppendError>) -> InvalidBatch {
     }
 }
 
-/// The rejection must come before any change to the leader epochs or any roll.
 #[test]
-fn messages_of_old_formats_from_a_leader_are_refused_and_nothing_has_changed() {
-    let first = |log: &[u8]| {
-        let size = 12 + u32::from_be_bytes(log[8..12].try_into().unwrap()) as usize;
-        at_offset(log[..size].to_vec(), 20)
-    };
-    let (magic_0, magic_1) = (first(MAGIC_0), first(MAGIC_1));
-    let sound = at_offset(one_record(), 9);
-    let appends = [
-        (magic_0.clone(), 0),
-        (magic_1.clone(), 1),
-        ([&sound[..], &magic_1[..]].concat(), 1),
-        ([&magic_0[..], &sound[..]].concat(), 0),
-    ];
-    for (bytes, magic) in appends {
-        let disk = Disk::with(|config| config.internal_segment_bytes(Some(400)));
+fn a_follower_stores_old_formats_unchanged_and_never_after_a_batch_in_one_segment() {
+    for (old, preceded) in [(MAGIC_0, false), (MAGIC_1, false), (MAGIC_0, true), (MAGIC_1, true)] {
+        let entries: Vec<_> = Entries::new(old, Position::new(0)).map(Result::unwrap).collect();
+        let end = entries.last().unwrap().last_offset().get() + 1;
+        // With a predecessor, the messages start at a wrapper of several.
+        let is_wide = |it: &&Entry<'_>| it.first_offset(1 << 20).unwrap() < it.last_offset();
+        let first = if preceded { entries[1..].iter().find(is_wide).unwrap() } else { &entries[0] };
+        let (base, old) =
+            (first.first_offset(1 << 20).unwrap(), &old[first.position().get() as usize..]);
+        let (before, after) = (at_offset(one_record(), 0), at_offset(one_record(), end));
+        let disk = Disk::with(|config| config);
         let log = disk.open_clean();
-        follow(&log, &l3().concat());
-        log.assign_epoch(LeaderEpoch::new(3), Offset::new(9)).unwrap();
-        disk.tasks.run_due();
-        let (epochs, names) = (disk.file("leader-epoch-checkpoint"), disk.names());
-        let version = log.version();
-        let refused = log.append_as_follower(&bytes, LeaderEpoch::new(3));
-        assert_eq!(
-            refused.as_ref().map_err(AppendError::code).unwrap_err(),
-            ErrorCode::UnsupportedForMessageFormat
-        );
-        let found = reason(refused);
-        assert!(matches!(found, InvalidBatch::OldFormat { magic: it, .. } if it == magic));
-        // A legacy entry has no epoch, so it cannot match the leader's.
-        let refused = log.append_as_raft_leader(&bytes, LeaderEpoch::new(3)).unwrap_err();
+        let refused = log.append_as_raft_leader(old, LeaderEpoch::new(3)).unwrap_err();
         assert_eq!(refused.code(), ErrorCode::InvalidRecord);
-        disk.tasks.run_due();
-        assert_eq!(log.latest_epoch(), Some(LeaderEpoch::new(3)));
-        assert_eq!((disk.file("leader-epoch-checkpoint"), disk.names()), (epochs, names));
-        assert_eq!((log.version(), log.log_end_offset()), (version, Offset::new(9)));
-        assert_eq!(bases(&log), [0]);
+        if preceded {
+            follow(&log, &[&before[..], old].concat());
+            assert_eq!(log.log_end_offset(), Offset::new(1));
+        }
+        let rest = [old, &after[..]].concat();
+        let appended = log.append_as_follower(&rest, LeaderEpoch::new(i32::MAX)).unwrap();
+        assert_eq!(appended.first_offset, Some(base));
+        drop(log);
+        let log = disk.open_unclean();
+        assert_eq!(log.log_end_offset().get(), end + 1);
+        assert_eq!(*bases(&log).last().unwrap(), base.get());
+        assert!(disk.file(&format!("{:020}.log", base.get())) == rest);
     }
 }
 

@@ -131,6 +131,7 @@ impl Log {
             only: Some(batch),
             first_offset: next_offset,
             last_offset,
+            is_legacy: false,
             max_timestamp,
             now,
             producers: request.producers(),
@@ -154,7 +155,7 @@ impl Log {
     ///
     /// Offset gaps are allowed. Stops before the first batch with an epoch above `leader_epoch`,
     /// and ignores a trailing partial batch. A batch without an epoch continues the previous epoch.
-    /// Legacy message formats are rejected.
+    /// Also stops before a magic 0 or 1 message after a v2 batch; a journaled log rejects those.
     ///
     /// Source: `UnifiedLog.appendAsFollower` in Kafka.
     ///
@@ -200,6 +201,7 @@ impl Log {
         let config = shared.config.load();
         let analysis =
             analyze_replicated(batches, leader_epoch, origin, config.max_message_bytes())?;
+        shared.journaled().map_or(Ok(()), |_| analysis.require_v2())?;
         let Some(first_offset) = analysis.first_offset else {
             return Ok(Appended::nothing(shared));
         };
@@ -210,6 +212,7 @@ impl Log {
             only: None,
             first_offset,
             last_offset: analysis.last_offset,
+            is_legacy: analysis.first_magic < 2,
             max_timestamp,
             now: shared.clock.now(),
             producers: AppendRequest::new(origin),
@@ -228,16 +231,10 @@ impl Log {
         shared.note_skipped(log_end_offset..first_offset);
         let written = writer.append(shared, &config, &incoming, &mut effects);
         drop(writer);
-        self.after_append(
-            written,
-            effects,
-            Appended {
-                first_offset: Some(first_offset),
-                last_offset: Some(analysis.last_offset),
-                max_timestamp,
-                ..Appended::nothing(shared)
-            },
-        )
+        let (first_offset, last_offset) = (Some(first_offset), Some(analysis.last_offset));
+        let appended =
+            Appended { first_offset, last_offset, max_timestamp, ..Appended::nothing(shared) };
+        self.after_append(written, effects, appended)
     }
 
     /// Takes the writer lock, after any step whose failure must precede the write.
@@ -307,10 +304,7 @@ impl Log {
 impl LeaderRequest {
     fn producers(&self) -> AppendRequest {
         let request = AppendRequest::new(self.origin).with_guard(self.verification_guard);
-        match self.transaction_version {
-            Some(version) => request.with_transaction_version(version),
-            None => request,
-        }
+        self.transaction_version.map_or(request, |it| request.with_transaction_version(it))
     }
 }
 
@@ -321,6 +315,7 @@ pub(super) struct Incoming<'a> {
     pub(super) only: Option<Batch<'a>>,
     pub(super) first_offset: Offset,
     pub(super) last_offset: Offset,
+    pub(super) is_legacy: bool,
     pub(super) max_timestamp: Option<Timestamp>,
     pub(super) now: Timestamp,
     producers: AppendRequest,

@@ -109,6 +109,7 @@ impl Writer {
         };
         let reason = match self.interrupted_roll {
             Some(_) => None,
+            None if incoming.is_legacy && !self.active().takes_legacy() => None,
             None => match self.active_mut().should_roll(&input)? {
                 None => return Ok(()),
                 reason => reason,

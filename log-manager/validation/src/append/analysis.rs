@@ -14,8 +14,8 @@ pub struct Analysis {
     pub valid_bytes: usize,
     /// Number of accepted batches.
     pub batch_count: usize,
-    /// Base offset of the first batch. `None` if there is no batch, or for magic 0 and 1, where
-    /// finding it may require decompression.
+    /// Base offset of the first batch. `None` if there is no batch, or for a producer's magic 0
+    /// and 1 messages, where finding it may require decompression.
     pub first_offset: Option<Offset>,
     /// The last offset of the first batch.
     pub last_offset_of_first: Offset,
@@ -52,9 +52,10 @@ pub(super) fn analyze_produced(
     Ok(analysis)
 }
 
-/// Validates magic 2 batches that already have offsets, appended by a follower or a Raft leader.
+/// Validates batches that already have offsets, appended by a follower or a Raft leader.
 ///
-/// A follower stops before the first batch with an epoch above `leader_epoch`. It ignores
+/// A follower stops before the first batch with an epoch above `leader_epoch`, and before a magic 0
+/// or 1 message that follows a v2 batch, which needs a new segment. It ignores
 /// `max_message_bytes`, because it must accept whatever its leader accepted. A Raft leader's
 /// batches must have exactly `leader_epoch` and respect the size limit.
 ///
@@ -70,16 +71,17 @@ pub fn analyze_replicated(
     let is_raft = origin == AppendOrigin::RaftLeader;
     let mut analysis = Analysis::empty();
     let mut previous = Offset::new(-1);
-    let mut out_of_order = None;
+    let (mut out_of_order, mut has_batch) = (None, false);
     while let Some(entry) = next_entry(buffer, analysis.valid_bytes)? {
         let position = Position::saturating_from_len(analysis.valid_bytes);
         let found = epoch_of(&entry);
         if is_raft && found != leader_epoch.get() {
             return Err(InvalidBatch::LeaderEpoch { found, expected: leader_epoch }.at(position));
         }
-        if found > leader_epoch.get() {
+        if found > leader_epoch.get() || (has_batch && entry.magic() < 2) {
             break;
         }
+        has_batch = entry.magic() >= 2;
         if is_raft {
             check_size(&entry, position, max_message_bytes)?;
         }
@@ -87,8 +89,10 @@ pub fn analyze_replicated(
         if found < -1 {
             return Err(InvalidBatch::NegativeEpoch { found }.at(position));
         }
-        if let Entry::Legacy(entry) = &entry {
-            return Err(InvalidBatch::OldFormat { magic: entry.magic() }.at(position));
+        if analysis.first_offset.is_none() {
+            let first = entry.first_offset(MAX_WRAPPER_BYTES);
+            analysis.first_offset =
+                Some(first.map_err(|source| ValidationError::Corrupt { source })?);
         }
         if analysis.last_offset <= previous {
             let offset = analysis.last_offset;
@@ -100,6 +104,18 @@ pub fn analyze_replicated(
 }
 
 impl Analysis {
+    /// Fails if the batches start with a magic 0 or 1 message.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`InvalidBatch::OldFormat`].
+    pub const fn require_v2(&self) -> Result<(), ValidationError> {
+        match self.first_magic {
+            magic @ ..2 => Err(InvalidBatch::OldFormat { magic }.at(Position::new(0))),
+            _ => Ok(()),
+        }
+    }
+
     const fn empty() -> Self {
         Self {
             valid_bytes: 0,
@@ -225,6 +241,9 @@ fn check_size(
         }
     }
 }
+
+/// The limit on a decompressed magic 0 or 1 wrapper.
+const MAX_WRAPPER_BYTES: usize = 128 << 20;
 
 /// Position of the magic byte in every entry format.
 const MAGIC_AT: usize = 16;

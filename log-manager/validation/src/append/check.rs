@@ -25,8 +25,9 @@ impl RecordValidator {
     /// Creates a validator for a batch with timestamp type `batch_type`.
     pub(super) fn new(config: &LogConfig, batch_type: TimestampType, now: Timestamp) -> Self {
         let limit = |ms: u64| i64::try_from(ms).ok().filter(|&ms| ms != i64::MAX);
-        let before = limit(config.message_timestamp_before_max_ms());
         let after = limit(config.message_timestamp_after_max_ms());
+        // In Kafka, `now - timestamp` overflows for earlier timestamps, and they exceed `after`.
+        let before = limit(config.message_timestamp_before_max_ms()).or(after.map(|_| i64::MAX));
         Self {
             needs_key: config.cleanup_policy().compacts(),
             topic_type: config.message_timestamp_type(),

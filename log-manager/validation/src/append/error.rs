@@ -102,7 +102,7 @@ pub enum InvalidBatch {
         /// The epoch of the batch.
         found: i32,
     },
-    /// A follower append contains a magic 0 or 1 entry. The log writes only magic 2.
+    /// A follower append to a log with a journal contains a magic 0 or 1 entry.
     #[error("replicated batches must have magic 2, found {magic}")]
     #[non_exhaustive]
     OldFormat {
