@@ -3,13 +3,25 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+const MOUNTS: &str = "/proc/self/mounts";
+
 /// Returns the mount point that `/etc/fstab` lists at or above `dir`, if nothing is mounted there.
 ///
 /// `dir` need not exist. Returns `None` if either mount table is unreadable, as outside Linux.
 #[must_use]
 pub fn unmounted_above(dir: &Path) -> Option<PathBuf> {
-    let table = |path| fs::read(path).ok().map(|it| String::from_utf8_lossy(&it).into_owned());
-    unmounted_in(dir, &table("/etc/fstab")?, &table("/proc/self/mounts")?)
+    unmounted_in(dir, &table("/etc/fstab")?, &table(MOUNTS)?)
+}
+
+/// Returns the mount point of the file system that holds `dir`, or `None` outside Linux.
+#[must_use]
+pub fn point_of(dir: &Path) -> Option<PathBuf> {
+    let dir = resolve(&std::path::absolute(dir).ok()?);
+    points(&table(MOUNTS)?).filter(|it| dir.starts_with(it)).max()
+}
+
+fn table(path: &str) -> Option<String> {
+    fs::read(path).ok().map(|it| String::from_utf8_lossy(&it).into_owned())
 }
 
 fn unmounted_in(dir: &Path, fstab: &str, mounts: &str) -> Option<PathBuf> {

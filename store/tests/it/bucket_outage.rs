@@ -209,3 +209,16 @@ fn a_config_change_that_is_interrupted_does_not_tier_a_compacted_log() {
     assert!(config.cleanup_policy().compacts() && !config.remote_storage());
     assert!(!disk.path("store/table-0").join(CATALOG).exists());
 }
+
+#[test]
+fn a_bucket_that_is_unmounted_before_its_first_upload_receives_nothing() {
+    if !crate::tight_resources::is_on_small_disk() {
+        return;
+    }
+    let store = Store::options().tiered_storage("disk").open("store").unwrap();
+    assert!(std::process::Command::new("umount").arg("disk").status().unwrap().success());
+    fill(&store.log_with("log", config()).unwrap());
+    let error = store.run_maintenance().unwrap_err().to_string();
+    assert!(error.contains("is not mounted"), "{error}");
+    assert_eq!(fs::read_dir("disk").unwrap().count(), 0);
+}

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
+use alluvium_platform::mount;
 use alluvium_recovery::replace_file;
 use alluvium_segment::Io;
 use futures_util::{StreamExt, TryStreamExt};
@@ -30,6 +31,8 @@ pub(super) struct Mount {
     /// The file that keeps `root_id` and one partition across restarts.
     file: Option<PathBuf>,
     saved_id: Option<String>,
+    /// The deepest mount point above the root that was seen before the first upload.
+    point: Option<PathBuf>,
 }
 
 impl Bucket {
@@ -43,7 +46,7 @@ impl Bucket {
     ///
     /// A directory counts as mounted if it is the one that received earlier uploads, or if it
     /// contains a partition directory that they created. Before the first upload, any directory
-    /// does.
+    /// does, unless it has been unmounted or `/etc/fstab` lists an unmounted point above it.
     ///
     /// # Errors
     ///
@@ -203,9 +206,27 @@ impl Bucket {
 }
 
 impl Mount {
+    pub(super) fn new(root: Option<&Path>) -> Self {
+        Self { point: root.and_then(mount::point_of), ..Self::default() }
+    }
+
+    /// Checks the mount tables, which are the only evidence before the first upload.
+    fn confirm_unused(&mut self, root: &Path) -> io::Result<()> {
+        let now = mount::point_of(root);
+        let gone = self.point.clone().filter(|seen| now.as_ref().is_some_and(|it| it < seen));
+        if let Some(point) = gone.or_else(|| mount::unmounted_above(root)) {
+            return Err(io::Error::other(format!("{} is not mounted", point.display())));
+        }
+        self.point = now.or(self.point.take());
+        Ok(())
+    }
+
     /// Returns the identity of `root` if it is the bucket.
     fn confirm(&mut self, root: &Path) -> io::Result<String> {
         let id = root_id(root)?;
+        if self.partitions.is_empty() {
+            self.confirm_unused(root)?;
+        }
         let Some(expected) = self.partitions.first().filter(|_| self.root_id.as_ref() != Some(&id))
         else {
             return Ok(id);

@@ -160,8 +160,8 @@ impl BucketOptions {
         Ok(Bucket(Arc::new(Shared {
             name: name.trim_end_matches('/').into(),
             key_prefix: self.key_prefix.clone(),
+            mount: Mutex::new(super::availability::Mount::new(directory.as_deref())),
             directory,
-            mount: Mutex::default(),
             client: Arc::new(Client { store, timeout: self.timeout, redactor }),
             executor: Executor::new()
                 .map_err(TieredError::io("start threads for", name.as_ref()))?,
