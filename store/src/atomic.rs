@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::consumer::Consumer;
+use crate::consumer::{Ack, Consumer};
 use crate::encode::{check_records, size_bound};
 use crate::error::{Error, Result};
 use crate::log::{Log, check_end};
@@ -41,7 +41,7 @@ use crate::transaction::Transaction;
 pub struct AtomicWrite {
     store: Store,
     appends: Vec<Append>,
-    acks: Vec<(Consumer, u64)>,
+    acks: Vec<(Consumer, Ack)>,
 }
 
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl AtomicWrite {
     /// Adds an acknowledgement. The commit fails if `offset` is already acknowledged, so two
     /// workers cannot both process it.
     pub fn ack(mut self, consumer: &Consumer, offset: u64) -> Self {
-        self.acks.push((consumer.clone(), offset));
+        self.acks.push((consumer.clone(), consumer.new_ack(offset)));
         self
     }
 
@@ -177,7 +177,7 @@ impl AtomicWrite {
     fn ack_changes(&self, entries: &Entries) -> Result<Vec<Change>> {
         let mut acks: Vec<_> = self.acks.iter().collect();
         // The highest offset of a consumer comes last, and wins.
-        acks.sort_by_key(|(_, offset)| *offset);
-        acks.into_iter().map(|(consumer, offset)| consumer.first_ack(entries, *offset)).collect()
+        acks.sort_by_key(|(_, ack)| ack.offset);
+        acks.into_iter().map(|(consumer, ack)| consumer.first_ack(entries, ack)).collect()
     }
 }

@@ -59,7 +59,8 @@ impl Config {
     /// acknowledged. Without a consumer, it keeps every record.
     ///
     /// The deletion runs once per second, and when an append reaches the
-    /// [size cap](Self::max_bytes).
+    /// [size cap](Self::max_bytes). A [retention](Self::retention) limit also deletes
+    /// unacknowledged records.
     pub fn queue() -> Self {
         Self { limits: Limits { is_queue: true, ..Limits::default() }, ..Self::default() }
     }

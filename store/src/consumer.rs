@@ -1,7 +1,6 @@
 //! Named consumers and their durable positions.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use alluvium_log_manager::Log as RawLog;
 
@@ -13,6 +12,7 @@ use crate::maintenance::Core;
 use crate::read::Records;
 use crate::state_log::{Change, Entries, key, set};
 use crate::tail::Tail;
+use crate::truncate::Delivered;
 use crate::units::from_offset;
 
 const MAX_NAME_BYTES: usize = 249;
@@ -42,15 +42,14 @@ const MAX_NAME_BYTES: usize = 249;
 pub struct Consumer {
     pub(crate) log: Log,
     key: String,
-    /// The truncation epoch in which this handle, or a clone, last resumed from the position.
-    resumed: Arc<AtomicU64>,
+    delivered: Arc<Delivered>,
 }
 
 /// An acknowledgement, and the truncation epoch in which its record was read.
 #[derive(Debug)]
 pub(crate) struct Ack {
     key: String,
-    offset: u64,
+    pub(crate) offset: u64,
     epoch: u64,
 }
 
@@ -69,9 +68,9 @@ impl Log {
             let message = format!("a consumer name has {} bytes; use 1 to 249", name.len());
             return Err(Error::invalid(message));
         }
-        let resumed = Arc::new(AtomicU64::new(self.state.history.epoch() & !1));
+        let delivered = Arc::new(Delivered::new(Arc::clone(&self.state)));
         let consumer =
-            Consumer { log: self.clone(), key: key::consumer(self.name(), name), resumed };
+            Consumer { log: self.clone(), key: key::consumer(self.name(), name), delivered };
         self.change_consumers(|entries| {
             entries.check_complete()?;
             let start = || set(consumer.key.clone(), self.start_offset());
@@ -114,11 +113,6 @@ impl Consumer {
     /// Returns the offset at which reading resumes: the one after the last acknowledged record.
     #[must_use]
     pub fn position(&self) -> u64 {
-        self.resumed.fetch_max(self.log.state.history.epoch() & !1, Ordering::SeqCst);
-        self.stored_position()
-    }
-
-    fn stored_position(&self) -> u64 {
         let stored = self.log.engine.core.state.entries().number(&self.key);
         stored.unwrap_or_else(|| self.log.start_offset())
     }
@@ -129,7 +123,7 @@ impl Consumer {
     /// make it exceed the number of records. Reads one batch.
     #[must_use]
     pub fn lag(&self) -> u64 {
-        let (position, end) = (self.stored_position(), self.log.readable_end_offset());
+        let (position, end) = (self.position(), self.log.readable_end_offset());
         let next = self.log.records(position..end).next();
         let position = || position.max(self.log.start_offset());
         next.map_or(0, |next| end.saturating_sub(next.map_or_else(|_| position(), |it| it.offset)))
@@ -141,14 +135,14 @@ impl Consumer {
     /// accept that.
     pub fn records(&self) -> Records {
         let mut records = self.log.records(self.position()..);
-        records.cursor.spared_until = Some(Arc::clone(&self.resumed));
+        records.cursor.delivered = Some(Arc::clone(&self.delivered));
         records
     }
 
     /// Like [`records`](Self::records), but blocks for new records. See [`Log::tail`].
     pub fn tail(&self) -> Tail {
         let mut tail = self.log.tail(self.position());
-        tail.cursor.spared_until = Some(Arc::clone(&self.resumed));
+        tail.cursor.delivered = Some(Arc::clone(&self.delivered));
         tail
     }
 
@@ -159,9 +153,9 @@ impl Consumer {
     ///
     /// # Errors
     ///
-    /// Returns `OutOfRange` if `offset` is not readable yet, or was truncated since this handle or
-    /// a clone last resumed from the [position](Self::position). Returns `Closed` if the consumer
-    /// or its log was deleted. Fails like [`Log::append`].
+    /// Returns `OutOfRange` if `offset` is not readable yet. After a truncation, the same holds for
+    /// the offsets from there on until this handle or a clone has read them again. Returns `Closed`
+    /// if the consumer or its log was deleted. Fails like [`Log::append`].
     #[doc(alias = "commit")]
     pub fn ack(&self, offset: u64) -> Result<()> {
         self.log.engine.core.write_ack(&self.log.raw, &self.log.state, &self.new_ack(offset))?;
@@ -193,18 +187,18 @@ impl Consumer {
                 let message = format!("offset {offset} is out of range ({range:?})");
                 return Err(Error::new(ErrorKind::OutOfRange, message));
             }
-            self.resumed.fetch_max(self.log.state.history.epoch(), Ordering::SeqCst);
             Ok(vec![set(self.key.clone(), offset)])
         })
     }
 
-    fn new_ack(&self, offset: u64) -> Ack {
-        Ack { key: self.key.clone(), offset, epoch: self.resumed.load(Ordering::SeqCst) }
+    pub(crate) fn new_ack(&self, offset: u64) -> Ack {
+        Ack { key: self.key.clone(), offset, epoch: self.delivered.epoch_of(offset) }
     }
 
-    /// Returns the change that acknowledges `offset`, or `Conflict` if it is already acknowledged.
-    pub(crate) fn first_ack(&self, entries: &Entries, offset: u64) -> Result<Change> {
-        self.new_ack(offset).change(entries, &self.log.raw, &self.log.state)?.ok_or_else(|| {
+    /// Returns the change that applies `ack`, or `Conflict` if its offset is acknowledged.
+    pub(crate) fn first_ack(&self, entries: &Entries, ack: &Ack) -> Result<Change> {
+        let offset = ack.offset;
+        ack.change(entries, &self.log.raw, &self.log.state)?.ok_or_else(|| {
             let position = entries.number(&self.key).unwrap_or(0);
             let (name, log) = (name_in(&self.key), self.log.name());
             let message = format!(
@@ -237,7 +231,7 @@ impl Ack {
         let reason = match state.history.lowest_since(self.epoch) {
             _ if offset >= end => format!("the log is readable below {end}"),
             Some(lowest) if lowest <= offset => {
-                format!("the log was truncated at {lowest}; resume from the consumer's position")
+                format!("the log was truncated at {lowest}; read the consumer's records again")
             }
             _ => return Ok(Some(set(key.clone(), offset + 1))),
         };

@@ -5,7 +5,6 @@ mod source;
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use alluvium_log_manager::{OwnedRecords, RecordReader};
 use alluvium_record_format::Timestamp;
@@ -15,6 +14,7 @@ pub(crate) use self::source::Source;
 use crate::error::{Error, ErrorKind, Result};
 use crate::read::committed;
 use crate::stored_record::{RecordRef, StoredRecord};
+use crate::truncate::Delivered;
 use crate::units::from_offset;
 
 /// Reads committed records, and notices a truncation before it returns a buffered one.
@@ -30,8 +30,8 @@ pub(crate) struct Cursor {
     last: Option<Error>,
     /// The source's epoch that `records` and `end` are valid for.
     epoch: u64,
-    /// Receives the epoch once a truncation is known to have spared the returned records.
-    pub(crate) spared_until: Option<Arc<AtomicU64>>,
+    /// The consumer's record of what its readers have returned.
+    pub(crate) delivered: Option<Arc<Delivered>>,
     skips_corrupt: bool,
     is_finished: bool,
 }
@@ -41,9 +41,9 @@ impl Cursor {
     pub(crate) fn new(source: Source, next: Option<u64>, end: Option<u64>) -> Self {
         // A running truncation counts as a later one.
         let epoch = source.epoch() & !1;
-        let (records, last, spared_until) = (None, None, None);
+        let (records, last, delivered) = (None, None, None);
         let (skips_corrupt, is_finished) = (false, false);
-        Self { source, records, next, end, last, epoch, spared_until, skips_corrupt, is_finished }
+        Self { source, records, next, end, last, epoch, delivered, skips_corrupt, is_finished }
     }
 
     /// Sets the error that follows the last record, and the epoch in which `end` was chosen.
@@ -109,6 +109,7 @@ impl Cursor {
                 Some(Ok(record)) => {
                     let record = StoredRecord::new(record);
                     self.next = Some(record.offset + 1);
+                    self.delivered.iter().for_each(|it| it.note(self.epoch, record.offset));
                     return Some(Ok(record));
                 }
                 Some(Err(error)) => self.located(error, self.position()),
@@ -133,6 +134,7 @@ impl Cursor {
                 }
                 let offset = from_offset(record.offset);
                 *next = Some(offset + 1);
+                self.delivered.iter().for_each(|it| it.note(epoch, offset));
                 let timestamp_ms = record.timestamp.map(Timestamp::get);
                 let (key, value, headers) = (record.key, record.value, record.headers);
                 visit(RecordRef { offset, timestamp_ms, key, value, headers }).map_break(Some)
@@ -171,9 +173,6 @@ impl Cursor {
         (self.epoch, self.records) = (epoch, None);
         if self.next.is_some_and(|next| next > lowest) {
             return Err(truncated(lowest));
-        }
-        if let Some(spared_until) = &self.spared_until {
-            spared_until.fetch_max(epoch, Ordering::SeqCst);
         }
         if self.end.is_some_and(|end| end > lowest) {
             (self.end, self.last) = (Some(lowest), Some(truncated(lowest)));

@@ -4,6 +4,7 @@
 //! that stays in the state log, then truncates the batch and appends that part again. Recovery
 //! only ever repeats the append, so a stale entry deletes nothing.
 
+mod delivered;
 mod history;
 mod plan;
 #[cfg(test)]
@@ -12,6 +13,7 @@ mod tests;
 use alluvium_log_manager::Log as RawLog;
 use alluvium_record_format::{Batch, LeaderEpoch, Position};
 
+pub(crate) use self::delivered::Delivered;
 pub(crate) use self::history::History;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, LogState, sync};

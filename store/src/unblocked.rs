@@ -9,8 +9,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::stored_record::StoredRecord;
 
-/// These methods require the `tokio` feature. A call proceeds even if its future is dropped, and
-/// does not wait for async appends that are still queued.
+/// These methods require the `tokio` feature. Once polled, a call proceeds even if its future is
+/// dropped. It does not wait for async appends that are still queued.
 #[expect(clippy::missing_errors_doc, reason = "each fails like its blocking form")]
 impl Log {
     /// The async form of [`trim`](Self::trim).
@@ -69,8 +69,8 @@ impl Consumer {
 }
 
 impl AtomicWrite {
-    /// The async form of [`commit`](Self::commit). Requires the `tokio` feature. The commit
-    /// proceeds even if the future is dropped.
+    /// The async form of [`commit`](Self::commit). Requires the `tokio` feature. Once polled, the
+    /// commit proceeds even if the future is dropped.
     ///
     /// # Errors
     ///

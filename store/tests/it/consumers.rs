@@ -150,16 +150,20 @@ async fn every_call_has_an_async_form() {
 
 #[test]
 fn an_acknowledgement_of_a_truncated_record_covers_no_new_record() {
-    let (_dir, _store, log) = open();
+    let (_dir, store, log) = open();
     log.append(numbered(0..5)).unwrap();
     let (ahead, behind) = (log.consumer("ahead").unwrap(), log.consumer("behind").unwrap());
     let mut tail = behind.tail();
     assert_eq!((offsets(ahead.records()).len(), offsets(tail.by_ref().take(2)).len()), (5, 2));
     log.truncate(2).unwrap();
     log.append(numbered(2..9)).unwrap();
-    assert_eq!((ahead.lag(), kind(ahead.ack(4))), (9, ErrorKind::OutOfRange));
+    assert_eq!((ahead.position(), kind(ahead.ack(4))), (0, ErrorKind::OutOfRange));
     ahead.ack(1).unwrap();
+    assert_eq!(offsets(ahead.clone().records().take(2)), [2, 3]);
+    assert_eq!(kind(ahead.ack(4)), ErrorKind::OutOfRange);
+    let stale = store.atomic().ack(&ahead, 4);
     assert_eq!(offsets(ahead.records().take(3)), [2, 3, 4]);
+    assert_eq!(kind(stale.commit()), ErrorKind::OutOfRange);
     ahead.ack(4).unwrap();
     // This tail had not reached the truncated records.
     behind.ack(tail.next().unwrap().unwrap().offset).unwrap();

@@ -127,7 +127,8 @@ impl World {
 
     fn step(&mut self, rng: &mut Rng) {
         let (index, mut next) = (rng.usize(..4), self.models.clone());
-        let (log, consumer) = (self.logs[index].clone(), self.consumers[index].clone());
+        // The model acknowledges without reading, which an older handle refuses after a truncation.
+        let (log, consumer) = (self.logs[index].clone(), self.logs[index].consumer("c").unwrap());
         let (model, id) = (&mut next[index], rng.u32(1..));
         let (end, floor) = (model.end, consumer.position().max(log.start_offset()));
         let unacknowledged = model.records.range(floor..).map(|it| *it.0).take(8).last();
