@@ -33,7 +33,10 @@ pub struct MetadataImage {
     features: BTreeMap<String, i16>,
     acls: BTreeSet<Uuid>,
     /// User name and mechanism.
-    scram_credentials: BTreeSet<(String, i8)>,
+    /// The iteration count by user and mechanism.
+    scram_credentials: BTreeMap<(String, i8), i32>,
+    /// The configs of groups and client metrics, by resource type and name.
+    other_configs: Arc<BTreeMap<i8, BTreeMap<String, Configs>>>,
     /// Entity and quota key.
     client_quotas: BTreeSet<(QuotaEntity, String)>,
     skipped_records: u64,
@@ -134,6 +137,16 @@ impl MetadataImage {
     #[must_use]
     pub fn has_scram_credentials(&self) -> bool {
         !self.scram_credentials.is_empty()
+    }
+
+    /// Returns the user, mechanism and iteration count of each SCRAM credential, in order.
+    pub fn scram_credentials(&self) -> impl Iterator<Item = (&str, i8, i32)> {
+        self.scram_credentials.iter().map(|((user, mechanism), it)| (&**user, *mechanism, *it))
+    }
+
+    /// Returns the names of the groups (type 32) or client metrics (type 16) that have a config.
+    pub fn configured(&self, resource_type: i8) -> impl Iterator<Item = &str> {
+        self.other_configs.get(&resource_type).into_iter().flatten().map(|(name, _)| &**name)
     }
 
     /// Returns whether at least one client quota is set.

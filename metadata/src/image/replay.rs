@@ -56,7 +56,8 @@ impl MetadataImage {
                 self.acls.remove(&record.get::<Uuid>("Id")?);
             }
             "UserScramCredentialRecord" => {
-                self.scram_credentials.insert((record.get("Name")?, record.get("Mechanism")?));
+                let key = (record.get("Name")?, record.get("Mechanism")?);
+                self.scram_credentials.insert(key, record.get("Iterations")?);
             }
             "RemoveUserScramCredentialRecord" => {
                 self.scram_credentials.remove(&(record.get("Name")?, record.get("Mechanism")?));
@@ -133,7 +134,7 @@ impl MetadataImage {
         let resources = match record.get("ResourceType")? {
             TOPIC_RESOURCE => Arc::make_mut(&mut self.topic_configs),
             BROKER_RESOURCE => &mut self.broker_configs,
-            _ => return Ok(()),
+            other => Arc::make_mut(&mut self.other_configs).entry(other).or_default(),
         };
         let (resource, key): (&str, &str) = (record.get("ResourceName")?, record.get("Name")?);
         let configs = resources.entry(resource.to_owned()).or_default();
