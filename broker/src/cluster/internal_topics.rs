@@ -1,4 +1,6 @@
-//! Moves the replicas of coordinator topics to the Java brokers, which run the coordinators.
+//! Moves the coordinator topics to the Java brokers, which run the coordinators.
+//!
+//! With too few of them, Alluvium brokers remain as followers and hand the leadership back.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -18,9 +20,9 @@ use super::{CallError, Cluster, Phase};
 use crate::topic::OFFSETS_TOPIC;
 
 pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+const SHARE_TOPIC: &str = "__share_group_state";
 /// The coordinator topics, indexed by the key type of `FindCoordinator`.
-pub(crate) const INTERNAL_TOPICS: [&str; 3] =
-    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
+pub(crate) const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_TOPIC];
 
 /// The time for a reassignment to appear in the metadata before it is requested again.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -29,7 +31,6 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) partition: i32,
-    pub(super) from: Vec<i32>,
     /// `None` cancels the running reassignment.
     pub(super) to: Option<Vec<i32>>,
 }
@@ -88,9 +89,16 @@ pub(super) fn warnings(image: &MetadataImage, configured_factor: i16) -> Vec<Str
     {
         warnings.push(format!(
             "the replication factor of {OFFSETS_TOPIC} is {factor}, but \
-             `offsets.topic.replication.factor` is {configured_factor}; run at least that many Java \
-             brokers, or none, then reassign the internal topics"
+             `offsets.topic.replication.factor` is {configured_factor}; reassign the internal \
+             topics to more brokers"
         ));
+    }
+    if image.topic(SHARE_TOPIC).is_some() {
+        warnings.push(
+            "the cluster has share groups, which receive no records from the partitions that this \
+             broker leads; keep their topics on Java brokers"
+                .to_owned(),
+        );
     }
     let java: Vec<_> = java_brokers(image).map(|it| it.id).collect();
     if !java.is_empty() && !java_brokers(image).any(is_active) {
@@ -103,6 +111,7 @@ pub(super) fn warnings(image: &MetadataImage, configured_factor: i16) -> Vec<Str
 }
 
 /// Replaces each Alluvium replica with a Java broker, for as long as an unused one is registered.
+/// The remaining ones go to the end of the list.
 pub(super) fn plan(image: &MetadataImage, topic: &TopicImage) -> Vec<Move> {
     let is_java = |id: &i32| image.broker(*id).is_some_and(|it| !it.is_alluvium());
     let is_running = |id: &i32| image.broker(*id).is_some_and(is_active);
@@ -130,21 +139,30 @@ pub(super) fn plan(image: &MetadataImage, topic: &TopicImage) -> Vec<Move> {
             *load.entry(best.id).or_default() += 1;
             to.push(best.id);
         }
-        if state.leader.is_some_and(|id| is_alluvium(image, id)) {
-            to.sort_by_key(|id| !is_running(id));
+        if !to.iter().any(is_running) {
+            continue;
         }
+        if state.leader.is_some_and(|id| is_alluvium(image, id)) {
+            to.sort_by_key(|id| (!is_running(id), !state.isr.contains(id)));
+        }
+        let missing = from.len() - to.len();
+        let own = from.iter().copied().filter(|id| is_alluvium(image, *id));
+        let mut own: Vec<_> = own.collect();
+        if own.len() > missing {
+            own.sort_by_key(|id| !state.isr.contains(id));
+        }
+        // These replace unregistered brokers.
+        let spare = image.brokers().filter(|it| it.is_alluvium() && !from.contains(&it.id));
+        to.extend(own.into_iter().chain(spare.map(|it| it.id)).take(missing));
         // A request that adds no replica leaves the controller waiting for the earlier additions.
         let adding = &state.adding_replicas;
         let must_cancel = adding.iter().any(|id| !to.contains(id))
             && to.iter().all(|id| state.replicas.contains(id));
-        if !to.iter().any(is_running) {
-            continue;
-        }
         // Without an original replica in sync, cancelling could cause an unclean election.
         if must_cancel && state.isr.iter().any(|id| !adding.contains(id)) {
-            moves.push(Move { partition, from, to: None });
+            moves.push(Move { partition, to: None });
         } else if !must_cancel && to != from {
-            moves.push(Move { partition, from, to: Some(to) });
+            moves.push(Move { partition, to: Some(to) });
         }
     }
     moves
@@ -178,19 +196,13 @@ async fn reassign(cluster: &Cluster, topic: &'static str, moves: &[Move]) -> Res
     if moves.is_empty() {
         return Ok(());
     }
-    tracing::info!(topic, partitions = moves.len(), "moving internal replicas to the Java brokers");
+    tracing::info!(
+        topic,
+        partitions = moves.len(),
+        "moving internal partitions to the Java brokers"
+    );
     if moves.iter().any(|it| it.to.is_none()) {
         tracing::warn!(topic, "cancelling a reassignment to an Alluvium or unregistered broker");
-    }
-    let mut changes = moves.iter().filter_map(|it| Some((&it.from, it.to.as_ref()?)));
-    if let Some((from, to)) = changes.find(|(from, to)| to.len() < from.len()) {
-        tracing::warn!(
-            topic,
-            "reducing the replication factor from {} to {}, because there are too few Java \
-             brokers; to restore it, add Java brokers and reassign the topic",
-            from.len(),
-            to.len()
-        );
     }
     let partitions = moves.iter().map(|it| {
         ReassignablePartition::default()

@@ -79,7 +79,7 @@ fn a_change_affects_only_its_partitions() {
 }
 
 #[test]
-fn internal_replicas_shrink_only_if_no_java_broker_is_left_to_take_them() {
+fn internal_replicas_move_to_java_brokers_and_never_shrink() {
     let broker = |id: i32, feature: &str, is_fenced: bool| {
         Message::new(&schemas::REGISTER_BROKER_RECORD)
             .with("BrokerId", id)
@@ -93,7 +93,12 @@ fn internal_replicas_shrink_only_if_no_java_broker_is_left_to_take_them() {
     for (record, expected) in [
         (Message::partition(ID, 0, &[1, 2]), None),
         (broker(3, "java", true), None),
-        (broker(3, "java", false), Some(vec![3])),
+        (broker(3, "java", false), Some(vec![3, 1])),
+        (Message::partition(ID, 0, &[1, 2]).with("Isr", vec![2]), Some(vec![3, 2])),
+        (Message::partition(ID, 0, &[1, 3, 2]), Some(vec![3, 1, 2])),
+        (Message::partition(ID, 0, &[3, 1, 2]).with("Leader", 1), None),
+        (Message::partition(ID, 0, &[1, 3, 9]), Some(vec![3, 1, 2])),
+        (Message::partition(ID, 0, &[1, 2]), Some(vec![3, 1])),
         (broker(4, "java", true), Some(vec![3, 4])),
         (broker(5, "java", false), Some(vec![3, 5])),
         (Message::partition(ID, 0, &[1, 4]), Some(vec![3, 4])),
@@ -123,6 +128,8 @@ fn a_reduced_replication_factor_and_a_missing_coordinator_are_reported() {
     let java = Message::new(&schemas::REGISTER_BROKER_RECORD).with("BrokerId", 3);
     assert!(internal_topics::warnings(&apply(builder, [java.clone()]), 1)[0].contains("[3]"));
     assert!(internal_topics::warnings(&apply(builder, [java.with("Fenced", false)]), 1).is_empty());
+    let image = apply(builder, [Message::topic("__share_group_state", Uuid::from_bytes([8; 16]))]);
+    assert!(internal_topics::warnings(&image, 1)[0].contains("share groups"));
 }
 
 #[tokio::test]

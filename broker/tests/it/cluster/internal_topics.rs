@@ -42,6 +42,7 @@ fn a_move_stops_waiting_for_an_unregistered_broker() {
     add_offsets(&quorum, stalled());
     quorum.commit([Message::new(&schemas::UNREGISTER_BROKER_RECORD).with("BrokerId", 3)]);
     eventually(|| quorum.state().reassignments.first().is_some_and(Vec::is_empty));
-    quorum.commit([Message::partition(id(1), 0, &[2, 1])]);
-    eventually(|| quorum.state().reassignments.contains(&vec![2]));
+    quorum.commit([Message::partition(id(1), 0, &[1, 2])]);
+    eventually(|| quorum.state().reassignments.contains(&vec![2, 1]));
+    assert!(quorum.state().reassignments.iter().all(|it| it.len() != 1), "a replica was dropped");
 }
