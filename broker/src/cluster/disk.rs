@@ -43,7 +43,9 @@ impl Cluster {
             ClusterMarker::new(Offset::new(metadata.end)).write(&Io::new(), &dir)?;
         }
         // A log that lost records during loading is no longer a safe leader.
-        if let Some(epoch) = epoch.filter(|_| report.quarantined().next().is_none()) {
+        let is_whole = report.quarantined().next().is_none()
+            && report.dirs.iter().all(|dir| dir.failure.is_none() && dir.not_loaded.is_empty());
+        if let Some(epoch) = epoch.filter(|_| is_whole) {
             self.previous_epoch.get_or_init(|| epoch);
         }
         Ok((manager, report))

@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use alluvium_metadata::{MetadataImage, PartitionImage};
+use alluvium_metadata::{MetadataImage, PartitionImage, TopicImage};
 use alluvium_recovery::{
     CheckpointKind, MetaProperties, OffsetCheckpoint, PartitionMetadata, TopicPartition,
 };
@@ -16,10 +16,17 @@ use super::disk::directory_ids;
 use super::plan::{self, LOST, MIGRATING, UNASSIGNED};
 
 /// Fails if a partition's last in-sync replica is missing. Returns whether every assigned log that
-/// had committed records is still present.
+/// had committed records, or that the controller has seen in a directory, is still present.
 pub(super) fn check(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> anyhow::Result<bool> {
     check_disks(dirs, image, node_id)?;
-    let (io, mut has_all_logs) = (Io::new(), true);
+    let is_missing = |topic: &TopicImage| {
+        let mut own = topic.partitions().filter(|it| it.1.replicas.contains(&node_id));
+        own.any(|(index, state)| {
+            !matches!(plan::directory(state, node_id), UNASSIGNED | MIGRATING)
+                && find(dirs, &TopicPartition::new(topic.name(), index)).is_none()
+        })
+    };
+    let (io, mut has_all_logs) = (Io::new(), !image.topics().any(is_missing));
     for dir in dirs {
         let Ok(checkpoint) = OffsetCheckpoint::read(&io, CheckpointKind::HighWatermark, dir) else {
             continue;
@@ -27,6 +34,9 @@ pub(super) fn check(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> an
         for (name, _) in checkpoint.iter().filter(|(_, committed)| committed.get() > 0) {
             let Some((_, state)) = plan::assigned(image, node_id, name) else { continue };
             let log = find(dirs, name);
+            if log.is_none() {
+                check_elr(name, state, node_id)?;
+            }
             ensure!(
                 log.is_some() || state.replicas.len() == 1 || has_other_copy(state, node_id),
                 "{name} is missing from {}, and has no in-sync copy on another broker; restore it, \
@@ -64,6 +74,12 @@ fn check_disks(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> anyhow:
                 continue;
             }
             let name = TopicPartition::new(topic.name(), index);
+            let is_dropped = !is_explained
+                && !matches!(id, UNASSIGNED | MIGRATING | LOST)
+                && find(dirs, &name).is_none();
+            if unformatted.is_some() || is_dropped {
+                check_elr(&name, state, node_id)?;
+            }
             if let Some(dir) = unformatted {
                 bail!(
                     "{} is unformatted, but node {node_id} is registered, and its replica of {name} \
@@ -74,15 +90,25 @@ fn check_disks(dirs: &[PathBuf], image: &MetadataImage, node_id: i32) -> anyhow:
                 );
             }
             ensure!(
-                is_explained
-                    || matches!(id, UNASSIGNED | MIGRATING | LOST)
-                    || find(dirs, &name).is_some(),
+                !is_dropped,
                 "the directory with id {id} is not in `log.dirs`, and its replica of {name} has no \
                  in-sync copy on another broker; add the directory, or accept the loss by adding an \
                  empty one and running `kafka-storage.sh format --ignore-formatted`"
             );
         }
     }
+    Ok(())
+}
+
+/// Fails if the other complete copies of a missing replica are on eligible leader replicas, which
+/// the controller elects without loss. They may yet lose that status, so this broker has to wait.
+fn check_elr(name: &TopicPartition, state: &PartitionImage, node_id: i32) -> anyhow::Result<()> {
+    let others: Vec<_> = state.elr.iter().filter(|id| **id != node_id).collect();
+    ensure!(
+        others.is_empty() || has_other_copy(state, node_id),
+        "this broker's replica of {name} is missing, and the partition has no leader; first start \
+         one of the brokers {others:?}, which have every acknowledged record"
+    );
     Ok(())
 }
 

@@ -86,3 +86,33 @@ fn a_broker_that_lost_a_log_does_not_report_a_clean_shutdown() {
         assert_eq!(was_clean, lost.is_none(), "{lost:?}");
     }
 }
+
+#[test]
+fn a_missing_replica_waits_for_an_eligible_leader_and_suggests_no_unclean_election() {
+    let quorum = Quorum::start();
+    let (disk, new) = (written(&quorum), tempdir().unwrap());
+    let offline = Message::partition(id(1), 0, &[1, 2, 3]).with("Isr", Vec::<i32>::new());
+    quorum.commit([offline.with("Leader", -1).with("EligibleLeaderReplicas", vec![1, 2])]);
+    fs::remove_dir_all(disk.path().join("t-0")).unwrap();
+    for dir in [&disk, &new] {
+        let error = refusal(settings(&quorum, 1, dir.path(), &[]));
+        assert!(
+            error.contains("start one of the brokers [2]") && !error.contains("unclean"),
+            "{error}"
+        );
+    }
+}
+
+/// The controller has already removed a failed directory from the registration.
+#[test]
+fn a_broker_that_dropped_a_disk_does_not_report_a_clean_shutdown() {
+    for (dir, is_clean) in [(1_u128, true), (2, false), (1 << 100, false)] {
+        let quorum = Quorum::start();
+        let disk = written(&quorum);
+        let dirs = vec![id(8), alluvium_record_format::Uuid::from_bytes(dir.to_be_bytes())];
+        let replica = Message::partition(id(2), 0, &[2, 1]).with("Isr", vec![2]);
+        quorum.commit([Message::topic("u", id(2)), replica.with("Directories", dirs)]);
+        start(&quorum, disk.path()).stop();
+        assert_eq!(quorum.state().registrations[1].previous_broker_epoch >= 0, is_clean, "{dir}");
+    }
+}
