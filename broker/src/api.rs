@@ -1,5 +1,6 @@
 //! Request dispatch, with one handler module per Kafka API.
 
+mod alter_configs;
 mod api_versions;
 mod clustered;
 mod codes;
@@ -12,6 +13,7 @@ mod describe_cluster;
 mod describe_configs;
 mod describe_log_dirs;
 mod describe_producers;
+mod describe_topic_partitions;
 mod epoch;
 mod fetch;
 mod find_coordinator;
@@ -19,7 +21,9 @@ mod groups;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod leader_hints;
+mod list_config_resources;
 mod list_offsets;
+mod lookup;
 mod metadata;
 mod offset_for_leader_epoch;
 mod produce;
@@ -75,6 +79,7 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::InitProducerId, 0, 5),
     served(ApiKey::OffsetForLeaderEpoch, 2, 4),
     served(ApiKey::DescribeConfigs, 1, 4),
+    served(ApiKey::AlterConfigs, 0, 2),
     served(ApiKey::DescribeLogDirs, 1, 4),
     served(ApiKey::CreatePartitions, 0, 3),
     served(ApiKey::DeleteGroups, 0, 2),
@@ -82,6 +87,8 @@ const SUPPORTED_APIS: &[SupportedApi] = &[
     served(ApiKey::OffsetDelete, 0, 0),
     served(ApiKey::DescribeCluster, 0, 2),
     served(ApiKey::ConsumerGroupHeartbeat, 0, 1),
+    served(ApiKey::ListConfigResources, 0, 1),
+    served(ApiKey::DescribeTopicPartitions, 0, 0),
 ];
 
 /// Returns whether the broker supports this API version in either mode.
@@ -144,6 +151,7 @@ pub(crate) async fn handle(
                 | ApiKey::DeleteRecords
                 | ApiKey::CreatePartitions
                 | ApiKey::DescribeLogDirs
+                | ApiKey::AlterConfigs
                 | ApiKey::IncrementalAlterConfigs => &state.permits.admin,
                 _ => &state.permits.request,
             };
@@ -171,6 +179,11 @@ fn handle_blocking(
         (ApiKey::DescribeConfigs, _) => serve!(describe_configs, state),
         (ApiKey::DescribeLogDirs, _) => serve!(describe_log_dirs, state),
         (ApiKey::DescribeCluster, _) => serve!(describe_cluster, state, peer),
+        (ApiKey::ListConfigResources, _) => serve!(list_config_resources, state, version),
+        (ApiKey::DescribeTopicPartitions, Mode::Standalone(own)) => {
+            typed(header, frame, |request| metadata::describe_page(state, &own.topics, &request))
+        }
+        (ApiKey::AlterConfigs, Mode::Standalone(own)) => serve!(alter_configs, &own.topics),
         (ApiKey::CreateTopics, Mode::Standalone(own)) => serve!(create_topics, state, &own.topics),
         (ApiKey::DeleteTopics, Mode::Standalone(own)) => {
             serve!(delete_topics, state, &own.topics, version)

@@ -47,3 +47,28 @@ impl From<ReplicationError> for ApiError {
         Self { code: error.code(), message: Some(chain(&error)) }
     }
 }
+
+/// Formats an error code with its name in Kafka's protocol, as in `NOT_CONTROLLER (41)`.
+pub(crate) fn code_name(code: i16) -> String {
+    let known =
+        ResponseError::try_from_code(code).filter(|it| !matches!(it, ResponseError::Unknown(_)));
+    let Some(error) = known else { return format!("error code {code}") };
+    let mut name = String::new();
+    for letter in format!("{error:?}").chars() {
+        name.extend((letter.is_ascii_uppercase() && !name.is_empty()).then_some('_'));
+        name.push(letter.to_ascii_uppercase());
+    }
+    format!("{name} ({code})")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn codes_have_kafkas_names() {
+        let names = [95, -1, 9999].map(super::code_name);
+        assert_eq!(
+            names,
+            ["INVALID_UPDATE_VERSION (95)", "UNKNOWN_SERVER_ERROR (-1)", "error code 9999"]
+        );
+    }
+}

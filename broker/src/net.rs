@@ -47,7 +47,7 @@ pub(crate) enum Disconnect {
     Decode { key: ApiKey, source: anyhow::Error },
     #[error("cannot encode the {key:?} response")]
     Encode { key: ApiKey, source: anyhow::Error },
-    #[error("a produce request with acks=0 failed with error code {code}")]
+    #[error("a produce request with acks=0 failed with {}", crate::error::code_name(*code))]
     Unacknowledged { code: i16 },
     #[error("cannot forward the {key:?} request to the controller")]
     Forward { key: ApiKey, source: crate::cluster::CallError },

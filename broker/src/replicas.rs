@@ -9,8 +9,10 @@ pub(crate) mod metrics;
 mod partition;
 mod read;
 mod registry;
+mod rejections;
 mod retries;
 mod settings;
+mod throttle;
 mod transactions;
 
 use std::collections::{BTreeMap, HashMap};
@@ -24,6 +26,7 @@ use alluvium_recovery::TopicPartition;
 use alluvium_replication::{Broker, FetchPosition, ManagedLog, PartitionState, ReplicaConfig};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub(crate) use self::changes::Changes;
@@ -33,15 +36,18 @@ use self::limits::Limits;
 pub(crate) use self::limits::Share;
 pub(crate) use self::partition::{Hosted, Partition, Watch};
 pub(crate) use self::read::{
-    Client, FetchPartition, Found, Read, Remote, diverging, next_session_epoch, visible_end,
+    Client, FetchPartition, Found, Read, Remote, Throttled, diverging, next_session_epoch,
+    visible_end,
 };
 use self::registry::Registry;
 pub(crate) use self::registry::TopicRef;
+use self::rejections::Rejections;
 pub(crate) use self::settings::ReplicaSettings;
+use self::throttle::{Quota, Sides};
 use self::transactions::Coordinators;
 pub(crate) use self::transactions::Transaction;
 use crate::blocking::with_disk_handoff;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, configs};
 
 /// The tiered storage from which a follower rebuilds a replica.
 pub(crate) trait RemoteTier: std::fmt::Debug + Send + Sync {
@@ -55,6 +61,10 @@ pub(crate) trait RemoteTier: std::fmt::Debug + Send + Sync {
 pub(crate) struct Replicas {
     pub(crate) settings: ReplicaSettings,
     pub(crate) limits: Limits,
+    pub(crate) quotas: Sides<Quota>,
+    pub(crate) rejections: Rejections,
+    /// The end offset of the latest metadata whose replicas have all been created.
+    pub(crate) created_end: watch::Sender<i64>,
     cluster: Arc<Cluster>,
     manager: LogManager,
     tiering: Option<Arc<dyn RemoteTier>>,
@@ -79,6 +89,9 @@ impl Replicas {
         Self {
             limits: Limits::new(settings.max_sessions, settings.budget_bytes),
             settings,
+            quotas: Sides::default(),
+            rejections: Rejections::default(),
+            created_end: watch::Sender::new(0),
             registry: RwLock::default(),
             members: Arc::new(Members {
                 node_id: cluster.node_id,
@@ -109,7 +122,8 @@ impl Replicas {
             self.spawn(isr::send_proposals(Arc::clone(self)));
         });
         let brokers_changed = self.members.update(image);
-        let mut moved = Vec::new();
+        let (node_id, mut moved) = (self.cluster.node_id, Vec::new());
+        self.quotas.configure(&configs::dynamic(image, node_id));
         for hosted in changed {
             let partition = self.get_or_create(hosted);
             let min_in_sync = usize::try_from(hosted.min_in_sync).unwrap_or(usize::MAX);
@@ -117,6 +131,8 @@ impl Replicas {
                 .min_in_sync_replicas(min_in_sync)
                 .max_lag(self.settings.max_lag);
             let state = PartitionState::from(&hosted.state);
+            let is_in_sync = hosted.state.isr.contains(&node_id);
+            partition.set_throttled(&Sides::listed(image, &hosted.partition, node_id), is_in_sync);
             let before = partition.followed();
             partition.apply(&state, config);
             let after = partition.followed();

@@ -4,6 +4,7 @@ mod configs;
 mod coordinators;
 mod forward;
 mod metadata;
+mod scram;
 mod transactions;
 mod versions;
 
@@ -27,6 +28,7 @@ const CLUSTER_APIS: &[SupportedApi] = &[
     served(ApiKey::EndTxn, 0, 5),
     served(ApiKey::WriteTxnMarkers, 1, 2),
     served(ApiKey::TxnOffsetCommit, 0, 5),
+    served(ApiKey::DescribeUserScramCredentials, 0, 0),
     served(ApiKey::DescribeProducers, 0, 0),
     served(ApiKey::ListTransactions, 0, 2),
 ];
@@ -47,13 +49,20 @@ pub(super) async fn handle(
     frame: &mut BytesMut,
 ) -> Result<Option<Reply>, Disconnect> {
     let (version, local) = (header.version, peer.local);
-    let view = || metadata::View { cluster, image: cluster.image(), local };
+    let view = || metadata::View { cluster, image: cluster.image(), local, version };
     let reply = match header.key {
         ApiKey::Metadata => {
-            let work = || typed(header, frame, |q| view().metadata(state, version, &q));
+            let work = || typed(header, frame, |q| view().metadata(state, &q));
             state.permits.request.run(work).await
         }
         ApiKey::DescribeCluster => typed(header, frame, |q| view().describe_cluster(&q)),
+        ApiKey::DescribeTopicPartitions => {
+            state.permits.request.run(|| typed(header, frame, |q| view().describe_page(&q))).await
+        }
+        ApiKey::DescribeUserScramCredentials => {
+            let work = || typed(header, frame, |q| scram::describe(&cluster.image(), &q));
+            state.permits.request.run(work).await
+        }
         ApiKey::FindCoordinator => {
             let work = || typed(header, frame, |q| coordinators::find(&view(), version, q));
             state.permits.request.run(work).await

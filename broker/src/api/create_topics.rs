@@ -68,6 +68,7 @@ fn create(
     };
     Ok(result(topic)
         .with_error_code(codes::NONE)
+        .with_error_message(None)
         .with_topic_id(id)
         .with_num_partitions(i32::try_from(new.partition_count).unwrap_or(i32::MAX))
         .with_replication_factor(1)

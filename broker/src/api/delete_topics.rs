@@ -39,7 +39,7 @@ pub(super) fn handle(
             .with_name(name.map(|name| TopicName(StrBytes::from_string(name.to_string()))))
             .with_topic_id(wanted.topic_id);
         match deleted {
-            Ok(()) => result.with_error_code(codes::NONE),
+            Ok(()) => result.with_error_code(codes::NONE).with_error_message(None),
             Err(api_error) => {
                 result.with_error_code(api_error.code).with_error_message(api_error.text())
             }

@@ -17,8 +17,9 @@ use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep_until};
 
-use self::request::{Request, TopicKey};
+use self::request::Request;
 use super::epoch;
+use super::lookup::{find, unless_deleted};
 use super::replicated::deadline_after;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
@@ -40,7 +41,7 @@ pub(super) async fn handle(
 ) -> Result<Reply, Disconnect> {
     let request = Request::read(header, frame)?;
     // Fetch sessions are unsupported. This error makes the client fall back to a full fetch.
-    if request.session_id != 0 {
+    if !request.is_full() {
         return Ok(response::refused(header, ResponseError::FetchSessionIdNotFound.code()));
     }
     let deadline = deadline_after(request.max_wait_ms);
@@ -100,6 +101,7 @@ struct Reads {
 
 struct Job<'a> {
     state: &'a BrokerState,
+    registry: &'a Topics,
     peer: &'a Peer<'a>,
     request: &'a Request,
     /// One entry per topic, in request order.
@@ -116,17 +118,12 @@ impl<'a> Job<'a> {
         peer: &'a Peer<'a>,
         request: &'a Request,
     ) -> Self {
-        let find = |topic: &request::FetchTopic| match &topic.key {
-            TopicKey::Id(id) => topics.by_id(*id).ok_or(ResponseError::UnknownTopicId),
-            TopicKey::Name(name) => {
-                topics.by_name(name).ok_or(ResponseError::UnknownTopicOrPartition)
-            }
-        };
         Self {
             state,
+            registry: topics,
             peer,
             request,
-            topics: request.topics.iter().map(find).collect(),
+            topics: request.topics.iter().map(|it| find(topics, it.key.as_ref())).collect(),
             isolation: isolation(request.replica_id, request.isolation_level),
             max_bytes: at_least_0(request.max_bytes).min(state.settings.max_fetch_bytes),
             min_bytes: u64::from(at_least_0(request.min_bytes)),
@@ -167,7 +164,10 @@ impl<'a> Job<'a> {
                 let left = u64::from(self.max_bytes).saturating_sub(reads.bytes);
                 let limit = u32::try_from(left).unwrap_or(u32::MAX);
                 let outcome = match topic {
-                    Ok(topic) => self.read_one(topic, partition, limit, reads.bytes == 0),
+                    Ok(topic) => (self.read_one(topic, partition, limit, reads.bytes == 0))
+                        .map_err(|error| {
+                            unless_deleted(self.registry, requested.key.as_ref(), topic, error)
+                        }),
                     Err(error) => Err(ApiError::from(*error)),
                 };
                 match &outcome {

@@ -1,9 +1,7 @@
 //! `IncrementalAlterConfigs`: changes topic configs with immediate effect.
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
+use kafka_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
@@ -25,34 +23,33 @@ pub(super) fn handle(
         let response = AlterConfigsResourceResponse::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match alter(state, topics, resource, request.validate_only) {
-            Ok(()) => response.with_error_code(codes::NONE),
-            Err(api_error) => {
-                response.with_error_code(api_error.code).with_error_message(api_error.text())
-            }
-        }
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let altered = alter_topic(topics, (kind, name), request.validate_only, |mut overrides| {
+            let mut changes = resource.configs.iter();
+            changes.try_for_each(|it| apply(state, topics, &mut overrides, it)).map(|()| overrides)
+        });
+        response
+            .with_error_code(altered.as_ref().map_or_else(|error| error.code, |()| codes::NONE))
+            .with_error_message(altered.err().and_then(|error| error.text()))
     });
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
-fn alter(
-    state: &BrokerState,
+/// Replaces the overrides of the resource with this type and name by the result of `change`.
+pub(super) fn alter_topic(
     topics: &Topics,
-    resource: &AlterConfigsResource,
+    (kind, name): (i8, &str),
     validate_only: bool,
+    change: impl FnOnce(Overrides) -> Result<Overrides, ApiError>,
 ) -> Result<(), ApiError> {
-    if Resource::from_kafka(resource.resource_type) != Some(Resource::Topic) {
+    if Resource::from_kafka(kind) != Some(Resource::Topic) {
         let message = "only topic configs can be altered at runtime";
         return Err(ApiError::new(ResponseError::InvalidRequest, message));
     }
-    let name = resource.resource_name.as_str();
     if topics.by_name(name).is_none() {
         return Err(ResponseError::UnknownTopicOrPartition.into());
     }
-    let mut overrides = topics.overrides(name);
-    for change in &resource.configs {
-        apply(state, topics, &mut overrides, change)?;
-    }
+    let overrides = change(topics.overrides(name))?;
     topics.check_alter(name, &overrides).map_err(|error| ApiError::from(&error))?;
     if validate_only {
         return Ok(());

@@ -9,7 +9,7 @@ use alluvium_log_manager::{FoundOffset, Isolation, OffsetQuery};
 use alluvium_record_format::Timestamp;
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
@@ -22,8 +22,8 @@ use super::fetch::{MAX_WAIT, isolation};
 use super::{codes, decode, encode, schema_version};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
-use crate::replicas::visible_end;
-use crate::state::BrokerState;
+use crate::replicas::{TopicRef, visible_end};
+use crate::state::{BrokerState, Mode};
 use crate::tiered::Tiering;
 use crate::topic::leader_epoch;
 
@@ -37,6 +37,9 @@ pub(super) async fn handle(
     frame: &mut BytesMut,
 ) -> Result<Reply, Disconnect> {
     let request: ListOffsetsRequest = decode(header, frame)?;
+    if let Mode::Cluster { replicas, .. } = &state.mode {
+        replicas.await_leadership(request.topics.iter().flat_map(keys)).await;
+    }
     let mut searched = HashMap::new();
     if let Some(tiering) = &state.tiering {
         let limit = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
@@ -51,6 +54,10 @@ pub(super) async fn handle(
         encode(header, schema_version(header), &respond(state, header.version, &request, searched))
     };
     state.permits.request.run(respond).await
+}
+
+fn keys(topic: &ListOffsetsTopic) -> impl Iterator<Item = (TopicRef<'_>, i32)> {
+    topic.partitions.iter().map(|it| (TopicRef::Name(&topic.name), it.partition_index))
 }
 
 /// Searches the tiered partitions concurrently, without holding a permit or a leader's lock. Stores

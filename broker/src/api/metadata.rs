@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use alluvium_metadata::MetadataImage;
 use alluvium_record_format::Uuid;
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
@@ -10,10 +11,13 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
+use kafka_protocol::messages::{
+    BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, MetadataRequest,
+    MetadataResponse, TopicName,
+};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{codes, decode, encode};
+use super::{codes, decode, describe_topic_partitions, encode};
 use crate::error::ApiError;
 use crate::net::{Disconnect, Header, Peer, Reply};
 use crate::state::BrokerState;
@@ -23,7 +27,7 @@ use crate::topic::{NewTopic, OFFSETS_TOPIC, Topic, leader_epoch};
 /// Bit set of all cluster operations. There is no authorizer, so all are allowed.
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 /// Bit set of all topic operations.
-const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
+pub(super) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
 /// Sentinel for a client that did not request authorized operations.
 pub(super) const NO_OPERATIONS: i32 = i32::MIN;
 
@@ -85,6 +89,16 @@ fn describe(
     respond(state, version, request, topics)
         .with_controller_id(broker.node_id)
         .with_brokers(vec![broker])
+}
+
+pub(super) fn describe_page(
+    state: &BrokerState,
+    topics: &Topics,
+    request: &DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    let (all, image) = (topics.all(), MetadataImage::default());
+    let describe = |name: &str| topics.by_name(name).map(|topic| found(state, &topic));
+    describe_topic_partitions::respond(request, all.iter().map(|it| &*it.name), describe, &image)
 }
 
 /// Builds a response without its brokers.

@@ -16,6 +16,7 @@ use kafka_protocol::messages::produce_response::{
 use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
+use super::lookup::{find, unless_deleted};
 use super::{codes, encode};
 use crate::error::{ApiError, chain};
 use crate::net::{Disconnect, Header, Reply};
@@ -57,7 +58,7 @@ fn append_all(
     let mut first_error = codes::NONE;
     let mut responses = Vec::with_capacity(request.topics.len());
     for data in &request.topics {
-        let topic = data.find(topics);
+        let topic = find(topics, data.as_ref());
         let mut results = Vec::with_capacity(data.partitions.len());
         for partition in &data.partitions {
             let records = partition.records.clone().and_then(|range| frame.get_mut(range));
@@ -114,10 +115,14 @@ impl Request {
         Ok(Self { transactional_id, acks, timeout_ms, topics })
     }
 
+    const fn check_acks(&self) -> Result<(), ResponseError> {
+        if matches!(self.acks, -1..=1) { Ok(()) } else { Err(ResponseError::InvalidRequiredAcks) }
+    }
+
     /// Returns whether any append may fsync, roll a segment or wait for a stalled writer.
     fn may_block(&self, topics: &Topics, frame: &[u8]) -> bool {
         self.topics.iter().any(|data| {
-            let Ok(topic) = data.find(topics) else { return false };
+            let Ok(topic) = find(topics, data.as_ref()) else { return false };
             let mut appends = data.partitions.iter().filter_map(|partition| {
                 let records = frame.get(partition.records.clone()?)?;
                 let batch = BatchHeader::parse(records, Position::new(0)).ok()?;
@@ -157,13 +162,8 @@ impl TopicData {
         Ok(Self { name, id, partitions })
     }
 
-    /// Looks up the topic by ID or name.
-    fn find(&self, topics: &Topics) -> Result<Arc<Topic>, ResponseError> {
-        if self.id == Uuid::default() {
-            topics.by_name(&self.name).ok_or(ResponseError::UnknownTopicOrPartition)
-        } else {
-            topics.by_id(self.id).ok_or(ResponseError::UnknownTopicId)
-        }
+    fn keys(&self) -> impl Iterator<Item = (TopicRef<'_>, i32)> {
+        self.partitions.iter().map(|it| (self.as_ref(), it.index))
     }
 
     fn as_ref(&self) -> TopicRef<'_> {
@@ -193,7 +193,11 @@ impl Job<'_> {
         let log = self.check(index, records).map_err(Failure::from);
         match log.and_then(|log| Ok(accepted(index, &append(log, records)?, log))) {
             Ok(response) => response,
-            Err(failure) => {
+            Err(mut failure) => {
+                if let Ok(topic) = self.topic {
+                    failure.api_error =
+                        unless_deleted(self.topics, data.as_ref(), topic, failure.api_error);
+                }
                 tracing::debug!(
                     topic = data.name,
                     index,
@@ -208,9 +212,7 @@ impl Job<'_> {
 
     /// Runs the checks that precede an append. Source: `ProduceRequest.validateRecords` in Kafka.
     fn check(&self, index: i32, records: &[u8]) -> Result<&Log, ApiError> {
-        if !matches!(self.request.acks, -1..=1) {
-            return Err(ResponseError::InvalidRequiredAcks.into());
-        }
+        self.request.check_acks()?;
         let topic = self.topic.map_err(|error| ApiError::from(*error))?;
         let log = topic.log(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
         if self.request.transactional_id.is_some() {

@@ -26,7 +26,7 @@ pub(crate) enum CallError {
     Frame,
     #[error(transparent)]
     Codec(#[from] anyhow::Error),
-    #[error("the request was rejected with {0:?}")]
+    #[error("the request was rejected with {}", crate::error::code_name(.0.code()))]
     Rejected(ResponseError),
 }
 

@@ -56,10 +56,6 @@ pub(super) async fn run(cluster: &Cluster, manager: &LogManager) -> anyhow::Resu
             Err(CallError::Rejected(
                 ResponseError::StaleBrokerEpoch | ResponseError::BrokerIdNotRegistered,
             )) => bail!("node {} was unregistered, or another broker took its id", cluster.node_id),
-            Err(error) if now >= Phase::Leaving => {
-                tracing::warn!(%error, "shutting down without the controller's permission");
-                return Ok(());
-            }
             Err(error) => tracing::warn!(%error, "heartbeat failed"),
         }
         let is_waiting = now >= Phase::Leaving || (is_fenced && now == Phase::Recovered);
@@ -86,9 +82,15 @@ async fn register(
                     cluster.node_id
                 )
             }
-            Err(CallError::Rejected(error)) if !error.is_retriable() => {
-                bail!("the controller rejected the registration with {error:?}; see its log")
-            }
+            // Kafka retries these too, but only an operator can resolve them.
+            Err(
+                error @ CallError::Rejected(
+                    ResponseError::InconsistentClusterId
+                    | ResponseError::InvalidRegistration
+                    | ResponseError::UnsupportedVersion
+                    | ResponseError::ClusterAuthorizationFailed,
+                ),
+            ) => bail!("cannot register: {error}; see the controller's log"),
             Err(error) => error.to_string(),
         };
         if Instant::now() >= deadline {

@@ -111,7 +111,7 @@ impl Membership {
         if self.cluster.settings.controlled_shutdown
             && timeout(SHUTDOWN_TIMEOUT, self.heartbeats.join_next()).await.is_err()
         {
-            tracing::warn!("controlled shutdown timed out");
+            tracing::warn!("shutting down without the controller's permission");
         }
         self.heartbeats.shutdown().await;
     }

@@ -157,7 +157,10 @@ impl LocalLogs {
         if configs::dynamic(image, self.node_id) != self.defaults.dynamic {
             self.defaults = Defaults::new(&self.broker.settings, image, self.node_id);
             let keys: Vec<_> = self.defaults.dynamic.keys().collect();
-            tracing::info!(?keys, "dynamic broker configs changed; only topic defaults apply");
+            tracing::info!(
+                ?keys,
+                "dynamic broker configs changed; topic defaults and throttles apply"
+            );
             self.configs.clear();
             self.pending.extend(self.logs.keys().cloned());
         }

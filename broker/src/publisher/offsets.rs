@@ -25,7 +25,7 @@ const COMMIT_WAIT: Duration = Duration::from_mins(1);
 /// The metadata that the coordinator has received.
 #[derive(Debug, Default)]
 pub(super) struct Offsets {
-    /// The topic id, partition count and leader epoch with which each partition was loaded.
+    /// The topic id, partition count and first leader epoch with which each partition was loaded.
     loaded: BTreeMap<i32, (Uuid, i32, LeaderEpoch)>,
     image: Option<Arc<MetadataImage>>,
 }
@@ -42,12 +42,9 @@ impl Offsets {
         if let (Some(topic), None) = (image.topic(OFFSETS_TOPIC), java_brokers(image).next()) {
             let count = i32::try_from(topic.partitions().count()).unwrap_or(i32::MAX);
             let led = topic.partitions().filter(|it| it.1.leader == Some(broker.identity.node_id));
-            for (index, state) in led {
-                let Some(log) = ReplicatedLog::find(broker, replicas, index, state.leader_epoch)
-                else {
-                    continue;
-                };
-                let term = (topic.id(), count, state.leader_epoch);
+            for (index, _) in led {
+                let Some(log) = ReplicatedLog::find(broker, replicas, index) else { continue };
+                let term = (topic.id(), count, log.epoch);
                 if previous.remove(&index) != Some(term) {
                     broker.groups.load(index, count, log);
                 }
@@ -74,14 +71,10 @@ struct ReplicatedLog {
 }
 
 impl ReplicatedLog {
-    fn find(
-        broker: &BrokerState,
-        replicas: &Replicas,
-        index: i32,
-        epoch: LeaderEpoch,
-    ) -> Option<Self> {
+    fn find(broker: &BrokerState, replicas: &Replicas, index: i32) -> Option<Self> {
         let name = TopicPartition::new(OFFSETS_TOPIC, index);
         let partition = replicas.partition(&name)?;
+        let epoch = partition.leader(-1).ok()?.first_epoch();
         Some(Self { partition, log: broker.manager.log(&name).ok()?, epoch })
     }
 }

@@ -31,7 +31,8 @@ impl Partition {
         self.append_in(None, batch, acks, request)
     }
 
-    /// Appends a group coordinator's batch with `acks=all`, if this replica still leads in `epoch`.
+    /// Appends a group coordinator's batch with `acks=all`, if this replica has led without
+    /// interruption since `epoch`.
     pub(crate) fn append_internal(
         self: &Arc<Self>,
         batch: &mut [u8],
@@ -43,26 +44,36 @@ impl Partition {
 
     fn append_in(
         self: &Arc<Self>,
-        epoch: Option<LeaderEpoch>,
+        since: Option<LeaderEpoch>,
         batch: &mut [u8],
         acks: Acks,
         request: impl FnOnce(LeaderEpoch) -> LeaderRequest,
     ) -> Result<(Appended, Commit), ReplicationError> {
-        let result = self.replica.leader(epoch)?.append(batch, acks, request);
+        let leader = self.replica.leader(None)?;
+        if since.is_some_and(|since| since < leader.first_epoch()) {
+            return Err(ReplicationError::NotLeader);
+        }
+        let result = leader.append(batch, acks, request);
+        drop(leader);
         // A failed append may still have written the batch.
         self.publish();
         let (appended, pending) = result.map_err(|error| self.fail_over(error))?;
         Ok((appended, Commit { partition: Arc::clone(self), pending }))
     }
 
-    /// Takes the log directory offline after a failed write, so that another replica leads.
+    /// Takes the log directory offline after a disk error, so that the controller removes this
+    /// replica from the ISR at once. The caller must not hold the leader's guard.
     ///
     /// The last in-sync replica stays online: it still serves reads, and retention may free space.
-    fn fail_over(&self, error: ReplicationError) -> ReplicationError {
-        let has_successor = || self.replica.leader(None).is_ok_and(|it| it.state().isr.len() > 1);
+    pub(super) fn fail_over(&self, error: ReplicationError) -> ReplicationError {
+        let is_spare = || match self.replica.leader(None) {
+            Ok(leader) => leader.state().isr.len() > 1,
+            Err(_) => self.followed().is_some(),
+        };
         match error {
             ReplicationError::Append(AppendError::Log { source, .. })
-                if is_disk_error(&source) && has_successor() =>
+            | ReplicationError::Log(source)
+                if is_disk_error(&source) && is_spare() =>
             {
                 self.log.dir_failed(source).into()
             }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alluvium_replication::{FetchOutcome, FetchResponse};
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::ReplicaState;
 use kafka_protocol::messages::{ApiKey, BrokerId};
@@ -21,8 +21,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 use self::response::Response;
 use self::session::Session;
 use super::partition::Key;
+use super::throttle::Quota;
 use super::{Partition, RemoteTier, ReplicaSettings, Replicas, metrics};
-use crate::cluster::{Cluster, Connection};
+use crate::cluster::{Cluster, Connection, check};
+use crate::error::code_name;
 
 /// The first Fetch version that carries the follower's broker epoch.
 const VERSION: i16 = 15;
@@ -37,11 +39,12 @@ pub(super) async fn run(
     leader: i32,
     updates: UnboundedReceiver<Arc<Partition>>,
 ) {
-    let Replicas { cluster, manager, tiering, .. } = &*replicas;
+    let Replicas { cluster, manager, tiering, quotas, .. } = &*replicas;
     let settings = replicas.settings;
     let session = Session::new(leader, settings);
     let mut fetcher = Fetcher {
         cluster,
+        quota: &quotas.follower,
         tiering: tiering.as_deref(),
         leader,
         settings,
@@ -59,7 +62,7 @@ pub(super) async fn run(
         if std::mem::replace(&mut offline_dirs, offline_now) != offline_now {
             block_in_place(|| fetcher.session.retain(|it| manager.log(&it.name).is_ok()));
         }
-        if !fetcher.session.has_work() {
+        if !fetcher.session.has_work(fetcher.quota) {
             let retry = fetcher.session.next_retry();
             connection = connection.filter(|_| retry.is_some());
             fetcher.pause(retry).await;
@@ -81,6 +84,7 @@ pub(super) async fn run(
 
 struct Fetcher<'a> {
     cluster: &'a Cluster,
+    quota: &'a Quota,
     tiering: Option<&'a dyn RemoteTier>,
     leader: i32,
     settings: ReplicaSettings,
@@ -120,12 +124,15 @@ impl Fetcher<'_> {
         };
         let Some(body) = self.exchange(&mut connection).await? else { return Ok(None) };
         let response = Response::read(&body).context("malformed response")?;
-        ensure!(response.error_code == 0, "error code {}", response.error_code);
+        check(response.error_code)?;
         let (mut out_of_range, mut turn_bytes) = (Vec::new(), 0);
         self.is_idle = true;
         for (key, result) in response.partitions {
             if self.apply(key, result) == Some(FetchOutcome::OutOfRange) {
                 out_of_range.extend(self.session.sent(key));
+            }
+            if let FetchResponse::Records { batches, high_watermark, .. } = result {
+                self.session.count(key, (batches.len(), high_watermark), self.quota);
             }
             if let FetchResponse::Records { batches: batches @ [_, ..], .. } = result {
                 self.is_idle = false;
@@ -200,6 +207,7 @@ impl Fetcher<'_> {
             FetchResponse::Error(_) => handle(),
             _ => block_in_place(handle),
         };
+        let outcome = outcome.map_err(|error| partition.fail_over(error));
         partition.publish();
         if let (Ok(FetchOutcome::MovedToTieredStorage), Some(tiering)) = (&outcome, self.tiering) {
             tiering.offset_moved(&partition, sent);
@@ -218,7 +226,11 @@ impl Fetcher<'_> {
                     }
                     // A few failures are normal while metadata propagates.
                     Ok(_) if failures >= 8 && failures.is_power_of_two() => {
-                        tracing::warn!(partition = %partition.name, ?result, "cannot fetch");
+                        let error = match result {
+                            FetchResponse::Error(code) => code_name(code),
+                            other => format!("{other:?}"),
+                        };
+                        tracing::warn!(partition = %partition.name, error, "cannot fetch");
                     }
                     _ => {}
                 }

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::partition::Key;
 use super::{Partition, Replicas, metrics};
 use crate::cluster::{Cluster, wire_id};
-use crate::error::chain;
+use crate::error::{chain, code_name};
 
 /// Partitions per request. The controller commits a request as one batch of limited size.
 const MAX_BATCH: usize = 5000;
@@ -97,7 +97,7 @@ async fn send(cluster: &Cluster, batch: &Batch) -> Result<usize, String> {
     let response = cluster.controller.call(3, &request(cluster, batch)).await;
     let response = response.map_err(|error| chain(&error))?;
     if response.error_code != 0 {
-        return Err(format!("the controller returned error code {}", response.error_code));
+        return Err(format!("the controller returned {}", code_name(response.error_code)));
     }
     let mut committed = 0;
     for topic in &response.topics {
@@ -148,8 +148,9 @@ impl Change {
         };
         match partition.replica.handle_isr_response(&self.proposal, response) {
             Ok(IsrOutcome::Rejected | IsrOutcome::Retry) => {
-                tracing::info!(partition = %partition.name, code, "ISR change rejected");
+                tracing::info!(partition = %partition.name, error = code_name(code), "ISR change rejected");
             }
+            Ok(IsrOutcome::AwaitingMetadata) => partition.await_metadata(code),
             Ok(_) => {}
             Err(error) => partition.report("advance the high watermark", &error),
         }

@@ -1,6 +1,8 @@
 //! A local replica: its state machine, and the requests that wait for it to change.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use alluvium_log_manager::Log;
 use alluvium_metadata::PartitionImage;
@@ -13,7 +15,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::isr::Proposals;
+use super::throttle::Sides;
 use super::{Changes, Client};
+use crate::error::code_name;
+
+/// How long an ISR change may wait for newer metadata before that is reported.
+const METADATA_PATIENCE: Duration = Duration::from_secs(5);
 
 type Replica = alluvium_replication::Partition<ManagedLog>;
 
@@ -41,6 +48,12 @@ pub(crate) struct Partition {
     pub(super) progress: Notify,
     /// The leader epoch and high watermark before the last state change as the leader.
     pub(super) last_led: Mutex<Option<(LeaderEpoch, Offset)>>,
+    /// The sides on which this replica counts towards a throttle.
+    pub(super) throttled: Sides<AtomicBool>,
+    /// Whether the metadata has this replica in the ISR.
+    pub(super) is_in_sync: AtomicBool,
+    /// The time and error code of a response after which an ISR change awaits newer metadata.
+    awaiting: Mutex<Option<(Instant, i16)>>,
     proposals: Arc<Proposals>,
     watchers: Mutex<Watchers>,
 }
@@ -77,6 +90,9 @@ impl Partition {
             replica,
             progress: Notify::new(),
             last_led: Mutex::default(),
+            throttled: Sides::default(),
+            is_in_sync: AtomicBool::new(false),
+            awaiting: Mutex::default(),
             proposals,
             watchers: Mutex::default(),
         }
@@ -112,12 +128,24 @@ impl Partition {
         if let Ok(leader) = self.replica.leader(None) {
             *self.last_led.lock() = Some((leader.epoch(), self.log.high_watermark()));
         }
+        *self.awaiting.lock() = None;
         match self.replica.apply(state, config) {
             Ok(role) => tracing::debug!(partition = %self.name, ?role, ?state, "applied state"),
             Err(error) => self.report("change the replica's role", &error),
         }
         self.wake(true);
         self.propose();
+    }
+
+    pub(super) fn set_throttled(&self, listed: &Sides<bool>, is_in_sync: bool) {
+        self.throttled.leader.store(listed.leader, Ordering::Relaxed);
+        self.throttled.follower.store(listed.follower, Ordering::Relaxed);
+        self.is_in_sync.store(is_in_sync, Ordering::Relaxed);
+    }
+
+    /// Notes that the ISR cannot change until newer metadata arrives.
+    pub(super) fn await_metadata(&self, code: i16) {
+        *self.awaiting.lock() = Some((Instant::now(), code));
     }
 
     pub(super) fn stop(&self) {
@@ -127,6 +155,11 @@ impl Partition {
 
     /// Proposes any ISR change that is due, and publishes offsets that retention moved.
     pub(super) fn review(self: &Arc<Self>) {
+        let overdue = self.awaiting.lock().take_if(|it| it.0.elapsed() > METADATA_PATIENCE);
+        if let Some((_, code)) = overdue {
+            let (partition, error) = (&self.name, code_name(code));
+            tracing::warn!(%partition, error, "the ISR cannot change until newer metadata arrives");
+        }
         match self.replica.tick() {
             Ok(true) => self.propose(),
             Ok(false) => {}

@@ -1,17 +1,20 @@
 //! One partition's part of a fetch: fencing, divergence, follower progress and the read.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use alluvium_log_manager::{Fetched, Isolation, Log};
+use alluvium_log_manager::{Fetched, Isolation, Log, LogError};
 use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_replication::{FetchPosition, FollowerFetch, ReplicationError, Role};
 use alluvium_segment::SegmentSlice;
 use alluvium_tiered::RemoteFetch;
 use alluvium_zerocopy_net::FileSlice;
 use kafka_protocol::ResponseError;
+use tokio::time::Instant;
 
 use super::Partition;
 use super::partition::epoch_of;
+use super::throttle::Quota;
 use crate::error::ApiError;
 
 /// The sender of a fetch.
@@ -33,14 +36,27 @@ pub(crate) struct FetchPartition {
 }
 
 /// The context of one read.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Read {
+#[derive(Clone, Copy)]
+pub(crate) struct Read<'a> {
     pub(crate) client: Client,
     pub(crate) max_bytes: u32,
     /// Whether the response is still empty, so that one batch may exceed `max_bytes`.
     pub(crate) is_first: bool,
     /// Whether the request has just arrived. After a wait, a follower's position may be outdated.
     pub(crate) is_arrival: bool,
+    /// The leader's throttle, and the bytes in this response that count towards it.
+    pub(crate) quota: (&'a Quota, u32),
+    /// Tells whether a broker is in the consumer's rack, unless the leader is.
+    pub(crate) is_near: Option<&'a (dyn Fn(i32) -> bool + Sync)>,
+}
+
+/// How the leader's throttle applies to a follower's read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Throttled {
+    /// The records count towards the rate.
+    Counted { is_in_sync: bool },
+    /// The records are withheld, at least until this time.
+    Until(Instant),
 }
 
 /// The response to a fetch below the local log start offset.
@@ -64,6 +80,9 @@ pub(crate) struct Found {
     pub(crate) remote: Option<Remote>,
     /// Whether the client has records left to fetch, even if none fitted.
     pub(crate) is_behind: bool,
+    pub(crate) throttled: Option<Throttled>,
+    /// The follower from which the consumer should read instead (KIP-392).
+    pub(crate) preferred_replica: Option<i32>,
     needs_copy: bool,
 }
 
@@ -72,11 +91,11 @@ impl Partition {
     pub(crate) fn fetch(
         self: &Arc<Self>,
         at: &FetchPartition,
-        read: Read,
+        mut read: Read<'_>,
     ) -> Result<Found, ApiError> {
         let leader = match self.leader(at.current_leader_epoch) {
             Err(ReplicationError::NotLeader) if self.serves_as_follower(at, read.client) => {
-                return self.read(at, read, None);
+                return self.read(at, read, None).map_err(|error| ApiError::from(&error));
             }
             leader => leader?,
         };
@@ -98,9 +117,23 @@ impl Partition {
             effect.diverging_epoch = leader.diverging_epoch(offset, last_fetched_epoch)?;
         }
         let diverging = effect.diverging_epoch.map(|end| (end.epoch.get(), end.end_offset.get()));
+        if let Some(is_near) = read.is_near.filter(|_| diverging.is_none()) {
+            let near = leader.followers_at(offset).into_iter().filter(|it| is_near(it.0));
+            if let Some((id, _)) = near.max_by_key(|&(id, log_end)| (log_end, id)) {
+                return Ok(Found {
+                    preferred_replica: Some(id),
+                    ..Found::new(&self.log, None, None)
+                });
+            }
+        }
+        let throttled = self.throttle(&read, |id| leader.is_in_sync(id));
+        if matches!(throttled, Some(Throttled::Until(_))) {
+            (read.max_bytes, read.is_first) = (0, false);
+        }
         let found = self.read(at, read, diverging).map(|found| {
             let is_replicating = read.client.is_follower() && found.slice().is_some();
-            Found { needs_copy: is_replicating && self.may_revert(leader.epoch()), ..found }
+            let needs_copy = is_replicating && self.may_revert(leader.epoch());
+            Found { throttled, needs_copy, ..found }
         });
         drop(leader);
         if effect.has_proposal {
@@ -109,7 +142,17 @@ impl Partition {
         if effect.log_start_moved {
             self.progress.notify_waiters();
         }
-        found
+        found.map_err(|error| self.fail_over(error.into()).into())
+    }
+
+    /// Source: `ReplicaManager.shouldLeaderThrottle` in Kafka.
+    fn throttle(&self, read: &Read<'_>, is_in_sync: impl Fn(i32) -> bool) -> Option<Throttled> {
+        let Client::Follower { id, .. } = read.client else { return None };
+        self.throttled.leader.load(Ordering::Relaxed).then(|| {
+            let ((quota, pending), is_in_sync) = (read.quota, is_in_sync(id));
+            let until = quota.blocked_until(pending, Instant::now()).filter(|_| !is_in_sync);
+            until.map_or(Throttled::Counted { is_in_sync }, Throttled::Until)
+        })
     }
 
     /// Returns whether a clean election could replace the log tail with an older epoch's batches.
@@ -135,16 +178,15 @@ impl Partition {
     fn read(
         &self,
         at: &FetchPartition,
-        read: Read,
+        read: Read<'_>,
         diverging: Option<(i32, i64)>,
-    ) -> Result<Found, ApiError> {
+    ) -> Result<Found, LogError> {
         let (log, isolation) = (&self.log, read.client.isolation());
         let start = Offset::new(at.fetch_offset);
         let is_behind = start < visible_end(log, isolation);
         let mut fetched = None;
         if diverging.is_none() && (read.max_bytes > 0 || read.is_first || !is_behind) {
-            let found = log.read(start, read.max_bytes, isolation, read.is_first);
-            let found = found.map_err(|error| ApiError::from(&error))?;
+            let found = log.read(start, read.max_bytes, isolation, read.is_first)?;
             fetched = Some(found).filter(|found| !found.first_entry_incomplete);
         }
         Ok(Found { is_behind, ..Found::new(log, diverging, fetched) })
@@ -175,6 +217,8 @@ impl Found {
             fetched,
             remote: None,
             is_behind: false,
+            throttled: None,
+            preferred_replica: None,
             needs_copy: false,
         }
     }

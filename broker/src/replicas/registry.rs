@@ -2,22 +2,32 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use alluvium_metadata::{MetadataImage, TopicImage};
 use alluvium_record_format::Uuid;
 use alluvium_recovery::TopicPartition;
 use kafka_protocol::ResponseError;
+use tokio::time::timeout;
 
 use super::{Partition, Replicas};
 
 /// A topic as a request names it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(crate) enum TopicRef<'a> {
     Name(&'a str),
     Id(Uuid),
 }
 
 impl TopicRef<'_> {
+    /// Returns the error for a topic that does not exist.
+    pub(crate) const fn unknown(self) -> ResponseError {
+        match self {
+            Self::Name(_) => ResponseError::UnknownTopicOrPartition,
+            Self::Id(_) => ResponseError::UnknownTopicId,
+        }
+    }
+
     pub(crate) fn in_image(self, image: &MetadataImage) -> Option<&TopicImage> {
         match self {
             Self::Name(name) => image.topic(name),
@@ -26,7 +36,35 @@ impl TopicRef<'_> {
     }
 }
 
+/// How long a request waits for a replica that is being created.
+const CREATION_WAIT: Duration = Duration::from_millis(500);
+
 impl Replicas {
+    /// Waits briefly if the metadata names this broker as the leader of one of `partitions`, but
+    /// the replica does not lead yet. Clients see the metadata before it is applied.
+    pub(crate) async fn await_leadership<'a>(
+        &self,
+        mut partitions: impl Iterator<Item = (TopicRef<'a>, i32)>,
+    ) {
+        let (image, last_offset) = {
+            let latest = self.cluster.metadata.borrow();
+            if latest.end <= *self.created_end.borrow() {
+                return;
+            }
+            (Arc::clone(&latest.image), latest.end - 1)
+        };
+        let is_coming = |(topic, index): (TopicRef<'_>, i32)| {
+            let Some(topic) = topic.in_image(&image) else { return false };
+            // By ID, because the replica of a deleted topic can still have the name.
+            topic.partition(index).is_some_and(|it| it.leader == Some(self.cluster.node_id))
+                && !self.find(TopicRef::Id(topic.id()), index).is_ok_and(|it| it.leader(-1).is_ok())
+        };
+        if partitions.any(is_coming) {
+            let mut created = self.created_end.subscribe();
+            timeout(CREATION_WAIT, created.wait_for(|end| *end > last_offset)).await.ok();
+        }
+    }
+
     /// Returns a local replica, or the error that tells the client whether it exists elsewhere.
     pub(crate) fn find(
         &self,
@@ -37,12 +75,10 @@ impl Replicas {
             return Ok(partition);
         }
         let image = self.cluster.image();
-        Err(match (topic.in_image(&image), topic) {
-            (Some(known), _) if known.partition(index).is_some() => {
-                ResponseError::NotLeaderOrFollower
-            }
-            (None, TopicRef::Id(_)) => ResponseError::UnknownTopicId,
-            _ => ResponseError::UnknownTopicOrPartition,
+        Err(match topic.in_image(&image).map(|it| it.partition(index)) {
+            Some(Some(_)) => ResponseError::NotLeaderOrFollower,
+            Some(None) => ResponseError::UnknownTopicOrPartition,
+            None => topic.unknown(),
         })
     }
 }

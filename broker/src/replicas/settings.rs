@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use crate::settings::{Settings, SettingsError};
 
+const SELECTOR: &str = "replica.selector.class";
+const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+
 /// The data plane's static settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicaSettings {
@@ -17,6 +20,8 @@ pub(crate) struct ReplicaSettings {
     pub(super) max_sessions: usize,
     pub(super) budget_bytes: usize,
     pub(crate) request_timeout: Duration,
+    /// Whether consumers are directed to a follower in their rack.
+    pub(crate) is_rack_aware: bool,
 }
 
 impl ReplicaSettings {
@@ -32,7 +37,18 @@ impl ReplicaSettings {
         };
         let max_lag = time("replica.lag.time.max.ms", 30_000)?;
         let max_sessions = int("max.incremental.fetch.session.cache.slots", 1000)?;
+        let selector =
+            settings.static_config().get(SELECTOR).filter(|_| settings.cluster.is_some());
+        let is_rack_aware = match selector.unwrap_or_default() {
+            "" => false,
+            RACK_AWARE => true,
+            other => {
+                tracing::warn!("ignoring `{SELECTOR}={other}`: consumers read from the leader");
+                false
+            }
+        };
         Ok(Self {
+            is_rack_aware,
             max_lag,
             // A longer wait would let an idle follower fall out of the ISR.
             fetch_wait: time("replica.fetch.wait.max.ms", 500)?.min(max_lag),

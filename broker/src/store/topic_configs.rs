@@ -15,9 +15,12 @@ use super::{CLUSTER_METADATA, DiskError, PartitionCounts};
 use crate::settings::{Settings, with_broker_defaults};
 use crate::topic::{Overrides, REMOTE_STORAGE};
 
-/// Overrides under which neither retention nor compaction deletes a record.
-const KEEP_EVERYTHING: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+/// Returns overrides under which neither retention nor compaction deletes a record.
+fn keep_everything(is_tiered: bool) -> Overrides {
+    let keep = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+    let all = keep.into_iter().chain(is_tiered.then_some((REMOTE_STORAGE, "true")));
+    all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
 
 /// The topic defaults and each topic's overrides.
 #[derive(Debug)]
@@ -34,7 +37,7 @@ pub(crate) struct TopicConfigs {
 impl TopicConfigs {
     /// Resolves the config of every topic on disk or in `counts`, without writing anything.
     ///
-    /// A topic whose config is uncertain gets [`KEEP_EVERYTHING`].
+    /// A topic whose config is uncertain gets [`keep_everything`].
     pub(crate) fn resolve(
         node: Node,
         file: ConfigFile,
@@ -65,11 +68,7 @@ impl TopicConfigs {
                     overrides.insert(REMOTE_STORAGE.into(), "true".into());
                     if stated_by.is_none() {
                         // The config was lost. Store one that deletes nothing.
-                        let keep = KEEP_EVERYTHING.into_iter().chain([(REMOTE_STORAGE, "true")]);
-                        stored
-                            .entry(topic.clone())
-                            .or_default()
-                            .extend(keep.map(|(key, value)| (key.into(), value.into())));
+                        stored.entry(topic.clone()).or_default().extend(keep_everything(true));
                     }
                 }
                 // Without a catalog, nothing was uploaded.
@@ -101,11 +100,7 @@ impl TopicConfigs {
         }
         for (topic, is_foreign) in uncertain {
             // No partition is left to show whether the bucket has segments of the topic.
-            let may_be_tiered = settings.tiered.is_some() && !on_disk.contains(&topic);
-            let keep = KEEP_EVERYTHING
-                .into_iter()
-                .chain(may_be_tiered.then_some((REMOTE_STORAGE, "true")));
-            let keep = keep.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let keep = keep_everything(settings.tiered.is_some() && !on_disk.contains(&topic));
             // Persist the result: rewriting the file hides that a copy was lost or outdated.
             let is_lost = node.kind() == NodeKind::Standalone && file.copies().next().is_none();
             if is_lost

@@ -18,6 +18,8 @@ pub(super) enum Kind {
     Bytes,
     /// A nullable array.
     Array(&'static Self),
+    /// A struct after a byte that is 1, or -1 for null.
+    Nullable(&'static [Field]),
     /// Fields in order.
     Struct(&'static [Field]),
 }
@@ -57,6 +59,11 @@ fn walk(reader: &mut Reader<'_>, kind: &Kind, version: i16) -> Result<(), Malfor
         Kind::Text => reader.string().map(drop),
         Kind::Bytes => reader.bytes().map(drop),
         Kind::Struct(fields) => walk_fields(reader, fields, version),
+        Kind::Nullable(fields) => match reader.i8()? {
+            -1 => Ok(()),
+            1 => walk_fields(reader, fields, version),
+            _ => Err(reader.malformed()),
+        },
         Kind::Array(element) => {
             for _ in 0..reader.count()?.unwrap_or(0) {
                 walk(reader, element, version)?;

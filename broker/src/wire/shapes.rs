@@ -36,6 +36,9 @@ pub(super) const fn of(key: ApiKey) -> Option<&'static Shape> {
         ApiKey::AddPartitionsToTxn => &ADD_PARTITIONS_TO_TXN,
         ApiKey::TxnOffsetCommit => &TXN_OFFSET_COMMIT,
         ApiKey::DescribeProducers => &DESCRIBE_PRODUCERS,
+        ApiKey::DescribeTopicPartitions => &DESCRIBE_TOPIC_PARTITIONS,
+        ApiKey::DescribeUserScramCredentials => &DESCRIBE_USER_SCRAM_CREDENTIALS,
+        ApiKey::ListConfigResources => &LIST_CONFIG_RESOURCES,
         _ => return None,
     })
 }
@@ -200,6 +203,18 @@ const TXN_OFFSET_COMMIT: Shape = Shape {
         ]))),
     ],
 };
+
+const NAMES: Field = always(Kind::Array(&Kind::Struct(&[always(Kind::Text)])));
+
+const DESCRIBE_TOPIC_PARTITIONS: Shape = Shape {
+    flexible_from: 0,
+    fields: &[NAMES, always(I32), always(Kind::Nullable(&[always(Kind::Text), always(I32)]))],
+};
+
+const DESCRIBE_USER_SCRAM_CREDENTIALS: Shape = Shape { flexible_from: 0, fields: &[NAMES] };
+
+const LIST_CONFIG_RESOURCES: Shape =
+    Shape { flexible_from: 0, fields: &[since(1, Kind::Array(&I8))] };
 
 const DESCRIBE_PRODUCERS: Shape = Shape { flexible_from: 0, ..DESCRIBE_LOG_DIRS };
 

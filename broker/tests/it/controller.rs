@@ -56,6 +56,12 @@ pub(crate) struct State {
     pub(crate) refuses_isr_changes: bool,
     /// The number of partitions in each `AlterPartition` request.
     pub(crate) isr_batch_sizes: Vec<usize>,
+    /// The partition epoch of each ISR change.
+    pub(crate) isr_epochs: Vec<i32>,
+    /// The API whose requests are never answered.
+    pub(crate) ignored: Option<ApiKey>,
+    /// The number of heartbeats still to fail.
+    pub(crate) heartbeat_errors: u32,
     unfenced_epochs: Vec<i64>,
     next_producer_id: i64,
 }
@@ -96,7 +102,9 @@ fn serve(mut socket: TcpStream, id: i32, state: &Mutex<State>) -> io::Result<()>
         let frame = read_frame(&mut socket)?;
         // Stands in for the long poll of a fetch.
         thread::sleep(Duration::from_millis(10));
-        if state.lock().active == id {
+        let is_ignored =
+            state.lock().ignored.is_some_and(|key| frame[..2] == (key as i16).to_be_bytes());
+        if state.lock().active == id && !is_ignored {
             let response = state.lock().respond(frame);
             socket.write_all(&framed(&response))?;
         }
@@ -214,6 +222,10 @@ impl State {
     }
 
     fn heartbeat(&mut self, request: BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
+        if let Some(left) = self.heartbeat_errors.checked_sub(1) {
+            self.heartbeat_errors = left;
+            return BrokerHeartbeatResponse::default().with_error_code(-1);
+        }
         let epoch = request.broker_epoch;
         let is_fenced = request.want_fence || request.current_metadata_offset < epoch;
         if !is_fenced && !self.unfenced_epochs.contains(&epoch) {
@@ -237,6 +249,7 @@ impl State {
         for topic in &request.topics {
             let mut results = alter_partition_response::TopicData::default();
             for wanted in &topic.partitions {
+                self.isr_epochs.push(wanted.partition_epoch);
                 let isr = wanted.new_isr_with_epochs.iter().map(|it| it.broker_id);
                 let record = partition_change(id(topic.topic_id), wanted.partition_index)
                     .with("Isr", isr.clone().map(|it| it.0).collect::<Vec<_>>());

@@ -141,7 +141,7 @@ fn unknown_session_is_rejected_and_a_new_one_declined() {
     let mut request = fetch("t", 0);
     request.session_epoch = 0;
     assert_eq!(client.call(12, &request).session_id, 0);
-    request.session_id = 7;
+    (request.session_id, request.session_epoch) = (7, 1);
     let refused = client.call(12, &request);
     assert_eq!((refused.error_code, refused.responses.len()), (70, 0));
 }

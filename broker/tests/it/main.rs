@@ -1,6 +1,7 @@
 //! Integration tests that drive the broker over loopback with a minimal client.
 
 mod admin;
+mod both_modes;
 mod client;
 mod cluster;
 mod controller;

@@ -4,4 +4,6 @@ mod fixture;
 mod follower;
 mod leader;
 mod sessions;
+mod throttles;
 mod transactions;
+mod trouble;

@@ -13,12 +13,12 @@ use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{
-    BrokerId, DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
-    TopicName,
+    BrokerId, DescribeClusterRequest, DescribeClusterResponse, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse, TopicName,
 };
 
-use crate::api::describe_cluster;
 use crate::api::metadata::{deduplicate, name_of, respond, wanted};
+use crate::api::{codes, describe_cluster, describe_topic_partitions};
 use crate::cluster::plan::has_online_dir;
 use crate::cluster::{Cluster, INTERNAL_TOPICS};
 use crate::state::BrokerState;
@@ -28,15 +28,17 @@ pub(super) struct View<'a> {
     pub(super) cluster: &'a Arc<Cluster>,
     pub(super) image: Arc<MetadataImage>,
     pub(super) local: SocketAddr,
+    /// The version of the request.
+    pub(super) version: i16,
 }
 
 impl View<'_> {
     pub(super) fn metadata(
         &self,
         state: &BrokerState,
-        version: i16,
         request: &MetadataRequest,
     ) -> MetadataResponse {
+        let version = self.version;
         let may_create = request.allow_auto_topic_creation && state.settings.auto_create_topics;
         let topics = match wanted(version, request) {
             None => self.image.topics().map(|topic| self.topic(topic)).collect(),
@@ -52,6 +54,15 @@ impl View<'_> {
         respond(state, version, request, topics)
             .with_brokers(brokers.collect())
             .with_controller_id(self.admin_broker())
+    }
+
+    pub(super) fn describe_page(
+        &self,
+        request: &DescribeTopicPartitionsRequest,
+    ) -> DescribeTopicPartitionsResponse {
+        let (image, all) = (&self.image, self.image.topics().map(TopicImage::name));
+        let describe = |name: &str| image.topic(name).map(|topic| self.topic(topic));
+        describe_topic_partitions::respond(request, all, describe, image)
     }
 
     pub(super) fn describe_cluster(
@@ -128,8 +139,13 @@ impl View<'_> {
         offline
             .retain(|id| self.alive(id.0).is_none() || !has_online_dir(&self.image, state, id.0));
         let leader = state.leader.filter(|id| self.alive(*id).is_some());
+        let error = match state.leader.and_then(|id| self.image.broker(id)) {
+            _ if leader.is_some() => codes::NONE,
+            Some(_) if self.version >= 6 => ResponseError::ListenerNotFound.code(),
+            _ => ResponseError::LeaderNotAvailable.code(),
+        };
         MetadataResponsePartition::default()
-            .with_error_code(leader.map_or(ResponseError::LeaderNotAvailable.code(), |_| 0))
+            .with_error_code(error)
             .with_partition_index(index)
             .with_leader_id(BrokerId(leader.unwrap_or(-1)))
             .with_leader_epoch(state.leader_epoch.get())

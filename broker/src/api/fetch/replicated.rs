@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use alluvium_metadata::MetadataImage;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep_until};
 
-use super::request::{Request, TopicKey, WIDE};
+use super::request::{FetchTopic, Request, TopicKey, WIDE};
 use super::session::{Session, Slot};
 use super::{at_least_0, is_on_older_segment, response};
 use crate::api::leader_hints::LeaderHints;
 use crate::api::replicated::deadline_after;
 use crate::error::ApiError;
 use crate::net::{Disconnect, Frame, Header, Peer, Reply};
-use crate::replicas::{Changes, Found, Read, Replicas};
+use crate::replicas::{Changes, Client, Found, Read, Replicas, Throttled};
 use crate::state::BrokerState;
 use crate::tiered::Wanted;
 
@@ -36,6 +37,8 @@ pub(crate) async fn handle(
         Ok(session) => session,
         Err(error) => return Ok(response::refused(header, error.code())),
     };
+    let listed = request.topics.iter().flat_map(FetchTopic::keys);
+    replicas.await_leadership(listed).await;
     (request.topics, request.forgotten) = Default::default();
     let share = replicas.limits.admit_wait(if session.id == 0 { session.slots.len() } else { 0 });
     let deadline = deadline_after(if share.is_some() { request.max_wait_ms } else { 0 });
@@ -103,6 +106,10 @@ struct Pass {
     /// The slots to include in the response.
     outcomes: Vec<(usize, Result<Found, ApiError>)>,
     bytes: u32,
+    /// The part of `bytes` that counts towards the leader's throttle.
+    throttled_bytes: u32,
+    /// The time at which withheld records may be sent.
+    unthrottled_at: Option<Instant>,
     /// Whether waiting cannot improve the response.
     is_final: bool,
 }
@@ -118,6 +125,7 @@ impl Job<'_> {
                 found.slice().is_some()
                     || found.remote.is_some()
                     || found.diverging.is_some()
+                    || found.preferred_replica.is_some()
                     || slot.sent != Some(offsets(found))
             });
             let is_behind = outcome.as_ref().is_ok_and(|found| found.is_behind);
@@ -132,6 +140,7 @@ impl Job<'_> {
         if session.id != 0 && self.request.client().is_follower() && !pass.outcomes.is_empty() {
             self.deadline = self.deadline.min(now + OFFSETS_LINGER);
         }
+        self.deadline = pass.unthrottled_at.map_or(self.deadline, |at| at.min(self.deadline));
         let is_done = pass.is_final
             || pass.bytes >= at_least_0(self.request.min_bytes)
             || session.slots.is_empty()
@@ -150,6 +159,8 @@ impl Job<'_> {
             // The replica may have been replaced, so the next read resolves it again.
             slot.watch = None;
             pass.is_final = true;
+            // Report a deleted topic as unknown.
+            self.replicas.find(slot.topic.as_ref(), slot.position.partition)?;
         }
         outcome
     }
@@ -169,8 +180,13 @@ impl Job<'_> {
             }
         };
         let max_bytes = at_least_0(self.request.max_bytes).min(self.state.settings.max_fetch_bytes);
+        let image = self.racks(client);
+        let is_near = |id| image.as_ref().is_some_and(|image| self.is_in_rack(image, id));
+        let is_leader_near = is_near(self.state.identity.node_id);
         let read = Read {
             client,
+            quota: (&self.replicas.quotas.leader, pass.throttled_bytes),
+            is_near: (image.is_some() && !is_leader_near).then_some(&is_near),
             max_bytes: at_least_0(slot.position.max_bytes)
                 .min(max_bytes.saturating_sub(pass.bytes)),
             is_first: pass.bytes == 0,
@@ -185,13 +201,35 @@ impl Job<'_> {
                 error,
             )
         })?;
-        pass.is_final |= found.diverging.is_some() || found.remote.is_some();
+        pass.is_final |= found.diverging.is_some()
+            || found.remote.is_some()
+            || found.preferred_replica.is_some();
+        match found.throttled {
+            Some(Throttled::Counted { .. }) => {
+                pass.throttled_bytes = pass.throttled_bytes.saturating_add(found.size());
+            }
+            Some(Throttled::Until(at)) if found.is_behind => pass.unthrottled_at = Some(at),
+            _ => {}
+        }
         pass.bytes = pass.bytes.saturating_add(found.size());
         if let Some(fetched) = &found.fetched {
             pass.is_final |= pass.bytes < at_least_0(self.request.min_bytes)
                 && is_on_older_segment(&watch.partition.log, client.isolation(), fetched);
         }
         Ok(found)
+    }
+
+    /// Returns the image with the brokers' racks, if the client may be directed to a follower.
+    fn racks(&self, client: Client) -> Option<Arc<MetadataImage>> {
+        let applies = self.replicas.settings.is_rack_aware && self.request.rack.is_some();
+        self.state.cluster().filter(|_| applies && !client.is_follower()).map(|it| it.image())
+    }
+
+    /// Returns whether a broker is in the client's rack, and reachable for it.
+    fn is_in_rack(&self, image: &MetadataImage, id: i32) -> bool {
+        let broker = image.broker(id).filter(|it| !it.fenced);
+        broker.is_some_and(|it| it.rack.as_deref() == self.request.rack.as_deref())
+            && self.state.cluster().and_then(|it| it.endpoint(image, id, self.peer.local)).is_some()
     }
 
     fn respond(&self, session: &mut Session, pass: &Pass) -> Reply {
@@ -203,8 +241,11 @@ impl Job<'_> {
             if let Some((watch, slice)) = slot.watch.as_ref().zip(found.and_then(Found::slice)) {
                 self.peer.readers.note(watch.partition.topic_id, slot.position.partition, slice);
             }
-            if found.is_some_and(|found| found.size() > 0) {
-                served.push(*at);
+            let Some(found) = found.filter(|found| found.size() > 0) else { continue };
+            served.push(*at);
+            if let Some(Throttled::Counted { is_in_sync }) = found.throttled {
+                let bytes = usize::try_from(found.size()).unwrap_or(usize::MAX);
+                self.replicas.quotas.leader.record(bytes, is_in_sync, Instant::now());
             }
         }
         // Served partitions move to the back, so that the byte limit starves no partition.

@@ -24,6 +24,7 @@ pub(super) struct Request {
     pub(super) topics: Vec<FetchTopic>,
     /// The partitions to remove from the session.
     pub(super) forgotten: Vec<(TopicKey, i32)>,
+    pub(super) rack: Option<Box<str>>,
 }
 
 #[derive(Debug)]
@@ -54,9 +55,8 @@ impl Request {
         let topics = reader.list(|reader| FetchTopic::read(version, reader))?;
         let forgotten =
             if version >= 7 { read_forgotten(version, &mut reader)? } else { Vec::new() };
-        if version >= 11 {
-            reader.string()?; // rack ID
-        }
+        let rack = if version >= 11 { reader.string()? } else { None };
+        let rack = rack.filter(|it| !it.is_empty()).map(Box::from);
         let mut replica_epoch = -1;
         if let Some(mut state) = reader.tagged_field(1)?.filter(|_| version >= 15) {
             (replica_id, replica_epoch) = (state.i32()?, state.i64()?);
@@ -73,6 +73,7 @@ impl Request {
             session_epoch,
             topics,
             forgotten,
+            rack,
         })
     }
 
@@ -105,6 +106,10 @@ impl Request {
 }
 
 impl FetchTopic {
+    pub(super) fn keys(&self) -> impl Iterator<Item = (TopicRef<'_>, i32)> {
+        self.partitions.iter().map(|it| (self.key.as_ref(), it.partition))
+    }
+
     fn read(version: i16, reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let key = TopicKey::read(version, reader)?;
         let partitions = reader.list(|reader| FetchPartition::read(version, reader))?;

@@ -135,7 +135,7 @@ fn partition(
     }
     aborted(&mut writer, found);
     if version >= 11 {
-        writer.i32(-1); // no preferred read replica
+        writer.i32(found.and_then(|found| found.preferred_replica).unwrap_or(-1));
     }
     let slice = found.and_then(Found::to_send);
     let len = slice.as_ref().map_or(0, |slice| usize::try_from(slice.len()).unwrap_or(usize::MAX));

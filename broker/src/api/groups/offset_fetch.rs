@@ -11,7 +11,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
 use super::{code, topic_id};
-use crate::groups::{Commit, Outcome, PartitionKey, text};
+use crate::groups::{Commit, Coordinator, Outcome, PartitionKey, text};
 use crate::state::BrokerState;
 
 type Offsets = BTreeMap<PartitionKey, Commit>;
@@ -29,7 +29,8 @@ pub(super) async fn handle(
     let (mut groups, mut seen, deadline) = (Vec::new(), HashSet::new(), state.groups.deadline());
     for group in &request.groups {
         if seen.insert(&group.group_id) {
-            let topics = fetch(state, &group.group_id, group.topics.as_deref(), deadline).await;
+            let (id, wanted) = (&group.group_id, group.topics.as_deref());
+            let topics = fetch(state, id, wanted, request.require_stable, deadline).await;
             let group = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
             groups
                 .push(group.with_error_code(code(&topics)).with_topics(topics.unwrap_or_default()));
@@ -51,7 +52,8 @@ async fn single_group(
         });
         topics.collect()
     });
-    let found = fetch(state, &request.group_id, wanted.as_deref(), state.groups.deadline()).await;
+    let (id, deadline) = (&request.group_id, state.groups.deadline());
+    let found = fetch(state, id, wanted.as_deref(), request.require_stable, deadline).await;
     let error_code = code(&found);
     // Version 1 reports errors only per partition.
     let failed = wanted.filter(|_| version < 2).unwrap_or_default();
@@ -76,8 +78,15 @@ async fn fetch(
     state: &BrokerState,
     group: &str,
     wanted: Option<&[OffsetFetchRequestTopics]>,
+    requires_stable: bool,
     deadline: Instant,
 ) -> Outcome<Topics> {
+    if requires_stable
+        && let Some(barrier) =
+            state.groups.with(group, deadline, |shard, _| Ok(shard.barrier_of(group))).await?
+    {
+        Coordinator::committed(Ok(barrier), deadline).await?;
+    }
     let found = state.groups.with(group, deadline, |shard, _| {
         let none = Offsets::new();
         let offsets = shard.offsets(group).unwrap_or(&none);

@@ -1,5 +1,6 @@
 //! Produce in cluster mode: appends at once, and responds when the ISR has the records.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
@@ -45,6 +46,8 @@ pub(crate) struct PendingProduce {
 
 /// One partition's append.
 pub(super) struct Write {
+    /// The topic's position in the request.
+    topic: usize,
     index: i32,
     pub(super) records: Range<usize>,
     pub(super) target: Result<Arc<Partition>, ApiError>,
@@ -60,6 +63,8 @@ impl PendingProduce {
         frame: &mut [u8],
     ) -> Result<Option<Self>, Disconnect> {
         let request = Request::read(header, frame)?;
+        let listed = request.topics.iter().flat_map(TopicData::keys);
+        replicas.await_leadership(listed).await;
         let mut writes = plan(replicas, header, &request, frame);
         verify::transaction(state, replicas, header, &request, frame, &mut writes).await;
         // Unknown topic names are kept for the response, so long ones count too.
@@ -78,7 +83,8 @@ impl PendingProduce {
             .iter()
             .map(|write| cost(&frame[write.records.clone()]))
             .fold(0, usize::saturating_add);
-        let append = || writes.into_iter().for_each(|write| pending.append(write, acks, frame));
+        let append =
+            || writes.into_iter().for_each(|write| pending.append(replicas, write, acks, frame));
         if cost > 4 * LARGE {
             state.permits.append.run(append).await;
         } else {
@@ -93,14 +99,24 @@ impl PendingProduce {
         }
     }
 
-    fn append(&mut self, write: Write, acks: Acks, frame: &mut [u8]) {
+    fn append(&mut self, replicas: &Replicas, write: Write, acks: Acks, frame: &mut [u8]) {
         let request = |epoch| {
             let request = LeaderRequest::new(epoch);
             write.guard.map_or(request, |guard| request.verification_guard(guard))
         };
+        let key = || {
+            BuildHasherDefault::<DefaultHasher>::new()
+                .hash_one((self.topics[write.topic].as_ref(), write.index))
+        };
+        let is_new = write.target.as_ref().ok().is_none_or(|it| it.log.log_end_offset().get() == 0);
+        let records = &mut frame[write.records];
         let result = write.target.map_err(Failure::from).and_then(|partition| {
-            check_first_sequence(&partition, &frame[write.records.clone()])?;
-            let records = &mut frame[write.records];
+            let is_early = |batch| replicas.rejections.precedes(key(), batch);
+            if is_new && BatchHeader::parse(records, Position::new(0)).is_ok_and(is_early) {
+                partition.leader(-1)?;
+                let message = "an earlier batch was rejected, and must be sent again first";
+                return Err(ApiError::new(ResponseError::OutOfOrderSequenceNumber, message).into());
+            }
             let (response, commit) = match partition.append(records, acks, request) {
                 Ok((appended, commit)) => {
                     (accepted(write.index, &appended, &partition.log), commit)
@@ -112,6 +128,12 @@ impl PendingProduce {
             }
             Ok(response)
         });
+        let code = result.as_ref().err().filter(|_| is_new).map(|it| it.api_error.code);
+        if code.and_then(ResponseError::try_from_code).is_some_and(|it| it.is_retriable())
+            && let Ok(batch) = BatchHeader::parse(records, Position::new(0))
+        {
+            replicas.rejections.add(key(), batch);
+        }
         self.results.push(result.unwrap_or_else(|failure| failure.response(write.index)));
     }
 
@@ -174,20 +196,17 @@ impl PendingProduce {
 /// Resolves the partitions and runs the checks that precede an append.
 fn plan(replicas: &Replicas, header: &Header, request: &Request, frame: &[u8]) -> Vec<Write> {
     let check = |topic: &TopicData, index, records: &[u8]| {
-        if !matches!(request.acks, -1..=1) {
-            return Err(ApiError::from(ResponseError::InvalidRequiredAcks));
-        }
+        request.check_acks()?;
         let partition = replicas.find(topic.as_ref(), index)?;
         check_topic(partition.name.topic())?;
-        check_records(header.version, records)?;
-        Ok(partition)
+        check_records(header.version, records).map(|()| partition)
     };
     let mut writes = Vec::new();
-    for topic in &request.topics {
+    for (position, topic) in request.topics.iter().enumerate() {
         writes.extend(topic.partitions.iter().map(|data| {
             let records = data.records.clone().unwrap_or_default();
             let target = check(topic, data.index, &frame[records.clone()]);
-            Write { index: data.index, records, target, guard: None }
+            Write { topic: position, index: data.index, records, target, guard: None }
         }));
     }
     writes
@@ -211,24 +230,6 @@ fn accept_retry(
         .with_log_append_time_ms(original.timestamp.map_or(-1, Timestamp::get))
         .with_log_start_offset(partition.log.log_start_offset().get());
     Ok((response, commit))
-}
-
-/// Requires a log that never had records to start with sequence 0 (KAFKA-15591).
-///
-/// A producer's first batch can be rejected while the partition is being created. If its second
-/// batch were then accepted, the first could never be appended.
-fn check_first_sequence(partition: &Partition, records: &[u8]) -> Result<(), ApiError> {
-    if partition.log.log_end_offset().get() == 0
-&& let Ok(batch) = BatchHeader::parse(records, Position::new(0))
-&& batch.producer_id().is_some()
-&& batch.base_sequence().is_some_and(|sequence| sequence.get() > 0)
-// A follower's empty log says nothing about the partition.
-&& partition.leader(-1)?.log().log_end_offset().get() == 0
-    {
-        let message = "the first batch of an empty partition must have sequence 0";
-        return Err(ApiError::new(ResponseError::OutOfOrderSequenceNumber, message));
-    }
-    Ok(())
 }
 
 /// Estimates the bytes to validate. LZ4 and Snappy are fast and have a bounded ratio; a small gzip

@@ -67,6 +67,11 @@ impl Shard {
         Some(self.write(&id, Vec::new()))
     }
 
+    /// Returns a response that completes after a group's queued writes, if it has any.
+    pub(crate) fn barrier_of(&mut self, id: &str) -> Option<Deferred> {
+        (self.groups.get(id)?.queued_writes > 0).then(|| self.write(id, Vec::new()))
+    }
+
     pub(super) fn check_backlog(&self) -> Outcome {
         if self.queued_bytes.get() > MAX_BACKLOG_BYTES {
             let error = ResponseError::CoordinatorLoadInProgress;

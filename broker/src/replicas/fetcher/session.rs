@@ -3,8 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::mem::take;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use alluvium_record_format::LeaderEpoch;
+use alluvium_record_format::{LeaderEpoch, Offset};
 use alluvium_replication::FetchPosition;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::cluster::wire_id;
 use crate::replicas::partition::Key;
+use crate::replicas::throttle::Quota;
 use crate::replicas::{Partition, ReplicaSettings, next_session_epoch};
 
 /// The partitions that follow one leader.
@@ -40,6 +42,16 @@ struct Entry {
     failures: u32,
     /// The value of `served_count` when records last arrived.
     last_served: u64,
+    /// Whether the log had reached the leader's high watermark after the last response.
+    is_caught_up: bool,
+}
+
+impl Entry {
+    /// Returns whether the replica is in sync, if it counts towards the follower's throttle.
+    fn throttled(&self) -> Option<bool> {
+        let is_in_sync = || self.is_caught_up || self.partition.is_in_sync.load(Ordering::Relaxed);
+        self.partition.throttled.follower.load(Ordering::Relaxed).then(is_in_sync)
+    }
 }
 
 impl Session {
@@ -65,7 +77,14 @@ impl Session {
         if partition.followed().is_some_and(|(leader, _)| leader == self.leader) {
             self.entries.insert(
                 key,
-                Entry { partition, sent: None, retry_at: None, failures: 0, last_served: 0 },
+                Entry {
+                    partition,
+                    sent: None,
+                    retry_at: None,
+                    failures: 0,
+                    last_served: 0,
+                    is_caught_up: false,
+                },
             );
             self.changed.push(key);
         }
@@ -87,8 +106,9 @@ impl Session {
         }
     }
 
-    /// Ends the backoffs that are due, and returns whether any partition can be fetched.
-    pub(super) fn has_work(&mut self) -> bool {
+    /// Ends the backoffs that are due, delays the partitions that exceed `quota`, and returns
+    /// whether any partition can be fetched.
+    pub(super) fn has_work(&mut self, quota: &Quota) -> bool {
         while let Some(&(at, key)) = self.delayed.first()
             && at <= Instant::now()
         {
@@ -96,7 +116,24 @@ impl Session {
             self.entries.entry(key).and_modify(|entry| entry.retry_at = None);
             self.changed.push(key);
         }
+        if let Some(until) = quota.blocked_until(0, Instant::now()) {
+            for key in self.changed.clone() {
+                let entry = self.entries.get(&key).filter(|it| it.retry_at.is_none());
+                if entry.is_some_and(|it| it.throttled() == Some(false)) {
+                    self.delay(key, until);
+                }
+            }
+        }
         self.entries.len() > self.delayed.len()
+    }
+
+    /// Counts the bytes of a response that has been applied, given the leader's high watermark.
+    pub(super) fn count(&mut self, key: Key, (bytes, committed): (usize, Offset), quota: &Quota) {
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+        if let Some(is_in_sync) = entry.throttled() {
+            quota.record(bytes, is_in_sync, Instant::now());
+        }
+        entry.is_caught_up = entry.partition.log.log_end_offset() >= committed;
     }
 
     pub(super) fn next_retry(&self) -> Option<Instant> {
@@ -189,10 +226,15 @@ impl Session {
     pub(super) fn back_off(&mut self, key: Key) -> u32 {
         let Some(entry) = self.entries.get_mut(&key) else { return 0 };
         entry.failures = entry.failures.saturating_add(1);
-        let at = Instant::now() + self.settings.backoff(entry.failures);
-        (entry.sent, entry.retry_at) = (None, Some(at));
-        self.delayed.insert((at, key));
-        self.forgotten.insert(key);
-        entry.failures
+        let failures = entry.failures;
+        self.delay(key, Instant::now() + self.settings.backoff(failures));
+        failures
+    }
+
+    fn delay(&mut self, key: Key, until: Instant) {
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+        self.forgotten.extend(entry.sent.take().map(|_| key));
+        entry.retry_at = Some(until);
+        self.delayed.insert((until, key));
     }
 }

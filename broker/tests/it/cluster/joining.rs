@@ -60,7 +60,8 @@ fn a_rejected_registration_is_named_and_removes_no_log() {
     start(&quorum, disk.path()).stop();
     quorum.commit([Message::remove_topic(super::id(1))]);
     for (error, expected) in [
-        (ResponseError::UnsupportedVersion, "rejected the registration with UnsupportedVersion"),
+        (ResponseError::UnsupportedVersion, "UNSUPPORTED_VERSION (35)"),
+        (ResponseError::UnknownServerError, "timeout.ms`: the request was rejected with UNKNOWN_"),
         (ResponseError::DuplicateBrokerRegistration, "another process with `node.id` 1"),
     ] {
         quorum.state().registration_error = Some(error);
@@ -96,4 +97,13 @@ fn an_unreadable_record_in_a_snapshot_stops_the_broker() {
     let unused = disk.path().join("unused");
     assert_names(&refusal(settings(&quorum, 2, &unused, &[])), "AccessControlEntryRecord");
     assert_names(&broker.failed(), "AccessControlEntryRecord");
+}
+
+#[test]
+fn a_shutdown_outlasts_failed_heartbeats() {
+    let (quorum, disk) = (Quorum::start(), tempdir().unwrap());
+    let broker = super::start(&quorum, disk.path());
+    quorum.state().heartbeat_errors = 5;
+    assert!(broker.stop());
+    assert!(quorum.state().heartbeats.last().unwrap().want_shut_down);
 }

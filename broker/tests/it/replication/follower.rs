@@ -19,13 +19,13 @@ use super::fixture::{
 use crate::client::{TIME, TestBroker, batch, batch_with, name};
 use crate::cluster::settings;
 
-fn respond(leader: &mut Peer, partitions: Vec<PartitionData>) {
+pub(super) fn respond(leader: &mut Peer, partitions: Vec<PartitionData>) {
     let topic =
         FetchableTopicResponse::default().with_topic_id(WIRE_ID).with_partitions(partitions);
     leader.reply(&FetchResponse::default().with_session_id(9).with_responses(vec![topic]));
 }
 
-fn record(offset: i64) -> PartitionData {
+pub(super) fn record(offset: i64) -> PartitionData {
     record_in(0, offset)
 }
 
@@ -35,7 +35,7 @@ fn record_in(epoch: i32, offset: i64) -> PartitionData {
 }
 
 /// Reads a fetch and returns its session epoch and each partition's index and offset.
-fn positions(leader: &mut Peer) -> (i32, Vec<(i32, i64)>) {
+pub(super) fn positions(leader: &mut Peer) -> (i32, Vec<(i32, i64)>) {
     let request: FetchRequest = leader.receive();
     assert_eq!(request.replica_state.replica_id, 1);
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);

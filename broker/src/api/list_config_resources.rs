@@ -1,0 +1,52 @@
+//! `ListConfigResources`: names the topics, brokers, groups and client metrics that have configs.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::list_config_resources_response::ConfigResource;
+use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+
+use crate::state::{BrokerState, Mode};
+
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+const BROKER_LOGGER: i8 = 8;
+const CLIENT_METRICS: i8 = 16;
+const GROUP: i8 = 32;
+
+pub(super) fn handle(
+    state: &BrokerState,
+    version: i16,
+    request: &ListConfigResourcesRequest,
+) -> ListConfigResourcesResponse {
+    let known: &[i8] = match version {
+        0 => &[CLIENT_METRICS],
+        _ => &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC],
+    };
+    let (wanted, mut response) = (&request.resource_types, ListConfigResourcesResponse::default());
+    if !wanted.iter().all(|kind| known.contains(kind)) {
+        return response.with_error_code(ResponseError::UnsupportedVersion.code());
+    }
+    for &kind in known.iter().filter(|kind| wanted.is_empty() || wanted.contains(kind)) {
+        response.config_resources.extend(names(state, kind).into_iter().map(|name| {
+            ConfigResource::default().with_resource_type(kind).with_resource_name(name.into())
+        }));
+    }
+    response
+}
+
+fn names(state: &BrokerState, kind: i8) -> Vec<String> {
+    let image = match (&state.mode, kind) {
+        (Mode::Cluster { cluster, .. }, _) => cluster.image(),
+        (Mode::Standalone(own), TOPIC) => {
+            return own.topics.all().iter().map(|it| it.name.to_string()).collect();
+        }
+        (_, BROKER | BROKER_LOGGER) => return vec![state.identity.node_id.to_string()],
+        _ => return Vec::new(),
+    };
+    match kind {
+        TOPIC => image.topics().map(|it| it.name().to_owned()).collect(),
+        BROKER | BROKER_LOGGER => {
+            image.brokers().filter(|it| !it.fenced).map(|it| it.id.to_string()).collect()
+        }
+        _ => image.configured(kind).map(str::to_owned).collect(),
+    }
+}
